@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -50,7 +52,23 @@ func (m MarkNode) apply(c *change) (Answer, error) {
 
 // Nodes lists the nodes that have started in this cluster, ordered by ID.
 func (s *State) Nodes() ([]Node, error) {
-	return query(s, func(tx *bolt.Tx) ([]Node, error) { return recordsOf[Node](tx, bucketNodes, nil) })
+	return query(s, func(tx *bolt.Tx) ([]Node, error) {
+		if last := s.nodes.Load(); last != nil && last.db == tx.DB() && last.commit == tx.ID() {
+			return slices.Clone(last.nodes), nil
+		}
+		nodes, err := recordsOf[Node](tx, bucketNodes, nil)
+		if err == nil {
+			s.nodes.Store(&cachedNodes{tx.DB(), tx.ID(), nodes})
+		}
+		return slices.Clone(nodes), err
+	})
+}
+
+// cachedNodes are the nodes as of one commit to one file. A push reads them dozens of times.
+type cachedNodes struct {
+	db     *bolt.DB
+	commit int
+	nodes  []Node
 }
 
 // SettingClusterID is the cluster's ID. It is set once: a deposed leader must not replace the ID that its successor has

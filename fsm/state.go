@@ -38,6 +38,7 @@ type State struct {
 	access  atomic.Uint64 // see AccessVersion
 	stopped atomic.Bool
 	waits   atomic.Bool // see WaitsForSpace
+	nodes   atomic.Pointer[cachedNodes]
 
 	writing sync.Mutex
 	open    *uncommitted // nil: all that was applied can be read
