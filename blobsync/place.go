@@ -37,7 +37,19 @@ func Place(d digest.Digest, nodes []Node, replicas int) []NodeID {
 
 // holders returns the nodes that should hold a blob.
 func (c *cluster) holders(d digest.Digest, nodes []Node) []NodeID {
-	return Place(d, c.active(nodes, len(nodes)), c.cfg.Replicas)
+	return c.choose(d, c.active(nodes, len(nodes)))
+}
+
+// choose is like Place, but computes no order if all nodes hold all blobs.
+func (c *cluster) choose(d digest.Digest, nodes []Node) []NodeID {
+	if c.cfg.Replicas > 0 {
+		return Place(d, nodes, c.cfg.Replicas)
+	}
+	all := make([]NodeID, len(nodes))
+	for i, n := range nodes {
+		all[i] = n.ID
+	}
+	return all
 }
 
 // pushTargets returns the nodes that a push asks to copy a blob: the nodes that should hold it, and a substitute for
@@ -48,7 +60,7 @@ func (c *cluster) pushTargets(d digest.Digest, nodes []Node, full map[NodeID]boo
 		up = slices.Clone(nodes) // without a majority the push will fail anyway
 	}
 	up = slices.DeleteFunc(up, func(n Node) bool { return full[n.ID] })
-	targets := append(c.holders(d, nodes), Place(d, c.active(up, len(nodes)), c.cfg.Replicas)...)
+	targets := append(c.holders(d, nodes), c.choose(d, c.active(up, len(nodes)))...)
 	slices.Sort(targets)
 	return slices.Compact(targets)
 }
