@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"bytes"
-	"math"
+	"slices"
 )
 
 // proposer is what the state remembers about a node that proposes commands: its boot epoch, and the last command number
@@ -68,10 +68,13 @@ func (c *change) rememberAnswer(id CommandID, answer []byte) error {
 // forgetAnswers removes a node's answers before an epoch and sequence number.
 func (c *change) forgetAnswers(node NodeID, before []byte) {
 	p := prefix(string(node))
-	for _, k := range keysBelow[string](c.tx, bucketAnswers, p, math.MaxInt) {
-		if bytes.Compare([]byte(k), before) >= 0 {
-			return
-		}
-		c.del(bucketAnswers, append(bytes.Clone(p), k...))
+	end := slices.Concat(p, before)
+	var old [][]byte
+	cur := c.tx.Bucket(bucketAnswers).Cursor()
+	for k, _ := cur.Seek(p); k != nil && bytes.Compare(k, end) < 0; k, _ = cur.Next() {
+		old = append(old, k)
+	}
+	for _, k := range old {
+		c.del(bucketAnswers, k)
 	}
 }
