@@ -62,8 +62,8 @@ func checkID(s string) error {
 
 // ParseDigest checks a digest: sha256 or sha512, with the right number of lower-case hex digits.
 func ParseDigest(s string) (digest.Digest, error) {
-	d := digest.Digest(s)
-	if h := hashOf(d); h == noHash || h.digest() != d { // Digest.Validate is slower: it matches two regular expressions
+	// Digest.Validate is slower: it matches two regular expressions.
+	if hashOf(digest.Digest(s)) == noHash || strings.ToLower(s) != s {
 		return "", fmt.Errorf("%w: %.160q", ErrDigestInvalid, s)
 	}
 	return digest.Digest(strings.Clone(s)), nil
