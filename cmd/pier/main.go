@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -44,8 +45,15 @@ func main() {
 			}
 		}
 	}()
-	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
+	ballast := make([]byte, ballastSize)
+	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
+	runtime.KeepAlive(ballast)
+	os.Exit(code)
 }
+
+// ballastSize is the size of an unused slice, which makes Go collect garbage less often while the heap is small. Go
+// 1.26 has no setting for the smallest heap (golang/go issue 44309).
+const ballastSize = 16 << 20
 
 // exitError sets the exit code. Without err, the command has printed everything.
 type exitError struct {
