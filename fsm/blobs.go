@@ -38,6 +38,7 @@ func (l LinkBlob) apply(c *change) (Answer, error) {
 	}
 	if !known {
 		rec.First = c.index
+		c.put(bucketMeta, keyLastBlob, number(c.index))
 		c.counts.Blobs++
 		c.counts.Bytes += l.Size
 	}

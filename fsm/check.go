@@ -117,7 +117,7 @@ func (w *checker) manifests() error {
 			return fmt.Errorf("the manifest has %d bytes, but its record says %d", len(body), rec.Size)
 		}
 		for _, need := range rec.Needs {
-			needs[string(r.key(string(need), k))] = true
+			needs[string(needKey(r, need, rec.Created, hash(k)))] = true
 		}
 		parsed, err := ParseManifest(rec.MediaType, body)
 		if err != nil {

@@ -79,7 +79,7 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 			cur := tx.Bucket(bucketNeeds).Cursor()
 			p := part.key(string(h))
 			for k, _ := cur.Seek(p); k != nil && bytes.HasPrefix(k, p); k, _ = cur.Next() {
-				end, leased := going[hash(k[len(p):])]
+				end, leased := going[hash(k[len(p)+createdBytes:])]
 				if !leased {
 					return 0, false
 				}

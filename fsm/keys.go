@@ -26,7 +26,7 @@ var (
 	bucketPulls      = []byte("pulls")      // repo, digest of a manifest → time and hour of the last pull
 	bucketBlobs      = []byte("blobs")      // digest → blobRecord
 	bucketLinks      = []byte("links")      // repo, digest → due of its lease, or nothing
-	bucketNeeds      = []byte("needs")      // repo, digest, digest of the manifest that names it → nothing
+	bucketNeeds      = []byte("needs")      // repo, digest, time and digest of the manifest that names it → nothing
 	bucketReferrers  = []byte("referrers")  // repo, subject, digest → referrer
 	bucketOrphaned   = []byte("orphaned")   // repo, subject that was removed and still has referrers → nothing
 	bucketKinds      = []byte("kinds")      // repo, subject, hash of the artifact type, digest → nothing
@@ -63,6 +63,7 @@ var (
 	keyConfiguration = []byte("configuration")
 	keyCounts        = []byte("counts")
 	keyLastRepo      = []byte("lastRepo")
+	keyLastBlob      = []byte("lastBlob") // the highest blobRecord.First
 	keyHour          = []byte("hour")
 	keyCollection    = []byte("collection")
 	keyHolds         = []byte("holds")

@@ -127,7 +127,7 @@ func missing(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
 // anyNewer reports whether the repository has a blob from needs that is new since the log index: uploaded for the first
 // time, or uploaded again after it was deleted from all repositories.
 func (c *change) anyNewer(r repoID, needs []digest.Digest, index uint64) bool {
-	return slices.ContainsFunc(needs, func(d digest.Digest) bool {
+	return readNumber(c.tx, keyLastBlob) > index && slices.ContainsFunc(needs, func(d digest.Digest) bool {
 		var rec blobRecord
 		h := hashOf(d)
 		return c.has(bucketLinks, r.key(string(h))) && c.record(bucketBlobs, []byte(h), &rec) && rec.First > index
@@ -217,7 +217,7 @@ func (c *change) storeManifest(r repoID, h hash, rec manifestRecord, body []byte
 		}
 	}
 	for _, need := range rec.Needs {
-		c.put(bucketNeeds, r.key(string(need), string(h)), nil)
+		c.put(bucketNeeds, needKey(r, need, rec.Created, h), nil)
 	}
 	c.putLargeRecord(bucketManifests, k, &rec)
 	c.release(r.live(), old.Needs)
@@ -226,7 +226,7 @@ func (c *change) storeManifest(r repoID, h hash, rec manifestRecord, body []byte
 // dropReferences removes the records of a manifest's references.
 func (c *change) dropReferences(r repoID, h hash, rec manifestRecord) {
 	for _, need := range rec.Needs {
-		c.del(bucketNeeds, r.key(string(need), string(h)))
+		c.del(bucketNeeds, needKey(r, need, rec.Created, h))
 	}
 	if rec.Subject != "" {
 		c.dropReferrer(r, rec.Subject, h)
@@ -259,7 +259,9 @@ func (d DeleteManifest) apply(c *change) (Answer, error) {
 	}
 	parents := slices.DeleteFunc(manifestsNaming(c.tx, r, h), func(p hash) bool {
 		// An index that lists only referrers can do without them, but not one that also lists the image itself.
-		return rec.Subject != "" && !c.has(bucketNeeds, r.key(string(rec.Subject), string(p)))
+		var parent manifestRecord
+		return rec.Subject != "" && c.record(bucketManifests, r.key(string(p)), &parent) &&
+			!slices.Contains(parent.Needs, rec.Subject)
 	})
 	if len(parents) > 0 {
 		return nil, &ReferencedError{Manifests: digests(parents)}
@@ -291,7 +293,20 @@ func (c *change) copyBody(r repoID, h hash, rec manifestRecord) (body []byte) {
 
 // manifestsNaming lists at most 10 manifests of the repository that name a digest.
 func manifestsNaming(tx *bolt.Tx, r repoID, h hash) []hash {
-	return keysBelow[hash](tx, bucketNeeds, r.key(string(h)), 10)
+	manifests := keysBelow[hash](tx, bucketNeeds, r.key(string(h)), 10)
+	for i, k := range manifests {
+		manifests[i] = k[createdBytes:]
+	}
+	return manifests
+}
+
+// createdBytes is the length of the time in a needKey. It lasts until the year 10,000.
+const createdBytes = 6
+
+// needKey returns the key which records that a manifest names a digest. It has the manifest's time, so that new images
+// with the same base layer change the same page of the file.
+func needKey(r repoID, need hash, created uint64, manifest hash) []byte {
+	return r.key(string(need), string(number(created)[8-createdBytes:]), string(manifest))
 }
 
 // Manifest returns a manifest with its body, or a *DamagedManifestError when the body no longer has the digest.
@@ -437,7 +452,26 @@ func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
 	return out, nil
 }
 
-// Missing lists the digests that a manifest requires and the repository lacks in this node's state.
-func (s *State) Missing(r Repo, p Parsed) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) { return missing(tx, findRepo(tx, r), p, false), nil })
+// BlobsOf returns the blobs of a repository that a manifest names. If the repository lacks something that the manifest
+// requires, the error is a *MissingError.
+func (s *State) BlobsOf(name Repo, p Parsed) (map[digest.Digest]Blob, error) {
+	return query(s, func(tx *bolt.Tx) (map[digest.Digest]Blob, error) {
+		r := findRepo(tx, name)
+		if missing := missing(tx, r, p, false); len(missing) > 0 {
+			return nil, &MissingError{Digests: missing}
+		}
+		links, records := tx.Bucket(bucketLinks), tx.Bucket(bucketBlobs)
+		blobs := make(map[digest.Digest]Blob)
+		for _, d := range p.Needs {
+			h := hashOf(d)
+			if links.Get(r.key(string(h))) == nil {
+				continue
+			}
+			var err error
+			if blobs[d], err = blobOf(d, records.Get([]byte(h))); err != nil {
+				return nil, err
+			}
+		}
+		return blobs, nil
+	})
 }

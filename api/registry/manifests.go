@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -372,45 +373,25 @@ func (g *manifests) condition(
 func (g *manifests) references(
 	ctx context.Context, s *access.Session, repo fsm.Repo, p fsm.Parsed,
 ) (blobs []blobsync.Blob, at uint64, err error) {
-	missing, err := g.state.Missing(repo, p)
-	if err == nil && len(missing)+len(p.Optional) > 0 { // they may have been pushed through another node
+	at = g.state.AppliedIndex()
+	found, err := g.state.BlobsOf(repo, p)
+	// What is missing may have been pushed through another node.
+	if _, missing := errors.AsType[*fsm.MissingError](err); missing || len(p.Optional) > 0 {
 		if err = s.Wait(ctx, access.Latest); err == nil {
-			missing, err = g.state.Missing(repo, p)
+			at = g.state.AppliedIndex()
+			found, err = g.state.BlobsOf(repo, p)
 		}
 	}
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(missing) > 0 {
-		return nil, 0, &fsm.MissingError{Digests: missing}
-	}
-	at = g.state.AppliedIndex()
-	for i, d := range slices.Concat(p.Blobs, p.Others) {
-		b, err := g.state.Blob(repo, d.Digest)
-		if errors.Is(err, fsm.ErrBlobUnknown) && i >= len(p.Blobs) {
-			continue // d is a manifest, not a blob
-		}
-		if errors.Is(err, fsm.ErrBlobUnknown) {
-			return nil, 0, &fsm.MissingError{Digests: []digest.Digest{d.Digest}}
-		}
-		if err != nil {
-			return nil, 0, err
-		}
-		if d.Size != b.Size {
+	for _, d := range slices.Concat(p.Blobs, p.Others) {
+		if b, isBlob := found[d.Digest]; isBlob && d.Size != b.Size {
 			return nil, 0, apierr.New(400, apierr.SizeInvalid,
 				"the manifest gives %s a size of %d bytes, but it has %d", d.Digest, d.Size, b.Size)
 		}
-		blobs = append(blobs, SyncBlob(b))
 	}
-	for _, d := range p.Optional {
-		switch b, err := g.state.Blob(repo, d); {
-		case err == nil:
-			blobs = append(blobs, SyncBlob(b))
-		case !errors.Is(err, fsm.ErrBlobUnknown):
-			return nil, 0, err
-		}
-	}
-	return blobs, at, nil
+	return SyncBlobs(slices.Collect(maps.Values(found))), at, nil
 }
 
 // ensureCopies waits until enough nodes have the blobs. It stops when there is no quorum, without which the push
