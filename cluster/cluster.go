@@ -27,7 +27,6 @@ type Cluster struct {
 	*reader
 	*voteKeeper
 	*membership
-	*secretRotation
 
 	bootstrap  *bootstrap
 	reconciler *reconciler
@@ -41,17 +40,15 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.log.logger = cfg.Logger
-	n.inUse.Store(&cfg.Secrets)
+	c := &Cluster{node: n, proposer: &proposer{n}}
+	n.rotator = newRotator(c)
 	if err := n.open(); err != nil {
 		n.Close()
 		return nil, err
 	}
-	c := &Cluster{node: n, proposer: &proposer{n}, reader: newReader(n)}
+	c.reader = newReader(n)
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
-	c.secretRotation = &secretRotation{node: n, reads: c.reader}
-	c.membership = &membership{
-		node: n, reads: c.reader, rotation: c.secretRotation, copies: copies, left: make(chan struct{}),
-	}
+	c.membership = &membership{node: n, reads: c.reader, copies: copies, left: make(chan struct{})}
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan NodeID, 1)}
@@ -152,7 +149,7 @@ func (n *node) Close() {
 func (c *Cluster) handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, part := range []interface{ register(*http.ServeMux) }{
-		c.node, c.proposer, c.reader, c.voteKeeper, c.membership, c.secretRotation, c.bootstrap, c.watch,
+		c.node, c.proposer, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch,
 	} {
 		part.register(mux)
 	}
@@ -191,7 +188,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.announce(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })
-	group.Go(func() error { return c.secretRotation.run(running) })
+	group.Go(func() error { return c.rotator.Run(running) })
 	select {
 	case <-ctx.Done():
 		if c.killed.Err() == nil {

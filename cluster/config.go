@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pier/cluster/raftnet"
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 )
 
@@ -22,6 +23,7 @@ type State interface {
 // Metadata is what the cluster keeps about itself in the replicated state. Methods with a context propose commands, so
 // they need a leader and a majority. The others read the local state.
 type Metadata interface {
+	rotation.Store
 	// Boot records a start of a node. It returns ErrStaleDisk if the state knows a later start, or another start with
 	// the same epoch. It returns ErrNewCluster if this node was reset and has joined another cluster, which lacks its
 	// old images or users.
@@ -31,10 +33,6 @@ type Metadata interface {
 	CreateInvite(ctx context.Context, hash []byte, expires time.Time) error
 	RedeemInvite(ctx context.Context, hash []byte) error
 	Invited(hash []byte) (bool, error)
-	// Rotation returns the rotation of the cluster's secret and its generation, which is 0 when there was none yet.
-	Rotation() (Rotation, uint64, error)
-	// PutRotation replaces the rotation if the stored generation equals was, and returns ErrRotating otherwise.
-	PutRotation(ctx context.Context, r Rotation, was uint64) error
 	SetClusterID(ctx context.Context, id string) error
 	ClusterID() (string, error)
 	Nodes() ([]Record, error)

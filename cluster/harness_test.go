@@ -19,6 +19,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/test/faultnet"
 	"pier/test/ports"
@@ -39,8 +40,8 @@ type testCluster struct {
 	// cfg changes the settings of all nodes. The cfg of a node comes after it.
 	cfg func(*Config)
 	// proposing is called before a step of a rotation is proposed, and proposed after it.
-	proposing atomic.Pointer[func(next Rotation) error]
-	proposed  atomic.Pointer[func(next Rotation)]
+	proposing atomic.Pointer[func(next rotation.State) error]
+	proposed  atomic.Pointer[func(next rotation.State)]
 }
 
 func newTestCluster(t testing.TB) *testCluster {

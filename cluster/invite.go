@@ -85,7 +85,7 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration) (string, tim
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return "", time.Time{}, err
 	}
-	secrets, err := m.rotation.secretsForInvite()
+	secrets, err := m.rotator.SecretsForInvite()
 	if err != nil {
 		return "", time.Time{}, err
 	}
@@ -120,7 +120,7 @@ func (m *membership) checkInvite(ctx context.Context, hash []byte) error {
 
 // redeemInvite uses up an invite. It returns the secrets and addresses that a node needs to join the cluster.
 func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, error) {
-	before, err := m.rotation.secretsForInvite()
+	before, err := m.rotator.SecretsForInvite()
 	if err != nil {
 		return joinReply{}, err
 	}
@@ -132,7 +132,7 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 		return joinReply{}, err
 	}
 	// The invite was redeemed through the log, so this node now knows of all steps of the rotation before that.
-	secrets, err := m.rotation.secretsForInvite()
+	secrets, err := m.rotator.SecretsForInvite()
 	if err == nil && !slices.Equal(secrets.Fingerprints(), before.Fingerprints()) {
 		err = ErrTokenUsed
 	}

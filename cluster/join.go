@@ -139,7 +139,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
 		}
 		return fmt.Errorf("%s: %w", n.ID, ErrNotMember)
 	}
-	if err := m.rotation.checkJoinSecrets(n); err != nil {
+	if err := m.rotator.CheckJoin(n.ID == m.id, n.Secrets); err != nil {
 		return err
 	}
 	if !m.answersAt(ctx, n.ID, n.Address) {
@@ -170,7 +170,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
 // during the change.
 func (m *membership) setAddress(ctx context.Context, s raft.Server, address raft.ServerAddress, n memberInfo) error {
 	return m.raft.Change(ctx, func() raft.Future {
-		if err := m.rotation.checkJoinSecrets(n); err != nil {
+		if err := m.rotator.CheckJoin(n.ID == m.id, n.Secrets); err != nil {
 			return failedFuture{err}
 		}
 		if s.Suffrage == raft.Voter {

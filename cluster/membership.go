@@ -8,11 +8,10 @@ import (
 // membership adds and removes nodes, and transfers leadership.
 type membership struct {
 	*node
-	reads    *reader
-	rotation *secretRotation
-	copies   CopyChecker
-	left     chan struct{} // closed when this node has left
-	leave    sync.Once
+	reads  *reader
+	copies CopyChecker
+	left   chan struct{} // closed when this node has left
+	leave  sync.Once
 }
 
 func (m *membership) register(mux *http.ServeMux) {

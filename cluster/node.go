@@ -15,6 +15,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 )
 
@@ -28,17 +29,15 @@ type node struct {
 	state     State
 	records   Metadata
 	identity  *identityStore
-	inUse     atomic.Pointer[transport.Secrets] // see secrets
-	// secretFault is the error that keeps this node from following the rotation of the secret.
-	secretFault atomic.Pointer[error]
-	joinFault   atomic.Pointer[error] // see JoinFault
-	port        *transport.Port
-	raft        *raftnet.Raft
-	gossip      *gossip.Members
-	peers       *peers
-	ready       chan struct{} // closed when this node is a member, has caught up once, and its boot is recorded
-	leaving     atomic.Bool
-	log         onceLogger
+	rotator   *rotation.Rotator
+	joinFault atomic.Pointer[error] // see JoinFault
+	port      *transport.Port
+	raft      *raftnet.Raft
+	gossip    *gossip.Members
+	peers     *peers
+	ready     chan struct{} // closed when this node is a member, has caught up once, and its boot is recorded
+	leaving   atomic.Bool
+	log       onceLogger
 }
 
 // ID returns this node's ID.
@@ -74,9 +73,6 @@ func (n *node) roleOf(id NodeID) string {
 	}
 	return "nonvoter"
 }
-
-// secrets returns the cluster's secrets that this node uses. The first signs and encrypts, all verify.
-func (n *node) secrets() transport.Secrets { return *n.inUse.Load() }
 
 // Voting reports whether this node takes part in elections. After a start it waits until that is safe, see voteKeeper.
 func (n *node) Voting() bool { return n.raft.Transport.VotesFrom() != nil }
@@ -144,7 +140,7 @@ type memberInfo struct {
 func (n *node) memberInfo() memberInfo {
 	return memberInfo{
 		ID: n.id, Name: n.cfg.Name, Address: n.advertise,
-		Secrets: n.secrets().Fingerprints(), Member: n.identity.get().Member,
+		Secrets: n.rotator.Secrets().Fingerprints(), Member: n.identity.get().Member,
 	}
 }
 

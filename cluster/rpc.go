@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 )
 
@@ -25,7 +26,8 @@ const (
 // sharedErrors are the errors that a caller on another node can recognize with errors.Is.
 var sharedErrors = []error{
 	nil, errNotLeader, errRemoved, ErrNotMember, ErrStaleDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
-	ErrNodeUnknown, ErrRotating, ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed, ErrCopied,
+	ErrNodeUnknown, rotation.ErrRotating, rotation.ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed,
+	ErrCopied,
 }
 
 // remoteError is an error of another node.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 )
 
@@ -34,7 +35,7 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 	if _, err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil); err == nil {
 		t.Error("an empty secret was accepted")
 	}
-	if got := nodes[1].cluster.secrets(); len(got) != 1 {
+	if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {
 		t.Errorf("it accepts %v", got.Fingerprints())
 	}
 }
@@ -57,7 +58,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 	if err := guest.use(token); err == nil {
 		t.Fatal("an invite from before is good while the secret is replaced")
 	}
-	if _, _, err := rest[1].cluster.Invite(ctx, time.Hour); !errors.Is(err, ErrRotating) {
+	if _, _, err := rest[1].cluster.Invite(ctx, time.Hour); !errors.Is(err, rotation.ErrRotating) {
 		t.Fatalf("an invite while the secret is replaced: %v", err)
 	}
 	// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
@@ -65,17 +66,17 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 	late.start()
 	eventually(t, func() error {
 		err := leader(t, rest).cluster.addOrMoveMember(ctx, late.cluster.memberInfo())
-		if errors.Is(err, ErrRotating) {
+		if errors.Is(err, rotation.ErrRotating) {
 			return nil
 		}
 		return fmt.Errorf("a node with only the old secret, during the rotation: %v", err)
 	})
 	late.stop()
-	late.secrets = ldr.cluster.secrets()
+	late.secrets = ldr.cluster.rotator.Secrets()
 	startAll(late)
 	startAll(away)
 	nodes = append(nodes, late)
-	waitStep(t, StepKeep, nodes...)
+	waitStep(t, rotation.StepKeep, nodes...)
 	if err := guest.use(token); err == nil {
 		t.Fatal("an invite from before the rotation is good after it")
 	}
@@ -84,7 +85,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	forged.Fingerprint = transport.Fingerprint(ldr.cluster.secrets()[0])
+	forged.Fingerprint = transport.Fingerprint(ldr.cluster.rotator.Secrets()[0])
 	if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
 		t.Fatalf("an invite from before, with the new authority's name: %v", err)
 	}
@@ -96,8 +97,8 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	startAll(guest)
-	waitStep(t, StepKeep, append(nodes, guest)...)
-	if got := guest.cluster.secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
+	waitStep(t, rotation.StepKeep, append(nodes, guest)...)
+	if got := guest.cluster.rotator.Secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
 		t.Errorf("the newcomer has %v", got.Fingerprints())
 	}
 	// A thief of the old secret can make an invite until the secret is dropped.
@@ -105,7 +106,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := ldr.cluster.DropSecret(ctx); err != nil {
+	if err := ldr.cluster.rotator.Drop(ctx); err != nil {
 		t.Fatal(err)
 	}
 	h.checkReplaced(append(nodes, guest), h.secrets[0])

@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+
+	"pier/cluster/rotation"
 )
 
 // mapState is a small replicated state: a map, nodes and invites, stored as one JSON document. Like a file on disk, it
@@ -38,7 +40,7 @@ type document struct {
 	Nodes       map[NodeID]Record
 	Invites     map[string]time.Time
 	ClusterID   string
-	Rotation    Rotation
+	Rotation    rotation.State
 	RotatedAt   uint64
 }
 
@@ -72,7 +74,7 @@ type command struct {
 	Away, Draining     bool
 	Hash               []byte
 	Expires            time.Time
-	Rotation           Rotation
+	Rotation           rotation.State
 	Was                uint64
 }
 
@@ -342,7 +344,7 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 	case "expired":
 		return "", ErrTokenExpired
 	case "changed":
-		return "", ErrRotating
+		return "", rotation.ErrRotating
 	}
 	return "", fmt.Errorf("refused: %s", a.Err)
 }
@@ -368,12 +370,12 @@ func (r *mapRecords) Invited(hash []byte) (bool, error) {
 	_, ok := r.state.data.Invites[string(hash)]
 	return ok, nil
 }
-func (r *mapRecords) Rotation() (Rotation, uint64, error) {
+func (r *mapRecords) Rotation() (rotation.State, uint64, error) {
 	r.state.mu.Lock()
 	defer r.state.mu.Unlock()
 	return r.state.data.Rotation, r.state.data.RotatedAt, nil
 }
-func (r *mapRecords) PutRotation(ctx context.Context, next Rotation, was uint64) error {
+func (r *mapRecords) PutRotation(ctx context.Context, next rotation.State, was uint64) error {
 	if h := r.member.testCluster.proposing.Load(); h != nil {
 		if err := (*h)(next); err != nil {
 			return err

@@ -64,11 +64,11 @@ func (n *node) register(mux *http.ServeMux) {
 func (n *node) ownReport() report {
 	r := report{
 		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started, Figures: n.cfg.Figures(),
-		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.secrets().Fingerprints(),
+		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
 		WaitsForSpace: n.state.WaitsForSpace(),
 	}
-	if fault := n.secretFault.Load(); fault != nil && *fault != nil {
-		r.SecretFault = (*fault).Error()
+	if err := n.rotator.Fault(); err != nil {
+		r.SecretFault = err.Error()
 	}
 	return r
 }

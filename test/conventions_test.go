@@ -39,6 +39,7 @@ var arrows = map[string][]string{
 	"cluster/raftlog":   {"boltfile"},
 	"cluster/raftnet":   {"cluster/transport", "cluster/raftlog"},
 	"cluster/gossip":    {"cluster/transport"},
+	"cluster/rotation":  {"cluster/transport"},
 	"blobsync/store":    {},
 	"api/client":        {},
 	"api/acme":          {},
@@ -53,7 +54,10 @@ var arrows = map[string][]string{
 	"api/admin": {"api/access", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity", "api/limits",
 		"api/request", "fsm"},
 	"api/html": {},
-	"cluster":  {"api/limits", "boltfile", "cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip"},
+	"cluster": {
+		"api/limits", "boltfile", "cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
+		"cluster/rotation",
+	},
 	"blobsync": {"blobsync/store"},
 	"api": {
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/limits", "api/registry",
@@ -62,7 +66,7 @@ var arrows = map[string][]string{
 	"cmd/pier/node": {
 		"api", "api/access", "api/acme", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity",
 		"api/registry", "api/html", "blobsync", "blobsync/store", "boltfile", "cluster", "cluster/raftlog",
-		"cluster/transport", "cmd/pier/backup", "fsm",
+		"cluster/rotation", "cluster/transport", "cmd/pier/backup", "fsm",
 	},
 	"cmd/pier/backup": {"api/client", "blobsync/store", "fsm"},
 	"cmd/pier":        {"cmd/pier/backup", "cmd/pier/node", "api/client"},

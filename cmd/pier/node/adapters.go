@@ -18,6 +18,7 @@ import (
 	"pier/api/registry"
 	"pier/blobsync"
 	"pier/cluster"
+	"pier/cluster/rotation"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
 )
@@ -124,8 +125,8 @@ func (r records) Invited(hash []byte) (bool, error) { return r.state.HasInvite(h
 // rotationName names the only document of kind rotation.
 const rotationName = "secret"
 
-func (r records) Rotation() (cluster.Rotation, uint64, error) {
-	var out cluster.Rotation
+func (r records) Rotation() (rotation.State, uint64, error) {
+	var out rotation.State
 	d, found, err := r.state.Document(fsm.KindRotation, rotationName)
 	if err != nil || !found {
 		return out, 0, err
@@ -136,13 +137,13 @@ func (r records) Rotation() (cluster.Rotation, uint64, error) {
 	return out, d.Generation, nil
 }
 
-func (r records) PutRotation(ctx context.Context, next cluster.Rotation, was uint64) error {
+func (r records) PutRotation(ctx context.Context, next rotation.State, was uint64) error {
 	body, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
 	_, err = r.putDocument(ctx, fsm.Document{Kind: fsm.KindRotation, Name: rotationName, Body: body}, was,
-		cluster.ErrRotating)
+		rotation.ErrRotating)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/rotation"
 )
 
 // control answers the admin calls that concern the cluster and this node.
@@ -130,7 +131,8 @@ func clusterError(err error) error {
 		return refuse(http.StatusBadRequest, "TOKEN_INVALID", err)
 	case errors.Is(err, cluster.ErrNodeUnknown):
 		return refuse(http.StatusNotFound, "NODE_UNKNOWN", err)
-	case errors.Is(err, cluster.ErrRotating), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrSecretAlone),
+	case errors.Is(err, rotation.ErrRotating), errors.Is(err, rotation.ErrNotReady),
+		errors.Is(err, rotation.ErrSecretAlone),
 		errors.Is(err, cluster.ErrWouldLoseQuorum), errors.Is(err, cluster.ErrCantLead),
 		errors.Is(err, cluster.ErrLastCopy), errors.Is(err, cluster.ErrDrained):
 		return refuse(http.StatusConflict, apierr.Conflict, err)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -184,8 +185,8 @@ func (d *doctor) checkSecret() client.Finding {
 // nodes the rotation waits for.
 func (d *doctor) checkRotation() client.Finding {
 	const check = "secret-rotation"
-	r, err := d.cluster.OwnRotation()
-	if err != nil {
+	r, _, err := d.cluster.Rotator().State()
+	if err := cmp.Or(err, d.cluster.Rotator().Fault()); err != nil {
 		return client.Problem(check, "the node can't take part in the secret rotation: "+err.Error(),
 			"fix that; the rotation waits for this node")
 	}

@@ -29,7 +29,7 @@ func (p *parts) useSecrets(secrets transport.Secrets) error {
 }
 
 func (c *control) SecretStatus(ctx context.Context) (client.SecretStatus, error) {
-	s, err := c.cluster.SecretStatus(ctx)
+	s, err := c.cluster.Rotator().Status(ctx)
 	if err != nil {
 		return client.SecretStatus{}, err
 	}
@@ -62,7 +62,7 @@ func (c *control) RotateSecret(ctx context.Context, r client.RotateSecretRequest
 	if err != nil {
 		return client.SecretStatus{}, refuse(http.StatusBadRequest, apierr.Invalid, err)
 	}
-	if err := c.cluster.RotateSecret(ctx, grace); err != nil {
+	if err := c.cluster.Rotator().Rotate(ctx, grace); err != nil {
 		return client.SecretStatus{}, clusterError(err)
 	}
 	return c.SecretStatus(ctx)
@@ -70,7 +70,7 @@ func (c *control) RotateSecret(ctx context.Context, r client.RotateSecretRequest
 
 // DropSecret ends the old secrets as soon as the access tokens that they signed have expired.
 func (c *control) DropSecret(ctx context.Context) (client.SecretStatus, error) {
-	if err := c.cluster.DropSecret(ctx); err != nil {
+	if err := c.cluster.Rotator().Drop(ctx); err != nil {
 		return client.SecretStatus{}, clusterError(err)
 	}
 	return c.SecretStatus(ctx)

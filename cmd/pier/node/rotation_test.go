@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/cluster"
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/fsm"
 )
@@ -27,7 +27,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	day := 24 * time.Hour
-	put := func(r cluster.Rotation) {
+	put := func(r rotation.State) {
 		t.Helper()
 		body, err := json.Marshal(r)
 		if err == nil {
@@ -39,20 +39,20 @@ func TestDoctorChecksRotation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	own := cluster.WantedSecret{Fingerprint: transport.Fingerprint(stored[0])}
-	lost := cluster.WantedSecret{Fingerprint: "lost"}
-	ends := cluster.WantedSecret{Fingerprint: own.Fingerprint, Until: time.Now().Add(2 * day).UnixMilli()}
+	own := rotation.WantedSecret{Fingerprint: transport.Fingerprint(stored[0])}
+	lost := rotation.WantedSecret{Fingerprint: "lost"}
+	ends := rotation.WantedSecret{Fingerprint: own.Fingerprint, Until: time.Now().Add(2 * day).UnixMilli()}
 	for _, c := range []struct {
 		name, level, says string
-		r                 cluster.Rotation
+		r                 rotation.State
 	}{
 		{"a single node has lost its secret", client.LevelOK, "has the current secrets",
-			cluster.Rotation{Step: cluster.StepKeep, Secrets: []cluster.WantedSecret{lost, own}}},
+			rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{lost, own}}},
 		{"the old CA ends soon", client.LevelWarning, "can't connect after",
-			cluster.Rotation{Step: cluster.StepKeep, Secrets: []cluster.WantedSecret{own, ends},
+			rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{own, ends},
 				Keep: (30 * day).Milliseconds()}},
 		{"over", client.LevelOK, "has the current secrets",
-			cluster.Rotation{Step: cluster.StepDone, Secrets: []cluster.WantedSecret{own}}},
+			rotation.State{Step: rotation.StepDone, Secrets: []rotation.WantedSecret{own}}},
 	} {
 		put(c.r)
 		deadline := time.After(20 * time.Second)

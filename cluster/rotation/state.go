@@ -1,4 +1,4 @@
-package cluster
+package rotation
 
 import (
 	"errors"
@@ -23,7 +23,7 @@ const (
 	maxDropped = 32
 )
 
-// Errors that concern the rotation of the secret.
+// Errors that callers can recognize with errors.Is.
 var (
 	ErrRotating = errors.New("the cluster's secret is being replaced; " +
 		"try again when `pier cluster secret status` reports that all nodes use the new one")
@@ -32,8 +32,8 @@ var (
 	ErrNotReady = errors.New("the cluster's secret can't be replaced now")
 )
 
-// Rotation is the state of the cluster's secrets. It has their fingerprints, never a secret.
-type Rotation struct {
+// State is the replicated state of the cluster's secrets. It has their fingerprints, never a secret.
+type State struct {
 	Step  string `json:"step"`
 	Begun int64  `json:"begun"` // in milliseconds since 1970
 	// Secrets are in the order of each member's file: the first signs and encrypts, all verify.
@@ -50,16 +50,16 @@ type WantedSecret struct {
 	Until       int64  `json:"until,omitempty"` // in milliseconds since 1970; 0 if it has no end yet
 }
 
-// satisfiedBy reports whether a node with these secrets has nothing to change. The node may also have a secret that the
+// SatisfiedBy reports whether a node with these secrets has nothing to change. The node may also have a secret that the
 // rotation doesn't name yet: the next rotation is stored only after all members have its secret.
-func (r Rotation) satisfiedBy(fingerprints []string) bool {
+func (r State) SatisfiedBy(fingerprints []string) bool {
 	return len(fingerprints) > 0 && fingerprints[0] == r.Secrets[0].Fingerprint &&
 		!slices.ContainsFunc(r.Dropped, func(d string) bool { return slices.Contains(fingerprints, d) })
 }
 
 // selectFrom returns those of a node's secrets that the rotation names, in its order. It returns an error if the node
 // lacks one of them.
-func (r Rotation) selectFrom(have transport.Secrets) (transport.Secrets, error) {
+func (r State) selectFrom(have transport.Secrets) (transport.Secrets, error) {
 	var out transport.Secrets
 	for _, s := range r.Secrets {
 		secret, ok := have.Find(s.Fingerprint)
@@ -73,7 +73,7 @@ func (r Rotation) selectFrom(have transport.Secrets) (transport.Secrets, error) 
 
 // isCurrent reports whether a node with these secrets can follow the rotation in its state. It can't if the node has
 // lost a secret, or if the state is older than the node's first secret.
-func (r Rotation) isCurrent(own transport.Secrets) bool {
+func (r State) isCurrent(own transport.Secrets) bool {
 	wanted, _ := r.selectFrom(own)
 	_, ok := wanted.Find(transport.Fingerprint(own[0]))
 	return ok
@@ -81,8 +81,8 @@ func (r Rotation) isCurrent(own transport.Secrets) bool {
 
 // startWith returns the rotation of a node that goes on with its own secrets. All except the first end when
 // no login uses them any more.
-func startWith(own transport.Secrets) Rotation {
-	r := Rotation{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: (30 * 24 * time.Hour).Milliseconds()}
+func startWith(own transport.Secrets) State {
+	r := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: (30 * 24 * time.Hour).Milliseconds()}
 	for _, f := range own.Fingerprints() {
 		r.Secrets = append(r.Secrets, WantedSecret{Fingerprint: f})
 	}
@@ -91,7 +91,7 @@ func startWith(own transport.Secrets) Rotation {
 
 // next returns the rotation after the next step, or false if that step isn't due. The caller checks that every member
 // has finished the current step.
-func (r Rotation) next(now time.Time) (Rotation, bool) {
+func (r State) next(now time.Time) (State, bool) {
 	r.Secrets, r.Dropped = slices.Clone(r.Secrets), slices.Clone(r.Dropped)
 	switch r.Step {
 	case StepRoll:
@@ -120,7 +120,7 @@ func (r Rotation) next(now time.Time) (Rotation, bool) {
 }
 
 // expireOld makes all secrets except the first expire at the given time, unless they expire earlier.
-func (r *Rotation) expireOld(at time.Time) {
+func (r *State) expireOld(at time.Time) {
 	for i := range r.Secrets {
 		if s := &r.Secrets[i]; i > 0 && (s.Until == 0 || s.Until > at.UnixMilli()) {
 			s.Until = at.UnixMilli()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pier/cluster/gossip"
+	"pier/cluster/rotation"
 	"pier/cluster/transport"
 )
 
@@ -35,7 +36,7 @@ func (h *testCluster) waitConnected(nodes []*testNode) {
 	h.t.Helper()
 	eventually(h.t, func() error {
 		for _, m := range nodes {
-			s, err := m.cluster.SecretStatus(h.t.Context())
+			s, err := m.cluster.rotator.Status(h.t.Context())
 			if err != nil {
 				return err
 			}
@@ -52,13 +53,13 @@ func (h *testCluster) waitConnected(nodes []*testNode) {
 func (m *testNode) rotate(keep time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	return m.cluster.RotateSecret(ctx, keep)
+	return m.cluster.rotator.Rotate(ctx, keep)
 }
 
 // waitStep waits until the running nodes have finished a step.
-func waitStep(t testing.TB, step string, nodes ...*testNode) Rotation {
+func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	t.Helper()
-	var r Rotation
+	var r rotation.State
 	eventually(t, func() error {
 		for _, m := range nodes {
 			if m.cluster == nil {
@@ -66,7 +67,7 @@ func waitStep(t testing.TB, step string, nodes ...*testNode) Rotation {
 			}
 			var err error
 			own := m.cluster.ownReport()
-			if r, _, err = m.cluster.stored(); err != nil || r.Step != step || !r.satisfiedBy(own.Secrets) {
+			if r, _, err = m.cluster.rotator.State(); err != nil || r.Step != step || !r.SatisfiedBy(own.Secrets) {
 				return fmt.Errorf("%s is at %q, not %s: %v %+v", m.name, r.Step, step, err, own)
 			}
 		}
@@ -78,7 +79,7 @@ func waitStep(t testing.TB, step string, nodes ...*testNode) Rotation {
 // checkReplaced checks that all nodes have and use the new secret only, and that the old one gives no access.
 func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	h.t.Helper()
-	r := waitStep(h.t, StepDone, nodes...)
+	r := waitStep(h.t, rotation.StepDone, nodes...)
 	if len(r.Secrets) != 1 || r.Secrets[0].Fingerprint == transport.Fingerprint(before) ||
 		!slices.Contains(r.Dropped, transport.Fingerprint(before)) {
 		h.t.Fatalf("the rotation ended with %+v", r)
@@ -135,7 +136,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	stop := load(t, nodes...)
 	var told sync.Map
 	for _, by := range []int{0, 2} { // the second time from another node
-		before := nodes[0].cluster.secrets()[0]
+		before := nodes[0].cluster.rotator.Secrets()[0]
 		told.Store(by, before)
 		if err := nodes[by].rotate(0); err != nil {
 			t.Fatal(err)
@@ -156,13 +157,13 @@ func TestOldSecretsAreKept(t *testing.T) {
 	h := newTestCluster(t)
 	nodes := h.startWithShortGrace(3)
 	ctx := t.Context()
-	if err := nodes[0].cluster.DropSecret(ctx); !errors.Is(err, ErrSecretAlone) {
+	if err := nodes[0].cluster.rotator.Drop(ctx); !errors.Is(err, rotation.ErrSecretAlone) {
 		t.Fatalf("there is nothing to drop: %v", err)
 	}
 	if err := nodes[0].rotate(time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	first := waitStep(t, StepKeep, nodes...)
+	first := waitStep(t, rotation.StepKeep, nodes...)
 	if left := time.Until(time.UnixMilli(first.Secrets[1].Until)); left < 59*time.Minute || left > time.Hour {
 		t.Errorf("the old secret ends in %s", left)
 	}
@@ -175,10 +176,10 @@ func TestOldSecretsAreKept(t *testing.T) {
 		return nil
 	})
 	for _, m := range nodes {
-		if got := m.cluster.secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
+		if got := m.cluster.rotator.Secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
 			t.Errorf("%s accepts %v", m.name, got.Fingerprints())
 		}
-		if s, err := m.cluster.SecretStatus(ctx); err != nil || s.Step != StepKeep || len(s.Nodes) != 3 ||
+		if s, err := m.cluster.rotator.Status(ctx); err != nil || s.Step != rotation.StepKeep || len(s.Nodes) != 3 ||
 			!s.Nodes[2].Done {
 			t.Errorf("status: %+v, %v", s, err)
 		}
@@ -187,7 +188,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, func() error {
-		if r := waitStep(t, StepKeep, nodes...); len(r.Secrets) != 3 {
+		if r := waitStep(t, rotation.StepKeep, nodes...); len(r.Secrets) != 3 {
 			return fmt.Errorf("kept: %+v", r)
 		}
 		return nil
@@ -196,7 +197,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 	if err := said(); err != nil {
 		t.Errorf("gossip under the old key, while it is accepted: %v", err)
 	}
-	if err := nodes[2].cluster.DropSecret(ctx); err != nil {
+	if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
 		t.Fatal(err)
 	}
 	h.checkReplaced(nodes, h.secrets[0])
@@ -216,7 +217,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(p.Close)
-	keys := append(h.secrets.GossipKeys(), to.cluster.secrets().GossipKeys()...)
+	keys := append(h.secrets.GossipKeys(), to.cluster.rotator.Secrets().GossipKeys()...)
 	g, err := gossip.New(
 		gossip.Config{ID: "whisperer", Port: p, Advertise: p.Addr(), Keys: keys, Logger: slog.New(slog.DiscardHandler)},
 	)
@@ -235,7 +236,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 // Each step waits for absent members, and goes on when they are back.
 func TestRotationWaitsForAbsentMember(t *testing.T) {
 	t.Parallel()
-	for i, step := range []string{StepRoll, StepKeep} {
+	for i, step := range []string{rotation.StepRoll, rotation.StepKeep} {
 		t.Run(step, func(t *testing.T) {
 			t.Parallel()
 			h := newTestCluster(t)
@@ -248,7 +249,7 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 				leave, back = func() { h.cut([]*testNode{away}, rest) }, h.net.Heal
 			}
 			var once sync.Once
-			proposing := func(next Rotation) error {
+			proposing := func(next rotation.State) error {
 				if next.Step == step {
 					once.Do(leave)
 				}
@@ -261,14 +262,14 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 			waitStep(t, step, rest...)
 			for range 5 {
 				eventually(t, func() error {
-					s, err := ldr.cluster.SecretStatus(t.Context())
+					s, err := ldr.cluster.rotator.Status(t.Context())
 					if !slices.ContainsFunc(s.Nodes,
-						func(n SecretMember) bool { return n.Name == away.name && !n.Done && n.Fault != "" }) {
+						func(n rotation.Member) bool { return n.Name == away.name && !n.Done && n.Fault != "" }) {
 						return fmt.Errorf("status doesn't say which node it waits for: %+v, %v", s, err)
 					}
 					return nil
 				})
-				if r, _, err := ldr.cluster.stored(); err != nil || r.Step != step {
+				if r, _, err := ldr.cluster.rotator.State(); err != nil || r.Step != step {
 					t.Fatalf("it went on to %s without a member, %v", r.Step, err)
 				}
 			}
@@ -287,7 +288,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 	behind := nodes[0]
 	follows := func(secrets int) {
 		eventually(t, func() error {
-			if r := waitStep(t, StepKeep, behind); len(r.Secrets) != secrets {
+			if r := waitStep(t, rotation.StepKeep, behind); len(r.Secrets) != secrets {
 				return fmt.Errorf("it follows %+v", r)
 			}
 			return nil
@@ -324,19 +325,19 @@ func (h *testCluster) rotateWithout(away *testNode, nodes []*testNode) {
 	h.t.Helper()
 	fresh := transport.NewSecret()
 	for _, m := range nodes {
-		if err := m.cluster.accept(fresh); err != nil {
+		if err := m.cluster.rotator.Accept(fresh); err != nil {
 			h.t.Fatal(err)
 		}
 	}
 	away.kill()
-	next := Rotation{Step: StepRoll, Keep: time.Hour.Milliseconds(), Secrets: []WantedSecret{
+	next := rotation.State{Step: rotation.StepRoll, Keep: time.Hour.Milliseconds(), Secrets: []rotation.WantedSecret{
 		{Fingerprint: transport.Fingerprint(fresh)}, {Fingerprint: transport.Fingerprint(h.secrets[0])},
 	}}
 	rest := others(nodes, away)
 	if err := rest[0].cluster.records.PutRotation(h.t.Context(), next, 0); err != nil {
 		h.t.Fatal(err)
 	}
-	waitStep(h.t, StepRoll, rest...)
+	waitStep(h.t, rotation.StepRoll, rest...)
 }
 
 // A rotation goes on when the absent member is removed.
@@ -356,8 +357,8 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 	if err := rest[0].cluster.Remove(ctx, id, false); err != nil {
 		t.Fatal(err)
 	}
-	waitStep(t, StepKeep, rest...)
-	if err := rest[0].cluster.DropSecret(ctx); err != nil {
+	waitStep(t, rotation.StepKeep, rest...)
+	if err := rest[0].cluster.rotator.Drop(ctx); err != nil {
 		t.Fatal(err)
 	}
 	h.checkReplaced(rest, h.secrets[0])
@@ -366,7 +367,7 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 // A rotation survives the death of the leader in each step.
 func TestRotationSurvivesLeaderDeath(t *testing.T) {
 	t.Parallel()
-	for _, step := range []string{StepRoll, StepKeep, StepDone} {
+	for _, step := range []string{rotation.StepRoll, rotation.StepKeep, rotation.StepDone} {
 		t.Run(step, func(t *testing.T) {
 			t.Parallel()
 			h := newTestCluster(t)
@@ -374,7 +375,7 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 			by := others(nodes, leader(t, nodes))[0]
 			died := make(chan *testNode, 1)
 			var once sync.Once
-			proposed := func(next Rotation) {
+			proposed := func(next rotation.State) {
 				if next.Step != step {
 					return
 				}
@@ -405,7 +406,7 @@ func TestConcurrentRotations(t *testing.T) {
 	nodes := h.startWithShortGrace(3)
 	second := make(chan error, 1)
 	var once sync.Once
-	proposing := func(Rotation) error {
+	proposing := func(rotation.State) error {
 		once.Do(func() { go func() { second <- nodes[2].rotate(0) }() })
 		return nil
 	}
@@ -413,7 +414,7 @@ func TestConcurrentRotations(t *testing.T) {
 	if err := nodes[0].rotate(0); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-second; err != nil && !errors.Is(err, ErrRotating) && !errors.Is(err, ErrNotReady) {
+	if err := <-second; err != nil && !errors.Is(err, rotation.ErrRotating) && !errors.Is(err, rotation.ErrNotReady) {
 		t.Errorf("the second of two: %v", err)
 	}
 	h.checkReplaced(nodes, h.secrets[0])
@@ -426,16 +427,17 @@ func TestRotationThatNeverBegan(t *testing.T) {
 	h := newTestCluster(t)
 	nodes := h.startWithShortGrace(3)
 	by := leader(t, nodes)
-	crash := fmt.Errorf("%w: the power went", ErrNotReady)
-	proposing := func(Rotation) error { return crash }
+	crash := fmt.Errorf("%w: the power went", rotation.ErrNotReady)
+	proposing := func(rotation.State) error { return crash }
 	h.proposing.Store(&proposing)
-	if err := by.rotate(0); !errors.Is(err, ErrNotReady) { // another node may lead by now, and its errors come as text
+	// Another node may lead by now, and its errors come as text.
+	if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
 		t.Fatal(err)
 	}
 	h.proposing.Store(nil)
 	by.kill()
 	startAll(by)
-	unused := by.cluster.secrets()
+	unused := by.cluster.rotator.Secrets()
 	if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // one for each try, and a new leader tries again
 		t.Fatalf("the file has %v", unused.Fingerprints())
 	}
@@ -445,7 +447,7 @@ func TestRotationThatNeverBegan(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.checkReplaced(nodes, h.secrets[0])
-	if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.secrets()[0]) }) {
+	if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.rotator.Secrets()[0]) }) {
 		t.Error("a secret that may have leaked from a crash is used")
 	}
 }
@@ -458,12 +460,12 @@ func TestSingleNodeWithANewSecret(t *testing.T) {
 	if err := m.rotate(0); err != nil {
 		t.Fatal(err)
 	}
-	waitStep(t, StepDone, m)
+	waitStep(t, rotation.StepDone, m)
 	m.stop()
 	m.secrets = transport.Secrets{transport.NewSecret()}
 	startAll(m)
 	eventually(t, func() error { return m.rotate(0) })
-	waitStep(t, StepDone, m)
+	waitStep(t, rotation.StepDone, m)
 }
 
 // A rotation doesn't begin without a member, and changes nothing.
@@ -475,11 +477,11 @@ func TestRotationNeedsAllMembers(t *testing.T) {
 	rest := others(nodes, away)
 	away.kill()
 	err := rest[0].rotate(0)
-	if !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), away.name+": it doesn't answer") {
+	if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": it doesn't answer") {
 		t.Errorf("without %s: %v", away.name, err)
 	}
 	for _, m := range rest {
-		if r, _, err := m.cluster.stored(); err != nil || r.Step != "" || len(m.cluster.secrets()) != 1 {
+		if r, _, err := m.cluster.rotator.State(); err != nil || r.Step != "" || len(m.cluster.rotator.Secrets()) != 1 {
 			t.Errorf("%s: something was changed: %+v, %v", m.name, r, err)
 		}
 	}
@@ -497,10 +499,11 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 	nodes := h.startNodes(3)
 	h.waitConnected(nodes)
 	err := nodes[0].rotate(0)
-	if !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": its secret file") {
+	if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": its secret file") {
 		t.Fatalf("the rotation began: %v", err)
 	}
-	if _, at, _ := nodes[0].cluster.stored(); at != 0 || !bytes.Equal(nodes[0].cluster.secrets()[0], h.secrets[0]) {
+	rotator := nodes[0].cluster.rotator
+	if _, at, _ := rotator.State(); at != 0 || !bytes.Equal(rotator.Secrets()[0], h.secrets[0]) {
 		t.Error("the rotation began")
 	}
 }

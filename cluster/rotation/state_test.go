@@ -1,4 +1,4 @@
-package cluster
+package rotation
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func fingerprints(r Rotation) []string {
+func fingerprints(r State) []string {
 	var out []string
 	for _, s := range r.Secrets {
 		out = append(out, s.Fingerprint)
@@ -17,7 +17,7 @@ func fingerprints(r Rotation) []string {
 
 func TestRotationSteps(t *testing.T) {
 	now := time.UnixMilli(1_000_000)
-	r := Rotation{
+	r := State{
 		Step:    StepRoll,
 		Keep:    time.Hour.Milliseconds(),
 		Secrets: []WantedSecret{{"new", 0}, {"old", 0}, {"older", now.Add(time.Minute).UnixMilli()}},
@@ -63,14 +63,14 @@ func TestRotationSteps(t *testing.T) {
 		{[]string{"old"}, false},
 		{nil, false},
 	} {
-		if got := r.satisfiedBy(c.have); got != c.want {
+		if got := r.SatisfiedBy(c.have); got != c.want {
 			t.Errorf("with %v the rotation is fulfilled: %t", c.have, got)
 		}
 	}
 }
 
 func TestDroppedSecretsAreBounded(t *testing.T) {
-	r := Rotation{Step: StepKeep, Secrets: []WantedSecret{{"new", 0}, {"old", 1}}}
+	r := State{Step: StepKeep, Secrets: []WantedSecret{{"new", 0}, {"old", 1}}}
 	for i := range maxDropped {
 		r.Dropped = append(r.Dropped, fmt.Sprint(i))
 	}
