@@ -186,6 +186,7 @@ type BootNode struct {
 	Name, API, Cluster, Version string
 	Epoch                       uint64
 	Nonce                       string
+	Level                       int // see Level
 }
 
 // ForgetNode removes the record of a node that left the cluster.

@@ -12,6 +12,7 @@ type Node struct {
 	Name, API, Cluster, Version string
 	Epoch                       uint64
 	Nonce                       string
+	Level                       int
 	Away, Draining              bool
 }
 
@@ -31,7 +32,7 @@ func (b BootNode) apply(c *change) (Answer, error) {
 	}
 	c.putRecord(bucketNodes, []byte(b.ID), &Node{
 		ID: b.ID, Name: b.Name, API: b.API, Cluster: b.Cluster, Version: b.Version, Epoch: b.Epoch, Nonce: b.Nonce,
-		Draining: known.Draining,
+		Level: b.Level, Draining: known.Draining,
 	})
 	return Done{}, nil
 }

@@ -80,7 +80,7 @@ func Open(cfg Config) (*State, error) {
 // A hundred GiB cost nothing on a 64-bit system.
 const initialMmap = 100 << 30
 
-// formatVersion is the version of the file's layout and of the commands. A release that changes either increments it.
+// formatVersion is the version of the file's layout. A release that changes it increments it.
 const formatVersion = 1
 
 // openFile opens or makes a state file. It also returns the last applied index and the version of Access.

@@ -41,7 +41,7 @@ type records struct{ *parts }
 func (r records) Boot(ctx context.Context, rec cluster.Record) error {
 	_, err := r.log.Propose(ctx, fsm.BootNode{
 		ID: fsm.NodeID(rec.ID), Name: rec.Name, API: rec.API, Cluster: rec.Cluster, Version: rec.Version,
-		Epoch: rec.Epoch, Nonce: rec.Nonce,
+		Epoch: rec.Epoch, Nonce: rec.Nonce, Level: fsm.Level,
 	})
 	if _, used := errors.AsType[*fsm.EpochError](err); used || errors.Is(err, fsm.ErrStale) {
 		return cluster.ErrStaleDisk

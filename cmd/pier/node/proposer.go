@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +20,7 @@ import (
 // start, so that the state recognizes a repeated command and returns its first answer.
 type proposer struct {
 	cluster *cluster.Cluster
+	state   *fsm.State
 
 	mu   sync.Mutex
 	next uint64              // the highest number in use
@@ -30,6 +33,9 @@ type proposer struct {
 // limited time until all live nodes have applied it, because every node answers reads by digest from its own state.
 // After a push it doesn't wait: a node that doesn't find a layer or a manifest first waits for the latest state.
 func (p *proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+	if err := p.checkLevel(ctx, fsm.LevelOf(cmd)); err != nil {
+		return nil, err
+	}
 	var id fsm.CommandID
 	// BootNode has a nonce instead of a number: a restored disk would repeat the numbers of its earlier starts.
 	if _, boot := cmd.(fsm.BootNode); !boot {
@@ -66,6 +72,28 @@ func (p *proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, er
 		_ = p.cluster.WaitAppliedEverywhere(ctx, at)
 	}
 	return answer, nil
+}
+
+// checkLevel returns an error unless all members can apply commands of a level. A member stops at a command that it
+// doesn't know. A member that hasn't recorded its start yet may run any version.
+func (p *proposer) checkLevel(ctx context.Context, level int) error {
+	if level == 1 {
+		return nil
+	}
+	if err := p.cluster.ReadIndex(ctx); err != nil { // a node may have joined a moment ago
+		return cantWrite(err)
+	}
+	nodes, err := p.state.Nodes()
+	if err != nil {
+		return err
+	}
+	for _, m := range p.cluster.Members() {
+		if !slices.ContainsFunc(nodes, func(n fsm.Node) bool { return n.ID == fsm.NodeID(m.ID) && n.Level >= level }) {
+			const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
+			return &apierr.UnavailableError{Reason: fmt.Sprintf(text, cmp.Or(m.Name, string(m.ID)))}
+		}
+	}
+	return nil
 }
 
 // Current waits until the local state has everything that was acknowledged before the call.

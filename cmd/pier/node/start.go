@@ -29,7 +29,7 @@ func (p *parts) open(n *Node) error {
 	if err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
-	p.log = &proposer{cluster: p.cluster, open: make(map[uint64]struct{})}
+	p.log = &proposer{cluster: p.cluster, state: p.state, open: make(map[uint64]struct{})}
 	source, err := openBlobSource(p.cfg)
 	if err != nil {
 		return fmt.Errorf("open the blob source: %w", err)
