@@ -101,14 +101,10 @@ func (p *proposer) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64,
 	return body[8:], binary.BigEndian.Uint64(body), nil
 }
 
-// applyHere applies a command on the leader. While the state waits for disk space, Raft's queue to it must not fill up:
-// Raft couldn't transfer the leadership then.
+// applyHere applies a command on the leader.
 func (p *proposer) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	if p.state.WaitsForSpace() {
-		return nil, 0, fmt.Errorf("%w with disk space", errNotLeader)
-	}
-	future := p.raft.Apply(cmd, proposeTimeout)
-	if err := p.raft.Await(ctx, future); err != nil {
+	future, err := p.raft.Append(ctx, cmd, proposeTimeout)
+	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", errNotLeader, err)
 	}
 	answer, ok := future.Response().([]byte)

@@ -130,7 +130,7 @@ func Recover(dir string, state DetachedState) (err error) {
 		return err
 	}
 	// Terms never decrease along a log, so the new log continues from the state's last term.
-	if err := errors.Join(log.SetUint64([]byte("CurrentTerm"), term), log.Close()); err != nil { // hashicorp/raft's key
+	if err := errors.Join(log.SetTerm(term), log.Close()); err != nil {
 		return fmt.Errorf("begin a new raft log: %w", err)
 	}
 	// The caller may still have to rename the state. If the node starts without its state, JoinOnly keeps it from

@@ -279,7 +279,11 @@ func (s *Store) SetUint64(k []byte, v uint64) error {
 	return s.write("write the raft term", true, func() error { return s.BoltStore.SetUint64(k, v) })
 }
 
-// IsMonotonic makes Raft delete the whole log when it installs a snapshot, so that the log has no gaps.
+// SetTerm writes the term with which Raft starts. The library has no call for that, so SetTerm uses its private key.
+func (s *Store) SetTerm(term uint64) error { return s.SetUint64([]byte("CurrentTerm"), term) }
+
+// IsMonotonic makes Raft delete the whole log when it installs a snapshot, so that the log has no gaps. A follower
+// that kept a conflicting entry would get snapshots for ever (hashicorp/raft issue 697).
 func (s *Store) IsMonotonic() bool { return true }
 
 func checksum(l *raft.Log) []byte {
@@ -301,7 +305,7 @@ func (s *Store) read(index uint64, l *raft.Log) error {
 }
 
 // GetLog reads an entry. If the entry at the snapshot's index is gone, GetLog returns a no-op of the snapshot's term: a
-// leader that doesn't know that term would send snapshots for ever (hashicorp/raft issue 697).
+// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.8.0, setPreviousLog).
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
 	err := s.read(index, l)
 	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) && s.cfg.Fatal != nil {

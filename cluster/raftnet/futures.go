@@ -2,8 +2,10 @@ package raftnet
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -51,6 +53,16 @@ func (t *Tasks) Close() <-chan struct{} {
 		close(ended)
 	}()
 	return ended
+}
+
+// Append calls Apply and waits for its future. It refuses while the state waits for disk space: Raft can't transfer the
+// leadership when its queue to the state is full.
+func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (raft.ApplyFuture, error) {
+	if r.cfg.State.WaitsForSpace() {
+		return nil, errors.New("the state waits for disk space")
+	}
+	future := r.Apply(cmd, timeout)
+	return future, r.Await(ctx, future)
 }
 
 // Await waits for a future or for ctx. A future may hang when the leader changes (hashicorp/raft issue 498), until Raft

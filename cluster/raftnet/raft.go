@@ -182,7 +182,7 @@ func (r *Raft) raftConfig(id NodeID) *raft.Config {
 // configuration, which Raft would refuse for ever (hashicorp/raft v1.8.0, BootstrapCluster).
 func (r *Raft) Bootstrap(servers []raft.Server) error {
 	if r.LastIndex() == 0 && r.CurrentTerm() == 1 {
-		if err := r.Log.SetUint64([]byte("CurrentTerm"), 0); err != nil {
+		if err := r.Log.SetTerm(0); err != nil {
 			return err
 		}
 	}
