@@ -212,7 +212,7 @@ func (t *Transport) ElectNow() {
 
 // SetHeartbeatHandler counts each heartbeat as a task until it is answered, so that the log stays open until then.
 // Raft's shutdown doesn't wait for heartbeats, and its handler panics if it must write a newer term to a closed log
-// (hashicorp/raft v1.8.0, processHeartbeat; until Shutdown waits for it).
+// (hashicorp/raft v1.8.0, processHeartbeat; issue 717).
 func (t *Transport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		if !t.tasks.Enter() {
