@@ -151,3 +151,62 @@ func TestHeartbeatsOfTheLeader(t *testing.T) {
 	wait(next, 2*h.raftTimeout)
 	wait(old, h.raftTimeout)
 }
+
+// blockedTransfer is a cluster of three after a transfer of leadership has timed out. The target answers calls, but
+// can't write its log, so Raft's replication to it was blocked during all tries.
+type blockedTransfer struct {
+	leader, target, third *testNode
+	releaseLog            func()
+}
+
+func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
+	t.Helper()
+	nodes := newTestCluster(t).startNodes(3)
+	eventually(t, func() error { // on a busy machine, an election may end the transfer
+		b.leader = leader(t, nodes)
+		rest := others(nodes, b.leader)
+		b.target, b.third = rest[0], rest[1]
+		c, id := b.leader.cluster, b.target.cluster.ID()
+		term := c.raft.CurrentTerm()
+		b.releaseLog = hangLog(t, b.target.cluster)
+		t.Cleanup(b.releaseLog)
+		b.leader.mustPut("a", "1")
+		c.port.Drop(id) // ends the pipeline: the next append is repeated until it succeeds
+		err := c.Transfer(t.Context(), id)
+		if errors.As(err, new(*UnavailableError)) && c.raft.CurrentTerm() == term {
+			return nil
+		}
+		b.releaseLog()
+		return fmt.Errorf("the transfer didn't time out: %v", err)
+	})
+	return b
+}
+
+// After a transfer to a node that takes no entries, the leader accepts changes without that node.
+func TestChangeAfterBlockedTransfer(t *testing.T) {
+	t.Parallel()
+	b := newBlockedTransfer(t)
+	b.leader.mustPut("a", "2")
+}
+
+// A leader that steps down after a blocked transfer accepts changes when it leads again.
+func TestLeadAgainAfterBlockedTransfer(t *testing.T) {
+	t.Parallel()
+	b := newBlockedTransfer(t)
+	elect := func(m *testNode) {
+		eventually(t, func() error {
+			if m.cluster.raft.Leading() {
+				return nil
+			}
+			if _, known := m.cluster.raft.Leader(); known {
+				m.cluster.raft.Transport.ElectNow()
+			}
+			return fmt.Errorf("%s doesn't lead", m.name)
+		})
+	}
+	elect(b.third)
+	b.releaseLog()
+	b.third.mustPut("a", "2")
+	elect(b.leader)
+	b.leader.mustPut("a", "3")
+}

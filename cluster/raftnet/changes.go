@@ -3,6 +3,8 @@ package raftnet
 import (
 	"context"
 	"errors"
+	"reflect"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,8 +18,8 @@ const (
 	transferPause = 20 * time.Millisecond
 )
 
-// Change runs one membership change or transfer at a time (hashicorp/raft issue 696), for at most ChangeTimeout. The
-// next one starts when Raft has finished this one, or when another node leads.
+// Change runs one membership change or transfer at a time, for at most ChangeTimeout. The next one starts when Raft
+// has finished this one, or when another node leads.
 func (r *Raft) Change(ctx context.Context, begin func() raft.Future) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
@@ -57,8 +59,7 @@ func (r *Raft) HoldChanges(ctx context.Context) (release func(), err error) {
 }
 
 // Transfer hands leadership to a voter, or to the one with the newest log when to is nil. Before each try, check has to
-// say that this voter runs and has nearly all entries: Raft waits for it without end otherwise, and this leader refuses
-// all changes (hashicorp/raft v1.8.0, leadershipTransfer).
+// say that this voter runs and has nearly all entries: the leader refuses all changes until a try ends or times out.
 func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error) error {
 	defer r.written.hurry()()
 	var err error
@@ -69,6 +70,7 @@ func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error
 			}
 		}
 		err = r.Change(ctx, func() raft.Future {
+			r.triggers.drain()
 			if to == nil {
 				return r.LeadershipTransfer()
 			}
@@ -84,4 +86,31 @@ func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error
 		}
 	}
 	return err
+}
+
+// transferTriggers has the channels through which a transfer asks Raft's replication to send the newest entries. Each
+// has room for one request. A transfer that times out leaves its request there if the replication is blocked. The next
+// transfer would wait for room without a timeout, and this node would refuse all changes meanwhile. If the node stepped
+// down, it would refuse them in every later term (hashicorp/raft v1.8.0, leadershipTransfer; issue 696).
+type transferTriggers struct {
+	channels sync.Map // from raft.ServerID to reflect.Value
+}
+
+// observe records the channel of a replication that has just started. The library doesn't export it. observe must run
+// in Raft's own goroutine, since no lock guards the leader's state.
+func (t *transferTriggers) observe(r *raft.Raft, o raft.PeerObservation) {
+	if o.Removed {
+		t.channels.Delete(o.Peer.ID)
+		return
+	}
+	replications := reflect.ValueOf(r).Elem().FieldByName("leaderState").FieldByName("replState")
+	field := replications.MapIndex(reflect.ValueOf(o.Peer.ID)).Elem().FieldByName("triggerDeferErrorCh")
+	t.channels.Store(o.Peer.ID, reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem())
+}
+
+// drain discards the requests of earlier transfers. No transfer may be in progress.
+func (t *transferTriggers) drain() {
+	for _, channel := range t.channels.Range {
+		channel.(reflect.Value).TryRecv()
+	}
 }

@@ -7,7 +7,8 @@
 //   - futures.go: a future may hang when the leader changes. Until issue 498 is fixed.
 //   - futures.go: futures that are queued at a shutdown are never answered. Until issue 498 is fixed.
 //   - futures.go, transport.go: Raft stops when its queue to the state is full. Until it goes on without the state.
-//   - changes.go: a transfer hangs if the replication to its target stops. Until issue 696 is fixed.
+//   - changes.go: after a transfer has timed out, the next one may hang, and the node then refuses all changes as
+//     leader. Until issue 696 is fixed.
 //   - transport.go: a heartbeat may be handled after a shutdown. Until issue 717 is fixed.
 //   - transport.go: a follower may commit entries of an earlier leader. Until it commits only up to the last new entry.
 //   - transport.go: after failures a peer gets no entries for up to ten seconds. Until that limit can be set, as pull

@@ -84,6 +84,7 @@ type Raft struct {
 	ended    chan struct{} // closed when Raft has ended: it answers no more futures
 	hung     atomic.Bool   // the disk under the log hangs, and Raft with it
 	changing chan struct{} // holds a token during a membership change or transfer
+	triggers transferTriggers
 
 	replacing   sync.Mutex   // see replaceEnded
 	leaderLost  atomic.Int64 // when, in nanoseconds since 1970
@@ -220,6 +221,9 @@ func (r *Raft) Start(id NodeID, port *transport.Port) error {
 				r.leaderLost.Store(time.Now().UnixNano())
 			}
 			r.LeaderChange.Notify()
+		}
+		if peer, ok := o.Data.(raft.PeerObservation); ok {
+			r.triggers.observe(o.Raft, peer)
 		}
 		return false
 	}))
