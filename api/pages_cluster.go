@@ -25,7 +25,7 @@ func (p *pages) nodes(r *http.Request, s *access.Session) (html.Body, error) {
 		return out, nil
 	}
 	out.Checked = true
-	found, err := p.admin.Findings(r.Context(), s, client.None{})
+	found, err := p.admin.Doctor.Findings(r.Context(), s, client.None{})
 	for _, f := range found {
 		if f.Level == client.LevelOK {
 			out.Passed++

@@ -95,7 +95,7 @@ func (p *pages) find(
 	ctx context.Context, s *access.Session, text string, n int, sum *html.Repositories,
 ) (found []client.Repository, err error) {
 	for in := (client.ListRequest{}); ; {
-		page, err := p.admin.Repositories(ctx, s, in)
+		page, err := p.admin.Repositories.List(ctx, s, in)
 		if err != nil {
 			return nil, err
 		}
@@ -165,7 +165,7 @@ func isSignature(t fsm.TagInfo) bool { return signatureTag.MatchString(string(t.
 func (p *pages) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag {
 	out := html.Tag{
 		Repository: string(repo), Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
-		Platforms: p.admin.Platforms(ctx, repo, t.Move),
+		Platforms: p.admin.Repositories.Platforms(ctx, repo, t.Move),
 	}
 	if out.Kind = html.KindImage; len(out.Platforms) == 0 {
 		out.Kind = p.manifest(repo, t.Digest, maxListed).kind()

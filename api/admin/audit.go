@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"net/url"
 	"sync"
 	"time"
@@ -20,9 +21,35 @@ const (
 	unreachableWait = time.Second
 )
 
-// getAudit returns the lines of all nodes that answer.
-func (a *Admin) getAudit(ctx context.Context, s *access.Session, in client.AuditRequest) (client.AuditPage, error) {
-	own, err := a.options.Audit.Read(in)
+// auditLog reads the audit logs of all nodes.
+type auditLog struct {
+	node  access.Node
+	state *fsm.State
+	own   *audit.Log
+}
+
+func (l auditLog) routes() []route {
+	return []route{
+		answer(client.ReadAudit, l.readAll),
+		answerPeer("/audit", l.readOwn),
+	}
+}
+
+func (l auditLog) readOwn(r *http.Request) (page client.AuditPage, err error) {
+	data, err := read(r)
+	if err != nil {
+		return page, err
+	}
+	var in client.AuditRequest
+	if err := decode(data, &in); err != nil {
+		return page, err
+	}
+	return l.own.Read(in)
+}
+
+// readAll returns the lines of all nodes that answer.
+func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.AuditRequest) (client.AuditPage, error) {
+	own, err := l.own.Read(in)
 	if err != nil {
 		return own, err
 	}
@@ -30,19 +57,19 @@ func (a *Admin) getAudit(ctx context.Context, s *access.Session, in client.Audit
 	if err != nil {
 		return own, err
 	}
-	nodes, err := a.state.Nodes()
+	nodes, err := l.state.Nodes()
 	if err != nil {
 		return own, err
 	}
 	pages := make([]client.AuditPage, len(nodes), len(nodes)+1)
 	var all sync.WaitGroup
 	for i, n := range nodes {
-		if n.ID == a.node.ID {
+		if n.ID == l.node.ID {
 			continue
 		}
 		all.Go(func() {
-			if err := a.askAudit(ctx, n.ID, query, &pages[i]); err != nil {
-				a.node.Logger.Warn("can't read a node's audit log", "peer", n.ID, "request", s.Request.ID, "err", err)
+			if err := l.readPeer(ctx, n.ID, query, &pages[i]); err != nil {
+				l.node.Logger.Warn("can't read a node's audit log", "peer", n.ID, "request", s.Request.ID, "err", err)
 				pages[i] = client.AuditPage{Unreachable: []string{cmp.Or(n.Name, string(n.ID))}}
 			}
 		})
@@ -51,12 +78,12 @@ func (a *Admin) getAudit(ctx context.Context, s *access.Session, in client.Audit
 	return audit.Merge(in, append(pages, own))
 }
 
-func (a *Admin) askAudit(ctx context.Context, id fsm.NodeID, query url.Values, page *client.AuditPage) error {
+func (l auditLog) readPeer(ctx context.Context, id fsm.NodeID, query url.Values, page *client.AuditPage) error {
 	wait := peerWait
-	if !a.node.Alive(id) {
+	if !l.node.Alive(id) {
 		wait = unreachableWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	return a.askPeer(ctx, id, "/audit?"+query.Encode(), page)
+	return askPeer(ctx, l.node, id, "/audit?"+query.Encode(), page)
 }

@@ -15,37 +15,48 @@ import (
 	"pier/fsm"
 )
 
+// backup sends the state and the blobs to `pier backup`.
+type backup struct {
+	state    *fsm.State
+	openBlob func(context.Context, fsm.Blob) (io.ReadCloser, error)
+}
+
+func (b backup) routes() []route {
+	return []route{
+		answer(client.HoldImages, holdImages),
+		download(client.PathState, b.getState),
+		download(client.PathBlobs+"{digest}", b.getBlob),
+	}
+}
+
 func holdImages(ctx context.Context, s *access.Session, in client.HoldRequest) (client.None, error) {
 	_, err := s.Propose(ctx, fsm.Hold{Hours: in.Hours, Backup: in.Backup})
 	return client.None{}, err
 }
 
-// routeBackup adds the calls whose answers are not JSON.
-func (a *Admin) routeBackup(r chi.Router) {
-	for path, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
-		client.PathState: a.getState, client.PathBlobs + "{digest}": a.getBlob,
-	} {
-		r.Method(http.MethodGet, path, request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-			x := request.Of(w)
-			x.Object.Action = client.Prefix + path
-			p := access.Permission{Need: access.Admin}
-			s, err := a.access.Authorize(x, r, p)
-			if err == nil {
-				err = s.Wait(r.Context(), access.Latest)
-			}
-			if err == nil {
-				w.Header().Set("Content-Type", "application/octet-stream")
-				w.Header().Set("X-Content-Type-Options", "nosniff") // a blob may be a page that calls this API
-				err = serve(w, r)
-			}
-			return a.access.Challenge(r, err, p)
-		}))
+// download returns the route of a call that answers an administrator with a file instead of JSON.
+func download(path string, send func(http.ResponseWriter, *http.Request) error) route {
+	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
+		x := request.Of(w)
+		x.Object.Action = client.Prefix + path
+		p := access.Permission{Need: access.Admin}
+		s, err := a.access.Authorize(x, r, p)
+		if err == nil {
+			err = s.Wait(r.Context(), access.Latest)
+		}
+		if err == nil {
+			w.Header().Set("Content-Type", "application/octet-stream")
+			w.Header().Set("X-Content-Type-Options", "nosniff") // a blob may be a page that calls this API
+			err = send(w, r)
+		}
+		return a.access.Challenge(r, err, p)
 	}
+	return route{method: http.MethodGet, path: path, serve: serve}
 }
 
 // getState sends a copy of the state, which is a snapshot as a follower gets it: a checksum, then the file.
-func (a *Admin) getState(w http.ResponseWriter, _ *http.Request) error {
-	_, from, err := a.state.Snapshots().Open("state")
+func (b backup) getState(w http.ResponseWriter, _ *http.Request) error {
+	_, from, err := b.state.Snapshots().Open("state")
 	if err != nil {
 		return err
 	}
@@ -60,16 +71,16 @@ func (a *Admin) getState(w http.ResponseWriter, _ *http.Request) error {
 	return err
 }
 
-func (a *Admin) getBlob(w http.ResponseWriter, r *http.Request) error {
+func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 	d, err := fsm.ParseDigest(chi.URLParam(r, "digest"))
 	if err != nil {
 		return err
 	}
-	b, err := a.state.BlobByDigest(d)
+	blob, err := b.state.BlobByDigest(d)
 	if err != nil {
 		return err
 	}
-	from, err := a.options.OpenBlob(r.Context(), b)
+	from, err := b.openBlob(r.Context(), blob)
 	if err != nil {
 		return err
 	}

@@ -3,13 +3,17 @@ package admin
 import (
 	"context"
 
+	"pier/api/auth"
 	"pier/api/client"
 )
 
-func (a *Admin) getCA(context.Context) (client.CA, error) {
-	ca, err := a.options.CA()
-	if err != nil {
-		return client.CA{}, err
+func caRoutes(load func() (*auth.CA, error)) []route {
+	getCA := func(context.Context) (client.CA, error) {
+		ca, err := load()
+		if err != nil {
+			return client.CA{}, err
+		}
+		return client.CA{PEM: string(ca.PEM()), Fingerprint: ca.Fingerprint()}, nil
 	}
-	return client.CA{PEM: string(ca.PEM()), Fingerprint: ca.Fingerprint()}, nil
+	return []route{answer(client.GetCA, get(getCA))}
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 
-	"pier/api/access"
 	"pier/api/client"
 )
 
@@ -22,17 +21,18 @@ type Cluster interface {
 	RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error)
 }
 
-// do, run and get turn functions that need no session into handlers.
-func do[In, Out any](f func(context.Context, In) (Out, error)) handler[In, Out] {
-	return func(ctx context.Context, _ *access.Session, in In) (Out, error) { return f(ctx, in) }
-}
-
-func run[In any](f func(context.Context, In) error) handler[In, client.None] {
-	return func(ctx context.Context, _ *access.Session, in In) (client.None, error) {
-		return client.None{}, f(ctx, in)
+func clusterRoutes(c Cluster) []route {
+	return []route{
+		answer(client.GetStatus, get(c.Status)),
+		answer(client.CreateInvite, do(c.Invite)),
+		answer(client.JoinCluster, do(c.Join)),
+		answer(client.LeaveCluster, run(func(ctx context.Context, _ client.None) error { return c.Leave(ctx) })),
+		answer(client.RemoveNode, run(c.Remove)),
+		answer(client.DrainNode, run(c.Drain)),
+		answer(client.TransferLeadership, run(c.Transfer)),
+		answer(client.GetSecretStatus, get(c.SecretStatus)),
+		answer(client.RotateSecret, do(c.RotateSecret)),
+		answer(client.DropSecret, get(c.DropSecret)),
+		answer(client.RenewCertificates, do(c.RenewCertificates)),
 	}
-}
-
-func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
-	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) { return f(ctx) }
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -12,10 +13,30 @@ import (
 	"pier/fsm"
 )
 
-func (a *Admin) getCollection(
+// collection reports on garbage collection, and runs it on request.
+type collection struct {
+	node        access.Node
+	state       *fsm.State
+	changes     *changeQueue
+	removeFiles func(context.Context) (int64, error)
+}
+
+func (c collection) routes() []route {
+	return []route{
+		answer(client.GetCollection, latest(c.getCollection)),
+		answer(client.Collect, c.collect),
+		answer(client.Why, latest(c.why)),
+		answerPeer("/collect", func(r *http.Request) (client.None, error) {
+			_, err := c.removeFiles(r.Context())
+			return client.None{}, err
+		}),
+	}
+}
+
+func (c collection) getCollection(
 	ctx context.Context, s *access.Session, _ client.None,
 ) (out client.Collection, err error) {
-	done, err := a.state.Collection()
+	done, err := c.state.Collection()
 	if err != nil {
 		return out, err
 	}
@@ -37,7 +58,7 @@ func (a *Admin) getCollection(
 		}
 	}
 	err = s.EachRepository(ctx, "", "", func(name fsm.Repo) (bool, error) {
-		days, err := a.state.Reclaimable(name)
+		days, err := c.state.Reclaimable(name)
 		for _, day := range days {
 			add(name, day.When, day.Bytes)
 		}
@@ -45,7 +66,7 @@ func (a *Admin) getCollection(
 	})
 	for after, more := "", true; more && err == nil; more = after != "" {
 		var deleted []fsm.Deleted
-		deleted, after, err = a.state.DeletedRepositories(after, pageSize, s.MayPull)
+		deleted, after, err = c.state.DeletedRepositories(after, pageSize, s.MayPull)
 		for _, d := range deleted {
 			add(d.Repo, d.Until, d.ImageSize)
 		}
@@ -60,12 +81,14 @@ const maxRounds = 10
 
 // collect sweeps until a sweep removes nothing, since a layer can only be removed after the manifests that reference
 // it. Then all nodes remove the files.
-func (a *Admin) collect(ctx context.Context, s *access.Session, in client.CollectRequest) (client.Collected, error) {
+func (c collection) collect(
+	ctx context.Context, s *access.Session, in client.CollectRequest,
+) (client.Collected, error) {
 	var out client.Collected
 	for round, removed := 0, -1; removed != 0 && round < maxRounds; round++ {
 		removed = 0
-		for sweep := (fsm.Sweep{Before: a.state.AppliedIndex() + 1, Repo: fsm.Repo(in.Repository), Trash: in.Trash}); ; {
-			answer, err := a.propose(ctx, s, sweep)
+		for sweep := (fsm.Sweep{Before: c.state.AppliedIndex() + 1, Repo: fsm.Repo(in.Repository), Trash: in.Trash}); ; {
+			answer, err := c.changes.propose(ctx, s, sweep)
 			if errors.Is(err, fsm.ErrNameUnknown) && out.Removed+removed > 0 {
 				break // an earlier sweep emptied and removed the repository
 			}
@@ -84,7 +107,7 @@ func (a *Admin) collect(ctx context.Context, s *access.Session, in client.Collec
 	if !s.MayPullAll() {
 		out.Freed = 0 // the number would reveal which blobs hidden repositories have too
 	}
-	nodes, err := a.state.Nodes()
+	nodes, err := c.state.Nodes()
 	if err != nil {
 		return out, err
 	}
@@ -93,15 +116,15 @@ func (a *Admin) collect(ctx context.Context, s *access.Session, in client.Collec
 	for _, n := range nodes {
 		all.Go(func() {
 			var err error
-			if n.ID == a.node.ID {
-				_, err = a.options.Collect(ctx)
+			if n.ID == c.node.ID {
+				_, err = c.removeFiles(ctx)
 			} else {
-				err = a.askPeer(ctx, n.ID, "/collect", &client.None{})
+				err = askPeer(ctx, c.node, n.ID, "/collect", &client.None{})
 			}
 			if err == nil {
 				return
 			}
-			a.node.Logger.Warn("a node can't remove the files of deleted images now", "peer", n.ID, "err", err)
+			c.node.Logger.Warn("a node can't remove the files of deleted images now", "peer", n.ID, "err", err)
 			mu.Lock()
 			defer mu.Unlock()
 			out.Waiting = append(out.Waiting, n.Name)
@@ -112,14 +135,14 @@ func (a *Admin) collect(ctx context.Context, s *access.Session, in client.Collec
 	return out, nil
 }
 
-func (a *Admin) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
+func (c collection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
 	d, err := fsm.ParseDigest(in.Digest)
 	if err != nil {
 		return nil, err
 	}
 	out := []client.Reason{}
 	err = s.EachRepository(ctx, "", "", func(name fsm.Repo) (bool, error) {
-		reasons, err := a.state.WhyIn(name, d)
+		reasons, err := c.state.WhyIn(name, d)
 		for _, r := range reasons {
 			to := client.Reason{Repository: string(r.Repo), Until: r.Until}
 			for _, m := range r.Path {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -23,56 +24,72 @@ const (
 	clockProblem = 25 * time.Second
 )
 
+// Doctor runs the checks of `pier doctor`.
+type Doctor struct {
+	node      access.Node
+	state     *fsm.State
+	access    *access.Control
+	cluster   Cluster
+	checkSelf func(context.Context) []client.Finding
+}
+
+func (d Doctor) routes() []route {
+	return []route{
+		answer(client.Diagnose, d.Findings),
+		answerPeer("/doctor", func(r *http.Request) (diagnosis, error) { return d.diagnose(r.Context()), nil }),
+	}
+}
+
 // diagnosis is a node's answer to a peer that asks for its findings.
 type diagnosis struct {
 	Now      time.Time        `json:"now"`
 	Findings []client.Finding `json:"findings"`
 }
 
-func (a *Admin) diagnose(ctx context.Context) diagnosis {
-	remote := a.access.Diagnose(ctx)
+func (d Doctor) diagnose(ctx context.Context) diagnosis {
+	remote := d.access.Diagnose(ctx)
 	slices.SortFunc(remote, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
-	findings := append(a.options.Doctor(ctx), remote...)
-	return diagnosis{Now: a.access.Now(), Findings: findings}
+	findings := append(d.checkSelf(ctx), remote...)
+	return diagnosis{Now: d.access.Now(), Findings: findings}
 }
 
 // Findings returns the findings of all nodes, and those that need a comparison of nodes.
-func (a *Admin) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
+func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorWait)
 	defer cancel()
-	nodes, err := a.state.Nodes()
+	nodes, err := d.state.Nodes()
 	if err != nil {
 		return nil, err
 	}
 	found := make([][]client.Finding, len(nodes)+3)
 	own := found[len(nodes):]
 	var all sync.WaitGroup
-	all.Go(func() { own[0] = a.diagnose(ctx).Findings })
+	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
 	all.Go(func() { own[1] = []client.Finding{checkQuorum(ctx, s), checkVersions(nodes)} })
-	all.Go(func() { own[2] = append(a.checkRotation(ctx, s), a.checkSilentMembers(ctx, s, nodes)...) })
+	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), d.checkSilentMembers(ctx, s, nodes)...) })
 	for i, n := range nodes {
-		if n.ID != a.node.ID {
-			all.Go(func() { found[i] = a.checkPeer(ctx, s, n) })
+		if n.ID != d.node.ID {
+			all.Go(func() { found[i] = d.checkPeer(ctx, s, n) })
 		}
 	}
 	all.Wait()
-	out := findingsOf(a.node.Name, slices.Concat(found...))
+	out := findingsOf(d.node.Name, slices.Concat(found...))
 	slices.SortStableFunc(out, func(x, y client.Finding) int { return cmp.Compare(x.Node, y.Node) })
 	return out, nil
 }
 
 // checkPeer gets the findings of another node and compares its clock.
-func (a *Admin) checkPeer(ctx context.Context, s *access.Session, n fsm.Node) []client.Finding {
-	asked := a.access.Now()
-	var d diagnosis
-	if err := a.askPeer(ctx, n.ID, "/doctor", &d); err != nil {
-		a.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", s.Request.ID, "err", err)
-		d.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+a.node.Name,
+func (d Doctor) checkPeer(ctx context.Context, s *access.Session, n fsm.Node) []client.Finding {
+	asked := d.access.Now()
+	var peer diagnosis
+	if err := askPeer(ctx, d.node, n.ID, "/doctor", &peer); err != nil {
+		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", s.Request.ID, "err", err)
+		peer.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+d.node.Name,
 			"check that it runs and that the cluster port is open; `pier cluster remove` removes a lost node")}
 	} else {
-		d.Findings = append(d.Findings, compareClocks(a.node.Name, d.Now, asked, a.access.Now()))
+		peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, asked, d.access.Now()))
 	}
-	return findingsOf(n.Name, d.Findings)
+	return findingsOf(n.Name, peer.Findings)
 }
 
 // findingsOf sets the node of findings that have none.
@@ -123,10 +140,10 @@ func checkVersions(nodes []fsm.Node) client.Finding {
 }
 
 // checkRotation returns nothing if the rotation's state is unknown: then checkQuorum reports the cause.
-func (a *Admin) checkRotation(ctx context.Context, s *access.Session) []client.Finding {
-	status, err := a.cluster.SecretStatus(ctx)
+func (d Doctor) checkRotation(ctx context.Context, s *access.Session) []client.Finding {
+	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {
-		a.node.Logger.Warn("can't get the state of the secret's rotation", "request", s.Request.ID, "err", err)
+		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", s.Request.ID, "err", err)
 		return nil
 	}
 	return []client.Finding{rotationFinding(status)}
@@ -142,10 +159,10 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 }
 
 // checkSilentMembers finds members that have not started since they joined. The state doesn't have them yet.
-func (a *Admin) checkSilentMembers(ctx context.Context, s *access.Session, nodes []fsm.Node) []client.Finding {
-	status, err := a.cluster.Status(ctx)
+func (d Doctor) checkSilentMembers(ctx context.Context, s *access.Session, nodes []fsm.Node) []client.Finding {
+	status, err := d.cluster.Status(ctx)
 	if err != nil {
-		a.node.Logger.Warn("can't get the members of the cluster", "request", s.Request.ID, "err", err)
+		d.node.Logger.Warn("can't get the members of the cluster", "request", s.Request.ID, "err", err)
 		return nil
 	}
 	var out []client.Finding

@@ -13,13 +13,30 @@ import (
 	"pier/fsm"
 )
 
-func (a *Admin) listAccess(context.Context, *access.Session, client.None) (client.Access, error) {
+// grants lists, changes and explains permissions, and turns access control on and off.
+type grants struct {
+	state  *fsm.State
+	access *access.Control
+}
+
+func (gs grants) routes() []route {
+	return []route{
+		answer(client.ListAccess, latest(gs.listAccess)),
+		answer(client.AddGrant, gs.addGrant),
+		answer(client.RevokeGrant, revokeGrant),
+		answer(client.ExplainAccess, gs.explainAccess),
+		answer(client.DisableAccess, disableAccess),
+		answer(client.EnableAccess, gs.enableAccess),
+	}
+}
+
+func (gs grants) listAccess(context.Context, *access.Session, client.None) (client.Access, error) {
 	out := client.Access{Principals: []client.Principal{}, Grants: []client.Grant{}}
-	all, err := a.state.Access()
+	all, err := gs.state.Access()
 	if err != nil {
 		return out, err
 	}
-	out.On = a.access.IsClosed(all)
+	out.On = gs.access.IsClosed(all)
 	for _, p := range all.Principals {
 		to := client.Principal{
 			Name: p.Name, Kind: string(auth.KindUser), Groups: append([]string{}, p.Groups...), Disabled: p.Disabled,
@@ -47,14 +64,14 @@ func parseGrant(g client.Grant) (fsm.Grant, error) {
 	return fsm.Grant(g), err
 }
 
-func (a *Admin) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
+func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
 	g, err := parseGrant(in)
 	if err != nil {
 		return client.None{}, invalid(err)
 	}
 	_, err = s.Propose(ctx, fsm.PutGrant{Grant: g})
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
-		err = a.errNoPrincipal(g.Subject)
+		err = errNoPrincipal(gs.state, g.Subject)
 	}
 	return client.None{}, err
 }
@@ -64,7 +81,7 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 	return client.None{}, err
 }
 
-func (a *Admin) explainAccess(
+func (gs grants) explainAccess(
 	ctx context.Context, _ *access.Session, in client.ExplainRequest,
 ) (out client.Explanation, err error) {
 	right, err := auth.ParseRight(in.Right)
@@ -75,7 +92,7 @@ func (a *Admin) explainAccess(
 	if err != nil {
 		return out, err
 	}
-	now, err := a.access.Snapshot()
+	now, err := gs.access.Snapshot()
 	if err != nil {
 		return out, err
 	}
@@ -84,10 +101,10 @@ func (a *Admin) explainAccess(
 		c = auth.Caller{Kind: auth.KindUser, Groups: []string{group}}
 	} else if in.Subject != auth.Anonymous {
 		var ok bool
-		if c, ok, err = a.access.Lookup(ctx, now, in.Subject); err != nil {
+		if c, ok, err = gs.access.Lookup(ctx, now, in.Subject); err != nil {
 			return out, err
 		} else if !ok {
-			return client.Explanation{Reason: whyInactive(now.Policy, in.Subject, a.access.Now())}, nil
+			return client.Explanation{Reason: whyInactive(now.Policy, in.Subject, gs.access.Now())}, nil
 		}
 	}
 	g, ok := now.Policy.Decide(c, right, string(repo))
@@ -124,11 +141,11 @@ func disableAccess(ctx context.Context, s *access.Session, _ client.None) (clien
 
 // enableAccess turns access control on again. Before the first user exists, it refuses: adding that user turns access
 // control on, and makes the user an administrator.
-func (a *Admin) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
+func (gs grants) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return client.None{}, err
 	}
-	all, err := a.state.Access()
+	all, err := gs.state.Access()
 	if err == nil && all.Mode == fsm.AccessNew {
 		err = apierr.New(409, apierr.Conflict,
 			"there is no user yet; `pier user add NAME` adds an administrator and turns access control on")

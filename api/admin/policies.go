@@ -15,6 +15,21 @@ const (
 	shownResults = 1000
 )
 
+// policies lists, changes and tests the policies for retention, immutable tags and quotas.
+type policies struct {
+	state *fsm.State
+}
+
+func (ps policies) routes() []route {
+	return []route{
+		answer(client.ListPolicies, latest(ps.listPolicies)),
+		answer(client.SetPolicy, setPolicy),
+		answer(client.RemovePolicy, removePolicy),
+		answer(client.TestPolicy, ps.testPolicy),
+		answer(client.ExplainPolicy, latest(ps.explainPolicy)),
+	}
+}
+
 func stateHours(name, text string) (uint32, error) {
 	if text == "" {
 		return 0, nil
@@ -58,13 +73,13 @@ func clientPolicies(list []fsm.PolicyUse) []client.Policy {
 	return out
 }
 
-func (a *Admin) listPolicies(context.Context, *access.Session, client.None) ([]client.Policy, error) {
-	all, err := a.state.Policies()
+func (ps policies) listPolicies(context.Context, *access.Session, client.None) ([]client.Policy, error) {
+	all, err := ps.state.Policies()
 	return clientPolicies(all), err
 }
 
-func (a *Admin) explainPolicy(_ context.Context, _ *access.Session, in client.ListRequest) ([]client.Policy, error) {
-	all, _, err := a.state.PoliciesOf(fsm.Repo(in.Repository))
+func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client.ListRequest) ([]client.Policy, error) {
+	all, _, err := ps.state.PoliciesOf(fsm.Repo(in.Repository))
 	return clientPolicies(all), err
 }
 
@@ -82,7 +97,7 @@ func removePolicy(ctx context.Context, s *access.Session, in client.Policy) (cli
 }
 
 // testPolicy returns which tags of the pattern the policy would keep, and why.
-func (a *Admin) testPolicy(
+func (ps policies) testPolicy(
 	ctx context.Context, s *access.Session, in client.Policy,
 ) (out client.PolicyTest, err error) {
 	p, err := statePolicy(in)
@@ -93,7 +108,7 @@ func (a *Admin) testPolicy(
 	err = s.EachRepository(ctx, in.Pattern, "", func(name fsm.Repo) (bool, error) {
 		rules := p.Retention()
 		for after := ""; ; {
-			tags, next, err := a.state.TagsByTime(name, after, pageSize)
+			tags, next, err := ps.state.TagsByTime(name, after, pageSize)
 			for _, t := range tags {
 				keep, reason := rules.Keeps(t)
 				if out.Tags++; !keep {

@@ -10,6 +10,16 @@ import (
 	"pier/fsm"
 )
 
+func providerRoutes(control *access.Control) []route {
+	return []route{
+		answer(client.ListProviders, listProviders),
+		answer(client.AddProvider, addProvider),
+		answer(client.RemoveProvider, removeDocument(fsm.KindProvider)),
+		answer(client.TestProvider, do(control.TryLogin)),
+		answer(client.StartLogin, do(control.StartLogin)),
+	}
+}
+
 // listProviders returns the providers without their secrets.
 func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]client.Provider, error) {
 	now, err := s.Snapshot(ctx, access.LatestOrStale)

@@ -26,8 +26,30 @@ const (
 	platformsTime = 2 * time.Second // to download configurations that this node lacks
 )
 
-// Repositories lists the repositories of a pattern that the caller may pull, by name.
-func (a *Admin) Repositories(
+// Repositories lists and changes repositories, their tags and their trash.
+type Repositories struct {
+	state       *fsm.State
+	changes     *changeQueue
+	openBlob    func(context.Context, fsm.Blob) (io.ReadCloser, error)
+	ensureSpace func(context.Context, int64) error
+}
+
+func (rs Repositories) routes() []route {
+	return []route{
+		answer(client.ListRepositories, latest(rs.List)),
+		answer(client.ListTags, latest(rs.listTags)),
+		answer(client.TagHistory, latest(rs.tagHistory)),
+		answer(client.SetTags, latest(rs.setTags)),
+		answer(client.DeleteImages, rs.deleteImages),
+		answer(client.DeleteRepository, rs.deleteRepository),
+		answer(client.RenameRepository, rs.renameRepository),
+		answer(client.RestoreRepository, rs.restoreRepository),
+		answer(client.ListTrash, latest(rs.listTrash)),
+	}
+}
+
+// List lists the repositories of a pattern that the caller may pull, by name.
+func (rs Repositories) List(
 	ctx context.Context, s *access.Session, in client.ListRequest,
 ) (out client.Repositories, err error) {
 	out.Repositories = []client.Repository{}
@@ -36,7 +58,7 @@ func (a *Admin) Repositories(
 			out.Next = out.Repositories[pageSize-1].Name
 			return false, nil
 		}
-		info, err := a.state.RepoInfo(name)
+		info, err := rs.state.RepoInfo(name)
 		if errors.Is(err, fsm.ErrNameUnknown) {
 			return true, nil // it was deleted meanwhile
 		}
@@ -46,7 +68,7 @@ func (a *Admin) Repositories(
 		}
 		if in.Reclaimable && err == nil {
 			var days []fsm.Reclaimable
-			days, err = a.state.Reclaimable(name)
+			days, err = rs.state.Reclaimable(name)
 			for _, day := range days {
 				r.Reclaimable += day.Bytes
 			}
@@ -57,7 +79,9 @@ func (a *Admin) Repositories(
 	return out, err
 }
 
-func (a *Admin) listTags(ctx context.Context, _ *access.Session, in client.ListRequest) (out client.Tags, err error) {
+func (rs Repositories) listTags(
+	ctx context.Context, _ *access.Session, in client.ListRequest,
+) (out client.Tags, err error) {
 	repo, n := fsm.Repo(in.Repository), pageSize
 	if in.Platforms {
 		n = platformsPage
@@ -68,14 +92,14 @@ func (a *Admin) listTags(ctx context.Context, _ *access.Session, in client.ListR
 	}
 	ctx, cancel := context.WithTimeout(ctx, platformsTime)
 	defer cancel()
-	tags, next, err := a.state.TagsByTime(repo, string(after), n)
+	tags, next, err := rs.state.TagsByTime(repo, string(after), n)
 	out.Tags, out.Next = make([]client.Tag, 0, len(tags)), base64.RawURLEncoding.EncodeToString([]byte(next))
 	for _, t := range tags {
 		tag := client.Tag{
 			Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By, Pulled: t.Pulled,
 		}
 		if in.Platforms {
-			tag.Platforms = a.Platforms(ctx, repo, t.Move)
+			tag.Platforms = rs.Platforms(ctx, repo, t.Move)
 		}
 		out.Tags = append(out.Tags, tag)
 	}
@@ -98,11 +122,11 @@ func (p Platform) String() string {
 
 // Platforms returns the platforms of the image that a tag was moved to. It returns none for other content, and if the
 // image can't be read now.
-func (a *Admin) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move) []string {
+func (rs Repositories) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move) []string {
 	if to.Size > maxIndex {
 		return nil
 	}
-	m, err := a.state.Manifest(repo, to.Digest)
+	m, err := rs.state.Manifest(repo, to.Digest)
 	if err != nil {
 		return nil
 	}
@@ -124,11 +148,11 @@ func (a *Admin) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move) []str
 			out = append(out, p.String())
 		}
 	}
-	blob, err := a.state.Blob(repo, image.Config.Digest) // another repository's blob may be secret
+	blob, err := rs.state.Blob(repo, image.Config.Digest) // another repository's blob may be secret
 	if err != nil || blob.Size > maxConfig {
 		return out
 	}
-	from, err := a.options.OpenBlob(ctx, blob)
+	from, err := rs.openBlob(ctx, blob)
 	if err != nil {
 		return out
 	}
@@ -140,9 +164,9 @@ func (a *Admin) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move) []str
 	return out
 }
 
-func (a *Admin) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
+func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
 	repo := fsm.Repo(in.Repository)
-	moves, err := a.state.History(repo, fsm.Tag(in.Tag), maxHistory)
+	moves, err := rs.state.History(repo, fsm.Tag(in.Tag), maxHistory)
 	if err == nil && len(moves) == 0 {
 		err = fsm.ErrManifestUnknown
 	}
@@ -150,7 +174,7 @@ func (a *Admin) tagHistory(_ context.Context, _ *access.Session, in client.TagRe
 	for _, m := range moves {
 		move := client.Move{Digest: m.Digest.String(), Time: m.Time, By: m.By, Bytes: m.ImageSize}
 		if m.Digest != "" {
-			until, err := a.state.KeptUntil(repo, m.Digest)
+			until, err := rs.state.KeptUntil(repo, m.Digest)
 			move.Until, move.Gone = until, errors.Is(err, fsm.ErrManifestUnknown)
 		}
 		out = append(out, move)
@@ -162,7 +186,7 @@ const maxHistory = 100
 
 // setTags points tags at an image. If the image is in the trash, it first restores the manifests that the image
 // references.
-func (a *Admin) setTags(ctx context.Context, s *access.Session, in client.SetTagsRequest) (client.None, error) {
+func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client.SetTagsRequest) (client.None, error) {
 	d, err := fsm.ParseDigest(in.Digest)
 	if err == nil && len(in.Tags) > maxTags {
 		err = apierr.New(413, apierr.TagInvalid, "at most %d tags can be set at once", maxTags)
@@ -171,7 +195,7 @@ func (a *Admin) setTags(ctx context.Context, s *access.Session, in client.SetTag
 		return client.None{}, err
 	}
 	// The state grows with each tag. Without this check, tags could use up the disk space that deletions need.
-	if err := a.options.EnsureSpace(ctx, 0); err != nil {
+	if err := rs.ensureSpace(ctx, 0); err != nil {
 		return client.None{}, err
 	}
 	cmd := fsm.RestoreManifest{
@@ -180,7 +204,7 @@ func (a *Admin) setTags(ctx context.Context, s *access.Session, in client.SetTag
 	for _, t := range in.Tags {
 		cmd.Tags = append(cmd.Tags, fsm.Tag(t))
 	}
-	if err = a.restore(ctx, s, cmd, maxDepth); isDamaged(err) { // not 503: nodes don't repair manifests in the trash
+	if err = rs.restore(ctx, s, cmd, maxDepth); isDamaged(err) { // not 503: nodes don't repair manifests in the trash
 		err = apierr.New(409, apierr.Conflict,
 			"this node's copy of the deleted manifest is damaged; restore the image through another node, or push it again")
 	}
@@ -198,23 +222,23 @@ const maxTags = 100
 // maxDepth is how deep indexes of a restored image may be nested.
 const maxDepth = 5
 
-func (a *Admin) restore(ctx context.Context, s *access.Session, cmd fsm.RestoreManifest, depth int) error {
+func (rs Repositories) restore(ctx context.Context, s *access.Session, cmd fsm.RestoreManifest, depth int) error {
 	var err error
-	if cmd.Body, err = a.state.DeletedBody(cmd.Repo, cmd.Digest); err != nil {
+	if cmd.Body, err = rs.state.DeletedBody(cmd.Repo, cmd.Digest); err != nil {
 		return err
 	}
 	for {
 		if ctx.Err() != nil { // there may be thousands of parts
 			return ctx.Err()
 		}
-		_, err := a.propose(ctx, s, cmd)
+		_, err := rs.changes.propose(ctx, s, cmd)
 		missing, ok := errors.AsType[*fsm.MissingError](err)
 		if !ok || depth == 0 {
 			return err
 		}
 		for _, d := range missing.Digests {
 			part := fsm.RestoreManifest{Repo: cmd.Repo, Digest: d}
-			if failed := a.restore(ctx, s, part, depth-1); isDamaged(failed) {
+			if failed := rs.restore(ctx, s, part, depth-1); isDamaged(failed) {
 				return failed
 			} else if failed != nil {
 				return err
@@ -224,42 +248,43 @@ func (a *Admin) restore(ctx context.Context, s *access.Session, cmd fsm.RestoreM
 }
 
 // deleteImages moves tags or an image to the trash.
-func (a *Admin) deleteImages(
+func (rs Repositories) deleteImages(
 	ctx context.Context, s *access.Session, in client.DeleteRequest,
 ) (out client.DeleteAnswer, err error) {
 	if in.Digest != "" {
-		_, err := a.propose(ctx, s, fsm.DeleteManifest{Repo: fsm.Repo(in.Repository), Digest: digest.Digest(in.Digest)})
+		cmd := fsm.DeleteManifest{Repo: fsm.Repo(in.Repository), Digest: digest.Digest(in.Digest)}
+		_, err := rs.changes.propose(ctx, s, cmd)
 		return out, err
 	}
 	cmd := fsm.DeleteTags{Repo: fsm.Repo(in.Repository)}
 	for _, t := range in.Tags {
 		cmd.Tags = append(cmd.Tags, fsm.TagAt{Tag: fsm.Tag(t.Tag), Digest: digest.Digest(t.Digest)})
 	}
-	answer, err := a.propose(ctx, s, cmd)
+	answer, err := rs.changes.propose(ctx, s, cmd)
 	if err == nil {
 		out.Deleted = answer.(fsm.DeleteTagsAnswer).Deleted
 	}
 	return out, err
 }
 
-func (a *Admin) deleteRepository(
+func (rs Repositories) deleteRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
 ) (client.None, error) {
-	_, err := a.propose(ctx, s, fsm.DeleteRepository{Repo: fsm.Repo(in.Repository)})
+	_, err := rs.changes.propose(ctx, s, fsm.DeleteRepository{Repo: fsm.Repo(in.Repository)})
 	return client.None{}, err
 }
 
-func (a *Admin) renameRepository(
+func (rs Repositories) renameRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
 ) (client.None, error) {
 	if err := mayRename(s, in); err != nil {
 		return client.None{}, err
 	}
-	_, err := a.propose(ctx, s, fsm.RenameRepository{Repo: fsm.Repo(in.Repository), To: fsm.Repo(in.To)})
+	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: fsm.Repo(in.Repository), To: fsm.Repo(in.To)})
 	return client.None{}, err
 }
 
-func (a *Admin) restoreRepository(
+func (rs Repositories) restoreRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
 ) (client.None, error) {
 	if in.To == "" {
@@ -270,7 +295,7 @@ func (a *Admin) restoreRepository(
 			return client.None{}, err
 		}
 	}
-	_, err := a.propose(ctx, s, fsm.RestoreRepository{Repo: fsm.Repo(in.Repository), As: fsm.Repo(in.To)})
+	_, err := rs.changes.propose(ctx, s, fsm.RestoreRepository{Repo: fsm.Repo(in.Repository), As: fsm.Repo(in.To)})
 	return client.None{}, err
 }
 
@@ -290,7 +315,9 @@ func mayRename(s *access.Session, in client.RepositoryRequest) error {
 // listTrash lists deleted repositories, and then what was deleted in the existing ones. After and Next have the name of
 // the repository in which the list goes on, and the position there. The name is empty in the list of deleted
 // repositories.
-func (a *Admin) listTrash(ctx context.Context, s *access.Session, in client.ListRequest) (out client.Trash, err error) {
+func (rs Repositories) listTrash(
+	ctx context.Context, s *access.Session, in client.ListRequest,
+) (out client.Trash, err error) {
 	out.Deleted = []client.Deleted{}
 	after, err := base64.RawURLEncoding.DecodeString(in.After)
 	if err != nil {
@@ -311,14 +338,14 @@ func (a *Admin) listTrash(ctx context.Context, s *access.Session, in client.List
 	}
 	mayList := func(name fsm.Repo) bool { return access.Matches(in.Pattern, name) && s.MayPull(name) }
 	addFrom := func(name fsm.Repo) (more bool, err error) {
-		list, next, err := a.state.Trash(name, position, pageSize-len(out.Deleted))
+		list, next, err := rs.state.Trash(name, position, pageSize-len(out.Deleted))
 		position = ""
 		return add(name, list, next), err
 	}
 	more := true
 	if repo == "" {
 		var list []fsm.Deleted
-		list, position, err = a.state.DeletedRepositories(position, pageSize, mayList)
+		list, position, err = rs.state.DeletedRepositories(position, pageSize, mayList)
 		more = add("", list, position)
 	} else if mayList(fsm.Repo(repo)) {
 		more, err = addFrom(fsm.Repo(repo))

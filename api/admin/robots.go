@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"time"
 
 	"pier/api/access"
 	"pier/api/auth"
@@ -10,7 +11,20 @@ import (
 	"pier/fsm"
 )
 
-func (a *Admin) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
+// robots adds robots and replaces their secrets. The calls in users.go change and remove robots too.
+type robots struct {
+	state *fsm.State
+	now   func() time.Time
+}
+
+func (r robots) routes() []route {
+	return []route{
+		answer(client.AddRobot, r.addRobot),
+		answer(client.RotateRobot, r.rotateRobot),
+	}
+}
+
+func (r robots) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
 	life, err := lifetime("expires", in.TTL)
 	var grants []fsm.Grant
 	for _, g := range in.Grants {
@@ -28,7 +42,7 @@ func (a *Admin) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		robot.Secrets = []fsm.RobotSecret{{ID: secret.ID, Hash: secret.Hash}}
 	}
 	if life > 0 {
-		robot.Expires = a.access.Now().Add(life).UnixMilli()
+		robot.Expires = r.now().Add(life).UnixMilli()
 	}
 	if _, err := s.Propose(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants}); err != nil {
 		return client.RobotSecret{}, err
@@ -39,7 +53,7 @@ func (a *Admin) addRobot(ctx context.Context, s *access.Session, in client.Robot
 // maxSecrets is how many valid secrets a robot may have: the newest one, and two older ones until they expire.
 const maxSecrets = 3
 
-func (a *Admin) rotateRobot(
+func (r robots) rotateRobot(
 	ctx context.Context, s *access.Session, in client.RotateRequest,
 ) (client.RobotSecret, error) {
 	if in.Grace == "0" {
@@ -50,8 +64,8 @@ func (a *Admin) rotateRobot(
 		return client.RobotSecret{}, invalid(err)
 	}
 	text, next := auth.NewSecret()
-	now := a.access.Now()
-	return client.RobotSecret{Name: in.Name, Secret: text}, a.edit(ctx, s, in.Name, func(p *fsm.Principal) error {
+	now := r.now()
+	err = editPrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
 			return errors.New("this is a user, which has a password; use `pier user password`")
 		}
@@ -70,4 +84,5 @@ func (a *Admin) rotateRobot(
 		}
 		return nil
 	})
+	return client.RobotSecret{Name: in.Name, Secret: text}, err
 }

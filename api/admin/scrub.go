@@ -3,17 +3,35 @@ package admin
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"slices"
 	"sync"
 
 	"pier/api/access"
 	"pier/api/client"
+	"pier/fsm"
 )
 
-// scrub returns what Peer answers for a path on each node. For a node that doesn't answer, Error is set.
-func (a *Admin) scrub(path string) handler[client.None, []client.Scrub] {
+// scrub starts the check of all files on each node, and reports its progress.
+type scrub struct {
+	node  access.Node
+	state *fsm.State
+	own   func(now bool) client.Scrub
+}
+
+func (s scrub) routes() []route {
+	return []route{
+		answer(client.GetScrub, s.askAll("/scrub")),
+		answer(client.StartScrub, s.askAll("/scrub/now")),
+		answerPeer("/scrub", func(*http.Request) (client.Scrub, error) { return s.own(false), nil }),
+		answerPeer("/scrub/now", func(*http.Request) (client.Scrub, error) { return s.own(true), nil }),
+	}
+}
+
+// askAll returns a handler that gets path from each node. For a node that doesn't answer, Error is set.
+func (s scrub) askAll(path string) handler[client.None, []client.Scrub] {
 	return func(ctx context.Context, _ *access.Session, _ client.None) ([]client.Scrub, error) {
-		nodes, err := a.state.Nodes()
+		nodes, err := s.state.Nodes()
 		if err != nil {
 			return nil, err
 		}
@@ -21,9 +39,9 @@ func (a *Admin) scrub(path string) handler[client.None, []client.Scrub] {
 		var all sync.WaitGroup
 		for i, n := range nodes {
 			all.Go(func() {
-				if n.ID == a.node.ID {
-					out[i] = a.options.Scrub(path == "/scrub/now")
-				} else if err := a.askPeer(ctx, n.ID, path, &out[i]); err != nil {
+				if n.ID == s.node.ID {
+					out[i] = s.own(path == "/scrub/now")
+				} else if err := askPeer(ctx, s.node, n.ID, path, &out[i]); err != nil {
 					out[i].Error = err.Error()
 				}
 				out[i].Node = n.Name

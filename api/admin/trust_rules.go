@@ -17,6 +17,20 @@ import (
 // maxRules bounds the trust rules, since a token may have to be checked with all of them.
 const maxRules = 256
 
+// trustRules lists, changes and tests the rules that let CI jobs log in as robots.
+type trustRules struct {
+	access *access.Control
+}
+
+func (t trustRules) routes() []route {
+	return []route{
+		answer(client.ListTrustRules, listTrustRules),
+		answer(client.AddTrustRule, addTrustRule),
+		answer(client.RemoveTrustRule, removeDocument(fsm.KindTrust)),
+		answer(client.TestTrustRules, t.testTrustRules),
+	}
+}
+
 func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]client.TrustRule, error) {
 	now, err := s.Snapshot(ctx, access.LatestOrStale)
 	if err != nil {
@@ -49,10 +63,10 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 	return client.None{}, putDocument(ctx, s, fsm.KindTrust, in.Rule.Name, in.Rule, in.Replace)
 }
 
-func (a *Admin) testTrustRules(
+func (t trustRules) testTrustRules(
 	ctx context.Context, _ *access.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {
-	now, err := a.access.Snapshot()
+	now, err := t.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +75,7 @@ func (a *Admin) testTrustRules(
 		return nil, invalid(errors.New("this is no ID token: it names no issuer"))
 	}
 	out := []client.TrustResult{}
-	for _, result := range a.access.CheckRules(ctx, now, "", in.Token) {
+	for _, result := range t.access.CheckRules(ctx, now, "", in.Token) {
 		to := client.TrustResult{Rule: result.Rule.Name, Robot: result.Rule.Robot, Admits: result.Err == nil}
 		if result.Err != nil {
 			to.Reason = result.Err.Error()

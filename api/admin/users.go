@@ -14,7 +14,21 @@ import (
 	"pier/fsm"
 )
 
-func (a *Admin) addUser(ctx context.Context, s *access.Session, in client.UserRequest) (client.UserAdded, error) {
+// users adds users, and changes and removes users and robots.
+type users struct {
+	state    *fsm.State
+	exposure func() string
+}
+
+func (u users) routes() []route {
+	return []route{
+		answer(client.AddUser, u.addUser),
+		answer(client.ChangePrincipal, u.changePrincipal),
+		answer(client.RemovePrincipal, removePrincipal),
+	}
+}
+
+func (u users) addUser(ctx context.Context, s *access.Session, in client.UserRequest) (client.UserAdded, error) {
 	p := fsm.Principal{Name: in.Name, Groups: in.Groups, Provider: in.Provider}
 	err := errors.Join(auth.CheckName(in.Name), checkNames(in.Groups))
 	var passwordErr error
@@ -24,7 +38,7 @@ func (a *Admin) addUser(ctx context.Context, s *access.Session, in client.UserRe
 	case in.Hash != "" && in.Password != "":
 		passwordErr = errors.New("set a password or a hash, not both")
 	case in.Hash != "":
-		if err := a.checkImport(ctx, s); err != nil {
+		if err := u.checkImport(ctx, s); err != nil {
 			return client.UserAdded{}, err
 		}
 		p.Password = []byte(in.Hash)
@@ -36,7 +50,7 @@ func (a *Admin) addUser(ctx context.Context, s *access.Session, in client.UserRe
 		return client.UserAdded{}, invalid(err)
 	}
 	if in.Provider != "" {
-		if err := a.checkProvider(ctx, s, in.Provider); err != nil {
+		if err := u.checkProvider(ctx, s, in.Provider); err != nil {
 			return client.UserAdded{}, err
 		}
 	}
@@ -47,18 +61,18 @@ func (a *Admin) addUser(ctx context.Context, s *access.Session, in client.UserRe
 	added, _ := result.(fsm.PrincipalAnswer)
 	out := client.UserAdded{First: added.First}
 	if added.First {
-		out.Warning = a.options.Exposure()
+		out.Warning = u.exposure()
 	}
 	return out, nil
 }
 
 // checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and that
 // must not be the first name in an imported file.
-func (a *Admin) checkImport(ctx context.Context, s *access.Session) error {
+func (u users) checkImport(ctx context.Context, s *access.Session) error {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return err
 	}
-	all, err := a.state.Access()
+	all, err := u.state.Access()
 	if err == nil && all.Mode == fsm.AccessNew {
 		err = apierr.New(409, apierr.Conflict,
 			"add the administrator first, with `pier user add NAME`; then import the other users")
@@ -79,11 +93,11 @@ func checkProviderUser(in client.UserRequest) error {
 	return err
 }
 
-func (a *Admin) checkProvider(ctx context.Context, s *access.Session, name string) error {
+func (u users) checkProvider(ctx context.Context, s *access.Session, name string) error {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return err
 	}
-	_, found, err := a.state.Document(fsm.KindProvider, name)
+	_, found, err := u.state.Document(fsm.KindProvider, name)
 	if err == nil && !found {
 		err = invalid(fmt.Errorf("no provider %.80q; `pier provider ls` lists the providers", name))
 	}
@@ -98,12 +112,14 @@ func checkNames(names []string) error {
 	return errors.Join(faults...)
 }
 
-// edit changes a user or a robot. It fails if another request changes the same user or robot at the same time.
-func (a *Admin) edit(ctx context.Context, s *access.Session, name string, change func(*fsm.Principal) error) error {
+// editPrincipal changes a user or a robot. It fails if another request changes the same one at the same time.
+func editPrincipal(
+	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
+) error {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return err
 	}
-	all, err := a.state.Access()
+	all, err := state.Access()
 	if err != nil {
 		return err
 	}
@@ -119,12 +135,12 @@ func (a *Admin) edit(ctx context.Context, s *access.Session, name string, change
 		_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p, Expected: was})
 		return err
 	}
-	return a.errNoPrincipal(name)
+	return errNoPrincipal(state, name)
 }
 
 // errNoPrincipal says that the state has no such user or robot, and how to add one that a provider knows.
-func (a *Admin) errNoPrincipal(name string) error {
-	providers, err := a.state.Documents(fsm.KindProvider)
+func errNoPrincipal(state *fsm.State, name string) error {
+	providers, err := state.Documents(fsm.KindProvider)
 	if err != nil {
 		return err
 	}
@@ -135,10 +151,10 @@ func (a *Admin) errNoPrincipal(name string) error {
 		"no user or robot %.80q; add a provider's user with `pier user add %.80s --provider NAME`", name, name)
 }
 
-func (a *Admin) changePrincipal(
+func (u users) changePrincipal(
 	ctx context.Context, s *access.Session, in client.PrincipalChange,
 ) (client.None, error) {
-	return client.None{}, a.edit(ctx, s, in.Name, func(p *fsm.Principal) error {
+	return client.None{}, editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
 		if in.Disabled != nil {
 			p.Disabled = *in.Disabled
 		}

@@ -1,0 +1,41 @@
+package admin
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"pier/api/access"
+)
+
+// Each Call in the source of package client has exactly one handler.
+func TestEachCallHasAHandler(t *testing.T) {
+	handlers := map[string]int{}
+	for _, e := range New(access.Node{}, Options{}, nil, &access.Control{}, struct{ Cluster }{}).routes {
+		if e.handle != nil {
+			handlers[e.path]++
+		}
+	}
+	files, err := filepath.Glob("../client/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	declaration := regexp.MustCompile(`(\w+) += Call\[.*\]\{\s*(?:Path: +"(.*?)")?`)
+	for _, name := range files {
+		source, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range declaration.FindAllStringSubmatch(string(source), -1) {
+			call, path := m[1], m[2]
+			if n := handlers[path]; n != 1 {
+				t.Errorf("client.%s with the path %q has %d handlers, want 1 in the routes of its noun", call, path, n)
+			}
+			delete(handlers, path)
+		}
+	}
+	for path := range handlers {
+		t.Errorf("found no declaration in package client that begins with Path: %q", path)
+	}
+}
