@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"runtime"
 	"strings"
 	"time"
 
@@ -18,10 +17,10 @@ import (
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
 	"pier/api/limits"
 	"pier/api/registry"
 	"pier/api/request"
+	"pier/api/ui"
 	"pier/blobsync"
 	"pier/fsm"
 )
@@ -69,7 +68,7 @@ type API struct {
 	requests limits.Pool    // requests that are served now
 	memory   limits.Pool    // bytes of requests and answers, see clientMemory
 	hints    rate.Sometimes // limits how often the log suggests trusted-proxies
-	pages    *pages         // nil without a web UI
+	ui       *ui.UI         // nil without a web UI
 }
 
 // New checks cfg and returns an API.
@@ -100,12 +99,11 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, log access.Log, clu
 	if !cfg.UI {
 		return a, nil
 	}
-	views, err := html.New()
-	a.pages = &pages{
-		cfg: cfg, state: state, access: control, admin: a.admin, cluster: cluster, ui: views,
-		turns: limits.Pool{Size: maxPages, Queue: maxWaiting, Wait: pageWait},
-		scans: limits.Pool{Size: int64(max(1, runtime.GOMAXPROCS(0)/2)), Queue: maxWaiting, Wait: pageWait},
-	}
+	var err error
+	a.ui, err = ui.New(ui.Config{
+		Node: cfg.Node, Version: cfg.Version, CA: cfg.CA, OpenBlob: cfg.OpenBlob, Status: cluster.Status,
+		Ready: func() error { return a.cfg.Ready(false) },
+	}, state, control, a.admin)
 	return a, err
 }
 
@@ -170,11 +168,19 @@ func (a *API) router(operator bool) http.Handler {
 		a.admin.Route(r)
 	})
 	r.NotFound(func(w http.ResponseWriter, r *http.Request) { request.Of(w).Fail(r, registry.ErrNoEndpoint) })
-	if a.pages != nil && !operator {
-		r.NotFound(a.limitConcurrency(a.pages.handler()).ServeHTTP)
+	if a.ui != nil && !operator {
+		r.NotFound(a.limitConcurrency(request.Handle(a.servePage)).ServeHTTP)
 	}
 	r.MethodNotAllowed(methodNotAllowed(r, v2))
 	return r
+}
+
+// servePage answers the paths that no other endpoint has.
+func (a *API) servePage(w http.ResponseWriter, r *http.Request) error {
+	if !ui.Handles(r) {
+		return registry.ErrNoEndpoint
+	}
+	return a.ui.Serve(w, r)
 }
 
 // route sets the name of the endpoint in metrics.

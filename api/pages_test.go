@@ -15,6 +15,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/api/ui"
 	"pier/fsm"
 )
 
@@ -152,7 +153,7 @@ func TestSignedImagesStay(t *testing.T) {
 	t.Parallel()
 	f := withPages(t, 1, nil)
 	f.pushConfigured("a", "1.0", imageConfig, `{"os":"linux","architecture":"arm","variant":"v7"}`, "x")
-	for i := range pageRows + 1 {
+	for i := range ui.PageRows + 1 {
 		f.pushConfigured("a", fmt.Sprintf("sha256-%064x.sig", i), imageConfig, "{}", "y")
 	}
 	f.see(f.nodes[0], "/", 200, "", `href="/a:1.0"`, "arm/v7")
@@ -165,7 +166,7 @@ func TestListsReadLittle(t *testing.T) {
 	t.Parallel()
 	f := withPages(t, 1, nil)
 	n := f.nodes[0]
-	for tag, size := range map[string]int{"small": 1, "large": maxListed} {
+	for tag, size := range map[string]int{"small": 1, "large": ui.MaxListed} {
 		d, _ := f.pushImage(n, tag, "1", `,"annotations":{"for":"`+tag+`"}`)
 		signature := image(`,"artifactType":"application/sig"`, []byte("x"))
 		f.pushBlob(n, tag, []byte("x"))
@@ -242,7 +243,7 @@ func TestSearchesLeaveRoom(t *testing.T) {
 	t.Parallel()
 	f := withPages(t, 1, nil)
 	f.pushImage(f.nodes[0], "team/app", "1", "")
-	scans := &f.nodes[0].api.pages.scans
+	scans := &f.nodes[0].api.ui.Scans
 	scans.Wait = time.Millisecond
 	for n := scans.Size; n > 0; n-- {
 		f.must(scans.Acquire(f.Context(), fmt.Sprint(n), 1, nil))
@@ -375,7 +376,7 @@ func TestFirstPage(t *testing.T) {
 func TestPagesWaitForTheCluster(t *testing.T) {
 	t.Parallel()
 	f := withPages(t, 1, nil)
-	f.nodes[0].api.pages.cfg.Ready = func(bool) error { return ErrStarting }
+	f.nodes[0].api.cfg.Ready = func(bool) error { return ErrStarting }
 	for _, path := range []string{"/", "/-/login", "/-/login/provider", "/-/login/callback"} {
 		f.see(f.nodes[0], path, 503, "", "has not joined")
 	}
@@ -509,9 +510,9 @@ func TestPageOfPolicies(t *testing.T) {
 func TestUnfinishedRequestsHoldNoTurn(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1, func(c *Config) { c.UI, c.BodyIdle = true, time.Hour })
-	for range maxPages {
+	for range ui.MaxPages {
 		f.dial(f.nodes[0], "GET /missing:x HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n")
 	}
-	f.awaitBusy(maxPages)
+	f.awaitBusy(ui.MaxPages)
 	f.want(f.do("GET", "/", nil), 200, "")
 }

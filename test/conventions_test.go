@@ -54,6 +54,8 @@ var arrows = map[string][]string{
 	"api/admin": {"api/access", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity", "api/limits",
 		"api/request", "fsm"},
 	"api/html": {},
+	"api/ui": {"api/access", "api/admin", "api/apierr", "api/auth", "api/client", "api/html", "api/limits",
+		"api/request", "fsm"},
 	"cluster": {
 		"api/limits", "boltfile", "cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
 		"cluster/rotation",
@@ -61,7 +63,7 @@ var arrows = map[string][]string{
 	"blobsync": {"blobsync/store"},
 	"api": {
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/limits", "api/registry",
-		"api/request", "api/html", "blobsync", "fsm",
+		"api/request", "api/ui", "blobsync", "fsm",
 	},
 	"cmd/pier/node": {
 		"api", "api/access", "api/acme", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity",

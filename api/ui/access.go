@@ -1,4 +1,4 @@
-package api
+package ui
 
 import (
 	"cmp"
@@ -17,6 +17,21 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 )
+
+// accessPages shows and changes users, robots, groups and their grants.
+type accessPages struct{ *UI }
+
+func (p accessPages) route() {
+	p.mux.Handle("GET /-/access", p.page(needs(access.AdminUnlessOpen), p.accessPage))
+	p.mux.Handle("GET /-/access/{subject}", p.page(needs(access.AdminUnlessOpen), p.subjectPage))
+	p.mux.Handle("POST /-/access/user", p.form(p.addUser))
+	p.mux.Handle("POST /-/access/robot", p.form(p.addRobot))
+	p.mux.Handle("POST /-/access/secret", p.form(p.newSecret))
+	p.mux.Handle("POST /-/access/change", submit(p.UI, client.ChangePrincipal, parseChange))
+	p.mux.Handle("POST /-/access/remove", submit(p.UI, client.RemovePrincipal, parseRemoval))
+	p.mux.Handle("POST /-/access/grant", submit(p.UI, client.AddGrant, parseGrant))
+	p.mux.Handle("POST /-/access/revoke", submit(p.UI, client.RevokeGrant, parseGrant))
+}
 
 func parseGrant(form url.Values) client.Grant {
 	return client.Grant{Subject: form.Get("subject"), Right: form.Get("right"), Pattern: form.Get("pattern")}
@@ -39,7 +54,7 @@ func parseChange(form url.Values) client.PrincipalChange {
 	return out
 }
 
-func (p *pages) addUser(w http.ResponseWriter, r *http.Request) error {
+func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 	in := client.UserRequest{
 		Name: r.PostForm.Get("name"), Provider: r.PostForm.Get("provider"), Groups: splitNames(r.PostForm.Get("groups")),
 	}
@@ -52,7 +67,7 @@ func (p *pages) addUser(w http.ResponseWriter, r *http.Request) error {
 	return p.showSecret(w, r, html.Secret{Name: in.Name, Secret: in.Password})
 }
 
-func (p *pages) addRobot(w http.ResponseWriter, r *http.Request) error {
+func (p accessPages) addRobot(w http.ResponseWriter, r *http.Request) error {
 	in := client.RobotRequest{Name: r.PostForm.Get("name"), TTL: r.PostForm.Get("ttl")}
 	if g := parseGrant(r.PostForm); g.Pattern != "" {
 		in.Grants = []client.Grant{g}
@@ -65,7 +80,7 @@ func (p *pages) addRobot(w http.ResponseWriter, r *http.Request) error {
 }
 
 // newSecret replaces the password of a user or the secret of a robot.
-func (p *pages) newSecret(w http.ResponseWriter, r *http.Request) error {
+func (p accessPages) newSecret(w http.ResponseWriter, r *http.Request) error {
 	out := html.Secret{Name: r.PostForm.Get("name"), Robot: r.PostForm.Get("kind") == string(auth.KindRobot)}
 	if out.Robot {
 		next, err := admin.CallFromPage(p.admin, request.Of(w), r, client.RotateRobot, client.RotateRequest{Name: out.Name})
@@ -85,7 +100,7 @@ func (p *pages) newSecret(w http.ResponseWriter, r *http.Request) error {
 
 // showSecret answers a form with a new secret. It doesn't redirect: no node stores the secret, so no other page could
 // show it.
-func (p *pages) showSecret(w http.ResponseWriter, r *http.Request, secret html.Secret) error {
+func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret html.Secret) error {
 	if secret.Secret == "" {
 		http.Redirect(w, r, "/-/access/"+url.PathEscape(secret.Name), http.StatusSeeOther)
 		return nil
@@ -93,7 +108,7 @@ func (p *pages) showSecret(w http.ResponseWriter, r *http.Request, secret html.S
 	return p.write(w, r, http.StatusOK, nil, secret)
 }
 
-func (p *pages) accessPage(r *http.Request, s *access.Session) (html.Body, error) {
+func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, error) {
 	if now, err := p.access.Snapshot(); err != nil || !now.Policy.On() {
 		all, stateErr := p.state.Access()
 		return html.Open{New: all.Mode == fsm.AccessNew}, cmp.Or(err, stateErr)
@@ -136,15 +151,15 @@ func (p *pages) accessPage(r *http.Request, s *access.Session) (html.Body, error
 		}
 	}
 	out.Tabs = append(out.Tabs, html.Tab{Kind: "provider", Title: "Providers", Count: len(providers)})
-	if len(out.Subjects) > pageRows {
-		out.Subjects = out.Subjects[:pageRows]
-		out.Next = "/-/access?" + url.Values{"kind": {out.Kind}, "after": {out.Subjects[pageRows-1].Name}}.Encode()
+	if len(out.Subjects) > PageRows {
+		out.Subjects = out.Subjects[:PageRows]
+		out.Next = "/-/access?" + url.Values{"kind": {out.Kind}, "after": {out.Subjects[PageRows-1].Name}}.Encode()
 	}
 	return out, err
 }
 
 // answer adds to q whether its subject has the right, and why. It returns q unchanged if the visitor asked nothing.
-func (p *pages) answer(r *http.Request, s *access.Session, q html.Question) (html.Question, error) {
+func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question) (html.Question, error) {
 	if q.Subject == "" || q.Repository == "" {
 		return q, nil
 	}
@@ -164,7 +179,7 @@ func (p *pages) answer(r *http.Request, s *access.Session, q html.Question) (htm
 }
 
 // subjects returns all that can have grants, sorted by name: users, robots, groups and anonymous.
-func (p *pages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
+func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
@@ -204,7 +219,7 @@ func (p *pages) subjects(r *http.Request, s *access.Session) ([]html.Subject, er
 	return out, nil
 }
 
-func (p *pages) subjectPage(r *http.Request, s *access.Session) (html.Body, error) {
+func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body, error) {
 	all, err := p.subjects(r, s)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package api
+package ui
 
 import (
 	"cmp"
@@ -22,6 +22,14 @@ const (
 	eventGap      = time.Minute // similar requests within this time are shown as one event
 )
 
+// activityPages shows the audit log.
+type activityPages struct{ *UI }
+
+func (p activityPages) route() {
+	p.mux.Handle("GET /-/activity", p.page(needs(access.Admin), p.activity))
+	p.mux.Handle("GET /-/activity.csv", p.page(needs(access.Admin), p.activityCSV))
+}
+
 func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 	query := r.URL.Query()
 	out := client.AuditRequest{
@@ -37,7 +45,7 @@ func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 	return out, err
 }
 
-func (p *pages) activity(r *http.Request, s *access.Session) (html.Body, error) {
+func (p activityPages) activity(r *http.Request, s *access.Session) (html.Body, error) {
 	in, err := activityRequest(r, activityLines)
 	if err != nil {
 		return nil, err
@@ -71,7 +79,7 @@ func eventsOf(lines []client.AuditLine) (out []html.Event, rest []client.AuditLi
 			return e.Sentence == next.Sentence && e.Who == next.Who && e.Repository == next.Repository &&
 				e.Target == next.Target && e.Time.Sub(next.Time) < eventGap
 		})
-		if i < 0 && len(out) == pageRows {
+		if i < 0 && len(out) == PageRows {
 			break
 		}
 		if i < 0 {
@@ -122,7 +130,7 @@ func eventOf(l client.AuditLine) html.Event {
 }
 
 // activityCSV returns the lines of the audit log, not merged into events.
-func (p *pages) activityCSV(r *http.Request, s *access.Session) (html.Body, error) {
+func (p activityPages) activityCSV(r *http.Request, s *access.Session) (html.Body, error) {
 	in, err := activityRequest(r, csvLines)
 	if err != nil {
 		return nil, err

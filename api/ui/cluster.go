@@ -1,4 +1,4 @@
-package api
+package ui
 
 import (
 	"net/http"
@@ -8,9 +8,16 @@ import (
 	"pier/api/html"
 )
 
+// clusterPage shows the nodes.
+type clusterPage struct{ *UI }
+
+func (p clusterPage) route() {
+	p.mux.Handle("GET /-/cluster", p.page(needs(access.AdminUnlessOpen), p.nodes))
+}
+
 // nodes shows the cluster. Administrators can also run the checks of `pier doctor`, which takes longer.
-func (p *pages) nodes(r *http.Request, s *access.Session) (html.Body, error) {
-	status, err := p.cluster.Status(r.Context())
+func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error) {
+	status, err := p.cfg.Status(r.Context())
 	if err != nil {
 		return nil, err
 	}

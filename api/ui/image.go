@@ -1,4 +1,4 @@
-package api
+package ui
 
 import (
 	"cmp"
@@ -25,70 +25,65 @@ const (
 	maxRows          = 500 // layers, platforms, variables or labels
 	maxAttachments   = 20
 
-	// maxListed is the size of the largest manifest that is read for one row of a list. Manifests of real images are
+	// MaxListed is the size of the largest manifest that is read for one row of a list. Manifests of real images are
 	// smaller.
-	maxListed = 64 << 10
+	MaxListed = 64 << 10
 	// maxTypeLength is the length of the longest media type (RFC 6838).
 	maxTypeLength = 255
 )
 
-// named shows the repository or the image that the path names.
-func (p *pages) named(r *http.Request, s *access.Session) (html.Body, error) {
-	ref, err := parseReference(r.PathValue("name"))
-	if err != nil {
-		return nil, err
-	}
-	if ref.tag == "" && ref.digest == "" {
-		return p.repository(r, s, ref.repo)
-	}
-	return p.image(r, s, ref)
+// images reads what pages show about images and their tags. Its callers check that the visitor may pull them.
+type images struct {
+	state     *fsm.State
+	openBlob  func(context.Context, fsm.Blob) (io.ReadCloser, error)
+	platforms func(context.Context, fsm.Repo, fsm.Move) []string
 }
 
-func (p *pages) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
+func (im images) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
 	out := html.Image{Reference: "@" + ref.digest.String()}
 	var err error
 	if ref.digest == "" {
 		out.Reference = ":" + string(ref.tag)
-		if ref.digest, err = p.state.ResolveTag(ref.repo, ref.tag); err != nil {
+		if ref.digest, err = im.state.ResolveTag(ref.repo, ref.tag); err != nil {
 			return nil, err
 		}
-		out.History = p.history(s, ref.repo, ref.tag)
+		out.History = im.history(s, ref.repo, ref.tag)
 		out.MayDelete = s.Stale == nil && s.MayDelete(ref.repo)
 	}
-	info, err := p.state.StatManifest(ref.repo, ref.digest)
+	info, err := im.state.StatManifest(ref.repo, ref.digest)
 	if err != nil {
 		return nil, err
 	}
 	out.Tag = html.Tag{Repository: string(ref.repo), Digest: ref.digest.String(), Moved: info.Created}
 	out.Bytes = info.ImageSize
-	out.Aliases = slices.DeleteFunc(p.namesOf(ref.repo, ref.digest), func(name string) bool {
+	out.Aliases = slices.DeleteFunc(im.namesOf(ref.repo, ref.digest), func(name string) bool {
 		return name == string(ref.tag)
 	})
 	if out.History != nil {
 		out.Moved, out.By = out.History.Moves[0].Time, out.History.Moves[0].By
 	}
-	out.Attachments, out.More = p.attachments(ref.repo, ref.digest)
-	m := p.manifest(ref.repo, ref.digest, maxShownManifest)
+	out.Attachments, out.More = im.attachments(ref.repo, ref.digest)
+	m := im.manifest(ref.repo, ref.digest, maxShownManifest)
 	out.Kind = m.kind()
 	if len(m.Manifests) > 0 {
-		m = p.choosePlatform(&out, ref.repo, m, r.URL.Query().Get("platform"))
+		m = im.choosePlatform(&out, ref.repo, m, r.URL.Query().Get("platform"))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
 	defer cancel()
-	p.describe(ctx, &out, ref.repo, m)
+	im.describe(ctx, &out, ref.repo, m)
 	if out.Platform == "" {
 		out.Type = cmp.Or(m.ArtifactType, m.Config.MediaType, info.MediaType)
 	}
-	p.compare(&out, ref.repo, append(out.Aliases, string(ref.tag)))
+	im.compare(&out, ref.repo, append(out.Aliases, string(ref.tag)))
 	return out, nil
 }
 
 // compare marks the layers that the previous image has too. The previous image is the last other image that any of the
 // tags pointed at.
-func (p *pages) compare(out *html.Image, repo fsm.Repo, tags []string) {
+func (im images) compare(out *html.Image, repo fsm.Repo, tags []string) {
 	var before fsm.Move
 	for _, tag := range tags {
-		moves, err := p.state.History(repo, fsm.Tag(tag), historyRows)
+		moves, err := im.state.History(repo, fsm.Tag(tag), historyRows)
 		if err != nil {
 			continue
 		}
@@ -100,15 +95,15 @@ func (p *pages) compare(out *html.Image, repo fsm.Repo, tags []string) {
 	if before.Digest == "" {
 		return
 	}
-	m := p.manifest(repo, before.Digest, maxShownManifest)
+	m := im.manifest(repo, before.Digest, maxShownManifest)
 	if len(m.Manifests) > 0 {
-		m = p.choosePlatform(&html.Image{}, repo, m, out.Platform)
+		m = im.choosePlatform(&html.Image{}, repo, m, out.Platform)
 	}
 	if len(m.Layers) == 0 {
 		return
 	}
 	previous := html.Previous{Reference: "@" + before.Digest.String()}
-	if names := p.namesOf(repo, before.Digest); len(names) > 0 {
+	if names := im.namesOf(repo, before.Digest); len(names) > 0 {
 		previous.Reference = ":" + names[0]
 	}
 	for i, l := range out.Layers {
@@ -136,12 +131,12 @@ type manifest struct {
 }
 
 // manifest returns a parsed manifest. It is empty if the content can't be read or is longer than limit.
-func (p *pages) manifest(repo fsm.Repo, d digest.Digest, limit int64) (out manifest) {
-	info, err := p.state.StatManifest(repo, d)
+func (im images) manifest(repo fsm.Repo, d digest.Digest, limit int64) (out manifest) {
+	info, err := im.state.StatManifest(repo, d)
 	if err != nil || info.Size > limit {
 		return out
 	}
-	if m, err := p.state.Manifest(repo, d); err == nil {
+	if m, err := im.state.Manifest(repo, d); err == nil {
 		_ = json.Unmarshal(m.Body, &out) // fields that don't fit stay empty
 	}
 	return out
@@ -160,7 +155,7 @@ func (m manifest) kind() html.Kind {
 
 // choosePlatform adds the platforms of an index to out. It returns the manifest of the platform want, or else of the
 // first platform.
-func (p *pages) choosePlatform(out *html.Image, repo fsm.Repo, index manifest, want string) (chosen manifest) {
+func (im images) choosePlatform(out *html.Image, repo fsm.Repo, index manifest, want string) (chosen manifest) {
 	for _, m := range index.Manifests[:min(len(index.Manifests), maxRows)] {
 		if m.Annotations["vnd.docker.reference.type"] == "attestation-manifest" {
 			out.Attachments = append(out.Attachments, html.Attachment{
@@ -174,8 +169,8 @@ func (p *pages) choosePlatform(out *html.Image, repo fsm.Repo, index manifest, w
 		}
 		out.Platforms = append(out.Platforms, name)
 		if out.Platform == "" || name == want {
-			chosen, out.Platform = p.manifest(repo, m.Digest, maxShownManifest), name
-			if info, err := p.state.StatManifest(repo, m.Digest); err == nil {
+			chosen, out.Platform = im.manifest(repo, m.Digest, maxShownManifest), name
+			if info, err := im.state.StatManifest(repo, m.Digest); err == nil {
 				out.Bytes = info.ImageSize
 			}
 		}
@@ -204,10 +199,10 @@ type configuration struct {
 }
 
 // describe adds the layers and the configuration of one platform. Content without a configuration has only layers.
-func (p *pages) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
+func (im images) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
 	var c configuration
-	if blob, err := p.state.Blob(repo, m.Config.Digest); err == nil && blob.Size <= maxShownConfig {
-		if from, err := p.cfg.OpenBlob(ctx, blob); err == nil {
+	if blob, err := im.state.Blob(repo, m.Config.Digest); err == nil && blob.Size <= maxShownConfig {
+		if from, err := im.openBlob(ctx, blob); err == nil {
 			body, err := io.ReadAll(io.LimitReader(from, maxShownConfig))
 			_ = from.Close()
 			if err == nil {
@@ -286,15 +281,15 @@ func instruction(step string) string {
 
 // attachments returns the signatures, SBOMs and so on of an image: its referrers, and what cosign stores under tags
 // made from the image's digest. If more is true, there may be further ones.
-func (p *pages) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachment, more bool) {
+func (im images) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachment, more bool) {
 	tag := strings.Replace(d.String(), ":", "-", 1)
 	// State.Referrers reads all of the index with this tag, so it is called only if the index is small.
-	if list, err := p.state.ResolveTag(repo, fsm.Tag(tag)); err == nil {
-		info, err := p.state.StatManifest(repo, list)
-		more = err != nil || info.Size > maxListed
+	if list, err := im.state.ResolveTag(repo, fsm.Tag(tag)); err == nil {
+		info, err := im.state.StatManifest(repo, list)
+		more = err != nil || info.Size > MaxListed
 	}
 	if !more {
-		_ = p.state.Referrers(repo, d, fsm.ReferrerQuery{Brief: true}, func(found fsm.Descriptor) bool {
+		_ = im.state.Referrers(repo, d, fsm.ReferrerQuery{Brief: true}, func(found fsm.Descriptor) bool {
 			if more = len(out) == maxAttachments; more {
 				return false
 			}
@@ -309,7 +304,7 @@ func (p *pages) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachme
 		})
 	}
 	for _, suffix := range []string{".sig", ".att", ".sbom"} {
-		if found, err := p.state.ResolveTag(repo, fsm.Tag(tag+suffix)); err == nil {
+		if found, err := im.state.ResolveTag(repo, fsm.Tag(tag+suffix)); err == nil {
 			kind, _ := kindOf(suffix)
 			out = append(out, html.Attachment{Kind: kind, Type: "cosign", Digest: found.String()})
 		}

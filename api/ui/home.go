@@ -1,0 +1,154 @@
+package ui
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/auth"
+	"pier/api/client"
+	"pier/api/html"
+	"pier/fsm"
+)
+
+const (
+	maxFound   = 20     // tags that a search shows
+	maxListing = 10_000 // repositories that can be reached without a search
+)
+
+// homePage lists and searches the repositories.
+type homePage struct {
+	*UI
+	images images
+}
+
+func (p homePage) route() {
+	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(access.Catalog), p.repositories)))
+}
+
+// repositories shows the repositories that the visitor may pull, those with the latest push first.
+func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, error) {
+	if len(s.PullPrefixes()) == 0 {
+		return p.first(r, s)
+	}
+	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer scan.Release()
+	query := strings.TrimSpace(r.URL.Query().Get("q"))
+	from, _ := strconv.Atoi(r.URL.Query().Get("from"))
+	from = min(max(from, 0), maxListing-PageRows)
+	var out html.Repositories
+	found, err := p.find(r.Context(), s, strings.ToLower(query), from+PageRows, &out)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 && query == "" {
+		return p.first(r, s)
+	}
+	if query != "" {
+		if out.Found, err = p.findTags(s, query); err != nil {
+			return nil, err
+		}
+		out.More = len(out.Found) == maxFound
+	}
+	scan.Release()
+	from = min(from, max(len(found)-1, 0))
+	to := len(found)
+	out.First, out.Last = min(from+1, to), to
+	address := func(from int) string {
+		return "/?" + url.Values{"q": {query}, "from": {strconv.Itoa(from)}}.Encode()
+	}
+	if from > 0 {
+		out.Previous = address(max(from-PageRows, 0))
+	}
+	if to < min(out.Total, maxListing) {
+		out.Next = address(to)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
+	defer cancel()
+	for _, repo := range found[from:to] {
+		row := html.Repository{Name: repo.Name, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.Pushed}
+		newest, _, err := p.images.newestTags(fsm.Repo(repo.Name), "", 1)
+		if err != nil {
+			continue // it was deleted meanwhile
+		}
+		if len(newest) > 0 {
+			tag := p.images.tag(ctx, fsm.Repo(repo.Name), newest[0])
+			row.Newest = &tag
+		}
+		out.Repositories = append(out.Repositories, row)
+	}
+	return out, nil
+}
+
+// find searches for repositories with text in their names. It returns the n most recently pushed ones, and adds the
+// totals of all matches to sum.
+func (p homePage) find(
+	ctx context.Context, s *access.Session, text string, n int, sum *html.Repositories,
+) (found []client.Repository, err error) {
+	for in := (client.ListRequest{}); ; {
+		page, err := p.admin.Repositories.List(ctx, s, in)
+		if err != nil {
+			return nil, err
+		}
+		for _, repo := range page.Repositories {
+			if strings.Contains(repo.Name, text) {
+				found = append(found, repo)
+				sum.Total++
+				sum.Tags += int(repo.Tags)
+				sum.Bytes += repo.Bytes
+			}
+		}
+		slices.SortStableFunc(found, func(a, b client.Repository) int { return b.Pushed.Compare(a.Pushed) })
+		found = found[:min(n, len(found))]
+		if in.After = page.Next; page.Next == "" {
+			break
+		}
+	}
+	return found, nil
+}
+
+// findTags returns tags that contain a text, in the repositories that the visitor may pull.
+func (p homePage) findTags(s *access.Session, text string) (found []html.Tag, err error) {
+	err = p.state.FindTags(text, s.MayPull, func(repo fsm.Repo, tag fsm.Tag) bool {
+		if !signatureTag.MatchString(string(tag)) {
+			found = append(found, html.Tag{Repository: string(repo), Name: string(tag)})
+		}
+		return len(found) < maxFound
+	})
+	for i, t := range found {
+		if moves, err := p.state.History(fsm.Repo(t.Repository), fsm.Tag(t.Name), 1); err == nil && len(moves) > 0 {
+			found[i].Bytes, found[i].Moved, found[i].By = moves[0].ImageSize, moves[0].Time, moves[0].By
+			found[i].Kind = p.images.manifest(fsm.Repo(t.Repository), moves[0].Digest, MaxListed).kind()
+		}
+	}
+	return found, err
+}
+
+// first explains the first push to visitors who see no repository.
+func (p homePage) first(r *http.Request, s *access.Session) (html.Body, error) {
+	now, err := p.access.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	if now.Policy.On() && s.Caller().Kind == auth.KindAnonymous {
+		return nil, access.ErrLogin
+	}
+	scheme, _ := p.access.Origin(r)
+	_, err = p.cfg.CA()
+	out := html.First{CA: scheme == "https" && err == nil}
+	for _, prefix := range s.PullPrefixes() {
+		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
+			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) {
+				out.Repository = name
+			}
+		}
+	}
+	return out, nil
+}

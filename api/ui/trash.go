@@ -1,0 +1,59 @@
+package ui
+
+import (
+	"net/http"
+	"net/url"
+
+	"pier/api/access"
+	"pier/api/admin"
+	"pier/api/auth"
+	"pier/api/client"
+	"pier/api/html"
+	"pier/fsm"
+)
+
+// trashPage shows and restores what was deleted.
+type trashPage struct{ *UI }
+
+func (p trashPage) route() {
+	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
+	p.mux.Handle("POST /-/repository/restore", submit(p.UI, client.RestoreRepository, parseRestore))
+}
+
+// list shows what was deleted in the repositories that the visitor may pull.
+func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
+	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
+		return nil, access.ErrLogin
+	}
+	in := client.ListRequest{Pattern: r.URL.Query().Get("pattern"), After: r.URL.Query().Get("after")}
+	page, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrash, in)
+	out := html.Trash{Pattern: in.Pattern}
+	for _, d := range page.Deleted {
+		repo, taken := fsm.Repo(d.Repository), p.isTaken(d)
+		out.Items = append(out.Items, html.TrashItem{
+			Deleted: html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By},
+			Bytes:   d.Bytes, Until: d.Until, Taken: taken,
+			MayRestore: mayChange(s, repo) && (d.Digest != "" || !taken || s.MayDelete(repo)),
+		})
+	}
+	if page.Next != "" {
+		out.Next = "/-/trash?" + url.Values{"pattern": {in.Pattern}, "after": {page.Next}}.Encode()
+	}
+	return out, err
+}
+
+// isTaken reports whether the name of a deleted tag or repository is in use again.
+func (p trashPage) isTaken(d client.Deleted) bool {
+	err := fsm.ErrManifestUnknown
+	switch {
+	case d.Tag != "":
+		_, err = p.state.ResolveTag(fsm.Repo(d.Repository), fsm.Tag(d.Tag))
+	case d.Digest == "":
+		_, err = p.state.RepoInfo(fsm.Repo(d.Repository))
+	}
+	return err == nil
+}
+
+func parseRestore(form url.Values) client.RepositoryRequest {
+	return client.RepositoryRequest{Repository: form.Get("repository"), To: form.Get("name")}
+}
