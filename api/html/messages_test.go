@@ -39,7 +39,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 	prose := regexp.MustCompile(`[a-z] [a-z%=]`)
 	read := func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") ||
-			strings.HasPrefix(path, "../ui/") {
+			strings.HasPrefix(path, "../html/") {
 			return err
 		}
 		source, err := os.ReadFile(path)
