@@ -21,13 +21,13 @@ var (
 	}
 	answerTypes = []any{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},
-		refusal(0), &MissingError{}, &ReferencedError{}, &EpochError{},
+		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{},
 	}
 )
 
-// refusal is an error in a remembered answer, as an index in refusals. The answer has no text, since all nodes must
-// store the same bytes, and texts change with versions of Pier and of Go.
-type refusal int
+// errorNumber is an error in a remembered answer, as an index in numberedErrors. The answer has no text, since
+// all nodes must store the same bytes, and texts change with versions of Pier and of Go.
+type errorNumber int
 
 // encodeTo writes values as MessagePack, and structs without the names of their fields.
 func encodeTo(w io.Writer, values ...any) error {
@@ -118,7 +118,8 @@ func encodeAnswer(a Answer, err error) []byte {
 	case *MissingError, *ReferencedError, *EpochError:
 		a = err
 	default:
-		a = refusal(max(0, slices.IndexFunc(refusals, func(known error) bool { return errors.Is(err, known) })))
+		i := slices.IndexFunc(numberedErrors, func(known error) bool { return errors.Is(err, known) })
+		a = errorNumber(max(0, i))
 	}
 	data, _ := encodeTyped(answerTypes, a) // can't fail: each answer is in the table
 	return data
@@ -130,11 +131,11 @@ func DecodeAnswer(data []byte) (Answer, error) {
 	switch a := answer.(type) {
 	case error:
 		return nil, a
-	case refusal:
-		if a < 0 || int(a) >= len(refusals) {
+	case errorNumber:
+		if a < 0 || int(a) >= len(numberedErrors) {
 			return nil, ErrCommandInvalid
 		}
-		return nil, refusals[a]
+		return nil, numberedErrors[a]
 	}
 	return answer, err
 }

@@ -98,8 +98,8 @@ func (e *UnknownCommandError) Error() string {
 		"pier in the cluster", e.Type)
 }
 
-// refusals numbers the errors of commands. Append only: the state remembers the numbers.
-var refusals = []error{
+// numberedErrors lists the errors of commands. Append only: the state remembers the numbers.
+var numberedErrors = []error{
 	ErrCommandInvalid, ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid, ErrNameUnknown, ErrManifestUnknown,
 	ErrManifestTooBig, ErrManifestInvalid, ErrBlobUnknown, ErrConditionFailed, ErrSizeMismatch, ErrInviteUnknown,
 	ErrInviteExpired, ErrStale, ErrIDInvalid, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged,

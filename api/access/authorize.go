@@ -38,7 +38,7 @@ type Session struct {
 func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (*Session, error) {
 	s, err := c.authorize(x, r, p, c.authenticate)
 	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Policy.On() && needsToken(r, s.caller, p.Need) {
-		return nil, p.refusal(s.by.Policy, s.caller)
+		return nil, p.denial(s.by.Policy, s.caller)
 	}
 	return s, err
 }
@@ -74,7 +74,7 @@ func (c *Control) authorize(
 	}
 	x.Caller = s.caller
 	if !p.allows(policy, s.caller) {
-		return nil, p.refusal(policy, s.caller)
+		return nil, p.denial(policy, s.caller)
 	}
 	if s.caller.Kind == auth.KindAnonymous && r.Method != http.MethodGet && r.Method != http.MethodHead {
 		if err := c.CheckHost(r); err != nil {
@@ -133,7 +133,7 @@ func (s *Session) Also(need Need, repo fsm.Repo) error {
 	case s.by == nil:
 		return errNoSession
 	case !p.allows(s.by.Policy, s.caller):
-		return p.refusal(s.by.Policy, s.caller)
+		return p.denial(s.by.Policy, s.caller)
 	}
 	p.also, s.needs.also = s.needs.also, &p
 	return nil

@@ -167,8 +167,8 @@ func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question)
 	decision, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainAccess, client.ExplainRequest{
 		Subject: q.Subject, Right: q.Right, Repository: q.Repository,
 	})
-	if refusal := apierr.From(err); err != nil && refusal.Status == http.StatusBadRequest {
-		q.Reason = refusal.Message // the right or the repository's name is invalid
+	if answer := apierr.From(err); err != nil && answer.Status == http.StatusBadRequest {
+		q.Reason = answer.Message // the right or the repository's name is invalid
 		return q, nil
 	}
 	q.Allowed, q.Reason = decision.Allowed, decision.Reason

@@ -18,7 +18,7 @@ import (
 	"pier/test/harness"
 )
 
-const refusal = "refused a connection to the cluster port"
+const refusedMessage = "refused a connection to the cluster port"
 
 // Unknown callers connect to the cluster port of every node repeatedly: a node with another secret, TLS clients with
 // and without a certificate, and a client without TLS. All are refused, each node logs that once, and the cluster still
@@ -54,8 +54,8 @@ func TestNonMembersAreRefused(t *testing.T) {
 	default:
 	}
 	for _, x := range c.Nodes[:3] {
-		c.Eventually(x.Name+" logs the refusals", func() bool { return x.Logged(refusal) > 0 })
-		if n := x.Logged(refusal); n != 1 {
+		c.Eventually(x.Name+" logs the refusals", func() bool { return x.Logged(refusedMessage) > 0 })
+		if n := x.Logged(refusedMessage); n != 1 {
 			t.Errorf("%s logged %d refusals, want 1", x.Name, n)
 		}
 		c.Eventually(x.Name+" counts three members", func() bool { return x.LiveMembers() == 3 })
@@ -145,7 +145,7 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		t.Errorf("the removed member said %d times that it was removed", n)
 	}
 	for _, x := range rest {
-		if n, lives := x.Logged(refusal), x.Logged("msg=ready"); n > lives {
+		if n, lives := x.Logged(refusedMessage), x.Logged("msg=ready"); n > lives {
 			t.Errorf("%s logged %d refusals in %d runs", x.Name, n, lives)
 		}
 		c.Eventually("status shows three", func() bool { return x.LiveMembers() == 3 })

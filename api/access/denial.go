@@ -26,9 +26,9 @@ var errNotAdmin error = apierr.New(403, apierr.Denied, "this needs the right adm
 var errNotPullAll error = apierr.New(403, apierr.Denied,
 	"this needs the right pull or admin on **; the setting metrics-public makes /metrics public")
 
-// refusal returns why the caller lacks the permission. A caller who could have it with another token, or after a login,
+// denial returns why the caller lacks the permission. A caller who could have it with another token, or after a login,
 // gets a 401. The answer doesn't depend on whether the repository exists.
-func (p Permission) refusal(policy *auth.Policy, c auth.Caller) error {
+func (p Permission) denial(policy *auth.Policy, c auth.Caller) error {
 	if c.Kind == auth.KindAnonymous || p.allows(policy, c.Unlimited()) {
 		return ErrLogin
 	}
