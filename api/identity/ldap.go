@@ -25,9 +25,9 @@ const (
 	defaultFilter = "(uid={user})"
 	defaultName   = "uid"
 
-	ldapTime   = 10 * time.Second // for all servers of a directory together
-	serverTime = 4 * time.Second  // for one server
-	restTime   = 5 * time.Second  // how long a directory isn't asked after none of its servers answered
+	ldapTime    = 10 * time.Second // for all servers of a directory together
+	serverTime  = 4 * time.Second  // for one server
+	backoffTime = 5 * time.Second  // how long a directory isn't asked after none of its servers answered
 
 	maxLDAPAnswer   = 8 << 20 // bytes per connection
 	maxLDAPPassword = 1 << 10
@@ -80,19 +80,22 @@ type ldapProvider struct {
 	cfg    client.LDAP
 	roots  *x509.CertPool // nil means the system's
 	groups groupMap
-	// whole limits a login, each limits one server's part of it, and pause is the back-off after no server answered.
-	whole, each, pause time.Duration
 
-	mu    sync.Mutex
-	first int       // index of the server that answered last
-	rest  time.Time // end of the back-off
+	loginTimeout  time.Duration
+	serverTimeout time.Duration // for one server's part of a login
+	backoff       time.Duration // after no server answered
+
+	mu         sync.Mutex
+	first      int // index of the server that answered last
+	backoffEnd time.Time
 }
 
 func newLDAPProvider(l client.LDAP) *ldapProvider {
 	l.Filter, l.NameAttribute = cmp.Or(l.Filter, defaultFilter), cmp.Or(l.NameAttribute, defaultName)
 	roots, _ := rootsOf(l.CA) // checked by Check
 	return &ldapProvider{
-		cfg: l, roots: roots, groups: newGroupMap(l.Groups), whole: ldapTime, each: serverTime, pause: restTime,
+		cfg: l, roots: roots, groups: newGroupMap(l.Groups),
+		loginTimeout: ldapTime, serverTimeout: serverTime, backoff: backoffTime,
 	}
 }
 
@@ -111,7 +114,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 		return auth.Caller{}, &rejectedError{reason: fmt.Sprintf(
 			"the password has %d bytes; 1 to %d bytes without NUL are allowed", len(q.password), maxLDAPPassword)}
 	}
-	within, cancel := context.WithTimeout(ctx, d.whole)
+	loginCtx, cancel := context.WithTimeout(ctx, d.loginTimeout)
 	defer cancel()
 	d.mu.Lock()
 	first := d.first
@@ -120,7 +123,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 	answered := false
 	for i := range d.cfg.URLs {
 		n := (first + i) % len(d.cfg.URLs)
-		p, err := d.askServer(within, d.cfg.URLs[n], q)
+		p, err := d.askServer(loginCtx, d.cfg.URLs[n], q)
 		if ctx.Err() != nil {
 			return auth.Caller{}, ctx.Err() // the client went away, which says nothing about the servers
 		}
@@ -128,7 +131,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 		if decided || errors.As(err, &inconclusiveError{}) {
 			answered = true
 			d.mu.Lock()
-			d.first, d.rest = n, time.Time{}
+			d.first, d.backoffEnd = n, time.Time{}
 			d.mu.Unlock()
 		}
 		if decided {
@@ -136,7 +139,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 		}
 		q.note("%s: %v", d.cfg.URLs[n], err)
 		faults = append(faults, fmt.Errorf("%s: %w", d.cfg.URLs[n], err))
-		if within.Err() != nil {
+		if loginCtx.Err() != nil {
 			break
 		}
 	}
@@ -145,7 +148,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 	// the first ones hang.
 	if !answered {
 		d.mu.Lock()
-		d.first, d.rest = (first+1)%len(d.cfg.URLs), time.Now().Add(d.pause)
+		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(d.backoff)
 		d.mu.Unlock()
 	}
 	return auth.Caller{}, &unavailableError{errors.Join(faults...)}
@@ -155,7 +158,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 func (d *ldapProvider) backingOff() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if time.Now().Before(d.rest) {
+	if time.Now().Before(d.backoffEnd) {
 		return &unavailableError{errors.New("no server answered a moment ago; try again soon")}
 	}
 	return nil
@@ -167,7 +170,7 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i, address := range d.cfg.URLs {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, d.each)
+			ctx, cancel := context.WithTimeout(ctx, d.serverTimeout)
 			defer cancel()
 			conn, err := d.connect(ctx, address)
 			if err == nil {
@@ -184,7 +187,7 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 }
 
 func (d *ldapProvider) askServer(ctx context.Context, address string, q loginRequest) (auth.Caller, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.each)
+	ctx, cancel := context.WithTimeout(ctx, d.serverTimeout)
 	defer cancel()
 	conn, err := d.connect(ctx, address)
 	if err != nil {

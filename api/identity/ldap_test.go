@@ -147,7 +147,7 @@ func TestBrokenServers(t *testing.T) {
 			l := example()
 			l.URLs, l.Insecure = []string{server(t, serve)}, insecure
 			d := newLDAPProvider(l)
-			d.each = 300 * time.Millisecond
+			d.serverTimeout = 300 * time.Millisecond
 			began := time.Now()
 			_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 			if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
@@ -173,7 +173,7 @@ func TestAnswersAreBounded(t *testing.T) {
 		writeForever(conn, append([]byte{0x04, 0x82, 0x10, 0x00}, make([]byte, 4096)...))
 	})}
 	d := newLDAPProvider(l)
-	d.whole, d.each = time.Minute, time.Minute
+	d.loginTimeout, d.serverTimeout = time.Minute, time.Minute
 	_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 	if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {
 		t.Errorf("%v", err)
@@ -231,13 +231,13 @@ func TestServersBehindSilentOnes(t *testing.T) {
 	p := new(Providers)
 	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
 	d := p.list[0].ldap
-	d.whole, d.each, d.pause = 50*time.Millisecond, time.Minute, 0
+	d.loginTimeout, d.serverTimeout, d.backoff = 50*time.Millisecond, time.Minute, 0
 	for range 2 { // each login has time for one server
 		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
 			t.Fatalf("a server that hangs: %v", err)
 		}
 	}
-	d.whole = time.Minute
+	d.loginTimeout = time.Minute
 	if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
 		t.Errorf("the third server: %v", err)
 	}

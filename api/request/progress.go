@@ -96,9 +96,9 @@ func (p *progress) extendWrite(until time.Time) {
 	}
 }
 
-// body is a request's body that must make progress: minProgress bytes or the end within each idle time. Only time
+// progressReader reads a request's body, which must deliver minProgress bytes or end within each idle time. Only time
 // that is spent waiting for the client counts. Reads fail with an apierr.BodyError.
-type body struct {
+type progressReader struct {
 	*progress
 	src   io.ReadCloser
 	idle  time.Duration
@@ -109,22 +109,22 @@ type body struct {
 	err   error
 }
 
-// newBody replaces the body of r and starts its clock. It returns nil if r has none.
-func newBody(p *progress, r *http.Request, idle time.Duration) *body {
+// newProgressReader replaces the body of r and starts its clock. It returns nil if r has none.
+func newProgressReader(p *progress, r *http.Request, idle time.Duration) *progressReader {
 	if r.Body == nil || r.Body == http.NoBody {
 		return nil
 	}
 	if r.ProtoMajor > 1 {
 		idle *= 2 // only nodes use HTTP/2: the other node's own deadline for the client must come first
 	}
-	b := &body{progress: p, src: r.Body, idle: idle, left: idle}
+	b := &progressReader{progress: p, src: r.Body, idle: idle, left: idle}
 	// If the handler doesn't read all, the server reads the rest, and needs a deadline too.
 	_ = b.control.SetReadDeadline(time.Now().Add(idle))
 	r.Body = b
 	return b
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *progressReader) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
@@ -150,4 +150,4 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, b.err
 }
 
-func (b *body) Close() error { return b.src.Close() }
+func (b *progressReader) Close() error { return b.src.Close() }

@@ -26,7 +26,7 @@ const maxID = 64
 // Info is a request and its answer. Handlers get it as their ResponseWriter.
 type Info struct {
 	writer
-	body     *body
+	body     *progressReader
 	operator bool
 
 	ID      string
@@ -65,7 +65,7 @@ func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operato
 	x.ResponseWriter, x.control, x.idle = w, http.NewResponseController(w), briefTime
 	x.head = r.Method == http.MethodHead
 	r = r.WithContext(r.Context()) // a copy: the server needs its own Body
-	x.body = newBody(&x.progress, r, bodyIdle)
+	x.body = newProgressReader(&x.progress, r, bodyIdle)
 	return x, r
 }
 
