@@ -34,8 +34,8 @@ type Config struct {
 	ClientCerts *auth.ClientCertVerifier
 	// TokenLife is the lifetime of an access token (default 5 minutes).
 	TokenLife time.Duration
-	// Closed requires a login even before the first user exists, because the settings name an administrator who is
-	// about to be added.
+	// Closed requires a login even before the first user exists. It is set if the settings name an administrator to
+	// add.
 	Closed bool
 	Now    func() time.Time // default time.Now
 }

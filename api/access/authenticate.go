@@ -21,9 +21,9 @@ type authenticator struct {
 	issuers *identity.Issuers
 }
 
-// authenticate returns the caller of a request: by its token, its password or its client certificate, else an
-// anonymous one. An Authorization header, right or wrong, takes precedence over the certificate: the header belongs
-// to the request, the certificate to the connection.
+// authenticate identifies the caller by a token, a password or a client certificate. Without any of them, the caller is
+// anonymous. An Authorization header overrides the certificate, even if the header is invalid: a header is for one
+// request, but a certificate is for the whole connection.
 func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
 	given := r.Header.Values("Authorization")
 	x.Login = len(given) > 0 || a.hasClientCert(r)
@@ -81,7 +81,7 @@ func (a *authenticator) byToken(token string, policy *auth.Policy) (auth.Caller,
 	return today, nil
 }
 
-// byPassword accepts a password, and in its place a refresh token of Pier or the ID token of a CI job.
+// byPassword checks a password. The password may also be a refresh token of Pier or the ID token of a CI job.
 func (a *authenticator) byPassword(
 	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
 ) (auth.Caller, error) {
@@ -165,8 +165,8 @@ func (a *authenticator) byCertificate(r *http.Request, policy *auth.Policy) (aut
 	return c, nil
 }
 
-// needsToken reports whether the client must get a token first: it sent no credentials (then an anonymous token will
-// do), or its token lacks the scope for the catalog.
+// needsToken reports whether the client must get a token first: it sent no credentials (an anonymous token is enough
+// then), or its token lacks the scope for the catalog.
 func needsToken(r *http.Request, c auth.Caller, n Need) bool {
 	return c.Kind == auth.KindAnonymous && r.Header.Get("Authorization") == "" ||
 		n == Catalog && c.Scope != nil && !c.Scope.Catalog

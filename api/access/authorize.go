@@ -13,17 +13,17 @@ import (
 	"pier/fsm"
 )
 
-// retryTime bounds how long a change is tried again while permissions keep changing.
+// retryTime limits how long a change is retried while permissions keep changing.
 const retryTime = 10 * time.Second
 
-// errNoSession refuses what needs an authorized session.
+// errNoSession is returned for an operation that needs an authorized session.
 var errNoSession = errors.New("the request was not authorized for this")
 
-// Session is an authorized request. The zero Session allows nothing. It is for one goroutine.
+// Session is an authorized request. The zero Session allows nothing. It isn't safe for concurrent use.
 type Session struct {
 	// Request is the request, for its ID and its limits.
 	Request *request.Info
-	// Stale is why there was no quorum, if Wait accepted the local state without one; otherwise nil.
+	// Stale is set if Wait found no quorum and accepted the local state. It holds the reason.
 	Stale error
 
 	control *Control
@@ -43,7 +43,8 @@ func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (*Se
 	return s, err
 }
 
-// authorize decides by the caller that authenticate returns. While the registry is open, it doesn't call authenticate.
+// authorize checks the permission of the caller that authenticate returns. While the registry is open, it doesn't call
+// authenticate.
 func (c *Control) authorize(
 	x *request.Info, r *http.Request, p Permission,
 	authenticate func(*request.Info, *http.Request, *Snapshot) (auth.Caller, error),
@@ -140,8 +141,8 @@ func (s *Session) Also(need Need, repo fsm.Repo) error {
 }
 
 // ForMount returns a session that also requires the right to pull the repository from, or all repositories if from is
-// empty. It returns nil without an error if the caller lacks that right, and ErrLogin if only the token's scopes lack
-// from.
+// empty. If the caller lacks that right, it returns nil without an error. If the caller has the right but the token's
+// scopes don't include it, it returns ErrLogin.
 func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 	mount := *s
 	mount.needs.MountFrom, mount.needs.mounts = from, true
@@ -187,8 +188,8 @@ func (c *Control) Renew(ctx context.Context, uses []fsm.Use) error {
 	return err
 }
 
-// HeaderVersion is sent with a relayed request: the version of the permissions that authorized it, or "operator". In an
-// answer it means that permissions have changed since, and that nothing was done.
+// HeaderVersion is a header of relayed requests. It has the version of the permissions that authorized the request, or
+// "operator". In an answer, it means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
 // FromPeer returns the session of a request that another node authorized and relays.
@@ -215,5 +216,5 @@ func (s *Session) Relay(h http.Header) {
 	}
 }
 
-// SetOperator marks a request to another node as this node's own.
+// SetOperator marks a request that this node sends to another node for itself, not for a client.
 func SetOperator(h http.Header) { h.Set(HeaderVersion, string(auth.KindOperator)) }

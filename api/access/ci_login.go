@@ -15,8 +15,8 @@ type RuleResult struct {
 	claims identity.Claims
 }
 
-// CheckRules checks an ID token with each trust rule for its issuer; if robot isn't empty, only with those for that
-// robot. If there is no such rule, it contacts no issuer.
+// CheckRules checks an ID token against each trust rule for its issuer. If robot isn't empty, it uses only the rules
+// for that robot. If there is no such rule, it contacts no issuer.
 func (a *authenticator) CheckRules(ctx context.Context, s *Snapshot, robot, token string) []RuleResult {
 	issuer, ok := identity.IssuerOf(token)
 	if !ok {

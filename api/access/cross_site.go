@@ -9,7 +9,7 @@ import (
 	"pier/api/apierr"
 )
 
-// rejectCrossSite refuses a change that the page of another site makes a browser send. A browser adds its certificate
+// rejectCrossSite refuses a change that comes from a web page of another site (CSRF). A browser adds its certificate
 // and a saved password to such requests, but never a token.
 func rejectCrossSite(r *http.Request) error {
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
@@ -22,8 +22,8 @@ func rejectCrossSite(r *http.Request) error {
 var errOtherSite error = apierr.New(403, apierr.Denied,
 	"a web page of another site sent this request without a login")
 
-// CheckHost protects what needs no login from web pages of other sites. It refuses the requests of such pages. It also
-// refuses host names that aren't the registry's own, if public DNS could resolve them to this machine (DNS rebinding).
+// CheckHost protects endpoints that need no login. It refuses requests from web pages of other sites. It also refuses
+// host names that aren't the registry's own, if public DNS could resolve them to this machine (DNS rebinding).
 func (n Network) CheckHost(r *http.Request) error {
 	if new(http.CrossOriginProtection).Check(r) != nil {
 		return errOtherSite
@@ -43,7 +43,7 @@ func (n Network) CheckHost(r *http.Request) error {
 	return nil
 }
 
-// privateSuffixes end names that public DNS doesn't resolve (RFC 6761, RFC 6762 appendix G, RFC 8375).
+// privateSuffixes are the domains that public DNS doesn't resolve (RFC 6761, RFC 6762 appendix G, RFC 8375).
 var privateSuffixes = []string{
 	".localhost", ".local", ".lan", ".internal", ".intranet", ".private", ".corp", ".home", ".home.arpa", ".test",
 }

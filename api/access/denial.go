@@ -26,8 +26,8 @@ var errNotAdmin error = apierr.New(403, apierr.Denied, "this needs the right adm
 var errNotPullAll error = apierr.New(403, apierr.Denied,
 	"this needs the right pull or admin on **; the setting metrics-public makes /metrics public")
 
-// denial returns why the caller lacks the permission. A caller who could have it with another token, or after a login,
-// gets a 401. The answer doesn't depend on whether the repository exists.
+// denial returns why the caller lacks the permission. The status is 401 if another token or a login could give the
+// permission. The answer doesn't depend on whether the repository exists.
 func (p Permission) denial(policy *auth.Policy, c auth.Caller) error {
 	if c.Kind == auth.KindAnonymous || p.allows(policy, c.Unlimited()) {
 		return ErrLogin
@@ -46,8 +46,8 @@ func (p Permission) denial(policy *auth.Policy, c auth.Caller) error {
 		c.Name, p.right(), p.Repo, c.Name, missing, p.Repo)
 }
 
-// Challenge adds to a 401 how the client can log in or get a token for the permission. For the token service itself,
-// the permission is the zero Permission. Other errors stay as they are.
+// Challenge adds a WWW-Authenticate challenge to a 401. It tells the client how to log in or get a token for p. The
+// token service itself passes the zero Permission. Other errors stay as they are.
 func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	refused, ok := errors.AsType[*apierr.Error](err)
 	if !ok || refused.Status != http.StatusUnauthorized || refused.Challenge != "" {

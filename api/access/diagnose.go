@@ -14,7 +14,7 @@ import (
 	"pier/fsm"
 )
 
-// Lookup returns the caller that a login with the name would have: a user or robot of the state, or a user of a
+// Lookup returns the caller for a name without checking credentials: a user or robot of the state, or a user of a
 // provider. It returns false if no login with the name is possible.
 func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Caller, bool, error) {
 	if _, local := s.Policy.Find(name); local || auth.CheckName(name) != nil {

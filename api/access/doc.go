@@ -1,4 +1,4 @@
-// Package access authenticates and authorizes requests, by the users, robots, grants, providers and trust rules of
+// Package access authenticates and authorizes requests. It uses the users, robots, grants, providers and trust rules of
 // the replicated state.
 //
 // Authorize returns a Session, which every handler gets as an argument. Only a Session can change the replicated

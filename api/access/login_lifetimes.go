@@ -13,12 +13,12 @@ const (
 	refreshLife = 30 * 24 * time.Hour
 	// sessionLife is how long a browser stays logged in.
 	sessionLife = 12 * time.Hour
-	// oidcLoginLife is how long a login at an OpenID provider is valid. Only another login shows that the user still
-	// exists.
+	// oidcLoginLife is how long a login at an OpenID provider is valid. Pier can check that the user still exists only
+	// at the next login.
 	oidcLoginLife = 12 * time.Hour
 )
 
-// boundedLife keeps a token from outliving the credentials that it was issued for.
+// boundedLife shortens a token's lifetime, so that the token expires no later than the caller's credentials.
 func boundedLife(life time.Duration, c auth.Caller, now time.Time) time.Duration {
 	if c.Until.IsZero() {
 		return life

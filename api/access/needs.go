@@ -5,7 +5,7 @@ import (
 	"pier/fsm"
 )
 
-// Need is what an endpoint needs of its caller. The zero value is no valid need, so that every endpoint must name one.
+// Need is what an endpoint requires from its caller. The zero value is invalid, so that every endpoint must name one.
 type Need int
 
 const (
@@ -28,7 +28,7 @@ const (
 	Admin
 )
 
-// Permission is a Need, on a repository for Pull, Push and Delete.
+// Permission is a Need. For Pull, Push and Delete, it also names a repository.
 type Permission struct {
 	Need Need
 	Repo fsm.Repo

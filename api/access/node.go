@@ -18,14 +18,14 @@ type Node struct {
 	Relay http.RoundTripper
 	// Alive reports whether a node seems to be reachable.
 	Alive func(id fsm.NodeID) bool
-	// CheckMajority returns an error for clients if this node has reached no majority for so long that a push would
-	// fail.
+	// CheckMajority returns an error for clients if a push would fail because this node has been without a majority for
+	// too long.
 	CheckMajority func() error
 	Logger        *slog.Logger
 }
 
-// Get sends a request to another node, as this node itself and not for a client. It returns at most limit bytes of the
-// answer.
+// Get sends this node's own request to another node, with the rights of the operator. It returns at most limit bytes of
+// the answer.
 func (n Node) Get(ctx context.Context, id fsm.NodeID, path string, limit int64) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+string(id)+path, nil)
 	if err != nil {

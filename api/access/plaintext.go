@@ -8,15 +8,16 @@ import (
 	"pier/api/apierr"
 )
 
-// errPlaintext has the status 426, because clients answer a 401 with a password. `docker pull` and `docker push` show
-// its text, but `docker login` only the status.
+// errPlaintext has the status 426, because clients would send a password after a 401. `docker pull` and `docker push`
+// show its text. `docker login` shows only the status.
 var errPlaintext error = apierr.New(426, apierr.Denied,
 	"logins need HTTPS, since HTTP exposes passwords; start the node with --tls auto, or let your HTTPS proxy set "+
 		"X-Forwarded-Proto and add its address to --trusted-proxies")
 
 // isExposed reports whether others on the network could read a password in this request. Over HTTP, only clients on
 // this machine may log in. They are recognized by the requested host, localhost or a loopback address. The client's
-// address proves nothing: it is that of a proxy on this machine, or of the gateway of a container's published port.
+// address can't be used for this: it may belong to a proxy on this machine, or to the gateway of a container's
+// published port.
 func (n Network) isExposed(r *http.Request) bool {
 	if !n.RequireHTTPS {
 		return false

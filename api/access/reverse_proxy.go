@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// requested returns the scheme and host of the client's own request, before a trusted proxy forwarded it. For the
-// scheme, a proxy on this machine needs no trust: a client that forges it exposes only its own password.
+// requested returns the scheme and host of the client's own request, before a trusted proxy forwarded it. The scheme is
+// also accepted from an untrusted proxy on this machine: a client that forges the scheme exposes only its own password.
 func (n Network) requested(r *http.Request) (scheme, host string) {
 	scheme, host = "http", r.Host
 	if r.TLS != nil {

@@ -54,8 +54,8 @@ func isRejection(err error) bool {
 	return errors.As(err, &r)
 }
 
-// explainToken returns the answer to a rejected ID token. It doesn't reveal what a trust rule requires: everyone can
-// get a genuine token from a public issuer.
+// explainToken returns the answer to a rejected ID token. It doesn't reveal what a trust rule requires: any attacker
+// can get a valid token from a public issuer.
 func (a *authenticator) explainToken(err error) error {
 	var rejected *identity.RejectedError
 	var down *identity.UnreachableError

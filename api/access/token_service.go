@@ -23,7 +23,8 @@ const (
 // anonymous token; a POST has an OAuth2 form.
 func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
-	keys := c.Keys() // the login below may end with one of them, and so must its tokens
+	// Get the keys first. If a rotation drops the key of a refresh token during the login, the new token must end too.
+	keys := c.Keys()
 	caller, params, offline, err := c.tokenCaller(w, r, x)
 	if err != nil {
 		return c.Challenge(r, err, Permission{})
@@ -60,14 +61,14 @@ func (c *Control) tokenCaller(
 		return caller, nil, false, unauthorized("a token can't get another token; send a name and a password")
 	}
 	caller, err = c.authenticate(x, r, s)
-	// A refresh token replaces a password. A client with a certificate gets none: the token would stay valid after this
-	// node stops accepting the CA.
+	// A refresh token replaces a password. A client with a certificate gets no refresh token: the token would stay
+	// valid after this node stops accepting the CA.
 	params = r.URL.Query()
 	return caller, params, params.Get("offline_token") == "true" && r.Header.Get("Authorization") != "", err
 }
 
-// ReadForm reads the form of a POST. It refuses a form that takes longer than formTime or that a page of another site
-// sends.
+// ReadForm reads the form of a POST. It fails if reading takes longer than formTime, or if the form comes from a page
+// of another site.
 func ReadForm(w http.ResponseWriter, r *http.Request) error {
 	if err := rejectCrossSite(r); err != nil {
 		return err
@@ -101,8 +102,8 @@ func (c *Control) byForm(x *request.Info, r *http.Request, s *Snapshot, form url
 		"unknown grant_type; use password, refresh_token, %s or %s", grantCode, grantExchange)
 }
 
-// sendToken signs a token with as much of the requested scope as the caller may have. A smaller or empty scope is no
-// error here: the client is refused when it uses the token.
+// sendToken signs a token for the requested scopes that the caller has rights for. Missing rights are not an error
+// here: the client is refused when it uses the token.
 func (c *Control) sendToken(
 	w http.ResponseWriter, keys *auth.Keys, caller auth.Caller, params url.Values, offline bool, password string,
 ) error {
@@ -121,7 +122,8 @@ func (c *Control) sendToken(
 	scopes = s.Policy.FilterScopes(caller, scopes)
 	groups := caller.Groups
 	caller.Groups = s.Policy.Granted(groups)
-	// A token that replaces a refresh token must not outlive the cluster's secret behind it, which a thief may have.
+	// A refresh token may be forged with a stolen cluster secret. So the new token must end when that secret is
+	// dropped.
 	_, noRefresh := keys.Verify(auth.UseRefresh, password, now)
 	signer := keys
 	if noRefresh == nil {
@@ -140,8 +142,8 @@ func (c *Control) sendToken(
 		answer.IssuedType, answer.Type = typeAccess, "Bearer"
 	}
 	if offline && caller.Kind == auth.KindUser { // robots keep using their secret, which has its own expiry
-		// If the password is a refresh token, the client gets it back. A new one would outlive a secret that is being
-		// replaced.
+		// If the password is a refresh token, the client gets it back. A new one would stay valid after a rotation
+		// drops the old secret.
 		answer.RefreshToken = password
 		if noRefresh != nil {
 			caller.Groups = s.Policy.SortByGrants(groups)

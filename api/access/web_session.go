@@ -17,7 +17,7 @@ func (c *Control) AuthorizePage(x *request.Info, r *http.Request, p Permission) 
 
 func (a *authenticator) byCookie(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
 	cookie, err := r.Cookie(a.newCookie(r).Name)
-	if err != nil || a.isExposed(r) { // logins over plain HTTP are refused, so another server has set the cookie
+	if err != nil || a.isExposed(r) { // Pier sets no cookie over plain HTTP, so it is another server's
 		return auth.AnonymousCaller(), nil
 	}
 	x.Login = true
@@ -26,7 +26,7 @@ func (a *authenticator) byCookie(x *request.Info, r *http.Request, s *Snapshot) 
 		return auth.Caller{}, ErrLogin
 	}
 	today, ok := s.Policy.Renew(c, a.Now())
-	if !ok || today.Generation != c.Generation { // a session would outlive the grace period of a robot's old secret
+	if !ok || today.Generation != c.Generation { // sessions get no grace period when a robot's secret changes
 		return auth.Caller{}, ErrLogin
 	}
 	return today, nil

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// maxCalls is how many calls that don't need the right admin are answered at a time, at most half of them for one
-	// client. Each may take long.
+	// maxCalls limits concurrent calls that don't need the right admin, since each may take long. One client gets at
+	// most half of the slots.
 	maxCalls = 8
-	// maxChanges is the same limit for their commands in the Raft log's queue. A large one holds up all other changes.
+	// maxChanges limits the commands of these calls in the Raft log's queue. A large command delays all other changes.
 	maxChanges = 2
 	maxWaiting = 4096
 	maxWait    = 30 * time.Second
@@ -32,7 +32,7 @@ const (
 type Options struct {
 	// CA returns the cluster's own CA, which signs the HTTPS certificates of --tls auto.
 	CA func() (*auth.CA, error)
-	// Exposure returns a warning if strangers could misuse this node.
+	// Exposure returns a warning if access from other machines is insecure.
 	Exposure func() string
 	// Doctor returns this node's findings about itself.
 	Doctor func(ctx context.Context) []client.Finding
@@ -41,7 +41,7 @@ type Options struct {
 	OpenBlob func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error)
 	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if half of the nodes' disks are full.
 	EnsureSpace func(ctx context.Context, n int64) error
-	// Scrub returns how far this node's scrub is. If now is true, it first starts a new pass.
+	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.
 	Scrub func(now bool) client.Scrub
 	// Collect removes the files of deleted images on this node.
 	Collect func(ctx context.Context) (int64, error)

@@ -14,8 +14,7 @@ import (
 	"pier/fsm"
 )
 
-// peerWait is how long another node may take for its part of an answer. If the node seems down, unreachableWait
-// applies.
+// peerWait is how long to wait for another node's audit lines. If the node seems down, unreachableWait applies.
 const (
 	peerWait        = 5 * time.Second
 	unreachableWait = time.Second

@@ -52,7 +52,7 @@ func answer[In, Out any](call client.Call[In, Out], handle handler[In, Out]) rou
 	return e
 }
 
-// receive reads a request about a repository and answers it.
+// receive reads a request and performs the call. repo is the repository that the caller was authorized for.
 func receive[In, Out any](
 	a *Admin, r *http.Request, s *access.Session, call client.Call[In, Out], handle handler[In, Out], repo fsm.Repo,
 ) (out Out, err error) {
@@ -77,9 +77,9 @@ func receive[In, Out any](
 	})
 }
 
-// perform waits until the local state is fresh enough, notes the call's target for the audit log, and calls handle.
-// Calls that users may make without the right admin first wait for a turn, so that those of one client don't hold up
-// all others. A request is decoded only after that wait, since a decoded one may take ten times as much memory.
+// perform waits until the local state is fresh enough, notes the call's target for the audit log, and calls handle. A
+// call that doesn't need the right admin first waits for a turn, so that one client can't delay all others. The request
+// is decoded after that wait, since decoding may take ten times its size in memory.
 func perform[In, Out any](
 	ctx context.Context, a *Admin, s *access.Session, call client.Call[In, Out], handle handler[In, Out],
 	decode func() (In, error),
@@ -161,14 +161,14 @@ func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out
 	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) { return f(ctx) }
 }
 
-// needs has the access.Need for the right that a call declares.
+// needs maps the right that a call declares to an access.Need.
 var needs = map[client.Right]access.Need{
 	client.Admin: access.Admin, client.AdminUnlessOpen: access.AdminUnlessOpen, client.Public: access.Admin,
 	client.LoggedIn: access.Catalog, client.MayPull: access.Pull, client.MayPush: access.Push,
 	client.MayDelete: access.Delete,
 }
 
-// permission returns what a call needs of its caller. The repository comes from the query, so that the caller is
+// permission returns the permission that a call requires. The repository comes from the query, so that the caller is
 // authorized before the body is read.
 func permission(r *http.Request, right client.Right) (access.Permission, error) {
 	p := access.Permission{Need: needs[right]}
@@ -184,8 +184,8 @@ func permission(r *http.Request, right client.Right) (access.Permission, error) 
 	return p, err
 }
 
-// read returns the JSON of a request: the body of a POST, else the query. The body is read to its end, which also ends
-// its deadline: the call itself may take long, such as a drain.
+// read returns the JSON of a request: the body of a POST, else the query. It reads the whole body, which removes the
+// read deadline. A call such as a drain may take longer than that deadline.
 func read(r *http.Request) ([]byte, error) {
 	data, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {

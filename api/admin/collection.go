@@ -44,7 +44,7 @@ func (c collection) getCollection(
 		Since: fsm.FromMillis(done.Time), Removed: done.Removed, Freed: done.Freed,
 		TotalRemoved: done.TotalRemoved, TotalFreed: done.TotalFreed, Next: []client.Reclaimable{},
 	}
-	most := make(map[time.Time]int64) // by day, the bytes of the repository with the most bytes
+	most := make(map[time.Time]int64) // for each day, the largest size that one repository frees
 	add := func(name fsm.Repo, when time.Time, bytes int64) {
 		day := when.Truncate(24 * time.Hour)
 		i := slices.IndexFunc(out.Next, func(r client.Reclaimable) bool { return r.When.Truncate(24 * time.Hour).Equal(day) })
@@ -75,8 +75,7 @@ func (c collection) getCollection(
 	return out, err
 }
 
-// maxRounds is how often collect sweeps at most. While clients push, every sweep may find layers that have just
-// arrived.
+// maxRounds limits the sweeps of collect. While clients push, every sweep may find layers that have just arrived.
 const maxRounds = 10
 
 // collect sweeps until a sweep removes nothing, since a layer can only be removed after the manifests that reference
@@ -105,7 +104,7 @@ func (c collection) collect(
 		out.Removed += removed
 	}
 	if !s.MayPullAll() {
-		out.Freed = 0 // the number would reveal which blobs hidden repositories have too
+		out.Freed = 0 // the number would reveal whether hidden repositories have the same blobs
 	}
 	nodes, err := c.state.Nodes()
 	if err != nil {

@@ -53,7 +53,7 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	return diagnosis{Now: d.access.Now(), Findings: findings}
 }
 
-// Findings returns the findings of all nodes, and those that need a comparison of nodes.
+// Findings collects the findings of all nodes, and adds the checks that compare nodes.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorWait)
 	defer cancel()
@@ -100,7 +100,7 @@ func findingsOf(node string, found []client.Finding) []client.Finding {
 	return found
 }
 
-// compareClocks checks the time that a node gave between asked and answered.
+// compareClocks checks another node's clock. The time that it gave should be between asked and answered.
 func compareClocks(other string, given, asked, answered time.Time) client.Finding {
 	off := max(asked.Sub(given), given.Sub(answered), 0)
 	if off <= clockWarning {

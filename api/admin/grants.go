@@ -139,8 +139,8 @@ func disableAccess(ctx context.Context, s *access.Session, _ client.None) (clien
 	return client.None{}, err
 }
 
-// enableAccess turns access control on again. Before the first user exists, it refuses: adding that user turns access
-// control on, and makes the user an administrator.
+// enableAccess turns access control on again. It fails if there has never been a user. Adding the first user turns
+// access control on and makes that user an administrator.
 func (gs grants) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return client.None{}, err

@@ -216,7 +216,7 @@ func isDamaged(err error) bool {
 	return damaged
 }
 
-// maxTags is how many tags one call may set, as for a push: all other changes wait meanwhile.
+// maxTags limits the tags of one call, since all other changes wait while they are set. A push has the same limit.
 const maxTags = 100
 
 // maxDepth is how deep indexes of a restored image may be nested.
@@ -299,8 +299,8 @@ func (rs Repositories) restoreRepository(
 	return client.None{}, err
 }
 
-// mayRename checks the rights to rename a repository: to push to the new name, and to delete under the old name, where
-// other users lose the repository.
+// mayRename checks the rights to rename a repository. The caller needs push on the new name. It also needs delete on
+// the old name, because other users can no longer pull from there.
 func mayRename(s *access.Session, in client.RepositoryRequest) error {
 	to, err := fsm.ParseRepo(in.To)
 	if err == nil {
@@ -312,9 +312,8 @@ func mayRename(s *access.Session, in client.RepositoryRequest) error {
 	return err
 }
 
-// listTrash lists deleted repositories, and then what was deleted in the existing ones. After and Next have the name of
-// the repository in which the list goes on, and the position there. The name is empty in the list of deleted
-// repositories.
+// listTrash lists deleted repositories, and then what was deleted in the existing ones. After and Next are cursors: a
+// repository's name and a position in its trash. While the list is at the deleted repositories, the name is empty.
 func (rs Repositories) listTrash(
 	ctx context.Context, s *access.Session, in client.ListRequest,
 ) (out client.Trash, err error) {

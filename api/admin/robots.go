@@ -79,7 +79,7 @@ func (r robots) rotateRobot(
 			}
 		}
 		p.Secrets = secrets
-		if grace > 0 { // a push under way goes on with its token
+		if grace > 0 { // a push in progress can keep using its token
 			p.Former = p.Generation
 		}
 		return nil

@@ -66,8 +66,8 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 	return out, nil
 }
 
-// checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and that
-// must not be the first name in an imported file.
+// checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an
+// import must not choose that user by accident.
 func (u users) checkImport(ctx context.Context, s *access.Session) error {
 	if err := s.Wait(ctx, access.Latest); err != nil {
 		return err
@@ -138,7 +138,8 @@ func editPrincipal(
 	return errNoPrincipal(state, name)
 }
 
-// errNoPrincipal says that the state has no such user or robot, and how to add one that a provider knows.
+// errNoPrincipal returns the error for an unknown user or robot. If there are providers, it says how to add their
+// users.
 func errNoPrincipal(state *fsm.State, name string) error {
 	providers, err := state.Documents(fsm.KindProvider)
 	if err != nil {

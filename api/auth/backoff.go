@@ -10,7 +10,7 @@ const (
 	failureLimit  = 10_000
 	firstPause    = 500 * time.Millisecond
 
-	// Failed logins of an account or from an address that cause no pause, and the longest pause after more of them.
+	// For accounts and for addresses: how many logins may fail without a pause, and the longest pause.
 	accountFailures, longestAccountPause = 5, 10 * time.Second
 	sourceFailures, longestSourcePause   = 20, 30 * time.Second
 )
@@ -48,7 +48,7 @@ func (f *loginBackoff) note(key string, now time.Time) {
 	f.seen[key] = failure{count: f.count(key, now) + 1, last: now}
 }
 
-// restart begins a pause anew, if there were enough recent failures for one.
+// restart starts the pause again, if there were enough recent failures to cause a pause.
 func (f *loginBackoff) restart(key string, now time.Time) {
 	if count := f.count(key, now); count >= f.free {
 		f.seen[key] = failure{count: count, last: now}

@@ -36,12 +36,12 @@ var (
 type CA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	// crossed are certificates for the same key, signed by earlier CAs, for clients that trust only those.
+	// crossed are cross-signed certificates for this CA's key. Clients that trust only an earlier CA need them.
 	crossed [][]byte
 }
 
-// NewCA derives the CA from a seed of 32 random bytes. older are the seeds of earlier CAs, which cross-sign this one
-// for as long as the cluster keeps their secrets.
+// NewCA derives the CA from a seed of 32 random bytes. older has the seeds of earlier CAs. They cross-sign this CA
+// while the cluster keeps their secrets.
 func NewCA(seed []byte, older ...[]byte) (*CA, error) {
 	a, err := newRoot(seed)
 	if err != nil {
@@ -76,7 +76,7 @@ func newRoot(seed []byte) (*CA, error) {
 	return a, err
 }
 
-// crossSign makes a certificate for next that clients accept if they trust a.
+// crossSign signs next with this CA, so that clients that trust this CA accept next too.
 func (a *CA) crossSign(next *CA) ([]byte, error) {
 	template := authorityTemplate(&next.key.PublicKey)
 	id := keyID(&next.key.PublicKey)
@@ -88,7 +88,7 @@ func (a *CA) crossSign(next *CA) ([]byte, error) {
 	return cert.Raw, nil
 }
 
-// authorityTemplate puts the key's ID into the CA's name, because clients tell CAs apart by name.
+// authorityTemplate puts the key's ID into the CA's name, because clients identify a CA by its name.
 func authorityTemplate(key *ecdsa.PublicKey) *x509.Certificate {
 	id := keyID(key)
 	return &x509.Certificate{
@@ -116,7 +116,8 @@ func sign(
 	return x509.ParseCertificate(der)
 }
 
-// authorityKey derives a private key from the seed. About one hash in 2^32 is no valid key; then it tries the next.
+// authorityKey derives a private key from the seed. If a hash is not a valid key (about one in 2^32), it tries the next
+// hash.
 func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 	for i := range byte(8) {
 		sum := sha256.Sum256(append([]byte{i}, seed...))

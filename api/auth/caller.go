@@ -30,7 +30,7 @@ type Principal struct {
 	Expires time.Time
 	// Generation grows with each change that invalidates earlier tokens.
 	Generation uint64
-	// Former is an older generation. Its tokens are valid too, unless it is 0.
+	// Former is an older generation whose tokens are still valid, or 0 if there is none.
 	Former uint64
 }
 
@@ -51,7 +51,7 @@ type Caller struct {
 	// settings. Both are empty for the cluster's own users.
 	Provider           string `json:"provider,omitempty"`
 	ProviderGeneration uint64 `json:"pgen,omitempty"`
-	// Entry identifies the user's entry in an LDAP directory, which may give the name to another user later.
+	// Entry identifies the user in an LDAP directory. The name isn't enough: another user may get it later.
 	Entry string `json:"entry,omitempty"`
 	// Until is when the caller's credentials expire, if they expire before the account; zero means never.
 	Until time.Time `json:"-"`

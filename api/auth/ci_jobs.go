@@ -2,8 +2,8 @@ package auth
 
 import "time"
 
-// Rule returns a trust rule as a Provider: the ID tokens that it accepts authenticate a robot. The prefix keeps its
-// name apart from those of real providers.
+// Rule returns a trust rule as a Provider: the ID tokens that it accepts authenticate a robot. The name gets a prefix,
+// so that it differs from the names of real providers.
 func Rule(name, robot string, generation uint64) Provider {
 	return Provider{Name: rulePrefix + name, Generation: generation, Robot: robot}
 }

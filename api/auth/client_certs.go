@@ -23,8 +23,8 @@ const (
 	// maxChain is how many bytes of certificates a connection may have. The connection keeps them while it is open, and
 	// their parsed contents take up to fifteen times as much memory.
 	maxChain = 16 << 10
-	// maxEntries is how many names, extensions, key usages and policies these certificates may have. Parsed, these take
-	// up to eighty times their size.
+	// maxEntries is how many names, extensions, key usages and policies these certificates may have. After parsing,
+	// they take up to eighty times as much memory.
 	maxEntries = 400
 	// maxHandshake is how many bytes a client may send until its certificates are checked: the certificates and the
 	// handshake messages before them.
@@ -34,9 +34,9 @@ const (
 // ClientCertVerifier verifies client certificates against the CAs in a file. Create it with ClientsFromFile, then
 // call Run. It is safe for concurrent use.
 //
-// The caller's name is the common name of the subject. Alternative names don't count: they name hosts, mail addresses
-// and workloads, and a CA that certifies a host doesn't certify a user of the same name. Groups come from the
-// cluster's state, where they can be revoked.
+// The caller's name is the common name of the subject. Alternative names are ignored: they name hosts, mail addresses
+// and workloads. A certificate for a host must not log in as a user with the same name. Groups come from the cluster's
+// state, where they can be revoked.
 type ClientCertVerifier struct {
 	reloader[bundle]
 	checks limits.Pool
@@ -49,7 +49,7 @@ type bundle struct {
 	seen cache[[sha256.Size]byte, certLogin] // by the hash of the chain
 }
 
-// certLogin is the name in a valid certificate and when its chain expires, or why the certificate was rejected.
+// certLogin is the result of checking a certificate: either its name and the expiry of its chain, or an error.
 type certLogin struct {
 	name  string
 	until time.Time
@@ -124,9 +124,9 @@ func parseBundle(data []byte) (*bundle, error) {
 func (c *ClientCertVerifier) Ends() time.Time { return c.current().ends }
 
 // TLSConfig makes a listener request client certificates. The handshake only proves that the client has the key. Verify
-// checks the certificate with each request, because an HTTP answer can explain a rejection and a handshake can't, and
-// because a certificate may expire while its connection is open. Only very large certificates end the handshake, if the
-// listener is a limits.BoundedListener.
+// checks the certificate with each request, for two reasons: a handshake can't explain a rejection, and a certificate
+// may expire while its connection is open. With a limits.BoundedListener, the handshake fails for very large
+// certificates.
 func (c *ClientCertVerifier) TLSConfig(base *tls.Config) *tls.Config {
 	asking := base.Clone()
 	asking.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -192,7 +192,7 @@ func (c *ClientCertVerifier) Verify(
 	current := c.current()
 	v, ok := current.seen.get(key)
 	if !ok || !now.Before(v.until) {
-		// Strangers can send chains that take a tenth of a second.
+		// Any client can send a chain that takes a tenth of a second to verify.
 		lease, err := enter(ctx, &c.checks, limits.SourceKey(source))
 		if err != nil {
 			return "", until, err

@@ -50,7 +50,7 @@ func (d *Policy) Find(name string) (Principal, bool) {
 }
 
 // Decide reports whether the caller has the right on the repository, and by which grant. It looks at the caller's own
-// grants first, then at those of its groups, then at those for anonymous. There is no grant if access control is off
+// grants first, then at those of its groups, then at those for anonymous. The grant is empty if access control is off
 // or the caller is the operator. Delete also requires Pull, because the answer reveals whether something exists.
 func (d *Policy) Decide(c Caller, want Right, repo string) (Grant, bool) {
 	switch {
@@ -93,8 +93,8 @@ func (d *Policy) granted(subject string, want Right, repo string) (Grant, bool) 
 	return tree.match(repo, want)
 }
 
-// LacksPull explains why Decide refused the caller. It returns true if the caller has the right but lacks Pull, which
-// Delete also requires, and false if it lacks the right itself.
+// LacksPull explains why Decide refused the caller. It returns true if the caller has the right, but not Pull (Delete
+// requires both). It returns false if the caller lacks the right itself.
 func (d *Policy) LacksPull(c Caller, want Right, repo string) bool {
 	_, granted := d.find(c, want, repo)
 	return granted

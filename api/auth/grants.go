@@ -70,8 +70,8 @@ func (g Grant) Validate() error {
 	return errors.Join(append(faults, checkSubject(g.Subject), checkPattern(g.Pattern))...)
 }
 
-// checkPattern accepts a repository name with wildcards: * matches any characters within a segment, and a segment **
-// any number of segments, but at least one at the end.
+// checkPattern accepts a repository name with wildcards: * matches any characters within a segment, and ** matches any
+// number of whole segments. At the end of the pattern, ** matches at least one segment.
 func checkPattern(p string) error {
 	if p == "" || len(p) > maxPattern {
 		return fmt.Errorf("pattern %.80q: want 1 to %d characters", p, maxPattern)

@@ -45,8 +45,8 @@ const (
 	maxQueue  = 256 // waiting logins per kind of check
 	queueWait = 30 * time.Second
 
-	// dummyHash is compared if there is no hash, so that an unknown name takes as long as a wrong password. The
-	// password behind it is random and was discarded.
+	// dummyHash is compared if there is no hash, so that an unknown name takes as long as a wrong password. It is the
+	// hash of a random password that was discarded.
 	dummyHash = "$2a$10$2Vrmz.E0DCHJMuP3eluscOFbCJMwROTbZ/TmhSXd1Xxl8MftjZaaC"
 )
 
@@ -90,7 +90,7 @@ type Authenticator struct {
 
 	runs     limits.Pool // bcrypt comparisons
 	asks     limits.Pool // LDAP requests
-	rechecks limits.Pool // LDAP requests about users with a token or a cached login, which strangers can't have
+	rechecks limits.Pool // LDAP requests for users with a token or a cached login; guesses can't fill this pool
 	codes    limits.Pool // logins without a password
 
 	mu       sync.Mutex
@@ -170,8 +170,8 @@ func accountKey(name string) string {
 	return strings.Clone(name)
 }
 
-// attempt runs check when the account and the source have no pause and a place is free. A cached login skips the
-// pause, so that an attacker's failures don't lock out the user.
+// attempt runs check when the pool has a free slot, unless the account or the source must pause. A cached login skips
+// the pause, so that an attacker's failures don't lock out the user.
 func (l *Authenticator) attempt(
 	ctx context.Context, in *limits.Pool, account, from string, seen [sha256.Size]byte, check func() (Caller, error),
 ) (c Caller, err error) {
@@ -206,7 +206,7 @@ func (l *Authenticator) attempt(
 	return c, err
 }
 
-// enter waits for a free place in a pool.
+// enter waits for a free slot in a pool.
 func enter(ctx context.Context, in *limits.Pool, from string) (*limits.Lease, error) {
 	lease, err := in.Acquire(ctx, from, 1, nil)
 	if errors.Is(err, limits.ErrFlood) {
@@ -248,8 +248,8 @@ func (l *Authenticator) secretOf(p Principal, text string) (found Secret, ok boo
 	return found, ok
 }
 
-// tooSoon returns a *TooManyLoginsError while the account or the source must pause. If a check begins now, the
-// account's next pause begins too: otherwise all guesses that arrive until the check ends would be checked.
+// tooSoon returns a *TooManyLoginsError while the account or the source must pause. If begins is true, it also starts
+// the account's next pause. Otherwise an attacker could try many passwords while one check runs.
 func (l *Authenticator) tooSoon(account, from string, begins bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -277,8 +277,8 @@ func (l *Authenticator) digest(p Principal, password, from string) (out [sha256.
 	return out
 }
 
-// cachedLogin returns the cached login. After maxMisses failures it returns none: a cached login skips the pause, which
-// would tell an attacker that a guess is correct.
+// cachedLogin returns the cached login. After maxMisses failures it returns none. Otherwise an attacker could keep
+// guessing during a pause, since the cached password skips the pause.
 func (l *Authenticator) cachedLogin(seen [sha256.Size]byte, account, from string) (v verified, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,8 +19,8 @@ type ExternalUsers interface {
 	Revalidate(ctx context.Context, c Caller) (Caller, error)
 }
 
-// maxAsks limits concurrent logins at LDAP directories, later checks of the same users, and logins at OpenID providers,
-// each separately. So a directory that hangs doesn't block OpenID logins, and guesses don't keep out known users.
+// maxAsks is the size of three separate pools: for LDAP logins, for later checks of LDAP users, and for OpenID logins.
+// So a directory that hangs doesn't block OpenID logins, and password guesses don't block known users.
 const maxAsks = 8
 
 // loginAtProvider checks a password at a provider, or at all of them if provider is empty. It caches results as
@@ -64,7 +64,7 @@ func (l *Authenticator) LoginExternal(
 }
 
 // Revalidate checks the user of a refresh token again. An LDAP directory must still know the user. An OpenID provider
-// can't answer this while the user is away, so a login there stays valid until c.Until.
+// can't be asked without the user's browser, so such a login stays valid until c.Until.
 func (l *Authenticator) Revalidate(ctx context.Context, d *Policy, c Caller, source string) (Caller, error) {
 	now, ok := d.Renew(c, l.now())
 	if !ok {

@@ -27,7 +27,7 @@ const (
 	clockSlack = 30 * time.Second // tolerated difference between the nodes' clocks
 )
 
-// Use is what a token is for. It is accepted for nothing else.
+// Use is the purpose of a token. A token is accepted only for its purpose.
 type Use string
 
 // The uses of tokens.
@@ -111,8 +111,8 @@ func (k *Keys) Issue(use Use, c Caller, scopes []Scope, now time.Time, life time
 	return t, err
 }
 
-// ThatSigned returns keys that sign with the key of a token, so that what they sign ends together with it. Another text
-// than a valid token returns k.
+// ThatSigned returns Keys that sign with the same key as the given token. So their tokens become invalid when that key
+// is dropped. If text is not a token with a known key, it returns k.
 func (k *Keys) ThatSigned(text string) *Keys {
 	t, _, err := jwt.NewParser().ParseUnverified(text, &claims{})
 	if err != nil {
@@ -126,8 +126,8 @@ func (k *Keys) ThatSigned(text string) *Keys {
 }
 
 // Verify returns the caller of a token as it was when the token was issued. The caller of an access token is limited to
-// the token's scopes. Verify checks the use and the times with each call, and everything else once. Nil Keys reject all
-// tokens.
+// the token's scopes. Verify checks the use and the times with each call. It caches the results of the other checks.
+// Nil Keys reject all tokens.
 func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 	if k == nil || len(text) > maxToken {
 		return Caller{}, ErrTokenInvalid

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// maxScopes limits the scopes of one token. A push with many mounts needs a handful.
+// maxScopes limits the scopes of one token. A push with many mounts needs only a few.
 const maxScopes = 64
 
 const allActions = "*"
@@ -64,7 +64,7 @@ func ParseScopes(params []string) ([]Scope, error) {
 	return out, nil
 }
 
-// TokenScope is what a token allows at most, even if its caller gains more rights later.
+// TokenScope limits what a token allows. The limit stays even if the caller gains more rights later.
 type TokenScope struct {
 	Repositories map[string]Right
 	Catalog      bool

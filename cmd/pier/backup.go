@@ -42,7 +42,7 @@ func newBackup() *cobra.Command {
 		if strings.HasPrefix(args[0], "s3://") && len(keys.EncryptTo) == 0 && !inClear {
 			return usageError("a backup contains hashes of passwords; encrypt it with --encrypt-to, or add --in-clear")
 		}
-		signal.Ignore(syscall.SIGPIPE) // the cluster must hear that this backup ends, also if the reader of a pipe is gone
+		signal.Ignore(syscall.SIGPIPE) // so that the backup can release its hold after the reader of a pipe exits
 		target, err := openTarget(cmd, args[0], keys)
 		if err != nil {
 			return err
@@ -146,7 +146,8 @@ func addIdentity(cmd *cobra.Command, keys *backup.Options) {
 		"the file with the age identity that can read an encrypted backup")
 }
 
-// showProgress prints how much of a backup is copied: on a terminal on one line, else a line a minute.
+// showProgress prints how much of a backup is copied. On a terminal it updates one line; otherwise it prints a new line
+// each minute.
 func showProgress(cmd *cobra.Command) backup.Progress {
 	interval, end := time.Minute, "\n"
 	if term.IsTerminal(int(os.Stderr.Fd())) {

@@ -174,7 +174,7 @@ func fetchCA(ctx context.Context, address, host string) (*x509.Certificate, erro
 }
 
 // findCA returns the self-signed CA at the end of the chain, which nodes with --tls auto send. For any other chain, it
-// returns nil if the roots in system verify the certificate, and an error if they don't. If system is nil, it uses this
+// verifies the certificate with the roots in system, and returns nil or the error. If system is nil, it uses this
 // machine's roots.
 func findCA(chain []*x509.Certificate, address, host string, system *x509.CertPool) (*x509.Certificate, error) {
 	ca := chain[len(chain)-1]

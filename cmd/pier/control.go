@@ -34,7 +34,7 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 			return err
 		}
 		if cmd.Flags().Changed("data-dir") && !cmd.Flags().Changed("server") {
-			o.server = "" // a flag counts more than PIER_SERVER
+			o.server = "" // the flag overrides PIER_SERVER
 		}
 		if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
 			return nil
@@ -102,7 +102,7 @@ func printLine(line string) func(io.Writer, client.None) {
 	return func(w io.Writer, _ client.None) { fmt.Fprintln(w, line) }
 }
 
-// exitUnless returns err if it isn't nil. Otherwise it returns an error with the exit code, unless ok.
+// exitUnless returns err if it isn't nil. Otherwise, if ok is false, it returns an error that sets the exit code.
 func exitUnless(ok bool, code int, err error) error {
 	if err != nil || ok {
 		return err

@@ -53,7 +53,7 @@ func (o *devOptions) validate() error {
 	if o.port < 1 || o.port+devClusterStep+o.nodes > 65536 {
 		return usageError("--port: want 1 to %d", 65536-devClusterStep-o.nodes)
 	}
-	// Fewer nodes than the data directory has might never have a majority.
+	// With fewer nodes than last time, the cluster might never reach a majority.
 	for held := devMaxNodes; held > o.nodes && o.dataDir != ""; held-- {
 		if _, err := os.Stat(filepath.Join(o.dataDir, nodeName(held))); err == nil {
 			return usageError("--nodes: %s has the data of %d nodes; start as many, or choose another --data-dir",

@@ -1,4 +1,4 @@
-// Command pier runs a container registry that is a cluster, and administers it.
+// Command pier runs and administers a clustered container registry.
 //
 // Each command has a file here, which parses and checks the command line. Package node runs nodes, and package
 // api/client talks to them. Only main ends the process.

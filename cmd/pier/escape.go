@@ -25,7 +25,7 @@ func (s escapeStripper) Write(b []byte) (int, error) {
 
 // isControl reports whether a terminal interprets r, which includes marks that change the direction of text.
 func isControl(r rune) bool {
-	if ' ' <= r && r <= '~' { // nearly all of the request log
+	if ' ' <= r && r <= '~' { // fast path for printable ASCII, such as the request log
 		return false
 	}
 	return unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r)

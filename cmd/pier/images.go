@@ -68,8 +68,8 @@ func who(by string) string { return cmp.Or(by, "anonymous") }
 
 func day(t time.Time) string { return t.Local().Format("2006-01-02") }
 
-// pattern returns an API pattern that matches at least the repositories that a command's argument matches. API patterns
-// can have only ** at the end, so the caller filters the answer with matchesName.
+// pattern converts a command's argument to an API pattern. The API supports no wildcard except a final **, so the
+// pattern may match too much. The caller filters the answer with matchesName.
 func pattern(name string) string {
 	fixed, _, wild := strings.Cut(name, "*")
 	if !wild {
@@ -130,7 +130,7 @@ func (o *controlOptions) tags(
 	}
 }
 
-// undo returns how long deleted images of all the repositories can be restored, such as 14d.
+// undo returns the shortest time for which the repositories can restore deleted images, such as 14d.
 func (o *controlOptions) undo(cmd *cobra.Command, repos ...string) (shortest string, err error) {
 	var least time.Duration
 	for _, repo := range slices.Compact(repos) {

@@ -110,7 +110,7 @@ func newLogin() *cobra.Command {
 	return cmd
 }
 
-// check refuses flags that don't go together, and passwords without TLS.
+// check refuses conflicting flags, and passwords without TLS.
 func (l *loginFlags) check(o *controlOptions, provider string) error {
 	switch {
 	case provider != "" && !l.browser:

@@ -31,7 +31,7 @@ func main() {
 	ctx, stop := context.WithCancel(context.Background())
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // as nohup wants it
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	go func() {
@@ -137,7 +137,7 @@ var synonyms = map[string]string{
 // flagError suggests the most similar flag for an unknown one.
 func flagError(cmd *cobra.Command, err error) error {
 	hint := ""
-	// A single letter resembles no name.
+	// Suggest nothing for a single letter.
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && len(unknown.GetSpecifiedName()) > 1 {
 		var known []string
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
@@ -168,8 +168,8 @@ func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// finish changes a command and its subcommands: the long help begins with the short description, and wrong arguments
-// return a usage error.
+// finish prepares a command and its subcommands. It puts the short description before the long help, and turns wrong
+// arguments into a usage error.
 func finish(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
 	if check := cmd.Args; check != nil {

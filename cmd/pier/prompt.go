@@ -19,7 +19,7 @@ func (p *passwordFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&p.fromStdin, "password-stdin", false, "read the password from standard input")
 }
 
-// read returns the password. Without a terminal, --password-stdin is required, so that no other input is taken for a
+// read returns the password. Without a terminal, --password-stdin is required, so that other input isn't mistaken for a
 // password.
 func (p *passwordFlags) read(cmd *cobra.Command) (string, error) {
 	if p.fromStdin {
@@ -70,7 +70,7 @@ func terminal(cmd *cobra.Command) (*os.File, bool) {
 	return in, ok && term.IsTerminal(int(in.Fd()))
 }
 
-// ask reads one line and no byte more, because a password may follow.
+// ask reads exactly one line, without buffering, because a password may follow.
 func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	fmt.Fprint(cmd.ErrOrStderr(), prompt)
 	var line []byte

@@ -13,8 +13,8 @@ import (
 	"pier/cmd/pier/node"
 )
 
-// restoreOptions are the flags of `pier restore`. The data directory belongs to a new node, or to a running node if the
-// command has a REPOSITORY.
+// restoreOptions are the flags of `pier restore`. With a REPOSITORY, the data directory belongs to a running node.
+// Without one, it belongs to a new node.
 type restoreOptions struct {
 	controlOptions
 	keys          backup.Options
@@ -67,7 +67,7 @@ func newRestoreBackup() *cobra.Command {
 	return cmd
 }
 
-// check refuses flags that don't go with the arguments. It returns the time of --at.
+// check refuses flags that conflict with the arguments. It returns the time of --at.
 func (o *restoreOptions) check(cmd *cobra.Command, args []string) (before time.Time, err error) {
 	if o.at != "" {
 		if before, err = time.Parse(time.RFC3339, o.at); err != nil {

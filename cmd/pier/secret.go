@@ -82,7 +82,7 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// watchRotation waits until every node uses the new secret. It prints which nodes take long.
+// watchRotation waits until every node uses the new secret. It prints the names of slow nodes.
 func (o *controlOptions) watchRotation(cmd *cobra.Command, s client.SecretStatus) (client.SecretStatus, error) {
 	printed, start := "", time.Now()
 	for !s.Rolled() {
@@ -122,8 +122,8 @@ func describeWaiting(s client.SecretStatus) string {
 	return b.String()
 }
 
-// shortestGrace is longer than the few minutes for which the nodes keep an old secret even after `pier cluster secret
-// drop`.
+// shortestGrace is longer than the time for which nodes keep an old secret after `pier cluster secret drop`, which is a
+// few minutes.
 const shortestGrace = 10 * time.Minute
 
 // printExpiry prints what changes when the old secrets expire.

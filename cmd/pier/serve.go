@@ -60,7 +60,7 @@ func serveUsage(cmd *cobra.Command) error {
 	return nil
 }
 
-// serve runs a node until ctx ends, and again when it returns node.ErrRestart.
+// serve runs a node until ctx ends. It restarts the node after node.ErrRestart.
 func serve(ctx context.Context, cfg node.Config, logger *slog.Logger) error {
 	// The garbage collector starts when the heap has doubled. A node's heap is small, so the collector would run
 	// several times a second. This large slice makes it run less often, and takes no RAM, since nothing touches it.

@@ -100,7 +100,7 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 	return r.point, write(ctx, t, r.point.file(summaryFile), summary)
 }
 
-// hold keeps the cluster from removing images until release.
+// hold stops the cluster from removing images until the caller calls release.
 func hold(ctx context.Context, from *client.Client) (release func(), err error) {
 	request := client.HoldRequest{Backup: uuid.NewString(), Hours: holdHours}
 	if err := client.HoldImages.Run(ctx, from, request); err != nil {
@@ -122,7 +122,7 @@ func hold(ctx context.Context, from *client.Client) (release func(), err error) 
 	}, nil
 }
 
-// every calls do at an interval until the context ends.
+// every calls the function do at each interval, until the context ends.
 func every(ctx context.Context, interval time.Duration, do func()) (wait func()) {
 	var running sync.WaitGroup
 	running.Go(func() {

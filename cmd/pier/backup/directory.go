@@ -161,8 +161,8 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 	return out, err
 }
 
-// remove removes a folder with its content only if the name ends with a slash. Since blobs may be a link to another
-// disk, there may be folders of other programs, which have to stay.
+// remove removes a folder with its content only if the name ends with a slash. Other folders must stay: blobs/ may be a
+// link to a disk that other programs use too.
 func (d directory) remove(_ context.Context, name string) error {
 	root, below, err := d.root(name)
 	if err != nil {
@@ -178,8 +178,8 @@ func (d directory) remove(_ context.Context, name string) error {
 	return nil
 }
 
-// layout does no fsync, since the next backup writes the layout again. Without a link to the blobs, which exFAT and
-// many network shares can't have, a program that reads the layout must be told where they are.
+// layout does no fsync, since the next backup writes the layout again. The layout has a symbolic link to the blobs. On
+// exFAT and many network shares, links don't work, so programs that read the layout need the path of the blobs.
 func (d directory) layout(_ context.Context, name string, index []byte) error {
 	root, name, err := d.root(name)
 	if err != nil {

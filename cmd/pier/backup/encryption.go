@@ -113,7 +113,7 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 		if err == nil {
 			return out, state.Close()
 		}
-		if errors.Is(err, ErrDamaged) { // age doesn't tell a wrong key from a damaged file
+		if errors.Is(err, ErrDamaged) { // age reports a wrong key and a damaged file in the same way
 			encrypted = true
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
@@ -212,7 +212,7 @@ func (d *decryption) Read(p []byte) (int, error) {
 	return n, d.explain(err)
 }
 
-// explain says that a file is damaged if it could be read, but not decrypted.
+// explain reports a file as damaged if it could be read, but not decrypted.
 func (d *decryption) explain(err error) error {
 	if err == nil || err == io.EOF || d.err != nil {
 		return err

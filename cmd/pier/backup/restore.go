@@ -15,7 +15,7 @@ import (
 	"pier/fsm"
 )
 
-// Find returns the newest point that isn't after a time. With the zero time it returns the newest of all.
+// Find returns the newest point that was made at or before a time. With the zero time it returns the newest of all.
 func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 	points, err := t.Points(ctx)
 	if err != nil {
@@ -46,8 +46,8 @@ func writeState(ctx context.Context, from files, p Point, path string) error {
 type Paths = func(digest.Digest) string
 
 // Restore writes a point's state to the path state, and each layer to the path that blob returns. If blob is nil, it
-// writes no layers. It skips layers that are missing or damaged in the backup. It returns those that an image needs,
-// and damaged manifests.
+// writes no layers. It skips layers that are missing or damaged in the backup. It returns the skipped layers that an
+// image needs, and the damaged manifests.
 func (t *Target) Restore(
 	ctx context.Context, p Point, state string, blob Paths, progress Progress,
 ) (lost []digest.Digest, err error) {

@@ -34,9 +34,10 @@ type Restored struct {
 	Lost         []string `json:"lost,omitempty"` // images that are incomplete or damaged in the backup
 }
 
-// RestoreRepositories pushes the repositories that match a pattern (NAME, PREFIX/** or **) to a running cluster. If as
-// isn't empty, a single repository gets this name there. Only what the cluster lacks is added. If a tag points at
-// another image there, RestoreRepositories fails and changes nothing. After an interruption, call it again.
+// RestoreRepositories pushes the repositories that match a pattern (NAME, PREFIX/** or **) to a running cluster. If the
+// argument as isn't empty, it is the new name of the only matching repository. Only what the cluster lacks is added. If
+// a tag points at another image there, RestoreRepositories fails and changes nothing. After an interruption, call it
+// again.
 func (t *Target) RestoreRepositories(
 	ctx context.Context, p Point, pattern, as string, to *client.Client, progress Progress,
 ) (out Restored, err error) {

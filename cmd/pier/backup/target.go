@@ -89,7 +89,7 @@ type Point struct {
 	NewBytes     int64     `json:"new_bytes"`
 	// Missing are layers and manifests of images that no node had.
 	Missing []digest.Digest `json:"missing,omitempty"`
-	// Damaged says that the summary is damaged. Then only Time is known. The backup may still be whole.
+	// Damaged says that the summary is damaged. Then only Time is known. The rest of the backup may be intact.
 	Damaged bool `json:"damaged,omitempty"`
 }
 

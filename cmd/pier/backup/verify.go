@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// ErrDamaged says that a file of a backup has other bytes than were written.
+// ErrDamaged means that the content of a backup's file has changed since it was written.
 var ErrDamaged = errors.New("damaged")
 
 // damaged is the suffix of marker files: the empty file NAME.damaged says that the blob NAME must be copied again.

@@ -60,7 +60,7 @@ func (c *control) RenewCertificates(ctx context.Context, r client.RenewRequest) 
 	return client.Renewed{Ends: expiries}, err
 }
 
-// gone reports whether gossip says that a node is down or removed. The node is named as in newACMEManager.
+// gone reports whether gossip says that a node is down or removed. It takes the same node names as newACMEManager uses.
 func (s acmeStore) gone(node string) bool {
 	fields := strings.Fields(node)
 	select {

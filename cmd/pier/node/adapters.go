@@ -52,9 +52,9 @@ func (r records) Boot(ctx context.Context, rec cluster.Record) error {
 	return err
 }
 
-// removeFormerState removes the state that this node had before `pier cluster rejoin`, since it has the state of its
-// cluster now. It refuses if the former state has images or users, and the node joined another cluster without any:
-// perhaps no other node has them.
+// removeFormerState removes the state from before `pier cluster rejoin`, which the cluster's state has replaced. It
+// refuses if the former state has images or users, but the node has joined a different cluster that has none. The
+// former state may then be their only copy.
 func (r records) removeFormerState(ctx context.Context) error {
 	if err := r.cluster.ReadIndex(ctx); err != nil {
 		return err
@@ -243,8 +243,8 @@ func (x index) Drop(ctx context.Context, b blobsync.Blob) error {
 }
 
 // peers implements blobsync.Peers. The list of nodes comes from the state, so that all nodes place blobs in the same
-// way; gossip says which of them are up. Members that the state doesn't know yet count too: without them, a push could
-// be content with a majority of one node.
+// way; gossip says which of them are up. Members that the state doesn't know yet count too: otherwise a push could
+// count a single node as a majority.
 type peers struct{ *parts }
 
 func (p peers) Self() blobsync.NodeID { return blobsync.NodeID(p.cluster.ID()) }

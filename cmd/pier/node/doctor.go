@@ -106,7 +106,7 @@ func (d *doctor) checkCertificate() client.Finding {
 		if leaf == nil {
 			return client.Problem(check, "there is no certificate for "+name, "see the log for the reason")
 		}
-		// Certificates that are valid for only a few days are renewed less than certificateWarning before they expire.
+		// Short-lived certificates are renewed later than certificateWarning, so they need a shorter limit.
 		if left := leaf.NotAfter.Sub(now); left < min(certificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
 			return client.Warning(check, "the certificate expires at "+utc(leaf.NotAfter),
 				"renew it; no restart is needed")

@@ -1,6 +1,6 @@
 package node
 
-// When only the disk's reserve is free, pushes fail, but both logs may still grow to these sizes.
+// Both logs may grow to these sizes even when the disk is so full that pushes fail.
 const (
 	// This also limits a leader's memory: for a node that comes back, it reads the whole log into memory if the entries
 	// are large.

@@ -130,7 +130,8 @@ func (n *Node) open() error {
 	return n.openRedirect()
 }
 
-// Close releases what New took. Only a node that was never run needs it. Calls after the first do nothing.
+// Close releases the lock, listeners and files that New opened. It is needed only if Run is never called. Calls after
+// the first do nothing.
 func (n *Node) Close() {
 	if n.parts != nil && !n.abandoned {
 		n.parts.close()
@@ -207,7 +208,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-n.parts.cluster.Ready():
 		n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
-		if problem := n.Exposure(); problem != "" { // before, the state may lack the cluster's users
+		if problem := n.Exposure(); problem != "" { // not earlier: the state may lack the cluster's users until now
 			n.opts.Logger.Warn(problem, "listen", n.cfg.Listen)
 		}
 		if n.cfg.UI {
@@ -255,8 +256,7 @@ func (n *Node) Exposure() string {
 	return problem
 }
 
-// CertificateFault returns why clients see another certificate than the settings ask for, or nil. It is for tests of
-// nodes with HTTPS.
+// CertificateFault returns why the configured certificate isn't in use, or nil. It is for tests of nodes with HTTPS.
 func (n *Node) CertificateFault() error { return n.parts.tls.certs.Fault() }
 
 // lostState is the advice for a node that can't read its state.

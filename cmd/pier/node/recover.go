@@ -49,8 +49,8 @@ func Recover(dir string) (Survivor, error) {
 	})
 }
 
-// formerFile is the state that a node had before Rejoin. It stays until the node has the state of a cluster: if no
-// other node has its images, only Recover can bring them back.
+// formerFile is the state that a node had before Rejoin. It is kept until the node has received a cluster's state. If
+// no other node has its images, Recover can restore them from this file.
 const formerFile = "state.former"
 
 func hasFormer(dir string) bool {
@@ -98,8 +98,8 @@ func withState(dir string, change changeFunc) (out Survivor, err error) {
 	return changeState(dir, filepath.Join(dir, formerFile), change)
 }
 
-// rebuildState makes formerFile from the Raft log if err says that the state is damaged or missing. The log of a small
-// registry has all changes since its first one. If it lacks some, rebuildState returns an error.
+// rebuildState makes formerFile from the Raft log if err says that the state is damaged or missing. This needs a log
+// with all changes ever made, which only a small registry has. Otherwise it returns an error.
 func rebuildState(dir string, err error) error {
 	if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged && !errors.Is(err, os.ErrNotExist) {
 		return err

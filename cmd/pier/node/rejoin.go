@@ -18,8 +18,8 @@ func Rejoin(dir string) (err error) {
 	defer func() { err = errors.Join(err, keepOwner(dir), lock.Close()) }()
 	state := filepath.Join(dir, stateFile)
 	if !hasFormer(dir) {
-		// The last pushes before a crash may be only in the Raft log, so apply them first. If that fails, and the log
-		// can't replace the state, the state is put away as it is.
+		// The last pushes before a crash may be only in the Raft log, so apply them first. If that fails and the state
+		// can't be rebuilt from the log, the state file is moved aside unchanged.
 		if _, err = os.Stat(state); err == nil {
 			_, err = changeState(dir, state, cluster.Replay)
 		}

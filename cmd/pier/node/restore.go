@@ -13,8 +13,8 @@ import (
 	"pier/cluster"
 )
 
-// Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. The
-// function write writes the state to the path state, and each blob to the path that blob returns. After an
+// Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
+// write, which must write the state to the path state, and each blob to the path that blob returns. After an
 // interruption, call it again.
 func Restore(dir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -68,7 +68,7 @@ func (c *control) RotateSecret(ctx context.Context, r client.RotateSecretRequest
 	return c.SecretStatus(ctx)
 }
 
-// DropSecret ends the old secrets as soon as the access tokens that they signed have expired.
+// DropSecret makes the old secrets invalid as soon as their access tokens have expired.
 func (c *control) DropSecret(ctx context.Context) (client.SecretStatus, error) {
 	if err := c.cluster.Rotator().Drop(ctx); err != nil {
 		return client.SecretStatus{}, clusterError(err)

@@ -29,7 +29,7 @@ func AddFlags(flags *pflag.FlagSet) {
 	}
 }
 
-// flagValue keeps the text of a flag for Load, which parses it and reports errors of all sources together.
+// flagValue stores the unparsed text of a flag. Load parses it, so that it can report all invalid settings together.
 type flagValue struct {
 	text, kind string
 	set        bool
@@ -95,7 +95,7 @@ func unknownSetting(name string, known []string) error {
 // loader collects settings and their problems.
 type loader struct {
 	cfg     Config
-	source  map[string]string // setting to the name under which the user set it
+	source  map[string]string // for each setting, the flag, variable or key that set it
 	invalid map[string]bool   // settings whose value couldn't be parsed
 	errs    []error
 }

@@ -32,7 +32,8 @@ func (n *Node) drain(servers ...*httpServer) {
 	group.Wait()
 }
 
-// abandon runs end, but returns after the grace period even if a broken disk blocks it.
+// abandon calls the function end. It returns after the grace period at the latest, even if a broken disk blocks that
+// call.
 func (n *Node) abandon(end func()) {
 	n.abandoned = true
 	done := make(chan struct{})

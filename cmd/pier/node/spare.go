@@ -47,8 +47,8 @@ func newSpare(dir string, logger *slog.Logger) (*spare, error) {
 }
 
 // makeRoom deletes the file after a write found the disk full, and reports whether to repeat the write. If the file is
-// gone already, makeRoom returns false. But if wait is set, it pauses and returns true until the node stops, since
-// clients may delete images meanwhile.
+// already gone and wait is false, it returns false. If wait is true, it pauses and then returns true, since clients may
+// delete images meanwhile. Once the node stops, it returns false.
 func (s *spare) makeRoom(wait bool) bool {
 	if os.Remove(s.path) == nil {
 		s.logger.Warn("the disk is full: the spare file makes room; delete images, or give the node a larger disk")

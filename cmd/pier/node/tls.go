@@ -17,7 +17,7 @@ type certificates interface {
 	// Run keeps them up to date until ctx ends.
 	Run(ctx context.Context) error
 	TLS() *tls.Config
-	// Fault returns why clients see another certificate than they should, or nil.
+	// Fault returns why the configured certificate isn't in use, or nil.
 	Fault() error
 	// Covers reports whether a certificate is valid for the host.
 	Covers(host string) bool
