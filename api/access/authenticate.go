@@ -64,7 +64,7 @@ func hasScheme(r *http.Request, scheme string) bool {
 }
 
 var errBadToken error = apierr.New(401, apierr.Unauthorized,
-	"invalid token, or its user was changed since; log in again")
+	"the token is invalid, or its user has changed; log in again")
 
 func (a *authenticator) byToken(token string, policy *auth.Policy) (auth.Caller, error) {
 	c, err := a.Keys().Verify(auth.UseAccess, token, a.Now())
@@ -156,7 +156,7 @@ func (a *authenticator) byCertificate(r *http.Request, policy *auth.Policy) (aut
 	}
 	c, ok := policy.Active(name, a.Now())
 	if !ok {
-		return auth.Caller{}, unauthorized("the client certificate names %s, which is no active user or robot", name)
+		return auth.Caller{}, unauthorized("the client certificate names %s, which is not an active user or robot", name)
 	}
 	if err := rejectCrossSite(r); err != nil {
 		return auth.Caller{}, err

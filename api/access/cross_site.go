@@ -14,7 +14,7 @@ import (
 func rejectCrossSite(r *http.Request) error {
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		return apierr.New(403, apierr.Denied,
-			"another site's page sent this request; saved passwords and client certificates don't count for it")
+			"another site's page sent this request; such requests can't use saved passwords or client certificates")
 	}
 	return nil
 }

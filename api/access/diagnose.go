@@ -55,7 +55,7 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 		f := client.Fine("provider "+name, "all its servers accept the bind user")
 		if err != nil {
 			f = client.Warning(f.Check, apierr.OneLine(err.Error()),
-				"its users can log in here while one server answers; `pier provider test "+name+"` shows the steps")
+				"its users can log in here as long as one server answers; `pier provider test "+name+"` shows the steps")
 		}
 		out = append(out, f)
 	}

@@ -61,7 +61,7 @@ func (a *authenticator) explainToken(err error) error {
 	var down *identity.UnreachableError
 	switch {
 	case errors.As(err, &rejected) && rejected.Private:
-		return unauthorized("the ID token is genuine, but not accepted here; `pier robot trust test` says why")
+		return unauthorized("the ID token is valid, but not accepted here; `pier robot trust test` says why")
 	case errors.As(err, &rejected):
 		return unauthorized("%s", rejected.Error())
 	case errors.As(err, &down):

@@ -58,7 +58,7 @@ func (c *Control) tokenCaller(
 		return caller, form, form.Get("access_type") == "offline" && form.Get("grant_type") != "refresh_token", err
 	}
 	if hasScheme(r, "Bearer") {
-		return caller, nil, false, unauthorized("a token can't get another token; send a name and a password")
+		return caller, nil, false, unauthorized("an access token can't be used to log in; send a name and a password")
 	}
 	caller, err = c.authenticate(x, r, s)
 	// A refresh token replaces a password. A client with a certificate gets no refresh token: the token would stay

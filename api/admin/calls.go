@@ -100,7 +100,7 @@ func perform[In, Out any](
 		if o.Target = apierr.Printable(call.Target(in)); len(o.Target) > maxTarget {
 			o.Target = o.Target[:maxTarget]
 			return out, apierr.New(413, apierr.Unsupported,
-				"the change is too large for a line of the audit log; make several")
+				"the change is too large for a line of the audit log; split it into smaller changes")
 		}
 	}
 	if call.Right != client.Public && !s.IsOperator() {

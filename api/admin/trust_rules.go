@@ -72,7 +72,7 @@ func (t trustRules) testTrustRules(
 	}
 	issuer, ok := identity.IssuerOf(in.Token)
 	if !ok {
-		return nil, invalid(errors.New("this is no ID token: it names no issuer"))
+		return nil, invalid(errors.New("this is not an ID token: it names no issuer"))
 	}
 	out := []client.TrustResult{}
 	for _, result := range t.access.CheckRules(ctx, now, "", in.Token) {
@@ -83,7 +83,7 @@ func (t trustRules) testTrustRules(
 		out = append(out, to)
 	}
 	if len(out) == 0 {
-		return nil, invalid(fmt.Errorf("no trust rule is for the issuer %s", issuer))
+		return nil, invalid(fmt.Errorf("no trust rule matches the issuer %s", issuer))
 	}
 	return out, nil
 }

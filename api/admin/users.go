@@ -190,7 +190,7 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 			"%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
 	} else if ok && p.Disabled && p.Provider != "" {
 		return client.None{}, apierr.New(409, apierr.Conflict,
-			"this entry keeps %s from logging in with the password of %s; if you want to allow it, run `pier user enable %s` first",
+			"%s is disabled, and could log in again at the provider %s if removed; to allow that, run `pier user enable %s` first",
 			p.Name, p.Provider, p.Name)
 	}
 	for _, rule := range now.Rules { // these rules must not apply to a later robot with this name

@@ -29,14 +29,14 @@ func CheckName(s string) error {
 		return !alnum && (i == 0 || strings.IndexByte("._@-", c) < 0)
 	}
 	if s == "" || len(s) > maxName {
-		return fmt.Errorf("name %.80q: 1 to %d letters, digits and . _ @ -", s, maxName)
+		return fmt.Errorf("name %.80q: want 1 to %d letters, digits and . _ @ -", s, maxName)
 	}
 	if strings.EqualFold(s, Anonymous) || strings.EqualFold(s, string(KindOperator)) {
 		return fmt.Errorf("name %q is reserved", s)
 	}
 	for i := range len(s) {
 		if bad(i, s[i]) {
-			return fmt.Errorf("name %.80q: letters, digits and . _ @ - only, a letter or a digit first", s)
+			return fmt.Errorf("name %.80q: use only letters, digits and . _ @ -, and begin with a letter or a digit", s)
 		}
 	}
 	return nil

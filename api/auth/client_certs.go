@@ -159,7 +159,7 @@ func checkSize(s tls.ConnectionState) error {
 		return fmt.Errorf("the client's certificates have %d bytes; at most %d are allowed", size, maxChain)
 	}
 	if n := len(s.PeerCertificates); n > maxShown { // each takes a kilobyte, however small it is
-		return fmt.Errorf("the client shows %d certificates; at most %d are allowed", n, maxShown)
+		return fmt.Errorf("the client sent %d certificates; at most %d are allowed", n, maxShown)
 	}
 	entries := 0
 	for _, cert := range s.PeerCertificates {
@@ -260,7 +260,8 @@ func commonName(leaf *x509.Certificate) (string, error) {
 		}
 	}
 	if len(names) != 1 {
-		return "", fmt.Errorf("its subject has %d common names instead of one, the name of a user or robot", len(names))
+		return "", fmt.Errorf(
+			"its subject has %d common names; want exactly one, with the name of a user or robot", len(names))
 	}
 	if err := CheckName(names[0]); err != nil {
 		return "", fmt.Errorf("its common name is not a valid user or robot name: %w", err)

@@ -80,15 +80,15 @@ func checkPattern(p string) error {
 	for segment := range strings.SplitSeq(p, "/") {
 		switch {
 		case segment == "":
-			return fmt.Errorf("pattern %q: an empty segment; a repository has no leading, trailing or double slash", p)
+			return fmt.Errorf("pattern %q: a segment is empty; remove the leading, trailing or double slash", p)
 		case segment == Everything && before == Everything:
-			return fmt.Errorf("pattern %q: one ** is enough", p)
+			return fmt.Errorf("pattern %q: write ** instead of **/**", p)
 		case segment != Everything && strings.Contains(segment, "**"):
-			return fmt.Errorf("pattern %q: ** stands alone between slashes; * is for a part of a segment", p)
+			return fmt.Errorf("pattern %q: ** must be a whole segment; use * for a part of a segment", p)
 		}
 		for _, c := range []byte(segment) {
 			if (c < 'a' || c > 'z') && (c < '0' || c > '9') && strings.IndexByte("._-*", c) < 0 {
-				return fmt.Errorf("pattern %q: lower-case letters, digits and . _ - / * only", p)
+				return fmt.Errorf("pattern %q: use only lower-case letters, digits and . _ - / *", p)
 			}
 		}
 		before = segment

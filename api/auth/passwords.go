@@ -54,7 +54,8 @@ const (
 // supports.
 func HashPassword(password string) ([]byte, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
-		return nil, fmt.Errorf("a password has %d to %d bytes; this one has %d", minPassword, maxPassword, len(password))
+		return nil, fmt.Errorf(
+			"a password must have %d to %d bytes; this one has %d", minPassword, maxPassword, len(password))
 	}
 	return bcrypt.GenerateFromPassword([]byte(password), bcryptCost)
 }

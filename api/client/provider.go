@@ -36,7 +36,7 @@ type LDAPGroups struct {
 	// Attribute of the user's entry has the DNs of the groups; memberOf if empty. If Filter is set, a search finds the
 	// groups instead.
 	Attribute string `json:"attribute,omitempty"`
-	// Base is the DN below which groups are; others are ignored. Filter contains {dn} or {user}, as in (member={dn}).
+	// Base is the base DN of the groups; others are ignored. Filter contains {dn} or {user}, as in (member={dn}).
 	Base   string `json:"base,omitempty"`
 	Filter string `json:"filter,omitempty"`
 	// Map has the names in Pier by the groups' DNs.

@@ -16,10 +16,11 @@ func newACME() *cobra.Command {
 	return o.group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier acme renew",
 		&cobra.Command{
 			Use: "renew [NAME…]", Short: "Replace certificates and their keys on every node now",
-			Long: "Certificates renew automatically. Use this without NAME after a key may have leaked: it replaces the\n" +
-				"certificates of all nodes and the account at the ACME server, and waits for those of this node.\n\n" +
-				"With NAME, it replaces one certificate, or retries a failed renewal at once. The ACME server may count\n" +
-				"it against its rate limits, and doesn't revoke the old certificates.\n\n" +
+			Long: "Certificates renew automatically. Run this command without NAME if a key may have leaked. It\n" +
+				"replaces the certificates of all nodes and the account at the ACME server. It returns when this node\n" +
+				"has its new certificates.\n\n" +
+				"With NAME, it replaces one certificate, or retries a failed renewal at once. Renewals may count\n" +
+				"against the ACME server's rate limits. The old certificates are not revoked.\n\n" +
 				"The nodes finish the renewal even if you interrupt this command; `pier doctor` shows errors.",
 			Example: "  pier acme renew\n  pier acme renew registry.example.org",
 			RunE: func(cmd *cobra.Command, args []string) error {

@@ -23,16 +23,20 @@ func newBackup() *cobra.Command {
 		"  pier backup /backup --keep 7d,4w,12m\n  pier backup s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n"+
 			"  pier backup - | ssh nas 'cat > pier.tar'\n  pier backup ls /backup\n  pier backup verify /backup",
 		newBackupList(o), newBackupVerify(o))
-	cmd.Long = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on the standard output.\n\n" +
-		"The cluster keeps running. A backup has all images, users, permissions and policies of one moment, and copies only\n" +
-		"layers that the target lacks. After an interruption, run it again to continue. --keep removes old backups:\n" +
-		"7d,4w,12m keeps the last one of each of the last 7 days, 4 weeks and 12 months.\n\n" +
-		"A backup in S3 must be encrypted, unless you add --in-clear. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log\n" +
-		"in with AWS's tools. AWS_ENDPOINT_URL names another server than Amazon's, and SSL_CERT_FILE its CA. Make a key for\n" +
-		"--encrypt-to with `age-keygen -o pier.key`, and keep it away from the cluster: only `pier restore` and\n" +
-		"`pier backup verify` need it.\n\n" +
-		"In a directory that isn't encrypted, each repository is an OCI image layout, which other programs can read:\n" +
-		"oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
+	cmd.Long = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n\n" +
+		"A backup has all images, users, permissions and policies of one moment. The cluster keeps running.\n" +
+		"Only layers that the target lacks are copied. After an interruption, run the command again to\n" +
+		"continue.\n\n" +
+		"--keep removes old backups. For example, 7d,4w,12m keeps one backup a day for 7 days, one a week for\n" +
+		"4 weeks, and one a month for 12 months. It keeps the newest backup of each period.\n\n" +
+		"For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log in with AWS's tools. For a server\n" +
+		"other than Amazon's, set AWS_ENDPOINT_URL to its URL and SSL_CERT_FILE to its CA certificate.\n\n" +
+		"A backup in S3 must be encrypted, unless you add --in-clear. Make a key for --encrypt-to with\n" +
+		"`age-keygen -o pier.key`. Store it outside the cluster: only `pier restore` and `pier backup verify`\n" +
+		"need it.\n\n" +
+		"In a directory that isn't encrypted, each repository is an OCI image layout, which other programs\n" +
+		"can read:\n" +
+		"  oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rule, err := backup.ParseKeep(keep)
@@ -60,7 +64,7 @@ func newBackup() *cobra.Command {
 		return exitUnless(len(p.Missing) == 0, 1, err)
 	}
 	cmd.Flags().StringVar(&keep, "keep", "",
-		"older backups to keep: 7d,4w,12m keeps one for each of 7 days, 4 weeks and 12 months (default: all)")
+		"daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
 	cmd.Flags().StringArrayVar(&keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
 	cmd.Flags().BoolVar(&inClear, "in-clear", false, "don't encrypt a backup in S3")
 	cmd.MarkFlagsMutuallyExclusive("encrypt-to", "in-clear")
@@ -117,7 +121,7 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify TARGET", Short: "Read all backups, and report damaged and missing files",
 		Args: cobra.ExactArgs(1), Example: "  pier backup verify /backup",
-		Long: "The next `pier backup` copies them again, if the cluster still has them.",
+		Long: "The next `pier backup` copies damaged and missing layers again, if the cluster still has them.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target, err := backup.Open(args[0], keys)
 			if err != nil {

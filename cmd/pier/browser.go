@@ -52,7 +52,7 @@ func logInByBrowser(cmd *cobra.Command, c *client.Client, provider string, port 
 	}
 	if u, err := url.Parse(start.Authorization); err != nil || u.Scheme != "https" && u.Scheme != "http" ||
 		u.Host == "" {
-		return client.Login{}, errors.New("the node returned no web page to log in at") // never open anything else
+		return client.Login{}, errors.New("the node returned no valid URL for the login page") // never open anything else
 	}
 	lis, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {
@@ -118,7 +118,7 @@ func (l *browserLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
 	case l.done <- back:
 	default:
-		http.Error(w, "This login was completed before.", http.StatusConflict)
+		http.Error(w, "This login is already complete.", http.StatusConflict)
 		return
 	}
 	if back.err != nil {

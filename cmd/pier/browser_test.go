@@ -178,7 +178,7 @@ func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 		t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 		var out bytes.Buffer
 		if code := run(t.Context(), []string{"login", "--server", server.URL, "--oidc"}, &out, &out); code != 1 ||
-			!strings.Contains(out.String(), "no web page") {
+			!strings.Contains(out.String(), "no valid URL") {
 			t.Errorf("%q: %d %s", page, code, out.String())
 		}
 		server.Close()

@@ -48,9 +48,9 @@ func newCAInstall() *cobra.Command {
 	o := &caInstallOptions{}
 	cmd := &cobra.Command{
 		Use: "install HOST:PORT…", Short: "Make Docker, containerd and Podman on this machine trust a registry",
-		Long: "This is for a registry that runs with --tls auto. pier itself then trusts it too.\n\n" +
-			"The CA is fetched over a connection that isn't verified yet. Compare its fingerprint with the one\n" +
-			"that `pier ca -o json` prints on a node, or pass that one with --fingerprint.",
+		Long: "Use this for a registry that runs with --tls auto. The pier command then trusts the registry too.\n\n" +
+			"The CA is fetched over a connection that isn't verified yet. So run `pier ca -o json` on a node, and\n" +
+			"compare the fingerprints. You can also pass the expected fingerprint with --fingerprint.",
 		Args: cobra.MinimumNArgs(1),
 		Example: "  sudo pier ca install registry.lan:5000\n" +
 			"  sudo pier ca install registry.lan:5000 --fingerprint 3f0c…",

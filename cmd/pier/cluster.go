@@ -30,7 +30,7 @@ func newCluster() *cobra.Command {
 		&cobra.Command{
 			Use: "leave", Short: "Copy this node's data to the others, remove it from the cluster and stop it",
 			Args:    cobra.NoArgs,
-			Long:    "To use the node again, stop it, run `pier cluster rejoin` and start it. It then is a new node.",
+			Long:    "To use the node again, stop it, run `pier cluster rejoin` and start it. It joins as a new node.",
 			Example: "  pier cluster leave\n  pier cluster leave --data-dir /var/lib/pier",
 			RunE:    fetch(o, client.LeaveCluster, printLine("this node has left the cluster and stops")),
 		},

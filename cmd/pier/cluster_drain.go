@@ -8,10 +8,11 @@ import (
 
 func newDrain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain NODE", Short: "Prepare a node for a stop", Args: cobra.ExactArgs(1), ValidArgsFunction: o.completeNodes,
-		Long: "Other nodes copy the layers that only this one has, and take over its leadership. When the command ends,\n" +
-			"stop the node. It stays a member and keeps its layers, but gets no new ones until\n" +
-			"`pier cluster undrain`.",
+		Use: "drain NODE", Short: "Prepare a node to be stopped", Args: cobra.ExactArgs(1),
+		ValidArgsFunction: o.completeNodes,
+		Long: "Other nodes copy the layers that only NODE has. If NODE is the leader, another node takes over. When\n" +
+			"the command returns, you can stop NODE. It stays a member and keeps its layers, but gets no new\n" +
+			"layers until you run `pier cluster undrain`.",
 		Example: "  pier cluster drain node3",
 		RunE: act(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0]}, args[0] + " can be stopped; when it is back, run `pier cluster undrain " +
@@ -22,8 +23,9 @@ func newDrain(o *controlOptions) *cobra.Command {
 
 func newUndrain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "undrain NODE", Short: "Use a drained node again", Args: cobra.ExactArgs(1), ValidArgsFunction: o.completeNodes,
-		Example: "  pier cluster undrain node3",
+		Use: "undrain NODE", Short: "Let a drained node store new layers again", Args: cobra.ExactArgs(1),
+		ValidArgsFunction: o.completeNodes,
+		Example:           "  pier cluster undrain node3",
 		RunE: act(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0], End: true}, args[0] + " gets layers again"
 		}),

@@ -12,7 +12,7 @@ import (
 func newInvite(o *controlOptions) *cobra.Command {
 	ttl := ""
 	cmd := &cobra.Command{
-		Use: "invite", Short: "Print a token with which one new node can join", Args: cobra.NoArgs,
+		Use: "invite", Short: "Print a token that lets one new node join", Args: cobra.NoArgs,
 		Example: "  pier cluster invite --ttl 10m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := call(cmd, o, client.CreateInvite, client.InviteRequest{TTL: ttl},
@@ -20,6 +20,6 @@ func newInvite(o *controlOptions) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&ttl, "ttl", "", "lifetime of the token, such as 10m or 7d; an hour if not set")
+	cmd.Flags().StringVar(&ttl, "ttl", "", "lifetime of the token, such as 10m or 7d (default 1h)")
 	return cmd
 }

@@ -16,7 +16,8 @@ func newJoin(o *controlOptions) *cobra.Command {
 		Use: "join TOKEN", Short: "Join another cluster with a token from `pier cluster invite`",
 		Args: cobra.ExactArgs(1),
 		Long: "The node restarts as a member of that cluster.\n\n" +
-			"Use - to read the token from standard input. Arguments are visible in the list of processes.",
+			"Use - to read the token from standard input. This is safer, because other users can see arguments in\n" +
+			"the list of processes.",
 		Example: "  ssh node1 pier cluster invite | pier cluster join -\n  pier cluster join pier1-…",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token := args[0]

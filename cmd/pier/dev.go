@@ -56,7 +56,7 @@ func (o *devOptions) validate() error {
 	// With fewer nodes than last time, the cluster might never reach a majority.
 	for held := devMaxNodes; held > o.nodes && o.dataDir != ""; held-- {
 		if _, err := os.Stat(filepath.Join(o.dataDir, nodeName(held))); err == nil {
-			return usageError("--nodes: %s has the data of %d nodes; start as many, or choose another --data-dir",
+			return usageError("--nodes: %s has the data of %d nodes; start that many nodes, or choose another --data-dir",
 				o.dataDir, held)
 		}
 	}

@@ -15,7 +15,7 @@ func newDoctor() *cobra.Command {
 	o := &controlOptions{}
 	all := false
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Find problems on all nodes, with their remedies", Args: cobra.NoArgs,
+		Use: "doctor", Short: "Find problems on all nodes and show how to fix them", Args: cobra.NoArgs,
 		Long: "It checks certificates, access, files, disks, blobs, clocks and versions on all nodes.\n\n" +
 			"Exit code: 0 no problem (but maybe warnings), 3 a problem, 1 no answer.",
 		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",

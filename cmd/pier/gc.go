@@ -15,8 +15,8 @@ func newGC() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "gc [REPOSITORY]", Short: "Show how much space deleted images will free, or free it now",
 		Args: cobra.MaximumNArgs(1),
-		Long: "Every node frees space by itself: it removes deleted and replaced images when they can no longer be\n" +
-			"restored. --now removes them at once, in all repositories or in one.",
+		Long: "Every node removes deleted and replaced images automatically, once they can no longer be restored.\n" +
+			"With --now, the nodes remove them immediately: in REPOSITORY, or in all repositories.",
 		Example: "  pier gc\n  pier gc --now team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !now {

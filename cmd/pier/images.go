@@ -182,10 +182,11 @@ func newRm() *cobra.Command {
 	o, confirm, dry := &controlOptions{}, confirmFlags{}, false
 	cmd := &cobra.Command{
 		Use: "rm IMAGE...", Short: "Delete images", Args: cobra.MinimumNArgs(1),
-		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the repository and in the tag, * matches any characters.\n" +
-			"Deleting a tag keeps the other tags of the image. Deleting a digest deletes all of its tags.\n\n" +
-			"`pier trash restore` restores deleted images for 14 days, or for the --undo of a policy. Then their space is\n" +
-			"freed. `pier gc --now` frees it at once.",
+		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the repository and in the tag, * matches any\n" +
+			"characters. Deleting a tag keeps the other tags of the image. Deleting a digest deletes all of its\n" +
+			"tags.\n\n" +
+			"You can restore deleted images with `pier trash restore` for 14 days, or for the time that a policy\n" +
+			"sets with --undo. Then their space is freed. `pier gc --now` frees it at once.",
 		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var all []client.DeleteRequest

@@ -87,10 +87,10 @@ func newLogin() *cobra.Command {
 	l := &loginFlags{}
 	cmd := &cobra.Command{
 		Use: "login [--oidc [PROVIDER]]", Short: "Log in to a node over the network", Args: cobra.MaximumNArgs(1),
-		Long: "Other commands use the login with the same --server.\n\n" +
-			"With --oidc you log in with a browser at an OpenID provider of the registry; `pier token` then\n" +
-			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback with\n" +
-			"any port, or with that of --port.",
+		Long: "The login is saved. Other commands use it when you give them the same --server.\n\n" +
+			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
+			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
+			"any port. If it allows only one port, set that port with --port.",
 		Example: "  pier login --server https://registry.lan:5000\n" +
 			"  pier login --server https://registry.lan:5000 --oidc\n" +
 			"  pier login --server https://registry.lan:5000 --user alice --ca registry-ca.crt --password-stdin < " +
@@ -114,11 +114,11 @@ func newLogin() *cobra.Command {
 func (l *loginFlags) check(o *controlOptions, provider string) error {
 	switch {
 	case provider != "" && !l.browser:
-		return usageError("to log in at the provider %s add --oidc; to log in as a user add --user", provider)
+		return usageError("add --oidc to log in at the provider %s, or add --user to log in as a user", provider)
 	case (l.cert.Cert == "") != (l.cert.Key == ""):
 		return usageError("use --client-cert and --client-key together")
 	case l.cert.Cert != "" && (l.user != "" || l.browser):
-		return usageError("use either --client-cert, --user or --oidc")
+		return usageError("use only one of --client-cert, --user and --oidc")
 	case !l.insecure && !isPrivate(o.server):
 		return usageError("the password would be sent unencrypted to %s: use an https:// URL, or add --insecure-http",
 			o.server)
@@ -224,7 +224,7 @@ func (o *controlOptions) login() (client.Login, error) {
 func newLogout() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
-		Use: "logout", Short: "Delete the login to a node", Args: cobra.NoArgs,
+		Use: "logout", Short: "Delete the saved login for a node", Args: cobra.NoArgs,
 		Example: "  pier logout --server https://registry.lan:5000",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := o.login(); err != nil {
@@ -245,9 +245,9 @@ func newToken() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
 		Use: "token", Short: "Print a token for docker login", Args: cobra.NoArgs,
-		Long: "Use it in place of the password in docker login. Log in with `pier login` first: the token works until\n" +
-			"that login ends, which it does after 12 hours for users of an OpenID provider. For a robot, this prints\n" +
-			"the secret that you logged in with.",
+		Long: "Run `pier login` first. Then use the token as the password for docker login. The token expires with\n" +
+			"your login; at an OpenID provider, that is after 12 hours.\n\n" +
+			"For a robot, this command prints the secret that you logged in with.",
 		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
 			"registry.lan:5000",
 		RunE: func(cmd *cobra.Command, _ []string) error {

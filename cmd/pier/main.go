@@ -95,7 +95,7 @@ func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pier",
 		Short: "A container registry that is a cluster",
-		Long:  "Run it on one machine or on seven; push to any node, pull from any.",
+		Long:  "Run it on one machine or on seven. You can push to and pull from any node.",
 		Example: "  pier dev                try a cluster of three nodes on this machine\n" +
 			"  pier serve              run a registry on 127.0.0.1:5000\n" +
 			"  pier cluster status     show the nodes of the cluster",

@@ -41,8 +41,8 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
 	f.StringSliceVar(&p.Immutable, "immutable", nil, "tags that can't be moved and that policies keep, such as 'v*'")
-	f.StringVar(&p.quota, "quota", "", "maximum size of all repositories of the pattern, such as 500GiB")
-	f.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of the newest images")
+	f.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
+	f.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many newest images")
 	f.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
 	f.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
 }
@@ -59,11 +59,11 @@ func (p *policyFlags) policy(args []string) (client.Policy, error) {
 	return p.Policy, nil
 }
 
-const policyHelp = "PATTERN is NAME, PREFIX/** or **. If a rule is set for several patterns that match a\n" +
-	"repository, the longest pattern decides; all --keep flags together are one rule. The quotas of\n" +
-	"all matching patterns apply.\n\n" +
-	"With --keep flags, Pier looks at the tags every hour, and deletes those that no --keep flag\n" +
-	"keeps. They can be restored."
+const policyHelp = "PATTERN is NAME, PREFIX/** or **.\n\n" +
+	"Several policies can match one repository. Each rule then comes from the longest pattern that sets\n" +
+	"it. The --keep flags together count as one rule. Quotas are different: all of them apply.\n\n" +
+	"If a policy has --keep flags, Pier checks the tags every hour. It deletes each tag that matches none\n" +
+	"of these flags. Deleted tags can be restored."
 
 func newPolicySet(o *controlOptions) *cobra.Command {
 	p := &policyFlags{}

@@ -111,16 +111,17 @@ func readSecret(cmd *cobra.Command, file string) (string, error) {
 	return line, err
 }
 
-const ldapHelp = "If no local user has the name of a login, the directory checks the password: the user of\n" +
-	"--bind-dn searches for the one entry that the filter matches, and the password must bind as that\n" +
-	"entry. The filter should exclude disabled users; for Active Directory use\n" +
-	"(&(sAMAccountName={user})(!(userAccountControl:1.2.840.113556.1.4.803:=2))) with --name-attribute\n" +
-	"sAMAccountName.\n\n" +
-	"Groups come from the attribute memberOf, or with --group-filter from a search, such as\n" +
-	"(member={dn}). Pier ignores them unless you map them: single ones with --map 'DN=GROUP', or all\n" +
-	"below --group-base with --all-groups. Names are converted to lower case.\n\n" +
-	"The password of the bind user is stored unencrypted in the cluster's state, so give that user\n" +
-	"read access only."
+const ldapHelp = "The directory checks the passwords of all names that are not local users. Pier binds as --bind-dn\n" +
+	"and searches with --filter, which must match exactly one entry. Then it binds as that entry with the\n" +
+	"user's password.\n\n" +
+	"The filter should exclude disabled users. For Active Directory, use --name-attribute sAMAccountName\n" +
+	"and this filter:\n" +
+	"  (&(sAMAccountName={user})(!(userAccountControl:1.2.840.113556.1.4.803:=2)))\n\n" +
+	"Groups come from the attribute memberOf, or from a search with --group-filter, such as\n" +
+	"(member={dn}). Pier ignores groups unless you map them. --map 'DN=GROUP' maps one group, and\n" +
+	"--all-groups maps all groups below --group-base. Names are converted to lower case.\n\n" +
+	"The password of the bind user is stored unencrypted in the cluster's state, so give that user read\n" +
+	"access only."
 
 func newAddLDAP(o *controlOptions) *cobra.Command {
 	l := client.LDAP{}
@@ -146,25 +147,27 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 	f.BoolVar(&l.Insecure, "insecure-ldap", false, "use ldap:// without TLS, which exposes passwords")
 	f.StringVar(&l.BindDN, "bind-dn", "", "DN of the user that searches (default anonymous)")
 	f.StringVar(&p.secretFile, "bind-password-file", "", "file with the password of --bind-dn; - for standard input")
-	f.StringVar(&l.Base, "base", "", "DN below which users are")
+	f.StringVar(&l.Base, "base", "", "base DN of the search for users")
 	f.StringVar(&l.Filter, "filter", "", "filter that finds a user (default (uid={user}))")
 	f.StringVar(&l.NameAttribute, "name-attribute", "",
 		"attribute with the user's name in Pier; users must not be able to change it (default uid)")
 	f.StringVar(&l.Groups.Attribute, "group-attribute", "",
 		"attribute with the DNs of the user's groups (default memberOf)")
-	f.StringVar(&l.Groups.Base, "group-base", "", "DN below which groups are; other groups are ignored")
+	f.StringVar(&l.Groups.Base, "group-base", "", "base DN of the groups; other groups are ignored")
 	f.StringVar(&l.Groups.Filter, "group-filter", "",
 		"filter that finds a user's groups, such as (member={dn}) or (memberUid={user})")
 	p.add(cmd, &l.Groups.All, &l.Groups.Prefix)
 	return cmd
 }
 
-const oidcHelp = "Users log in with a browser (pier login --oidc). Their name in Pier is a claim of the ID token,\n" +
-	"in lower case. Register Pier at the provider as a native application with the redirect URL\n" +
-	"http://127.0.0.1/callback and any port. For the web UI, add https://REGISTRY/-/login/callback.\n\n" +
+const oidcHelp = "Users log in with a browser (pier login --oidc). Their name in Pier comes from a claim of the ID\n" +
+	"token, in lower case. Register Pier at the provider as a native application, with the redirect URL\n" +
+	"http://127.0.0.1/callback on any port. For the web UI, add https://REGISTRY/-/login/callback.\n\n" +
 	"If a local user has the same name, the provider's user is refused; `pier user add NAME --provider`\n" +
-	"links them. With --name-claim email, users can log in only if the provider has verified their address.\n" +
-	"Pier ignores groups unless you map them: single ones with --map THEIRS=GROUP, or all with --all-groups.\n\n" +
+	"links them. With --name-claim email, users can log in only if the provider has verified their\n" +
+	"address.\n\n" +
+	"Pier ignores groups unless you map them. --map THEIRS=GROUP maps one group, and --all-groups maps\n" +
+	"all groups.\n\n" +
 	"A login lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and never\n" +
 	"sent to users."
 

@@ -12,13 +12,15 @@ import (
 func newRecover(o *controlOptions) *cobra.Command {
 	confirm, dry := confirmFlags{}, false
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Go on with one node after the loss of half of the nodes or more", Args: cobra.NoArgs,
-		Long: "Stop the surviving nodes. Run this with --dry-run on each, to find the node with the highest term. If\n" +
-			"several nodes have this term, take the one with the highest entry. Run the command there without\n" +
-			"--dry-run: the node becomes a new cluster of one node, with its images, users and permissions. Then run\n" +
-			"`pier cluster rejoin` on the other survivors, and start all of them with their usual settings.\n\n" +
-			"Changes that no survivor has are lost. Never start the lost nodes again with their old disks: clients\n" +
-			"that reach them would see the old cluster.",
+		Use: "recover", Short: "Rebuild the cluster from one node after losing the majority", Args: cobra.NoArgs,
+		Long: "  1. Stop the surviving nodes, and run this command with --dry-run on each.\n" +
+			"  2. Choose the node with the highest term. If several have it, choose the one with the highest entry.\n" +
+			"  3. Run this command without --dry-run on that node. It becomes a new cluster of one node, and\n" +
+			"     keeps its images, users and permissions.\n" +
+			"  4. Run `pier cluster rejoin` on the other surviving nodes.\n" +
+			"  5. Start all of them with their usual settings.\n\n" +
+			"Changes that reached none of the surviving nodes are lost. Never start the lost nodes again with\n" +
+			"their old disks: clients that reach them would see the old cluster.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := node.Examine(o.dataDir)
@@ -46,16 +48,16 @@ func newRecover(o *controlOptions) *cobra.Command {
 		},
 	}
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "only show how new this node's state is")
+	cmd.Flags().BoolVar(&dry, "dry-run", false, "show this node's last term and entry, and change nothing")
 	return cmd
 }
 
 func newRejoin(o *controlOptions) *cobra.Command {
 	confirm := confirmFlags{}
 	cmd := &cobra.Command{
-		Use: "rejoin", Short: "Let a stopped node join again as a new one, with the layers on its disk", Args: cobra.NoArgs,
-		Long: "At its next start, the node joins the nodes of its former cluster, or those of its setting join, and\n" +
-			"copies only the layers that it lacks. It serves no clients until it has joined.\n\n" +
+		Use: "rejoin", Short: "Reset a stopped node so that it joins again; it keeps its layers", Args: cobra.NoArgs,
+		Long: "At its next start, the node joins its former cluster, or the nodes that --join names. It copies only\n" +
+			"the layers that it lacks. It serves no clients until it has joined.\n\n" +
 			"Use this after `pier cluster recover` on another node, or if this node's state is damaged.",
 		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
 		RunE: func(cmd *cobra.Command, _ []string) error {

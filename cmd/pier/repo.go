@@ -19,8 +19,8 @@ func newRepo() *cobra.Command {
 		newRepoList(o), newRepoRemove(o),
 		&cobra.Command{
 			Use: "mv REPOSITORY NAME", Short: "Rename a repository", Args: cobra.ExactArgs(2),
-			Long: "Its tags, their history and its images stay as they are. Grants and policies are for names, so the ones\n" +
-				"that match the new name apply from then on.",
+			Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
+				"afterwards, those that match the new name apply.",
 			Example: "  pier repo mv team/app apps/app",
 			RunE: act(o, client.RenameRepository, func(args []string) (client.RepositoryRequest, string) {
 				return client.RepositoryRequest{Repository: args[0], To: args[1]}, args[0] + " is " + args[1] + " now"
@@ -102,10 +102,11 @@ func newDu() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
 		Use: "du [PATTERN]", Short: "Show which repositories fill the disks", Args: cobra.MaximumNArgs(1),
-		Long: "The largest come first. SIZE counts a layer in each repository that has it, although the disks store it\n" +
-			"once. RECLAIMABLE is the size of images without a tag, such as deleted and replaced ones. Pier frees it\n" +
-			"by itself when they can no longer be restored, and `pier gc --now` at once. PULLED can be ten minutes\n" +
-			"late.",
+		Long: "The largest repositories come first.\n\n" +
+			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
+			"  RECLAIMABLE  The size of images without a tag, such as deleted and replaced ones. Pier frees this\n" +
+			"               space when they can no longer be restored. `pier gc --now` frees it at once.\n" +
+			"  PULLED       The time of the last pull. A pull can take ten minutes to appear here.",
 		Example: "  pier du\n  pier du 'team/**' -o json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			repos, err := o.repositories(cmd, strings.Join(args, ""), true)

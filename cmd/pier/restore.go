@@ -58,7 +58,7 @@ func newRestoreBackup() *cobra.Command {
 	}
 	o.addFlags(cmd)
 	addIdentity(cmd, &o.keys)
-	cmd.Flag("data-dir").Usage = "data directory of the new node, or with REPOSITORY of a running one (PIER_DATA_DIR)"
+	cmd.Flag("data-dir").Usage = "data directory of the new node; with REPOSITORY, of a running node (PIER_DATA_DIR)"
 	cmd.Flags().StringVar(&o.at, "at", "",
 		"restore the newest backup that was made at or before this time (default: the newest of all)")
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")

@@ -64,6 +64,6 @@ func newRotateRobot(o *controlOptions) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&grace, "grace", "", "time for which the old secrets stay valid, such as 24h (default none)")
+	cmd.Flags().StringVar(&grace, "grace", "", "how long the old secrets stay valid, such as 24h (default none)")
 	return cmd
 }

@@ -13,12 +13,13 @@ import (
 )
 
 const trustHelp = "CI systems such as GitHub Actions and GitLab give each job an ID token (OpenID Connect) that\n" +
-	"says which project it belongs to. With a trust rule, jobs need no secret: their token is a robot's password.\n\n" +
+	"names the job's project. With a trust rule, jobs need no secret. They use the token as a robot's password:\n\n" +
 	"  echo \"$ID_TOKEN\" | docker login -u ci --password-stdin registry.lan:5000\n\n" +
-	"All claims of a rule must match. In a value, * matches any text up to the next / or :, and at the end\n" +
-	"all the rest. A claim that is a list matches if one of its entries does; nested\n" +
-	"claims can't be used. On issuers that serve everyone, such as GitHub and GitLab.com, always name\n" +
-	"your project: by the claim repository or project_path."
+	"All claims of a rule must match. In a pattern, * matches any text up to the next / or :. A * at the\n" +
+	"end matches all remaining text. A claim that is a list matches if one of its entries matches. Nested\n" +
+	"claims are not supported.\n\n" +
+	"Public issuers such as GitHub and GitLab.com give tokens to every project. For them, always name\n" +
+	"your project with the claim repository or project_path."
 
 func newRobotTrust(o *controlOptions) *cobra.Command {
 	return group(&cobra.Command{

@@ -13,12 +13,15 @@ import (
 func newScrub() *cobra.Command {
 	o, now := &controlOptions{}, false
 	cmd := &cobra.Command{
-		Use: "scrub", Short: "Show how the nodes check their disks for damaged layers, or check all now", Args: cobra.NoArgs,
+		Use: "scrub", Short: "Show the progress of the check for damaged layers, or start a check", Args: cobra.NoArgs,
 		Long: "Each node checks all its layers and manifests once in 30 days, and replaces damaged ones with copies\n" +
-			"from other nodes. DONE is how far the current check is. CHECKED is when the last check with --now ended\n" +
-			"on the node, since its start. It doesn't change if the node couldn't check or repair everything: its log\n" +
-			"says why. FILES is how many layers the node has checked since its start, and DAMAGED how many layers and\n" +
-			"manifests were damaged. MISSING are layers that it has yet to copy.",
+			"from other nodes. CHECKED, FILES and DAMAGED cover the time since the node started.\n\n" +
+			"  DONE     The progress of the current check.\n" +
+			"  CHECKED  When the last check with --now ended. It isn't updated if the node couldn't check or\n" +
+			"           repair everything; the node's log says why.\n" +
+			"  FILES    The number of layers checked.\n" +
+			"  DAMAGED  The number of damaged layers and manifests found.\n" +
+			"  MISSING  The number of layers that the node still has to copy.",
 		Example: "  pier scrub\n  pier scrub --now",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if now {

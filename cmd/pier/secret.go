@@ -16,9 +16,10 @@ import (
 func newSecret(o *controlOptions) *cobra.Command {
 	return group(&cobra.Command{
 		Use: "secret", Short: "Replace the secret that all nodes share, without downtime",
-		Long: "The secret admits nodes to the cluster, signs access tokens, and is the CA of --tls auto. A rotation\n" +
-			"has three steps: all nodes accept the new secret, all use it, and all drop the old one. Each step\n" +
-			"waits for every node.",
+		Long: "Nodes need the secret to join the cluster. The keys for access tokens and the CA of --tls auto are\n" +
+			"derived from it.\n\n" +
+			"A rotation has three steps: all nodes accept the new secret, all use it, and all drop the old one.\n" +
+			"Each step waits for every node.",
 		Example: "  pier cluster secret rotate\n  pier cluster secret status",
 	}, newRotateSecret(o),
 		&cobra.Command{
@@ -32,12 +33,12 @@ func newSecret(o *controlOptions) *cobra.Command {
 		},
 		&cobra.Command{
 			Use: "drop", Short: "End the grace period of the old secret", Args: cobra.NoArgs,
-			Long: "The old secret becomes invalid minutes after every node uses the new one, when the last access tokens\n" +
-				"have expired. Older logins end then, and clients that trust only the old CA can't connect.",
+			Long: "The old secret becomes invalid a few minutes after every node uses the new one, when the last access\n" +
+				"tokens have expired. Then older logins end, and clients that trust only the old CA can't connect.",
 			Example: "  pier cluster secret drop",
 			RunE: fetch(o, client.DropSecret, func(w io.Writer, s client.SecretStatus) {
 				if !s.Rolled() {
-					fmt.Fprintln(w, "the old secret becomes invalid minutes after every node uses the new one")
+					fmt.Fprintln(w, "the old secret becomes invalid a few minutes after every node uses the new one")
 					return
 				}
 				printExpiry(w, s)
@@ -50,11 +51,12 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 	grace := ""
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Create a new secret and use it on every node", Args: cobra.NoArgs,
-		Long: "The old secret stays valid for --grace, so that logins continue to work. With --tls auto, clients must\n" +
-			"trust the new CA until then (pier ca install). Existing invites become invalid at once.\n\n" +
-			"If the old secret may have leaked, first block the cluster port for all machines but the nodes:\n" +
-			"until the old secret is dropped, it admits new nodes. Then rotate with --grace 0. This ends all\n" +
-			"logins after a few minutes.\n\n" +
+		Long: "The old secret stays valid for the time of --grace, so that logins continue to work. With --tls\n" +
+			"auto, run `pier ca install` on each client before that time ends. Existing invites become invalid at\n" +
+			"once.\n\n" +
+			"If the old secret may have leaked, an attacker can add nodes until it is dropped. So first block the\n" +
+			"cluster port for all machines except the nodes. Then rotate with --grace 0. This ends all logins\n" +
+			"after a few minutes.\n\n" +
 			"The nodes finish the rotation even if you interrupt this command; `pier cluster secret status` shows\n" +
 			"its progress.",
 		Example: "  pier cluster secret rotate\n  pier cluster secret rotate --grace 7d\n" +
@@ -78,7 +80,7 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "30d",
-		"time for which the old secret stays valid, such as 12h or 7d; 0 means minutes")
+		"how long the old secret stays valid, such as 12h or 7d; 0 means a few minutes")
 	return cmd
 }
 

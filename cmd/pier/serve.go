@@ -18,9 +18,9 @@ import (
 func newServe() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "serve", Short: "Run a node", Args: cobra.NoArgs,
-		Long: "Alone it is a whole registry; with --join it is a member of a cluster.\n\n" +
-			"Every flag can also be set as a variable (--data-dir as PIER_DATA_DIR) or in the YAML file of\n" +
-			"--config (data-dir: …).",
+		Long: "A single node is a complete registry. With --join, the node is a member of a cluster.\n\n" +
+			"You can also set each flag as an environment variable or in the YAML file of --config. For example,\n" +
+			"--data-dir is the variable PIER_DATA_DIR and the key data-dir.",
 		Example: "  pier serve\n" +
 			"  pier serve --listen 0.0.0.0:5000 --tls auto --hostnames registry.lan --data-dir /var/lib/pier\n" +
 			"  pier serve --cluster-listen 0.0.0.0:7000 --cluster-advertise a:7000 --join a:7000,b:7000,c:7000 " +

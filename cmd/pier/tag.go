@@ -12,7 +12,7 @@ import (
 
 func newTag() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("tag", "Show tags and their history, and move them back",
+	return o.group("tag", "Show tags and their history, and roll them back",
 		"  pier tag ls team/app\n  pier tag rollback team/app:latest", newTagList(o), newHistory(o), newRollback(o))
 }
 

@@ -14,7 +14,7 @@ func newRollback(o *controlOptions) *cobra.Command {
 	to := ""
 	cmd := &cobra.Command{
 		Use: "rollback REPOSITORY:TAG", Short: "Point a tag at an image that it had before", Args: cobra.ExactArgs(1),
-		Long: "Without --to, it is the previous image. If the tag was deleted, it is restored.\n" +
+		Long: "Without --to, the tag goes back to its previous image. A deleted tag is restored.\n" +
 			"Pier remembers the last 100 images of a tag.",
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -50,7 +50,7 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 		case isTime && m.Time.After(at), to != "" && !isTime && !strings.HasPrefix(m.Digest, to):
 			continue
 		case m.Gone:
-			return m, fmt.Errorf("%s is gone; `pier tag history` shows what can come back", shortDigest(m.Digest))
+			return m, fmt.Errorf("%s is gone; `pier tag history` shows which images can be restored", shortDigest(m.Digest))
 		}
 		return m, nil
 	}

@@ -63,8 +63,8 @@ func newRestore(o *controlOptions) *cobra.Command {
 	as := ""
 	cmd := &cobra.Command{
 		Use: "restore IMAGE", Short: "Restore a deleted tag, image or repository", Args: cobra.ExactArgs(1),
-		Long: "IMAGE is as in the first column of `pier trash ls`. If the name is in use again, choose\n" +
-			"another name for the tag or the repository with --as.",
+		Long: "IMAGE is a name from the first column of `pier trash ls`. If that name is in use again, use --as to\n" +
+			"choose another name for the tag or the repository.",
 		Example: "  pier trash restore team/app:1.2\n  pier trash restore team/old --as team/older",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i := parseImage(args[0])
@@ -81,7 +81,7 @@ func newRestore(o *controlOptions) *cobra.Command {
 			return fmt.Errorf("%s is not in the trash; `pier trash ls` shows its content", i)
 		},
 	}
-	cmd.Flags().StringVar(&as, "as", "", "another tag or repository name")
+	cmd.Flags().StringVar(&as, "as", "", "restore under this tag or repository name")
 	return cmd
 }
 
@@ -109,8 +109,8 @@ func newEmptyTrash(o *controlOptions) *cobra.Command {
 	confirm := confirmFlags{}
 	cmd := &cobra.Command{
 		Use: "empty [REPOSITORY]", Short: "Empty the trash, so that deleted images can't be restored",
-		Long: "Images that lost their last tag can still be pulled by their digests, until their space is freed.\n" +
-			"`pier gc --now` does that at once.",
+		Long: "Images without a tag can still be pulled by digest until their space is freed. To free it at once,\n" +
+			"run `pier gc --now`.",
 		Args: cobra.MaximumNArgs(1), Example: "  pier trash empty team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := confirm.ask(cmd, "Deleted images can't be restored after this. Go on?"); err != nil {

@@ -18,7 +18,7 @@ func newUser() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
 		newAddUser(o), newChangePassword(o), newSetGroups(o),
-		newSetDisabled(o, "disable", "Refuse a user or robot on every node and end its logins", true),
+		newSetDisabled(o, "disable", "Block a user or robot on every node and end its logins", true),
 		newSetDisabled(o, "enable", "Let a disabled user or robot log in again", false),
 		newRemovePrincipal(o, "user"), newListPrincipals(o, "user"), newImportUsers(o))
 }
@@ -28,9 +28,9 @@ func newAddUser(o *controlOptions) *cobra.Command {
 	p := passwordFlags{}
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Add a user", Args: cobra.ExactArgs(1),
-		Long: "The first user becomes administrator and turns access control on.\n\n" +
-			"Users of a provider (pier provider) need no entry here. Add one with --provider to grant rights to a\n" +
-			"single user, or to disable one.",
+		Long: "The first user becomes an administrator and turns access control on.\n\n" +
+			"Users of a provider (pier provider) can log in without being added. Add such a user with --provider\n" +
+			"only if you want to grant rights to that user, or to disable the user.",
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
 			"  pier user add carol --provider corp",
 		RunE: func(cmd *cobra.Command, args []string) error {

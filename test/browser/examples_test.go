@@ -329,7 +329,7 @@ func cluster() html.Cluster {
 		},
 		{
 			Node: "elm", Level: "problem", Message: "the certificate expired at 2026-12-18T17:40:00Z",
-			Remedy: "replace the files by a valid certificate and its key, or see the log for errors of the ACME server",
+			Remedy: "replace the files with a valid certificate and its key, or see the log for errors of the ACME server",
 		},
 	}}
 	for i, name := range []string{"alder", "birch", "cedar", "elm", "fir"} {

@@ -26,7 +26,7 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 			return points[i], nil
 		}
 	}
-	return Point{}, fmt.Errorf("the oldest backup is of %s; choose a later time", points[0].Time.Format(time.RFC3339))
+	return Point{}, fmt.Errorf("the oldest backup is from %s; choose a later time", points[0].Time.Format(time.RFC3339))
 }
 
 func writeState(ctx context.Context, from files, p Point, path string) error {

@@ -165,7 +165,7 @@ func (r *restoration) readTags(ctx context.Context) error {
 		for _, t := range page {
 			now, exists := there[string(t.Tag)]
 			if exists && now != t.Digest.String() {
-				return fmt.Errorf("%s:%s is another image now, so nothing was changed; "+
+				return fmt.Errorf("%s:%s points at another image now, so nothing was changed; "+
 					"restore under another name, such as --as %s-restored", r.as, t.Tag, r.as)
 			}
 			if exists {

@@ -95,7 +95,7 @@ type sizedWriter struct {
 	last []byte
 }
 
-var errSize = errors.New("it has another size than expected")
+var errSize = errors.New("its size is not the expected one")
 
 func (w *sizedWriter) Write(p []byte) (int, error) {
 	if w.left -= int64(len(p)); w.left < 0 {

@@ -132,7 +132,7 @@ func (r records) Rotation() (rotation.State, uint64, error) {
 		return out, 0, err
 	}
 	if err := json.Unmarshal(d.Body, &out); err != nil {
-		return out, 0, fmt.Errorf("read how far the rotation of the cluster's secret is: %w", err)
+		return out, 0, fmt.Errorf("read the progress of the secret rotation: %w", err)
 	}
 	return out, d.Generation, nil
 }

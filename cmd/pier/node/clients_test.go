@@ -198,8 +198,8 @@ func TestInvalidClientCertificates(t *testing.T) {
 		"expired at":            issue(c.ca, "alice", hour(-2, -1)),
 		"is not valid before":   issue(c.ca, "alice", hour(1, 2)),
 		"is not for clients":    issue(c.ca, "alice", usage(x509.ExtKeyUsageServerAuth)),
-		"names mallory, which is no active user or robot": issue(c.ca, "mallory", nil),
-		"names eve, which is no active user or robot":     issue(c.ca, "eve", nil),
+		"names mallory, which is not an active user or robot": issue(c.ca, "mallory", nil),
+		"names eve, which is not an active user or robot":     issue(c.ca, "eve", nil),
 		"0 common names": issue(c.ca, "", func(x *x509.Certificate) {
 			x.DNSNames = []string{"alice"}
 			x.EmailAddresses = []string{"alice"}

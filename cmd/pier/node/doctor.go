@@ -72,7 +72,7 @@ func (d *doctor) checkStrangers(ctx context.Context) client.Finding {
 			"copy the images that you need from one of the two; then stop its nodes, run `pier cluster rejoin` on them, and start them")
 	case len(secrets) > 0:
 		return client.Problem(check, "nodes with another cluster secret run at "+strings.Join(secrets, ", "),
-			"copy cluster.secret from a node with the current images to those without, and restart these")
+			"copy cluster.secret from a node with the current images to the nodes that lack these images, and restart them")
 	}
 	return client.Finding{}
 }
@@ -94,7 +94,7 @@ func (d *doctor) checkCertificate() client.Finding {
 	}
 	if err := certs.Fault(); err != nil {
 		return client.Problem(check, err.Error(),
-			"replace the files by a valid certificate and its key, or see the log for errors of the ACME server")
+			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
 	}
 	names := d.cfg.Access.Hostnames
 	if len(names) == 0 {
@@ -156,7 +156,7 @@ func (d *doctor) checkClientCAs() client.Finding {
 	}
 	if end := clients.Ends(); end.Sub(d.opts.Tuning.Clock()) < certificateWarning {
 		return client.Warning(check,
-			"a CA for client certificates expires at "+utc(end)+", and the certificates that it signed with it",
+			"a CA for client certificates expires at "+utc(end)+"; the certificates that it signed expire then too",
 			"add the next CA to the file of tls-client-ca, and give the clients new certificates")
 	}
 	return client.Fine(check, "the CAs for client certificates are valid")

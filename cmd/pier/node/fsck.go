@@ -28,7 +28,7 @@ func Check(ctx context.Context, dir string) (out []client.Finding, err error) {
 		out = append(out, client.Problem("cluster", err.Error(), cluster.Repair))
 	}
 	if out == nil {
-		out = append(out, client.Fine("cluster", "the identity and the log are whole"))
+		out = append(out, client.Fine("cluster", "the identity and the log are intact"))
 	}
 	path := filepath.Join(dir, stateFile)
 	if _, err := os.Stat(path); err != nil { // Open would create an empty state

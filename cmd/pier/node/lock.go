@@ -31,7 +31,8 @@ func lockExisting(dir, file string) (*os.File, error) {
 		return nil, fmt.Errorf("no node has run with the data directory %s: %w", dir, err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "points")); err == nil {
-		return nil, fmt.Errorf("%s has backups, not a node's data; `pier restore` makes a data directory of them", dir)
+		return nil, fmt.Errorf(
+			"%s has backups, not a node's data; run `pier restore` to create a data directory from them", dir)
 	}
 	return lockDirectory(dir)
 }

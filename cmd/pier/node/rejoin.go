@@ -31,7 +31,7 @@ func Rejoin(dir string) (err error) {
 		err = os.Rename(state, filepath.Join(dir, formerFile))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("put the old state away: %w", err)
+		return fmt.Errorf("move the old state aside: %w", err)
 	}
 	return cluster.Forget(dir)
 }

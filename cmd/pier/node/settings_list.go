@@ -9,28 +9,28 @@ func (c *Config) Sections() []Section {
 			{"data-dir", &c.DataDir, "directory for all data of this node"},
 			{"listen", &c.Listen, "address for clients"},
 			{"tls", &a.TLS, "HTTPS with the cluster's own CA (auto) or certificates from an ACME server (acme)"},
-			{"hostnames", &a.Hostnames, "names and addresses that clients use for the registry, for its certificate"},
+			{"hostnames", &a.Hostnames, "host names and addresses of the registry; its certificate covers them"},
 		}, "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
 			"ACME server must reach the nodes by each of the hostnames, on port 443 or on that of http-listen."},
 		{"Cluster", []Setting{
 			{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000"},
 			{"bootstrap-expect", &c.BootstrapExpect,
-				"form a new cluster of this many nodes at the first start: all in join, and this one"},
+				"number of nodes that form a new cluster at the first start, including this one"},
 			{"cluster-listen", &c.ClusterListen, "address for other nodes (TCP and UDP)"},
 			{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
 			{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
-			{"max-voters", &c.MaxVoters, "maximum number of nodes that vote; the others serve clients as well"},
+			{"max-voters", &c.MaxVoters, "maximum number of nodes that vote; non-voters also serve clients"},
 			{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
 		}, "Without cluster-advertise, other nodes use cluster-listen. Without cluster-secret-file, the secret is\n" +
 			"in cluster.secret in the data directory. `pier cluster secret rotate` replaces the file."},
 		{"Storage", []Setting{
 			{"replicas", &c.Replicas, "number of nodes that store each blob; 0 means all"},
 			{"write-quorum", &c.WriteQuorum, "copies that a push waits for; 0 means a majority of the replicas"},
-			{"replication-rate", &c.ReplicationRate, "limit per second for copies from other nodes; 0 means no limit"},
+			{"replication-rate", &c.ReplicationRate, "bytes per second to copy from other nodes; 0 means no limit"},
 			{"repair-delay", &c.RepairDelay, "time a node may be down before others copy its blobs"},
 			{"disk-reserve", &c.DiskReserve, "disk space to keep free, such as 5% or 10GiB; pushes fail below it"},
 			{"upload-ttl", &c.UploadTTL, "time after which an idle upload is deleted"},
-			{"blob-source", &c.BlobSource, "backup to fetch blobs from that no node has: a directory or s3://BUCKET/PATH"},
+			{"blob-source", &c.BlobSource, "backup that supplies blobs if no node has them: a directory or s3://BUCKET/PATH"},
 			{"blob-source-identity", &c.BlobSourceKey, "file with the age identity for an encrypted blob-source"},
 		}, "The setting repair-delay has no effect while every node stores all blobs."},
 		{"HTTPS", []Setting{

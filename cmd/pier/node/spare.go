@@ -51,7 +51,7 @@ func newSpare(dir string, logger *slog.Logger) (*spare, error) {
 // delete images meanwhile. Once the node stops, it returns false.
 func (s *spare) makeRoom(wait bool) bool {
 	if os.Remove(s.path) == nil {
-		s.logger.Warn("the disk is full: the spare file makes room; delete images, or give the node a larger disk")
+		s.logger.Warn("the disk is full: deleted the spare file to make room; delete images, or enlarge the disk")
 		return true
 	}
 	if !wait {
