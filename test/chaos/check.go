@@ -27,15 +27,15 @@ func (w *workload) settle() bool {
 		report("heal the network: %v", err)
 	}
 	for _, x := range c.nodes {
-		if err := errors.Join(x.thaw(), x.start()); err != nil {
-			report("start %s: %v", x.name, err)
+		if err := errors.Join(x.thaw(), x.Start()); err != nil {
+			report("start %s: %v", x.Name, err)
 		}
 	}
 	began := time.Now()
 	for late := false; c.ctx.Err() == nil; c.pause(200 * time.Millisecond) {
 		var err error
 		for _, x := range c.nodes {
-			err = errors.Join(err, x.start(), x.ready(0)) // a process that ended is started again, as by a supervisor
+			err = errors.Join(err, x.Start(), x.CheckReady(c.ctx)) // restart a process that ended, as a supervisor would
 		}
 		if err == nil {
 			break
@@ -55,7 +55,7 @@ func (w *workload) settle() bool {
 			a = x.putManifest("chaos/probe", "p", manifestOf(fmt.Sprint(w.seed.Add(1)), b))
 		}
 		if !a.ok(201) {
-			w.violate("%s is ready and takes no push: %s", x.name, a)
+			w.violate("%s is ready and takes no push: %s", x.Name, a)
 		}
 	}
 	return w.level(levelTime)
@@ -88,7 +88,7 @@ func (w *workload) uneven() string {
 		return fmt.Sprintf("%d members, %v", len(s.Nodes), err)
 	}
 	for _, n := range s.Nodes {
-		if n.Applied != s.Nodes[0].Applied || n.State != "alive" || n.Role == "nonvoter" || n.Missing > 0 {
+		if n.AppliedIndex != s.Nodes[0].AppliedIndex || n.State != "alive" || n.Role == "nonvoter" || n.BlobsMissing > 0 {
 			return fmt.Sprintf("%+v", s.Nodes)
 		}
 	}
@@ -142,7 +142,7 @@ func (w *workload) checkLists() {
 			if i == 0 {
 				first = string(a.body)
 			} else if string(a.body) != first {
-				w.violate("%s of %s and %s differ: %.200s / %.200s", p, w.cluster.nodes[0].name, x.name, first, a.body)
+				w.violate("%s of %s and %s differ: %.200s / %.200s", p, w.cluster.nodes[0].Name, x.Name, first, a.body)
 			}
 		}
 	}
@@ -162,7 +162,7 @@ func (w *workload) checkTags() {
 	for _, h := range open {
 		for _, x := range w.cluster.nodes {
 			if _, ok := w.readTag(x, h, requestTime); !ok {
-				w.violate("%s can't read %s:%s though all is well", x.name, h.repo, h.tag)
+				w.violate("%s can't read %s:%s though all is well", x.Name, h.repo, h.tag)
 			}
 		}
 		fault, decided := h.check(requestTime)
@@ -185,9 +185,9 @@ func (w *workload) checkImage(img *image, again bool) {
 		a := x.getManifest(requestTime, img.repo, img.digest.String())
 		switch {
 		case present && !a.serves(img.digest):
-			w.violate("LOST: %s lacks the acknowledged manifest %s of %s: %s", x.name, img.digest, img.repo, a)
+			w.violate("LOST: %s lacks the acknowledged manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
 		case img.deleted && !a.ok(404):
-			w.violate("REVIVED: %s has the deleted manifest %s of %s: %s", x.name, img.digest, img.repo, a)
+			w.violate("REVIVED: %s has the deleted manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
 		}
 		if img.checked && !again {
 			continue
@@ -195,7 +195,7 @@ func (w *workload) checkImage(img *image, again bool) {
 		for _, b := range img.blobs {
 			if img.blobsDeleted && !img.shared {
 				if a := x.getBlob(requestTime, img.repo, b.digest); !a.ok(404) {
-					w.violate("REVIVED: %s has the deleted blob %s of %s: %s", x.name, b.digest, img.repo, a)
+					w.violate("REVIVED: %s has the deleted blob %s of %s: %s", x.Name, b.digest, img.repo, a)
 				}
 			} else if present {
 				w.checkBlob(x, img, b.digest)
@@ -212,12 +212,12 @@ func (w *workload) checkBlob(x *node, img *image, d digest.Digest) {
 		return
 	}
 	if a := x.getBlob(2*requestTime, img.repo, d); !a.serves(d) {
-		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s", x.name, d, img.digest, img.repo, err, a)
+		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s", x.Name, d, img.digest, img.repo, err, a)
 	}
 	// Another image's check may have found the damage, and then the node fetches the blob just now.
 	for began := time.Now(); err != nil && w.cluster.replicas == 0; w.cluster.pause(100 * time.Millisecond) {
 		if _, err = os.Stat(x.blobFile(d)); err != nil && time.Since(began) > readyTime {
-			w.violate("%s has no copy of %s, though status says that it lacks none", x.name, d)
+			w.violate("%s has no copy of %s, though status says that it lacks none", x.Name, d)
 			return
 		}
 	}
@@ -226,13 +226,13 @@ func (w *workload) checkBlob(x *node, img *image, d digest.Digest) {
 // checkLeftovers looks for files that a crash may leave, and that must not stay.
 func (w *workload) checkLeftovers() {
 	for _, x := range w.cluster.nodes {
-		fetches, _ := os.ReadDir(filepath.Join(x.data, "fetches"))
+		fetches, _ := os.ReadDir(filepath.Join(x.DataDir, "fetches"))
 		if len(fetches) > 30 { // those of deleted blobs are swept once an hour
-			w.violate("%s has %d unfinished fetches and lacks no blob", x.name, len(fetches))
+			w.violate("%s has %d unfinished fetches and lacks no blob", x.Name, len(fetches))
 		}
 		for _, pattern := range []string{"*.next", "*.received-*", "*.tmp"} {
-			if left, _ := filepath.Glob(filepath.Join(x.data, pattern)); len(left) > 0 {
-				w.violate("%s has left %v", x.name, left)
+			if left, _ := filepath.Glob(filepath.Join(x.DataDir, pattern)); len(left) > 0 {
+				w.violate("%s has left %v", x.Name, left)
 			}
 		}
 	}
@@ -241,7 +241,7 @@ func (w *workload) checkLeftovers() {
 // checkCrashes reports processes that ended by themselves.
 func (w *workload) checkCrashes() {
 	for _, x := range w.cluster.nodes {
-		for _, crash := range x.takeCrashes() {
+		for _, crash := range x.TakeCrashes() {
 			w.violate("%s", crash)
 		}
 	}

@@ -14,21 +14,23 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"pier/test/process"
 )
 
-// cluster is the nodes with their network and disks. The network is a bridge in a namespace of its own with one more
-// namespace for each node. A disk is an ext4 file system in a file.
+// cluster puts a process.Cluster on a network and disks that can fail, which needs root. The network is a bridge in a
+// namespace of its own with one more namespace for each node. A disk is an ext4 file system in a file.
 type cluster struct {
-	ctx      context.Context // ends with the run; pauses end with it
-	name     string
-	dir      string // disks and logs
-	pier     string
-	replicas int
-	nodes    []*node
-	client   *http.Client
+	ctx       context.Context // ends with the run; pauses end with it
+	name      string
+	dir       string // disks and logs
+	replicas  int
+	processes *process.Cluster
+	nodes     []*node // in the order of processes.Nodes
+	client    *http.Client
 
 	mu   sync.Mutex
-	cuts map[[2]int]bool // [from, to]: packets are dropped
+	cuts map[[2]*node]bool // [from, to]: packets are dropped
 }
 
 // shell runs a command line.
@@ -66,29 +68,37 @@ func enterNamespace(name string) error {
 
 // newCluster sets the nodes up and returns once all take pushes.
 func newCluster(ctx context.Context, o options, dir string, s scenario, args []string) (*cluster, error) {
-	c := &cluster{ctx: ctx, name: o.name, dir: dir, pier: o.pier, replicas: o.replicas, cuts: map[[2]int]bool{}}
+	c := &cluster{ctx: ctx, name: o.name, dir: dir, replicas: o.replicas, cuts: map[[2]*node]bool{}}
 	c.client = &http.Client{Transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: 2 * time.Second}).DialContext, MaxIdleConnsPerHost: 32,
 		IdleConnTimeout: 10 * time.Second,
 	}}
+	cfg := process.Config{
+		Binary: o.pier, Dir: dir, Nodes: s.nodes, Args: append([]string{"--access-log=false", "--metrics-public"}, args...),
+	}
 	for i := range s.nodes {
-		if err := c.add(i, max(s.disk, 250), args); err != nil {
+		if err := c.add(i, max(s.disk, 250)); err != nil {
 			return c, err
 		}
+		x := c.nodes[i]
+		cfg.Hosts = append(cfg.Hosts, process.Host{
+			Namespace: x.namespace, Listen: x.ip + ":5000", ClusterListen: x.ip + ":7000", DataDir: x.mount + "/data",
+		})
 	}
-	if err := each(c.nodes, (*node).start); err != nil {
+	start, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var err error
+	if c.processes, err = process.Start(start, cfg); err != nil {
 		return c, err
 	}
-	for _, x := range c.nodes {
-		if err := x.ready(time.Minute); err != nil {
-			return c, err
-		}
+	for i, n := range c.processes.Nodes {
+		c.nodes[i].Node = n
 	}
 	return c, nil
 }
 
 // add makes a node's namespace and disk, of so many megabytes.
-func (c *cluster) add(i, megabytes int, args []string) error {
+func (c *cluster) add(i, megabytes int) error {
 	name := fmt.Sprintf("n%d", i+1)
 	namespace, ip := c.name+"-"+name, fmt.Sprintf("10.99.0.%d", 11+i)
 	_ = shell("ip link del v%s 2>/dev/null; ip netns del %s 2>/dev/null", name, namespace) // of the case before
@@ -100,12 +110,10 @@ func (c *cluster) add(i, megabytes int, args []string) error {
 		return err
 	}
 	x := &node{
-		cluster: c, i: i, name: name, namespace: namespace, ip: ip, url: "http://" + ip + ":5000", args: args,
-		image: filepath.Join(c.dir, name+".img"), mount: filepath.Join(c.dir, name), log: filepath.Join(c.dir, name+".log"),
+		cluster: c, namespace: namespace, ip: ip, image: filepath.Join(c.dir, name+".img"), mount: filepath.Join(c.dir, name),
 	}
-	x.data = filepath.Join(x.mount, "data")
 	c.nodes = append(c.nodes, x)
-	_ = os.Remove(x.log)
+	_ = os.Remove(filepath.Join(c.dir, name+".log")) // of the case before
 	if err := shell("mkdir -p %[1]s && rm -f %[2]s && truncate -s %[3]dM %[2]s && mkfs.ext4 -q -F -m 0 %[2]s",
 		x.mount, x.image, megabytes); err != nil {
 		return err
@@ -117,7 +125,7 @@ func (c *cluster) add(i, megabytes int, args []string) error {
 func (c *cluster) cut(from, to *node) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.cuts[[2]int{from.i, to.i}] = true
+	c.cuts[[2]*node{from, to}] = true
 	return c.filter()
 }
 
@@ -146,7 +154,7 @@ func (c *cluster) filter() error {
 	for _, to := range c.nodes {
 		var drops []string
 		for _, from := range c.nodes {
-			if c.cuts[[2]int{from.i, to.i}] {
+			if c.cuts[[2]*node{from, to}] {
 				drops = append(drops, "ip saddr "+from.ip+" drop;")
 			}
 		}
@@ -163,7 +171,9 @@ func (c *cluster) filter() error {
 // close ends the nodes and removes all but their logs.
 func (c *cluster) close(keep bool) {
 	for _, x := range c.nodes {
-		_ = x.kill()
+		if x.Node != nil {
+			_ = x.Kill()
+		}
 		_ = shell("ip netns del %s", x.namespace)
 		if err := x.unmountDisk(); err != nil {
 			report("%v", err)
@@ -202,7 +212,7 @@ func (x *node) unmountDisk() error {
 // cutPower ends the node and its disk as a power cut does: what wasn't synced, and didn't happen to be written, is
 // gone.
 func (x *node) cutPower() error {
-	if err := x.kill(); err != nil {
+	if err := x.Kill(); err != nil {
 		return err
 	}
 	f, err := os.Open(x.mount)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -31,11 +32,11 @@ func faults() []fault {
 		{"kill one again and again", 2, false, killedOften},
 		{"kill the leader", 3, false, func(w *workload) error {
 			x := w.leader()
-			err := x.kill()
+			err := x.Kill()
 			w.wait(0, 5*time.Second)
-			return errors.Join(err, x.start())
+			return errors.Join(err, x.Start())
 		}},
-		{"restart one", 2, false, func(w *workload) error { x := w.pick(); return errors.Join(x.stop(), x.start()) }},
+		{"restart one", 2, false, func(w *workload) error { x := w.pick(); return errors.Join(x.Stop(), x.Start()) }},
 		{"pause one", 3, false, paused(1)},
 		{"pause two", 2, false, paused(2)},
 		{"pause the leader again and again", 2, false, pausedOften},
@@ -67,7 +68,7 @@ func faults() []fault {
 			if _, err := x.pier("cluster", "leave"); err != nil {
 				return err
 			}
-			x.expectEnd()
+			x.ExpectEnd()
 			return x.wipe()
 		}},
 	}
@@ -88,18 +89,16 @@ func (w *workload) some(n int) []*node {
 	return out
 }
 
+// leader returns the leader, or any node if the cluster elects none.
 func (w *workload) leader() *node {
-	for _, x := range w.cluster.nodes {
-		s, _ := x.status()
-		for _, n := range s.Nodes {
-			for _, y := range w.cluster.nodes {
-				if n.Role == "leader" && y.name == n.Name {
-					return y
-				}
-			}
-		}
+	c := w.cluster
+	ctx, cancel := context.WithTimeout(c.ctx, readyTime)
+	defer cancel()
+	n, err := c.processes.Leader(ctx)
+	if err != nil {
+		return w.pick()
 	}
-	return w.pick()
+	return c.nodes[slices.Index(c.processes.Nodes, n)]
 }
 
 // each does the same to several nodes at once.
@@ -118,9 +117,9 @@ func each(nodes []*node, do func(*node) error) error {
 func killed(n int) func(*workload) error {
 	return func(w *workload) error {
 		v := w.some(n)
-		err := each(v, (*node).kill)
+		err := each(v, (*node).Kill)
 		w.wait(0, 4*time.Second)
-		return errors.Join(err, each(v, (*node).start))
+		return errors.Join(err, each(v, (*node).Start))
 	}
 }
 
@@ -128,7 +127,7 @@ func killedOften(w *workload) error {
 	x := w.pick()
 	var err error
 	for range 6 {
-		err = errors.Join(err, x.kill(), x.start())
+		err = errors.Join(err, x.Kill(), x.Start())
 		w.wait(0, 1500*time.Millisecond)
 	}
 	return err
@@ -174,7 +173,7 @@ func transferred(w *workload) error {
 func powerCut(n int) func(*workload) error {
 	return func(w *workload) error {
 		v := w.some(n)
-		return errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).start))
+		return errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).Start))
 	}
 }
 
@@ -187,22 +186,22 @@ func collected(w *workload) error {
 		_, _ = x.pier("trash", "empty", "--yes") // it may have no power
 	}()
 	w.wait(0, 300*time.Millisecond)
-	err := errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).start))
+	err := errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).Start))
 	<-done
 	return err
 }
 
 func drained(w *workload) error {
 	v := w.some(2)
-	_, err := v[1].pier("cluster", "drain", v[0].name)
+	_, err := v[1].pier("cluster", "drain", v[0].Name)
 	if err != nil {
 		return err
 	}
-	err = v[0].stop()
+	err = v[0].Stop()
 	w.wait(0, 5*time.Second)
-	err = errors.Join(err, v[0].start())
+	err = errors.Join(err, v[0].Start())
 	w.wait(0, 5*time.Second)
-	_, failed := v[1].pier("cluster", "undrain", v[0].name)
+	_, failed := v[1].pier("cluster", "undrain", v[0].Name)
 	return errors.Join(err, failed)
 }
 
@@ -339,14 +338,14 @@ func (w *workload) put(x *node, repo, tag string, sizes ...int) (*image, error) 
 	for _, n := range append([]int{500}, sizes...) {
 		b := newBlob(w.seed.Add(1), n)
 		if a := upload(func() *node { return x }, repo, b); !a.ok(201) {
-			return nil, fmt.Errorf("upload to %s: %s", x.name, a)
+			return nil, fmt.Errorf("upload to %s: %s", x.Name, a)
 		}
 		img.blobs = append(img.blobs, b)
 	}
 	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
 	img.digest = digest.FromBytes(body)
 	if a := x.putManifest(repo, tag, body); !a.ok(201) {
-		return nil, fmt.Errorf("push to %s: %s", x.name, a)
+		return nil, fmt.Errorf("push to %s: %s", x.Name, a)
 	}
 	img.acknowledged = true
 	return img, nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/store"
 	"pier/fsm"
 )
 
@@ -148,6 +149,4 @@ func (a answer) serves(d digest.Digest) bool {
 }
 
 // blobFile is where the node keeps a blob.
-func (x *node) blobFile(d digest.Digest) string {
-	return x.data + "/blobs/" + string(d.Algorithm()) + "/" + d.Encoded()[:2] + "/" + d.Encoded()
-}
+func (x *node) blobFile(d digest.Digest) string { return store.Path(x.DataDir, d) }

@@ -122,7 +122,7 @@ func run(ctx context.Context, o options) (int, error) {
 }
 
 func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error) {
-	args := append([]string{"--bootstrap-expect", fmt.Sprint(s.nodes)}, s.args...)
+	args := slices.Clone(s.args)
 	if o.replicas > 0 {
 		args = append(args, "--replicas", fmt.Sprint(o.replicas))
 	}

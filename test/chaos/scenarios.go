@@ -54,29 +54,29 @@ func staleDisk(w *workload) {
 	if _, err := w.put(leader, "team/app", "latest", 1000); !w.must(err) || !w.level(readyTime) {
 		return
 	}
-	if !w.must(errors.Join(restored.freeze(), shell("cp -a %s %s", restored.data, restored.copyOf()), restored.thaw(),
-		absent.kill())) {
+	if !w.must(errors.Join(restored.freeze(), shell("cp -a %s %s", restored.DataDir, restored.copyOf()), restored.thaw(),
+		absent.Kill())) {
 		return
 	}
 	latest, err := w.put(leader, "team/app", "latest", 1000)
 	if !w.must(err) {
 		return
 	}
-	w.must(errors.Join(leader.kill(), restored.kill(),
-		shell("rm -rf %[1]s && cp -a %[2]s %[1]s", restored.data, restored.copyOf())))
-	w.must(errors.Join(restored.start(), absent.start()))
-	report("%s is back with the copy, %s as it was; %s is still down", restored.name, absent.name, leader.name)
+	w.must(errors.Join(leader.Kill(), restored.Kill(),
+		shell("rm -rf %[1]s && cp -a %[2]s %[1]s", restored.DataDir, restored.copyOf())))
+	w.must(errors.Join(restored.Start(), absent.Start()))
+	report("%s is back with the copy, %s as it was; %s is still down", restored.Name, absent.Name, leader.Name)
 	for _, x := range []*node{restored, absent} {
 		if err := x.ready(15 * time.Second); err == nil {
-			w.violate("%s takes pushes, elected by a disk that has forgotten an acknowledged push", x.name)
+			w.violate("%s takes pushes, elected by a disk that has forgotten an acknowledged push", x.Name)
 		}
 	}
-	w.must(leader.start())
+	w.must(leader.Start())
 	w.settle()
 	for _, x := range w.cluster.nodes {
 		for _, reference := range []string{"latest", latest.digest.String()} {
 			if a := x.getManifest(requestTime, "team/app", reference); !a.serves(latest.digest) {
-				w.violate("LOST: %s: the push that was acknowledged last, by %.19s: %s", x.name, reference, a)
+				w.violate("LOST: %s: the push that was acknowledged last, by %.19s: %s", x.Name, reference, a)
 			}
 		}
 	}
@@ -88,16 +88,16 @@ func lostLog(w *workload) {
 	for range 5 {
 		leader := w.leader()
 		forgetful, absent := w.others(leader)[0], w.others(leader)[1]
-		w.must(absent.kill())
+		w.must(absent.Kill())
 		w.during(16, func() {
 			w.cluster.pause(3 * time.Second)
-			w.must(each([]*node{leader, forgetful}, (*node).kill))
+			w.must(each([]*node{leader, forgetful}, (*node).Kill))
 		})
-		w.must(errors.Join(shell("rm %s/raft.db", forgetful.data), forgetful.start(), absent.start()))
+		w.must(errors.Join(shell("rm %s/raft.db", forgetful.DataDir), forgetful.Start(), absent.Start()))
 		if errors.Join(forgetful.ready(15*time.Second), absent.ready(5*time.Second)) == nil {
-			w.violate("%s came back without its Raft log and votes", forgetful.name)
+			w.violate("%s came back without its Raft log and votes", forgetful.Name)
 		}
-		w.must(leader.start())
+		w.must(leader.Start())
 		if !w.settle() {
 			return
 		}
@@ -121,12 +121,12 @@ func rottenBlob(w *workload) {
 	}
 	for range 5 {
 		if a := x.getBlob(requestTime, "team/app", b.digest); a.ok(200) && !a.serves(b.digest) {
-			w.violate("%s serves damaged bytes: %d of them", x.name, len(a.body))
+			w.violate("%s serves damaged bytes: %d of them", x.Name, len(a.body))
 		}
 		w.cluster.pause(time.Second)
 	}
 	if a := x.getBlob(requestTime, "team/app", b.digest); !a.serves(b.digest) {
-		w.violate("%s hasn't healed the blob: %s", x.name, a)
+		w.violate("%s hasn't healed the blob: %s", x.Name, a)
 	}
 }
 
@@ -165,8 +165,8 @@ func rottenState(w *workload) {
 	}
 	x := w.leader()
 	body := x.getManifest(requestTime, "team/app", "1").body
-	w.must(x.kill())
-	file := x.data + "/state.db"
+	w.must(x.Kill())
+	file := x.DataDir + "/state.db"
 	data, err := os.ReadFile(file)
 	if !w.must(err) {
 		return
@@ -175,8 +175,8 @@ func rottenState(w *workload) {
 	if bytes.Equal(changed, data) {
 		w.violate("the manifest isn't in the state file as it was pushed")
 	}
-	w.must(errors.Join(os.WriteFile(file, changed, 0o600), x.start(), x.ready(readyTime)))
-	_, err = x.pier("cluster", "transfer", x.name)
+	w.must(errors.Join(os.WriteFile(file, changed, 0o600), x.Start(), x.ready(readyTime)))
+	_, err = x.pier("cluster", "transfer", x.Name)
 	victim := w.others(x)[0]
 	w.must(errors.Join(err, victim.wipe()))
 	if !w.settle() {
@@ -185,7 +185,7 @@ func rottenState(w *workload) {
 	for _, y := range []*node{x, victim} {
 		for _, reference := range []string{"1", img.digest.String()} {
 			if a := y.getManifest(requestTime, "team/app", reference); !a.serves(img.digest) {
-				w.violate("%s serves %.19s, whose manifest was damaged on %s, as %s", y.name, reference, x.name, a)
+				w.violate("%s serves %.19s, whose manifest was damaged on %s, as %s", y.Name, reference, x.Name, a)
 			}
 		}
 	}
@@ -235,11 +235,11 @@ func fullOfManifests(w *workload) {
 	}
 	report("%d manifests of 3 MiB were accepted, %d refused", accepted, refused)
 	w.checkCrashes()
-	w.must(errors.Join(each(w.cluster.nodes, (*node).stop), each(w.cluster.nodes, (*node).start)))
+	w.must(errors.Join(each(w.cluster.nodes, (*node).Stop), each(w.cluster.nodes, (*node).Start)))
 	for _, y := range w.cluster.nodes {
 		for a := (answer{}); !a.serves(img.blobs[1].digest); w.cluster.pause(200 * time.Millisecond) {
 			if a = y.getBlob(requestTime, "team/app", img.blobs[1].digest); time.Since(w.began) > 5*time.Minute {
-				w.violate("restarted with a full disk, %s serves nothing: %s; %s", y.name, a, lastLines(y.log, 1))
+				w.violate("restarted with a full disk, %s serves nothing: %s; %s", y.Name, a, y.LastLines(1))
 				break
 			}
 		}
@@ -270,7 +270,7 @@ func newVoter(w *workload) {
 	if _, err := back.pier("cluster", "leave"); !w.must(err) {
 		return
 	}
-	back.expectEnd()
+	back.ExpectEnd()
 	w.must(errors.Join(back.wipe(), back.ready(readyTime)))
 	for healthy := false; !healthy; w.cluster.pause(100 * time.Millisecond) {
 		s, err := leader.status()
@@ -279,11 +279,11 @@ func newVoter(w *workload) {
 			return
 		}
 	}
-	w.must(errors.Join(lost.kill(), shell("rm -rf %s", lost.data)))
+	w.must(errors.Join(lost.Kill(), shell("rm -rf %s", lost.DataDir)))
 	if err := leader.ready(time.Minute); err != nil {
 		w.violate("status said healthy, one of three disks is lost, and the cluster takes no pushes: %v", err)
 	}
-	w.must(lost.start())
+	w.must(lost.Start())
 	w.settle()
 }
 
@@ -293,10 +293,10 @@ func awayNodes(w *workload) {
 	leader := w.leader()
 	rest := w.others(leader)
 	away, slow := rest[:2], rest[3]
-	w.must(each(away, (*node).kill))
-	w.must(slow.stop())
-	slow.args = append(slow.args, "--replication-rate", "1MB")
-	w.must(errors.Join(slow.start(), slow.ready(readyTime)))
+	w.must(each(away, (*node).Kill))
+	w.must(slow.Stop())
+	slow.Args = append(slow.Args, "--replication-rate", "1MB")
+	w.must(errors.Join(slow.Start(), slow.ready(readyTime)))
 	w.cluster.pause(15 * time.Second) // beyond --repair-delay
 	img, err := w.put(leader, "team/app", "1", 10_000_000)
 	if !w.must(err) {
@@ -309,15 +309,15 @@ func awayNodes(w *workload) {
 			holders = append(holders, x)
 		}
 	}
-	w.must(each(holders, func(x *node) error { return errors.Join(x.kill(), shell("rm -rf %s", x.data)) }))
+	w.must(each(holders, func(x *node) error { return errors.Join(x.Kill(), shell("rm -rf %s", x.DataDir)) }))
 	report("two of five nodes lose their disks; the others come back")
-	w.must(each(away, (*node).start))
+	w.must(each(away, (*node).Start))
 	for _, x := range w.others(holders...) {
 		if err := x.ready(time.Minute); err != nil {
 			w.violate("a majority is there and takes no pushes: %v", err)
 		}
 		if a := x.getBlob(time.Minute, "team/app", layer); !a.serves(layer) {
-			w.violate("LOST: %s lacks a layer of an acknowledged push: %s", x.name, a)
+			w.violate("LOST: %s lacks a layer of an acknowledged push: %s", x.Name, a)
 		}
 	}
 }
@@ -355,33 +355,33 @@ func brokenFiles(w *workload) {
 		if !push(10) || !w.level(readyTime) {
 			return
 		}
-		w.must(errors.Join(x.kill(), shell("rm -rf %[2]s && cp -a %[1]s %[2]s", x.data, x.copyOf()), x.start(),
+		w.must(errors.Join(x.Kill(), shell("rm -rf %[2]s && cp -a %[1]s %[2]s", x.DataDir, x.copyOf()), x.Start(),
 			x.ready(readyTime)))
 		if !push(10) || !w.level(readyTime) {
 			return
 		}
-		w.must(errors.Join(x.kill(), shell("cd %s && %s", x.data, b[1])))
+		w.must(errors.Join(x.Kill(), shell("cd %s && %s", x.DataDir, b[1])))
 		if !push(3) {
 			return
 		}
-		w.must(x.start())
+		w.must(x.Start())
 		err := x.ready(12 * time.Second)
 		if text := x.panicked(); text != "" {
-			w.violate("%s: %s panics: %s", b[0], x.name, text)
+			w.violate("%s: %s panics: %s", b[0], x.Name, text)
 		}
-		x.expectEnd()
+		x.ExpectEnd()
 		if err != nil {
-			report("%s: %s refuses: %.400s", b[0], x.name, lastLines(x.log, 1))
+			report("%s: %s refuses: %.400s", b[0], x.Name, x.LastLines(1))
 			w.must(x.wipe())
 		} else {
-			report("%s: %s goes on", b[0], x.name)
+			report("%s: %s goes on", b[0], x.Name)
 		}
 		if !w.settle() {
 			return
 		}
 		for _, img := range images {
 			if a := x.getManifest(requestTime, "team/app", img.digest.String()); !a.serves(img.digest) {
-				w.violate("%s: LOST at %s: %s: %s", b[0], x.name, img.digest, a)
+				w.violate("%s: LOST at %s: %s: %s", b[0], x.Name, img.digest, a)
 			}
 		}
 	}

@@ -246,7 +246,7 @@ func (w *workload) readTag(x *node, h *history, within time.Duration) (string, b
 	got := digest.FromBytes(a.body).String()
 	if a.ok(200) && got != a.header.Get("Docker-Content-Digest") {
 		w.violate("%s serves %s:%s with the bytes of %s as %s",
-			x.name, h.repo, h.tag, got, a.header.Get("Docker-Content-Digest"))
+			x.Name, h.repo, h.tag, got, a.header.Get("Docker-Content-Digest"))
 	}
 	switch {
 	case a.ok(200) && !stale:
@@ -287,9 +287,9 @@ func (w *workload) judge(x *node, img *image, d digest.Digest, a answer) {
 	w.mu.Unlock()
 	switch {
 	case a.ok(200) && !a.serves(d):
-		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.name, d, img.repo, len(a.body))
+		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.Name, d, img.repo, len(a.body))
 	case a.ok(404) && !deleting:
-		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.name, d, img.repo, a)
+		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.Name, d, img.repo, a)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -155,14 +156,13 @@ func (k killed) killLeader(ctx context.Context, dead time.Duration) error {
 	if err != nil {
 		return err
 	}
-	node := k.cluster.Nodes[leader]
 	back, cancel := context.WithTimeout(ctx, dead+30*time.Second)
 	defer cancel()
-	k.proxy.Quiet(leader, func() { err = replace(back, node, dead) })
+	k.proxy.Quiet(slices.Index(k.cluster.Nodes, leader), func() { err = replace(back, leader, dead) })
 	if err != nil {
 		return err
 	}
-	return node.WaitReady(back)
+	return leader.WaitReady(back)
 }
 
 // replace kills a node, restarts it after a while, and returns when the node answers.

@@ -1,18 +1,18 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"pier/test/ports"
@@ -20,32 +20,30 @@ import (
 
 // Config describes a cluster.
 type Config struct {
-	// Binary is the path of the pier program. Dir is for data and logs; it must be empty or not exist.
+	// Binary is the path of the pier program. Dir is for data, logs and the cluster's secret.
 	Binary, Dir string
 	// Nodes is the size of the cluster, one or more.
 	Nodes int
+	// Hosts has a host for each node. If it is empty, the nodes use free ports of 127.0.0.1 and keep their data in Dir.
+	Hosts []Host
 	// TLS turns on HTTPS, with certificates from the cluster's own CA.
 	TLS bool
 	// Args are additional flags of pier serve for every node.
 	Args []string
 }
 
-// Validate reports every fault at once.
-func (c Config) Validate() error {
-	var faults []error
-	if c.Binary == "" {
-		faults = append(faults, errors.New("process: no binary"))
-	}
-	if c.Dir == "" {
-		faults = append(faults, errors.New("process: no directory"))
-	}
-	if c.Nodes < 1 {
-		faults = append(faults, fmt.Errorf("process: %d nodes", c.Nodes))
-	}
-	return errors.Join(faults...)
+// Host is the place where a node runs.
+type Host struct {
+	// Namespace is the name of a network namespace. If it is empty, the node uses the caller's network.
+	Namespace string
+	// Listen and ClusterListen are the addresses for clients and for other nodes.
+	Listen, ClusterListen string
+	// DataDir is the node's data directory. If it is empty, the node uses a directory in Config.Dir.
+	DataDir string
 }
 
-// Cluster is a set of nodes. Its methods aren't safe for concurrent use.
+// Cluster is a set of nodes, named n1, n2 … Unlike the nodes of package harness, they run the built program, so tests
+// can send them signals, read their output and run commands on them. Its methods aren't safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
 	// CA is the certificate of the cluster's CA (PEM). It is empty without TLS.
@@ -58,9 +56,6 @@ type Cluster struct {
 
 // Start starts the nodes, and returns when all of them accept pushes or ctx ends. After an error, no node is running.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the cluster's directory: %w", err)
 	}
@@ -105,47 +100,59 @@ func (c *Cluster) trust(ctx context.Context) error {
 	return nil
 }
 
-// addNodes adds all nodes with their names, ports and flags. It starts none.
+// addNodes adds all nodes with their names, addresses and flags. It starts none.
 func (c *Cluster) addNodes() error {
-	n := c.cfg.Nodes
-	ports, err := c.freePorts(2 * n)
-	if err != nil {
-		return err
+	hosts := slices.Clone(c.cfg.Hosts)
+	for len(hosts) < c.cfg.Nodes {
+		h, err := c.localHost()
+		if err != nil {
+			return err
+		}
+		hosts = append(hosts, h)
 	}
-	var peers []string
-	for _, p := range ports[n:] {
-		peers = append(peers, fmt.Sprintf("127.0.0.1:%d", p))
+	var peers, together []string
+	for _, h := range hosts {
+		peers = append(peers, h.ClusterListen)
 	}
-	var together []string
-	if n > 1 {
-		together = []string{"--join", strings.Join(peers, ","), "--bootstrap-expect", fmt.Sprint(n),
+	if len(hosts) > 1 {
+		together = []string{"--join", strings.Join(peers, ","), "--bootstrap-expect", fmt.Sprint(len(hosts)),
 			"--cluster-secret-file", filepath.Join(c.cfg.Dir, "cluster.secret")}
 	}
-	for i := range n {
-		c.add(ports[i], peers[i], together)
+	for _, h := range hosts {
+		c.add(h, together)
 	}
 	return nil
 }
 
-// add adds a node with its name and flags. It doesn't start it.
-func (c *Cluster) add(port int, peer string, more []string) *Node {
-	name := fmt.Sprintf("node%d", len(c.Nodes)+1)
-	dir := filepath.Join(c.cfg.Dir, name)
-	args := []string{"serve", "--name", name, "--data-dir", dir,
-		"--listen", fmt.Sprintf("127.0.0.1:%d", port), "--cluster-listen", peer}
-	scheme := "http"
-	if c.cfg.TLS {
-		scheme = "https"
-		args = append(args, "--tls", "auto")
+// localHost reserves two ports of 127.0.0.1 until the cluster stops.
+func (c *Cluster) localHost() (Host, error) {
+	public, err := c.ports.Take()
+	if err != nil {
+		return Host{}, err
 	}
+	peer, err := c.ports.Take()
+	return Host{Listen: fmt.Sprintf("127.0.0.1:%d", public), ClusterListen: fmt.Sprintf("127.0.0.1:%d", peer)}, err
+}
+
+// add adds a node with its name and flags. It doesn't start it.
+func (c *Cluster) add(h Host, more []string) *Node {
+	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	n := &Node{
 		Name:    name,
-		DataDir: dir,
-		URL:     fmt.Sprintf("%s://127.0.0.1:%d", scheme, port),
+		DataDir: cmp.Or(h.DataDir, filepath.Join(c.cfg.Dir, name)),
+		URL:     "http://" + h.Listen,
+		Args:    slices.Concat(more, c.cfg.Args),
 		binary:  c.cfg.Binary,
-		args:    slices.Concat(args, more, c.cfg.Args),
-		logPath: dir + ".log",
+		logPath: filepath.Join(c.cfg.Dir, name+".log"),
 		client:  c.client,
+	}
+	if h.Namespace != "" {
+		n.serve = []string{"nsenter", "--net=/var/run/netns/" + h.Namespace}
+	}
+	n.serve = append(n.serve, n.binary, "serve", "--name", name, "--data-dir", n.DataDir,
+		"--listen", h.Listen, "--cluster-listen", h.ClusterListen)
+	if c.cfg.TLS {
+		n.URL, n.serve = "https://"+h.Listen, append(n.serve, "--tls", "auto")
 	}
 	c.Nodes = append(c.Nodes, n)
 	return n
@@ -153,11 +160,11 @@ func (c *Cluster) add(port int, peer string, more []string) *Node {
 
 // StartAlone starts one more node, which forms its own cluster until it joins this one.
 func (c *Cluster) StartAlone(ctx context.Context) (*Node, error) {
-	ports, err := c.freePorts(2)
+	h, err := c.localHost()
 	if err != nil {
 		return nil, err
 	}
-	n := c.add(ports[0], fmt.Sprintf("127.0.0.1:%d", ports[1]), nil)
+	n := c.add(h, nil)
 	if err := n.Start(); err != nil {
 		return nil, err
 	}
@@ -173,18 +180,16 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// Leader returns the index of the leader. It asks the nodes until one knows the leader or ctx ends.
-func (c *Cluster) Leader(ctx context.Context) (int, error) {
-	found := -1
+// Leader returns the leader. It asks the nodes until one knows the leader or ctx ends.
+func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
+	var found *Node
 	err := poll(ctx, func() error {
 		for _, n := range c.Nodes {
-			name, err := c.leaderBy(ctx, n)
-			if err != nil {
-				continue
-			}
-			for i, m := range c.Nodes {
-				if m.Name == name {
-					found = i
+			s, _ := n.Status(ctx) // a cluster that isn't healthy may have a leader
+			for _, member := range s.Nodes {
+				i := slices.IndexFunc(c.Nodes, func(m *Node) bool { return m.Name == member.Name })
+				if member.Role == "leader" && i >= 0 {
+					found = c.Nodes[i]
 					return nil
 				}
 			}
@@ -194,53 +199,14 @@ func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	return found, err
 }
 
-func (c *Cluster) leaderBy(ctx context.Context, n *Node) (string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+"/api/v1/cluster/status", nil)
-	if err != nil {
-		return "", err
-	}
-	resp, err := c.client.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	var status struct {
-		Nodes []struct{ Name, Role string }
-	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&status); err != nil {
-		return "", fmt.Errorf("read %s's status: %w", n.Name, err)
-	}
-	for _, member := range status.Nodes {
-		if member.Role == "leader" {
-			return member.Name, nil
-		}
-	}
-	return "", errors.New("there is no leader")
-}
-
-// Stop sends SIGTERM to all nodes and waits for them. It kills nodes that are still running after 20 s, and returns an
-// error for them.
+// Stop stops all nodes at once, and returns their errors.
 func (c *Cluster) Stop() error {
-	var faults []error
-	for _, n := range c.Nodes {
-		n.terminate()
+	faults := make([]error, len(c.Nodes))
+	var all sync.WaitGroup
+	for i, n := range c.Nodes {
+		all.Go(func() { faults[i] = n.Stop() })
 	}
-	for _, n := range c.Nodes {
-		faults = append(faults, n.Stop())
-	}
+	all.Wait()
 	c.ports.Release()
 	return errors.Join(faults...)
-}
-
-// freePorts reserves n ports of 127.0.0.1 until the cluster stops.
-func (c *Cluster) freePorts(n int) ([]int, error) {
-	var taken []int
-	for range n {
-		p, err := c.ports.Take()
-		if err != nil {
-			return nil, err
-		}
-		taken = append(taken, p)
-	}
-	return taken, nil
 }

@@ -1,6 +1,6 @@
-// Package process runs a Pier cluster as real processes of the built program. It is for tests that need a real kill -9
-// and clients in other processes: the conformance suite and the client tests. Each node has its own data directory, log
-// file and fixed ports on 127.0.0.1, and keeps them when it restarts.
+// Package process runs a Pier cluster as real processes of the built program. The conformance suite, the client tests,
+// the search for leaked secrets and test/chaos use it. Each node has its own data directory, log file and addresses,
+// and keeps them when it restarts.
 //
 // The package's own test adds and removes members by the command line during pushes. It has the build tag docker, like
 // the tests of test/docker, because it keeps a machine busy for a minute.

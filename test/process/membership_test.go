@@ -4,7 +4,6 @@ package process
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -20,6 +19,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"pier/api/client"
 )
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. The test uses the pier
@@ -47,12 +48,11 @@ func TestMembershipUnderPushes(t *testing.T) {
 		waitStatus(ctx, t, c.Nodes)
 	}
 
-	first, err := c.Leader(ctx)
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
-	leader := c.Nodes[first]
-	rest := slices.Delete(slices.Clone(c.Nodes), first, first+1)
+	rest := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return n == leader })
 	p.stop(leader) // clients of the leaving node first move to another
 	pier(ctx, t, rest[0], "cluster", "remove", leader.Name, "--yes")
 	waitStatus(ctx, t, rest)
@@ -116,34 +116,14 @@ func pier(ctx context.Context, t *testing.T, n *Node, args ...string) string {
 	return out
 }
 
-// status is what pier cluster status -o json prints.
-type status struct {
-	Leader          string
-	Quorum, Healthy bool
-	Nodes           []struct {
-		ID, Name, API, Role, State string
-		Missing                    int `json:"blobs_missing"`
-	}
-}
-
-// ask returns a node's status. It also returns an error if the command reports an unhealthy cluster.
-func ask(ctx context.Context, n *Node) (status, error) {
-	var s status
-	out, err := n.Pier(ctx, "cluster", "status", "-o", "json")
-	if jsonErr := json.Unmarshal([]byte(out), &s); jsonErr != nil {
-		return s, errors.Join(err, jsonErr)
-	}
-	return s, err
-}
-
 // waitStatus waits until each member reports a healthy cluster of exactly these members, all with a vote and with the
 // same leader. more are additional checks of the status.
-func waitStatus(ctx context.Context, t *testing.T, members []*Node, more ...func(status) error) {
+func waitStatus(ctx context.Context, t *testing.T, members []*Node, more ...func(client.Status) error) {
 	t.Helper()
 	err := poll(ctx, func() error {
 		leaders := map[string]bool{}
 		for _, n := range members {
-			s, err := ask(ctx, n)
+			s, err := n.Status(ctx)
 			if err == nil {
 				err = check(s, members)
 			}
@@ -165,7 +145,7 @@ func waitStatus(ctx context.Context, t *testing.T, members []*Node, more ...func
 	}
 }
 
-func check(s status, members []*Node) error {
+func check(s client.Status, members []*Node) error {
 	var want, got []string
 	for _, m := range members {
 		want = append(want, m.Name+" "+m.URL)
@@ -190,10 +170,10 @@ func check(s status, members []*Node) error {
 	return nil
 }
 
-func nothingMissing(s status) error {
+func nothingMissing(s client.Status) error {
 	for _, m := range s.Nodes {
-		if m.Missing > 0 {
-			return fmt.Errorf("%s misses %d blobs", m.Name, m.Missing)
+		if m.BlobsMissing > 0 {
+			return fmt.Errorf("%s misses %d blobs", m.Name, m.BlobsMissing)
 		}
 	}
 	return nil
@@ -204,7 +184,7 @@ func wantOutside(ctx context.Context, t *testing.T, n *Node) {
 	t.Helper()
 	err := poll(ctx, func() error {
 		var exit *exec.ExitError
-		if s, err := ask(ctx, n); !errors.As(err, &exit) || s.Healthy || s.Quorum {
+		if s, err := n.Status(ctx); !errors.As(err, &exit) || s.Healthy || s.Quorum {
 			return fmt.Errorf("the removed node reports %+v (%v)", s, err)
 		}
 		return nil
