@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,8 +19,6 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/request"
-	"pier/blobsync"
-	"pier/blobsync/store"
 	"pier/fsm"
 )
 
@@ -30,35 +27,14 @@ const (
 	fuzzMarker   = "what-only-root-may-see"
 )
 
-// alone is one node without sockets. Its users are root and alice, who can push to team/** and pull public/**. It has
-// an image in each of team/app, public/x and secret/app.
-func alone(f *testing.F) (*testNode, *auth.Keys) {
-	f.Helper()
-	must := func(_ any, err error) {
-		f.Helper()
-		if err != nil {
-			f.Fatal(err)
-		}
-	}
-	n := &testNode{id: "node-0", dir: f.TempDir()}
-	var err error
-	n.state, err = fsm.Open(fsm.Config{Path: filepath.Join(n.dir, "state.db")})
-	must(n.state, err)
-	f.Cleanup(func() { _ = n.state.Close() })
-	n.store, err = store.Open(store.Config{Dir: n.dir, ReserveBytes: 1})
-	must(n.store, err)
-	log := &testLog{nodes: []*testNode{n}}
-	n.log = &nodeLog{log: log, node: n}
-	n.blobs, err = blobsync.New(blobsync.Config{}, n.store, stateIndex{n.state}, &statePeers{node: n})
-	must(n.blobs, err)
-	keys, err := auth.NewKeys([][]byte{make([]byte, 32)})
-	must(keys, err)
-	cfg := configOf(n.id, n.dir)
-	cfg.Access.Keys = func() *auth.Keys { return keys }
-	n.api, err = New(cfg, n.state, n.blobs, n.log, noCluster{})
-	must(n.api, err)
+// fuzzNode starts one node. Its users are root and alice, who can push to team/** and pull public/**. It has an image
+// in each of team/app, public/x and secret/app.
+func fuzzNode(t testing.TB) (*testNode, *auth.Keys) {
+	t.Helper()
+	f := withAccess(t, 1, nil)
+	n := f.nodes[0]
 	hash, err := bcrypt.GenerateFromPassword([]byte(fuzzPassword), bcrypt.MinCost)
-	must(hash, err)
+	f.must(hash, err)
 	index := []byte(`{"schemaVersion":2,"manifests":[],"annotations":{"x":"` + fuzzMarker + `"}}`)
 	for _, c := range []fsm.Command{
 		fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}},
@@ -73,15 +49,15 @@ func alone(f *testing.F) (*testNode, *auth.Keys) {
 		fsm.PutManifest{Repo: "public/x", Digest: digest.FromBytes(
 			emptyIndex()), MediaType: fsm.TypeOCIIndex, Body: emptyIndex(), Tags: []fsm.Tag{"1"}},
 	} {
-		must(n.log.Propose(f.Context(), c))
+		f.must(n.log.Propose(f.Context(), c))
 	}
-	return n, keys
+	return n, n.cfg.Access.Keys()
 }
 
 // FuzzAuthorization checks that no Authorization header without a valid password or token is accepted, and that no
 // answer repeats the header.
 func FuzzAuthorization(f *testing.F) {
-	n, keys := alone(f)
+	n, keys := fuzzNode(f)
 	now, err := n.api.access.Snapshot()
 	if err != nil {
 		f.Fatal(err)
@@ -124,7 +100,7 @@ func FuzzAuthorization(f *testing.F) {
 
 // FuzzRequest checks that no request, with any credentials, reads or changes anything without permission.
 func FuzzRequest(f *testing.F) {
-	n, keys := alone(f)
+	n, keys := fuzzNode(f)
 	now, err := n.api.access.Snapshot()
 	if err != nil {
 		f.Fatal(err)
