@@ -18,7 +18,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
-	"pier/blobsync"
 	"pier/fsm"
 )
 
@@ -163,10 +162,7 @@ func TestRangeDoesNotWaitForTheBlob(t *testing.T) {
 	n := f.nodes[1]
 	f.want(f.doOn(n, "GET", "/v2/a/blobs/"+d.String(), nil), 200, "")
 	eventually(t, func() error { return n.store.Release(d) }) // a file is readable a moment before it is durable
-	peers := &statePeers{node: n, fixture: f, transport: n.relayTransport}
-	idle, err := blobsync.New(blobsync.Config{}, n.store, stateIndex{n.state}, peers)
-	f.must(idle, err)
-	f.renew(n, idle, n.log)
+	f.renew(n, f.newSync(n, n.store), n.log)
 	got := f.want(f.doOn(n, "GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=900000-900099"), 206, "")
 	if !bytes.Equal(got.body, content[900000:900100]) {
 		t.Errorf("%d other bytes came", len(got.body))

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -198,13 +197,10 @@ func (f *fixture) start(id fsm.NodeID, change func(*Config)) *testNode {
 	n.store, err = store.Open(store.Config{Dir: n.dir, ReserveBytes: 1})
 	f.must(n.store, err)
 	n.log = &nodeLog{log: f.log, node: n}
-	transport := f.peerTransport()
-	n.relayTransport = transport
-	n.blobs, err = blobsync.New(blobsync.Config{EnsureTimeout: 10 * time.Second}, n.store, stateIndex{n.state},
-		&statePeers{node: n, fixture: f, transport: transport})
-	f.must(n.blobs, err)
+	n.relayTransport = f.peerTransport()
+	n.blobs = f.newSync(n, n.store)
 	n.cfg = configOf(id, n.dir)
-	n.cfg.Relay = transport
+	n.cfg.Relay = n.relayTransport
 	if change != nil {
 		change(&n.cfg)
 	}
@@ -212,6 +208,15 @@ func (f *fixture) start(id fsm.NodeID, change func(*Config)) *testNode {
 	f.renew(n, n.blobs, n.log)
 	n.run(f)
 	return n
+}
+
+// newSync returns a Sync for the node that keeps blobs in s. It doesn't run it.
+func (f *fixture) newSync(n *testNode, s *store.Store) *blobsync.Sync {
+	f.Helper()
+	index := stateIndex{registry.BlobIndex{State: n.state}}
+	blobs, err := blobsync.New(blobsync.Config{EnsureTimeout: 10 * time.Second}, s, index, statePeers{n})
+	f.must(blobs, err)
+	return blobs
 }
 
 // configOf returns the configuration of a healthy node that has no peers and logs nothing.
@@ -375,39 +380,17 @@ func eventually(t testing.TB, check func() error) {
 	wait.Until(t, time.Minute, t.Name(), check)
 }
 
-type stateIndex struct{ *fsm.State }
-
-func (x stateIndex) Blob(d digest.Digest) (blobsync.Blob, error) {
-	b, err := x.BlobByDigest(d)
-	if errors.Is(err, fsm.ErrBlobUnknown) {
-		return blobsync.Blob{}, blobsync.ErrUnwanted
-	}
-	return registry.SyncBlob(b), err
-}
-
-func (x stateIndex) Blobs(after digest.Digest, n int) ([]blobsync.Blob, bool, error) {
-	page, more, err := x.State.Blobs(after, n)
-	return registry.SyncBlobs(page), more, err
-}
-
-func (x stateIndex) Uploads(after uint64) ([]blobsync.Blob, uint64, bool) {
-	blobs, last, complete := x.State.Uploads(after)
-	return registry.SyncBlobs(blobs), last, complete
-}
+type stateIndex struct{ registry.BlobIndex }
 
 func (stateIndex) Current(context.Context) error { return nil }
 
 func (stateIndex) Drop(context.Context, blobsync.Blob) error { return nil }
 
-type statePeers struct {
-	node      *testNode
-	fixture   *fixture
-	transport http.RoundTripper
-}
+type statePeers struct{ node *testNode }
 
-func (p *statePeers) Self() blobsync.NodeID        { return blobsync.NodeID(p.node.id) }
-func (p *statePeers) Transport() http.RoundTripper { return p.transport }
-func (p *statePeers) Nodes() []blobsync.Node {
+func (p statePeers) Self() blobsync.NodeID        { return blobsync.NodeID(p.node.id) }
+func (p statePeers) Transport() http.RoundTripper { return p.node.relayTransport }
+func (p statePeers) Nodes() []blobsync.Node {
 	nodes, err := p.node.state.Nodes()
 	if err != nil {
 		return nil

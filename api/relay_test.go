@@ -17,7 +17,6 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/fsm"
 )
@@ -84,10 +83,7 @@ func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
 	n := f.nodes[0]
 	full, err := store.Open(store.Config{Dir: n.dir, ReserveBytes: 1 << 60})
 	f.must(full, err)
-	blobs, err := blobsync.New(blobsync.Config{}, full, stateIndex{n.state},
-		&statePeers{node: n, fixture: f, transport: n.relayTransport})
-	f.must(blobs, err)
-	f.renew(n, blobs, n.log)
+	f.renew(n, f.newSync(n, full), n.log)
 	n.log.set(func(l *nodeLog) { l.lagging = true })
 	f.must(f.nodes[1].log.Propose(f.Context(),
 		fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "b"}}))

@@ -13,7 +13,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
-	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/fsm"
 )
@@ -381,9 +380,7 @@ func TestUploadOnFullDisk(t *testing.T) {
 	f.want(f.do("PATCH", loc, []byte("some ")), 202, "")
 	full, err := store.Open(store.Config{Dir: n.dir, ReserveBytes: 1 << 60})
 	f.must(full, err)
-	blobs, err := blobsync.New(blobsync.Config{}, full, stateIndex{n.state}, &statePeers{node: n, fixture: f})
-	f.must(blobs, err)
-	f.renew(n, blobs, n.log)
+	f.renew(n, f.newSync(n, full), n.log)
 	for _, c := range []struct{ method, path string }{
 		{"POST", "/v2/a/blobs/uploads/"}, {"POST", "/v2/a/blobs/uploads/?digest=" + someDigest},
 		{"POST", "/v2/b/blobs/uploads/?from=a&mount=" + d.String()},

@@ -31,20 +31,6 @@ const (
 // blobs answers requests for blobs.
 type blobs struct{ *base }
 
-// SyncBlob converts a blob of the state to the type of package blobsync.
-func SyncBlob(b fsm.Blob) blobsync.Blob {
-	return blobsync.Blob{Digest: b.Digest, Size: b.Size, Origin: blobsync.NodeID(b.Origin), Since: b.Since}
-}
-
-// SyncBlobs is SyncBlob for a list.
-func SyncBlobs(list []fsm.Blob) []blobsync.Blob {
-	out := make([]blobsync.Blob, 0, len(list))
-	for _, b := range list {
-		out = append(out, SyncBlob(b))
-	}
-	return out
-}
-
 // writeBlobHeader sends the header of a whole blob.
 func writeBlobHeader(w http.ResponseWriter, size int64) {
 	w.Header().Set("Accept-Ranges", "bytes")

@@ -391,7 +391,7 @@ func (g *manifests) references(
 				"the manifest gives %s a size of %d bytes, but it has %d", d.Digest, d.Size, b.Size)
 		}
 	}
-	return SyncBlobs(slices.Collect(maps.Values(found))), at, nil
+	return syncBlobs(slices.Collect(maps.Values(found))), at, nil
 }
 
 // ensureCopies waits until enough nodes have the blobs. It stops when there is no quorum, without which the push

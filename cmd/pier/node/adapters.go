@@ -203,29 +203,10 @@ func (r records) ShortWithoutSelf(ctx context.Context) (int, error) {
 func (r records) SetLeaving(leaving bool) { r.blobs.SetLeaving(leaving) }
 
 // index implements blobsync.Index with the replicated state.
-type index struct{ *parts }
-
-func (x index) Blob(d digest.Digest) (blobsync.Blob, error) {
-	b, err := x.state.BlobByDigest(d)
-	if errors.Is(err, fsm.ErrBlobUnknown) {
-		return blobsync.Blob{}, blobsync.ErrUnwanted
-	}
-	return registry.SyncBlob(b), err
+type index struct {
+	*parts
+	registry.BlobIndex
 }
-
-func (x index) Blobs(after digest.Digest, n int) ([]blobsync.Blob, bool, error) {
-	page, more, err := x.state.Blobs(after, n)
-	return registry.SyncBlobs(page), more, err
-}
-
-func (x index) Needed(blobs []digest.Digest) ([]digest.Digest, error) { return x.state.Needed(blobs) }
-
-func (x index) Uploads(after uint64) ([]blobsync.Blob, uint64, bool) {
-	blobs, last, complete := x.state.Uploads(after)
-	return registry.SyncBlobs(blobs), last, complete
-}
-
-func (x index) Changed() <-chan struct{} { return x.state.Changed() }
 
 func (x index) Current(ctx context.Context) error { return x.cluster.ReadIndex(ctx) }
 

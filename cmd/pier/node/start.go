@@ -10,6 +10,7 @@ import (
 
 	"pier/api"
 	"pier/api/audit"
+	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/cluster"
@@ -40,7 +41,7 @@ func (p *parts) open(n *Node) error {
 		CollectInterval: p.opts.Tuning.Hour, ScrubInterval: p.opts.Tuning.ScrubInterval,
 		Source: source, Logger: p.opts.Logger,
 		CheckState: func(ctx context.Context) (int64, error) { return p.api.CheckManifests(ctx) }, // p.api is set below
-	}, p.store, index{p}, peers{p})
+	}, p.store, index{p, registry.BlobIndex{State: p.state}}, peers{p})
 	if err != nil {
 		return fmt.Errorf("set up replication: %w", err)
 	}
