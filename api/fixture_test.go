@@ -140,7 +140,8 @@ type testNode struct {
 	stop           func() // stops the node and waits until all of it has ended
 }
 
-// fixture is a cluster of nodes for one test.
+// fixture is a cluster of nodes for one test. It has a testLog in place of the Raft of package harness, so that a test
+// can hold back one node's state or fail one proposal at an exact point, and nodes start without an election.
 type fixture struct {
 	testing.TB
 	nodes  []*testNode

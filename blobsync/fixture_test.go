@@ -24,7 +24,8 @@ import (
 	"pier/test/wait"
 )
 
-// testCluster is a cluster over loopback with one list of wanted blobs.
+// testCluster is a cluster over loopback with one list of wanted blobs. Unlike with package harness, a test decides
+// which nodes each node believes to be up, and can make a node send wrong, slow or incomplete answers.
 type testCluster struct {
 	t     testing.TB
 	mu    sync.Mutex

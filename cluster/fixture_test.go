@@ -28,7 +28,8 @@ import (
 
 const patience = time.Minute
 
-// testCluster is a set of nodes with one secret on one network.
+// testCluster is a set of nodes with one secret on one network. The tests use unexported parts of Cluster, so they
+// can't import package harness, which imports this package.
 type testCluster struct {
 	t       testing.TB
 	secrets transport.Secrets
