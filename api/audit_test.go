@@ -198,7 +198,7 @@ func TestAuditOfPulls(t *testing.T) {
 		eventually(t, func() error {
 			var said []string
 			for i, n := range f.nodes {
-				for _, l := range audited(t, n) {
+				for _, l := range auditLines(t, n) {
 					said = append(said, fmt.Sprint(i, " ", l.Action, " ", l.Status))
 				}
 			}
@@ -243,7 +243,7 @@ func TestAuditOfUnknownClients(t *testing.T) {
 	}
 	eventually(t, func() error {
 		var said []string
-		for _, l := range audited(t, f.nodes[0]) {
+		for _, l := range auditLines(t, f.nodes[0]) {
 			said = append(said, fmt.Sprintf("%s %s %s %d", cmp.Or(l.Principal, l.Kind), l.Action, l.Target, l.Status))
 		}
 		if !slices.Equal(said, want) {
@@ -253,8 +253,8 @@ func TestAuditOfUnknownClients(t *testing.T) {
 	})
 }
 
-// audited returns the lines of a node's audit log.
-func audited(t *testing.T, n *testNode) []client.AuditLine {
+// auditLines returns the lines of a node's audit log.
+func auditLines(t *testing.T, n *testNode) []client.AuditLine {
 	t.Helper()
 	page, err := n.cfg.Audit.Read(client.AuditRequest{})
 	if err != nil {

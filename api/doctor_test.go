@@ -37,7 +37,7 @@ func TestFindingsAreInOrder(t *testing.T) {
 	for _, name := range []string{"c", "f", "a", "e", "b", "d"} {
 		p := deadProvider(t)
 		p.Name = name
-		f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: p}), 200, "")
+		f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: p}), 200, "")
 	}
 	var all []client.Finding
 	f.must(nil, json.Unmarshal(f.do("GET", "/api/v1/doctor", nil, "Authorization: "+basic(f, "root")).body, &all))

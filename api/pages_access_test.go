@@ -78,7 +78,7 @@ func TestPageOfAccess(t *testing.T) {
 
 	// The audit log has changes as those of the admin API, without secrets.
 	eventually(t, func() error {
-		for _, l := range audited(t, n) {
+		for _, l := range auditLines(t, n) {
 			if l.Action == "POST /api/v1/access/grant" && l.Principal == "root" && l.Target == "group:dev push team/*" &&
 				l.Status < 400 {
 				return nil

@@ -41,7 +41,7 @@ func TestPageOfActivity(t *testing.T) {
 	f.submit(f.nodes[1], "/-/tag/delete", root, "repository=team/app", "tag=1.0")
 	eventually(t, func() error {
 		for i, last := range []string{"GET root", "POST /api/v1/images/delete"} {
-			if lines := audited(t, f.nodes[i]); len(lines) == 0 || lines[len(lines)-1].Action != last {
+			if lines := auditLines(t, f.nodes[i]); len(lines) == 0 || lines[len(lines)-1].Action != last {
 				return errors.New("lines are missing")
 			}
 		}

@@ -58,7 +58,7 @@ func TestPageLoginAtProvider(t *testing.T) {
 	f.seen(f.doOn(second, "GET", refused, nil, "Cookie: "+cookie), 401, "Corp refused the login")
 	f.seen(f.do("GET", "/-/login/provider?provider=none", nil), 404, "No OpenID provider")
 
-	f.want(f.order("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
+	f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 	f.see(first, "/-/trash", 401, session, "!Log in with")
 }
 

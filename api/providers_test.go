@@ -55,10 +55,10 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 	f.user("alice", "admin:team/**")
 	try(401, apierr.Unauthorized)
 	try(403, apierr.Denied, "Authorization: "+basic(f, "alice"))
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: corp}), 200, "")
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: corp}), 409, apierr.Conflict)
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: corp, Replace: true}), 200, "")
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "x"}}), 400,
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: corp}), 200, "")
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: corp}), 409, apierr.Conflict)
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: corp, Replace: true}), 200, "")
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "x"}}), 400,
 		apierr.Invalid)
 	large := deadProvider(t)
 	for i := range 1000 { // as many groups as may be mapped
@@ -66,12 +66,12 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 	}
 	delete(large.LDAP.Groups.Map, "cn=devs,dc=x")
 	large.Name = "large"
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: large}), 200, "")
-	f.want(f.order("/access/provider/remove", client.NameRequest{Name: "large"}), 200, "")
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: large}), 200, "")
+	f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "large"}), 200, "")
 	large.LDAP.BindPassword = strings.Repeat("x", 100<<10)
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
 	large.LDAP.BindPassword = strings.Repeat("x", 1<<20)
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
 	var said []string
 	for _, n := range f.nodes {
 		got := f.want(f.doOn(n, "GET", "/api/v1/access/providers", nil, "Authorization: "+basic(f, "root")), 200, "")
@@ -83,10 +83,10 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 		}
 		said = append(said, string(got.body))
 	}
-	report := f.want(f.order("/access/provider/test", calls["/access/provider/test"]), 200, "")
-	f.want(f.order("/access/provider/test", client.ProviderTest{Name: "none", User: "x"}), 404, apierr.NameUnknown)
-	f.want(f.order("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
-	f.want(f.order("/access/provider/remove", client.NameRequest{Name: "corp"}), 404, apierr.NameUnknown)
+	report := f.want(f.admin("/access/provider/test", calls["/access/provider/test"]), 200, "")
+	f.want(f.admin("/access/provider/test", client.ProviderTest{Name: "none", User: "x"}), 404, apierr.NameUnknown)
+	f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
+	f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 404, apierr.NameUnknown)
 	eventually(t, func() error { // the log is written a little later
 		got := f.want(f.do("GET", "/api/v1/audit", nil, "Authorization: "+basic(f, "root")), 200, "")
 		if !strings.Contains(string(got.body), `"target":"corp ldap"`) ||
@@ -108,29 +108,29 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 	t.Parallel()
 	f := withAccess(t, 1, nil)
 	f.user("root")
-	f.want(f.order("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp"}), 400, apierr.Invalid)
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
+	f.want(f.admin("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp"}), 400, apierr.Invalid)
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
 	for _, bad := range []client.UserRequest{
 		{Name: "Bob", Provider: "corp"}, {Name: "bob", Provider: "corp", Password: "a password"},
 		{Name: "bob", Provider: "corp", Hash: "$2"},
 		{Name: "b b", Provider: "corp"}, {Name: "bob", Provider: "corp", Groups: []string{"a b"}},
 		{Name: "bob", Provider: "none"},
 	} {
-		f.want(f.order("/access/user/add", bad), 400, apierr.Invalid)
+		f.want(f.admin("/access/user/add", bad), 400, apierr.Invalid)
 	}
 	for path, in := range map[string]any{"/access/change": client.PrincipalChange{
 		Name: "bob",
 	}, "/access/grant": client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}} {
-		if got := f.want(f.order(path, in), 404, apierr.NameUnknown); !strings.Contains(string(got.body),
+		if got := f.want(f.admin(path, in), 404, apierr.NameUnknown); !strings.Contains(string(got.body),
 			"pier user add bob --provider") {
 			t.Errorf("%s: %s", path, got.body)
 		}
 	}
-	f.want(f.order("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp", Groups: []string{"dev"}}), 200,
+	f.want(f.admin("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp", Groups: []string{"dev"}}), 200,
 		"")
-	f.want(f.order("/access/grant", client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}), 200, "")
+	f.want(f.admin("/access/grant", client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}), 200, "")
 	password := "a password"
-	f.want(f.order("/access/change", client.PrincipalChange{Name: "bob", Password: &password}), 400, apierr.Invalid)
+	f.want(f.admin("/access/change", client.PrincipalChange{Name: "bob", Password: &password}), 400, apierr.Invalid)
 	got := f.want(f.do("GET", "/api/v1/access", nil, "Authorization: "+basic(f, "root")), 200, "")
 	if !strings.Contains(string(got.body),
 		`{"name":"bob","kind":"user","provider":"corp","groups":["dev"],"disabled":false}`) {
@@ -145,7 +145,7 @@ func TestProviderThatIsDead(t *testing.T) {
 	f.user("root")
 	f.user("alice", "pull:a")
 	token := f.token(f.nodes[0], "alice", "repository:a:pull")
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
 	for _, n := range f.nodes {
 		for _, got := range []answer{
 			f.doOn(n, "GET", "/v2/", nil, "Authorization: "+basic(f, "carol")),
@@ -173,19 +173,19 @@ func TestTokensOfExternalUsersEnd(t *testing.T) {
 	t.Parallel()
 	for what, change := range map[string]func(f *fixture){
 		"the provider goes": func(f *fixture) {
-			f.want(f.order("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
+			f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		},
 		"it changes": func(f *fixture) {
-			f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t), Replace: true}), 200, "")
+			f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t), Replace: true}), 200, "")
 		},
 		"a record comes": func(f *fixture) {
-			f.want(f.order("/access/user/add", client.UserRequest{Name: "carol", Provider: "corp"}), 200, "")
+			f.want(f.admin("/access/user/add", client.UserRequest{Name: "carol", Provider: "corp"}), 200, "")
 		},
 		"a local user comes": func(f *fixture) { f.user("carol") },
 	} {
 		f := withAccess(t, 2, nil)
 		f.user("root")
-		f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
+		f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: deadProvider(t)}), 200, "")
 		f.grant("group:dev", "pull:a")
 		documents, err := f.nodes[0].state.Documents(fsm.KindProvider)
 		f.must(documents, err)

@@ -19,7 +19,7 @@ func TestRobotSecretsRotate(t *testing.T) {
 	made := func(path string, in any) client.RobotSecret {
 		t.Helper()
 		var out client.RobotSecret
-		f.must(nil, json.Unmarshal(f.want(f.order(path, in), 200, "").body, &out))
+		f.must(nil, json.Unmarshal(f.want(f.admin(path, in), 200, "").body, &out))
 		return out
 	}
 	good := func(when string, want bool, secrets ...client.RobotSecret) {
@@ -50,11 +50,11 @@ func TestRobotSecretsRotate(t *testing.T) {
 	good("at once", true, sixth)
 	made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "0"})
 	good("with a grace period of 0", false, sixth)
-	f.want(f.order("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "x"}), 400, apierr.Invalid)
-	f.want(f.order("/access/robot/rotate", client.RotateRequest{Name: "root"}), 400, apierr.Invalid)
-	f.want(f.order("/access/robot/rotate", client.RotateRequest{Name: "none"}), 404, apierr.NameUnknown)
+	f.want(f.admin("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "x"}), 400, apierr.Invalid)
+	f.want(f.admin("/access/robot/rotate", client.RotateRequest{Name: "root"}), 400, apierr.Invalid)
+	f.want(f.admin("/access/robot/rotate", client.RotateRequest{Name: "none"}), 404, apierr.NameUnknown)
 	password := "a password"
-	f.want(f.order("/access/change", client.PrincipalChange{Name: "ci", Password: &password}), 400, apierr.Invalid)
+	f.want(f.admin("/access/change", client.PrincipalChange{Name: "ci", Password: &password}), 400, apierr.Invalid)
 }
 
 // A push under way goes on when its robot gets a new secret, unless the old one ends at once.
@@ -63,13 +63,13 @@ func TestRotationDuringAPush(t *testing.T) {
 	f := withAccess(t, 1, nil)
 	f.user("root")
 	var ci client.RobotSecret
-	f.must(nil, json.Unmarshal(f.want(f.order("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").body, &ci))
+	f.must(nil, json.Unmarshal(f.want(f.admin("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").body, &ci))
 	token := f.issuedToken(f.do("GET", "/token", nil, basicOf("ci", ci.Secret))).Token
 	for _, c := range []struct {
 		grace string
 		want  int
 	}{{"1h", 200}, {"", 401}} {
-		f.want(f.order("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: c.grace}), 200, "")
+		f.want(f.admin("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: c.grace}), 200, "")
 		if got := f.do("GET", "/v2/", nil, "Authorization: Bearer "+token); got.StatusCode != c.want {
 			t.Errorf("after a rotation with the grace period %q: %s, want %d", c.grace, got.Status, c.want)
 		}
@@ -89,7 +89,7 @@ func TestRobotsEnd(t *testing.T) {
 	}{{client.RobotRequest{Name: "ci", TTL: "1h"}, true, true}, {client.RobotRequest{Name: "always"}, true,
 		false}, {client.RobotRequest{Name: "job", NoSecret: true}, false, false}} {
 		var out client.RobotSecret
-		f.must(nil, json.Unmarshal(f.want(f.order("/access/robot/add", x.in), 200, "").body, &out))
+		f.must(nil, json.Unmarshal(f.want(f.admin("/access/robot/add", x.in), 200, "").body, &out))
 		if (out.Secret != "") != x.secret || out.Expires.IsZero() == x.ends {
 			t.Errorf("%+v gives %+v", x.in, out)
 		}
@@ -101,7 +101,7 @@ func TestRobotsEnd(t *testing.T) {
 			t.Errorf("%s: the login after an hour has the wrong result", x.in.Name)
 		}
 	}
-	f.want(f.order("/access/robot/add", client.RobotRequest{Name: "bad", TTL: "x"}), 400, apierr.Invalid)
+	f.want(f.admin("/access/robot/add", client.RobotRequest{Name: "bad", TTL: "x"}), 400, apierr.Invalid)
 }
 
 // A refresh token is issued only to a client that logs in with a password and asks for it.
@@ -111,7 +111,7 @@ func TestRefreshTokensAreAskedFor(t *testing.T) {
 	f.user("root")
 	root := "Authorization: " + basic(f, "root")
 	var ci client.RobotSecret
-	f.must(nil, json.Unmarshal(f.want(f.order("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").body, &ci))
+	f.must(nil, json.Unmarshal(f.want(f.admin("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").body, &ci))
 	password := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}}
 	offline := f.issuedToken(f.postToken(f.nodes[0], with(password, "access_type", "offline")))
 	refresh := url.Values{

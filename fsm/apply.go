@@ -205,8 +205,8 @@ func (s *State) commitOnce() (*uncommitted, error) {
 	})
 }
 
-// applyEntry applies one log entry and returns its encoded answer, which may be a refusal. After an error the state has
-// to stop.
+// applyEntry applies one log entry and returns its encoded answer, also for a refused command. After an error the
+// state has to stop.
 func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
 	c.index, c.by = l.Index, ""
 	if l.Type == raft.LogConfiguration {

@@ -50,8 +50,8 @@ const dueBytes = 12
 
 func dueHour(due []byte) uint32 { return binary.BigEndian.Uint32(due) }
 
-// place returns where an item's due is stored. A blob's due is in its link, since most blobs have a lease.
-func (i item) place() (bucket, k []byte) {
+// leaseKey returns where an item's due is stored. A blob's due is in its link, since most blobs have a lease.
+func (i item) leaseKey() (bucket, k []byte) {
 	if i.kind == kindLink {
 		return bucketLinks, i.repo.key(i.name)
 	}
@@ -60,7 +60,7 @@ func (i item) place() (bucket, k []byte) {
 
 // dueOf returns when an item's lease ends, or nil if it has none.
 func dueOf(tx *bolt.Tx, i item) []byte {
-	bucket, k := i.place()
+	bucket, k := i.leaseKey()
 	if due := tx.Bucket(bucket).Get(k); len(due) > 0 {
 		return due
 	}
@@ -77,7 +77,7 @@ func (c *change) lease(i item, hours uint32) {
 		c.del(bucketDue, append(bytes.Clone(old), i.key()...))
 	}
 	due := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, hour), c.index)
-	bucket, k := i.place()
+	bucket, k := i.leaseKey()
 	c.put(bucket, k, due)
 	c.put(bucketDue, append(due[:dueBytes:dueBytes], i.key()...), nil)
 }
@@ -88,7 +88,7 @@ func (c *change) endLease(i item) {
 		return
 	}
 	c.del(bucketDue, append(bytes.Clone(due), i.key()...))
-	if bucket, k := i.place(); i.kind == kindLink {
+	if bucket, k := i.leaseKey(); i.kind == kindLink {
 		c.put(bucket, k, nil)
 	} else {
 		c.del(bucket, k)

@@ -19,8 +19,8 @@ var (
 	bucketRepos      = []byte("repos")      // repo → repoRecord
 	bucketManifests  = []byte("manifests")  // repo, digest → manifestRecord
 	bucketBodies     = []byte("bodies")     // repo, digest → body
-	bucketTags       = []byte("tags")       // repo, tag → place, digest
-	bucketMoves      = []byte("moves")      // repo, place, tag → nothing
+	bucketTags       = []byte("tags")       // repo, tag → sortKey, digest
+	bucketMoves      = []byte("moves")      // repo, sortKey, tag → nothing
 	bucketTagged     = []byte("tagged")     // repo, digest, tag → nothing
 	bucketHistory    = []byte("history")    // repo, tag, 0, ^index → move
 	bucketPulls      = []byte("pulls")      // repo, digest of a manifest → time and hour of the last pull

@@ -26,24 +26,24 @@ type move struct {
 	Size, ImageSize int64
 }
 
-// place is a tag's place in TagsByTime: the time of its last push, and the log index of its last change. Both are
+// sortKey orders the tags in TagsByTime: the time of its last push, and the log index of its last change. Both are
 // inverted, so that the newest tag comes first.
-type place string
+type sortKey string
 
-const placeBytes = 16
+const sortKeyBytes = 16
 
 // move returns the key of the tag's last move in bucketHistory, without the repository.
-func (p place) move(t Tag) string { return string(t) + separator + string(p[8:]) }
+func (p sortKey) move(t Tag) string { return string(t) + separator + string(p[8:]) }
 
-// tag returns the place of a tag and its manifest, or an empty hash if there is no such tag.
-func (c *change) tag(r repoID, t Tag) (place, hash) { return readTag(c.tx, r, t) }
+// tag returns the sortKey of a tag and its manifest, or an empty hash if there is no such tag.
+func (c *change) tag(r repoID, t Tag) (sortKey, hash) { return readTag(c.tx, r, t) }
 
-func readTag(tx *bolt.Tx, r repoID, t Tag) (place, hash) {
+func readTag(tx *bolt.Tx, r repoID, t Tag) (sortKey, hash) {
 	v := tx.Bucket(bucketTags).Get(r.key(string(t)))
-	if len(v) < placeBytes {
+	if len(v) < sortKeyBytes {
 		return "", ""
 	}
-	return place(v[:placeBytes]), hash(v[placeBytes:])
+	return sortKey(v[:sortKeyBytes]), hash(v[sortKeyBytes:])
 }
 
 // checkMoves refuses to move a tag that a policy makes immutable.
@@ -56,7 +56,7 @@ func (c *change) checkMoves(r repoID, h hash, tags []Tag) error {
 	return nil
 }
 
-// moveTag points a tag at a manifest of the repository. The time pushed decides its place in TagsByTime.
+// moveTag points a tag at a manifest of the repository. The time pushed decides its position in TagsByTime.
 func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 	if at, old := c.tag(r, t); old == h {
 		c.renewTag(r, t, h, at)
@@ -70,7 +70,7 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 
 // renewTag handles a repeated push of the same manifest to a tag. The tag then counts as used now, and as one of the
 // newest. Its history keeps the time and the user of the first push.
-func (c *change) renewTag(r repoID, t Tag, h hash, at place) {
+func (c *change) renewTag(r repoID, t Tag, h hash, at sortKey) {
 	var m move
 	if !c.record(bucketHistory, r.key(at.move(t)), &m) {
 		return
@@ -82,8 +82,8 @@ func (c *change) renewTag(r repoID, t Tag, h hash, at place) {
 	c.putRecord(bucketHistory, r.key(at.move(t)), &m)
 }
 
-func (c *change) putTag(r repoID, t Tag, h hash, pushed uint64) place {
-	at := place(append(number(^pushed), number(^c.index)...))
+func (c *change) putTag(r repoID, t Tag, h hash, pushed uint64) sortKey {
+	at := sortKey(append(number(^pushed), number(^c.index)...))
 	c.put(bucketTags, r.key(string(t)), []byte(string(at)+string(h)))
 	c.put(bucketTagged, r.key(string(h), string(t)), nil)
 	if r == r.live() {
@@ -313,7 +313,7 @@ func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next str
 		hour := uint32(readNumber(tx, keyHour))
 		found, more := page[string](tx, bucketMoves, repo.key(), after, n)
 		for _, k := range found {
-			at, t := place(k[:placeBytes]), Tag(k[placeBytes:])
+			at, t := sortKey(k[:sortKeyBytes]), Tag(k[sortKeyBytes:])
 			var m move
 			v := tx.Bucket(bucketHistory).Get(repo.key(at.move(t)))
 			if err := decode(v, &m); err != nil {

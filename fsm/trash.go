@@ -64,7 +64,7 @@ func (s *State) Trash(r Repo, after string, n int) (out []Deleted, next string, 
 func deletedItem(tx *bolt.Tx, i item) (Deleted, error) {
 	out, h, live := Deleted{Until: leaseEnd(tx, i)}, hash(i.name), i.repo.live()
 	if i.kind == kindTag {
-		var at place
+		var at sortKey
 		at, h = readTag(tx, i.repo, Tag(i.name))
 		m, _, err := read[move](tx, bucketHistory, live.key(at.move(Tag(i.name))))
 		if err != nil {

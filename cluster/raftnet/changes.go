@@ -61,7 +61,7 @@ func (r *Raft) HoldChanges(ctx context.Context) (release func(), err error) {
 // Transfer hands leadership to a voter, or to the one with the newest log when to is nil. Before each try, check has to
 // say that this voter runs and has nearly all entries: the leader refuses all changes until a try ends or times out.
 func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error) error {
-	defer r.written.hurry()()
+	defer r.written.beginTransfer()()
 	var err error
 	for range transferTries { // Raft gives a transfer one election timeout, which may be too short on a busy machine
 		if to != nil {

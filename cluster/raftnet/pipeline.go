@@ -13,8 +13,8 @@ import (
 type lastIndex struct {
 	index   atomic.Uint64
 	changed Signal
-	// hurried is set during a transfer of leadership: Raft then gives the pipelines little time to finish.
-	hurried atomic.Bool
+	// transferring is set during a transfer of leadership: Raft then gives the pipelines little time to finish.
+	transferring atomic.Bool
 }
 
 func (l *lastIndex) set(index uint64) {
@@ -25,17 +25,17 @@ func (l *lastIndex) set(index uint64) {
 // after returns a channel that closes when the log has an entry after index.
 func (l *lastIndex) after(index uint64) <-chan struct{} {
 	changed := l.changed.Wait()
-	if l.index.Load() > index || l.hurried.Load() {
+	if l.index.Load() > index || l.transferring.Load() {
 		l.changed.Notify()
 	}
 	return changed
 }
 
-// hurry wakes the pipelines and keeps them from waiting until done is called.
-func (l *lastIndex) hurry() (done func()) {
-	l.hurried.Store(true)
+// beginTransfer wakes the pipelines and keeps them from waiting until done is called.
+func (l *lastIndex) beginTransfer() (done func()) {
+	l.transferring.Store(true)
 	l.changed.Notify()
-	return func() { l.hurried.Store(false) }
+	return func() { l.transferring.Store(false) }
 }
 
 // boundedPipeline closes at the first refused append. An append without an answer within the transport's timeout counts
@@ -110,9 +110,9 @@ func (p *boundedPipeline) AppendEntries(
 // Consumer returns the answers up to the first refusal.
 func (p *boundedPipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 
-// passAnswers passes the answers to Raft, and ends the pipeline after a refusal: this wakes a sender that waits for
+// forwardAnswers passes the answers to Raft, and ends the pipeline after a refusal: this wakes a sender that waits for
 // room or for an entry.
-func (p *boundedPipeline) passAnswers() {
+func (p *boundedPipeline) forwardAnswers() {
 	defer func() { _ = p.Close() }()
 	for {
 		select {
@@ -143,9 +143,9 @@ type pipelines struct {
 	log      *lastIndex
 	interval time.Duration
 
-	mu      sync.Mutex
-	open    map[*boundedPipeline]struct{} // nil after the end
-	passing sync.WaitGroup
+	mu         sync.Mutex
+	open       map[*boundedPipeline]struct{} // nil after the end
+	forwarders sync.WaitGroup
 }
 
 func newPipelines(log *lastIndex, interval time.Duration) *pipelines {
@@ -169,7 +169,7 @@ func (s *pipelines) add(p raft.AppendPipeline) (raft.AppendPipeline, error) {
 		return nil, errors.Join(raft.ErrPipelineShutdown, p.Close())
 	}
 	s.open[b] = struct{}{}
-	s.passing.Go(b.passAnswers)
+	s.forwarders.Go(b.forwardAnswers)
 	return b, nil
 }
 
@@ -182,5 +182,5 @@ func (s *pipelines) end() {
 	for p := range all {
 		_ = p.Close()
 	}
-	s.passing.Wait()
+	s.forwarders.Wait()
 }

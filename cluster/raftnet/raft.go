@@ -203,7 +203,7 @@ func (r *Raft) Start(id NodeID, port *transport.Port) error {
 	r.Transport.tasks, r.Transport.state = &r.Tasks, r.cfg.State
 	r.Transport.pause = min(r.cfg.Timeout/4, 250*time.Millisecond)
 	r.Transport.answers, r.Transport.drop = r.cfg.Answers, port.Drop
-	r.Transport.silence = r.RPCTimeout()
+	r.Transport.idleTimeout = r.RPCTimeout()
 	r.Transport.leads = func(id NodeID, term uint64) bool {
 		<-r.started
 		_, member := r.Server(id)
@@ -320,7 +320,7 @@ func (r *Raft) Close() {
 	}
 }
 
-// RPCTimeout is the silence after which a call between nodes is given up.
+// RPCTimeout is how long a call between nodes may make no progress.
 func (r *Raft) RPCTimeout() time.Duration { return max(minRPCTimeout, 3*r.cfg.Timeout) }
 
 // Leader returns the node that leads, as far as this node knows.

@@ -33,11 +33,11 @@ type Transport struct {
 	state     State
 
 	// leads reports whether this node still leads in a term, and id is a member.
-	leads   func(id NodeID, term uint64) bool
-	answers func(id NodeID) bool
-	drop    func(id NodeID) // closes the connections with a node
-	pause   time.Duration   // between tries to reach a silent peer
-	silence time.Duration   // after which a snapshot that is being received is given up
+	leads       func(id NodeID, term uint64) bool
+	answers     func(id NodeID) bool
+	drop        func(id NodeID) // closes the connections with a node
+	pause       time.Duration   // between tries to reach a silent peer
+	idleTimeout time.Duration   // after which a snapshot that is being received is given up
 
 	canceled  chan struct{} // closed when no call is tried again
 	closed    chan struct{}
@@ -165,7 +165,7 @@ func (t *Transport) run(ctx context.Context) error {
 			}
 			switch r := rpc.Command.(type) {
 			case *raft.InstallSnapshotRequest:
-				rpc.Reader = snapshotReader{rpc.Reader, t.silence, func() { t.drop(NodeID(r.ID)) }}
+				rpc.Reader = snapshotReader{rpc.Reader, t.idleTimeout, func() { t.drop(NodeID(r.ID)) }}
 			case *raft.AppendEntriesRequest:
 				// Later entries in this log may come from an earlier leader, and must not count as committed
 				// (hashicorp/raft v1.8.0, appendEntries).
@@ -192,12 +192,12 @@ func (t *Transport) run(ctx context.Context) error {
 // hangs meanwhile, this node couldn't vote for another one.
 type snapshotReader struct {
 	io.Reader
-	silence time.Duration
-	giveUp  func() // closes the connection
+	idleTimeout time.Duration
+	giveUp      func() // closes the connection
 }
 
 func (r snapshotReader) Read(p []byte) (int, error) {
-	defer time.AfterFunc(r.silence, r.giveUp).Stop()
+	defer time.AfterFunc(r.idleTimeout, r.giveUp).Stop()
 	return r.Reader.Read(p)
 }
 

@@ -42,7 +42,7 @@ func (f *fixture) provide(i *oidc.Server, change func(o *client.OIDC)) {
 	if change != nil {
 		change(&o)
 	}
-	f.want(f.order("/access/provider/add",
+	f.want(f.admin("/access/provider/add",
 		client.ProviderRequest{Provider: client.Provider{Name: "corp", OIDC: &o}, Replace: true}), 200, "")
 }
 
@@ -150,13 +150,13 @@ func TestPeopleEnd(t *testing.T) {
 	yes := true
 	for name, end := range map[string]func(){
 		"the provider goes": func() {
-			f.want(f.order("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
+			f.want(f.admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		},
 		"the provider changes":   func() { f.provide(i, func(o *client.OIDC) { o.GroupsClaim = "roles" }) },
 		"the name is taken here": func() { f.user("jane.doe") },
 		"she is kept out": func() {
 			linked(fsm.Principal{Name: "jane.doe", Provider: "corp"})
-			f.want(f.order("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: &yes}), 200, "")
+			f.want(f.admin("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: &yes}), 200, "")
 		},
 	} {
 		f.provide(i, nil)
@@ -176,10 +176,10 @@ func TestPeopleEnd(t *testing.T) {
 			t.Errorf("%s, another login: %d %s", name, got.StatusCode, got.body)
 		}
 		if strings.Contains(name, "kept out") { // without the entry she could log in again
-			f.want(f.order("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 409, "CONFLICT")
-			f.want(f.order("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: new(bool)}), 200, "")
+			f.want(f.admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 409, "CONFLICT")
+			f.want(f.admin("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: new(bool)}), 200, "")
 		}
-		f.want(f.order("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 200, "")
+		f.want(f.admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 200, "")
 	}
 	// A linked user has her own grants as well as those of her groups.
 	f.provide(i, nil)
@@ -263,7 +263,7 @@ func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 	f.provide(i, func(o *client.OIDC) { o.IDTokens = true })
 	directory := deadProvider(t)
 	directory.Name = "directory"
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: directory}), 200, "")
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: directory}), 200, "")
 	token := i.Token(time.Now(), jwt.MapClaims{"aud": i.ClientID, "preferred_username": "jane"})
 	for name, status := range map[string]int{"": 200, "corp": 200, "directory": 401, "other": 401} {
 		form := exchangeForm(token, "provider", name, "subject_token_type", typeJWT, "requested_token_type", typeAccess)
@@ -375,11 +375,11 @@ func TestHowToLogIn(t *testing.T) {
 	}
 	f.want(f.do("GET", "/api/v1/login?provider=none", nil), 404, apierr.NameUnknown)
 	o := client.OIDC{Issuer: i.Issuer(), ClientID: "x"}
-	f.want(f.order("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "two", OIDC: &o}}), 200,
+	f.want(f.admin("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "two", OIDC: &o}}), 200,
 		"")
 	f.want(f.do("GET", "/api/v1/login", nil), 409, apierr.Conflict)
 	for _, name := range []string{"corp", "two"} {
-		f.want(f.order("/access/provider/remove", client.NameRequest{Name: name}), 200, "")
+		f.want(f.admin("/access/provider/remove", client.NameRequest{Name: name}), 200, "")
 	}
 	f.want(f.do("GET", "/api/v1/login", nil), 404, apierr.NameUnknown)
 	if f.postToken(f.nodes[0], exchangeForm(i.Token(time.Now(),

@@ -28,8 +28,8 @@ func (f *fixture) robot(name string, grants ...string) {
 	f.grant(name, grants...)
 }
 
-// order calls the admin API as root.
-func (f *fixture) order(path string, in any) answer {
+// admin calls the admin API as root.
+func (f *fixture) admin(path string, in any) answer {
 	f.Helper()
 	body, err := json.Marshal(in)
 	f.must(body, err)
@@ -38,7 +38,7 @@ func (f *fixture) order(path string, in any) answer {
 
 func (f *fixture) trust(rule client.TrustRule) {
 	f.Helper()
-	f.want(f.order("/access/trust/add", client.TrustRequest{Rule: rule}), 200, "")
+	f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: rule}), 200, "")
 }
 
 // withJobs starts n nodes. CI jobs of team/app log in as the robot ci, which may push there.
@@ -190,11 +190,13 @@ func TestJobsEnd(t *testing.T) {
 	}
 	token := i.Token(time.Now(), nil)
 	disabled := func(v bool) func() {
-		return func() { f.want(f.order("/access/change", client.PrincipalChange{Name: "ci", Disabled: &v}), 200, "") }
+		return func() {
+			f.want(f.admin("/access/change", client.PrincipalChange{Name: "ci", Disabled: &v}), 200, "")
+		}
 	}
 	for name, x := range map[string]struct{ end, begin func() }{
 		"the rule goes": {
-			func() { f.want(f.order("/access/trust/remove", client.NameRequest{Name: "ci"}), 200, "") }, func() {
+			func() { f.want(f.admin("/access/trust/remove", client.NameRequest{Name: "ci"}), 200, "") }, func() {
 				f.trust(rule)
 			},
 		},
@@ -202,13 +204,15 @@ func TestJobsEnd(t *testing.T) {
 			func() {
 				other := rule
 				other.Claims = []string{"sub=repo:team/other:*"}
-				f.want(f.order("/access/trust/add", client.TrustRequest{Rule: other, Replace: true}), 200, "")
+				f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: other, Replace: true}), 200, "")
 			},
-			func() { f.want(f.order("/access/trust/add", client.TrustRequest{Rule: rule, Replace: true}), 200, "") },
+			func() {
+				f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: rule, Replace: true}), 200, "")
+			},
 		},
 		"the robot is disabled": {disabled(true), disabled(false)},
 		"the robot goes": {
-			func() { f.want(f.order("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "") },
+			func() { f.want(f.admin("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "") },
 			func() { f.robot("ci", "push:team/app"); f.trust(rule) },
 		},
 	} {
@@ -229,11 +233,11 @@ func TestJobsEnd(t *testing.T) {
 	}
 	// Another change of the robot also invalidates its tokens, but its jobs can get new ones.
 	before := "Authorization: Bearer " + f.issuedToken(f.postToken(f.nodes[0], exchangeForm(token))).Token
-	f.want(f.order("/access/change", client.PrincipalChange{Name: "ci", Groups: &[]string{"bots"}}), 200, "")
+	f.want(f.admin("/access/change", client.PrincipalChange{Name: "ci", Groups: &[]string{"bots"}}), 200, "")
 	f.want(f.doOn(f.nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, before), 401, apierr.Unauthorized)
 	f.want(f.doOn(f.nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, basicOf("ci", token)), 202, "")
 	// A new robot with the name of a removed one doesn't inherit its trust rules.
-	f.want(f.order("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "")
+	f.want(f.admin("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "")
 	f.robot("ci", "push:team/app")
 	f.want(f.postToken(f.nodes[1], exchangeForm(token)), 401, apierr.Unauthorized)
 }
@@ -335,14 +339,14 @@ func TestTrustRules(t *testing.T) {
 	} {
 		r := good
 		change(&r)
-		if got := f.order("/access/trust/add", client.TrustRequest{Rule: r}); got.StatusCode != 400 {
+		if got := f.admin("/access/trust/add", client.TrustRequest{Rule: r}); got.StatusCode != 400 {
 			t.Errorf("%s: %d %s", name, got.StatusCode, got.body)
 		}
 	}
 	taken := good
 	taken.Name = "ci"
-	f.want(f.order("/access/trust/add", client.TrustRequest{Rule: taken}), 409, apierr.Conflict)
-	f.want(f.order("/access/trust/remove", client.NameRequest{Name: "none"}), 404, apierr.NameUnknown)
+	f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: taken}), 409, apierr.Conflict)
+	f.want(f.admin("/access/trust/remove", client.NameRequest{Name: "none"}), 404, apierr.NameUnknown)
 	list := f.want(f.do("GET", "/api/v1/access/trust", nil, "Authorization: "+basic(f, "root")), 200, "")
 	var rules []client.TrustRule
 	f.must(nil, json.Unmarshal(list.body, &rules))
@@ -355,19 +359,19 @@ func TestTrustRules(t *testing.T) {
 	}
 	f.want(f.do("GET", "/api/v1/access/trust", nil, "Authorization: "+basic(f, "alice")), 403, apierr.Denied)
 	var results []client.TrustResult
-	f.must(nil, json.Unmarshal(f.want(f.order("/access/trust/test",
+	f.must(nil, json.Unmarshal(f.want(f.admin("/access/trust/test",
 		client.TrustTest{Token: i.Token(time.Now(), jwt.MapClaims{"ref": "x"})}), 200, "").body, &results))
 	if len(results) != 1 || results[0].Admits ||
 		!strings.Contains(results[0].Reason, "ref does not match refs/heads/main") {
 		t.Errorf("%+v", results)
 	}
-	f.must(nil, json.Unmarshal(f.want(f.order("/access/trust/test", client.TrustTest{Token: i.Token(time.Now(), nil)}),
+	f.must(nil, json.Unmarshal(f.want(f.admin("/access/trust/test", client.TrustTest{Token: i.Token(time.Now(), nil)}),
 		200, "").body, &results))
 	if len(results) != 1 || !results[0].Admits {
 		t.Errorf("%+v", results)
 	}
-	f.want(f.order("/access/trust/test", client.TrustTest{Token: "x"}), 400, apierr.Invalid)
-	f.want(f.order("/access/trust/test", client.TrustTest{Token: oidc.New(t, nil).Token(time.Now(), nil)}), 400,
+	f.want(f.admin("/access/trust/test", client.TrustTest{Token: "x"}), 400, apierr.Invalid)
+	f.want(f.admin("/access/trust/test", client.TrustTest{Token: oidc.New(t, nil).Token(time.Now(), nil)}), 400,
 		apierr.Invalid)
 }
 
@@ -385,10 +389,10 @@ func TestTrustRulesAreBounded(t *testing.T) {
 		f.must(f.nodes[0].log.Propose(f.Context(),
 			fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindTrust, Name: fmt.Sprint("r", n), Body: body}}))
 	}
-	f.want(f.order("/access/trust/add", client.TrustRequest{Rule: rule}), 400, apierr.Invalid)
+	f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: rule}), 400, apierr.Invalid)
 	rule.Name = "r0"
-	f.want(f.order("/access/trust/add", client.TrustRequest{Rule: rule, Replace: true}), 200, "")
-	f.want(f.order("/access/trust/remove", client.NameRequest{Name: "r0"}), 200, "")
+	f.want(f.admin("/access/trust/add", client.TrustRequest{Rule: rule, Replace: true}), 200, "")
+	f.want(f.admin("/access/trust/remove", client.NameRequest{Name: "r0"}), 200, "")
 	f.trust(rule)
 }
 
@@ -400,9 +404,9 @@ func TestRulesGoWithTheirRobot(t *testing.T) {
 	f.trust(client.TrustRule{
 		Name: "deploy", Robot: "deploy", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=x"},
 	})
-	f.want(f.order("/access/remove", client.RemovalRequest{Name: "deploy"}), 200, "")
+	f.want(f.admin("/access/remove", client.RemovalRequest{Name: "deploy"}), 200, "")
 	f.issuedToken(f.postToken(f.nodes[0], exchangeForm(i.Token(time.Now(), nil))))
-	f.want(f.order("/access/trust/remove", client.NameRequest{Name: "deploy"}), 404, apierr.NameUnknown)
+	f.want(f.admin("/access/trust/remove", client.NameRequest{Name: "deploy"}), 404, apierr.NameUnknown)
 }
 
 // A trust rule with fields of a later version accepts no token, because an unknown field may restrict it.
@@ -479,7 +483,7 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 	ahead.Store(0)
 	f.want(f.do("GET", "/v2/", nil, own), 200, "")
 	disabled := true
-	f.want(f.order("/access/change", client.PrincipalChange{Name: "alice", Disabled: &disabled}), 200, "")
+	f.want(f.admin("/access/change", client.PrincipalChange{Name: "alice", Disabled: &disabled}), 200, "")
 	f.want(f.doOn(f.nodes[1], "GET", "/v2/", nil, own), 401, apierr.Unauthorized)
 }
 
