@@ -29,9 +29,8 @@ const (
 	maxNodeID  = 64
 	maxWaiting = 2048 // requests that wait until they are served
 
-	// Requests to the admin API, lists and pages are kept in memory while clients send or read them, and take at most
-	// clientMemory bytes together. At most memoryQueue of them may wait for memory, since a waiting answer already uses
-	// some.
+	// Admin API requests, lists and web pages are kept in memory while clients send or read them. Together they take at
+	// most clientMemory bytes. At most memoryQueue of them may wait for memory, since a waiting answer already uses some.
 	clientMemory = 64 << 20
 	memoryQueue  = 8
 	memoryWait   = 10 * time.Second
@@ -53,7 +52,7 @@ type Config struct {
 	// UI serves the web UI, which shows Version as the version of this node.
 	UI      bool
 	Version string
-	// Ready returns nil if this node can serve pulls, or if push is true, also pushes. Otherwise it returns why not.
+	// Ready returns an error unless this node can serve pulls. If push is true, it must be able to serve pushes too.
 	Ready     func(push bool) error
 	AccessLog *slog.Logger // may be nil
 }

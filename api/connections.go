@@ -18,12 +18,12 @@ import (
 const (
 	maxConnections = 4096
 	maxUnread      = 256 << 10 // bytes of a body that its handler didn't need
-	maxAhead       = 20 << 10  // bytes that a client may send while it waits for an answer: a record of TLS
+	maxAhead       = 20 << 10  // bytes that a client may send while it waits for an answer: one TLS record
 	maxIdle        = 1024      // connections that wait for a request; their headers may take 500 MiB of memory
 )
 
-// TLSListener returns a listener for a server with HTTPS. It limits what clients can send before HTTP gets a part of
-// it.
+// TLSListener returns a listener for a server with HTTPS. It limits how much TLS data a client can send that doesn't
+// reach the HTTP server.
 func TLSListener(l net.Listener) net.Listener { return limits.BoundedListener(l, limits.UnusedBytes) }
 
 // connections limits the connections of a server.
@@ -31,8 +31,8 @@ type connections struct {
 	pool limits.Pool
 	idle limits.Pool // connections that wait for a header, or for the rest of a body after its answer
 	open sync.Map    // net.Conn to *connection
-	// isProxy reports whether an address is a trusted proxy. Its connections are unlimited: what it sends counts for its
-	// clients.
+	// isProxy reports whether an address is a trusted proxy. Its connections are unlimited, since its requests count
+	// against the limits of its clients.
 	isProxy func(address string) bool
 }
 
@@ -106,7 +106,7 @@ func (s *connections) handler(next http.Handler) http.Handler {
 	})
 }
 
-// countedBody notes each progress of a request's body.
+// countedBody is a request's body. After each read it allows the client to send more.
 type countedBody struct {
 	io.ReadCloser
 	conn *connection
@@ -114,7 +114,7 @@ type countedBody struct {
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p[:min(len(p), limits.UnusedBytes/4)]) // more could take more than UnusedBytes
+	n, err := b.ReadCloser.Read(p[:min(len(p), limits.UnusedBytes/4)]) // a larger read could exceed UnusedBytes
 	b.left -= int64(n)
 	b.conn.progressed()
 	return n, err
@@ -173,8 +173,8 @@ func (c *connection) Idle(now time.Time) time.Duration {
 	return idle
 }
 
-// End closes the connection. It discards what a client hasn't taken for some seconds, since the kernel would keep that
-// for minutes.
+// End closes the connection. If its state hasn't changed for request.Patience, End also discards unsent data, which the
+// kernel would keep for minutes.
 func (c *connection) End() {
 	conn := c.Conn
 	for { // closing TLS would wait for the client

@@ -57,8 +57,8 @@ func isRegistry(path string) bool {
 }
 
 // refuse answers a request that must not be redirected: a client that followed the redirect would later send a password
-// to the HTTP address too. No client answers status 426 with credentials, and `docker pull`, crane, oras and regctl
-// show its text. The connection is closed, so that the body isn't read.
+// to the HTTP address too. No client sends credentials after status 426, and `docker pull`, crane, oras and regctl show
+// its text. The connection is closed, so that the body isn't read.
 func (s HTTPSRedirect) refuse(w http.ResponseWriter, message string) {
 	w.Header().Set("Upgrade", "TLS/1.2, HTTP/1.1")
 	w.Header().Set("Connection", "close")

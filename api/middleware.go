@@ -14,7 +14,7 @@ import (
 	"pier/api/request"
 )
 
-// track is the outermost layer. It follows the request, answers panics, and writes logs and metrics.
+// track is the outermost layer. It tracks the request, recovers from panics, and writes logs and metrics.
 func (a *API) track(operator bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		started := time.Now()

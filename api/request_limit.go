@@ -6,7 +6,7 @@ import (
 	"pier/api/request"
 )
 
-// limitConcurrency bounds how many requests are served at once. Requests of the operator don't count.
+// limitConcurrency bounds how many requests are served at once. Requests through the control socket don't count.
 func (a *API) limitConcurrency(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		x := request.Of(w)

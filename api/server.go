@@ -14,11 +14,11 @@ const (
 	maxHeader     = 24 << 10 // Podman asks for up to 1,024 ranges of a layer at once
 )
 
-// NewServer returns a server for the public port or the control socket. A TLS handshake and a header may take 30 s
-// each, a header may have 24 KiB, and a connection may be idle for two minutes. The server keeps at most 4,096
-// connections, and at most 1,024 of them without a request; one address gets at most half of each. Over a limit, the
-// address with the most connections loses the one that has been idle longest. There is no fixed deadline for bodies;
-// package request checks that they make progress.
+// NewServer returns a server for the control socket. API.Server has the same limits. A TLS handshake and a header may
+// take 30 s each, a header may have 24 KiB, and a connection may be idle for two minutes. The server keeps at most
+// 4,096 connections, and at most 1,024 of them without a request; one address gets at most half of each. Over a limit,
+// the address with the most connections loses the one that has been idle longest. There is no fixed deadline for
+// bodies; package request checks that they make progress.
 func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	return newServer(h, logger, maxConnections, maxIdle, func(string) bool { return false })
 }
@@ -47,7 +47,7 @@ func newServer(
 		ConnState:   conns.changed,
 		ConnContext: conns.context,
 		Handler:     conns.handler(h),
-		// Go's own answer to OPTIONS * would pass by all limits.
+		// Go's own answer to OPTIONS * would bypass all limits.
 		DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout:            headerTimeout,
 		IdleTimeout:                  idleTimeout,

@@ -85,8 +85,8 @@ func (f *fetcher) usesSource(d digest.Digest) bool {
 	return f.cfg.Source != nil && (!damaged || time.Now().After(until.(time.Time)))
 }
 
-// unavailable returns those of the blobs that neither this disk nor the source has. A blob that was set aside isn't
-// lacking, since it may be put back. If the source can't be read, no blob is lacking, since the source may have it.
+// unavailable returns those of the blobs that neither this disk nor the source has. It leaves out blobs that were set
+// aside, since they may be put back. If the source can't be read, it assumes that the source has the blob.
 func (f *fetcher) unavailable(ctx context.Context, blobs []Blob) []digest.Digest {
 	return digestsOf(blobs, func(b Blob) bool {
 		return !f.store.Has(b.Digest, b.Size) && !f.store.IsAside(b.Digest) && (!f.usesSource(b.Digest) ||

@@ -16,7 +16,7 @@ func (c *cluster) withFewerCopies(ctx context.Context, id NodeID, ask ask, blobs
 	copies := make(map[digest.Digest]int, len(blobs))
 	nodes := c.peers.Nodes()
 	active := slices.Clone(c.active(nodes, len(nodes)))
-	slices.SortStableFunc(active, func(a, b Node) int { // a dead machine costs seconds, so it is asked last
+	slices.SortStableFunc(active, func(a, b Node) int { // asking a dead machine takes seconds, so it is last
 		switch {
 		case a.Up == b.Up:
 			return 0
@@ -69,19 +69,19 @@ func (s *Sync) OnlyOn(ctx context.Context, id NodeID, limit int) ([]digest.Diges
 	return out, total, err
 }
 
-// SetLeaving makes pushes and other nodes ignore this node's copies, or rely on them again.
+// SetLeaving makes pushes and other nodes ignore this node's copies while leaving is true.
 func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 
 // ShortWithoutSelf returns how many blobs on this disk would have too few copies if this node left the cluster: fewer
-// than a push to the other nodes waits for. Copies that other nodes may release don't count. It returns ErrTooFewActive
-// if the other nodes won't make enough copies.
+// than a push to the other nodes waits for. Surplus copies on other nodes don't count. It returns ErrTooFewActive if
+// the other nodes won't make enough copies.
 func (s *Sync) ShortWithoutSelf(ctx context.Context) (total int, err error) {
 	self := s.peers.Self()
 	nodes := s.peers.Nodes()
 	others := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.ID == self })
 	copies := s.copies(len(others), len(s.holders("", others)))
-	// If too few other nodes are active, this node goes on holding blobs, see active. Of each of these blobs, the others
-	// keep only Replicas-1 copies.
+	// If too few other nodes are active, this node remains a holder of blobs, see active. The other nodes then keep only
+	// Replicas-1 copies of those blobs.
 	active := slices.DeleteFunc(slices.Clone(others), func(n Node) bool { return n.Away || n.Draining })
 	if len(nodes) > 0 && len(active) < s.majority(len(nodes)) && copies == s.cfg.Replicas {
 		return 0, ErrTooFewActive

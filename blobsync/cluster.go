@@ -54,7 +54,7 @@ func digestsOf(blobs []Blob, ok func(Blob) bool) []digest.Digest {
 	return out
 }
 
-// askList asks a node a question about a list of blobs, such as "has". It returns the digests for which the answer is
+// askList asks a node a question, such as "has", about a list of blobs. It returns the digests for which the answer is
 // yes.
 func (c *cluster) askList(ctx context.Context, id NodeID, question string, blobs []Blob) ([]digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.IdleTimeout)

@@ -54,8 +54,8 @@ func (c *collector) run(ctx context.Context) {
 
 // collect moves the files of blobs that no repository has to the trash, and returns their size in bytes. This node may
 // not know the latest uploads yet. Therefore it first sets the files aside, then waits for the latest state, and puts
-// back the blobs that this state has. A push can't lose a copy that it has counted: it counts only blobs that the state
-// has already, and no files that are set aside. Without a majority, collect removes nothing.
+// back the blobs that this state has. A push can't lose a copy that it has counted: it counts only blobs that are
+// already in the state, and never counts files that are set aside. Without a majority, collect removes nothing.
 func (c *collector) collect(ctx context.Context) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,8 +74,8 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 	return freed, errors.Join(err, failed, settled)
 }
 
-// discardDamaged moves damaged files to the trash if there is another copy, which may need their space here. The caller
-// has waited for the latest state.
+// discardDamaged moves damaged files to the trash unless needsDamaged keeps them, since a new copy may need their
+// space. The caller has waited for the latest state.
 func (c *collector) discardDamaged(ctx context.Context) error {
 	return c.store.DiscardDamaged(func(d digest.Digest) bool { return c.needsDamaged(ctx, d) })
 }

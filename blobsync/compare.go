@@ -56,7 +56,8 @@ func (s *Sync) compareSome(blobs []Blob) error {
 	return nil
 }
 
-// compareOne notes a blob as missing if this node should hold it and lacks it, and as surplus in the opposite case.
+// compareOne notes a blob as missing if this node should hold it and lacks it, and as surplus if this node has it but
+// shouldn't hold it.
 func (s *Sync) compareOne(b Blob, nodes []Node) {
 	wanted, has := s.holdsHere(b.Digest, nodes), s.store.Has(b.Digest, b.Size)
 	if wanted && !has {

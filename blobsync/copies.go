@@ -2,8 +2,8 @@ package blobsync
 
 import "cmp"
 
-// majority returns the smallest majority of the nodes that hold a blob, if the cluster has that many nodes and none is
-// away. With so many copies, a blob survives the loss of any minority of these nodes.
+// majority returns the size of a majority of a blob's holders, in a cluster of the given number of active nodes. With
+// that many copies, a blob survives the loss of any minority of its holders.
 func (c *cluster) majority(nodes int) int {
 	if c.cfg.Replicas > 0 {
 		nodes = min(nodes, c.cfg.Replicas)

@@ -2,9 +2,9 @@
 // replicated state with those on its disk.
 //
 // Invariants: a file becomes a blob only after this node has checked its digest. Other nodes can read a blob while this
-// node downloads it. So can clients, but they never get the end of a blob before its digest was checked. Range requests
-// of clients are answered from a checked file, on this node or another. One download of a digest serves all requests
-// for it. A lost notification costs time, never data, since the comparison is repeated.
+// node downloads it. Clients can too, but they never get the end of a blob before its digest was checked. Clients'
+// range requests are answered from a verified file, on this node or another. One download of a digest serves all
+// requests for it. A lost notification costs time, never data, since the comparison is repeated.
 //
 // It knows no repositories and no Raft: the state is an Index, the other nodes are Peers, a backup is a Source.
 package blobsync

@@ -12,9 +12,9 @@ import (
 )
 
 // Ensure returns once each blob has as many checked and fsynced copies as a push needs, on nodes that should hold it.
-// In place of nodes that are down, don't answer or have no space it asks other nodes, which keep their copy until all
-// nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are enough
-// copies. If no copy has grown for Config.EnsureTimeout, it returns a *ShortError.
+// If such a node is down, doesn't answer or has no space, Ensure asks another node instead. That node keeps its copy
+// until all nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are
+// enough copies. If no node receives bytes of the blobs for Config.EnsureTimeout, it returns a *ShortError.
 func (s *Sync) Ensure(ctx context.Context, blobs []Blob) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -40,7 +40,7 @@ func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, g
 	defer cancel()
 	nodes := s.full.silentAsDown(s.peers.Nodes())
 	need := 0                                          // copies that each blob needs
-	missing := make(map[digest.Digest]int, len(blobs)) // copies
+	missing := make(map[digest.Digest]int, len(blobs)) // copies that each blob still lacks
 	lists := make(map[NodeID][]Blob)
 	for _, b := range blobs {
 		if _, twice := missing[b.Digest]; twice {
@@ -79,7 +79,7 @@ func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, g
 	return nil
 }
 
-// growingAnswer says, in place of a digest, that bytes of a missing blob arrive.
+// growingAnswer says, in place of a digest, that a node is receiving bytes of a missing blob.
 const growingAnswer = "growing"
 
 // ensureAnswer says that a node has a copy of a blob. With fullAnswer in place of a digest, it says that the node has
@@ -124,9 +124,9 @@ func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Nod
 }
 
 // confirmation is a node's answer that it has a blob. It is cached for confirmationAge, since images share layers and
-// each push would ask for them again. It is ignored once the blob was uploaded again, since the node may have deleted
-// its copy before that upload, while the node is down, and once the node has started again, perhaps without its files.
-// A node that shouldn't hold the blob may release it at any time, so its answer isn't cached.
+// each push would ask for them again. It is ignored while the node is down. It is also ignored after the node has
+// restarted or the blob was uploaded again, since the node's copy may be gone by then. A node that shouldn't hold the
+// blob may delete its copy at any time, so its answer isn't cached.
 type confirmation struct {
 	node   NodeID
 	epoch  uint64 // of the node

@@ -21,21 +21,21 @@ const (
 	copyBuffer = 256 << 10
 	// failedFor is how long downloads try a failed peer only after all other peers.
 	failedFor = 30 * time.Second
-	// maxUrgent bounds the downloads that pushes wait for, of all pushes together.
+	// maxUrgent bounds the running downloads that pushes have started, separately for small and for large blobs.
 	maxUrgent = 64
 	// maxStarted is how many downloads may be under way when a client starts another one. Each takes a file and memory,
 	// and continues when its client has disconnected.
 	maxStarted = 256
-	// maxForPushes is the same limit for pushes. It is higher, so that clients that pull don't hold up pushes. For small
-	// blobs it is higher again, so that they don't wait for large ones.
+	// maxForPushes is the same limit for pushes. It is higher, so that pulls don't delay pushes. maxSmall, for small
+	// blobs, is higher still, so that they don't wait for large ones.
 	maxForPushes = 2 * maxStarted
 	maxSmall     = 2 * maxForPushes
 	smallBlob    = 1 << 20
-	// speedTime is how long the speed of a node is measured, and slowRest how long the rest of a blob may take before this
-	// node looks for a faster one.
+	// speedTime is how long the speed of a peer is measured. If the rest of the blob would take longer than slowRest at
+	// that speed, this node tries the blob's origin.
 	speedTime = 2 * time.Second
 	slowRest  = 5 * time.Second
-	// startPause is how often a client looks whether it may start a download.
+	// startPause is how often a request checks whether it may start a download.
 	startPause = 50 * time.Millisecond
 )
 
@@ -66,7 +66,7 @@ func (f *fetcher) start(ctx context.Context) {
 	f.running = ctx
 }
 
-// stop waits for the downloads, which must be ending.
+// stop waits for the downloads to end. The context passed to start must have ended.
 func (f *fetcher) stop() {
 	f.mu.Lock()
 	f.running = nil
@@ -162,7 +162,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(di
 	bySize := func(a, b Blob) int { return cmp.Compare(a.Size, b.Size) }
 	for _, b := range slices.SortedFunc(slices.Values(missing), bySize) {
 		if f.store.Has(b.Digest, b.Size) {
-			continue // this node may leave soon
+			continue // the blob is here, but doesn't count: this node is draining or leaving
 		}
 		limit, urgent := maxForPushes, f.urgent
 		if b.Size <= smallBlob {
@@ -344,8 +344,8 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 	return from, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failed...))
 }
 
-// receiveFrom downloads the rest of a blob from one peer or from the source. If fewer than least bytes a second have
-// come after speedTime, it returns their number and errSlow.
+// receiveFrom downloads the rest of a blob from one peer or from the source. After speedTime, if the speed is below
+// least bytes per second, it returns the speed and errSlow.
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src source, least float64) (speed float64, err error) {
 	if src.id == sourceID {
 		return 0, f.receiveFromSource(ctx, d)

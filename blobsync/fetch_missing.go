@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// workers is the number of downloads in the background at a time.
+	// workers is the number of concurrent background downloads.
 	workers = 4
 	// workerPause is how long a worker rests after a failure. Without it, many blobs that can't be downloaded would
 	// keep this node and the others busy.
@@ -107,8 +107,8 @@ func (m *missingBlobs) next(ctx context.Context) *pending {
 	}
 }
 
-// fetch downloads one blob, and reports whether it isn't missing any more. After a failure the blob goes back into the
-// queue, each time after a longer pause.
+// fetch downloads one blob, and reports whether it isn't missing any more. After a failure it queues the blob again,
+// each time after a longer pause.
 func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	current, err := m.index.Blob(p.blob.Digest)
 	done := errors.Is(err, ErrUnwanted) || err == nil && !m.holdsHere(current.Digest, m.peers.Nodes())
@@ -144,7 +144,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 }
 
 // recover puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
-// minutes, so each pause before the next time is twice as long, without a limit.
+// minutes, so the pause between tries doubles each time, without a limit.
 func (m *missingBlobs) recover(p *pending) bool {
 	if time.Now().Before(p.reread) {
 		return false
@@ -155,8 +155,8 @@ func (m *missingBlobs) recover(p *pending) bool {
 	return err == nil
 }
 
-// dropLost makes the state drop a blob that no node and no node's source has had for CompareInterval. It reports
-// whether no repository has the blob any more.
+// dropLost removes a blob from the state once it has been lost (see isLost) for CompareInterval. It reports whether the
+// blob is now gone from all repositories.
 func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b Blob) bool {
 	lost, now := m.isLost(ctx, b), time.Now()
 	m.mu.Lock()
@@ -218,8 +218,8 @@ func (m *missingBlobs) lost() []digest.Digest {
 	return out
 }
 
-// count returns how many blobs are missing, and for how long the oldest of them. Lost blobs of deleted images don't
-// count.
+// count returns how many blobs are missing, and how long the oldest has been missing. Lost blobs of deleted images
+// don't count.
 func (m *missingBlobs) count() (n int64, oldest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -20,7 +20,7 @@ const (
 	fullAnswer   = "full"
 )
 
-// errFewNodes says that a push would wait for copies in vain.
+// errFewNodes says that a push can't get enough copies.
 var errFewNodes = errors.New("too few nodes can be reached and have disk space for a push")
 
 // fullNodes are the other nodes that had no space for blobs when this node last asked them.
@@ -41,8 +41,8 @@ func (f *fullNodes) count(nodes []Node) (full, silent int) {
 	return full, silent
 }
 
-// silentAsDown clears Up in the nodes that didn't answer. Gossip calls a node alive that answers by UDP and not by TCP.
-// If no majority would be left, it changes nothing: then this node may be the slow one.
+// silentAsDown clears Up in the nodes that didn't answer. Gossip reports a node as alive even if it answers only by
+// UDP. If no majority would be left, silentAsDown changes nothing, since this node may be the slow one.
 func (f *fullNodes) silentAsDown(nodes []Node) []Node {
 	out, up := slices.Clone(nodes), 0
 	for i, n := range out {
@@ -89,7 +89,7 @@ func (s *Sync) refreshFull(ctx context.Context, nodes []Node) {
 }
 
 // CheckPush returns an error if a push would fail now. Unlike EnsureSpace, it also counts nodes that can't be reached.
-// A push doesn't fail for these at once, since they may come back while it waits for copies.
+// Such nodes don't make a push fail at once, since they may recover while it waits for copies.
 func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.EnsureSpace(ctx, store.UploadSpace); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 // alive.
 const minProgress = 16 << 10
 
-// joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then it
-// tries other nodes: it may reach a node with the blob that the peer can't reach.
+// joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then this
+// node tries others, since it may be able to reach a copy that the peer can't reach.
 const joinTimeout = 2 * time.Second
 
 var (

@@ -10,8 +10,8 @@ import (
 )
 
 // Place returns the nodes that should hold a digest: the first replicas nodes in rendezvous order (Thaler and
-// Ravishankar, 1998). In this order, a node that joins or leaves moves only its own blobs. With replicas 0, Place
-// returns all nodes in this order.
+// Ravishankar, 1998). With this order, only the blobs of a node that joins or leaves have to move. With replicas 0,
+// Place returns all nodes in this order.
 func Place(d digest.Digest, nodes []Node, replicas int) []NodeID {
 	type scored struct {
 		id    NodeID
@@ -65,8 +65,8 @@ func (c *cluster) pushTargets(d digest.Digest, nodes []Node, full map[NodeID]boo
 	return slices.Compact(targets)
 }
 
-// active leaves out nodes that are away or draining, unless the others are too few for the copies of a push in a
-// cluster of size nodes.
+// active leaves out nodes that are away or draining, unless fewer than majority(size) nodes would remain. size is the
+// number of nodes in the cluster.
 func (c *cluster) active(nodes []Node, size int) []Node {
 	out := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Away || n.Draining })
 	if len(out) < c.majority(size) {
@@ -81,8 +81,8 @@ func (c *cluster) holdsHere(d digest.Digest, nodes []Node) bool {
 }
 
 // countsHere reports whether a push may count this node's copy. The copies of a leaving node never count. Those of a
-// draining node count only if too few other nodes can take the blob. nodes must be read after the file was stored: an
-// older list may lack a drain that has begun since, and the other nodes may not copy this file.
+// draining node count only if too few other nodes can take the blob. Read nodes after storing the file: an older list
+// may not show that this node has begun to drain, and the drain could miss the file.
 func (c *cluster) countsHere(d digest.Digest, nodes []Node) bool {
 	if c.leaving.Load() {
 		return false
@@ -108,8 +108,8 @@ func (c *cluster) counted(blobs []Blob) (here []digest.Digest, others []Blob) {
 	return here, others
 }
 
-// chain returns the order in which a blob travels: from its origin along the rendezvous order. Each node downloads from
-// the node before it, which may still be downloading the blob.
+// chain returns the order in which nodes copy a blob: first its origin, then the others in rendezvous order. Each node
+// downloads from the node before it, which may still be downloading the blob.
 func chain(b Blob, nodes []Node) []NodeID {
 	order := Place(b.Digest, nodes, 0)
 	if i := slices.Index(order, b.Origin); i > 0 {

@@ -18,8 +18,8 @@ type pending struct {
 	rereadPause time.Duration
 }
 
-// queue has the blobs to download next. Blobs that weren't tried yet come first, the smallest first. Then come failed
-// ones, ordered by due. It implements heap.Interface.
+// queue has the blobs to download next. Blobs that weren't tried yet are first, ordered by size. Failed ones follow,
+// ordered by the time of their next try. It implements heap.Interface.
 type queue []*pending
 
 func (q queue) Len() int      { return len(q) }

@@ -15,8 +15,8 @@ const (
 	maxReopens = 5
 )
 
-// content is a source of a blob's bytes. Part returns a reader of the bytes from offset at on, and their number, 1 to
-// n. The reader must be read to its end before the next call.
+// content is a source of a blob's bytes. Part returns a reader of 1 to n bytes starting at offset at, and their number.
+// The reader must be read to its end before the next call.
 type content interface {
 	Part(at, n int64) (io.Reader, int64, error)
 	io.Closer
@@ -86,7 +86,7 @@ func (s *Sync) remoteReader(ctx context.Context, b Blob) *remoteReader {
 	return &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: make([]byte, unverifiedTail)}
 }
 
-// Send writes the next n bytes to w. It passes parts of a file on unwrapped, so that a TCP connection can use sendfile.
+// Send writes the next n bytes to w. It doesn't wrap the readers of a file, so that a TCP connection can use sendfile.
 func (r *Reader) Send(w io.Writer, n int64) (sent int64, err error) {
 	for sent < n && err == nil {
 		var part io.Reader

@@ -12,8 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// surplusBlobs are the blobs on this disk that only other nodes should hold. A blob goes to the trash once every one of
-// its holders has promised to keep it.
+// surplusBlobs are the blobs on this disk that only other nodes should hold. Such a blob is released (moved to the
+// trash) once all its holders have promised to keep it.
 type surplusBlobs struct {
 	*cluster
 	// deciding is held while this node promises to keep blobs, and while it releases one. Otherwise two nodes with

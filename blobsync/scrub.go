@@ -14,7 +14,7 @@ import (
 const (
 	// scrubInterval is how often each blob is read, unless Config.ScrubInterval says otherwise.
 	scrubInterval = 30 * 24 * time.Hour
-	// scrubRate is how many bytes a second a scrub reads, so that clients get the rest of the disk's speed.
+	// scrubRate is how many bytes a second a scrub reads, to leave disk bandwidth for clients.
 	scrubRate = 50 << 20
 )
 
@@ -50,7 +50,7 @@ func (c *scrubber) run(ctx context.Context) {
 			if now := time.Now(); !c.failed && ctx.Err() == nil {
 				c.checked.Store(&now)
 			}
-			tick.Reset(every) // drops the tick that came meanwhile, which would begin the next pass at once
+			tick.Reset(every) // drops a pending tick, which would begin the next pass at once
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (c *scrubber) next(ctx context.Context) {
 
 // Scrub says how far the scrub is, and how many files it has read and found damaged since this node started.
 type Scrub struct {
-	Done           float64 // share of this pass
+	Done           float64 // finished fraction of this pass, 0 to 1
 	Files, Damaged int64
 	Checked        time.Time // when the last complete pass that Scrub(true) started ended; zero before
 }

@@ -62,8 +62,8 @@ type Blob struct {
 	Since  uint64        `json:"since"`
 }
 
-// Node is a member of the cluster. An Away node has been down for long, and a Draining node is about to stop. Other
-// nodes hold their blobs meanwhile.
+// Node is a member of the cluster. An Away node has been down for a long time, and a Draining node is about to stop.
+// Other nodes hold their blobs meanwhile.
 type Node struct {
 	ID             NodeID
 	Epoch          uint64 // rises with each start of the node
@@ -107,14 +107,14 @@ type Config struct {
 	CollectInterval time.Duration // between removals of the files of deleted blobs; default an hour
 	ScrubInterval   time.Duration // within which all files are verified again; default 30 days
 	Source          Source        // nil: none
-	// CheckState is called once in each check of all files. It repairs the state. It returns how many faults it found,
-	// and an error if some may remain.
+	// CheckState is called once in each pass of the scrub. It repairs the state. It returns how many faults it found, and
+	// an error if some may remain.
 	CheckState func(context.Context) (int64, error)
 	Logger     *slog.Logger
 }
 
 // Sync copies blobs between this disk and the other nodes. It is safe for concurrent use. It has many methods because
-// it is the only entry to this package; its fields do the work.
+// it is this package's whole API; most of them delegate to its fields.
 type Sync struct {
 	// Uploads are the uploads of this node.
 	Uploads *store.Uploads
@@ -204,8 +204,8 @@ func withoutUp(nodes []Node) []Node {
 	return nodes
 }
 
-// dropUnwantedFetches removes unfinished downloads of blobs that the state doesn't want any more, and those that only
-// clients wanted here, unless they are under way.
+// dropUnwantedFetches removes unfinished downloads of blobs that no repository has any more. It also removes those of
+// blobs that this node shouldn't hold, unless they are still running.
 func (s *Sync) dropUnwantedFetches() {
 	nodes := s.peers.Nodes()
 	s.fetches.mu.Lock()

@@ -39,8 +39,8 @@ func Recover(path string, use func() error) (err error) {
 
 const resizeError = "file resize error: "
 
-// IsFull reports whether err is a write that found the disk full. A failed fsync doesn't count: its pages may be lost,
-// so trying again wouldn't help.
+// IsFull reports whether err says that a write failed because the disk is full. A failed fsync doesn't count: its pages
+// may be lost, so trying again wouldn't help.
 func IsFull(err error) bool {
 	var write *os.PathError
 	if err != nil && strings.Contains(err.Error(), resizeError) { // bbolt v1.5.0 reports only the text
@@ -116,7 +116,7 @@ func Check(path string, options *bolt.Options) error {
 
 // The layout of a page, in the byte order of the machine: a header, an element for each key, and the keys and values.
 const (
-	headerSize  = 16 // id (8), flags (2), count (2), further pages (4)
+	headerSize  = 16 // id (8), flags (2), count (2), overflow pages (4)
 	elementSize = 16 // branch: position (4), key size (4), page (8); leaf: flags, position, and both sizes (4 each)
 	branchFlag  = 1
 	leafFlag    = 2
@@ -131,8 +131,7 @@ type walk struct {
 	seen     []bool
 }
 
-// page checks a page and all pages below it, and returns the last key. Keys must be in order, not below min, and below
-// end.
+// page checks a page and all pages below it, and returns the last key. Keys must be in order, with min <= key < end.
 func (w *walk) page(id uint64, min, end []byte) (last []byte, err error) {
 	page, err := w.take(id, branchFlag, leafFlag)
 	if err != nil {
@@ -141,7 +140,7 @@ func (w *walk) page(id uint64, min, end []byte) (last []byte, err error) {
 	return w.elements(id, page, min, end)
 }
 
-// take returns a page with the pages that continue it. It fails if the page has none of the kinds, or was taken before.
+// take returns a page with its overflow pages. It fails if the page's flag isn't in kinds, or it was visited before.
 func (w *walk) take(id uint64, kinds ...uint16) ([]byte, error) {
 	if id >= uint64(len(w.seen)) {
 		return nil, fmt.Errorf("page %d is beyond the last one", id)

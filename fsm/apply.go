@@ -11,10 +11,10 @@ import (
 	"pier/boltfile"
 )
 
-// A push of a layer or a manifest is answered when a majority has it in its Raft logs, before the state file has it. So
-// several batches of log entries can share a transaction and its fsync. The transaction is committed when a caller
-// waits for one of its changes, when it is large, or after a pause. All other commands are committed at once, so that
-// nodes refuse disabled users without a delay.
+// A push of a layer or a manifest is answered once it is in the Raft logs of a majority, before it is in the state
+// file. So several batches of log entries can share a transaction and its fsync. The transaction is committed when a
+// caller waits for one of its changes, when it is large, or after a pause. All other commands are committed at once, so
+// that nodes refuse disabled users without a delay.
 //
 // Queries see only what is committed, so a crash can't undo a change that a node has acted on.
 
@@ -25,8 +25,8 @@ const (
 	// maxEntries and maxBytes limit an open transaction, so that queries don't see a state that is far behind the log.
 	maxEntries = 256
 	maxBytes   = 8 << 20
-	// maxWrites limits its memory. bbolt holds each page that a transaction changes, which can be one for each write. A
-	// short command can cause thousands of them.
+	// maxWrites limits the transaction's memory. bbolt keeps each changed page in memory, and each write can change
+	// another page. A short command can cause thousands of writes.
 	maxWrites = 10_000
 	pageSize  = 4 << 10
 )
@@ -74,7 +74,7 @@ func (s *State) ApplyBatch(logs []*raft.Log) []any {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	for i := range logs {
-		if s.stopped.Load() { // also if the last commit has failed: the next entry must not be applied without its changes
+		if s.stopped.Load() { // also after a failed commit, since the next entry depends on the lost changes
 			return answers
 		}
 		answer, err := s.apply(logs[i : i+1])
@@ -99,7 +99,7 @@ func (o *uncommitted) isFull() bool {
 	return len(o.logs) >= maxEntries || o.size >= maxBytes || o.change.writes >= maxWrites
 }
 
-// apply applies entries in the open transaction, or in a new one. After an error the transaction is gone.
+// apply applies entries in the open transaction, or in a new one. After an error it rolls the transaction back.
 func (s *State) apply(logs []*raft.Log) (answers [][]byte, err error) {
 	defer func() {
 		if err != nil && s.open != nil {
@@ -124,7 +124,7 @@ func (s *State) apply(logs []*raft.Log) (answers [][]byte, err error) {
 		}
 		for i, l := range logs {
 			if l.Index <= o.last {
-				if l.Term > o.term { // terms in a log never fall, so the log's entry at o.last isn't the applied one
+				if l.Term > o.term { // terms never decrease, so the log's entry at o.last isn't the applied one
 					return fmt.Errorf("entry %d of term %d: %w", l.Index, l.Term, ErrOverwritten)
 				}
 				continue
@@ -164,7 +164,7 @@ func (s *State) commitDue() {
 	s.commit()
 }
 
-// commit ends the open transaction. On a full disk it waits for space, while queries go on.
+// commit ends the open transaction. On a full disk it waits for space, while queries continue.
 func (s *State) commit() {
 	if s.open == nil {
 		return

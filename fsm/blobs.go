@@ -11,7 +11,7 @@ import (
 type Blob struct {
 	Digest digest.Digest
 	Size   int64
-	Origin NodeID // the node that took the upload
+	Origin NodeID // the node that received the upload
 	Since  uint64 // log index of the last upload
 }
 
@@ -121,8 +121,8 @@ func (c *change) unlink(r repoID, h hash) {
 	c.counts.Bytes -= rec.Size
 }
 
-// apply removes a blob from a repository. If a deleted manifest names the blob, the blob goes to the trash. Under a
-// quota it does so too, until the next sweep: its file stays about as long, and must count meanwhile.
+// apply removes a blob from a repository. It moves the blob to the trash if a deleted manifest references it. Under a
+// quota it also keeps the blob in the trash until the next sweep, since the file uses space until then.
 func (d DeleteBlob) apply(c *change) (Answer, error) {
 	r, h := findRepo(c.tx, d.Repo), hashOf(d.Digest)
 	if !c.has(bucketLinks, r.key(string(h))) {
@@ -210,7 +210,7 @@ func (rec blobRecord) public(d digest.Digest) Blob {
 }
 
 // Blobs lists at most n blobs of all repositories, in the order of their digests, and reports whether there are more.
-// If after isn't empty, the list begins behind that digest.
+// If after isn't empty, the list begins after that digest.
 func (s *State) Blobs(after digest.Digest, n int) (out []Blob, more bool, err error) {
 	from := ""
 	if after != "" {

@@ -4,8 +4,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// change is the transaction of a batch of commands. It keeps the first write error, which ends the batch. Functions
-// that several commands use are its methods, so that no write error is lost.
+// change is the transaction of a batch of commands. It keeps the first write error, which ends the batch. Commands
+// write through its methods, so that no write error is lost.
 type change struct {
 	tx      *bolt.Tx
 	index   uint64
@@ -15,7 +15,7 @@ type change struct {
 	counts  Counts
 	uploads []Blob // uploaded in this transaction
 	writes  int    // estimated number of pages that this transaction changes
-	urgent  bool   // commit at once, since the batch has other commands than pushes
+	urgent  bool   // commit at once, since the batch has an entry that isn't a push
 
 	// The batch writes these once, at its end.
 	repos     map[repoID]*openRepo
@@ -40,7 +40,7 @@ func newChange(tx *bolt.Tx) *change {
 		tx: tx, now: readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
 		proposers: make(map[NodeID]*proposer), policies: hasPrefix(tx, bucketPolicies, nil),
 	}
-	tx.Bucket(bucketDue).FillPercent = 1 // new keys come at the end, so the pages can be full
+	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
 	return c
 }
@@ -123,13 +123,13 @@ func (c *change) put(bucket, k, v []byte) {
 	c.keep(c.tx.Bucket(bucket).Put(k, v))
 }
 
-// putLarge stores a value that may be large. The key must have none.
+// putLarge stores a value that may be large. The key must not exist yet.
 func (c *change) putLarge(bucket, k, v []byte) {
 	c.writes += 1 + len(v)/pageSize
 	c.keep(putLarge(c.tx, bucket, k, v))
 }
 
-// keep keeps the first error.
+// keep records err unless an earlier error was recorded.
 func (c *change) keep(err error) {
 	if err != nil && c.err == nil {
 		c.err = err
@@ -142,7 +142,7 @@ func (c *change) putRecord(bucket, k []byte, v any) {
 	c.put(bucket, k, data)
 }
 
-// putLargeRecord stores a record that may be large. The key must have none.
+// putLargeRecord stores a record that may be large. The key must not exist yet.
 func (c *change) putLargeRecord(bucket, k []byte, v any) {
 	data, err := encode(v)
 	c.keep(err)

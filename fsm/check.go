@@ -71,7 +71,7 @@ func (w *checker) largeValues() error {
 func (w *checker) has(bucket, k []byte) bool { return w.tx.Bucket(bucket).Get(k) != nil }
 
 // names checks that each repository either has a name or is in the list of deleted ones. It also begins a count for
-// each repository. The other steps add to these counts, and the step records compares them with the stored ones.
+// each repository. The other steps add to these counts, and checker.records compares them with the stored ones.
 func (w *checker) names() error {
 	return w.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
 		r := repoID(binary.BigEndian.Uint32(k))
@@ -244,7 +244,7 @@ func (w *checker) blobs() error {
 	})
 }
 
-// leases checks that everything is kept by something: a reference or a lease.
+// leases checks that each item has a reference or a lease.
 func (w *checker) leases() error {
 	leases := 0
 	queued := func(i item, due []byte) error {

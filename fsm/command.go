@@ -8,7 +8,7 @@ import (
 
 // CommandID identifies a command, so that a command that is in the log twice is applied only once. Seq numbers the
 // node's commands since its start, and Epoch rises with each start. The node no longer needs the answers to its
-// commands up to the number Done.
+// commands with Seq <= Done.
 type CommandID struct {
 	Node  NodeID
 	Epoch uint64
@@ -28,17 +28,17 @@ type Answer any
 // Done reports success.
 type Done struct{}
 
-// Condition restricts a change of a tag to its current state: absent, or pointing at a digest. The zero value always
-// holds.
+// Condition allows a change of a tag only if the tag is absent, or only if it points at Digest. The zero value allows
+// every change.
 type Condition struct {
 	Absent bool
 	Digest digest.Digest
 }
 
 // PutManifest stores a manifest of at most 4 MiB and points tags at it. The repository must have all blobs and
-// manifests that it requires. The condition If is checked for the first tag. Counted is the last log index that the
-// pushing node had applied before it counted the copies of the blobs. The push is refused if one of them was deleted
-// and uploaded again since, unless Counted is 0. Answer: PutManifestAnswer.
+// manifests that it requires. The field If is a condition for the first tag. Counted is the last log index that the
+// pushing node had applied before it counted the copies of the blobs. The push is refused if one of the blobs was
+// deleted and uploaded again after that index, unless Counted is 0. Answer: PutManifestAnswer.
 type PutManifest struct {
 	Repo      Repo
 	Digest    digest.Digest
@@ -130,7 +130,7 @@ type MountBlob struct {
 }
 
 // Renew renews the leases of blobs and manifests, so that clients can rely on them after asking whether they exist. It
-// also notes pulls.
+// also records pulls.
 type Renew struct {
 	Uses []Use
 }
@@ -143,12 +143,12 @@ type Use struct {
 	Pull   bool // the manifest was pulled
 }
 
-// Sweep removes everything that nothing refers to any more, after the end of its lease, about a thousand things at a
-// time. Leases are counted in hours that the cluster has run, so that a wrong clock can't end them. Hour is the number
-// of the current hour. A Sweep with the next number begins the next hour.
+// Sweep removes unreferenced items with expired leases, about a thousand at a time. Leases are counted in hours that
+// the cluster has run, so that a wrong clock can't end them. Hour is the number of the current hour. A Sweep with the
+// next number begins the next hour.
 //
 // If Before isn't 0, the sweep ignores the hours, and ends all leases that were given before the log entry Before. Repo
-// limits this to one repository, and Trash to things in the trash. Answer: SweepAnswer.
+// limits this to one repository, and Trash to items in the trash. Answer: SweepAnswer.
 type Sweep struct {
 	Hour   uint32
 	Before uint64
@@ -163,8 +163,8 @@ type SweepAnswer struct {
 	More    bool
 }
 
-// Hold keeps sweeps from removing anything while a backup runs, but at most for Hours. Each backup has its own hold,
-// which ends with a Hold of 0 hours, or ten minutes after the last Hold.
+// Hold stops sweeps from removing anything while a backup runs, for at most Hours. Each backup has its own hold, and
+// renews it by repeating the command. The hold ends with a Hold of 0 hours, or ten minutes after the last renewal.
 type Hold struct {
 	Hours  uint32
 	Backup string // any ID
@@ -194,7 +194,8 @@ type ForgetNode struct {
 	ID NodeID
 }
 
-// MarkNode marks a node as away for long, or as about to leave. Blobs are then placed on other nodes.
+// MarkNode marks a node as down for a long time (Away), or as about to leave (Draining). Blobs are then placed on other
+// nodes.
 type MarkNode struct {
 	ID             NodeID
 	Away, Draining bool
@@ -264,8 +265,8 @@ type DocumentAnswer struct {
 	Generation uint64
 }
 
-// Guarded is a command that a node authorized with the permissions of the version Access. If the permissions have
-// changed since, the command is refused with ErrAccessChanged, so a node with outdated permissions can't use them.
+// Guarded is a command that a node authorized with one version of the permissions, given in Access. If the permissions
+// have changed since, the command is refused with ErrAccessChanged, so a node with outdated permissions can't use them.
 // Answer: the command's.
 type Guarded struct {
 	Access  uint64
@@ -273,6 +274,6 @@ type Guarded struct {
 	Command Command
 }
 
-// AnyAccess as Guarded.Access skips the check of the version. It is for the operator, who needs no permissions, and for
-// the cluster's own changes.
+// AnyAccess as Guarded.Access skips the check of the version. It is for requests through the control socket, which need
+// no permissions, and for the cluster's own changes.
 const AnyAccess = math.MaxUint64

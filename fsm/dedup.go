@@ -26,7 +26,7 @@ func answerKey(id CommandID) []byte {
 }
 
 // rememberedAnswer returns the answer of a repeated command, or nil for a new one. It refuses a command from an earlier
-// boot of the node, and a command that the node has given up: applying it now could undo a newer change.
+// boot of the node, and a command that the node no longer waits for: applying it now could undo a newer change.
 func (c *change) rememberedAnswer(id CommandID) ([]byte, error) {
 	if id.Node == "" {
 		return nil, nil
@@ -47,7 +47,7 @@ func (c *change) rememberedAnswer(id CommandID) ([]byte, error) {
 	return nil, nil
 }
 
-// rememberAnswer stores the answer until the node needs it no more.
+// rememberAnswer stores the answer until the node no longer needs it.
 func (c *change) rememberAnswer(id CommandID, answer []byte) error {
 	if id.Node == "" {
 		return nil

@@ -38,7 +38,7 @@ func encodeTo(w io.Writer, values ...any) error {
 	return enc.EncodeMulti(values...)
 }
 
-// encode returns a record for the file.
+// encode encodes a record for the state file.
 func encode(v any) ([]byte, error) {
 	var b bytes.Buffer
 	err := encodeTo(&b, v)

@@ -75,7 +75,7 @@ func (e *MissingError) Error() string {
 	return fmt.Sprintf("the manifest references content that the repository does not have: %v", e.Digests)
 }
 
-// ReferencedError lists manifests that name a blob or manifest, which therefore can't be deleted.
+// ReferencedError lists manifests that reference a blob or manifest, which therefore can't be deleted.
 type ReferencedError struct{ Manifests []digest.Digest }
 
 func (e *ReferencedError) Error() string {

@@ -15,8 +15,8 @@ func hourTime(tx *bolt.Tx, hour uint32) time.Time {
 	return time.Now().Add(time.Duration(left) * time.Hour)
 }
 
-// KeptUntil returns when a manifest that nothing refers to may be removed at the earliest, or a zero time if something
-// refers to it. The manifest may be in the trash.
+// KeptUntil returns the earliest time at which an unreferenced manifest may be removed, or a zero time if the manifest
+// is referenced. The manifest may be in the trash.
 func (s *State) KeptUntil(r Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		repo, h := findRepo(tx, r), string(hashOf(d))
@@ -48,8 +48,8 @@ type Reclaimable struct {
 	Bytes int64
 }
 
-// Reclaimable returns the size of the blobs that only leases keep in a repository, by the day on which they are
-// removed. It returns nothing for a deleted repository.
+// Reclaimable returns the size of a repository's blobs that will be removed when leases end, grouped by the day of
+// removal. It returns nothing for a deleted repository.
 func (s *State) Reclaimable(r Repo) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		days := make(map[uint32]int64)
@@ -68,12 +68,12 @@ func (s *State) Reclaimable(r Repo) ([]Reclaimable, error) {
 }
 
 // maxForecast is how many manifests of a repository reclaimable takes into account, since it holds them in memory. If
-// there are more, it may find too little.
+// there are more, the result may be too low.
 const maxForecast = 100_000
 
-// reclaimable adds the sizes of the blobs that only leases keep to the days on which they are removed.
+// reclaimable adds the size of each blob that will be removed to days, under the day of its removal.
 func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
-	going := make(map[hash]uint32) // manifests that only leases keep, with the hour in which they are removed
+	going := make(map[hash]uint32) // manifests that will be removed → hour of the removal
 	goes := func(h hash) (hour uint32, ok bool) {
 		for _, part := range []repoID{r, r.trash()} {
 			cur := tx.Bucket(bucketNeeds).Cursor()
@@ -109,7 +109,7 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 		cur := tx.Bucket(bucketLinks).Cursor()
 		for k, due := cur.Seek(part.key()); k != nil && bytes.HasPrefix(k, part.key()); k, due = cur.Next() {
 			if len(due) == 0 && len(going) == 0 {
-				continue // a manifest that stays names this blob
+				continue // the blob is referenced by a manifest that stays
 			}
 			h := hash(k[repoBytes:])
 			hour, ok := goes(h)

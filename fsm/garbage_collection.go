@@ -25,7 +25,7 @@ const (
 	// uploadLease is the number of hours for which a blob stays without a manifest. A client that was told that a blob
 	// exists has at least half of this time to push the manifest.
 	uploadLease = 24
-	// sweepSize limits roughly how many things one Sweep removes, since other commands wait meanwhile.
+	// sweepSize limits roughly how many items one Sweep removes, since other commands wait meanwhile.
 	sweepSize = 1000
 )
 
@@ -44,13 +44,13 @@ func parseItem(k []byte) item {
 	}
 }
 
-// dueBytes is the size of a due. A due is the end of a lease: its hour, and the index of the command that gave the
-// lease. The index keeps leases that were given together next to each other in the bucket.
+// dueBytes is the size of an encoded lease: the hour in which it ends, and the log index of the command that gave it.
+// The index keeps leases that were given together next to each other in the bucket.
 const dueBytes = 12
 
 func dueHour(due []byte) uint32 { return binary.BigEndian.Uint32(due) }
 
-// leaseKey returns where an item's due is stored. A blob's due is in its link, since most blobs have a lease.
+// leaseKey returns where an item's lease is stored. A blob's lease is the value of its link, since most blobs have one.
 func (i item) leaseKey() (bucket, k []byte) {
 	if i.kind == kindLink {
 		return bucketLinks, i.repo.key(i.name)
@@ -58,7 +58,7 @@ func (i item) leaseKey() (bucket, k []byte) {
 	return bucketLeases, i.key()
 }
 
-// dueOf returns when an item's lease ends, or nil if it has none.
+// dueOf returns an item's encoded lease (see dueBytes), or nil if it has none.
 func dueOf(tx *bolt.Tx, i item) []byte {
 	bucket, k := i.leaseKey()
 	if due := tx.Bucket(bucket).Get(k); len(due) > 0 {
@@ -95,17 +95,17 @@ func (c *change) endLease(i item) {
 	}
 }
 
-// isNeeded reports whether a manifest of the repository, or of its trash, names a digest. If r is a trash, only
+// isNeeded reports whether a manifest of the repository, or of its trash, references a digest. If r is a trash, only
 // manifests in the trash count.
 func isNeeded(tx *bolt.Tx, r repoID, h hash) bool {
 	return hasPrefix(tx, bucketNeeds, r.key(string(h))) || hasPrefix(tx, bucketNeeds, r.trash().key(string(h)))
 }
 
-// Needed returns those of the blobs that a manifest names. Deleted manifests count while they can be restored. A sweep
-// removes the other blobs when their leases end.
+// Needed returns those of the blobs that a manifest references. Deleted manifests count while they can be restored. A
+// sweep removes the other blobs when their leases end.
 func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (out []digest.Digest, err error) {
-		others := make(map[hash]uint64, len(blobs)) // the number of links that only a lease keeps
+		others := make(map[hash]uint64, len(blobs)) // the number of links that no manifest references
 		for _, d := range blobs {
 			others[hashOf(d)] = 0
 		}
@@ -133,7 +133,7 @@ func isKept(tx *bolt.Tx, i item) bool {
 		isNeeded(tx, i.repo, hash(i.name))
 }
 
-// apply begins the next hour if the command says so, and removes things after the end of their lease.
+// apply begins the next hour if the command says so, and removes items with expired leases.
 func (s Sweep) apply(c *change) (Answer, error) {
 	if s.Before == 0 && s.Hour != c.hour && s.Hour != c.hour+1 {
 		return nil, ErrConditionFailed
@@ -179,7 +179,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 	return SweepAnswer{Removed: removed, Freed: freed, More: more}, nil
 }
 
-// takes reports whether the sweep covers an item with this due.
+// takes reports whether the sweep ends this encoded lease.
 func (s Sweep) takes(due []byte, now uint32) bool {
 	if s.Before != 0 {
 		return binary.BigEndian.Uint64(due[4:]) < s.Before
@@ -187,7 +187,7 @@ func (s Sweep) takes(due []byte, now uint32) bool {
 	return dueHour(due) <= now
 }
 
-// due lists items that the sweep covers, and reports whether there are more.
+// due lists items with a lease that the sweep ends, and reports whether there are more.
 func (c *change) due(s Sweep) (out []item, more bool, err error) {
 	r := findRepo(c.tx, s.Repo)
 	if r == 0 && s.Repo != "" {
@@ -207,8 +207,8 @@ func (c *change) due(s Sweep) (out []item, more bool, err error) {
 	return out, false, nil
 }
 
-// expire ends an item's lease, and removes the item unless something refers to it. It removes at most about n things,
-// and returns about how many as cost. gone reports whether the whole item was removed. hourly says that this is the
+// expire ends an item's lease, and removes the item unless something refers to it. It removes at most about n records,
+// and cost is their approximate number. gone reports whether the whole item was removed. hourly says that this is the
 // regular sweep, not `pier gc --now`.
 func (c *change) expire(i item, n int, hourly bool) (cost int, gone bool) {
 	h := hash(i.name)
@@ -255,8 +255,8 @@ func (c *change) hasManifest(r repoID, h hash) bool {
 	return c.has(bucketManifests, r.live().key(string(h))) || c.has(bucketManifests, r.trash().key(string(h)))
 }
 
-// release gives a lease to the blobs and manifests that a removed manifest named, unless something else refers to them.
-// It drops blobs in the trash that no other deleted manifest needs.
+// release gives a lease to the blobs and manifests that a removed manifest referenced, unless something else refers to
+// them. It drops blobs in the trash that no other deleted manifest needs.
 func (c *change) release(r repoID, needs []hash) {
 	for _, h := range needs {
 		if c.has(bucketLinks, r.trash().key(string(h))) && !hasPrefix(c.tx, bucketNeeds, r.trash().key(string(h))) {
@@ -286,7 +286,7 @@ func (s *State) Hour() (uint32, error) {
 // Collection says what sweeps have removed.
 type Collection struct {
 	Time                  uint64 // when the current hour began, ms since 1970
-	Removed, TotalRemoved int    // blobs, manifests and tags; in this hour and ever
+	Removed, TotalRemoved int    // blobs, manifests and tags; in this hour and in total
 	Freed, TotalFreed     int64  // bytes of blobs
 }
 

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	maxHold   = 24     // hours of a hold or a renewal
-	maxBackup = 7 * 24 // hours of all renewals, so that a backup that never ends doesn't fill the disks
+	maxHold   = 24     // most hours that one Hold may ask for
+	maxBackup = 7 * 24 // most hours with renewals, so that an endless backup doesn't fill the disks
 	maxHolds  = 100
-	// maxRenewal is how long a hold waits for its next renewal, in ms. Without it, a backup that was killed would keep
-	// full disks full until the hold's last hour ends.
+	// maxRenewal is how long a hold lasts without a renewal, in ms. Without this limit, a backup that was killed would
+	// stop sweeps from freeing space for hours.
 	maxRenewal = 10 * minute
 	maxHoldID  = 64 // bytes
 )
@@ -42,7 +42,7 @@ func (h Hold) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// isHeld reports whether a backup keeps sweeps from removing anything in an hour, at the state's time now.
+// isHeld reports whether a backup's hold is active, given the state's current hour and time.
 func isHeld(tx *bolt.Tx, hour uint32, now uint64) bool {
 	all, _, err := read[[]hold](tx, bucketMeta, keyHolds)
 	return err != nil || slices.ContainsFunc(all, func(h hold) bool {

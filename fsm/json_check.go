@@ -12,9 +12,9 @@ import (
 const space = " \t\r\n"
 
 // checkJSON refuses JSON that clients may read differently, since a digest must mean the same to all: repeated keys,
-// and known keys in another case. It also refuses deep nesting and text that isn't an object. The body must be valid
-// JSON. Every node checks every manifest, and a json.Decoder would be too slow: it needs half a second for 4 MiB of
-// brackets.
+// and known keys with different capitalization. It also refuses deep nesting and text that isn't an object. The body
+// must be valid JSON. Every node checks every manifest, and a json.Decoder would be too slow: it needs half a second
+// for 4 MiB of brackets.
 func checkJSON(body []byte, names keyNames) error {
 	type level struct {
 		list  bool

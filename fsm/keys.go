@@ -10,8 +10,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The layout of the file. repoID.key makes the keys that begin with a repo. ^ inverts a number, so that the newest
-// comes first. A due is the end of a lease, see dueBytes.
+// The layout of the file, as key → value. "repo" is a repoID, see repoID.key. ^ inverts a number, so that the newest
+// entry sorts first. For the encoding of a lease, see dueBytes.
 var (
 	bucketMeta       = []byte("meta")
 	bucketNames      = []byte("names")      // name of a repository → repo
@@ -25,13 +25,13 @@ var (
 	bucketHistory    = []byte("history")    // repo, tag, 0, ^index → move
 	bucketPulls      = []byte("pulls")      // repo, digest of a manifest → time and hour of the last pull
 	bucketBlobs      = []byte("blobs")      // digest → blobRecord
-	bucketLinks      = []byte("links")      // repo, digest → due of its lease, or nothing
-	bucketNeeds      = []byte("needs")      // repo, digest, time and digest of the manifest that names it → nothing
+	bucketLinks      = []byte("links")      // repo, digest → lease, or nothing
+	bucketNeeds      = []byte("needs")      // repo, digest, time and digest of a referencing manifest → nothing
 	bucketReferrers  = []byte("referrers")  // repo, subject, digest → referrer
 	bucketOrphaned   = []byte("orphaned")   // repo, subject that was removed and still has referrers → nothing
 	bucketKinds      = []byte("kinds")      // repo, subject, hash of the artifact type, digest → nothing
-	bucketLeases     = []byte("leases")     // item other than a link → due
-	bucketDue        = []byte("due")        // due, item → nothing
+	bucketLeases     = []byte("leases")     // item other than a link → lease
+	bucketDue        = []byte("due")        // lease, item → nothing
 	bucketPolicies   = []byte("policies")   // pattern → PolicyUse
 	bucketNodes      = []byte("nodes")      // node → Node
 	bucketProposers  = []byte("proposers")  // node → proposer
@@ -71,7 +71,7 @@ var (
 
 const separator = "\x00"
 
-// key joins names. The separator is in no name, so keys sort like their parts.
+// key joins names. No name contains the separator, so keys sort like their parts.
 func key(parts ...string) []byte { return []byte(strings.Join(parts, separator)) }
 
 // prefix returns the common beginning of all keys below the parts.
@@ -97,8 +97,8 @@ func readNumber(tx *bolt.Tx, k []byte) uint64 {
 
 func putNumber(tx *bolt.Tx, k []byte, n uint64) { _ = tx.Bucket(bucketMeta).Put(k, number(n)) }
 
-// repoID is the number of a repository. Keys have it in place of the name, so that a repository can be renamed or
-// deleted without changing them. It is even. The next odd number is the repository's trash: deleted things are stored
+// repoID is the number of a repository. Keys contain it instead of the name, so renaming or deleting a repository
+// doesn't change them. The number is even. The next odd number is the repository's trash: deleted items are stored
 // under it, where only queries for the trash find them.
 type repoID uint32
 
@@ -186,7 +186,7 @@ func keysBelow[T ~string](tx *bolt.Tx, bucket, p []byte, n int) []T {
 	return out
 }
 
-// page returns at most n keys with the prefix p, without the prefix, and whether there are more. It begins behind the
+// page returns at most n keys with the prefix p, without the prefix, and whether there are more. It begins after the
 // key p+after.
 func page[T ~string](tx *bolt.Tx, bucket, p []byte, after string, n int) ([]T, bool) {
 	cur := tx.Bucket(bucket).Cursor()

@@ -6,9 +6,9 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// bbolt writes a page anew when one of its keys changes, and a page has at least two keys, whatever their size. Next to
-// manifests of 4 MiB, a tiny one would write megabytes. So each large value has pages of its own: it is in a bucket
-// below bucketLarge, and its key has only largeMark.
+// bbolt rewrites a page when one of its keys changes, and a page has at least two keys, whatever their size. Storing a
+// tiny manifest next to one of 4 MiB would write megabytes. So each large value has pages of its own: it is in a bucket
+// below bucketLarge, and its original key holds only largeMark.
 
 // largeSize is the size above which a value is large.
 const largeSize = 8 << 10
@@ -30,8 +30,7 @@ func valueOf(tx *bolt.Tx, bucket, k []byte) []byte {
 	return largeMark // the file is damaged, and decoding this fails
 }
 
-// putLarge stores a value that may be large. A large value can only be replaced by another one: otherwise, delete it
-// before.
+// putLarge stores a value that may be large. To replace a large value by a small one, delete the key first.
 func putLarge(tx *bolt.Tx, bucket, k, v []byte) error {
 	if len(v) <= largeSize {
 		return tx.Bucket(bucket).Put(k, v)

@@ -124,8 +124,8 @@ func missing(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
 	return out
 }
 
-// anyNewer reports whether the repository has a blob from needs that is new since the log index: uploaded for the first
-// time, or uploaded again after it was deleted from all repositories.
+// anyNewer reports whether the repository has one of the blobs in needs that was created after the log index: uploaded
+// for the first time, or uploaded again after it was deleted from all repositories.
 func (c *change) anyNewer(r repoID, needs []digest.Digest, index uint64) bool {
 	return readNumber(c.tx, keyLastBlob) > index && slices.ContainsFunc(needs, func(d digest.Digest) bool {
 		var rec blobRecord
@@ -145,7 +145,7 @@ func (c *change) checkCondition(r repoID, p PutManifest) error {
 	return nil
 }
 
-// tagOrLease points tags at a manifest. Without tags it gives the manifest a lease, since nothing else may refer to it.
+// tagOrLease points tags at a manifest. Without tags it gives the manifest a lease, since it may be unreferenced.
 func (c *change) tagOrLease(r repoID, h hash, tags []Tag, pushed uint64) {
 	for _, t := range tags {
 		c.moveTag(r, t, h, pushed)
@@ -204,7 +204,7 @@ func (c *change) imageSize(r repoID, h hash) (size int64) {
 func (c *change) storeManifest(r repoID, h hash, rec manifestRecord, body []byte) {
 	k := r.key(string(h))
 	var old manifestRecord
-	if c.record(bucketManifests, k, &old) { // the trash may have it with another media type, and so other references
+	if c.record(bucketManifests, k, &old) { // a copy in the trash may have another media type and other references
 		c.dropReferences(r, h, old)
 		c.del(bucketManifests, k)
 	} else {
@@ -249,7 +249,7 @@ func (c *change) removeManifest(r repoID, h hash, rec manifestRecord) {
 	}
 }
 
-// apply moves a manifest to the trash, with its tags. The blobs and manifests that it names stay in the repository
+// apply moves a manifest to the trash, with its tags. The blobs and manifests that it references stay in the repository
 // until a sweep removes the manifest from the trash.
 func (d DeleteManifest) apply(c *change) (Answer, error) {
 	r, h := findRepo(c.tx, d.Repo), hashOf(d.Digest)
@@ -258,7 +258,7 @@ func (d DeleteManifest) apply(c *change) (Answer, error) {
 		return nil, ErrManifestUnknown
 	}
 	parents := slices.DeleteFunc(manifestsNaming(c.tx, r, h), func(p hash) bool {
-		// An index that lists only referrers can do without them, but not one that also lists the image itself.
+		// An index prevents the deletion of a referrer only if it also lists the referrer's subject.
 		var parent manifestRecord
 		return rec.Subject != "" && c.record(bucketManifests, r.key(string(p)), &parent) &&
 			!slices.Contains(parent.Needs, rec.Subject)
@@ -291,7 +291,7 @@ func (c *change) copyBody(r repoID, h hash, rec manifestRecord) (body []byte) {
 	return body
 }
 
-// manifestsNaming lists at most 10 manifests of the repository that name a digest.
+// manifestsNaming lists at most 10 manifests of the repository that reference a digest.
 func manifestsNaming(tx *bolt.Tx, r repoID, h hash) []hash {
 	manifests := keysBelow[hash](tx, bucketNeeds, r.key(string(h)), 10)
 	for i, k := range manifests {
@@ -300,16 +300,16 @@ func manifestsNaming(tx *bolt.Tx, r repoID, h hash) []hash {
 	return manifests
 }
 
-// createdBytes is the length of the time in a needKey. It lasts until the year 10,000.
+// createdBytes is the length of the time in a needKey. That is enough until the year 10,000.
 const createdBytes = 6
 
-// needKey returns the key which records that a manifest names a digest. It has the manifest's time, so that new images
-// with the same base layer change the same page of the file.
+// needKey returns the key which records that a manifest references a digest. It contains the manifest's time, so that
+// new images with the same base layer change the same page of the file.
 func needKey(r repoID, need hash, created uint64, manifest hash) []byte {
 	return r.key(string(need), string(number(created)[8-createdBytes:]), string(manifest))
 }
 
-// Manifest returns a manifest with its body, or a *DamagedManifestError when the body no longer has the digest.
+// Manifest returns a manifest with its body, or a *DamagedManifestError if the body no longer matches the digest.
 func (s *State) Manifest(r Repo, d digest.Digest) (Manifest, error) {
 	return query(s, func(tx *bolt.Tx) (Manifest, error) {
 		info, err := manifestInfo(tx, r, d)
@@ -353,7 +353,7 @@ func checkedBody(tx *bolt.Tx, part repoID, r Repo, d digest.Digest) ([]byte, err
 	return body, nil
 }
 
-// RepairManifest replaces a damaged manifest in this node's file. The bytes must have the digest, so the replicated
+// RepairManifest replaces a damaged manifest in this node's file. The bytes must match the digest, so the replicated
 // state stays the same.
 func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
 	if d.Algorithm().FromBytes(body) != d {
@@ -373,7 +373,7 @@ func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
 
 // DamagedManifests reads all manifests of this node's file except deleted ones, and calls found for each damaged one.
 // If it can't read the list of manifests, it returns an error, and the node continues. If pause is true, it waits after
-// each manifest as long as it has read, so that clients get the rest of the disk's speed.
+// each manifest for as long as the read took, to leave disk bandwidth for clients.
 func (s *State) DamagedManifests(ctx context.Context, pause bool, found func(*DamagedManifestError) error) error {
 	for next := []byte{0}; next != nil; {
 		start := time.Now()
@@ -397,7 +397,7 @@ func (s *State) DamagedManifests(ctx context.Context, pause bool, found func(*Da
 	return nil
 }
 
-// checkManifest checks the first manifest at or behind a key of bucketBodies. It returns the key to continue at, or nil
+// checkManifest checks the first manifest at or after a key of bucketBodies. It returns the key to continue at, or nil
 // if there are no more manifests.
 func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 	k, _ := tx.Bucket(bucketBodies).Cursor().Seek(from)
@@ -414,7 +414,7 @@ func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 }
 
 // Manifests lists at most n manifests of a repository, in the order of their digests, and reports whether there are
-// more. If after isn't empty, the list begins behind that digest.
+// more. If after isn't empty, the list begins after that digest.
 func (s *State) Manifests(r Repo, after digest.Digest, n int) (out []digest.Digest, more bool, err error) {
 	from := ""
 	if after != "" {
@@ -452,8 +452,8 @@ func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
 	return out, nil
 }
 
-// BlobsOf returns the blobs of a repository that a manifest names. If the repository lacks something that the manifest
-// requires, the error is a *MissingError.
+// BlobsOf returns the blobs of a repository that a manifest references. If the repository lacks something that the
+// manifest requires, the error is a *MissingError.
 func (s *State) BlobsOf(name Repo, p Parsed) (map[digest.Digest]Blob, error) {
 	return query(s, func(tx *bolt.Tx) (map[digest.Digest]Blob, error) {
 		r := findRepo(tx, name)

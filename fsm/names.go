@@ -32,8 +32,8 @@ var (
 	tagGrammar  = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}$`)
 )
 
-// The names that these functions return are copies. Caches keep names for long, and would otherwise keep the whole
-// header of the request that a name came with.
+// The names that these functions return are copies. Otherwise a name in a cache would keep the whole header of its
+// request in memory.
 
 // ParseRepo checks a repository's name: at most 255 bytes of the spec's grammar.
 func ParseRepo(s string) (Repo, error) {

@@ -20,9 +20,9 @@ const MaxManifest = 4 << 20
 const (
 	maxDepth      = 64
 	maxReferences = 2_000  // of a manifest, since all other changes wait while the state stores or removes them
-	maxObjects    = 50_000 // 4 MiB of descriptors have fewer, since the shortest takes 84 bytes
+	maxObjects    = 50_000 // more than the descriptors that fit in 4 MiB: the shortest takes 84 bytes
 	maxValues     = 3 * maxObjects
-	maxKeys       = 25 * maxReferences // each takes more than a microsecond, in which all other changes wait
+	maxKeys       = 25 * maxReferences // each key delays all other changes by more than a microsecond
 	maxMediaType  = 255
 	maxReason     = 300
 )
@@ -50,13 +50,13 @@ type Parsed struct {
 	MediaType string
 	// Blobs and Manifests must be in the repository. Layers that clients download elsewhere are left out.
 	Blobs, Manifests []Descriptor
-	// Others must be in the repository too, as blobs or as manifests. They are the entries of an index that have
-	// another media type than a manifest, such as layers in BuildKit's caches.
+	// Others must be in the repository too, as blobs or as manifests. They are the entries of an index with a media type
+	// that isn't a manifest's, such as layers in BuildKit's caches.
 	Others []Descriptor
-	// Optional may be missing: foreign layers, and what manifests of unknown types name.
+	// Optional may be missing: foreign layers, and the digests in manifests of unknown types.
 	Optional []digest.Digest
-	// Needs are all digests that the manifest names, except its subject. The repository keeps those blobs and manifests
-	// as long as this manifest.
+	// Needs are all digests that the manifest references, except its subject. The repository keeps those blobs and
+	// manifests as long as this manifest.
 	Needs        []digest.Digest
 	Subject      digest.Digest
 	ArtifactType string
@@ -145,7 +145,7 @@ func ParseManifest(mediaType string, body []byte) (Parsed, error) {
 		}
 		p.Subject = d
 	}
-	if p.Subject != "" && !utf8.Valid(body) { // in a list of referrers, each wrong byte would take three
+	if p.Subject != "" && !utf8.Valid(body) { // each invalid byte would become three bytes in a list of referrers
 		return Parsed{}, invalid("it has a subject, and text that isn't UTF-8")
 	}
 	return p, p.references(m, body)

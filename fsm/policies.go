@@ -8,8 +8,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is left to
-// policies with shorter patterns.
+// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is inherited
+// from policies with shorter patterns.
 type Policy struct {
 	Pattern string
 	// Undo is the number of hours in which deleted and replaced images can be restored.
@@ -106,8 +106,8 @@ func merge(policies []PolicyUse) Policy {
 	return out
 }
 
-// policyOf returns the rules for a repository. It keeps them until the command ends: a command may ask for each of
-// thousands of tags, and a name can match more than a hundred patterns.
+// policyOf returns the rules for a repository. It caches them until the command ends: a command may need them for each
+// of thousands of tags, and a name can match more than a hundred patterns.
 func (c *change) policyOf(r Repo) Policy {
 	if c.rules.index != c.index || c.rules.repo != r {
 		c.rules = cachedRules{index: c.index, repo: r, policy: policyOf(c.tx, r)}
@@ -166,8 +166,8 @@ func (s *State) Policies() ([]PolicyUse, error) {
 	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return recordsOf[PolicyUse](tx, bucketPolicies, nil) })
 }
 
-// PoliciesOf returns the policies that match a repository, the one with the longest pattern first, and the rules that
-// they give together.
+// PoliciesOf returns the policies that match a repository, the one with the longest pattern first, and their merged
+// rules.
 func (s *State) PoliciesOf(r Repo) (all []PolicyUse, rules Policy, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		all = policiesOf(tx, r)

@@ -51,8 +51,8 @@ func (p *progress) AppliedIndex() uint64 {
 	return p.applied
 }
 
-// Changed returns a channel that is closed after the next batch or snapshot. Call it before reading the state, so that
-// you miss no change.
+// Changed returns a channel that is closed after the next commit or installed snapshot. Call it before reading the
+// state, so that you miss no change.
 func (p *progress) Changed() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -82,7 +82,7 @@ func (p *progress) waitFor(ctx context.Context, index uint64) error {
 	}
 }
 
-// maxUploads is how many uploads are remembered at least.
+// maxUploads is the minimum number of recent uploads that Uploads can list.
 const maxUploads = 4096
 
 // Uploads lists the blobs that were uploaded after an index, up to the last applied index, which it returns too. The

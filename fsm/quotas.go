@@ -7,7 +7,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// entrySize is what each tag, manifest and blob counts in a quota beside its content: about its space in the state.
+// entrySize is added to a quota's usage for each tag, manifest and blob. It is about the size of one in the state.
 // Otherwise tags and tiny blobs could fill the disks.
 const entrySize = 1 << 10
 
@@ -16,7 +16,7 @@ func (r repoRecord) used() int64 {
 	return r.Bytes + entrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
 }
 
-// checkNewTags refuses tags that a repository doesn't have yet, nor its trash, if they are too many for a quota.
+// checkNewTags refuses new tags that would exceed a quota. A tag in the repository's trash isn't new.
 func (c *change) checkNewTags(name Repo, r repoID, tags []Tag) error {
 	if !c.policies {
 		return nil
@@ -33,7 +33,7 @@ func (c *change) checkNewTags(name Repo, r repoID, tags []Tag) error {
 	return checkQuotas(c.tx, name, size)
 }
 
-// checkQuota refuses a blob that a repository doesn't have yet if it is too large for a quota.
+// checkQuota refuses a blob that is new to a repository and would exceed a quota.
 func (c *change) checkQuota(name Repo, h hash, size int64) error {
 	if !c.policies {
 		return nil
@@ -70,8 +70,8 @@ func (c *change) checkMove(r repoID, to Repo) error {
 	return nil
 }
 
-// CheckQuota returns ErrQuota if a quota has no room for another blob. The function uploads returns how many bytes
-// are being uploaded to the repositories for which its argument returns true.
+// CheckQuota returns ErrQuota if a quota has no room for another blob. The callback uploads returns how many bytes are
+// being uploaded to the repositories that match the filter to.
 func (s *State) CheckQuota(r Repo, uploads func(to func(Repo) bool) int64) error {
 	return s.view(func(tx *bolt.Tx) error {
 		for _, p := range policiesOf(tx, r) {

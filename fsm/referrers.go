@@ -55,7 +55,7 @@ func (c *change) dropReferrer(r repoID, subject, h hash) {
 // ReferrerQuery selects referrers.
 type ReferrerQuery struct {
 	ArtifactType string // all if it is empty
-	After        string // the digest behind which to begin
+	After        string // the list begins after this digest
 	// Brief leaves out the annotations of referrers with records larger than briefSize. A manifest can have 150,000
 	// annotations, which take ten times their size in memory.
 	Brief bool
@@ -63,9 +63,8 @@ type ReferrerQuery struct {
 
 const briefSize = 16 << 10
 
-// Referrers calls visit for the manifests of the repository that refer to the subject, by digest, until visit returns
-// false. A manifest refers to the subject by its own field, or because the index under the subject's fallback tag lists
-// it.
+// Referrers calls visit for the subject's referrers in the repository, ordered by digest, until visit returns false. A
+// manifest is a referrer if its subject field says so, or if the index under the subject's fallback tag lists it.
 func (s *State) Referrers(r Repo, subject digest.Digest, q ReferrerQuery, visit func(Descriptor) bool) error {
 	artifactType, after := q.ArtifactType, q.After
 	return s.view(func(tx *bolt.Tx) error {
@@ -124,8 +123,9 @@ func readReferrer(v []byte, brief bool) (rec referrer, err error) {
 }
 
 // listedReferrers reads the index under the subject's fallback tag, where clients that don't use the referrers API keep
-// referrers (distribution spec, referrers tag schema). It returns the selected descriptors by digest. It leaves out
-// manifests that are gone, and those that name the subject themselves, which Referrers finds without the index.
+// referrers (distribution spec, referrers tag schema). It returns the selected descriptors, ordered by digest. It
+// leaves out deleted manifests, and those with this subject in their own field, which Referrers finds without the
+// index.
 func listedReferrers(tx *bolt.Tx, r Repo, subject digest.Digest, selected func(Descriptor) bool) ([]Descriptor, error) {
 	repo, about := findRepo(tx, r), hashOf(subject)
 	_, h := readTag(tx, repo, attachedTag(about, ""))
@@ -175,8 +175,8 @@ func (c *change) staysWithSubject(r repoID, rec manifestRecord) bool {
 		(c.hasManifest(r, rec.Subject) || !c.has(bucketOrphaned, r.key(string(rec.Subject))))
 }
 
-// dropAttachments lets the referrers of a removed manifest go when their leases end, and removes the tags that clients
-// have named after it.
+// dropAttachments allows sweeps to remove the referrers of a removed manifest when their leases end. It also removes
+// the manifest's attachedTags.
 func (c *change) dropAttachments(r repoID, h hash) {
 	if hasPrefix(c.tx, bucketReferrers, r.key(string(h))) {
 		c.put(bucketOrphaned, r.key(string(h)), nil)

@@ -24,7 +24,7 @@ type repoRecord struct {
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }
 
-// minute is how exact the time of a repository's last push is, in ms.
+// minute is a minute in ms, and the precision of the time of a repository's last push.
 const minute = 60_000
 
 // findRepo returns the number of a repository, or 0 if there is none. Nothing is stored under 0.
@@ -83,8 +83,8 @@ func (c *change) notePush(r repoID) {
 	rec.Pushed = c.now
 }
 
-// countManifests and countTags update the counts of a repository and of the registry, which don't include deleted
-// repositories.
+// countManifests and countTags update the counts of a repository and of the registry. The registry's counts don't
+// include deleted repositories.
 func (c *change) countManifests(r repoID, n int) {
 	rec := c.repo(r)
 	rec.Manifests += uint64(n)
@@ -118,14 +118,14 @@ func (d DeleteRepository) apply(c *change) (Answer, error) {
 }
 
 // isRestorable reports whether a repository is deleted and can be restored. Its manifests stay until its own lease
-// ends, since clients can't renew theirs.
+// ends, since clients can't renew the manifests' leases.
 func (c *change) isRestorable(r repoID) bool {
 	rec := c.peekRepo(r)
 	return rec.Deleted != 0 && !rec.Going
 }
 
-// wasRestored reports whether a repository was restored lately. Until then clients couldn't renew the leases of its
-// manifests.
+// wasRestored reports whether a repository was restored within its Undo time. While it was deleted, clients couldn't
+// renew the leases of its manifests.
 func (c *change) wasRestored(r repoID) bool {
 	rec := c.peekRepo(r)
 	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(r)
@@ -151,7 +151,7 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// purge removes about n things of a deleted repository. It returns how many, and whether all are gone.
+// purge removes about n records of a deleted repository. It returns how many, and whether none are left.
 func (c *change) purge(r repoID, n int) (removed int, gone bool) {
 	left := n
 	for _, part := range []repoID{r.live(), r.trash()} {
@@ -175,7 +175,7 @@ func (c *change) purge(r repoID, n int) (removed int, gone bool) {
 	return n - left, true
 }
 
-// Repositories lists at most n repositories with names that begin with prefix, in byte order, starting behind the name
+// Repositories lists at most n repositories with names that begin with prefix, in byte order, starting after the name
 // prefix+after. It reports whether there are more.
 func (s *State) Repositories(prefix, after string, n int) ([]Repo, bool, error) {
 	var out []Repo
@@ -218,7 +218,7 @@ func repoOf(tx *bolt.Tx, r repoID) (repoRecord, error) {
 	return rec, err
 }
 
-// FromMillis returns a time of the state: ms since 1970, or 0 for none.
+// FromMillis converts ms since 1970 to a time. It returns the zero time for 0.
 func FromMillis[T int64 | uint64](ms T) time.Time {
 	if ms == 0 {
 		return time.Time{}
@@ -226,7 +226,7 @@ func FromMillis[T int64 | uint64](ms T) time.Time {
 	return time.UnixMilli(int64(ms)).UTC()
 }
 
-// Counts returns the sizes of the registry.
+// Counts returns how much the registry contains.
 func (s *State) Counts() (Counts, error) {
 	return query(s, func(tx *bolt.Tx) (Counts, error) {
 		out, _, err := read[Counts](tx, bucketMeta, keyCounts)

@@ -40,7 +40,7 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 }
 
 // DeletedBody returns the body of a manifest that is only in the trash, and nil for all others. It returns a
-// *DamagedManifestError if the body no longer has the digest.
+// *DamagedManifestError if the body no longer matches the digest.
 func (s *State) DeletedBody(r Repo, d digest.Digest) ([]byte, error) {
 	return query(s, func(tx *bolt.Tx) ([]byte, error) {
 		repo, h := findRepo(tx, r), string(hashOf(d))

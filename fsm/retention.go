@@ -32,7 +32,7 @@ func (r *Retention) Keeps(t TagInfo) (bool, string) {
 	if strings.HasPrefix(string(t.Tag), "sha256-") {
 		return true, "deleted only with the image that it is attached to"
 	}
-	if p.isImmutable(t.Tag) { // otherwise newer pushes could get it deleted, and its name could be used again
+	if p.isImmutable(t.Tag) { // otherwise newer pushes could cause its deletion, and free its name
 		return true, "immutable"
 	}
 	for _, pattern := range p.KeepTags {

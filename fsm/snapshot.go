@@ -132,7 +132,8 @@ func (s *State) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, f, nil
 }
 
-// makeRoom makes room if err is that of a full disk, and returns err. Raft copies a snapshot again after a failure.
+// makeRoom calls Config.MakeRoom if err says that the disk is full. It returns err. Raft copies a snapshot again after
+// a failure.
 func (s *State) makeRoom(err error) error {
 	if boltfile.IsFull(err) {
 		s.cfg.MakeRoom(false)
@@ -140,8 +141,8 @@ func (s *State) makeRoom(err error) error {
 	return err
 }
 
-// sink writes a received snapshot to the file that Restore makes the state file. If Raft writes no bytes, the snapshot
-// is this node's own, and sink makes no file.
+// sink writes a received snapshot to a file, which Restore renames to the state file. If Raft writes no bytes, the
+// snapshot is this node's own, and sink makes no file.
 type sink struct {
 	s    *State
 	f    *os.File // nil before the first byte
@@ -196,8 +197,8 @@ func (k *sink) check() error {
 	return k.f.Sync()
 }
 
-// Restore replaces the state file by the snapshot that the last sink has received. It renames the file, since a copy
-// could find the disk full. Running queries finish on the old file.
+// Restore replaces the state file by the snapshot that the last sink has received. It renames the file, since the disk
+// may have no space for a copy. Running queries finish on the old file.
 func (s *State) Restore(io.ReadCloser) error {
 	if err := s.Commit(); err != nil {
 		return err
@@ -230,7 +231,8 @@ func (s *State) Restore(io.ReadCloser) error {
 	return old.Close()
 }
 
-// replaceFile makes db the state file, and returns the old one. Closing that waits for the queries that still read it.
+// replaceFile makes db the state file, and returns the old one. Closing the old one waits for the queries that still
+// read it.
 func (s *State) replaceFile(db *bolt.DB) *bolt.DB {
 	s.swap.Lock()
 	defer s.swap.Unlock()

@@ -25,13 +25,13 @@ type Config struct {
 	// LeaveOut is called for each command that restores a damaged manifest. The state then refuses the command. If
 	// LeaveOut is nil, the state stops instead, because other nodes can apply the command.
 	LeaveOut func(error)
-	// MakeRoom is called when the disk is full, and reports whether to try again. With wait it returns true once there
-	// may be space, or false when the process ends.
+	// MakeRoom is called when the disk is full, and reports whether to try again. If wait is true, it blocks until there
+	// may be space (true), or until the process ends (false).
 	MakeRoom func(wait bool) bool
 }
 
-// State is the replicated state. One goroutine, Raft's, applies entries; queries may run at the same time. It has more
-// methods than other types, since each query is one.
+// State is the replicated state. One goroutine, Raft's, applies entries; queries may run at the same time. It has many
+// methods, since each query is a method.
 type State struct {
 	cfg Config
 	progress
@@ -76,11 +76,11 @@ func Open(cfg Config) (*State, error) {
 }
 
 // initialMmap is the address space that the file gets when it is opened. A file that outgrows it is mapped again, and
-// bbolt waits for the end of all reads before that. A long copy of the state would then hold up every command.
-// A hundred GiB cost nothing on a 64-bit system.
+// bbolt first waits for all reads to end. A long copy of the state would then delay every command. A hundred GiB cost
+// nothing on a 64-bit system.
 const initialMmap = 100 << 30
 
-// formatVersion is the version of the file's layout. A release that changes it increments it.
+// formatVersion is the version of the file's layout. A release that changes the layout increments it.
 const formatVersion = 1
 
 // openFile opens or makes a state file. It also returns the last applied index and the version of Access.
@@ -177,7 +177,7 @@ func (s *State) view(fn func(*bolt.Tx) error) error {
 	return err
 }
 
-// tryView is like view, but only returns an error if a page is damaged.
+// tryView is like view, but a damaged page only returns an error, and doesn't stop the state.
 func (s *State) tryView(fn func(*bolt.Tx) error) error {
 	s.swap.RLock()
 	tx, err := s.db.Begin(false)

@@ -26,8 +26,8 @@ type move struct {
 	Size, ImageSize int64
 }
 
-// sortKey orders the tags in TagsByTime: the time of its last push, and the log index of its last change. Both are
-// inverted, so that the newest tag comes first.
+// sortKey orders the tags in TagsByTime: by the time of a tag's last push, then by the log index of its last change.
+// Both are inverted, so that the newest tag sorts first.
 type sortKey string
 
 const sortKeyBytes = 16
@@ -56,7 +56,7 @@ func (c *change) checkMoves(r repoID, h hash, tags []Tag) error {
 	return nil
 }
 
-// moveTag points a tag at a manifest of the repository. The time pushed decides its position in TagsByTime.
+// moveTag points a tag at a manifest of the repository. The argument pushed decides its position in TagsByTime.
 func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 	if at, old := c.tag(r, t); old == h {
 		c.renewTag(r, t, h, at)
@@ -168,7 +168,7 @@ func (c *change) dropHistory(r repoID, t Tag, keep int) {
 	}
 }
 
-// apply deletes those of the tags that still point where the command says.
+// apply deletes the tags that still match their TagAt.
 func (d DeleteTags) apply(c *change) (Answer, error) {
 	r, deleted := findRepo(c.tx, d.Repo), 0
 	for _, t := range d.Tags[:min(len(d.Tags), maxTagsDeleted)] {
@@ -294,12 +294,12 @@ type TagInfo struct {
 	Unused uint32
 }
 
-// pullHours is how much later than its record the last pull of a manifest may have been. Nodes report one pull a day,
-// and the record has only the hour.
+// pullHours is how many hours after the recorded time a manifest may have been pulled again. Nodes report one pull a
+// day, and the record has only the hour.
 const pullHours = 25
 
-// TagsByTime lists at most n tags, the most recently pushed first. For the first page, after is empty. For each other
-// page, after is the value next from the page before. On the last page, next is empty.
+// TagsByTime lists at most n tags, the most recently pushed first. Pass an empty after for the first page, and then the
+// returned next, which is empty on the last page.
 func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, r)

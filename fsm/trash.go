@@ -20,15 +20,14 @@ type Deleted struct {
 	Until     time.Time // when a sweep may remove it at the earliest
 }
 
-// trashParts are the kinds of things that Trash lists, in its order.
+// trashParts are the kinds of items that Trash lists, in its order.
 var trashParts = []struct {
 	kind   byte
 	bucket []byte
 }{{kindTag, bucketTags}, {kindManifest, bucketManifests}}
 
-// Trash lists at most n things that were deleted in a repository and can be restored: tags, then manifests that had
-// none. For the first page, after is empty. For each other page, after is the value next from the page before. On the
-// last page, next is empty.
+// Trash lists at most n deleted items of a repository that can be restored: tags, then manifests that had no tags. Pass
+// an empty after for the first page, and then the returned next, which is empty on the last page.
 func (s *State) Trash(r Repo, after string, n int) (out []Deleted, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, r)
@@ -118,11 +117,11 @@ func (s *State) DeletedRepositories(
 	return out, next, err
 }
 
-// defaultUndo is the number of hours in which deleted and replaced images can be restored, unless a policy has another.
+// defaultUndo is the default of Policy.Undo, in hours.
 const defaultUndo = 14 * 24
 
-// undoOf returns the number of hours in which deleted things of a repository can be restored.
+// undoOf returns the number of hours in which deleted items of a repository can be restored.
 func (c *change) undoOf(r repoID) uint32 { return c.policyOf(c.repo(r).Name).undo() }
 
-// undo returns the hours for the lease of a deleted thing. It adds one, since the current hour may end soon.
+// undo returns the hours for the lease of a deleted item. It adds one, since the current hour may end soon.
 func (p Policy) undo() uint32 { return cmp.Or(p.Undo, defaultUndo) + 1 }

@@ -7,11 +7,11 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// pullLease is the least number of hours for which a manifest without a tag stays after a pull. Since nodes report only
-// one pull a day, it is two days.
+// pullLease is the minimum number of hours for which a manifest without a tag stays after a pull. Since nodes report
+// only one pull a day, it is two days.
 const pullLease = 2*24 + 1
 
-// apply renews leases that would end soon, and those of pulled manifests that only a lease keeps. It also notes pulls.
+// apply renews leases that would end soon, and those of pulled manifests that are unreferenced. It also records pulls.
 func (r Renew) apply(c *change) (Answer, error) {
 	for _, u := range r.Uses {
 		repo := findRepo(c.tx, u.Repo)
@@ -76,6 +76,6 @@ func (s *State) EndsSoon(r Repo, d digest.Digest, blob bool) (bool, error) {
 }
 
 // untagged returns the number of hours for which a manifest without a tag stays after a push, or after a client asked
-// for it. They are never less than uploadLease: with a short Undo, the manifests of an index could go before the index
-// is pushed.
+// for it. It is at least uploadLease: with a short Undo, the manifests of an index could be removed before the index is
+// pushed.
 func (p Policy) untagged() uint32 { return max(p.undo(), uploadLease) }

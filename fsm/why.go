@@ -8,11 +8,12 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// maxNested is how deeply queries follow manifests that name others. No client nests them so deeply.
+// maxNested is how deeply queries follow manifests that reference others. No client nests them so deeply.
 const maxNested = 10
 
-// Reason is one reason why a repository keeps a blob or a manifest. The first manifest in Path refers to it, and each
-// further one refers to the one before. Tags are the tags of the last one, or of the kept manifest if Path is empty.
+// Reason is one reason why a repository keeps a blob or a manifest. Path is a chain of manifests: the first references
+// the kept item, and each further one references the previous one. Tags are the tags of the last manifest in Path, or
+// of the kept manifest if Path is empty.
 type Reason struct {
 	Repo  Repo
 	Path  []digest.Digest
@@ -48,8 +49,8 @@ func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) (out []Reason) {
 // maxSeen bounds the manifests that reasons looks at.
 const maxSeen = 1000
 
-// reasons follows the manifests that refer to an item, up to a manifest that has tags or that only its lease keeps. It
-// follows at most maxNested manifests in a row.
+// reasons follows the manifests that refer to an item, up to a manifest that has tags or is unreferenced. It follows at
+// most maxNested manifests in a row.
 func reasons(tx *bolt.Tx, name Repo, i item) (out []Reason) {
 	type step struct {
 		item

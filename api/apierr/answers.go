@@ -27,8 +27,7 @@ const (
 // ErrClientGone ends a request whose client closed the connection.
 var ErrClientGone error = New(statusClientGone, Unknown, "the client closed the connection")
 
-// answers has the answer to each error of the packages that the API uses. A full disk is 503 and not 507: docker,
-// containerd and crane retry a 503, perhaps on a node that has space, and none of them knows 507.
+// answers has the answer to each error of the packages that the API uses.
 var answers = []struct {
 	err     error
 	status  int
@@ -95,7 +94,7 @@ var answers = []struct {
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,
 		"the received bytes don't have this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
-	// Docker and Podman show an error's text only if its status is below 500.
+	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
 	{blobsync.ErrNodesFull, 408, Unavailable, long, "half of the nodes' disks are full; free space before you push"},
 	{blobsync.ErrNoSpace, 408, Unavailable, long,
 		"the disk of this node is full; free space or push to another node"},
@@ -112,7 +111,7 @@ var answers = []struct {
 	{syscall.EMFILE, 503, Unavailable, soon,
 		"this node has too many open files and connections; try again or use another node"},
 	{context.DeadlineExceeded, 503, Unavailable, soon, "the answer took too long; try again"},
-	// A client that closes the connection cancels too; that is ErrClientGone.
+	// A client that disconnects also cancels the context, but request.Info.Fail turns that into ErrClientGone.
 	{context.Canceled, 503, Unavailable, soon, "this node is stopping; try again or use another node"},
 }
 

@@ -113,11 +113,10 @@ func (e *Error) Write(w http.ResponseWriter) {
 	_, _ = w.Write(body)
 }
 
-// OneLine returns at most the first 200 bytes of s, without control characters and quotes. The result may stand in a
-// log line and in a quoted header.
+// OneLine returns Printable of the first 200 bytes of s. The result is safe in a log line and in a quoted header.
 func OneLine(s string) string { return Printable(s[:min(len(s), 200)]) }
 
-// Printable returns s without control characters and quotes.
+// Printable replaces " by ', and backslashes and all bytes that aren't printable ASCII by spaces.
 func Printable(s string) string {
 	out := []byte(s)
 	for i, c := range out {

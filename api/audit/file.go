@@ -21,8 +21,8 @@ type file struct {
 	f     *os.File
 	size  int64
 
-	// While the file is shortened, a goroutine copies its newest lines to next, and then sends the result to done. It
-	// copies only lines before the offset copied.
+	// While the file is shortened, a goroutine copies its newest lines to next, and then sends the result to done. The
+	// field copied is the offset in f at which that copy ends.
 	next   *os.File
 	copied int64
 	done   chan error
@@ -65,7 +65,7 @@ func (f *file) append(l client.AuditLine) error {
 	n, err := f.f.Write(append(data, '\n'))
 	f.size += int64(n)
 	if err != nil {
-		f.close() // open ends the incomplete line
+		f.close() // the next call of open ends the incomplete line
 	}
 	return err
 }

@@ -19,7 +19,7 @@ const (
 	defaultLimit = 100
 	maxLimit     = 10_000
 	// A line may list thousands of tags. In answers with more than defaultLimit lines, each list has at most shortList
-	// bytes. A reader who follows the log gets whole lines, but no more of them after followBytes.
+	// bytes. A reader that follows the log gets whole lines, and its page ends after followBytes.
 	shortList   = 1 << 10
 	followBytes = 2 << 20
 
@@ -65,7 +65,7 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 	if err != nil {
 		return page, err
 	}
-	q.until = l.last.Load() // a line that is being written now comes with the next page
+	q.until = l.last.Load() // a line that is being written now belongs to the next page
 	next, ok := q.until, false
 	if q.after, ok = known[l.cfg.ID]; !ok {
 		q.after = q.until
@@ -87,7 +87,7 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 }
 
 // Merge returns one page with the lines of several nodes, ordered by time. A node that didn't answer keeps its
-// position, so its lines come later.
+// position, so a later page has its lines.
 func Merge(r client.AuditRequest, pages []client.AuditPage) (client.AuditPage, error) {
 	q, known, err := parse(r)
 	all := client.AuditPage{Lines: []client.AuditLine{}}
@@ -122,7 +122,7 @@ func (f *file) find(q query) ([]client.AuditLine, error) {
 	}
 }
 
-// errEnough comes with the lines that fit into a page of a followed log.
+// errEnough ends a scan early. find returns it with the lines if a page of a followed log is full.
 var errEnough = errors.New("enough lines")
 
 func shortened(list string) string {

@@ -34,7 +34,7 @@ func (f *file) shorten() error {
 	return nil
 }
 
-// replace waits for the copy, adds the lines that came since, and puts it in the place of the old file.
+// replace waits for the copy, appends the lines that were written meanwhile, and renames it over the old file.
 func (f *file) replace() error {
 	err := <-f.done
 	f.done = nil

@@ -9,7 +9,8 @@ import (
 // ErrHandshake means that the other side sent too much before the next Allow.
 var ErrHandshake = errors.New("the TLS handshake is too long")
 
-// UnusedBytes is how much a client may send before HTTP gets a part of it. A header and a record of TLS have less.
+// UnusedBytes is how many bytes a client may send over TLS while the HTTP server makes no progress with them. It is
+// more than an HTTP header and a TLS record together.
 const UnusedBytes = 64 << 10
 
 // BoundedConn is a connection below TLS. Until the next Allow, the other side can send only a limited number of bytes.
@@ -44,7 +45,7 @@ func (c *BoundedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write fails at once after a write has failed. TLS can't go on then, but its Close sends an alert, and would wait
+// Write fails at once after a write has failed. TLS can't continue then, but its Close sends an alert, and would wait
 // five more seconds for a client that doesn't read.
 func (c *BoundedConn) Write(p []byte) (int, error) {
 	if c.broken.Load() {

@@ -111,7 +111,7 @@ func (l *Lease) await(ctx context.Context) error {
 			return l.giveUp(ErrBusy)
 		case <-look.C: // meanwhile a holder may have been idle for long enough
 			l.pool.mu.Lock()
-			if len(l.pool.waiting) > 0 && l.pool.waiting[0] == l { // the oldest one looks for all that wait
+			if len(l.pool.waiting) > 0 && l.pool.waiting[0] == l { // only the oldest waiting request does this, for all
 				l.pool.serve()
 			}
 			l.pool.mu.Unlock()
@@ -119,7 +119,7 @@ func (l *Lease) await(ctx context.Context) error {
 	}
 }
 
-// giveUp returns err, or the decision if that came at the same moment.
+// giveUp returns err, or the pool's decision if it was made at the same moment.
 func (l *Lease) giveUp(err error) error {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
@@ -130,7 +130,7 @@ func (l *Lease) giveUp(err error) error {
 	return err
 }
 
-// before reports whether l is served before other: the caller that would hold least comes first.
+// before reports whether l is served before other: the caller that would hold least has priority.
 func (l *Lease) before(other *Lease) bool {
 	a, b := l.caller, other.caller
 	return cmp.Or(cmp.Compare(a.held+l.n, b.held+other.n), cmp.Compare(a.ended, b.ended),
@@ -188,7 +188,7 @@ func (p *Pool) serve() {
 	}
 }
 
-// idlest returns the lease to end so that next fits, or nil. A lease that its holder no longer needs comes first, then
+// idlest returns the lease to end so that next fits, or nil. It prefers a lease that its holder no longer needs, then
 // the idlest one of the caller that holds most. These rules keep callers from ending each other's holders again and
 // again:
 //   - A caller with at most a 64th of the pool can end idle holders of all other callers, but none of its own. If the
@@ -228,7 +228,7 @@ func (p *Pool) idlest(next *Lease) (found *Lease) {
 	return found
 }
 
-// shorten refuses the newest request of the caller that has most of them waiting, if the queue is too long.
+// shorten refuses one request if the queue is too long: the newest of the caller with the most waiting requests.
 func (p *Pool) shorten() {
 	if len(p.waiting) <= p.Queue {
 		return

@@ -19,7 +19,7 @@ import (
 )
 
 // maxRanges is how many ranges of a blob a request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
-// blob after more than 200. Podman asks for up to 1,024, and after a 400 for half as many.
+// blob if there are more than 200. Podman asks for up to 1,024, and retries with half as many after status 400.
 const maxRanges = 200
 
 const (
@@ -178,7 +178,7 @@ func accepted(w http.ResponseWriter) error {
 	return nil
 }
 
-// parseOffset parses digits. It returns the largest number for one that is too large.
+// parseOffset parses digits. If the number is too large, it returns the maximum.
 func parseOffset(s string) (int64, bool) {
 	n, err := strconv.ParseUint(s, 10, 62)
 	return int64(n), err == nil || errors.Is(err, strconv.ErrRange)

@@ -1,8 +1,8 @@
 // Package registry answers /v2 as in the OCI distribution spec: blobs, uploads, manifests, tags, referrers and the
 // catalog.
 //
-// A path is parsed once into a route, and a table says what each endpoint needs of its caller. Bodies are streamed;
-// only a manifest is read whole, at most 4 MiB. Content with a digest is sent unchanged: never compressed, never
-// redirected. An upload belongs to the node that started it. The upload's ID contains that node's ID, and other
-// nodes relay its requests there. A change is answered with success only once the replicated state has it.
+// A path is parsed once into a route, and a table says which right each endpoint requires. Bodies are streamed; only a
+// manifest is read whole, at most 4 MiB. Content with a digest is sent unchanged: never compressed, never redirected.
+// An upload belongs to the node that started it. The upload's ID contains that node's ID, and other nodes relay its
+// requests there. A change is answered with success only once it is in the Raft logs of a majority.
 package registry

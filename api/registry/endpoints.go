@@ -8,7 +8,7 @@ import (
 	"pier/fsm"
 )
 
-// endpoint answers one method of one kind of route, for callers with the rights that it needs.
+// endpoint answers one method of one kind of route, for callers that have the required rights.
 type endpoint struct {
 	needs access.Need
 	serve handler
@@ -16,7 +16,7 @@ type endpoint struct {
 
 type handler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error
 
-// endpoints returns the methods of each kind of route, with what they need of their callers.
+// endpoints returns the methods of each kind of route, with the rights that they require.
 func (g *base) endpoints() map[kind]map[string]endpoint {
 	blob := &blobs{g}
 	repos := g.pages("application/json", maxPage, g.getCatalog)

@@ -21,7 +21,7 @@ const (
 	annotationEvent = "org.opencontainers.distribution.tag.event"
 )
 
-// maxMoves is more moves than the state keeps of a tag.
+// maxMoves limits the entries of a tag's history. It is more than the state keeps.
 const maxMoves = 1000
 
 // historyQuery selects moves of a tag.

@@ -26,19 +26,19 @@ import (
 const (
 	// maxTags is how many tags one push by digest may set.
 	maxTags = 100
-	// tagCost is how many bytes each tag of a push counts as in the pool base.logging: the state takes as long to set a
-	// tag as to store so many bytes.
+	// tagCost is the cost of each tag of a push in the pool base.logging, in bytes. Setting a tag takes about as long as
+	// storing that many bytes.
 	tagCost = 64 << 10
-	// referenceCost is the same for a layer that a manifest names: each can be on another page of the state's file.
+	// referenceCost is the same for a layer that a manifest references: each can be on another page of the state's file.
 	referenceCost = 4 << 10
 	// deleteCost is the same for the deletion of a manifest, which may have thousands of tags and layers.
 	deleteCost = fsm.MaxManifest
-	// manifestWrites is how many bytes the disk takes for each byte of a manifest: the log, the state, and the copies
-	// of pages in both files.
+	// manifestWrites is how many bytes are written to the disk for each byte of a manifest: in the Raft log, in the state,
+	// and in the copies of pages in both files.
 	manifestWrites = 4
-	// listMemory is what the lists of the largest manifests take.
+	// listMemory is the memory for the parsed references of the largest manifests, in bytes.
 	listMemory = fsm.MaxManifest
-	// manifestTime bounds the time to receive a manifest, which holds memory.
+	// manifestTime bounds the time to receive a manifest, since memory is reserved for it meanwhile.
 	manifestTime = time.Minute
 	// quorumEvery is how often a push that waits for copies checks that there is still a quorum.
 	quorumEvery = 2 * time.Second
@@ -88,7 +88,7 @@ func (g *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	if err != nil {
 		return err
 	}
-	g.pulls.note(rt.repo, info) // also for a HEAD: clients that have the image send no more
+	g.pulls.note(rt.repo, info) // also for a HEAD: clients that already have the image send no GET
 	h := w.Header()
 	h.Set("Content-Security-Policy", "sandbox") // its media type may be HTML
 	if done, err := describe(w, r, rt, s, info.MediaType, info.Digest); done || err != nil {
@@ -183,7 +183,7 @@ func (g *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	if r.ContentLength >= 0 {
 		size = r.ContentLength
 	}
-	// While a push waits for copies, lists of what the manifest names take many times its size.
+	// While a push waits for copies, the manifest's parsed references take many times its size.
 	needed := func(size int64) int64 { return size + min(32*size, listMemory) }
 	memory, err := g.reserveMemory(r.Context(), s, needed(size))
 	if err != nil {

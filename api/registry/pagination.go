@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxPage is how many entries a page has at most. It is large because many clients read only the first page.
+	// maxPage is the maximum number of entries on a page. It is large because many clients read only the first page.
 	maxPage = 10000
 	// maxListing is how many bytes of memory a page reserves until it is complete.
 	maxListing = 4 << 20

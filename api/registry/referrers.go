@@ -38,8 +38,8 @@ func (g *base) getReferrers(
 	return referrerIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: found}, next, err
 }
 
-// collectReferrers returns a page: at most p.n descriptors and, after the first, at most maxReferrersBytes, since
-// annotations can be large. If more follow, next is the last digest of the page.
+// collectReferrers returns a page: at most p.n descriptors and at most maxReferrersBytes, since annotations can be
+// large. A single descriptor may exceed that size. If more follow, next is the last digest of the page.
 func (g *base) collectReferrers(
 	rt route, artifactType string, p page,
 ) (list []json.RawMessage, next string, err error) {

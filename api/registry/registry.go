@@ -24,20 +24,20 @@ const (
 	maxWaiting = 4096 // requests that wait for memory
 	// parsedAtOnce is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
 	parsedAtOnce = 8 << 20
-	// changeCost is how many bytes a change counts as at least in the pool base.logging. This limits one client to 32
-	// changes in the Raft log's queue, where the changes of other clients wait behind them.
+	// changeCost is the minimum cost of a change in the pool base.logging, in bytes. This limits one client to 32 changes
+	// in the Raft log's queue, where the changes of other clients wait behind them.
 	changeCost = 128 << 10
 )
 
 // Limits bounds how long requests wait. Zero values mean the defaults.
 type Limits struct {
-	// BodyIdle is how long a client may send or take nothing (default 60 s).
+	// BodyIdle is how long a client may pause while it sends or receives a body (default 60 s).
 	BodyIdle time.Duration
 	// QueueWait is how long a request waits until it is served or gets memory (default 30 s).
 	QueueWait time.Duration
 	// RelayWait is how long an upload's node may be unreachable before the upload counts as lost (default 10 s).
 	RelayWait time.Duration
-	// BusyWait is how long a request waits for another one to the same upload (default 5 s).
+	// BusyWait is how long a request waits while another request writes to the same upload (default 5 s).
 	BusyWait time.Duration
 	// HolderWait is how long a HEAD waits for a node that has the blob, before it answers 404 (default 3 s).
 	HolderWait time.Duration
@@ -175,7 +175,7 @@ func (g *base) waitTurn(ctx context.Context, s *access.Session, cost int64) (*li
 	return g.logging.Acquire(ctx, s.Request.Source, max(cost, changeCost), nil)
 }
 
-// propose makes a change when it is the client's turn. From then on the change goes on even if the request ends, so
+// propose makes a change when it is the client's turn. From then on the change continues even if the request ends, so
 // that its outcome is known.
 func (g *base) propose(ctx context.Context, s *access.Session, cost int64, cmd fsm.Command) (fsm.Answer, error) {
 	turn, err := g.waitTurn(ctx, s, cost)

@@ -24,8 +24,8 @@ const (
 	relayConnect = 5 * time.Second // for a connection to the owner, the node that has the upload
 	relayAnswer  = 5 * time.Minute // for the answer to a whole body: a commit syncs, and may read the blob again
 	relayPause   = 100 * time.Millisecond
-	relayRetry   = 10 * time.Second // while permissions keep changing
-	lingerTime   = time.Second      // for a client to read an answer that came before the end of its body
+	relayRetry   = 10 * time.Second // for retries while permissions keep changing
+	lingerTime   = time.Second      // for a client to read an answer while it still sends its body
 	lingerBytes  = 4 << 20
 	maxKept      = 64 << 10 // of a body that is kept until the owner answers
 )
@@ -37,7 +37,7 @@ var hopHeaders = []string{
 
 var errOwnerSilent = errors.New("the upload's node does not answer")
 
-// errOwnerLost answers a request whose upload can't be reached. go-containerregistry starts the blob again after
+// errOwnerLost is the answer if the upload's node can't be reached. go-containerregistry starts the blob again after
 // BLOB_UPLOAD_INVALID, but not after BLOB_UPLOAD_UNKNOWN.
 var errOwnerLost = fmt.Errorf("%w: %w", blobsync.ErrUploadUnknown, apierr.New(404, apierr.UploadInvalid,
 	"the node that has this upload can't be reached; start the blob again with a POST"))
@@ -135,8 +135,8 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// relayOnce relays a request once. If sent is true, part of the body is gone, so the request can't be relayed again. If
-// the client disconnects after its whole body was sent, the owner still finishes the request.
+// relayOnce relays a request once. If sent is true, part of the body was consumed, so the request can't be relayed
+// again. If the client disconnects after its whole body was sent, the owner still finishes the request.
 func (g *base) relayOnce(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session,
 ) (sent bool, err error) {
@@ -267,7 +267,7 @@ func (b *relayBody) Close() error {
 	return nil
 }
 
-// stop prevents further reads and waits for the current one, for which the client has lingerTime.
+// stop prevents further reads, and waits at most lingerTime for the current one.
 func (b *relayBody) stop(w http.ResponseWriter) {
 	b.stopped.Store(true)
 	if b.mu.TryLock() {

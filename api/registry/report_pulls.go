@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	pullStep  = 24 * time.Hour // how exact the time of a manifest's last pull is
+	pullStep  = 24 * time.Hour // precision of the time of a manifest's last pull
 	maxPulls  = 100_000        // that wait to be reported
 	pullBatch = 1000           // in one command
 )

@@ -39,8 +39,8 @@ func waitOrWarn(w http.ResponseWriter, r *http.Request, s *access.Session) error
 	return nil
 }
 
-// orStale returns err. But if err says that something doesn't exist, and the local state may be outdated, it returns
-// the reason why the state may be outdated.
+// orStale replaces a "not found" error by s.Stale if the local state may be outdated. It returns other errors as they
+// are.
 func orStale(w http.ResponseWriter, s *access.Session, err error) error {
 	if s.Stale == nil || !isUnknown(err) {
 		return err

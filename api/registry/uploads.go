@@ -69,8 +69,8 @@ func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *acce
 	return accepted(w)
 }
 
-// session is an upload as a limits.Holder. It never releases its place: a finished upload is limits.Ended, so it loses
-// its place when another upload needs one.
+// session is an upload as a limits.Holder. Its lease is never released: a finished upload reports limits.Ended, so the
+// pool takes the lease back when another upload needs it.
 type session struct{ *blobsync.Upload }
 
 // End cancels the upload. Its client gets BLOB_UPLOAD_UNKNOWN and starts the blob again.
@@ -145,7 +145,7 @@ func (g *uploads) delete(w http.ResponseWriter, _ *http.Request, rt route, _ *ac
 	return nil
 }
 
-// patch appends a chunk. If the body breaks off, the upload keeps what was received.
+// patch appends a chunk. If the body is interrupted, the upload keeps what was received.
 func (g *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session) error {
 	up, err := g.find(rt)
 	if err != nil {
@@ -179,7 +179,7 @@ func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *acces
 	if err != nil && !misplaced {
 		return err
 	}
-	// A chunk at another offset may be a repeated one. Then the upload already has the digest.
+	// A chunk at another offset may be a repeated one. Then the upload's bytes already match the digest.
 	var size int64
 	err = g.retryWhileBusy(r.Context(), func() (err error) {
 		size, err = g.commit(r.Context(), rt.repo, up, d)
@@ -198,7 +198,7 @@ func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *acces
 }
 
 // linkBlob adds a blob that this node stores to the repository, and answers 201. It continues if the client
-// disconnects: the client will come back and expect the blob.
+// disconnects: the client will retry and expect the blob.
 func (g *uploads) linkBlob(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up *blobsync.Upload, d digest.Digest,
 	size int64,
@@ -224,13 +224,13 @@ func created(w http.ResponseWriter, rt route) error {
 	return nil
 }
 
-// chunk is the range of an upload that a request's body has.
+// chunk is the position of a request's body in an upload.
 type chunk struct {
 	at     int64 // -1 for the end of the upload
 	length int64 // -1 for the length of the body
 }
 
-// parseChunk parses Content-Range as the distribution spec has it, START-END, and as HTTP has it, bytes START-END/SIZE.
+// parseChunk parses Content-Range in the distribution spec's form (START-END) or in HTTP's (bytes START-END/SIZE).
 func parseChunk(r *http.Request) (chunk, error) {
 	header := r.Header.Get("Content-Range")
 	if header == "" {
@@ -252,8 +252,9 @@ func parseChunk(r *http.Request) (chunk, error) {
 	return c, nil
 }
 
-// retryWhileBusy gives another request a short time to finish with the upload. Mostly that is an earlier request of the
-// same client, which lost its connection and has come back. Some clients, such as regctl, don't retry after a 503.
+// retryWhileBusy gives another request a short time to finish with the upload. Usually that is an earlier request of
+// the same client, which lost its connection and is now retrying. Some clients, such as regctl, don't retry after a
+// 503.
 func (g *uploads) retryWhileBusy(ctx context.Context, do func() error) error {
 	deadline := time.Now().Add(g.limits.BusyWait)
 	for {

@@ -5,8 +5,8 @@ import (
 	"net/http"
 )
 
-// SendBuffered calls answer, and sends the body afterwards. So what answer needs, such as the tables of a compressor,
-// is free while the client reads.
+// SendBuffered calls answer, and sends the body afterwards. So the memory that answer uses, such as a compressor's
+// tables, can be freed while the client reads.
 func SendBuffered(w http.ResponseWriter, answer func(http.ResponseWriter)) {
 	b := bufferedWriter{ResponseWriter: w}
 	answer(&b)

@@ -14,7 +14,7 @@ import (
 const (
 	// Patience is how long a client may need for pieceSize bytes before a limits.Pool may end its request.
 	Patience = 5 * time.Second
-	// pieceSize is how many bytes of an answer a client must take within an idle time.
+	// pieceSize is how many bytes of an answer a client must receive within an idle time.
 	pieceSize = 64 << 10
 	// minProgress is how many bytes of a body a client must send within an idle time.
 	minProgress = 1 << 10
@@ -27,7 +27,7 @@ type progress struct {
 	control *http.ResponseController
 	began   atomic.Int64 // start of the current read or write in Unix nanoseconds; 0 if there is none
 	waited  atomic.Int64 // nanoseconds that earlier reads and writes of the current piece took
-	moved   atomic.Int64 // bytes of the current piece that they moved
+	moved   atomic.Int64 // bytes of the current piece that they transferred
 	answers atomic.Bool  // the answer has begun
 	ended   atomic.Int64 // after End: until when the request may still answer, in Unix nanoseconds
 	// cancel ends the wait of Yield. It is nil if there was none.
@@ -36,7 +36,7 @@ type progress struct {
 
 func (p *progress) begin(now time.Time) { p.began.Store(now.UnixNano()) }
 
-// end records that a read or write moved n bytes.
+// end records that a read or write transferred n bytes.
 func (p *progress) end(n int64) {
 	if began := p.began.Swap(0); began != 0 { // 0 if a concurrent read or write ended first
 		p.waited.Add(time.Now().UnixNano() - began)
@@ -115,7 +115,7 @@ func newProgressReader(p *progress, r *http.Request, idle time.Duration) *progre
 		return nil
 	}
 	if r.ProtoMajor > 1 {
-		idle *= 2 // only nodes use HTTP/2: the other node's own deadline for the client must come first
+		idle *= 2 // only nodes use HTTP/2: the relaying node's deadline for its client must expire first
 	}
 	b := &progressReader{progress: p, src: r.Body, idle: idle, left: idle}
 	// If the handler doesn't read all, the server reads the rest, and needs a deadline too.

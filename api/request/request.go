@@ -37,7 +37,7 @@ type Info struct {
 	Memory *limits.Pool
 	// Caller is for the logs. Only an access.Session says what the caller may do.
 	Caller auth.Caller
-	// Login says that the client sent credentials. Claimed is the existing user or robot that they named.
+	// Login says that the client sent credentials. Claimed is the name in them, if that user or robot exists.
 	Login   bool
 	Claimed string
 	Object  Object
@@ -47,13 +47,13 @@ type Info struct {
 
 // Object is what a request reads or changes, for the audit log.
 type Object struct {
-	// Action is the endpoint. It is empty if the request is not one for the audit log.
+	// Action is the endpoint. If it is empty, the audit log records the request only if it is refused.
 	Action                                string
 	Repository, Reference, Digest, Target string
 }
 
-// New starts to follow a request. If the client sends too little for bodyIdle, reading the body fails. operator means
-// that the request came through the node's own socket. The returned request replaces r.
+// New starts to track a request. If the client sends too little for bodyIdle, reading the body fails. operator means
+// that the request came through the node's control socket. The returned request replaces r.
 func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operator bool) (*Info, *http.Request) {
 	x := &Info{ID: r.Header.Get(HeaderID), Route: "other", operator: operator}
 	if !IsToken(x.ID, maxID) {
@@ -72,7 +72,7 @@ func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operato
 // Of returns the Info behind a handler's ResponseWriter. It panics if the handler runs outside the API's middleware.
 func Of(w http.ResponseWriter) *Info { return w.(*Info) }
 
-// Operator reports whether the request came through the node's own socket.
+// Operator reports whether the request came through the node's control socket.
 func (x *Info) Operator() bool { return x.operator }
 
 // Received returns how many bytes of the body were read.
@@ -99,7 +99,8 @@ func (x *Info) Hold(size int) (*limits.Lease, error) {
 	return x.Memory.Acquire(context.Background(), x.Source, int64(size), x) // the pool bounds the wait
 }
 
-// Fail answers with an error. If an answer has begun, it breaks the connection, since only that tells the client.
+// Fail answers with an error. If an answer has begun, it closes the connection, since there is no other way to tell the
+// client.
 func (x *Info) Fail(r *http.Request, err error) {
 	answer := apierr.From(err)
 	if answer.Status >= 500 && r.Context().Err() != nil {

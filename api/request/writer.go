@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// A file is sent in pieces, beginning with firstPiece. If the client takes a piece within fastTime, the next one is
+	// A file is sent in pieces, beginning with firstPiece. If the client receives a piece within fastTime, the next one is
 	// four times as large, up to maxPiece. Otherwise the next one has pieceSize.
 	firstPiece = 256 << 10
 	maxPiece   = 1 << 20

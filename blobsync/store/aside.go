@@ -12,9 +12,9 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// SetAside hides the blobs that pick returns true for: until Settle, the store behaves as if it didn't have them. Blobs
-// of uploads that aren't linked yet stay. So each uploaded blob that is hidden had its link in the log when SetAside
-// returned.
+// SetAside hides the blobs that pick returns true for: until Settle, the store behaves as if it didn't have them. It
+// doesn't hide uploaded blobs that aren't linked to a repository yet (see Upload.Linked). So when SetAside returns, the
+// link of each hidden blob is already in the log.
 func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) error {
 	moved := false
 	err := s.Walk(ctx, func(d digest.Digest, size int64) error {

@@ -105,7 +105,7 @@ func (s *Store) readSmall(d digest.Digest) *File {
 	return &File{known: known, small: data}
 }
 
-// Part returns a reader of the bytes from offset at on, and their number, 1 to n. The reader must be read to its end
+// Part returns a reader of 1 to n bytes starting at offset at, and their number. The reader must be read to its end
 // before the next call. Part moves a damaged file to quarantine and returns a *DamagedError.
 func (f *File) Part(at, n int64) (io.Reader, int64, error) {
 	n = min(n, pieceSize-at%pieceSize, f.Size()-at)

@@ -18,7 +18,7 @@ func (s *Store) commitFile(f *os.File, d digest.Digest, h *hasher) error {
 	if err := s.sync.file(f); err != nil {
 		return err
 	}
-	// This is done before the lock, since verifying a large file would hold up the other blobs of its folder.
+	// This is done before the lock, since verifying a large file would delay the other blobs of its folder.
 	if err := s.removeDamaged(d); err != nil {
 		return err
 	}

@@ -22,9 +22,9 @@ func inPageCache(f *os.File, at, n int64) bool {
 // writePiece is how many bytes of a file the kernel may collect before it begins to write them to the disk.
 const writePiece = 8 << 20
 
-// WriteOut makes the kernel write a growing file's bytes early. Otherwise it may collect gigabytes, and then a write to
-// the Raft log behind them takes so long that the disk seems to hang. WriteOut doesn't wait, since that would take
-// errors away from the fsync at the end.
+// WriteOut makes the kernel write a growing file's bytes early. Otherwise the kernel may collect gigabytes, and a write
+// to the Raft log waits for them so long that the disk seems to hang. WriteOut doesn't wait for the write, since the
+// final fsync would then no longer report its errors.
 func WriteOut(f *os.File, before, after int64) {
 	if end := after / writePiece * writePiece; before < end {
 		_ = unix.SyncFileRange(int(f.Fd()), end-writePiece, writePiece, unix.SYNC_FILE_RANGE_WRITE)

@@ -168,8 +168,8 @@ func (p *Partial) remove() error {
 }
 
 // End records how the download ended, and wakes the callers of WaitFor. After an error, the next download continues
-// with the file, unless Finish has removed it, or the blob doesn't fit on the disk: then End removes the file, since
-// other blobs may fit.
+// with the file, unless Finish has removed it. If the blob doesn't fit on the disk, End removes the file to make space
+// for other blobs.
 func (p *Partial) End(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

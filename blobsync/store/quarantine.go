@@ -35,8 +35,9 @@ func (s *Store) openFile(d digest.Digest) (*os.File, error) {
 	return f, nil
 }
 
-// removeBad moves a damaged file to quarantine, and returns a *DamagedError: another node's copy can take its place. If
-// the file can't be moved, no copy can, so the error has another type. The file stays until Recover or DiscardDamaged.
+// removeBad moves a damaged file to quarantine, and returns a *DamagedError, so that the caller fetches a new copy. If
+// the move fails, it returns another error, since no copy can be stored. The file stays in quarantine until Recover or
+// DiscardDamaged.
 func (s *Store) removeBad(d digest.Digest) error {
 	if err := s.moveOut(d, "quarantine"); err != nil {
 		return fmt.Errorf("a damaged file can't be moved away: %w", err)

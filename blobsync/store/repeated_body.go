@@ -7,9 +7,9 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// keepLast removes the bytes before the last body, if that body alone has the digest d. After a body that broke off,
-// containerd, regctl and Jib send the whole blob to the same upload. Each body is tried once, since that reads it
-// again.
+// keepLast discards the bytes before the last request body, if that body alone matches the digest d. After an
+// interrupted request, containerd, regctl and Jib send the whole blob again to the same upload. Each body is checked
+// only once, since the check reads it from the disk.
 func (u *Upload) keepLast(d digest.Digest) (repeated bool, err error) {
 	began := u.last
 	if u.last = 0; began == 0 {

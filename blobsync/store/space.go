@@ -16,7 +16,7 @@ func noSpace(err error) error {
 	return err
 }
 
-// minFiles is how many more files the disk must be able to take, unless it is small.
+// minFiles is how many inodes must be free. On a small disk, 5% of all inodes are enough.
 const minFiles = 1000
 
 // Space returns the free bytes of the disk, and how many must stay free.
@@ -48,7 +48,7 @@ func (s *Store) CheckSpace(n int64) error {
 	return err
 }
 
-// freedAtOnce is how many bytes EnsureSpace frees beyond what is needed: to list a large trash takes a while.
+// freedAtOnce is how many bytes EnsureSpace frees beyond what is needed, since listing a large trash is slow.
 const freedAtOnce = 1 << 30
 
 // EnsureSpace returns ErrNoSpace if n more bytes would use the reserve. To make space, it first removes files from the

@@ -54,8 +54,8 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Store is the blobs and uploads on one disk. It is safe for concurrent use. It has more methods than other types,
-// since each kind of file needs some; they are in a source file of their own.
+// Store is the blobs and uploads on one disk. It is safe for concurrent use. It has many methods, since each kind of
+// file (blob, download, trash and so on) needs some.
 type Store struct {
 	// Uploads are the uploads of this node.
 	Uploads *Uploads
@@ -158,7 +158,7 @@ func (s *Store) path(parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir}, parts...)...)
 }
 
-// openPath is os.OpenFile with four system calls less: without O_NONBLOCK, package os sets and clears that flag to try
+// openPath is os.OpenFile with four fewer system calls: without O_NONBLOCK, package os sets and clears that flag to try
 // its poller. The flag has no effect on files and folders.
 func openPath(path string, flag int) (*os.File, error) {
 	return os.OpenFile(path, flag|syscall.O_NONBLOCK, 0o600)

@@ -19,8 +19,8 @@ func (s *Store) EmptyTrash() error {
 	return err
 }
 
-// removeFile removes a file. Truncating it frees its space also while slow clients still read it. Their downloads go on
-// if another node has the blob.
+// removeFile removes a file. Truncating it frees its space even while slow clients still read it. Their downloads
+// continue if another node has the blob.
 func removeFile(path string) error {
 	_ = os.Truncate(path, 0)
 	return os.Remove(path)

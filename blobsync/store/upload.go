@@ -19,8 +19,7 @@ import (
 
 const (
 	bufferSize = 128 << 10
-	// UploadSpace is how many bytes an upload asks EnsureSpace for at a time. A node with less free space takes no
-	// pushes.
+	// UploadSpace is how many bytes an upload asks EnsureSpace for at a time. A node with less free space refuses uploads.
 	UploadSpace = 8 << 20
 	// committedTTL is how long an upload that became a blob still answers a repeated commit.
 	committedTTL = 10 * time.Minute
@@ -37,7 +36,7 @@ type Uploads struct {
 
 	mu     sync.Mutex
 	all    map[string]*Upload // by the names of their files
-	linked []*Upload          // uploads that Linked was called for, the oldest first
+	linked []*Upload          // uploads after their call of Linked, the oldest first
 }
 
 // uploadName returns the name of an upload's file. It depends on the label, so Find can check the label after a
@@ -163,7 +162,7 @@ type Upload struct {
 	label     string // empty after a restart, until Find
 	busy      bool   // a request writes to it
 	size      int64
-	last      int64 // where the last body began that didn't say where; only for the writer
+	last      int64 // start of the last body that was appended without an offset; only for the writer
 	hashes    hashers
 	lastUsed  time.Time
 	gone      bool
