@@ -28,7 +28,7 @@ func (s *Sync) compare(ctx context.Context) {
 			ticks, placed = 0, nodes
 			s.dropUnwantedFetches()
 			if err := s.eachPage(ctx, s.compareSome); err != nil && ctx.Err() == nil {
-				s.cfg.Logger.Error("can't read from the state which blobs are wanted", "err", err)
+				s.cfg.Logger.Error("can't list the blobs in the state", "err", err)
 				ticks = compareAll
 			} else if !joined && slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == s.peers.Self() }) {
 				joined = true

@@ -95,7 +95,7 @@ func (c *cluster) askKeeps(ctx context.Context, id NodeID, blobs []Blob) ([]dige
 
 func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 	if asked := r.URL.Query().Get("replicas"); asked != strconv.Itoa(s.cfg.Replicas) {
-		http.Error(w, fmt.Sprintf("--replicas is %d here and %s there", s.cfg.Replicas, asked), http.StatusConflict)
+		http.Error(w, fmt.Sprintf("this node has --replicas %d, not %s", s.cfg.Replicas, asked), http.StatusConflict)
 		return
 	}
 	serveList(s.heldHere)(w, r)

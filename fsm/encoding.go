@@ -57,7 +57,7 @@ func decode(data []byte, v any) error {
 func encodeTyped(types []any, v any, header ...any) ([]byte, error) {
 	kind := slices.IndexFunc(types, func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) })
 	if kind <= 0 {
-		return nil, fmt.Errorf("%T has no number", v)
+		return nil, fmt.Errorf("%T is not a known type of command or answer", v)
 	}
 	b := bytes.NewBuffer([]byte{byte(kind)})
 	err := encodeTo(b, append(header, v)...)

@@ -38,7 +38,7 @@ var (
 	ErrTooManyTags      = errors.New("the manifest has more than 10,000 tags; delete tags first")
 	ErrTagExists        = errors.New("the tag points at another image")
 	ErrTagImmutable     = errors.New("a policy makes this tag immutable")
-	ErrRepoExists       = errors.New("a repository has this name")
+	ErrRepoExists       = errors.New("a repository already has this name")
 	ErrMediaType        = errors.New("the repository has this manifest with another media type")
 	ErrQuota            = errors.New("the repository has reached a quota")
 	ErrHeld             = errors.New("a backup is running")

@@ -146,7 +146,7 @@ func ParseManifest(mediaType string, body []byte) (Parsed, error) {
 		p.Subject = d
 	}
 	if p.Subject != "" && !utf8.Valid(body) { // each invalid byte would become three bytes in a list of referrers
-		return Parsed{}, invalid("it has a subject, and text that isn't UTF-8")
+		return Parsed{}, invalid("a manifest with a subject must be valid UTF-8")
 	}
 	return p, p.references(m, body)
 }
@@ -172,7 +172,7 @@ func (p *Parsed) references(m manifestFields, body []byte) error {
 	switch p.MediaType {
 	case TypeOCIManifest, TypeDockerManifest:
 		if len(m.Manifests) > 0 {
-			return invalid("an image manifest has no field manifests")
+			return invalid(`an image manifest must not have the field "manifests"`)
 		}
 		if m.Config == nil {
 			return invalid("an image manifest needs a config")
@@ -192,7 +192,7 @@ func (p *Parsed) references(m manifestFields, body []byte) error {
 		all = append([]Descriptor{*m.Config}, m.Layers...)
 	case TypeOCIIndex, TypeDockerList:
 		if len(m.Layers) > 0 {
-			return invalid("an index has no field layers")
+			return invalid(`an index must not have the field "layers"`)
 		}
 		for _, d := range m.Manifests {
 			if d.MediaType == "" || isKnownType(d.MediaType) {
@@ -211,7 +211,7 @@ func (p *Parsed) references(m manifestFields, body []byte) error {
 		p.Optional = p.Needs
 	}
 	if len(all)+len(p.Needs) > maxReferences {
-		return invalid("it names more than %d layers or manifests", maxReferences)
+		return invalid("it references more than %d layers or manifests", maxReferences)
 	}
 	for _, d := range all {
 		if _, err := ParseDigest(string(d.Digest)); err != nil {

@@ -207,7 +207,7 @@ func (s *State) Restore(io.ReadCloser) error {
 	db, index, access, err := openFile(next)
 	if err == nil {
 		if applied := s.AppliedIndex(); index < applied {
-			err = fmt.Errorf("a snapshot up to entry %d for a state at %d: %w", index, applied, ErrOverwritten)
+			err = fmt.Errorf("the snapshot ends at entry %d, but %d is applied: %w", index, applied, ErrOverwritten)
 		} else {
 			err = os.Rename(next, s.cfg.Path)
 		}

@@ -77,7 +77,7 @@ var answers = []struct {
 	{fsm.ErrGrantUnknown, 404, NameUnknown, 0, "no such grant; `pier access ls` lists the grants"},
 	{fsm.ErrDocumentUnknown, 404, NameUnknown, 0, "no such provider or trust rule; the ls command lists them"},
 	{fsm.ErrDocumentExists, 409, Conflict, 0, "the name is already in use"},
-	{fsm.ErrDocumentChanged, 409, Conflict, 0, "this was changed at the same time; check it and try again"},
+	{fsm.ErrDocumentChanged, 409, Conflict, 0, "another request has just changed this; check it and try again"},
 	{fsm.ErrDocumentTooBig, 413, Unsupported, 0, "the settings are larger than 256 KiB"},
 
 	{fsm.ErrAccessChanged, 503, Unavailable, soon, "permissions changed during this request; try again"},
@@ -92,7 +92,7 @@ var answers = []struct {
 	{blobsync.ErrUploadBusy, 503, Unavailable, soon,
 		"another request is writing to this upload; wait, then get its range"},
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,
-		"the received bytes don't have this digest; the upload is kept, so you can try again with the right " +
+		"the received bytes don't match this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
 	{blobsync.ErrNodesFull, 408, Unavailable, long, "half of the nodes' disks are full; free space before you push"},

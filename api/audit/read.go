@@ -52,7 +52,7 @@ func parse(r client.AuditRequest) (q query, known position, err error) {
 		return q, nil, apierr.New(400, apierr.Invalid, "only: want %s", strings.Join(kindNames[:], ", "))
 	}
 	if q.follow && json.Unmarshal([]byte(r.After), &known) != nil {
-		return q, nil, apierr.New(400, apierr.Invalid, "after: want the field next of the previous page")
+		return q, nil, apierr.New(400, apierr.Invalid, `after: want the value of "next" from the previous page`)
 	}
 	return q, known, nil
 }

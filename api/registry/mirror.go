@@ -25,5 +25,5 @@ func (g *Registry) checkNamespace(r *http.Request) error {
 		return err
 	}
 	return apierr.New(404, apierr.NameUnknown,
-		"this registry does not mirror %s; if that is its own name, add it to hostnames", apierr.OneLine(ns))
+		"this registry does not mirror %s; if that is its own name, add it to the setting hostnames", apierr.OneLine(ns))
 }

@@ -40,7 +40,7 @@ func (s *Store) openFile(d digest.Digest) (*os.File, error) {
 // DiscardDamaged.
 func (s *Store) removeBad(d digest.Digest) error {
 	if err := s.moveOut(d, "quarantine"); err != nil {
-		return fmt.Errorf("a damaged file can't be moved away: %w", err)
+		return fmt.Errorf("can't move a damaged file to quarantine: %w", err)
 	}
 	return &DamagedError{Digest: d}
 }
@@ -89,7 +89,7 @@ func (s *Store) Recover(d digest.Digest) error {
 		v := d.Verifier()
 		size, err := io.Copy(v, f)
 		if _ = f.Close(); err == nil && v.Verified() {
-			s.cfg.Logger.Warn("a damaged file is whole again; the disk or the memory may be failing", "digest", d)
+			s.cfg.Logger.Warn("a damaged file matches its digest again; the disk or the memory may be failing", "digest", d)
 			return s.putBack(path, d, size)
 		}
 	}

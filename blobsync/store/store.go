@@ -29,8 +29,8 @@ var (
 	ErrUnknown        = errors.New("no such blob on this disk")
 	ErrUploadUnknown  = errors.New("no such upload")
 	ErrUploadBusy     = errors.New("another request is writing to this upload")
-	ErrDigestMismatch = errors.New("the content does not have the digest")
-	ErrNoSpace        = errors.New("the disk is full up to its reserve; add disk space")
+	ErrDigestMismatch = errors.New("the content does not match the digest")
+	ErrNoSpace        = errors.New("the disk is full except for its reserved space; add disk space")
 	ErrLost           = errors.New("the disk lost the bytes; send them again")
 )
 
@@ -313,7 +313,7 @@ func (s *Store) walk(ctx context.Context, dir string, fn func(d digest.Digest, s
 			return ctx.Err()
 		}
 		if err != nil {
-			s.cfg.Logger.Error("can't look at a blob's file; the disk may be failing", "digest", d, "err", err)
+			s.cfg.Logger.Error("can't stat a blob's file; the disk may be failing", "digest", d, "err", err)
 			return ctx.Err()
 		}
 		return fn(d, info.Size())
