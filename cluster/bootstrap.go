@@ -27,11 +27,11 @@ type hello struct {
 	Address       string
 	Formed        bool // it is in a cluster
 	Serves        bool // it is ready, and its cluster has a leader
-	Recovered     bool // it was recovered, and no other node has joined it since, see identity
-	Member        bool // it has been a member of its cluster before, see identity
-	JoinOnly      bool // it never forms a cluster, see identity
+	Recovered     bool // see identity.Recovered
+	Member        bool // see identity.Member
+	JoinOnly      bool // see identity.JoinOnly
 	BootstrapVote NodeID
-	Nonce         string // of its boot
+	Nonce         string // identifies its current start, see boot
 }
 
 // bootstrap makes this node a member: it forms a cluster with others, or joins one.
@@ -124,8 +124,8 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 
 // tryFormOrJoin asks the other nodes once. It returns an error if this node can't form or join a cluster yet.
 //
-// A cluster forms only if every address in Join answers, and with all nodes there. If fewer nodes were enough, they
-// could form a second cluster while the others are down, and votes for several nodes could block one another.
+// A cluster forms only if all nodes in Join answer, and it includes them all. Otherwise some could form a second
+// cluster while the others are down, or split their votes so that no cluster forms.
 func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 	found, silent := b.probeSeeds(ctx)
 	if slices.ContainsFunc(found, func(h hello) bool { return h.Formed }) {
@@ -198,8 +198,8 @@ func (b *bootstrap) probeSeeds(ctx context.Context) (found []hello, silent []str
 	return found, silent
 }
 
-// initiator returns the node that forms the cluster: the one with the lowest ID, or with the lowest of those that have
-// a bootstrap vote.
+// initiator returns the node that forms the cluster: the one with the lowest ID. If some nodes have already received a
+// bootstrap vote, only they count.
 func initiator(all []hello) NodeID {
 	candidates := slices.DeleteFunc(slices.Clone(all), func(h hello) bool {
 		return !slices.ContainsFunc(all, func(voter hello) bool { return voter.BootstrapVote == h.ID })
@@ -253,9 +253,9 @@ func (b *bootstrap) vote(candidate NodeID) error {
 	return errors.Join(err, b.checkVote(candidate))
 }
 
-// checkVote returns an error if this node has voted for another candidate. All nodes answer, so that candidate has lost
-// its disk, or can't get all votes. The vote still can't change by itself: the candidate may have moved, and have
-// formed a cluster that needs this node.
+// checkVote returns an error if this node has voted for another candidate. That candidate has probably lost its disk,
+// or can't get all votes. But only the operator may undo the vote: the candidate may have moved and formed a cluster
+// that needs this node.
 func (b *bootstrap) checkVote(candidate NodeID) error {
 	own := b.identity.get().BootstrapVote
 	if own == "" || own == candidate {

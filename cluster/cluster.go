@@ -20,7 +20,7 @@ import (
 	"pier/cluster/transport"
 )
 
-// Cluster is this node's part in the cluster. It has the exported methods of its parts. Safe for concurrent use.
+// Cluster is this node's view of the cluster. Most methods come from the embedded types. Safe for concurrent use.
 type Cluster struct {
 	*node
 	*proposer
@@ -157,9 +157,9 @@ func (c *Cluster) handler() http.Handler {
 	return mux
 }
 
-// storeBoot stores this boot before the node announces it to others. A start that fails earlier, for example because of
-// a wrong setting, isn't stored. The disk remembers only maxFormerBoots boots, and must not forget the one that other
-// nodes know. Otherwise they treat the disk as outdated.
+// storeBoot stores this boot before the node announces it. New doesn't store it: the disk remembers only maxFormerBoots
+// boots, so many failed starts would push out the one that other nodes know. They would then treat the disk as
+// outdated.
 func (n *node) storeBoot() error {
 	err := n.identity.update(func(*identity) {})
 	if boltfile.IsFull(err) { // at the next start, other nodes will find this disk outdated

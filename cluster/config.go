@@ -25,7 +25,7 @@ type State interface {
 type Metadata interface {
 	rotation.Store
 	// Boot records a start of a node. It returns ErrStaleDisk if the state knows a later start, or another start with
-	// the same epoch. It returns ErrNewCluster if this node was reset and has joined another cluster, which lacks its
+	// the same epoch. It returns ErrNewCluster if, after Forget, this node has joined another cluster that lacks its
 	// old images or users.
 	Boot(ctx context.Context, r Record) error
 	Forget(ctx context.Context, id NodeID) error
@@ -43,7 +43,7 @@ type Record struct {
 	ID                          NodeID
 	Name, API, Cluster, Version string
 	Epoch                       uint64
-	Nonce                       string // of the boot
+	Nonce                       string // with Epoch, identifies the last start, see boot
 	Away, Draining              bool
 }
 
@@ -51,22 +51,21 @@ type Record struct {
 type CopyChecker interface {
 	// OnlyOn returns at most limit of the blobs that only the node id holds, and the total number of such blobs.
 	OnlyOn(ctx context.Context, id NodeID, limit int) (digests []string, total int, err error)
-	// ShortWithoutSelf returns how many of this node's blobs would have too few copies without this node: fewer than a
-	// push needs in a cluster of the other nodes. It returns ErrDrained if the other nodes won't make enough copies.
+	// ShortWithoutSelf counts the blobs that would have fewer copies than a push needs if this node left. It returns
+	// ErrDrained if the other nodes won't make enough copies.
 	ShortWithoutSelf(ctx context.Context) (int, error)
 	// SetLeaving makes pushes and other nodes ignore this node's copies, or rely on them again.
 	SetLeaving(leaving bool)
 }
 
-// Figures are a node's blobs and disk, for status.
+// Figures are statistics of a node's blobs and disk.
 type Figures struct {
 	Blobs, BlobsMissing, Bytes, DiskFree int64
 	MissingFor                           time.Duration // how long the oldest missing blob has been missing
 	Full                                 bool          // the disk has no room for pushes
 }
 
-// Config says how a node takes part in a cluster. It has a field for each setting. Fields with a default in their
-// comment may be zero.
+// Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.
 type Config struct {
 	DataDir   string
 	Name      string
@@ -80,22 +79,22 @@ type Config struct {
 	BootstrapExpect int
 	// Secrets are the cluster's secrets, as SecretFile has them. OnSecrets is called when a rotation has changed them.
 	Secrets     transport.Secrets
-	SecretFile  string // cluster.secret in DataDir
+	SecretFile  string // default: cluster.secret in DataDir
 	OnSecrets   func(transport.Secrets) error
-	SecretGrace time.Duration // an old secret is accepted at least for this long after all nodes use the new one, 6 min
+	SecretGrace time.Duration // minimum time that a replaced secret stays valid; default 6 min
 	Network     transport.Network
 
-	RaftTimeout time.Duration // heartbeat and election, 1 s
-	MaxVoters   int           // 7
-	// VoterDelay is how long a node must be alive to become a voter, 10 s. With fewer than three voters, or an even
-	// number, a new node needn't wait. A dead voter is replaced after the same time.
+	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
+	MaxVoters   int           // default 7
+	// VoterDelay is how long a node must be alive to become a voter; default 10 s. With fewer than three voters, or an
+	// even number, a new node needn't wait. A dead voter is replaced after the same time.
 	VoterDelay  time.Duration
-	RepairDelay time.Duration // a node must be down for this long before others copy its blobs, 15 min
+	RepairDelay time.Duration // how long a node must be down before others copy its blobs; default 15 min
 
-	TrailingLogs      uint64        // log entries kept after a snapshot, 100,000
-	TrailingBytes     int64         // maximum size of these entries, 64 MiB
-	SnapshotInterval  time.Duration // 30 s
-	SnapshotThreshold uint64        // 8,192 entries
+	TrailingLogs      uint64        // log entries kept after a snapshot; default 100,000
+	TrailingBytes     int64         // maximum size of these entries; default 64 MiB
+	SnapshotInterval  time.Duration // default 30 s
+	SnapshotThreshold uint64        // default 8,192 entries
 
 	Version string
 	// PeerHandler answers other members' requests, except those below /cluster/.

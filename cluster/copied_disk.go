@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// checkCopied returns ErrCopied if two nodes run with copies of one disk: they would vote twice. boots is from a node
-// with an outdated disk that has moved. Another process with its ID may still run at the address in the configuration.
+// checkCopied returns ErrCopied if two nodes run with copies of one disk: they would vote twice. If node id has an
+// outdated disk and a new address, it asks whether the original still runs at the old address.
 func (n *node) checkCopied(ctx context.Context, id NodeID, boots bootHistory, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

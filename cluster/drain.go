@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Drain prepares a node for a stop: others get its leadership and the layers that only it has. It stays a member that
-// votes. The cluster places no new layers on it until Undrain.
+// Drain prepares a node for a stop: it gives up leadership, and others copy the blobs that only it has. It still votes.
+// Until Undrain, it gets new blobs only if too few other nodes can take them.
 func (m *membership) Drain(ctx context.Context, id NodeID) error {
 	if err := m.markDraining(ctx, id, true); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(conte
 	}
 }
 
-// Undrain lets the cluster place new layers on a drained node again.
+// Undrain lets the cluster place new blobs on a drained node again.
 func (m *membership) Undrain(ctx context.Context, id NodeID) error {
 	return m.markDraining(ctx, id, false)
 }

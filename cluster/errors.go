@@ -67,7 +67,7 @@ func (e *UnavailableError) Error() string { return ErrUnavailable.Error() + ": "
 // Is makes every UnavailableError an ErrUnavailable.
 func (e *UnavailableError) Is(target error) bool { return target == ErrUnavailable }
 
-// innermost returns the cause of an error, without the ports and paths around it that differ from try to try.
+// innermost returns the root cause of an error. The outer errors name ports and paths that differ between tries.
 func innermost(err error) error {
 	for {
 		inner := errors.Unwrap(err)

@@ -8,7 +8,7 @@ import (
 )
 
 // fileID identifies a file, so that a copy in its place is recognized. File systems reuse the inode number of a deleted
-// file, but not with the same time of birth. Linux before 4.11 has no statx, and some container runtimes forbid it.
+// file, but not with the same creation time. Linux before 4.11 has no statx, and some container runtimes forbid it.
 func fileID(path string) (string, error) {
 	var x unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_INO|unix.STATX_BTIME, &x)

@@ -6,8 +6,7 @@ import (
 	"pier/cluster/raftnet"
 )
 
-// behind reports whether a node has lacked blobs for longer, or lacks more log entries, than is usual while clients
-// push.
+// behind reports whether a node lags, in blobs or log entries, by more than is normal during pushes.
 func (n NodeStatus) behind(newest uint64) bool {
 	return n.BlobsMissing > 0 && n.MissingFor > usualCopying || n.AppliedIndex+raftnet.MaxAppend < newest
 }

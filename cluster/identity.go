@@ -26,7 +26,7 @@ const (
 // cluster.
 type NodeID = transport.NodeID
 
-// boot is one start of a node.
+// boot is one start of a node. Epoch counts the starts, and Nonce is random.
 type boot struct {
 	Epoch uint64 `json:"epoch"`
 	Nonce string `json:"nonce"`
@@ -52,9 +52,8 @@ type identity struct {
 	FormerBoots []string `json:"former_boots,omitempty"`
 	// Log is the fileID of the raft log. Another file in its place may lack votes and entries.
 	Log string `json:"log,omitempty"`
-	// File is the fileID of this identity's own file. If an old copy is put in its place or written over it, File no
-	// longer matches the file's real fileID. For that, the file is replaced regularly while the raft log grows, which
-	// gives it a new fileID.
+	// File is the fileID of this identity's own file. The file is replaced regularly while the raft log grows, and gets
+	// a new fileID each time. So File doesn't match if an old copy is restored, even in place.
 	File string `json:"file,omitempty"`
 	// StaleDisk is set when this disk may lack votes and entries, see stale_disk.go.
 	StaleDisk bool `json:"stale_disk,omitempty"`
@@ -80,8 +79,8 @@ type identity struct {
 	MembersIndex uint64 `json:"members_index,omitempty"`
 	// Removed are former members. They are refused for ever, since an ID is never used again.
 	Removed map[NodeID]bool `json:"removed,omitempty"`
-	// Left is set when the node left its cluster or was removed, or was recovered beside another cluster. It must not
-	// start again as it is.
+	// Left is set when the node left its cluster or was removed, or was recovered and found another cluster running. It
+	// can't start again until Forget or Recover.
 	Left bool `json:"left,omitempty"`
 }
 

@@ -48,8 +48,8 @@ func (t token) String() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(data)
 }
 
-// keyHash is what the state keeps of an invite. It includes the fingerprints of all secrets in use. So an invite ends
-// with any of them: a thief of an old secret could have made it.
+// keyHash is what the state keeps of an invite. It includes the fingerprints of all secrets in use. So an invite
+// becomes invalid when the secrets change: it could have been made with a stolen old secret.
 func keyHash(key []byte, secrets transport.Secrets) []byte {
 	sum := sha256.Sum256(append([]byte(strings.Join(secrets.Fingerprints(), " ")+"\x00"), key...))
 	return sum[:]

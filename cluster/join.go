@@ -71,7 +71,7 @@ func stage(dir string, s staged) error {
 	path := filepath.Join(dir, stagedFile)
 	err := replaceFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
 	if err != nil {
-		_ = os.Remove(path) // else the next start would join after all
+		_ = os.Remove(path) // or the next start would join despite the error
 		return fmt.Errorf("store the answer to the invite: %w", err)
 	}
 	return nil

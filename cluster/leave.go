@@ -10,7 +10,7 @@ import (
 
 // Leave removes this node from the cluster. It first waits until the other nodes have as many copies of each blob as a
 // push needs, since one of them may fail next. Then it calls drain, which lets the requests of clients finish while
-// this node is still a member. After success Run returns ErrLeft, and so does New from then on.
+// this node is still a member. After success, Run and any later New return ErrLeft.
 func (m *membership) Leave(ctx context.Context, drain func()) error {
 	if len(m.raft.Servers()) < 2 {
 		return fmt.Errorf("%w: it is the only one", ErrWouldLoseQuorum)
@@ -45,9 +45,9 @@ func (m *membership) Leave(ctx context.Context, drain func()) error {
 	return nil
 }
 
-// handOver waits until the other nodes have enough copies of this node's blobs. Until then pushes may count this node's
-// copies: with few other nodes, they need them. Then handOver ends that with SetLeaving and checks again.
-// If a blob still has too few copies, pushes may count this node again, and handOver starts over after a random time.
+// handOver waits until the other nodes have enough copies of this node's blobs. Meanwhile pushes still count this
+// node's copies, which a small cluster needs. Then it calls SetLeaving and checks again. If a blob has too few copies
+// now, it undoes SetLeaving and starts over after a random pause.
 func (m *membership) handOver(ctx context.Context) error {
 	for {
 		if err := m.waitCopied(ctx, m.id, m.copies.ShortWithoutSelf); err != nil {

@@ -20,7 +20,7 @@ func (m *membership) register(mux *http.ServeMux) {
 	handleLeading(mux, m.node, "transfer", m.transferHere)
 }
 
-// When a new node has taken a member's address, the member gets an address that can't be dialed and names the new node.
+// When a new node takes a member's address, the member gets the placeholder address replaced-by-NEWID:0.
 const (
 	replacedPrefix = "replaced-by-"
 	replacedSuffix = ":0"

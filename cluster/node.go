@@ -19,8 +19,8 @@ import (
 	"pier/cluster/transport"
 )
 
-// node is what all parts of a Cluster share: the identity of this node, its state and its connections. It is
-// large because it has a field for each of these, and a short method for each fact that the parts ask for.
+// node is what all parts of a Cluster share: the identity of this node, its state and its connections. It is large
+// because the parts read these through many short methods.
 type node struct {
 	cfg       Config
 	id        NodeID
@@ -94,7 +94,7 @@ func (n *node) JoinFault() error {
 	return nil
 }
 
-// Member is a node of the configuration, with what gossip says of it.
+// Member is a node in Raft's configuration, with its state according to gossip.
 type Member struct {
 	ID                 NodeID
 	Name, Address, API string
@@ -144,8 +144,8 @@ func (n *node) memberInfo() memberInfo {
 	}
 }
 
-// addressOf returns a member's cluster address. The address that a live node announces by gossip comes before that in
-// the configuration, since the node may have moved.
+// addressOf returns a member's cluster address. It prefers the address that a live node announces by gossip to the one
+// in Raft's configuration, since the node may have moved.
 func (n *node) addressOf(id NodeID) (string, error) {
 	if h, ok := n.gossip.Hint(id); ok && h.State == gossip.Alive && h.Cluster != "" {
 		return h.Cluster, nil

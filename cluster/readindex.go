@@ -92,7 +92,8 @@ func (b *roundBatcher) runAll() {
 
 // ReadIndex returns nil once the local state holds every command that any node had acknowledged before the call. It
 // returns ErrNoQuorum after five seconds without a leader that a majority confirms, or at once if there has been no
-// leader for longer than an election takes. It returns ErrBehind if only the local state is too old after that time.
+// leader for longer than an election takes. It returns ErrBehind if the leader answers, but the local state doesn't
+// catch up.
 func (r *reader) ReadIndex(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -147,8 +148,8 @@ func (r *reader) votingTerm() uint64 {
 	return term
 }
 
-// confirmRound runs a round of confirms. Reads and confirms have separate rounds: with shared ones, two nodes that each
-// believe that the other one leads would wait for each other.
+// confirmRound confirms that this node still leads. It doesn't share rounds with readRound: two nodes that each take
+// the other for the leader would then wait for each other.
 func (r *reader) confirmRound() (uint64, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout/2)
 	defer cancel()
@@ -176,8 +177,8 @@ func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed Node
 	return r.raft.LastVisible(index), nil
 }
 
-// confirmTerm returns nil when a majority of the voters is still in a term. It counts this node and the voter confirmed
-// without asking them, and asks all others at once.
+// confirmTerm returns nil if a majority of the voters is still in the given term. It asks all voters at once, except
+// this node and confirmed, which count as yes.
 func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed NodeID) error {
 	voters := votersOf(r.raft.Servers())
 	others := slices.DeleteFunc(slices.Clone(voters), func(id NodeID) bool { return id == r.id || id == confirmed })
@@ -220,7 +221,7 @@ func (r *reader) serveIndex(ctx context.Context, from NodeID, term uint64) (uint
 	return r.confirms.wait(ctx)
 }
 
-// serveTerm returns nil while this node is in a term.
+// serveTerm returns nil if this node votes and is in the given term.
 func (r *reader) serveTerm(_ context.Context, _ NodeID, term uint64) (struct{}, error) {
 	if r.votingTerm() != term {
 		return struct{}{}, errors.New("this node is in another term")

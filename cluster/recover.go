@@ -25,7 +25,8 @@ type DetachedState interface {
 	ForgetRotation() error
 }
 
-// LastEntry returns the term and the index of the last entry that a stopped node has after Replay. It changes nothing.
+// LastEntry returns the term and index of the last entry that a stopped node would have after Replay. It changes
+// nothing.
 func LastEntry(dir string, state DetachedState) (term, index uint64, err error) {
 	index = state.AppliedIndex()
 	term, err = state.Term()

@@ -41,7 +41,7 @@ func (m *membership) Remove(ctx context.Context, id NodeID, force bool) error {
 }
 
 // removeHere removes a node. It runs on the leader. Two removals may each be safe alone, but not together. So each
-// names the configuration that was checked for it, and Raft refuses the second one.
+// passes the index of the configuration that it checked, and Raft refuses the second one.
 func (m *membership) removeHere(ctx context.Context, r removeRequest) error {
 	_, configuration := m.raft.Committed()
 	for _, former := range m.formerMembers() { // they would still count as holders of blobs

@@ -35,8 +35,8 @@ func (c *Cluster) refuseRemoved(next http.Handler) http.Handler {
 
 // trackRemovals stores the members of the last committed configuration and their addresses. A node that was stored as a
 // member and is gone now was removed, and is refused from now on. A configuration that isn't committed doesn't count,
-// since it may still be undone. Neither does one that is older than the stored members: a restored copy of the state
-// has such configurations until it has caught up, and they lack the nodes that joined later.
+// since it may still be undone. Neither does one that is older than the stored members, as in a restored state: it
+// lacks the nodes that joined later.
 func (n *node) trackRemovals() error {
 	servers, index := n.raft.Committed()
 	before := n.identity.get()
@@ -79,7 +79,7 @@ func (n *node) trackRemovals() error {
 	return nil
 }
 
-// setRemoved is called when a member says that this node was removed. A member says so only of committed removals.
+// setRemoved is called when a member says that this node was removed. Members report only committed removals.
 func (n *node) setRemoved(by NodeID) {
 	n.identity.mu.Lock()
 	first := !n.identity.removed

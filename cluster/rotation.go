@@ -110,7 +110,7 @@ func (a rotationAdapter) UseSecrets(list transport.Secrets) error {
 	return err
 }
 
-// Reconnect lets requests in progress finish. Raft repeats what Renew interrupts.
+// Reconnect lets requests in progress finish. Raft's connections are closed at once, and Raft retries.
 func (a rotationAdapter) Reconnect() {
 	a.peers.bulk.rotate()
 	a.peers.control.rotate()

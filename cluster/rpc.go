@@ -208,7 +208,7 @@ func newHTTPTransport(dial func(ctx context.Context, network, address string) (n
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Transport{
 		Protocols: protocols, DialContext: dial, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 4,
-		ExpectContinueTimeout: time.Minute, // longer than a relayed request waits for another one to its upload
+		ExpectContinueTimeout: time.Minute, // a relayed request may wait for another request to the same upload
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout: 3 * time.Second, PingTimeout: 3 * time.Second,
 			MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,
@@ -273,7 +273,7 @@ func (c *Cluster) servePeers(ctx context.Context, handler http.Handler) error {
 		ErrorLog: slog.NewLogLogger(c.cfg.Logger.With("part", "peer").Handler(), slog.LevelDebug),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 1000, MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,
-			// A node that relays an upload takes a buffer of this size. With 1 MiB, the default, it would take 512 KiB.
+			// A node that relays an upload allocates a buffer of this size, up to 512 KiB. The default is 1 MiB.
 			MaxReadFrameSize: 128 << 10,
 		},
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {

@@ -16,8 +16,8 @@ import (
 // continues: a node that has already run since its recovery, or else the node with the lowest ID.
 func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
 	own, others := b.identity.get(), slices.Clone(b.cfg.Join)
-	// Look for the former cluster only from the old address. A recovered node at a new address may be a trial beside
-	// the running cluster.
+	// Look for the former cluster only from the old address. A recovered node at a new address may be a test of a
+	// backup while the real cluster runs.
 	if slices.Contains(own.Peers, b.advertise) {
 		others = append(others, own.Peers...)
 	}

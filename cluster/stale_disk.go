@@ -13,17 +13,17 @@ import (
 	"pier/cluster/raftnet"
 )
 
-// A disk may lack votes and entries that its node has acknowledged. A node finds that out when its Raft log is missing,
-// is a copy or lacks entries that the state has, or when another node knows of a boot that this disk doesn't. Such a
-// node still follows the leader at once. It votes again, without an operator, when every other voter has answered with
-// its Position:
+// A stale (outdated) disk may lack votes and entries that its node has acknowledged. A disk is stale if its Raft log is
+// missing, is a copy, or lacks entries that the state has. It is also stale if it has forgotten a boot (a start of the
+// node) that another node knows. Such a node still follows the leader at once. It votes again, without an operator,
+// when every other voter has answered with its Position:
 //
 //   - It votes only in terms after the highest term in the answers. The candidate that got a lost vote was in the term
 //     of that vote, so the highest term in the answers is at least that term.
 //   - It votes only for a candidate with a log as new as the newest one in the answers, or newer. If the disk has lost
 //     a committed entry, another voter still has that entry.
-//   - The limit for logs ends when this node has applied the record of this boot. In the log, the record comes after
-//     all lost entries, so the node has them again, and Raft's own comparison with its log is enough.
+//   - The second rule ends when this node has applied the record of this boot. In the log, the record comes after all
+//     lost entries, so the node has them again, and Raft's own comparison with its log is enough.
 
 // bootTimeout is how long a node waits for others that may know that its disk is outdated.
 const bootTimeout = time.Second
@@ -66,8 +66,7 @@ func (v *voteKeeper) run(ctx context.Context) error {
 	}
 }
 
-// advance takes the next step towards voting without limits. It reports whether no step is left. Its only error is
-// ErrCopied.
+// advance takes the next step towards normal voting. It reports whether no step is left. Its only error is ErrCopied.
 func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 	own := v.identity.get()
 	from := v.raft.Transport.VotesFrom()
@@ -101,8 +100,7 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // confirmBoot asks the voters whether they know of a boot that this disk lacks, and returns the position from which
-// this node may vote. It needs answers from enough voters for a majority with this node, or from all if the disk is
-// stale.
+// this node may vote. A majority must answer, counting this node. If the disk is stale, all voters must.
 func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Position, error) {
 	from := raftnet.Position{Term: own.VotesAfter}
 	voters := votersOf(v.raft.Servers())
@@ -249,9 +247,8 @@ func (v *voteKeeper) skipUsedEpochs() {
 	}
 }
 
-// Epoch returns the epoch of this boot, which is part of the IDs of commands, once the state has recorded the boot.
-// Before that, the epoch of an outdated disk may already have been used, and a new command would get the answer of an
-// old one.
+// Epoch waits until the state has recorded this boot, and returns its epoch, which is part of command IDs. Before that,
+// an outdated disk could reuse an epoch, and a new command would get the answer of an old one.
 func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -312,8 +309,8 @@ const (
 // that some members know the boot. But every member that knows it can recognize an old copy of this disk.
 func (v *voteKeeper) announce(ctx context.Context) error {
 	told := make(map[NodeID]bool)
-	var written time.Time // when the identity was last written; last is the end of the log then
-	var last uint64
+	var written time.Time // when the identity was last written
+	var last uint64       // the last index of the log at that time
 	return every(ctx, contactPause, func() {
 		if v.identity.isRemoved() {
 			return

@@ -32,7 +32,7 @@ type NodeStatus struct {
 	Figures
 	Version string
 	Started time.Time
-	fit     bool // the member answers, and its report has Member set
+	fit     bool // the member answers, is ready, and may vote
 }
 
 // usualCopying is how long a node may lack a blob and still count as healthy: while clients push, some blobs are always
@@ -49,7 +49,7 @@ type report struct {
 	Secrets      []string // fingerprints, in use
 	SecretFault  string   // what keeps it from following the rotation of the secret
 
-	WaitsForSpace bool // its state does
+	WaitsForSpace bool // it can't apply entries, since its disk is full
 }
 
 // caughtUp reports whether a member has nearly all committed entries.

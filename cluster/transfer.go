@@ -18,8 +18,8 @@ func (m *membership) ResignLeadership(ctx context.Context) error {
 	return m.transferHere(ctx, "")
 }
 
-// yieldWithoutSpace transfers leadership to a node whose state doesn't wait for disk space. Every change in the cluster
-// waits for the leader's state.
+// yieldWithoutSpace transfers leadership to a node with free disk space. A leader that can't apply entries blocks every
+// change in the cluster.
 func (m *membership) yieldWithoutSpace(ctx context.Context) {
 	for _, id := range votersOf(m.raft.Servers()) {
 		asking, cancel := context.WithTimeout(ctx, time.Second)

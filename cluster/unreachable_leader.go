@@ -52,7 +52,7 @@ func (w *leaderWatch) run(ctx context.Context) error {
 // hasMajority reports whether a majority of the voters, with this node, supports this node against the leader.
 func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
 	voters := votersOf(w.raft.Servers())
-	if len(voters) < 3 || !slices.Contains(voters, w.id) { // of two voters, each needs the other to lead
+	if len(voters) < 3 || !slices.Contains(voters, w.id) { // with two voters, no election works without the leader
 		return false
 	}
 	ctx, cancel := w.raft.WhileLeads(ctx, leader)
@@ -72,8 +72,8 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
 	return ctx.Err() == nil
 }
 
-// supports reports whether this node reaches the candidate, and not the leader. Without the first condition, two nodes
-// that accept no connections would replace each other for ever.
+// supports reports whether this node reaches the candidate but not the leader. If the candidate weren't checked, two
+// nodes that accept no connections would replace each other for ever.
 func (w *leaderWatch) supports(ctx context.Context, candidate, leader NodeID) bool {
 	for range leaderProbes {
 		if w.reaches(ctx, leader) || pause(ctx, w.cfg.RaftTimeout) != nil {

@@ -28,8 +28,8 @@ type action struct {
 
 // decide returns the next action for what the leader sees. To replace a dead voter, it promotes another node, even if
 // there are maxVoters already. It demotes a dead voter only while there are more than maxVoters. The demoted node stays
-// a member, since it may only be restarting. A dead member is retired when a node with an empty disk has taken its
-// address.
+// a member, since it may only be restarting. A dead member is removed ("retire") when a node with an empty disk has
+// taken its address.
 func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.Duration) (action, bool) {
 	voters, dead := 0, 0
 	for _, m := range members {

@@ -57,7 +57,7 @@ func (m *Manager) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
 }
 
 // replaceAccount makes all nodes order new certificates with a new account. The next order deactivates the old account.
-// Otherwise a thief of its key could order certificates without a challenge, since ACME servers accept earlier ones.
+// Otherwise a stolen key could order certificates without a challenge: ACME servers reuse authorizations.
 func (m *Manager) replaceAccount(ctx context.Context) error {
 	for {
 		m.cfg.Store.WaitLatest(ctx)
@@ -160,7 +160,7 @@ func (m *Manager) deactivateOld(ctx context.Context) error {
 	if err := m.saveAccount(ctx, a, generation); !errors.Is(err, ErrChanged) {
 		return err
 	}
-	return nil // another node has done the same, or the next order goes on
+	return nil // another node has done the same, or the next order tries again
 }
 
 // deactivate ends the use of an account. It succeeds if the server doesn't know the account or has deactivated it.

@@ -56,7 +56,7 @@ var hostname = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0
 // Manager serves the certificates of the configured names, and orders them when they are due.
 type Manager struct {
 	cfg         Config
-	suffix      string // ends the names of all documents, so that nodes with different ACME servers share none
+	suffix      string // of all document names; each ACME server has its own
 	placeholder *tls.Certificate
 	http        *http.Client
 	started     time.Time
@@ -67,7 +67,7 @@ type Manager struct {
 
 // hostState is what this node knows about a host name.
 type hostState struct {
-	body        []byte // the document, with its generation
+	body        []byte // the stored JSON of record
 	generation  uint64
 	record      record
 	recordErr   error
@@ -145,7 +145,7 @@ func (m *Manager) load(host string) hostState {
 	return *s
 }
 
-// loadOrder reads the record of host for an order. The record of an earlier account is one that has to be renewed.
+// loadOrder is like load, but marks the certificate for renewal if an earlier account ordered it.
 func (m *Manager) loadOrder(host string) (hostState, error) {
 	s := m.load(host)
 	a, _, err := m.loadAccount()

@@ -70,7 +70,7 @@ func (m *Manager) claim(ctx context.Context, host string) (*attempt, error) {
 	case now.Before(r.Lease) && r.Node != self && !m.cfg.Gone(r.Node):
 		return nil, nil
 	case now.Before(retryAt) && r.Failed.After(m.started) && r.Failed.Before(now.Add(time.Hour)):
-		// After a restart, don't wait: the settings may be new. A node with a wrong clock may have failed in the future.
+		// Ignore a failure from before this start (the settings may be new) or from the future (a wrong clock).
 		return nil, nil
 	}
 	r.Node, r.Lease, r.Token = self, now.Add(leaseTime), ""
@@ -103,7 +103,7 @@ func (m *Manager) put(ctx context.Context, host string, r record, generation uin
 }
 
 // saveResult writes the record and retries until that succeeds, another node has taken over, or ctx ends. It tries once
-// even after ctx has ended, so a node that stops gives back its order.
+// even after ctx has ended, so that a stopping node releases its claim.
 func (a *attempt) saveResult(ctx context.Context) error {
 	for {
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)

@@ -15,9 +15,9 @@ var (
 	ErrNotIssued = errors.New("no certificate was issued")
 )
 
-// Renew replaces certificates before they are due: those of names, or if names is empty, those of all nodes and the
-// account at the ACME server. It waits until this node has its new certificates and returns their expiry times, or an
-// error if an order fails. After an error, and after ctx has ended, the nodes go on trying.
+// Renew replaces the certificates of names before they are due. Without names, it replaces the ACME account and all
+// nodes' certificates. It waits until this node has its new certificates and returns their expiry times, or an error if
+// an order fails. After an error, and after ctx has ended, the nodes go on trying.
 func (m *Manager) Renew(ctx context.Context, names []string) (map[string]time.Time, error) {
 	for _, name := range names {
 		if !m.Covers(name) {
@@ -85,8 +85,7 @@ func (s hostState) due(now time.Time) bool {
 	return s.certificate == nil || s.record.Renew || expiresSoon(s.certificate.Leaf, now)
 }
 
-// expiresSoon reports whether the last third of a certificate's lifetime has begun, or its last 30 days if that is
-// later.
+// expiresSoon reports whether a certificate has less than a third of its lifetime and less than 30 days left.
 func expiresSoon(leaf *x509.Certificate, now time.Time) bool {
 	ahead := min(leaf.NotAfter.Sub(leaf.NotBefore)/3, 30*24*time.Hour)
 	return now.After(leaf.NotAfter.Add(-ahead))

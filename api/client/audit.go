@@ -30,7 +30,7 @@ type AuditPage struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 }
 
-// AuditRequest selects the newest lines, or if After is set, the oldest ones after it. Empty fields exclude no lines.
+// AuditRequest selects the newest lines, or the lines that follow the cursor After. Empty fields don't filter.
 type AuditRequest struct {
 	After      string    `json:"after,omitempty"`
 	Since      time.Time `json:"since,omitzero"`

@@ -12,8 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// HoldRequest keeps the cluster from removing images for a number of hours, but only for ten minutes after the last
-// request of the backup. 0 hours end that.
+// HoldRequest pauses garbage collection for at most Hours; 0 resumes it. The pause also ends if the backup doesn't
+// repeat the request within ten minutes.
 type HoldRequest struct {
 	Backup string `json:"backup"` // any ID: each backup has its own hold
 	Hours  uint32 `json:"hours"`

@@ -30,7 +30,7 @@ type LoginRequest struct {
 // StartLogin returns how to begin a login at an OpenID provider.
 var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, Read: true}
 
-// FinishLogin exchanges the code for a login.
+// FinishLogin exchanges the authorization code for a refresh token.
 func (c *Client) FinishLogin(ctx context.Context, l LoginCode) (Login, error) {
 	answer, err := c.token(ctx, url.Values{
 		"grant_type": {"authorization_code"}, "provider": {l.Provider}, "code": {l.Code}, "redirect_uri": {l.Redirect},

@@ -23,7 +23,7 @@ type Status struct {
 	Nodes     []NodeStatus `json:"nodes"`
 }
 
-// TakesPushes reports whether pushes work: a majority of the voters runs, and most nodes run and have space.
+// TakesPushes reports whether pushes work: there is a quorum, and most nodes are up and have disk space.
 func (s Status) TakesPushes() bool {
 	down := 0
 	for _, n := range s.Nodes {
@@ -127,7 +127,7 @@ type TransferRequest struct {
 
 func (r TransferRequest) target() string { return r.Node }
 
-// RenewRequest lists the names to renew certificates for. An empty list means those of all nodes.
+// RenewRequest lists the host names to renew certificates for. Empty means all names of all nodes.
 type RenewRequest struct {
 	Names []string `json:"names,omitempty"`
 }

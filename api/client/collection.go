@@ -2,9 +2,9 @@ package client
 
 import "time"
 
-// Collection counts what was removed because nothing referred to it and its lease had ended.
+// Collection describes garbage collection, which removes unreferenced content after a grace period, its lease.
 type Collection struct {
-	// Since is when the current hour of the cluster began. Removed and Freed (in bytes) count from then on.
+	// Since is when the last hourly collection began. Removed and Freed (in bytes) count from then on.
 	Since        time.Time     `json:"since,omitzero"`
 	Removed      int           `json:"removed"`
 	Freed        int64         `json:"freed"`
@@ -46,8 +46,8 @@ type Collected struct {
 	Waiting []string `json:"waiting,omitempty"`
 }
 
-// Reason is one reason why a repository keeps a blob or a manifest. The first manifest in Path refers to it, and each
-// further one refers to the one before. Tags are the tags of the last one, or of the kept manifest if Path is empty.
+// Reason is one reason why a repository keeps a blob or a manifest. Path is a chain of manifests: the first refers to
+// it, the second to the first, and so on. Tags point at the last one, or at the manifest itself if Path is empty.
 type Reason struct {
 	Repository string    `json:"repository"`
 	Path       []string  `json:"path,omitempty"`

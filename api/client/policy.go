@@ -11,8 +11,8 @@ type Policy struct {
 	// Immutable has patterns of tags that can't be moved.
 	Immutable []string `json:"immutable,omitempty"`
 	Quota     int64    `json:"quota,omitempty"` // bytes
-	// KeepLast keeps the tags of that many newest images, KeepUsed the tags that were used within a time such as 30d,
-	// and KeepTags the tags that match a pattern. If any of the three is set, all other tags are deleted.
+	// KeepLast keeps the tags of the N newest images. KeepUsed keeps tags that were used within a time such as 30d.
+	// KeepTags keeps tags that match a pattern. If any of the three is set, all other tags are deleted.
 	KeepLast int      `json:"keep_last,omitempty"`
 	KeepUsed string   `json:"keep_used,omitempty"`
 	KeepTags []string `json:"keep_tags,omitempty"`

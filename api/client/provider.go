@@ -20,10 +20,10 @@ type LDAP struct {
 	URLs     []string `json:"urls"`
 	Insecure bool     `json:"insecure,omitempty"`
 	CA       string   `json:"ca,omitempty"` // PEM to trust in place of the system's CAs
-	// BindDN and BindPassword search for users; without them the search is anonymous. No answer has the password.
+	// BindDN and BindPassword are the account for searches; empty means anonymous. Answers omit the password.
 	BindDN       string `json:"bind_dn,omitempty"`
 	BindPassword string `json:"bind_password,omitempty"`
-	// Base is the DN below which users are. Filter finds one user, and contains {user}; (uid={user}) if empty.
+	// Base is the base DN of the users. Filter finds one user and must contain {user}; the default is (uid={user}).
 	Base   string `json:"base"`
 	Filter string `json:"filter,omitempty"`
 	// NameAttribute has the name of the user in Pier; uid if empty.
@@ -33,15 +33,14 @@ type LDAP struct {
 
 // LDAPGroups says how to find the groups of a user, and their names in Pier. Groups that are not mapped are ignored.
 type LDAPGroups struct {
-	// Attribute of the user's entry has the DNs of the groups; memberOf if empty. If Filter is set, a search finds the
-	// groups instead.
+	// Attribute lists the groups' DNs in the user's entry; memberOf if empty. It is ignored if Filter is set.
 	Attribute string `json:"attribute,omitempty"`
 	// Base is the base DN of the groups; others are ignored. Filter contains {dn} or {user}, as in (member={dn}).
 	Base   string `json:"base,omitempty"`
 	Filter string `json:"filter,omitempty"`
-	// Map has the names in Pier by the groups' DNs.
+	// Map maps a group's DN to its name in Pier.
 	Map map[string]string `json:"map,omitempty"`
-	// All gives every group below Base that isn't in Map a name: Prefix and the first value of its DN, in lower case.
+	// All also uses the groups below Base that aren't in Map. With Prefix "x-", cn=Dev,ou=groups becomes x-dev.
 	All    bool   `json:"all,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
 }
@@ -52,7 +51,7 @@ type OIDC struct {
 	Insecure     bool   `json:"insecure_http,omitempty"`
 	CA           string `json:"ca,omitempty"` // PEM to trust in place of the system's CAs
 	ClientID     string `json:"client_id"`
-	ClientSecret string `json:"client_secret,omitempty"` // no answer has it
+	ClientSecret string `json:"client_secret,omitempty"` // answers omit it
 	// IDTokens accepts ID tokens that other programs obtained, not only those of a login through Pier. If the issuer
 	// also makes tokens for CI jobs with an audience of their choice, such a job could then log in as a user.
 	IDTokens bool `json:"id_tokens,omitempty"`
@@ -62,14 +61,13 @@ type OIDC struct {
 	// empty.
 	NameClaim   string `json:"name_claim,omitempty"`
 	GroupsClaim string `json:"groups_claim,omitempty"`
-	// Map gives the provider's groups their names in Pier. If All is set, each group that isn't in Map has Prefix and
-	// its own name.
+	// Map gives the provider's groups their names in Pier. With All, any other group is named Prefix + its name.
 	Map    map[string]string `json:"map,omitempty"`
 	All    bool              `json:"all,omitempty"`
 	Prefix string            `json:"prefix,omitempty"`
 }
 
-// Kind returns ldap or oidc, or nothing unless exactly one is set.
+// Kind returns ldap or oidc, or "" if both or neither are set.
 func (p Provider) Kind() string {
 	switch {
 	case p.LDAP != nil && p.OIDC == nil:
@@ -102,7 +100,7 @@ type ProviderRequest struct {
 
 func (r ProviderRequest) target() string { return r.Provider.Name + " " + r.Provider.Kind() }
 
-// ProviderTest tries a login. Without a password it only looks the user up.
+// ProviderTest tries a login. With LookupOnly it checks no password.
 type ProviderTest struct {
 	Name       string `json:"name"`
 	User       string `json:"user"`

@@ -38,8 +38,8 @@ func (c *Client) PushBlob(ctx context.Context, repo string, d digest.Digest, wri
 	return err
 }
 
-// PushManifest pushes a manifest by its digest, unless the repository can send it. A HEAD isn't enough to know that,
-// since the manifest may be damaged there.
+// PushManifest pushes a manifest by its digest, unless it can already be pulled. A HEAD request wouldn't notice that
+// the stored manifest is damaged.
 func (c *Client) PushManifest(ctx context.Context, repo, mediaType string, d digest.Digest, body []byte) error {
 	if _, err := c.PullManifest(ctx, repo, d); err == nil {
 		return nil

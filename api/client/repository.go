@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Repository describes a repository. Reclaimable counts the bytes that nothing refers to. They are removed when their
-// leases end.
+// Repository describes a repository. Reclaimable is the unreferenced bytes, which garbage collection will remove.
 type Repository struct {
 	Name        string    `json:"name"`
 	Tags        uint64    `json:"tags"`
@@ -23,7 +22,7 @@ type ListRequest struct {
 	Pattern    string `json:"pattern,omitempty"`
 	Repository string `json:"repository,omitempty"`
 	After      string `json:"after,omitempty"`
-	// Reclaimable asks for that field of repositories, and Platforms for that field of tags. Such answers take longer.
+	// These ask for Repository.Reclaimable and Tag.Platforms, which take longer to compute.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
 	Platforms   bool `json:"platforms,string,omitempty"`
 }
@@ -67,7 +66,7 @@ type Move struct {
 	Time   time.Time `json:"time"`
 	By     string    `json:"by,omitempty"`
 	Bytes  int64     `json:"bytes,omitempty"`
-	// Gone says that the image was removed for good. Until is when this may happen, if only a lease keeps the image.
+	// Gone says that the image was removed for good. For an unreferenced image, Until is when that may happen.
 	Gone  bool      `json:"gone,omitempty"`
 	Until time.Time `json:"until,omitzero"`
 }
@@ -173,8 +172,8 @@ var (
 		Path: "/repository/rename", Right: MayDelete, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
-	// RestoreRepository restores a deleted repository: if there are several of the name, the last deleted. If To is
-	// set, it becomes the new name, which needs the same rights as RenameRepository.
+	// RestoreRepository restores the most recently deleted repository with the name. If To is set, it becomes the new
+	// name, which needs the same rights as RenameRepository.
 	RestoreRepository = Call[RepositoryRequest, None]{
 		Path: "/repository/restore", Right: MayPush, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,

@@ -2,11 +2,11 @@ package client
 
 import "time"
 
-// Scrub says how far a node is with reading all its files again, and how many damaged ones it has found and replaced.
+// Scrub is a node's progress in verifying its blobs, and how many damaged ones it has found.
 type Scrub struct {
 	Node    string    `json:"node"`
 	Done    float64   `json:"done"`             // finished part of this pass, from 0 to 1
-	Checked time.Time `json:"checked,omitzero"` // when the last complete pass that StartScrub started ended
+	Checked time.Time `json:"checked,omitzero"` // end of the last pass started by StartScrub
 	Files   int64     `json:"files"`
 	Damaged int64     `json:"damaged"`
 	Missing int64     `json:"missing"` // blobs that this node still has to copy from another node

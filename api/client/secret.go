@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// DefaultGrace is how long the old secret is accepted after all nodes use the new one. No login lasts longer, so a
-// rotation ends none early.
+// DefaultGrace is how long the old secret is accepted after all nodes use the new one. It is the longest lifetime of a
+// login.
 const DefaultGrace = 30 * 24 * time.Hour
 
 // RotateSecretRequest replaces the cluster's secret. Grace is how long the old secret is accepted after all nodes use
@@ -70,6 +70,6 @@ var (
 	RotateSecret = Call[RotateSecretRequest, SecretStatus]{
 		Path: "/cluster/secret/rotate", Target: RotateSecretRequest.target,
 	}
-	// DropSecret ends the old secrets as soon as possible.
+	// DropSecret makes the nodes refuse the old secrets as soon as possible.
 	DropSecret = Call[None, SecretStatus]{Path: "/cluster/secret/drop"}
 )

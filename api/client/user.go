@@ -98,7 +98,7 @@ type RobotSecret struct {
 var (
 	// AddUser adds a user.
 	AddUser = Call[UserRequest, UserAdded]{Path: "/access/user/add", Target: UserRequest.target}
-	// ChangePrincipal changes a user or a robot and ends its tokens.
+	// ChangePrincipal changes a user or a robot and revokes its tokens.
 	ChangePrincipal = Call[PrincipalChange, None]{Path: "/access/change", Target: PrincipalChange.target}
 	// RemovePrincipal removes a user or a robot with its grants.
 	RemovePrincipal = Call[RemovalRequest, None]{Path: "/access/remove", Target: RemovalRequest.target}

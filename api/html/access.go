@@ -14,7 +14,7 @@ type Subject struct {
 	// Provider checks the password of a user; it is empty if the cluster does.
 	Provider string
 	Disabled bool
-	Expires  time.Time // of a robot, or of its last secret
+	Expires  time.Time // of a robot
 	Secret   bool      // the robot has a secret
 	Groups   []string  // of a user
 	Members  []string  // of a group

@@ -91,7 +91,7 @@ func ago(say func(string, ...any) string, d time.Duration) string {
 	return say("just now")
 }
 
-// lasts says how long something takes, in days if it takes several.
+// lasts formats a duration in hours, or in days from 48 hours on.
 func lasts(say func(string, ...any) string, d time.Duration) string {
 	if d >= 48*time.Hour {
 		return say("%d days", int(d/(24*time.Hour)))
@@ -113,10 +113,10 @@ func clip(name string) string {
 	return name
 }
 
-// part is a piece of a name. Its class says how to show it: as found, as the folder, or as the last element.
+// part is a piece of a name. Class is its CSS class: found (matches the search), last (last path element) or soft.
 type part struct{ Class, Text string }
 
-// parts splits a repository's name, at the text that a search was for or at its last element.
+// parts splits a repository's name around the search text, or else before its last path element.
 func parts(name, query string) []part {
 	query = strings.ToLower(query)
 	if i := strings.Index(strings.ToLower(name), query); i >= 0 && query != "" {

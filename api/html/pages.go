@@ -79,7 +79,7 @@ type First struct {
 }
 
 // Move is a change of a tag. Tag is another tag that the image has now, or empty. Without a digest the tag was deleted.
-// CanReturn offers to point the tag at the image again.
+// CanReturn shows the button "Roll back".
 type Move struct {
 	Tag, Digest string
 	Time        time.Time
@@ -115,16 +115,16 @@ type Tags struct {
 	Policy  Policy
 }
 
-// Layer is a step of an image's history. A step without a digest added no files. Known says that the image in Previous
-// has the layer too.
+// Layer is a step of an image's history. A step without a digest added no files. Known says that the previous image has
+// the layer too.
 type Layer struct {
 	Command, Digest string
 	Bytes           int64
 	Known           bool
 }
 
-// Previous is the image that a tag of this image pointed at before, with the bytes of the layers that both images have,
-// and of those that are new.
+// Previous is the image that one of this image's tags pointed at before. Same is the size of the shared layers, and New
+// that of this image's other layers.
 type Previous struct {
 	Reference string
 	Same, New int64
@@ -169,13 +169,13 @@ type Node struct {
 // Finding is what a check found, and what to do about it.
 type Finding struct{ Node, Level, Message, Remedy string }
 
-// Cluster is the page about the nodes. CanFail is how many can fail before pushes stop.
+// Cluster is the page about the nodes. Majority says that pushes work. CanFail is how many can fail before they stop.
 type Cluster struct {
 	Majority bool
 	CanFail  int
 	Nodes    []Node
-	// MayCheck says that the visitor may have the nodes checked. Checked says that this was done for this page. Passed
-	// counts the checks that found no fault.
+	// MayCheck says that the visitor may run the checks of `pier doctor`, and Checked that they ran. Passed counts the
+	// checks that found no fault.
 	MayCheck, Checked bool
 	Findings          []Finding
 	Passed            int
@@ -217,10 +217,10 @@ func (c Cluster) Up() (n int) {
 // Width returns the width of the drawing of the nodes.
 func (c Cluster) Width() int { return 60 * len(c.Nodes) }
 
-// taken are the paths of the APIs. If a repository has such a name, its pages are below /-/r/.
+// taken lists the paths that the APIs use. If a repository has such a name, its pages are below /-/r/.
 var taken = []string{"v2", "api/v1", "token", "metrics", "healthz", "readyz"}
 
-// IsTaken reports whether another endpoint answers the path of a repository.
+// IsTaken reports whether a repository's name collides with the path of an API.
 func IsTaken(repository string) bool {
 	return slices.ContainsFunc(taken, func(name string) bool {
 		return repository == name || strings.HasPrefix(repository, name+"/")

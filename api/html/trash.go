@@ -2,7 +2,7 @@ package html
 
 import "time"
 
-// TrashItem is a deleted tag or image or, without both, a whole repository.
+// TrashItem is a deleted tag, image or repository.
 type TrashItem struct {
 	Deleted
 	Bytes int64

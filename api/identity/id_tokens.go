@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxToken   = 16 << 10 // bytes; most ID tokens have one or two thousand
+	maxToken   = 16 << 10 // bytes; most ID tokens have 1 to 2 KB
 	maxURL     = 512
 	maxCA      = 64 << 10
 	clockSlack = time.Minute // tolerated for tokens that aren't valid yet

@@ -102,7 +102,7 @@ func (p *issuerCache) ready(ctx context.Context) ([]jose.SignatureAlgorithm, err
 		}
 	case age >= askAgain:
 		brief, cancel := context.WithTimeout(ctx, askBrief)
-		_ = p.ask(brief) // the cached keys still count, so an error doesn't matter
+		_ = p.ask(brief) // the cached keys are still valid, so ignore an error
 		cancel()
 	}
 	p.mu.Lock()
@@ -110,7 +110,7 @@ func (p *issuerCache) ready(ctx context.Context) ([]jose.SignatureAlgorithm, err
 	return p.doc.Algorithms, nil
 }
 
-// ask refreshes the cache. Concurrent callers share one request. Soon after a request, callers get its result.
+// ask refreshes the cache. Concurrent callers share one request. Within askPause, the last result is reused.
 func (p *issuerCache) ask(ctx context.Context) error {
 	if fault, soon := p.lately(); soon {
 		return fault
@@ -311,7 +311,7 @@ func (s *Issuers) Redeem(ctx context.Context, i Issuer, clientID, secret string,
 // Issuer identifies an issuer of ID tokens and says how to reach it.
 type Issuer struct {
 	URL string // exactly as in the tokens' iss claim
-	// CA is the PEM certificate of the issuer's CA. If it is empty, the system's CAs count.
+	// CA is the PEM certificate of the issuer's CA. Empty means the system's CAs.
 	CA string
 	// Insecure allows HTTP, which lets anyone between the issuer and the node forge tokens.
 	Insecure bool
@@ -374,5 +374,5 @@ func (s *Issuers) of(i Issuer) *issuerCache {
 	return p
 }
 
-// Reach returns an error if the issuer can't be reached. Soon after a request it returns that request's result.
+// Reach returns an error if the issuer can't be reached. Within askPause, it reuses the last result.
 func (s *Issuers) Reach(ctx context.Context, i Issuer) error { return s.of(i).ask(ctx) }

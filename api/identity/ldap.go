@@ -34,7 +34,7 @@ const (
 	maxLDAPGroups   = 1000
 )
 
-// entryIDs are the attributes with an entry's ID: of RFC 4530, and of Active Directory.
+// entryIDs are the attributes that hold an entry's ID in RFC 4530 and in Active Directory.
 var entryIDs = []string{"entryUUID", "objectGUID"}
 
 // rejectedError is a login that the directory rejected. The reason is for administrators and not for the client.
@@ -144,8 +144,8 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 		}
 	}
 	// Back off only if no server answered. A server that fails for one user, for example because of too many groups,
-	// must not lock out all others. The next login begins one server later: this one had no time for the last ones if
-	// the first ones hang.
+	// must not lock out all others. The next login starts at the next server, since servers that hang may use up all
+	// the time.
 	if !answered {
 		d.mu.Lock()
 		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(d.backoff)
@@ -226,8 +226,7 @@ func (d *ldapProvider) askServer(ctx context.Context, address string, q loginReq
 	}, nil
 }
 
-// entryID returns a short form of the entry's ID, which the directory never uses again. It is empty if the directory
-// shows none.
+// entryID returns a short hash of the entry's ID, or "" if it has none. Directories never reuse an ID.
 func entryID(entry *ldap.Entry) string {
 	for _, name := range entryIDs {
 		if id := entry.GetRawAttributeValue(name); len(id) > 0 {

@@ -8,9 +8,8 @@ import (
 	"pier/api/auth"
 )
 
-// Check returns the user with this name and password: at one provider, or at the first that knows the name if
-// provider is empty. If a provider doesn't answer, later ones aren't asked, because a failure must not decide which
-// user a name means.
+// Check returns the user with this name and password. If provider is empty, it uses the first one that knows the name.
+// If a provider doesn't answer, later ones aren't asked, because a failure must not decide which user a name means.
 func (p *Providers) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
 	return p.first(ctx, provider, loginRequest{user: name, password: password})
 }
@@ -20,7 +19,7 @@ func (p *Providers) Find(ctx context.Context, name string) (auth.Caller, error) 
 	return p.first(ctx, "", loginRequest{user: name, lookUp: true})
 }
 
-// Revalidate returns the user with today's groups if the provider still knows it.
+// Revalidate returns the user with its current groups if the provider still knows it.
 func (p *Providers) Revalidate(ctx context.Context, c auth.Caller) (auth.Caller, error) {
 	if c.Provider == "" {
 		return auth.Caller{}, auth.ErrWrongLogin

@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 )
 
-// Provider holds the settings of an identity provider and their generation.
+// Provider holds the settings of an identity provider. Generation changes with the settings.
 type Provider struct {
 	client.Provider
 	Generation uint64

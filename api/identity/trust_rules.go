@@ -19,7 +19,7 @@ const (
 	maxAudience = 512
 )
 
-// Rule is a trust rule with the generation of its settings.
+// Rule is a parsed trust rule. Generation changes with its settings.
 type Rule struct {
 	client.TrustRule
 	Generation uint64

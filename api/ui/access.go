@@ -178,7 +178,7 @@ func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question)
 	return q, err
 }
 
-// subjects returns all that can have grants, sorted by name: users, robots, groups and anonymous.
+// subjects returns the users, robots, groups and anonymous, sorted by name.
 func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {

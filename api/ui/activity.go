@@ -95,7 +95,7 @@ func eventsOf(lines []client.AuditLine) (out []html.Event, rest []client.AuditLi
 // maxEventTags is how many tags an event shows. A call may have thousands.
 const maxEventTags = 20
 
-// mergeTags returns the first tags of both lists, without repetitions.
+// mergeTags joins two lists without duplicates, up to maxEventTags.
 func mergeTags(before, after []string) []string {
 	var out []string
 	for _, tag := range slices.Concat(before, after) {

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxFound   = 20     // tags that a search shows
-	maxListing = 10_000 // repositories that can be reached without a search
+	maxListing = 10_000 // repositories that paging can reach
 )
 
 // homePage lists and searches the repositories.

@@ -206,7 +206,7 @@ func (im images) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m
 			body, err := io.ReadAll(io.LimitReader(from, maxShownConfig))
 			_ = from.Close()
 			if err == nil {
-				_ = json.Unmarshal(body, &c) // content that is no image may have no JSON here
+				_ = json.Unmarshal(body, &c) // an artifact's configuration may not be JSON
 			}
 		}
 	}
@@ -283,7 +283,7 @@ func instruction(step string) string {
 // made from the image's digest. If more is true, there may be further ones.
 func (im images) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachment, more bool) {
 	tag := strings.Replace(d.String(), ":", "-", 1)
-	// State.Referrers reads all of the index with this tag, so it is called only if the index is small.
+	// State.Referrers also reads the whole index under this fallback tag, so skip it if that is large.
 	if list, err := im.state.ResolveTag(repo, fsm.Tag(tag)); err == nil {
 		info, err := im.state.StatManifest(repo, list)
 		more = err != nil || info.Size > MaxListed

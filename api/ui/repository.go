@@ -85,7 +85,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	return out, nil
 }
 
-// hasNewerName reports whether another tag of the image moved later, so that an earlier page shows it.
+// hasNewerName reports whether the image has a newer tag, under which it is already listed.
 func (p repositoryPages) hasNewerName(repo fsm.Repo, t fsm.TagInfo) bool {
 	names, err := p.state.TagsOf(repo, t.Digest, maxAliases)
 	return err == nil && len(names) > 1 && slices.ContainsFunc(names, func(name fsm.Tag) bool {
@@ -124,7 +124,7 @@ func (p repositoryPages) filterTags(
 	return found, nil
 }
 
-// policy returns the rules that all policies give a repository together.
+// policy returns the combined rules of the policies that match a repository.
 func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	all, rules, err := p.state.PoliciesOf(repo)
 	out := html.Policy{

@@ -20,13 +20,12 @@ const (
 	maxSkipped  = 1000 // tags that newestTags reads at most
 )
 
-// signatureTag matches the tags under which clients such as cosign store what belongs to an image.
+// signatureTag matches the tags under which clients such as cosign store signatures and other attachments.
 var signatureTag = regexp.MustCompile(`^sha256-[0-9a-f]{64}(\.[a-z]+)?$`)
 
 func isSignature(t fsm.TagInfo) bool { return signatureTag.MatchString(string(t.Tag)) }
 
-// tag describes the image of a tag. The image's most exact tag becomes the name, even if that isn't t, and the others
-// become aliases.
+// tag describes the image of a tag. Its name is the first tag of namesOf, which may not be t. The others are aliases.
 func (im images) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag {
 	out := html.Tag{
 		Repository: string(repo), Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
@@ -66,8 +65,8 @@ func (im images) namesOf(repo fsm.Repo, d digest.Digest) []string {
 	return names
 }
 
-// newestTags returns at least n tags if there are as many, and where the next page begins. It leaves out signatures,
-// which are shown with their images. After reading maxSkipped tags it returns what it has found.
+// newestTags returns the n newest tags or a few more, and the cursor of the next page. It leaves out signatures, which
+// are shown with their images. After reading maxSkipped tags it returns what it has found.
 func (im images) newestTags(repo fsm.Repo, after string, n int) (tags []fsm.TagInfo, next string, err error) {
 	step := max(n, 5)
 	for read := 0; len(tags) < n && read < maxSkipped; read += step {

@@ -47,7 +47,7 @@ type Config struct {
 	Status func(ctx context.Context) (client.Status, error)
 }
 
-// UI serves the web pages. Its methods have what all pages share; each group of pages is a type that embeds it.
+// UI serves the web pages. Each group of pages is a type that embeds it for the shared methods.
 type UI struct {
 	// Scans limits the searches that read all repositories or tags, so that half of the processors stay free.
 	Scans limits.Pool
@@ -134,7 +134,7 @@ func (p *UI) page(needs permission, show func(*http.Request, *access.Session) (h
 	})
 }
 
-// render waits for a turn and renders a page. The turn is over before the client gets anything, since it may be slow.
+// render renders a page in one of MaxPages slots. It doesn't send the page, so a slow client holds no slot.
 func (p *UI) render(
 	w http.ResponseWriter, r *http.Request, s *access.Session,
 	show func(*http.Request, *access.Session) (html.Body, error),

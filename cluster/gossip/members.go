@@ -26,7 +26,7 @@ const (
 // NodeID is the ID of a node.
 type NodeID = transport.NodeID
 
-// Config is this node's part in gossip.
+// Config has this node's settings for gossip.
 type Config struct {
 	ID        NodeID
 	Meta      Meta
@@ -93,7 +93,7 @@ func New(cfg Config) (*Members, error) {
 }
 
 // SetKeys replaces the keys. The first encrypts, all decrypt. Keys are removed from the end of the ring: memberlist
-// v0.7.0 moves those behind a removed key while another goroutine decrypts with them.
+// v0.7.0 shifts the keys after a removed one, even while another goroutine reads them.
 func (m *Members) SetKeys(keys [][]byte) error {
 	for _, k := range keys {
 		if err := m.keys.AddKey(k); err != nil {

@@ -5,7 +5,7 @@
 // fsync the contents of the disk are unknown. A full disk doesn't end the process, nor does a slow one if no other node
 // could take over.
 //
-// "Until" says when a workaround in log.go can go. Those without an issue number have no known upstream report:
+// "Until" says when a workaround in log.go can be removed. Those without an issue number have no known upstream report:
 //
 //   - watch: a leader keeps leading while its log hangs. Until issue 503 is fixed.
 //   - IsMonotonic: a follower that keeps a conflicting entry gets snapshots for ever. Until issue 697 is fixed.

@@ -32,8 +32,7 @@ type Config struct {
 	Snapshot func() (index, term uint64)
 	// Leads reports whether this node leads. It may be nil.
 	Leads func() bool
-	// WaitLonger is called when a write has taken HangLimit, and again each time that this has passed. If it returns
-	// false or is nil, the write is fatal.
+	// WaitLonger is called after each HangLimit that a write takes. If it returns false or is nil, the write is fatal.
 	WaitLonger func(error) bool
 	// Stored is called with the index and size of each entry: by Open for those in the log, and after each write. It
 	// may be nil.
@@ -49,7 +48,7 @@ type Store struct {
 	cfg  Config
 	once sync.Once
 	cut  atomic.Bool // entries were deleted from the end, and none were written since
-	// overdue belongs to the last write that took HangLimit. It is true once that write has ended.
+	// overdue points at the "ended" flag of the last write that took longer than HangLimit.
 	overdue atomic.Pointer[atomic.Bool]
 }
 
@@ -310,7 +309,7 @@ func (s *Store) GetLog(index uint64, l *raft.Log) error {
 	err := s.read(index, l)
 	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) && s.cfg.Fatal != nil {
 		if applied, _ := s.cfg.Snapshot(); index <= applied && s.cfg.Leads != nil && s.cfg.Leads() {
-			return raft.ErrLogNotFound // Raft then sends the state, which has the change
+			return raft.ErrLogNotFound // Raft then sends a snapshot, which includes the entry
 		}
 		s.die(err)
 		select {} // Raft would panic at an error before the process reports the damage

@@ -58,8 +58,9 @@ func (r *Raft) HoldChanges(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// Transfer hands leadership to a voter, or to the one with the newest log when to is nil. Before each try, check has to
-// say that this voter runs and has nearly all entries: the leader refuses all changes until a try ends or times out.
+// Transfer hands leadership to a voter, or to the one with the newest log when to is nil. Before each try, check must
+// confirm that the voter is up and has nearly all entries: the leader refuses all changes until a try ends or times
+// out.
 func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error) error {
 	defer r.written.beginTransfer()()
 	var err error

@@ -1,12 +1,13 @@
 // Package raftnet runs hashicorp/raft v1.8.0 over the cluster port, and works around its defects and limits. "Until"
-// says when a workaround can go. Those without an issue number have no known upstream report:
+// says when a workaround can be removed. Those without an issue number have no known upstream report:
 //
 //   - pipeline.go: an append may wait for ever after a refused one. Until issue 612 is fixed.
 //   - pipeline.go: an idle leader wakes 500 times a second for each follower. Issue 28 explains that this is
 //     intended. Until Raft waits for commits itself.
 //   - futures.go: a future may hang when the leader changes. Until issue 498 is fixed.
 //   - futures.go: futures that are queued at a shutdown are never answered. Until issue 498 is fixed.
-//   - futures.go, transport.go: Raft stops when its queue to the state is full. Until it goes on without the state.
+//   - futures.go, transport.go: Raft blocks when its queue of entries to apply is full. Until it no longer waits for
+//     the state.
 //   - changes.go: after a transfer has timed out, the next one may hang, and the node then refuses all changes as
 //     leader. Until issue 696 is fixed.
 //   - transport.go: a heartbeat may be handled after a shutdown. Until issue 717 is fixed.

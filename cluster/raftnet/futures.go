@@ -42,7 +42,7 @@ func (t *Tasks) Enter() bool {
 // Leave ends what a successful Enter began.
 func (t *Tasks) Leave() { t.running.Done() }
 
-// Close lets no task start any more. The channel closes when the last one has ended.
+// Close keeps new tasks from starting. The channel closes when the last one has ended.
 func (t *Tasks) Close() <-chan struct{} {
 	t.mu.Lock()
 	t.closed = true
@@ -56,7 +56,7 @@ func (t *Tasks) Close() <-chan struct{} {
 }
 
 // Append calls Apply and waits for its future. It refuses while the state waits for disk space: Raft can't transfer the
-// leadership when its queue to the state is full.
+// leadership when its queue of entries to apply is full.
 func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (raft.ApplyFuture, error) {
 	if r.cfg.State.WaitsForSpace() {
 		return nil, errors.New("the state waits for disk space")
@@ -65,8 +65,7 @@ func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (r
 	return future, r.Await(ctx, future)
 }
 
-// Await waits for a future or for ctx. A future may hang when the leader changes (hashicorp/raft issue 498), until Raft
-// ends.
+// Await waits for a future or for ctx. After a leader change, a future may hang until Raft ends (issue 498).
 func (r *Raft) Await(ctx context.Context, f raft.Future) error {
 	done, ok := r.follow(f)
 	if !ok {

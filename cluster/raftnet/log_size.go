@@ -43,8 +43,8 @@ func (t *logSizeTracker) bytes() int64 {
 	return t.total
 }
 
-// entriesFor returns how many entries before last have about the given number of bytes, and forgets older marks. all is
-// true when there are fewer bytes than that.
+// entriesFor returns how many of the newest entries add up to about bytes, and forgets older marks. all is true if the
+// whole log is smaller.
 func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, all bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -75,9 +75,8 @@ func (p *boundedPipeline) redundant(a *raft.AppendEntriesRequest, now time.Time)
 	return len(a.Entries) == 0 && summaryOf(a) == p.sent && now.Sub(p.sentAt) < p.interval
 }
 
-// waitForNews waits until the log has another entry, and returns false then. It returns true if there was none when the
-// interval ended, and the repeated append is due. The interval is bounded because Raft doesn't notice meanwhile that
-// this node no longer leads.
+// waitForNews waits for a new log entry. It returns true if the interval ends first, so that the repeated append is
+// due. The wait is limited because Raft can't notice during it that this node no longer leads.
 func (p *boundedPipeline) waitForNews(a *raft.AppendEntriesRequest) bool {
 	if a.LeaderCommitIndex < a.PrevLogEntry {
 		return false // an entry isn't committed yet: Raft must call again, since no signal reports a commit

@@ -407,7 +407,7 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	if r.settledTerm.Load() == term {
 		return nil
 	}
-	if r.cfg.State.WaitsForSpace() { // barriers would fill Raft's queue to the state
+	if r.cfg.State.WaitsForSpace() { // barriers would fill Raft's queue of entries to apply
 		return errors.New("the state waits for disk space")
 	}
 	if err := r.Await(ctx, r.Barrier(patience)); err != nil {
@@ -420,8 +420,8 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	return nil
 }
 
-// LastVisible returns the newest entry at or before index that the state gets. Raft keeps its no-ops and barriers to
-// itself, so waiting until the state holds one of those would take for ever.
+// LastVisible returns the newest command or configuration at or before index. Raft doesn't pass no-ops and barriers to
+// the state, so a wait for their index might never end.
 //
 // If an entry is no longer in the log, a snapshot has replaced it meanwhile. The state holds all entries that a
 // snapshot covers, so the state's current index is enough. Raft's own AppliedIndex can't be used: it moves before

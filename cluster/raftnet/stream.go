@@ -42,8 +42,8 @@ func (s *stream) Accept() (net.Conn, error) {
 	return memberConn{&progressConn{Conn: conn}, s.raft, from}, nil
 }
 
-// Dial refuses an address without an ID. Raft takes such an address from its configuration when addresses returns an
-// error. Another node may answer there, and its answers would count as the member's.
+// Dial refuses an address without an ID. Raft uses such an address from its configuration when ServerAddr fails.
+// Another node may answer there, and its answers would count as the member's.
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -16,7 +16,7 @@ var errNotVoting = errors.New("this node takes no part in this election: its dis
 // Position is a place in Raft's history: a term, and the last entry of a log.
 type Position struct{ Term, LastTerm, LastIndex uint64 }
 
-// Covers reports whether a log that ends with this entry is at least as new as the position's.
+// Covers reports whether a log that ends with the given entry is at least as new as the log of p.
 func (p Position) Covers(lastTerm, lastIndex uint64) bool {
 	return lastTerm > p.LastTerm || lastTerm == p.LastTerm && lastIndex >= p.LastIndex
 }
@@ -39,7 +39,7 @@ type Transport struct {
 	pause       time.Duration   // between tries to reach a silent peer
 	idleTimeout time.Duration   // after which a snapshot that is being received is given up
 
-	canceled  chan struct{} // closed when no call is tried again
+	canceled  chan struct{} // closed by cancelRetries
 	closed    chan struct{}
 	cancel    sync.Once
 	closeOnce sync.Once
@@ -134,7 +134,7 @@ func (t *Transport) waitRetry() bool {
 	}
 }
 
-// InstallSnapshot returns an error only when the peer answers again, or this node no longer leads. Otherwise Raft would
+// InstallSnapshot delays its error until the peer answers again, or this node no longer leads. Otherwise Raft would
 // copy the whole state for each try, and wait up to ten seconds between tries. After a failure the copy is closed at
 // once, since the next try needs a newer one.
 func (t *Transport) InstallSnapshot(
@@ -170,8 +170,8 @@ func (t *Transport) run(ctx context.Context) error {
 				// Later entries in this log may come from an earlier leader, and must not count as committed
 				// (hashicorp/raft v1.8.0, appendEntries).
 				r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
-				// Raft stops answering and voting when its queue to the state is full. The leader sends its commit
-				// index again soon.
+				// Raft stops answering and voting when its queue of entries to apply is full. The leader sends its
+				// commit index again soon.
 				if t.state.WaitsForSpace() {
 					r.LeaderCommitIndex = min(r.LeaderCommitIndex, t.state.AppliedIndex())
 				}

@@ -306,8 +306,8 @@ func (r *Rotator) use(list transport.Secrets) error {
 	return nil
 }
 
-// lostSecret reports whether this node lacks the cluster's secret and no other one has it, since this node is alone or
-// was recovered. Then it goes on with its own secrets.
+// lostSecret reports whether the secrets of a single or recovered node don't match the state. No other node can supply
+// them, so it keeps its own.
 func (r *Rotator) lostSecret(now State) bool {
 	return r.cluster.Standalone() && !now.isCurrent(r.Secrets())
 }

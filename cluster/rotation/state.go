@@ -79,8 +79,8 @@ func (r State) isCurrent(own transport.Secrets) bool {
 	return ok
 }
 
-// startWith returns the rotation of a node that goes on with its own secrets. All except the first end when
-// no login uses them any more.
+// startWith returns the rotation of a node that goes on with its own secrets. All except the first expire after 30
+// days, the longest lifetime of a login.
 func startWith(own transport.Secrets) State {
 	r := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: (30 * 24 * time.Hour).Milliseconds()}
 	for _, f := range own.Fingerprints() {

@@ -68,7 +68,7 @@ type trust struct {
 	cert        tls.Certificate
 	roots       *x509.CertPool
 	authorities map[string]*x509.Certificate // by the fingerprints of their secrets
-	signs       string                       // fingerprint of the secret of cert
+	signs       string                       // fingerprint of the secret that signed cert
 }
 
 func newTrust(id NodeID, secrets Secrets) (*trust, error) {

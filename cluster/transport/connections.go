@@ -12,7 +12,7 @@ type tracked struct {
 	port  *Port
 	id    NodeID
 	proto string
-	// under are the fingerprints of the secrets of both sides' certificates.
+	// under has the fingerprints of the secrets that signed this node's and the peer's certificate.
 	under [2]string
 }
 

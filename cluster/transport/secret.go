@@ -59,7 +59,7 @@ func LoadSecrets(path string) (Secrets, error) {
 // its mode and, if possible, its owner.
 func SaveSecrets(path string, secrets Secrets) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
-		path = real // a symbolic link stays one
+		path = real // replace the target, not the link
 	}
 	var b bytes.Buffer
 	for _, s := range secrets {
@@ -94,7 +94,7 @@ func copyMode(f *os.File, path string) error {
 		return err
 	}
 	if was, ok := info.Sys().(*syscall.Stat_t); ok {
-		_ = f.Chown(int(was.Uid), int(was.Gid)) // only root may give files away
+		_ = f.Chown(int(was.Uid), int(was.Gid)) // only root may change the owner
 	}
 	return f.Chmod(info.Mode().Perm())
 }

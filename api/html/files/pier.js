@@ -1,4 +1,4 @@
-// Every page works without this module. It adds copying, keys, and pages that follow the registry.
+// Every page works without this module. It adds copy buttons, keyboard shortcuts and live updates.
 const find = (selector, within = document) => within.querySelector(selector)
 
 // Pages that came by HTTP from another machine have no navigator.clipboard.
