@@ -132,7 +132,7 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 		return b.requestJoin(ctx, found)
 	}
 	if len(silent) > 0 {
-		return fmt.Errorf("no answer from %s; a new cluster forms when all nodes in join run", strings.Join(silent, ", "))
+		return fmt.Errorf("no answer from %s; a new cluster needs all nodes in the setting join", strings.Join(silent, ", "))
 	}
 	all := append(slices.Clone(found), b.hello())
 	if i := slices.IndexFunc(all, func(h hello) bool { return h.JoinOnly }); i >= 0 {
@@ -140,8 +140,8 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 			"or stop it and get its images back with `pier cluster recover`", all[i].Address)
 	}
 	if len(all) != b.cfg.BootstrapExpect {
-		return fmt.Errorf("bootstrap-expect is %d, but this node and those in join make %d; to form a new cluster, "+
-			"list all its nodes in join, set bootstrap-expect to their number, and restart them",
+		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in join); "+
+			"to form a new cluster, list all its nodes in join, set bootstrap-expect to their number, and restart them",
 			b.cfg.BootstrapExpect, len(all))
 	}
 	if first := initiator(all); first != b.id {

@@ -18,7 +18,7 @@ func (n *node) checkCopied(ctx context.Context, id NodeID, boots bootHistory, ti
 	}
 	var there hello
 	if err := n.peers.callAddress(ctx, address, "hello", struct{}{}, &there); err != nil {
-		return fmt.Errorf("ask %s for its boot: %w", address, err)
+		return fmt.Errorf("check whether %s runs a copy of this node: %w", address, err)
 	}
 	if there.Nonce == boots.Nonce {
 		return nil // both addresses lead to the same process

@@ -21,8 +21,8 @@ var (
 	ErrStaleDisk   = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
 	ErrCopied      = errors.New("another node runs with a copy of this node's data directory; to use both, " +
 		"run `pier cluster rejoin` on one of them")
-	ErrOtherCluster = errors.New("another cluster runs there, and this recovered or restored node would be a second one " +
-		"with other images; to give up the images that only this node has and add it to that cluster, " +
+	ErrOtherCluster = errors.New("another cluster runs there, and this recovered or restored node would form a second " +
+		"one with different images; to join that cluster and lose the images that only this node has, " +
 		"run `pier cluster rejoin` with its data directory; " +
 		"to replace that cluster, stop its nodes, run `pier cluster recover` here and start this node, " +
 		"and run `pier cluster rejoin` on the others before you start them")
@@ -34,7 +34,8 @@ var (
 		"to get them back, stop all nodes of the new registry, and run `pier cluster recover` with this node's data directory; " +
 		"to give them up, empty that directory")
 	ErrLeft = errors.New(
-		"this node has left its cluster, was removed, or would be a second cluster; to use it again, " + StartAnew)
+		"this node has left its cluster, was removed, or found another cluster after a recovery or restore; " +
+			"to use it again, " + StartAnew)
 	ErrWouldLoseQuorum = errors.New("without this node the cluster would have no quorum")
 	ErrLastCopy        = errors.New("some of the node's blobs are on no other node; " +
 		"keep the node running until they are copied, or use --force and lose them")

@@ -49,7 +49,7 @@ func (r *reconciler) run(ctx context.Context) error {
 func (r *reconciler) step(ctx context.Context) {
 	if former := r.members.formerMembers(); len(former) > 0 {
 		err := r.records.Forget(ctx, former[0])
-		r.cfg.Logger.Info("forgot a former member", "peer", former[0], "err", err)
+		r.cfg.Logger.Info("deleted the record of a removed node", "peer", former[0], "err", err)
 		return
 	}
 	members, configuration := r.observeMembers(ctx)

@@ -96,7 +96,7 @@ func atLeader[In any](ctx context.Context, n *node, name string, in In, fn func(
 	}
 	leader, ok := n.raft.Leader()
 	if !ok || leader == n.id {
-		return fmt.Errorf("%w, and knows no other", errNotLeader)
+		return fmt.Errorf("%w, and knows no leader", errNotLeader)
 	}
 	return n.peers.call(ctx, leader, name, in, nil)
 }

@@ -225,7 +225,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 			v.skipUsedEpochs()
 		}
 		if ctx.Err() == nil {
-			v.cfg.Logger.Debug("this node's boot isn't recorded yet", "err", err)
+			v.cfg.Logger.Debug("this node's start isn't recorded yet", "err", err)
 		}
 		if err := pause(ctx, formPause); err != nil {
 			return err

@@ -27,7 +27,7 @@ func (m *membership) yieldWithoutSpace(ctx context.Context) {
 		cancel()
 		if err == nil && r.caughtUp(m.raft.CommitIndex()) && !r.WaitsForSpace {
 			err = m.transferHere(ctx, id)
-			m.cfg.Logger.Warn("the state waits for disk space, so another node has to lead", "peer", id, "err", err)
+			m.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", id, "err", err)
 			return
 		}
 	}

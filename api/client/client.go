@@ -132,7 +132,7 @@ func (c *Client) noAnswer(err error) error {
 		err = outer.Err
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("%s is for the user that runs the node, and for root: %w", c.at, err)
+		return fmt.Errorf("only root and the user that runs the node may use %s: %w", c.at, err)
 	}
 	var untrusted x509.UnknownAuthorityError
 	if errors.As(err, &untrusted) {

@@ -117,7 +117,7 @@ func (p *issuerCache) ask(ctx context.Context) error {
 	}
 	defer p.waiting.Add(-1)
 	if p.waiting.Add(1) > askWaiting {
-		return &UnreachableError{Issuer: p.issuer.URL, Err: fmt.Errorf("%d tokens wait for its answer", askWaiting)}
+		return &UnreachableError{Issuer: p.issuer.URL, Err: fmt.Errorf("%d logins already wait for it", askWaiting)}
 	}
 	done := p.asking.DoChan("", func() (any, error) {
 		if fault, soon := p.lately(); soon { // another caller has just asked
@@ -303,7 +303,7 @@ func (s *Issuers) Redeem(ctx context.Context, i Issuer, clientID, secret string,
 	}
 	text, _ := token.Extra("id_token").(string)
 	if text == "" {
-		return "", rejected("its issuer sent none; check the provider's scopes")
+		return "", rejected("the issuer's answer has no ID token; check the provider's scopes")
 	}
 	return text, nil
 }

@@ -41,7 +41,7 @@ func checkLDAP(l client.LDAP) []error {
 		}
 	}
 	if l.Groups.All && l.Groups.Base == "" {
-		faults = append(faults, errors.New("to use all groups, set the base that they are below"))
+		faults = append(faults, errors.New("to use all groups, set their base DN"))
 	}
 	for dn := range l.Groups.Map {
 		faults = append(faults, checkDN("a group that is mapped", dn, true))

@@ -57,7 +57,7 @@ func Check(p client.Provider) error {
 func checkMapping(mapped map[string]string, prefix string) []error {
 	var faults []error
 	if len(mapped) > maxMapped {
-		faults = append(faults, fmt.Errorf("%d groups are mapped; %d are the limit", len(mapped), maxMapped))
+		faults = append(faults, fmt.Errorf("%d groups are mapped; the limit is %d", len(mapped), maxMapped))
 	}
 	for _, to := range mapped {
 		faults = append(faults, auth.CheckName(to))

@@ -51,7 +51,7 @@ func ParseRule(r client.TrustRule, generation uint64) (Rule, error) {
 			"such as the registry's name", maxAudience))
 	}
 	if len(r.Claims) > maxClaims {
-		faults = append(faults, fmt.Errorf("%d claims; %d are the limit", len(r.Claims), maxClaims))
+		faults = append(faults, fmt.Errorf("the rule has %d claims; the limit is %d", len(r.Claims), maxClaims))
 		r.Claims = nil
 	}
 	for _, text := range r.Claims {
@@ -132,7 +132,7 @@ func (r Rule) Admits(c Claims) error {
 		return &RejectedError{Reason: fmt.Sprintf(format, args...), Private: true}
 	}
 	if c.Issuer != r.Issuer {
-		return no("it is of another issuer")
+		return no("it comes from another issuer")
 	}
 	if !c.isFor(r.Audience) {
 		return no("its audience is not %s", r.Audience)

@@ -59,7 +59,7 @@ func (t *Tasks) Close() <-chan struct{} {
 // leadership when its queue of entries to apply is full.
 func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (raft.ApplyFuture, error) {
 	if r.cfg.State.WaitsForSpace() {
-		return nil, errors.New("the state waits for disk space")
+		return nil, errors.New("the leader's disk is full")
 	}
 	future := r.Apply(cmd, timeout)
 	return future, r.Await(ctx, future)

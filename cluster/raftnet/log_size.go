@@ -87,7 +87,7 @@ func (r *Raft) watchLogSize(ctx context.Context) error {
 		if total := r.size.bytes(); total-snapshotAt > r.cfg.TrailingBytes/4 {
 			snapshotAt = total
 			if err := r.Await(ctx, r.Snapshot()); err != nil {
-				r.cfg.Logger.Debug("the raft log isn't cut yet", "err", err)
+				r.cfg.Logger.Debug("can't shorten the raft log yet", "err", err)
 			}
 		}
 	}

@@ -135,7 +135,7 @@ func (r *Raft) waitLonger(err error) bool {
 		}
 	}
 	if voters < 3 {
-		r.cfg.Logger.Warn("pushes wait for the disk", "err", err)
+		r.cfg.Logger.Warn("the disk hangs; pushes wait until it answers", "err", err)
 	}
 	return voters < 3
 }
@@ -299,7 +299,7 @@ func (r *Raft) Wait() {
 	select {
 	case <-tasks:
 	case <-time.After(patience):
-		r.cfg.Logger.Warn("a call of raft hangs; stopping without it")
+		r.cfg.Logger.Warn("a call to raft hangs; stopping anyway")
 	}
 }
 
@@ -408,7 +408,7 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 		return nil
 	}
 	if r.cfg.State.WaitsForSpace() { // barriers would fill Raft's queue of entries to apply
-		return errors.New("the state waits for disk space")
+		return errors.New("the leader's disk is full")
 	}
 	if err := r.Await(ctx, r.Barrier(patience)); err != nil {
 		return err

@@ -119,7 +119,7 @@ func (r *Rotator) Begin(ctx context.Context, request Request) error {
 			return now, ErrRotating
 		}
 		if len(now.Secrets) >= maxSecrets {
-			return now, fmt.Errorf("%w: too many old ones are accepted; run `pier cluster secret drop`", ErrNotReady)
+			return now, fmt.Errorf("%w: too many old secrets are still valid; run `pier cluster secret drop`", ErrNotReady)
 		}
 		secret := transport.NewSecret()
 		now.Secrets = append([]WantedSecret{{Fingerprint: transport.Fingerprint(secret)}}, now.Secrets...)
@@ -321,7 +321,7 @@ func (r *Rotator) CheckJoin(self bool, fingerprints []string) error {
 	}
 	for _, s := range now.Secrets {
 		if err == nil && !slices.Contains(fingerprints, s.Fingerprint) {
-			const text = "%w; the new node lacks a secret: give it a new invite then, or a member's secret file"
+			const text = "%w; the new node lacks a secret: give it a new invite or a member's secret file"
 			err = fmt.Errorf(text, ErrRotating)
 		}
 	}

@@ -182,7 +182,7 @@ func pinned(fingerprint string) *tls.Config {
 			key, ok := ca.PublicKey.(ed25519.PublicKey)
 			sum := sha256.Sum256(key)
 			if !ok || base64.RawURLEncoding.EncodeToString(sum[:]) != fingerprint {
-				return errors.New("another cluster than the invite's, or its secret was replaced")
+				return errors.New("the invite is for another cluster, or the cluster's secret was replaced since")
 			}
 			return leaf.CheckSignatureFrom(ca)
 		},
