@@ -257,12 +257,10 @@ func (d DeleteManifest) apply(c *change) (Answer, error) {
 	if !c.record(bucketManifests, r.key(string(h)), &rec) {
 		return nil, ErrManifestUnknown
 	}
-	parents := slices.DeleteFunc(manifestsNaming(c.tx, r, h), func(p hash) bool {
-		// An index prevents the deletion of a referrer only if it also lists the referrer's subject.
-		var parent manifestRecord
-		return rec.Subject != "" && c.record(bucketManifests, r.key(string(p)), &parent) &&
-			!slices.Contains(parent.Needs, rec.Subject)
-	})
+	parents := manifestsNaming(c.tx, r, h)
+	if rec.Subject != "" {
+		parents = indexesOfBoth(c.tx, r, h, rec.Subject)
+	}
 	if len(parents) > 0 {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
@@ -298,6 +296,21 @@ func manifestsNaming(tx *bolt.Tx, r repoID, h hash) []hash {
 		manifests[i] = k[createdBytes:]
 	}
 	return manifests
+}
+
+// maxIndexes bounds the indexes of a referrer that a deletion examines, since other changes wait meanwhile.
+const maxIndexes = 10_000
+
+// indexesOfBoth lists at most 10 indexes that list a referrer and its subject. Only these prevent the deletion of the
+// referrer. Indexes beyond maxIndexes count as such.
+func indexesOfBoth(tx *bolt.Tx, r repoID, referrer, subject hash) (indexes []hash) {
+	needs := tx.Bucket(bucketNeeds)
+	for i, k := range keysBelow[string](tx, bucketNeeds, r.key(string(referrer)), maxIndexes+1) {
+		if len(indexes) < 10 && (i == maxIndexes || needs.Get(r.key(string(subject), k)) != nil) {
+			indexes = append(indexes, hash(k[createdBytes:]))
+		}
+	}
+	return indexes
 }
 
 // createdBytes is the length of the time in a needKey. That is enough until the year 10,000.
