@@ -79,10 +79,8 @@ func (w *checker) names() error {
 		if err := decode(v, &rec); err != nil {
 			return err
 		}
-		w.repos[r] = &repoRecord{
-			Name: rec.Name, Pushed: rec.Pushed, Pulled: rec.Pulled, Deleted: rec.Deleted, DeletedBy: rec.DeletedBy,
-			Going: rec.Going, Restored: rec.Restored,
-		}
+		rec.Manifests, rec.Tags, rec.Links, rec.Trash, rec.Bytes = 0, 0, 0, 0, 0
+		w.repos[r] = &rec
 		named, deleted := findRepo(w.tx, rec.Name) == r, w.has(bucketDeleted, deletedKey(&rec, r))
 		if named == deleted || deleted != (rec.Deleted != 0) || r != r.live() {
 			return fmt.Errorf("the repository %s must be either in use (%t) or in the list of deleted ones (%t)",
@@ -117,7 +115,10 @@ func (w *checker) manifests() error {
 			return fmt.Errorf("the manifest has %d bytes, but its record says %d", len(body), rec.Size)
 		}
 		for _, need := range rec.Needs {
-			needs[string(needKey(r, need, rec.Created, hash(k)))] = true
+			key := needKey(r, need, rec.Created, hash(k))
+			if needs[string(key)] = true; !w.has(bucketNeeds, key) {
+				return fmt.Errorf("the index of references lacks the one to %s", need.digest())
+			}
 		}
 		parsed, err := ParseManifest(rec.MediaType, body)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -199,5 +200,24 @@ func TestOlderSnapshotIsFatal(t *testing.T) {
 	}
 	if err := install(s, data); !errors.Is(err, ErrOverwritten) || !errors.Is(*fatal, ErrOverwritten) {
 		t.Errorf("an older snapshot: %v, fatal: %v", err, *fatal)
+	}
+}
+
+// Check finds a damaged key in the index of references. The layer could be collected while its image exists.
+func TestCheckFindsALostReference(t *testing.T) {
+	s, _ := stopping(t, filepath.Join(t.TempDir(), "s"))
+	push(t, s, "a", []int{0}, "", "1")
+	err := s.db.Update(func(tx *bolt.Tx) error {
+		needs := tx.Bucket(bucketNeeds)
+		k, _ := needs.Cursor().First()
+		damaged := bytes.Clone(k)
+		damaged[len(damaged)-1]++
+		return errors.Join(needs.Delete(k), needs.Put(damaged, []byte{}))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Check(); !strings.Contains(fmt.Sprint(err), "the index of references lacks") {
+		t.Errorf("got %v", err)
 	}
 }
