@@ -48,8 +48,7 @@ func (r *reconciler) run(ctx context.Context) error {
 // step observes the members and does the next action.
 func (r *reconciler) step(ctx context.Context) {
 	if former := r.members.formerMembers(); len(former) > 0 {
-		err := r.records.Forget(ctx, former[0])
-		r.cfg.Logger.Info("deleted the record of a removed node", "peer", former[0], "err", err)
+		r.logAction("forget", former[0], r.records.Forget(ctx, former[0]))
 		return
 	}
 	members, configuration := r.observeMembers(ctx)
@@ -71,7 +70,15 @@ func (r *reconciler) step(ctx context.Context) {
 		i := slices.IndexFunc(members, func(m memberHealth) bool { return m.id == next.id })
 		err = r.records.Mark(ctx, next.id, next.kind == "away", members[i].draining)
 	}
-	r.cfg.Logger.Info("changed a member", "action", next.kind, "peer", next.id, "err", err)
+	r.logAction(next.kind, next.id, err)
+}
+
+func (r *reconciler) logAction(action string, id NodeID, err error) {
+	if err != nil {
+		r.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
+		return
+	}
+	r.cfg.Logger.Info("changed a member", "action", action, "peer", id)
 }
 
 func (r *reconciler) promote(ctx context.Context, id NodeID, configuration uint64) error {
