@@ -73,14 +73,14 @@ const maxForecast = 100_000
 
 // reclaimable adds the size of each blob that will be removed to days, under the day of its removal.
 func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
-	going := make(map[hash]uint32) // manifests that will be removed → hour of the removal
-	goes := func(h hash) (hour uint32, ok bool) {
+	leased := make(map[hash]uint32) // manifests that will be removed → hour of the removal
+	removal := func(h hash) (hour uint32, ok bool) {
 		for _, part := range []repoID{r, r.trash()} {
 			cur := tx.Bucket(bucketNeeds).Cursor()
 			p := part.key(string(h))
 			for k, _ := cur.Seek(p); k != nil && bytes.HasPrefix(k, p); k, _ = cur.Next() {
-				end, leased := going[hash(k[len(p)+createdBytes:])]
-				if !leased {
+				end, ok := leased[hash(k[len(p)+createdBytes:])]
+				if !ok {
 					return 0, false
 				}
 				hour = max(hour, end+uploadLease)
@@ -89,18 +89,18 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 		return hour, true
 	}
 	// An index is removed before its manifests.
-	for pass, added := 0, true; added && pass < maxNested && len(going) < maxForecast; pass++ {
+	for pass, added := 0, true; added && pass < maxNested && len(leased) < maxForecast; pass++ {
 		added = false
 		for _, part := range []repoID{r, r.trash()} {
 			p := part.key(string(kindManifest))
 			cur := tx.Bucket(bucketLeases).Cursor()
-			for k, due := cur.Seek(p); len(going) < maxForecast && k != nil && bytes.HasPrefix(k, p); k, due = cur.Next() {
+			for k, due := cur.Seek(p); len(leased) < maxForecast && k != nil && bytes.HasPrefix(k, p); k, due = cur.Next() {
 				h := hash(k[len(p):])
-				if _, known := going[h]; known || part == r && hasPrefix(tx, bucketTagged, r.key(string(h))) {
+				if _, known := leased[h]; known || part == r && hasPrefix(tx, bucketTagged, r.key(string(h))) {
 					continue
 				}
-				if hour, ok := goes(h); ok {
-					going[h], added = max(hour, dueHour(due)), true
+				if hour, ok := removal(h); ok {
+					leased[h], added = max(hour, dueHour(due)), true
 				}
 			}
 		}
@@ -108,11 +108,11 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 	for _, part := range []repoID{r, r.trash()} {
 		cur := tx.Bucket(bucketLinks).Cursor()
 		for k, due := cur.Seek(part.key()); k != nil && bytes.HasPrefix(k, part.key()); k, due = cur.Next() {
-			if len(due) == 0 && len(going) == 0 {
+			if len(due) == 0 && len(leased) == 0 {
 				continue // the blob is referenced by a manifest that stays
 			}
 			h := hash(k[repoBytes:])
-			hour, ok := goes(h)
+			hour, ok := removal(h)
 			if !ok {
 				continue
 			}

@@ -18,7 +18,7 @@ type repoRecord struct {
 	Pushed, Pulled         uint64 // ms since 1970, to the minute and to the hour
 	Deleted                uint64 // ms since 1970; 0 if it isn't deleted
 	DeletedBy              string
-	Going                  bool   // a sweep has removed a part of it
+	Purging                bool   // a sweep has removed a part of it
 	Restored               uint32 // number of hours that the cluster had run at the last restoration, see Sweep
 }
 
@@ -70,9 +70,9 @@ func trailingRepo(k string) repoID {
 	return repoID(binary.BigEndian.Uint32([]byte(k[len(k)-repoBytes:])))
 }
 
-// maxGoing is how many deleted repositories of a name RestoreRepository looks at. It skips those that a sweep has begun
+// maxPurging is how many deleted repositories of a name RestoreRepository looks at. It skips those that a sweep has begun
 // to remove.
-const maxGoing = 100
+const maxPurging = 100
 
 // notePush notes the time of a push to a repository.
 func (c *change) notePush(r repoID) {
@@ -121,7 +121,7 @@ func (d DeleteRepository) apply(c *change) (Answer, error) {
 // ends, since clients can't renew the manifests' leases.
 func (c *change) isRestorable(r repoID) bool {
 	rec := c.peekRepo(r)
-	return rec.Deleted != 0 && !rec.Going
+	return rec.Deleted != 0 && !rec.Purging
 }
 
 // wasRestored reports whether a repository was restored within its Undo time. While it was deleted, clients couldn't
@@ -168,7 +168,7 @@ func (c *change) purge(r repoID, n int) (removed int, gone bool) {
 	}
 	rec := c.repo(r)
 	if left <= 0 {
-		rec.Going = true
+		rec.Purging = true
 		return n, false
 	}
 	rec.Manifests, rec.Tags, rec.Trash, rec.Bytes = 0, 0, 0, 0

@@ -13,8 +13,8 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	var r repoID // the one that was deleted last
-	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(m.Repo)), maxGoing) {
-		if r = trailingRepo(k); !c.repo(r).Going {
+	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(m.Repo)), maxPurging) {
+		if r = trailingRepo(k); !c.repo(r).Purging {
 			break
 		}
 		r = 0

@@ -99,7 +99,7 @@ func (s *State) DeletedRepositories(
 			if err != nil {
 				return err
 			}
-			if rec.Going {
+			if rec.Purging {
 				continue
 			}
 			if len(out) == n {

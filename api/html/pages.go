@@ -169,11 +169,11 @@ type Node struct {
 // Finding is what a check found, and what to do about it.
 type Finding struct{ Node, Level, Message, Remedy string }
 
-// Cluster is the page about the nodes. Majority says that pushes work. CanFail is how many can fail before they stop.
+// Cluster is the page about the nodes. CanFail is how many of them can fail before pushes stop.
 type Cluster struct {
-	Majority bool
-	CanFail  int
-	Nodes    []Node
+	TakesPushes bool
+	CanFail     int
+	Nodes       []Node
 	// MayCheck says that the visitor may run the checks of `pier doctor`, and Checked that they ran. Passed counts the
 	// checks that found no fault.
 	MayCheck, Checked bool

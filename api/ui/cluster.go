@@ -21,7 +21,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	if err != nil {
 		return nil, err
 	}
-	out := html.Cluster{Majority: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.IsAdmin()}
+	out := html.Cluster{TakesPushes: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.IsAdmin()}
 	for _, n := range status.Nodes {
 		out.Nodes = append(out.Nodes, html.Node{
 			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",

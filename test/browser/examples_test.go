@@ -321,7 +321,7 @@ func asked(q html.Question) html.Access {
 }
 
 func cluster() html.Cluster {
-	c := html.Cluster{Majority: true, CanFail: 2, MayCheck: true, Checked: true, Passed: 58, Findings: []html.Finding{
+	c := html.Cluster{TakesPushes: true, CanFail: 2, MayCheck: true, Checked: true, Passed: 58, Findings: []html.Finding{
 		{
 			Node: "fir", Level: "warning", Message: "the disk is nearly full: 31 GiB free, 20 GiB of it reserved",
 			Remedy: "`pier gc --now` frees 12 GiB of deleted and replaced images; " +
