@@ -23,6 +23,17 @@ type blobRecord struct {
 	First  uint64 // log index of the upload that created this record
 }
 
+var blobCommands = numbered{8: LinkBlob{}, 9: MountBlob{}, 10: DeleteBlob{}}
+
+// LinkBlob links a blob to a repository after an upload. The origin is the node that has the first copy. Every upload
+// changes the blob's Since.
+type LinkBlob struct {
+	Repo   Repo
+	Digest digest.Digest
+	Size   int64
+	Origin NodeID
+}
+
 func (l LinkBlob) apply(c *change) (Answer, error) {
 	if err := checkNames(l.Repo, "", l.Digest); err != nil {
 		return nil, err
@@ -46,6 +57,13 @@ func (l LinkBlob) apply(c *change) (Answer, error) {
 	c.link(l.Repo, h, rec)
 	c.uploads = append(c.uploads, rec.public(l.Digest))
 	return Done{}, nil
+}
+
+// MountBlob links a blob of the repository From, or of any repository if From is empty.
+type MountBlob struct {
+	Repo   Repo
+	From   Repo
+	Digest digest.Digest
 }
 
 func (m MountBlob) apply(c *change) (Answer, error) {
@@ -119,6 +137,14 @@ func (c *change) unlink(r repoID, h hash) {
 	c.del(bucketBlobs, []byte(h))
 	c.counts.Blobs--
 	c.counts.Bytes -= rec.Size
+}
+
+// DeleteBlob unlinks a blob from a repository. It is refused while a manifest there names the blob. If Since isn't 0,
+// it must equal the blob's Since. So a blob that was uploaded again in the meantime stays.
+type DeleteBlob struct {
+	Repo   Repo
+	Digest digest.Digest
+	Since  uint64
 }
 
 // apply removes a blob from a repository. It moves the blob to the trash if a deleted manifest references it. Under a

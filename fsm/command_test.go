@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -68,12 +69,12 @@ func TestGoldenBytes(t *testing.T) {
 		}
 		id, back, err := Decode(want)
 		again, againErr := Encode(id, back)
-		if err != nil || againErr != nil || !bytes.Equal(again, want) {
+		if err != nil || againErr != nil || reflect.TypeOf(back) != reflect.TypeOf(c) || !bytes.Equal(again, want) {
 			t.Errorf("%T reads back as %+v, %+v, %v", c, id, back, err)
 		}
 	}
-	for _, k := range commandTypes[1:] {
-		if !covered[reflect.TypeOf(k)] {
+	for _, k := range slices.Concat(commandTypes...) {
+		if k != nil && !covered[reflect.TypeOf(k)] {
 			t.Errorf("%T has no golden bytes", k)
 		}
 	}

@@ -24,6 +24,21 @@ const maxDocument = 256 << 10
 // changesAccess reports whether documents of a kind belong to Access.
 func changesAccess(kind string) bool { return kind == KindProvider || kind == KindTrust }
 
+var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
+
+// PutDocument adds a document (Expected 0), or replaces the one with the generation Expected. With Overwrite, Expected
+// doesn't matter. Answer: DocumentAnswer.
+type PutDocument struct {
+	Document  Document
+	Expected  uint64
+	Overwrite bool
+}
+
+// DocumentAnswer has the new generation.
+type DocumentAnswer struct {
+	Generation uint64
+}
+
 func (p PutDocument) apply(c *change) (Answer, error) {
 	d := p.Document
 	for _, part := range []string{d.Kind, d.Name} {
@@ -47,6 +62,12 @@ func (p PutDocument) apply(c *change) (Answer, error) {
 		c.bumpAccessVersion()
 	}
 	return DocumentAnswer{Generation: d.Generation}, nil
+}
+
+// DeleteDocument removes a document. If Expected isn't 0 it must be the document's generation.
+type DeleteDocument struct {
+	Kind, Name string
+	Expected   uint64
 }
 
 func (d DeleteDocument) apply(c *change) (Answer, error) {

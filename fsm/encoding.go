@@ -11,18 +11,19 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// commandTypes and answerTypes number the types for the log. Append only.
+// numbered has a value of each type, at the index that stands for the type in the log. An index never changes,
+// and TestGoldenBytes fails if two commands have the same one.
+type numbered []any
+
 var (
-	commandTypes = []any{
-		nil, PutManifest{}, DeleteManifest{}, DeleteTags{}, RestoreManifest{}, DeleteRepository{}, RestoreRepository{},
-		RenameRepository{}, LinkBlob{}, MountBlob{}, DeleteBlob{}, Renew{}, Sweep{}, Hold{}, PutPolicy{}, DeletePolicy{},
-		BootNode{}, ForgetNode{}, MarkNode{}, CreateInvite{}, RedeemInvite{}, SetSetting{}, PutPrincipal{},
-		DeletePrincipal{}, PutGrant{}, DeleteGrant{}, PutDocument{}, DeleteDocument{},
+	commandTypes = []numbered{
+		blobCommands, documentCommands, sweepCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
+		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 	}
-	answerTypes = []any{
+	answerTypes = []numbered{{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},
 		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{},
-	}
+	}}
 )
 
 // errorNumber is an error in a remembered answer, as an index in numberedErrors. The answer has no text, since
@@ -54,8 +55,11 @@ func decode(data []byte, v any) error {
 }
 
 // encodeTyped writes the number of v's type, the header and v.
-func encodeTyped(types []any, v any, header ...any) ([]byte, error) {
-	kind := slices.IndexFunc(types, func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) })
+func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
+	kind := 0
+	for _, t := range tables {
+		kind = max(kind, slices.IndexFunc(t, func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) }))
+	}
 	if kind <= 0 {
 		return nil, fmt.Errorf("%T is not a known type of command or answer", v)
 	}
@@ -66,14 +70,15 @@ func encodeTyped(types []any, v any, header ...any) ([]byte, error) {
 
 // decodeTyped reads what encodeTyped wrote. The elements of header must be pointers. For an unknown type it returns an
 // *UnknownCommandError.
-func decodeTyped(types []any, data []byte, header ...any) (any, error) {
+func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	if len(data) == 0 {
 		return nil, errors.New("decode an entry: it is empty")
 	}
-	if int(data[0]) >= len(types) || data[0] == 0 {
+	at := slices.IndexFunc(tables, func(t numbered) bool { return int(data[0]) < len(t) && t[data[0]] != nil })
+	if at < 0 {
 		return nil, &UnknownCommandError{Type: data[0]}
 	}
-	v := reflect.New(reflect.TypeOf(types[data[0]]))
+	v := reflect.New(reflect.TypeOf(tables[at][data[0]]))
 	dec := msgpack.GetDecoder()
 	defer msgpack.PutDecoder(dec)
 	dec.Reset(bytes.NewReader(data[1:]))

@@ -133,6 +133,28 @@ func isKept(tx *bolt.Tx, i item) bool {
 		isNeeded(tx, i.repo, hash(i.name))
 }
 
+var sweepCommands = numbered{12: Sweep{}}
+
+// Sweep removes unreferenced items with expired leases, about a thousand at a time. Leases are counted in hours that
+// the cluster has run, so that a wrong clock can't end them. Hour is the number of the current hour. A Sweep with the
+// next number begins the next hour.
+//
+// If Before isn't 0, the sweep ignores the hours, and ends all leases that were given before the log entry Before. Repo
+// limits this to one repository, and Trash to items in the trash. Answer: SweepAnswer.
+type Sweep struct {
+	Hour   uint32
+	Before uint64
+	Repo   Repo
+	Trash  bool
+}
+
+// SweepAnswer has what a sweep removed, and whether there is more to do.
+type SweepAnswer struct {
+	Removed int
+	Freed   int64 // bytes of blobs
+	More    bool
+}
+
 // apply begins the next hour if the command says so, and removes items with expired leases.
 func (s Sweep) apply(c *change) (Answer, error) {
 	if s.Before == 0 && s.Hour != c.hour && s.Hour != c.hour+1 {

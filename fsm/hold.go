@@ -24,6 +24,15 @@ type hold struct {
 	Renewed    uint64 // ms since 1970
 }
 
+var holdCommands = numbered{13: Hold{}}
+
+// Hold stops sweeps from removing anything while a backup runs, for at most Hours. Each backup has its own hold, and
+// renews it by repeating the command. The hold ends with a Hold of 0 hours, or ten minutes after the last renewal.
+type Hold struct {
+	Hours  uint32
+	Backup string // any ID
+}
+
 func (h Hold) apply(c *change) (Answer, error) {
 	var all []hold
 	c.record(bucketMeta, keyHolds, &all)

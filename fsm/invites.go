@@ -8,6 +8,14 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
+var inviteCommands = numbered{19: CreateInvite{}, 20: RedeemInvite{}}
+
+// CreateInvite stores the hash of an invite's key, and removes expired invites.
+type CreateInvite struct {
+	Hash    []byte
+	Expires int64 // ms since 1970
+}
+
 func (i CreateInvite) apply(c *change) (Answer, error) {
 	if err := checkID(hex.EncodeToString(i.Hash)); err != nil {
 		return nil, err
@@ -19,6 +27,11 @@ func (i CreateInvite) apply(c *change) (Answer, error) {
 	}
 	c.put(bucketInvites, i.Hash, number(uint64(max(i.Expires, 0))))
 	return Done{}, nil
+}
+
+// RedeemInvite removes an invite that was used.
+type RedeemInvite struct {
+	Hash []byte
 }
 
 func (r RedeemInvite) apply(c *change) (Answer, error) {

@@ -50,6 +50,34 @@ type manifestRecord struct { // imageSize relies on the order of the first field
 	Needs           []hash // see Parsed
 }
 
+var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
+
+// PutManifest stores a manifest of at most 4 MiB and points tags at it. The repository must have all blobs and
+// manifests that it requires. The field If is a condition for the first tag. Counted is the last log index that the
+// pushing node had applied before it counted the copies of the blobs. The push is refused if one of the blobs was
+// deleted and uploaded again after that index, unless Counted is 0. Answer: PutManifestAnswer.
+type PutManifest struct {
+	Repo      Repo
+	Digest    digest.Digest
+	MediaType string
+	Body      []byte
+	Tags      []Tag
+	If        Condition
+	Counted   uint64
+}
+
+// Condition allows a change of a tag only if the tag is absent, or only if it points at Digest. The zero value allows
+// every change.
+type Condition struct {
+	Absent bool
+	Digest digest.Digest
+}
+
+// PutManifestAnswer has the manifest's digest, and its subject's digest if it has one.
+type PutManifestAnswer struct {
+	Digest, Subject digest.Digest
+}
+
 func (p PutManifest) apply(c *change) (Answer, error) {
 	if err := checkNames(p.Repo, "", p.Digest); err != nil {
 		return nil, err
@@ -247,6 +275,13 @@ func (c *change) removeManifest(r repoID, h hash, rec manifestRecord) {
 	} else {
 		c.repo(r).Trash--
 	}
+}
+
+// DeleteManifest moves a manifest and its tags to the trash. It is refused while an index lists the manifest, unless
+// the manifest has a subject.
+type DeleteManifest struct {
+	Repo   Repo
+	Digest digest.Digest
 }
 
 // apply moves a manifest to the trash, with its tags. The blobs and manifests that it references stay in the repository

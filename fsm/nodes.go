@@ -16,6 +16,17 @@ type Node struct {
 	Away, Draining              bool
 }
 
+var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
+
+// BootNode records the start of a node.
+type BootNode struct {
+	ID                          NodeID
+	Name, API, Cluster, Version string
+	Epoch                       uint64
+	Nonce                       string
+	Level                       int // see Level
+}
+
 func (b BootNode) apply(c *change) (Answer, error) {
 	if err := checkID(string(b.ID)); err != nil {
 		return nil, err
@@ -37,9 +48,21 @@ func (b BootNode) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
+// ForgetNode removes the record of a node that left the cluster.
+type ForgetNode struct {
+	ID NodeID
+}
+
 func (f ForgetNode) apply(c *change) (Answer, error) {
 	c.del(bucketNodes, []byte(f.ID))
 	return Done{}, nil
+}
+
+// MarkNode marks a node as down for a long time (Away), or as about to leave (Draining). Blobs are then placed on other
+// nodes.
+type MarkNode struct {
+	ID             NodeID
+	Away, Draining bool
 }
 
 func (m MarkNode) apply(c *change) (Answer, error) {

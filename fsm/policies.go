@@ -137,6 +137,13 @@ func matchesTag(patterns []string, t Tag) bool {
 	return false
 }
 
+var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
+
+// PutPolicy adds a policy, or replaces the one of the same pattern.
+type PutPolicy struct {
+	Policy Policy
+}
+
 func (p PutPolicy) apply(c *change) (Answer, error) {
 	if err := p.Policy.check(); err != nil {
 		return nil, err
@@ -151,6 +158,11 @@ func (p PutPolicy) apply(c *change) (Answer, error) {
 	c.putRecord(bucketPolicies, k, &rec)
 	c.policies = true
 	return Done{}, nil
+}
+
+// DeletePolicy removes a policy.
+type DeletePolicy struct {
+	Pattern string
 }
 
 func (d DeletePolicy) apply(c *change) (Answer, error) {

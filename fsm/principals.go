@@ -68,6 +68,19 @@ var keyAccess = []byte("access")
 
 func (c *change) bumpAccessVersion() { c.put(bucketMeta, keyAccess, number(c.index)) }
 
+// Guarded is a command that a node authorized with one version of the permissions, given in Access. If the permissions
+// have changed since, the command is refused with ErrAccessChanged, so a node with outdated permissions can't use them.
+// Answer: the command's.
+type Guarded struct {
+	Access  uint64
+	By      string // the user that asked for it; empty for anonymous callers
+	Command Command
+}
+
+// AnyAccess as Guarded.Access skips the check of the version. It is for requests through the control socket, which need
+// no permissions, and for the cluster's own changes.
+const AnyAccess = math.MaxUint64
+
 func (g Guarded) apply(c *change) (Answer, error) {
 	if g.Access != AnyAccess && readNumber(c.tx, keyAccess) != g.Access {
 		return nil, ErrAccessChanged
@@ -83,6 +96,22 @@ func checkPrincipal(name string) error {
 		return fmt.Errorf("%w: %.80q", ErrIDInvalid, name)
 	}
 	return checkID(name)
+}
+
+var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}}
+
+// PutPrincipal adds a user or robot (Expected 0), or replaces the one with the generation Expected. It also adds
+// Grants. The first user becomes administrator and turns access control on. Answer: PrincipalAnswer.
+type PutPrincipal struct {
+	Principal Principal
+	Expected  uint64
+	Grants    []Grant
+}
+
+// PrincipalAnswer has the new generation, and whether this is the cluster's first user.
+type PrincipalAnswer struct {
+	Generation uint64
+	First      bool
 }
 
 func (p PutPrincipal) apply(c *change) (Answer, error) {
@@ -114,6 +143,11 @@ func (p PutPrincipal) apply(c *change) (Answer, error) {
 	return PrincipalAnswer{Generation: next.Generation, First: first}, nil
 }
 
+// DeletePrincipal removes a user or robot and its grants.
+type DeletePrincipal struct {
+	Name string
+}
+
 func (d DeletePrincipal) apply(c *change) (Answer, error) {
 	if !c.has(bucketPrincipals, []byte(d.Name)) {
 		return nil, ErrPrincipalUnknown
@@ -140,6 +174,11 @@ func checkGrant(g Grant) error {
 	return nil
 }
 
+// PutGrant adds a grant. It succeeds if the grant exists.
+type PutGrant struct {
+	Grant Grant
+}
+
 func (p PutGrant) apply(c *change) (Answer, error) {
 	if err := checkGrant(p.Grant); err != nil {
 		return nil, err
@@ -152,6 +191,11 @@ func (p PutGrant) apply(c *change) (Answer, error) {
 	c.putGrant(p.Grant)
 	c.bumpAccessVersion()
 	return Done{}, nil
+}
+
+// DeleteGrant removes a grant.
+type DeleteGrant struct {
+	Grant Grant
 }
 
 func (d DeleteGrant) apply(c *change) (Answer, error) {

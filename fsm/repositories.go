@@ -70,8 +70,8 @@ func trailingRepo(k string) repoID {
 	return repoID(binary.BigEndian.Uint32([]byte(k[len(k)-repoBytes:])))
 }
 
-// maxPurging is how many deleted repositories of a name RestoreRepository looks at. It skips those that a sweep has begun
-// to remove.
+// maxPurging is how many deleted repositories of a name RestoreRepository looks at. It skips those that a sweep has
+// begun to remove.
 const maxPurging = 100
 
 // notePush notes the time of a push to a repository.
@@ -99,6 +99,13 @@ func (c *change) countTags(r repoID, n int) {
 	if rec.Deleted == 0 {
 		c.counts.Tags += uint64(n)
 	}
+}
+
+var repositoryCommands = numbered{5: DeleteRepository{}, 7: RenameRepository{}}
+
+// DeleteRepository deletes a repository. It can be restored until its lease ends.
+type DeleteRepository struct {
+	Repo Repo
 }
 
 func (d DeleteRepository) apply(c *change) (Answer, error) {
@@ -129,6 +136,11 @@ func (c *change) isRestorable(r repoID) bool {
 func (c *change) wasRestored(r repoID) bool {
 	rec := c.peekRepo(r)
 	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(r)
+}
+
+// RenameRepository renames a repository. The new name must be free.
+type RenameRepository struct {
+	Repo, To Repo
 }
 
 func (m RenameRepository) apply(c *change) (Answer, error) {

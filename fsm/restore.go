@@ -8,6 +8,14 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
+var restoreCommands = numbered{4: RestoreManifest{}, 6: RestoreRepository{}}
+
+// RestoreRepository restores the deleted repository Repo under the name As, which must be free. If several repositories
+// named Repo were deleted, it restores the one that was deleted last.
+type RestoreRepository struct {
+	Repo, As Repo
+}
+
 func (m RestoreRepository) apply(c *change) (Answer, error) {
 	if _, err := ParseRepo(string(m.As)); err != nil {
 		return nil, err
@@ -50,6 +58,19 @@ func (s *State) DeletedBody(r Repo, d digest.Digest) ([]byte, error) {
 		body, err := checkedBody(tx, repo.trash(), r, d)
 		return bytes.Clone(body), err
 	})
+}
+
+// RestoreManifest points tags at a manifest, and takes the manifest out of the trash if the repository lacks it.
+// Without Replace it is refused if one of the tags points at another manifest. Pushed is the push time for tags that
+// don't point at this manifest yet, in ms since 1970, or 0 for now. TagsByTime sorts by the push time. Body is the
+// result of State.DeletedBody. Without it each node reads its own copy in the trash, and stops if that is damaged.
+type RestoreManifest struct {
+	Repo    Repo
+	Digest  digest.Digest
+	Tags    []Tag
+	Replace bool
+	Pushed  uint64
+	Body    []byte
 }
 
 // apply points tags at a manifest, which it takes out of the trash if it is there.

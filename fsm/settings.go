@@ -2,6 +2,13 @@ package fsm
 
 import bolt "go.etcd.io/bbolt"
 
+var settingCommands = numbered{21: SetSetting{}}
+
+// SetSetting changes a setting of the cluster. An empty value removes it.
+type SetSetting struct {
+	Key, Value string
+}
+
 func (s SetSetting) apply(c *change) (Answer, error) {
 	if err := checkID(s.Key); err != nil {
 		return nil, err

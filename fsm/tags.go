@@ -168,6 +168,23 @@ func (c *change) dropHistory(r repoID, t Tag, keep int) {
 	}
 }
 
+var tagCommands = numbered{3: DeleteTags{}}
+
+// DeleteTags moves tags to the trash, at most 10,000 at a time. Answer: DeleteTagsAnswer.
+type DeleteTags struct {
+	Repo Repo
+	Tags []TagAt
+}
+
+// TagAt selects a tag if it still points at Digest. If Digest is empty, it selects the tag wherever it points.
+type TagAt struct {
+	Tag    Tag
+	Digest digest.Digest
+}
+
+// DeleteTagsAnswer counts the tags that were deleted.
+type DeleteTagsAnswer struct{ Deleted int }
+
 // apply deletes the tags that still match their TagAt.
 func (d DeleteTags) apply(c *change) (Answer, error) {
 	r, deleted := findRepo(c.tx, d.Repo), 0

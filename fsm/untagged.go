@@ -11,6 +11,22 @@ import (
 // only one pull a day, it is two days.
 const pullLease = 2*24 + 1
 
+var renewCommands = numbered{11: Renew{}}
+
+// Renew renews the leases of blobs and manifests, so that clients can rely on them after asking whether they exist. It
+// also records pulls.
+type Renew struct {
+	Uses []Use
+}
+
+// Use says that a client asked whether a blob or a manifest exists, or that it pulled a manifest.
+type Use struct {
+	Repo   Repo
+	Digest digest.Digest
+	Blob   bool // false for a manifest
+	Pull   bool // the manifest was pulled
+}
+
 // apply renews leases that would end soon, and those of pulled manifests that are unreferenced. It also records pulls.
 func (r Renew) apply(c *change) (Answer, error) {
 	for _, u := range r.Uses {
