@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,16 +58,19 @@ func printStatus(w io.Writer, s client.Status) {
 	health := "healthy"
 	switch {
 	case !s.Quorum:
-		health = "NO QUORUM: pulls by digest work, pushes wait"
+		health = "NO QUORUM: pulls work but tags may be old, and pushes fail"
 	case !s.Healthy:
 		health = "degraded"
 	}
 	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
-	if s.Quorum && !s.TakesPushes() {
-		fmt.Fprint(w, "pushes wait until more than half of the nodes run and have disk space\n\n")
-	} else if s.Quorum {
+	switch {
+	case s.Quorum && !s.TakesPushes():
+		fmt.Fprint(w, "pushes fail until more than half of the nodes run and have disk space\n\n")
+	case s.Quorum:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n\n", s.CanFail, len(s.Nodes))
-	} else {
+	case !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" }):
+		fmt.Fprint(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`\n\n")
+	default:
 		fmt.Fprintf(w, "%s\n\n", client.MajorityRemedy)
 	}
 	fmt.Fprintln(w, "NAME\tROLE\tSTATE\tAPPLIED\tBLOBS\tMISSING\tSIZE\tFREE\tAPI\tCLUSTER\tVERSION\tID")

@@ -1,0 +1,19 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"pier/api/client"
+)
+
+// A cluster that has just started has no leader yet. That is no reason to recover it.
+func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
+	for state, want := range map[string]bool{"alive": false, "dead": true} {
+		var out strings.Builder
+		printStatus(&out, client.Status{Nodes: []client.NodeStatus{{State: "alive"}, {State: state}}})
+		if got := strings.Contains(out.String(), client.MajorityRemedy); got != want {
+			t.Errorf("with a node that is %s:\n%s", state, &out)
+		}
+	}
+}
