@@ -63,8 +63,8 @@ func ago(t time.Time) string {
 	return humanize.Time(t)
 }
 
-// who returns the name of the user who asked for a change, or anonymous for callers without a login.
-func who(by string) string { return cmp.Or(by, "anonymous") }
+// userName returns the name to show for the author of a change. A caller without a login has an empty name.
+func userName(by string) string { return cmp.Or(by, "anonymous") }
 
 func day(t time.Time) string { return t.Local().Format("2006-01-02") }
 

@@ -43,7 +43,7 @@ func newTagList(o *controlOptions) *cobra.Command {
 						}
 					}
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", t.Name, shortDigest(t.Digest), size(t.Bytes),
-						strings.Join(t.Platforms, " "), ago(t.Moved), who(t.By), ago(t.Pulled), strings.Join(also, " "))
+						strings.Join(t.Platforms, " "), ago(t.Moved), userName(t.By), ago(t.Pulled), strings.Join(also, " "))
 				}
 				if more {
 					fmt.Fprintln(w, "There are more tags; add --limit")
@@ -76,7 +76,7 @@ func printHistory(w io.Writer, moves []client.Move) {
 		status := "can come back"
 		switch {
 		case m.Digest == "":
-			fmt.Fprintf(w, "%s\t%s\tdeleted\t\t\n", localTime(m.Time), who(m.By))
+			fmt.Fprintf(w, "%s\t%s\tdeleted\t\t\n", localTime(m.Time), userName(m.By))
 			continue
 		case n == 0:
 			status = "now"
@@ -85,6 +85,7 @@ func printHistory(w io.Writer, moves []client.Move) {
 		case !m.Until.IsZero():
 			status += " until " + day(m.Until)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", localTime(m.Time), who(m.By), shortDigest(m.Digest), size(m.Bytes), status)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", localTime(m.Time), userName(m.By), shortDigest(m.Digest), size(m.Bytes),
+			status)
 	}
 }

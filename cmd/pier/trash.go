@@ -51,7 +51,7 @@ func newTrashList(o *controlOptions) *cobra.Command {
 			return o.print(cmd, list, func(w io.Writer) {
 				fmt.Fprintln(w, "IMAGE\tDELETED\tBY\tSIZE\tUNTIL")
 				for _, d := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", image{d.Repository, d.Tag, d.Digest}, ago(d.Time), who(d.By),
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", image{d.Repository, d.Tag, d.Digest}, ago(d.Time), userName(d.By),
 						size(d.Bytes), day(d.Until))
 				}
 			})

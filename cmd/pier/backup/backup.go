@@ -43,7 +43,7 @@ type run struct {
 	have   map[string]int64 // file name → size, for the blobs that the target had before
 	mu     sync.Mutex
 	point  Point
-	listed map[digest.Digest]int64 // the blobs and manifests of the point, with their sizes
+	listed map[digest.Digest]int64 // the blobs and manifests of this backup, with their sizes
 
 	manifests map[digest.Digest]bool // manifests in the layout that is being written
 }
@@ -191,7 +191,7 @@ func (r *run) copy(ctx context.Context, from *client.Client, temp string, progre
 	})
 }
 
-// spool writes a compressed file of the point. It writes the file to the directory temp first, because the target must
+// spool writes a compressed file of a backup. It writes the file to the directory temp first, because the target must
 // know its size.
 func (r *run) spool(ctx context.Context, to files, temp, name string, fill func(io.Writer) error) error {
 	err := writeFile(filepath.Join(temp, name), func(w io.Writer) error {
