@@ -235,3 +235,18 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 		t.Errorf("the beginning of a layer is still there: %v", err)
 	}
 }
+
+// A download was interrupted, and then a client uploaded the blob to this node. No download would ever continue.
+func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
+	t.Parallel()
+	n := newTestCluster(t, 1, Config{}, 0).nodes[0]
+	b := n.push(payload(2000, "again"))
+	path := filepath.Join(n.dir, "fetches", "sha256-"+b.Digest.Encoded())
+	if err := os.WriteFile(path, make([]byte, 1000), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.dropUnwantedFetches()
+	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the beginning of the blob is still there: %v", err)
+	}
+}

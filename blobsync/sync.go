@@ -205,15 +205,16 @@ func withoutUp(nodes []Node) []Node {
 }
 
 // dropUnwantedFetches removes unfinished downloads of blobs that no repository has any more. It also removes those of
-// blobs that this node shouldn't hold, unless they are still running.
+// blobs that this node has or shouldn't hold, unless they are still running.
 func (s *Sync) dropUnwantedFetches() {
 	nodes := s.peers.Nodes()
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
 	err := s.store.RemovePartials(func(d digest.Digest) bool {
 		_, err := s.index.Blob(d)
-		return !errors.Is(err, ErrUnwanted) && (s.fetches.downloads[d] != nil || len(nodes) == 0 ||
-			slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.Self()))
+		_, absent := s.store.Stat(d)
+		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.Self())
+		return !errors.Is(err, ErrUnwanted) && (s.fetches.downloads[d] != nil || placed && absent != nil)
 	})
 	if err != nil {
 		s.cfg.Logger.Warn("can't remove unfinished downloads", "err", err)
