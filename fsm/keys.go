@@ -200,6 +200,9 @@ func page[T ~string](tx *bolt.Tx, bucket, p []byte, after string, n int) ([]T, b
 		if len(out) == n {
 			return out, true
 		}
+		if out == nil {
+			out = make([]T, 0, min(n, 128))
+		}
 		out = append(out, T(k[len(p):]))
 	}
 	return out, false

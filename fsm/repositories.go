@@ -193,10 +193,9 @@ func (s *State) Repositories(prefix, after string, n int) ([]Repo, bool, error) 
 	var out []Repo
 	var more bool
 	err := s.view(func(tx *bolt.Tx) error {
-		names, m := page[string](tx, bucketNames, []byte(prefix), after, n)
-		more = m
-		for _, name := range names {
-			out = append(out, Repo(prefix+name))
+		out, more = page[Repo](tx, bucketNames, []byte(prefix), after, n)
+		for i, name := range out {
+			out[i] = Repo(prefix) + name
 		}
 		return nil
 	})
