@@ -4,8 +4,10 @@ import (
 	"encoding/base64"
 	"net/http"
 	"testing"
+	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/node"
 	"pier/fsm"
 	"pier/test/harness"
 )
@@ -15,7 +17,9 @@ import (
 // node receives messages again, it refuses the push.
 func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t, 3)
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+		cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
+	})
 	admin := c.Nodes[0].Control()
 	for _, name := range []string{"root", "alice"} {
 		_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: name, Password: name + "'s password"})
