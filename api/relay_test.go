@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -148,6 +149,25 @@ func TestRelayWaitsForOwner(t *testing.T) {
 	})
 	f.wantHeader(f.want(f.do("PATCH", loc, []byte("hello")), 202, ""), "Range: 0-4")
 	back.Wait()
+}
+
+// The owner of an upload dies between the header and the body of its answer. The request is sent again.
+func TestRelayAnswerBreaksOff(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, 2, func(cfg *Config) { cfg.Limits.RelayWait = time.Minute })
+	n, loc := f.nodes[0], f.begin(f.nodes[1], "a", "")
+	var first sync.Once
+	n.cfg.Relay = roundTripper(func(r *http.Request) (resp *http.Response, err error) {
+		first.Do(func() {
+			resp = &http.Response{StatusCode: 416, Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))}
+		})
+		if resp != nil {
+			return resp, nil
+		}
+		return n.relayTransport.RoundTrip(r)
+	})
+	f.renew(n, n.blobs, n.log)
+	f.want(f.do("PATCH", loc, []byte("late"), "Content-Range: 5-8"), 416, apierr.UploadInvalid)
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)

@@ -161,6 +161,12 @@ func (g *base) relayOnce(
 	})
 
 	resp, err := g.node.Relay.RoundTrip(g.relayRequest(ctx, r, rt, s, body))
+	var answer []byte
+	if err == nil { // the answer is short, and is read first since the owner may die before its end
+		defer func() { _ = resp.Body.Close() }() // after body.stop, since it waits for a read of the request's body
+		watch.Reset(relayAnswer)
+		answer, err = io.ReadAll(resp.Body)
+	}
 	if err != nil {
 		body.stop(w)
 		if broken := body.broken(); broken != nil {
@@ -168,13 +174,11 @@ func (g *base) relayOnce(
 		}
 		return body.started.Load(), fmt.Errorf("%w: %w", errOwnerSilent, err)
 	}
-	defer func() { _ = resp.Body.Close() }()
-	watch.Reset(relayAnswer)
 	if resp.Header.Get(access.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
 	}
-	return true, g.copyAnswer(w, resp, body)
+	return true, g.copyAnswer(w, resp, answer, body)
 }
 
 // relayRequest returns the request to the owner.
@@ -203,7 +207,7 @@ func (g *base) relayRequest(
 
 // copyAnswer sends the owner's answer to the client. If the client has not sent its whole body yet, it gets a short
 // time to read the answer, and then the connection is closed.
-func (g *base) copyAnswer(w http.ResponseWriter, resp *http.Response, body *relayBody) error {
+func (g *base) copyAnswer(w http.ResponseWriter, resp *http.Response, answer []byte, body *relayBody) error {
 	early := body.expected && !body.ended.Load()
 	control := http.NewResponseController(w)
 	for name, values := range resp.Header {
@@ -217,7 +221,7 @@ func (g *base) copyAnswer(w http.ResponseWriter, resp *http.Response, body *rela
 		w.Header().Set("Connection", "close")
 	}
 	w.WriteHeader(resp.StatusCode)
-	_, err := io.Copy(w, resp.Body)
+	_, err := w.Write(answer)
 	if early {
 		_ = control.Flush()
 		body.stop(w)
