@@ -30,7 +30,7 @@ type Principal struct {
 	Expires time.Time
 	// Generation grows with each change that invalidates earlier tokens.
 	Generation uint64
-	// Former is an older generation whose tokens are still valid, or 0 if there is none.
+	// Former is an older generation, or 0. Tokens of that generation are still valid.
 	Former uint64
 }
 

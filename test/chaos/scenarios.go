@@ -185,7 +185,7 @@ func rottenState(w *workload) {
 	for _, y := range []*node{x, victim} {
 		for _, reference := range []string{"1", img.digest.String()} {
 			if a := y.getManifest(requestTime, "team/app", reference); !a.serves(img.digest) {
-				w.violate("%s serves %.19s, whose manifest was damaged on %s, as %s", y.Name, reference, x.Name, a)
+				w.violate("%s serves %.19s as %s; the manifest was damaged on %s", y.Name, reference, a, x.Name)
 			}
 		}
 	}
