@@ -528,7 +528,8 @@ func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
 func TestLogIsBoundedByBytes(t *testing.T) {
 	t.Parallel()
 	h := newTestCluster(t)
-	m := h.newNode(func(c *Config) { c.TrailingBytes = 1 << 20 })
+	const limit = 1 << 20
+	m := h.newNode(func(c *Config) { c.TrailingBytes = limit })
 	startAll(m)
 	large := strings.Repeat("x", 100<<10)
 	eventually(t, func() error {
@@ -556,13 +557,16 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 	eventually(t, func() error {
 		first, err := m.cluster.raft.Log.FirstIndex()
 		last, err2 := m.cluster.raft.Log.LastIndex()
-		if err := errors.Join(err, err2); err != nil {
-			return err
+		size := 0
+		for i := first; i <= last && err == nil; i++ {
+			var entry raft.Log
+			err = m.cluster.raft.Log.GetLog(i, &entry)
+			size += len(entry.Data)
 		}
-		if last-first > 15 {
-			return fmt.Errorf("after restarts the log holds %d to %d", first, last)
+		if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
+			return fmt.Errorf("after restarts the log holds %d bytes", size)
 		}
-		return nil
+		return errors.Join(err, err2)
 	})
 	m.mustGet("19", large)
 }
