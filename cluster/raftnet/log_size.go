@@ -5,6 +5,8 @@ import (
 	"sort"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // logSizeTracker counts the bytes of the log, so that it can be bounded by bytes: a hundred thousand manifests of 4 MiB
@@ -59,7 +61,7 @@ func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, a
 	return 1, false
 }
 
-// watchLogSize keeps the log within TrailingBytes. Raft shortens the log only when it takes a snapshot. That costs
+// watchLogSize keeps the log near TrailingBytes. Raft shortens the log only when it takes a snapshot. That costs
 // little here, since the state's file is its own snapshot. So watchLogSize takes a snapshot whenever the log has grown
 // by a quarter of TrailingBytes.
 func (r *Raft) watchLogSize(ctx context.Context) error {
@@ -78,9 +80,7 @@ func (r *Raft) watchLogSize(ctx context.Context) error {
 		}
 		if keep != trailing {
 			trailing = keep
-			cfg := r.ReloadableConfig()
-			cfg.TrailingLogs = keep
-			if err := r.ReloadConfig(cfg); err != nil {
+			if err := r.reconfigure(func(cfg *raft.ReloadableConfig) { cfg.TrailingLogs = keep }); err != nil {
 				r.cfg.Logger.Warn("can't change how much of the raft log is kept", "err", err)
 			}
 		}

@@ -86,6 +86,7 @@ type Raft struct {
 	changing chan struct{} // holds a token during a membership change or transfer
 	triggers transferTriggers
 
+	reloading   sync.Mutex   // see reconfigure
 	replacing   sync.Mutex   // see replaceEnded
 	leaderLost  atomic.Int64 // when, in nanoseconds since 1970
 	settledTerm atomic.Uint64
@@ -246,13 +247,14 @@ func (r *Raft) slowHeartbeats(ctx context.Context) error {
 		change := r.LeaderChange.Wait()
 		if leads := r.Leading(); leads != led {
 			led = leads
-			cfg := r.ReloadableConfig()
-			cfg.HeartbeatTimeout = r.cfg.Timeout
+			timeout := r.cfg.Timeout
 			if leads {
-				cfg.HeartbeatTimeout *= 2
+				timeout *= 2
 			}
-			cfg.ElectionTimeout = cfg.HeartbeatTimeout
-			if err := r.ReloadConfig(cfg); err != nil {
+			err := r.reconfigure(func(cfg *raft.ReloadableConfig) {
+				cfg.HeartbeatTimeout, cfg.ElectionTimeout = timeout, timeout
+			})
+			if err != nil {
 				return err
 			}
 		}
@@ -262,6 +264,15 @@ func (r *Raft) slowHeartbeats(ctx context.Context) error {
 		case <-change:
 		}
 	}
+}
+
+// reconfigure changes some of Raft's settings. ReloadConfig replaces all, so concurrent calls would undo each other.
+func (r *Raft) reconfigure(change func(*raft.ReloadableConfig)) error {
+	r.reloading.Lock()
+	defer r.reloading.Unlock()
+	cfg := r.ReloadableConfig()
+	change(&cfg)
+	return r.ReloadConfig(cfg)
 }
 
 // Shutdown stops Raft; a second call does nothing. When the disk under the log hangs, Raft hangs too. Shutdown then
