@@ -95,9 +95,9 @@ func (c *cluster) askHave(ctx context.Context, id NodeID, blobs []Blob) ([]diges
 	return c.askList(ctx, id, "has", blobs)
 }
 
-// have returns those of the blobs that are on this disk.
+// have returns those of the blobs that are on this disk, and synced.
 func (c *cluster) have(blobs []Blob) []digest.Digest {
-	return digestsOf(blobs, func(b Blob) bool { return c.store.Has(b.Digest, b.Size) })
+	return digestsOf(blobs, func(b Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })
 }
 
 // findHolder returns the first other node to answer that it has the blob, or "".

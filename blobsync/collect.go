@@ -87,7 +87,7 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
-	return !c.store.Has(d, b.Size) && c.findHolder(ctx, b, nil) == ""
+	return !c.store.HasCopy(d, b.Size) && c.findHolder(ctx, b, nil) == ""
 }
 
 // Collect removes the files of all blobs that no repository has now, and empties the trash. It returns the size of

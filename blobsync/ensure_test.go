@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +23,11 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 	for _, b := range blobs {
 		if !g.nodes[1].holds(b) {
 			t.Error("the copy was counted before it existed")
+		}
+	}
+	for _, x := range g.nodes[:2] {
+		if files, err := os.ReadDir(x.dir + "/unsynced"); err != nil || len(files) > 0 {
+			t.Errorf("%s: copies were counted before their sync: %v, %v", x.id, files, err)
 		}
 	}
 	g.nodes[1].down.Store(true)

@@ -161,9 +161,6 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(di
 	}
 	bySize := func(a, b Blob) int { return cmp.Compare(a.Size, b.Size) }
 	for _, b := range slices.SortedFunc(slices.Values(missing), bySize) {
-		if f.store.Has(b.Digest, b.Size) {
-			continue // the blob is here, but doesn't count: this node is draining or leaving
-		}
 		limit, urgent := maxForPushes, f.urgent
 		if b.Size <= smallBlob {
 			limit, urgent = maxSmall, f.small
@@ -186,7 +183,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(di
 			}
 			if errors.Is(err, store.ErrNoSpace) {
 				reportOne(fullAnswer)
-			} else if err == nil && f.countsHere(b.Digest, f.peers.Nodes()) {
+			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(b.Digest, f.peers.Nodes()) {
 				reportOne(b.Digest)
 			}
 		})

@@ -95,7 +95,7 @@ func (c *cluster) countsHere(d digest.Digest, nodes []Node) bool {
 func (c *cluster) counted(blobs []Blob) (here []digest.Digest, others []Blob) {
 	held := make([]bool, len(blobs))
 	for i, b := range blobs {
-		held[i] = c.store.Has(b.Digest, b.Size)
+		held[i] = c.store.HasCopy(b.Digest, b.Size)
 	}
 	nodes := c.peers.Nodes()
 	for i, b := range blobs {

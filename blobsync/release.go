@@ -107,6 +107,6 @@ func (s *surplusBlobs) heldHere(blobs []Blob) []digest.Digest {
 	defer s.deciding.Unlock()
 	nodes := s.peers.Nodes()
 	return digestsOf(blobs, func(b Blob) bool {
-		return !s.leaving.Load() && s.holdsHere(b.Digest, nodes) && s.store.Has(b.Digest, b.Size)
+		return !s.leaving.Load() && s.holdsHere(b.Digest, nodes) && s.store.HasCopy(b.Digest, b.Size)
 	})
 }

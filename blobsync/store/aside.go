@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/opencontainers/go-digest"
 )
@@ -16,9 +14,15 @@ import (
 // doesn't hide uploaded blobs that aren't linked to a repository yet (see Upload.Linked). So when SetAside returns, the
 // link of each hidden blob is already in the log.
 func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) error {
+	s.syncAll()
 	moved := false
 	err := s.Walk(ctx, func(d digest.Digest, size int64) error {
 		if !pick(d) {
+			return nil
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.unsynced[d] != 0 { // after a crash, only files in blobs/ are verified
 			return nil
 		}
 		if err := os.Rename(s.blobPath(d), s.asidePath(d)); err != nil {
@@ -37,7 +41,7 @@ func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) err
 			err = errors.Join(err, s.putBack(s.asidePath(d), d, info.Size()))
 		}
 	}
-	return errors.Join(err, s.sync.folder(s.path("aside")))
+	return errors.Join(err, s.syncPath(s.path("aside")))
 }
 
 // IsAside reports whether a blob was set aside. Settle may put it back.
@@ -46,24 +50,17 @@ func (s *Store) IsAside(d digest.Digest) bool {
 	return err == nil
 }
 
-func (s *Store) asidePath(d digest.Digest) string {
-	return s.path("aside", string(d.Algorithm())+"-"+d.Encoded())
-}
+func (s *Store) asidePath(d digest.Digest) string { return s.pathIn("aside", d) }
 
 // Settle decides about the blobs that were set aside. It puts a blob back if keep returns true. It moves all other
 // blobs to the trash, and returns their size in bytes.
 func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
-	entries, err := os.ReadDir(s.path("aside"))
-	if err != nil || len(entries) == 0 {
+	blobs, err := s.list("aside")
+	if err != nil || len(blobs) == 0 {
 		return 0, err
 	}
-	for _, e := range entries {
-		algorithm, hex, _ := strings.Cut(e.Name(), "-")
-		d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), hex)
-		if d.Validate() != nil {
-			continue
-		}
-		info, failed := e.Info()
+	for _, d := range blobs {
+		info, failed := os.Lstat(s.asidePath(d))
 		if failed == nil && keep(d) {
 			failed = s.putBack(s.asidePath(d), d, info.Size())
 		} else if failed == nil {
@@ -72,20 +69,15 @@ func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
 		}
 		err = errors.Join(err, failed)
 	}
-	return bytes, errors.Join(err, s.sync.folder(s.path("aside")), s.sync.folder(s.path("trash")))
+	return bytes, errors.Join(err, s.syncPath(s.path("aside")), s.syncPath(s.path("trash")))
 }
 
 // putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.
 func (s *Store) putBack(path string, d digest.Digest, size int64) error {
-	final := s.blobPath(d)
-	dir := filepath.Dir(final)
-	defer s.lockFolder(dir)()
-	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, os.Remove(path))
+	_, err := s.install(path, d, size)
+	s.sync(d)
+	if errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d) {
+		return os.Remove(path)
 	}
-	if err := os.Rename(path, final); err != nil {
-		return fmt.Errorf("put %s back: %w", d, err)
-	}
-	s.count(1, size)
-	return s.sync.folder(dir)
+	return err
 }

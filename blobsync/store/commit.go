@@ -1,65 +1,67 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sync"
 
 	"github.com/opencontainers/go-digest"
 )
 
-// commitFile fsyncs a whole, verified file and renames it to its blob's name. If the blob exists, the file is removed
-// instead. After an ErrLost, the caller must remove the file.
-func (s *Store) commitFile(f *os.File, d digest.Digest, h *hasher) error {
-	if err := s.sync.file(f); err != nil {
-		return err
-	}
-	// This is done before the lock, since verifying a large file would delay the other blobs of its folder.
-	if err := s.removeDamaged(d); err != nil {
-		return err
-	}
-	final := s.blobPath(d)
-	dir := filepath.Dir(final)
-	defer s.lockFolder(dir)()
-	if err := s.sync.makeFolder(dir); err != nil {
-		return err
-	}
-	_, err := os.Lstat(final)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look for %s: %w", d, err)
-	}
-	if err == nil {
-		// The blob may be from a process that was killed before it synced the folder.
-		if err := s.sync.folder(dir); err != nil {
-			return fmt.Errorf("make %s durable: %w", d, noSpace(err))
+// commitFile makes a whole, verified file a blob. If the blob exists, the file is removed instead. After an ErrLost,
+// the caller must remove the file.
+func (s *Store) commitFile(path string, d digest.Digest, h *hasher) error {
+	large := h.length > maxUnsyncedSize
+	if large {
+		if err := s.syncPath(path); err != nil {
+			return err
 		}
-		return os.Remove(f.Name())
 	}
-	s.hidden.Store(d, true)
-	defer s.hidden.Delete(d)
-	if err := os.Rename(f.Name(), final); err != nil {
-		return fmt.Errorf("rename the file of %s: %w", d, noSpace(err))
+	version, err := versionOf(os.Stat(path))
+	if err := errors.Join(err, s.removeDamaged(d)); err != nil {
+		return err
 	}
-	if err := s.sync.folder(dir); err != nil {
-		// After a failed fsync the name may or may not be on the disk.
-		return errors.Join(fmt.Errorf("%w: make %s durable: %w", ErrLost, d, noSpace(err)), os.Remove(final))
+	waiting, err := s.install(path, d, h.length)
+	if errors.Is(err, fs.ErrExist) {
+		return os.Remove(path)
 	}
-	if version, err := versionOf(f); err == nil {
-		s.remember(d, version, h.sums)
+	if err != nil {
+		return err
 	}
-	s.count(1, h.length)
+	s.remember(d, version, h.sums)
+	if large || waiting > maxUnsynced {
+		s.sync(d)
+	}
 	return nil
 }
 
-// lockFolder makes the caller the only one to add a file to a folder, until it calls the returned function.
-func (s *Store) lockFolder(dir string) (unlock func()) {
-	lock, _ := s.commits.LoadOrStore(dir, new(sync.Mutex))
-	lock.(*sync.Mutex).Lock()
-	return lock.(*sync.Mutex).Unlock
+// install moves a file to its blob's name, and returns the number of unsynced blobs. If the blob exists, it returns
+// fs.ErrExist.
+func (s *Store) install(path string, d digest.Digest, size int64) (waiting int, err error) {
+	final := s.blobPath(d)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
+		return 0, cmp.Or(err, fs.ErrExist)
+	}
+	s.installed++
+	s.unsynced[d] = s.installed
+	err = os.MkdirAll(filepath.Dir(final), 0o700)
+	if err == nil && os.Link(path, s.pathIn("unsynced", d)) != nil { // some file systems have no hard links
+		err = s.syncPath(path)
+	}
+	if err == nil {
+		err = os.Rename(path, final)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("store %s: %w", d, noSpace(err))
+	}
+	s.count(1, size)
+	return len(s.unsynced), nil
 }
 
 // removeDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
@@ -103,14 +105,9 @@ func (u *Upload) Commit(ctx context.Context, d digest.Digest) (int64, error) {
 	if err == nil {
 		err = ctx.Err()
 	}
-	var f *os.File
-	if err == nil {
-		f, err = u.open()
-	}
 	if err == nil {
 		u.setTarget(d)
-		err = u.s.commitFile(f, d, h)
-		_ = f.Close() // fsync has reported all errors
+		err = u.s.commitFile(u.path(), d, h)
 	}
 	if errors.Is(err, ErrLost) {
 		u.remove()

@@ -3,9 +3,7 @@ package store
 import (
 	"errors"
 	"os"
-	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -50,62 +48,6 @@ func TestOpenDamagedFileIsNotRead(t *testing.T) {
 	}
 }
 
-func TestAFailedFsyncLosesTheUpload(t *testing.T) {
-	for _, folder := range []bool{false, true} {
-		s := open(t, t.TempDir())
-		u, err := s.Uploads.New("r", "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := u.Append(t.Context(), -1, strings.NewReader("hello")); err != nil {
-			t.Fatal(err)
-		}
-		broken := true
-		s.sync.fsync = func(f *os.File) error {
-			info, err := f.Stat()
-			if err == nil && broken && info.IsDir() == folder && (!folder || len(info.Name()) == 2) {
-				return syscall.EIO
-			}
-			return err
-		}
-		d := digest.FromString("hello")
-		if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
-			t.Errorf("folder %v: %v", folder, err)
-		}
-		broken = false // the kernel has dropped the pages and says so once
-		if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrUploadUnknown) {
-			t.Errorf("folder %v: committed what the disk lost: %v", folder, err)
-		}
-		if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) || leftovers(t, s, "uploads") != 0 {
-			t.Errorf("folder %v: the blob exists: %v", folder, err)
-		}
-		upload(t, s, []byte("hello"))
-		if got := read(t, s, d); string(got) != "hello" {
-			t.Errorf("folder %v: %q", folder, got)
-		}
-	}
-}
-
-func TestAFailedFsyncLosesTheFetch(t *testing.T) {
-	s := open(t, t.TempDir())
-	d := digest.FromString("hello")
-	p, err := s.NewPartial(d, 5)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.Write([]byte("hello")); err != nil {
-		t.Fatal(err)
-	}
-	s.sync.fsync = func(*os.File) error { return syscall.EIO }
-	if err := p.Finish(); !errors.Is(err, ErrLost) || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("%v, %d left", err, leftovers(t, s, "fetches"))
-	}
-	p.End(nil)
-	if err := p.Close(); err != nil {
-		t.Error(err)
-	}
-}
-
 // After a failed write, the page cache has bytes that the disk lacks, and the next fsync succeeds. The process was
 // killed before it removed the file.
 func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
@@ -142,33 +84,6 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	}
 	if err := p.Close(); err != nil {
 		t.Error(err)
-	}
-}
-
-// A copy counts only once its name is durable.
-func TestABlobIsUnknownUntilItsNameIsDurable(t *testing.T) {
-	s := open(t, t.TempDir())
-	d := digest.FromString("hello")
-	synced, parent := 0, 0
-	s.sync.fsync = func(f *os.File) error {
-		switch f.Name() {
-		case filepath.Dir(s.blobPath(d)):
-			synced++
-			if _, err := s.Stat(d); synced == 1 && !errors.Is(err, ErrUnknown) {
-				t.Errorf("known before its folder is durable: %v", err)
-			}
-		case s.path("blobs", "sha256"):
-			parent++
-		}
-		return nil
-	}
-	upload(t, s, []byte("hello"))
-	if _, err := s.Stat(d); err != nil || synced != 1 || parent != 1 {
-		t.Errorf("%v; %d and %d fsyncs", err, synced, parent)
-	}
-	upload(t, s, []byte("hello")) // may be of a process that was killed before its fsync
-	if synced != 2 || parent != 1 {
-		t.Errorf("acknowledged again without an fsync: %d and %d", synced, parent)
 	}
 }
 

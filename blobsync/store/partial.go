@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -84,9 +83,7 @@ func (p *Partial) add(b []byte) {
 	p.grown = make(chan struct{})
 }
 
-func (p *Partial) path() string {
-	return p.s.path("fetches", string(p.d.Algorithm())+"-"+p.d.Encoded())
-}
+func (p *Partial) path() string { return p.s.pathIn("fetches", p.d) }
 
 // Found returns how many bytes an earlier download left.
 func (p *Partial) Found() int64 { return p.found }
@@ -139,7 +136,7 @@ func (p *Partial) WaitFor(ctx context.Context, offset int64) (size int64, done b
 	}
 }
 
-// Finish verifies the digest, fsyncs the file and makes it a blob. If the bytes have another digest, it removes the
+// Finish verifies the digest and makes the file a blob. If the bytes have another digest, it removes the
 // file and returns a *DamagedError.
 func (p *Partial) Finish() error {
 	if p.Size() != p.want {
@@ -148,7 +145,7 @@ func (p *Partial) Finish() error {
 	if digest.NewDigest(p.d.Algorithm(), p.hash) != p.d {
 		return errors.Join(&DamagedError{Digest: p.d}, p.remove())
 	}
-	err := p.s.commitFile(p.f, p.d, p.hash)
+	err := p.s.commitFile(p.path(), p.d, p.hash)
 	if errors.Is(err, ErrLost) {
 		return errors.Join(err, p.remove())
 	}
@@ -193,18 +190,12 @@ func (p *Partial) Close() error { return p.f.Close() }
 
 // RemovePartials removes unfinished downloads, except those of digests that keep returns true for.
 func (s *Store) RemovePartials(keep func(digest.Digest) bool) error {
-	entries, err := os.ReadDir(s.path("fetches"))
-	if err != nil {
-		return fmt.Errorf("list unfinished downloads: %w", err)
-	}
-	for _, e := range entries {
-		algorithm, encoded, _ := strings.Cut(e.Name(), "-")
-		d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), encoded)
-		if d.Validate() == nil && keep(d) {
-			continue
+	blobs, err := s.list("fetches")
+	for _, d := range blobs {
+		if !keep(d) {
+			s.hashes.Delete(d)
+			err = errors.Join(err, os.Remove(s.pathIn("fetches", d)))
 		}
-		s.hashes.Delete(d)
-		err = errors.Join(err, os.Remove(s.path("fetches", e.Name())))
 	}
 	return err
 }

@@ -47,13 +47,13 @@ func (s *Store) removeBad(d digest.Digest) error {
 
 // verify hashes a blob's file. Concurrent calls share the result.
 func (s *Store) verify(d digest.Digest) error {
-	_, err, _ := s.checks.Do(string(d), func() (any, error) {
+	_, err, _ := s.shared.Do(string(d), func() (any, error) {
 		f, err := s.openFile(d)
 		if err != nil {
 			return nil, err
 		}
 		defer func() { _ = f.Close() }()
-		before, err := versionOf(f)
+		before, err := versionOf(f.Stat())
 		if err != nil {
 			return nil, err
 		}
@@ -62,7 +62,7 @@ func (s *Store) verify(d digest.Digest) error {
 		if err != nil && !errors.Is(err, syscall.EIO) {
 			return nil, fmt.Errorf("read %s: %w", d, err)
 		}
-		if now, err := versionOf(f); err == nil && now != before {
+		if now, err := versionOf(f.Stat()); err == nil && now != before {
 			return nil, nil // the file was removed meanwhile, and another one may have its name: the caller looks again
 		}
 		if err != nil || digest.NewDigest(d.Algorithm(), h) != d {

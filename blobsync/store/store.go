@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -61,17 +62,19 @@ type Store struct {
 	Uploads *Uploads
 
 	cfg      Config
-	verified *lru.Cache // digest → *checked
-	checks   singleflight.Group
+	verified *lru.Cache         // digest → *checked
+	shared   singleflight.Group // calls of verify, by digest, and of syncAll
 	cached   func(f *os.File, at, n int64) bool
 	uncache  func(*os.File)
-	sync     syncer
-	commits  sync.Map   // folder → *sync.Mutex: one commit at a time
-	hidden   sync.Map   // digest → true: its file exists, but the name isn't durable yet
+	fsync    func(*os.File) error
 	hashes   sync.Map   // digest → *hasher of an unfinished download
 	freeing  sync.Mutex // held by EnsureSpace while it removes files
 	blobs    atomic.Int64
 	bytes    atomic.Int64
+
+	mu        sync.Mutex               // held while a file enters blobs/, or is set aside
+	unsynced  map[digest.Digest]uint64 // the value of installed for each new file
+	installed uint64
 }
 
 const (
@@ -82,7 +85,7 @@ const (
 	maxVerified = 200_000
 )
 
-var folders = []string{"blobs/sha256", "blobs/sha512", "uploads", "fetches", "quarantine", "aside", "trash"}
+var folders = []string{"blobs/sha256", "blobs/sha512", "uploads", "fetches", "unsynced", "quarantine", "aside", "trash"}
 
 // Open makes the folders and counts the blobs.
 func Open(cfg Config) (*Store, error) {
@@ -97,14 +100,15 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		cfg: cfg, verified: verified, cached: inPageCache, uncache: dropPageCache, sync: syncer{fsync: (*os.File).Sync},
+		cfg: cfg, verified: verified, cached: inPageCache, uncache: dropPageCache, fsync: (*os.File).Sync,
+		unsynced: make(map[digest.Digest]uint64), installed: 1,
 	}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
 	if err := s.makeFolders(); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.sync.folder(s.path("blobs")), s.sync.folder(s.cfg.Dir)); err != nil {
+	if err := errors.Join(s.syncPath(s.path("blobs")), s.syncPath(s.cfg.Dir)); err != nil {
 		return nil, fmt.Errorf("make the folder for blobs durable: %w", err)
 	}
 	var counting errgroup.Group
@@ -118,6 +122,9 @@ func Open(cfg Config) (*Store, error) {
 		})
 	}
 	if err := counting.Wait(); err != nil {
+		return nil, err
+	}
+	if err := s.loadUnsynced(); err != nil {
 		return nil, err
 	}
 	// A process that was killed may have left blobs in aside/.
@@ -136,15 +143,15 @@ func (s *Store) makeFolders() error {
 	return nil
 }
 
-// Run removes idle uploads and old trash until ctx ends.
+// Run syncs new blobs, and removes idle uploads and old trash, until ctx ends.
 func (s *Store) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Minute)
-	defer tick.Stop()
-	for {
+	for syncs, minutes := time.Tick(syncEvery), time.Tick(time.Minute); ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-syncs:
+			s.syncAll()
+		case <-minutes:
 			if err := s.makeFolders(); err != nil { // a folder may have been removed
 				s.cfg.Logger.Error("can't use the data directory", "err", err)
 			}
@@ -156,6 +163,22 @@ func (s *Store) Run(ctx context.Context) error {
 
 func (s *Store) path(parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir}, parts...)...)
+}
+
+// pathIn returns the path of a blob's file in a folder without subfolders.
+func (s *Store) pathIn(folder string, d digest.Digest) string {
+	return s.path(folder, string(d.Algorithm())+"-"+d.Encoded())
+}
+
+// list returns the blobs that have a file at pathIn.
+func (s *Store) list(folder string) (blobs []digest.Digest, err error) {
+	entries, err := os.ReadDir(s.path(folder))
+	for _, e := range entries {
+		if d := digest.Digest(strings.Replace(e.Name(), "-", ":", 1)); d.Validate() == nil {
+			blobs = append(blobs, d)
+		}
+	}
+	return blobs, err
 }
 
 // openPath is os.OpenFile with four fewer system calls: without O_NONBLOCK, package os sets and clears that flag to try
@@ -183,13 +206,18 @@ func (s *Store) Stat(d digest.Digest) (int64, error) {
 		return 0, ErrUnknown
 	}
 	info, err := os.Stat(s.blobPath(d))
-	if _, hidden := s.hidden.Load(d); hidden || errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return 0, ErrUnknown
 	}
 	if err != nil {
 		return 0, fmt.Errorf("stat %s: %w", d, err)
 	}
 	return info.Size(), nil
+}
+
+func (s *Store) isMissing(d digest.Digest) bool {
+	_, err := s.Stat(d)
+	return errors.Is(err, ErrUnknown)
 }
 
 // Has reports whether a blob of that size is on this disk. If the file has another size, Has verifies it, and moves a
@@ -230,7 +258,7 @@ func (s *Store) Open(d digest.Digest) (*File, error) {
 
 // known returns the checksums of an open file, or nil if this version of the file wasn't verified.
 func (s *Store) known(d digest.Digest, f *os.File) *checked {
-	now, err := versionOf(f)
+	now, err := versionOf(f.Stat())
 	if known, ok := s.verified.Get(d); ok && err == nil && known.(*checked).version == now {
 		return known.(*checked)
 	}
@@ -248,8 +276,7 @@ type fileVersion struct {
 	mtime int64
 }
 
-func versionOf(f *os.File) (fileVersion, error) {
-	info, err := f.Stat()
+func versionOf(info fs.FileInfo, err error) (fileVersion, error) {
 	if err != nil {
 		return fileVersion{}, err
 	}
@@ -266,7 +293,7 @@ func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "trash") }
 // ReleaseAll moves every blob to the trash.
 func (s *Store) ReleaseAll(ctx context.Context) error {
 	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, "trash") })
-	return errors.Join(err, s.sync.folder(s.path("trash")))
+	return errors.Join(err, s.syncPath(s.path("trash")))
 }
 
 func (s *Store) moveOut(d digest.Digest, folder string) error {
@@ -277,7 +304,7 @@ func (s *Store) moveOut(d digest.Digest, folder string) error {
 	if err := s.move(d, size, folder); err != nil {
 		return err
 	}
-	return errors.Join(s.sync.folder(s.path(folder)), s.sync.folder(filepath.Dir(s.blobPath(d))))
+	return errors.Join(s.syncPath(s.path(folder)), s.syncPath(filepath.Dir(s.blobPath(d))))
 }
 
 // move moves a blob to the trash or to quarantine. The file keeps its modification time, so movedName writes the time

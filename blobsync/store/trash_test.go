@@ -43,7 +43,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 // Clients can push any number of tiny blobs. The latest uploads still answer a repeated commit.
 func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 	s := open(t, t.TempDir())
-	s.sync.fsync = func(*os.File) error { return nil }
+	s.fsync = func(*os.File) error { return nil }
 	d := digest.FromString("")
 	var last *Upload
 	for range maxCommitted + 100 {
