@@ -31,7 +31,8 @@ func scenarios() map[string]scenario {
 		"full-disks":   {"clients push large manifests to disks that are full", 3, 250, nil, fullOfManifests},
 		"lost-blob": {"the only copy of a blob is lost before others have it", 3, 1500,
 			[]string{"--replication-rate", "1MB"}, lostBlob},
-		"new-voter": {"a node comes back as a new one, and another one loses its disk", 3, 1500, nil, newVoter},
+		"half-pushed": {"all nodes lose power between the layers and the manifest, and after it", 3, 1500, nil, halfPushed},
+		"new-voter":   {"a node comes back as a new one, and another one loses its disk", 3, 1500, nil, newVoter},
 		"away-nodes": {"two of five nodes are away, and two others lose their disks", 5, 1500,
 			[]string{"--repair-delay", "5s"}, awayNodes},
 	}
@@ -260,6 +261,39 @@ func lostBlob(w *workload) {
 	if w.settle() {
 		if a := x.do(requestTime, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); !a.ok(404) {
 			w.violate("a blob without a copy: %s", a)
+		}
+	}
+}
+
+// halfPushed cuts the power of all nodes right after some layers. The client then pushes as clients do: it sends the
+// layers that a HEAD doesn't find, and the manifest. The image must survive another cut right after that.
+func halfPushed(w *workload) {
+	x := w.leader()
+	cut := func() bool { return w.must(powerCut(len(w.cluster.nodes))(w)) && w.must(x.ready(readyTime)) }
+	img := &image{repo: "team/app", blobs: []blob{w.blob(), w.blob(), w.blob()}}
+	for _, b := range img.blobs {
+		if a := upload(func() *node { return x }, img.repo, b); !a.ok(201) {
+			w.violate("upload: %s", a)
+		}
+	}
+	if !cut() {
+		return
+	}
+	for _, b := range img.blobs {
+		if a := x.do(pushTime, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); a.ok(404) {
+			report("a layer was lost, and is sent again")
+			w.uploadAgain(img, b)
+		}
+	}
+	if a := x.putManifest(img.repo, "v1", manifestOf("", img.blobs...)); !a.ok(201) {
+		w.violate("the manifest after a power cut: %s", a)
+	}
+	if !cut() {
+		return
+	}
+	for _, b := range img.blobs {
+		if a := x.getBlob(pushTime, img.repo, b.digest); !a.serves(b.digest) {
+			w.violate("a layer of an acknowledged image: %s", a)
 		}
 	}
 }
