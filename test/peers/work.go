@@ -6,10 +6,14 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // clients is the number of concurrent clients.
 const clients = 8
+
+// manyAtOnce is the row that has 64 clients.
+const manyAtOnce = "write manifests, 64 at once /s"
 
 // work is what a row of the table measures.
 type work struct {
@@ -48,7 +52,7 @@ func newWork(share int, cluster bool) []work {
 		}},
 	}
 	if cluster {
-		relayed, more := newLayers(max(16/share, 1), 32<<20), make([]blob, 600/share*8)
+		relayed, more := newLayers(max(16/share, 1), 32<<20), make([]blob, 4800/share)
 		for i := range more {
 			more[i] = newManifest(fmt.Sprint("more", i), first)
 		}
@@ -56,13 +60,8 @@ func newWork(share int, cluster bool) []work {
 			work{"push 32 MiB through two nodes MB/s", len(relayed), 32 << 20 / 1e6, func(r repository, i int) error {
 				return r.pushVia(relayed[i], r.url())
 			}},
-			work{"write manifests, 64 at once /s", 600 / share, 8, func(r repository, i int) error {
-				var all errgroup.Group
-				for j := range 8 {
-					n := 8*i + j
-					all.Go(func() error { return r.pushManifest(fmt.Sprint("more", n), more[n]) })
-				}
-				return all.Wait()
+			work{manyAtOnce, len(more), 1, func(r repository, i int) error {
+				return r.pushManifest(fmt.Sprint("more", i), more[i])
 			}})
 	}
 	return all
@@ -74,8 +73,22 @@ type result struct {
 	cpu  time.Duration // the server's processor time per operation
 }
 
+// touchMemory uses as much memory as a row needs, and frees it. A virtual machine returns free memory to its host, and
+// the first use of a page then takes longer than writing it. That would slow down some servers, and not others.
+func touchMemory() error {
+	const flags = unix.MAP_ANON | unix.MAP_PRIVATE | unix.MAP_POPULATE
+	memory, err := unix.Mmap(-1, 0, 2<<30, unix.PROT_WRITE, flags)
+	if err != nil {
+		return err
+	}
+	return unix.Munmap(memory)
+}
+
 // run does the work in a repository and measures it.
 func (w work) run(r repository) (result, error) {
+	if err := touchMemory(); err != nil {
+		return result{}, err
+	}
 	before, err := r.cpu()
 	if err != nil {
 		return result{}, err
@@ -83,7 +96,11 @@ func (w work) run(r repository) (result, error) {
 	started := time.Now()
 	var next atomic.Int64
 	var all errgroup.Group
-	for range clients {
+	n := clients
+	if w.name == manyAtOnce {
+		n = 64
+	}
+	for range n {
 		all.Go(func() error {
 			for i := int(next.Add(1)) - 1; i < w.count; i = int(next.Add(1)) - 1 {
 				if err := w.do(r, i); err != nil {
