@@ -14,6 +14,12 @@ import (
 // alive.
 const minProgress = 16 << 10
 
+// ownConnection is the size from which a download gets its own connection, which is faster but costs a handshake.
+const ownConnection = 8 << 20
+
+// fillTime is how long a download with its own connection collects TLS records, since small writes to a file are slow.
+const fillTime = 10 * time.Millisecond
+
 // joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then this
 // node tries others, since it may be able to reach a copy that the peer can't reach.
 const joinTimeout = 2 * time.Second
@@ -31,6 +37,7 @@ type peerReader struct {
 	ctx      context.Context // of the request; its cause says why this node gave up
 	cancel   context.CancelCauseFunc
 	from     io.Reader
+	fill     bool // Read waits up to fillTime for more bytes
 	timer    *time.Timer
 	idle     time.Duration
 	left     time.Duration // of the idle timeout
@@ -60,6 +67,7 @@ func (c *cluster) read(ctx context.Context, src source, b Blob, offset, end int6
 		return nil, err
 	}
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, end-1))
+	req.Close = end-offset >= ownConnection
 	resp, err := c.peers.Transport().RoundTrip(req)
 	r.timer.Stop()
 	if err != nil {
@@ -67,7 +75,7 @@ func (c *cluster) read(ctx context.Context, src source, b Blob, offset, end int6
 		r.stop()
 		return nil, err
 	}
-	r.Closer, r.from = resp.Body, resp.Body
+	r.Closer, r.from, r.fill = resp.Body, resp.Body, req.Close
 	if err := checkRange(resp, offset); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -91,6 +99,11 @@ func (r *peerReader) Read(p []byte) (int, error) {
 	started := time.Now()
 	r.timer.Reset(r.left)
 	n, err := r.from.Read(p)
+	for r.fill && err == nil && n < len(p) && time.Since(started) < fillTime {
+		var more int
+		more, err = r.from.Read(p[n:])
+		n += more
+	}
 	r.timer.Stop()
 	r.left -= time.Since(started)
 	if r.progress += n; r.progress >= minProgress {

@@ -232,4 +232,4 @@ func (c *Cluster) Kill() {
 }
 
 // Transport sends requests to members. The host of a URL is a node's ID.
-func (c *Cluster) Transport() http.RoundTripper { return c.peers.bulk }
+func (c *Cluster) Transport() http.RoundTripper { return c.peers }

@@ -117,6 +117,15 @@ type peers struct {
 	control     *rotatingTransport // the calls of this package, which must not wait behind them
 }
 
+// RoundTrip sends a request to the member whose ID is the host of the URL. A request with Close set gets a connection
+// of its own, with HTTP/1.1. For a large answer, that takes less processor time than HTTP/2.
+func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Close {
+		return (&http.Transport{DialContext: p.dial, DisableKeepAlives: true}).RoundTrip(req)
+	}
+	return p.bulk.RoundTrip(req)
+}
+
 // call calls a member. It decodes the answer into out, unless that is nil.
 func (p *peers) call(ctx context.Context, id NodeID, name string, in, out any) error {
 	return callJSON(name, in, out, func(name string) ([]byte, error) { return p.send(ctx, id, name, nil) })

@@ -42,3 +42,24 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 		t.Errorf("a relayed upload takes a buffer of %d bytes", n)
 	}
 }
+
+func TestRequestGetsItsOwnConnection(t *testing.T) {
+	t.Parallel()
+	h := newTestCluster(t)
+	h.cfg = func(c *Config) { c.PeerHandler = http.NotFoundHandler() }
+	nodes := h.startNodes(2)
+	for own, protocol := range map[bool]string{true: "HTTP/1.1", false: "HTTP/2.0"} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+string(nodes[1].cluster.ID()), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Close = own
+		resp, err := nodes[0].cluster.Transport().RoundTrip(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := resp.Body.Close(); err != nil || resp.Proto != protocol {
+			t.Errorf("got %s, want %s: %v", resp.Proto, protocol, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"sync"
 )
 
 // tracked is a connection that the port can close.
@@ -13,7 +14,8 @@ type tracked struct {
 	id    NodeID
 	proto string
 	// under has the fingerprints of the secrets that signed this node's and the peer's certificate.
-	under [2]string
+	under   [2]string
+	writing sync.Mutex
 }
 
 // track registers a connection whose handshake used t. It closes the connection if a secret was dropped meanwhile.

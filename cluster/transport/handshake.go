@@ -30,7 +30,7 @@ func (p *Port) handshake(raw net.Conn, lease *limits.Lease) {
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	t := p.trusted()
 	limited := limits.NewBoundedConn(raw, maxHandshake)
-	c := tls.Server(limited, t.server())
+	c := tls.Server(&batchConn{Conn: limited}, t.server())
 	err := c.HandshakeContext(ctx)
 	limited.Allow(math.MaxInt64)
 	lease.Release()

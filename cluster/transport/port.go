@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -57,7 +58,9 @@ type system struct{}
 func (system) Listen(a string) (net.Listener, error)         { return net.Listen("tcp", a) }
 func (system) ListenPacket(a string) (net.PacketConn, error) { return net.ListenPacket("udp", a) }
 func (system) Dial(ctx context.Context, a string) (net.Conn, error) {
-	d := net.Dialer{Timeout: handshakeTimeout, KeepAlive: 15 * time.Second}
+	d := net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: net.KeepAliveConfig{
+		Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3, // ends downloads from dead machines
+	}}
 	return d.DialContext(ctx, "tcp", a)
 }
 
@@ -82,6 +85,7 @@ type Port struct {
 	stop      context.CancelFunc
 	refused   rate.Sometimes // limits log messages
 	shaking   limits.Pool    // connections during their handshake
+	batches   sync.Pool      // of *bufio.Writer
 
 	mu    sync.Mutex
 	trust *trust
@@ -99,6 +103,7 @@ func New(cfg Config) (*Port, error) {
 		listeners: make(map[string]*protocolListener), conns: make(map[*tracked]struct{}),
 		refused: rate.Sometimes{Interval: refusedEvery}, shaking: limits.Pool{Size: maxHandshakes},
 	}
+	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
 	if p.tcp, p.udp, err = bind(cfg.Network, cfg.Listen); err != nil {
 		return nil, err
 	}
@@ -185,7 +190,7 @@ func (p *Port) Dial(ctx context.Context, proto string, id NodeID, address string
 		return nil, err
 	}
 	t := p.trusted()
-	c := tls.Client(raw, t.client(proto, id))
+	c := tls.Client(&batchConn{Conn: raw}, t.client(proto, id))
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)

@@ -1,0 +1,64 @@
+package transport
+
+import (
+	"bufio"
+	"net"
+	"sync"
+)
+
+const (
+	recordSize = 16 << 10  // of the largest TLS record
+	batchSize  = 272 << 10 // has room for the records of a write of 256 KiB
+)
+
+// batchConn is the connection below TLS. Package tls writes each record with its own system call; batchConn joins them.
+type batchConn struct {
+	net.Conn
+	mu    sync.Mutex
+	batch *bufio.Writer // nil between batches
+}
+
+func (c *batchConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.batch != nil {
+		return c.batch.Write(p)
+	}
+	return c.Conn.Write(p)
+}
+
+// begin collects further writes in w.
+func (c *batchConn) begin(w *bufio.Writer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w.Reset(c.Conn)
+	c.batch = w
+}
+
+// end sends the collected writes. If that fails, it closes the connection, since TLS counts them as sent.
+func (c *batchConn) end() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err := c.batch.Flush()
+	if c.batch = nil; err != nil {
+		_ = c.Close()
+	}
+	return err
+}
+
+// Write sends the TLS records of p in few system calls.
+func (t *tracked) Write(p []byte) (int, error) {
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	if len(p) <= recordSize {
+		return t.Conn.Write(p)
+	}
+	raw, w := t.NetConn().(*batchConn), t.port.batches.Get().(*bufio.Writer)
+	defer t.port.batches.Put(w)
+	raw.begin(w)
+	n, err := t.Conn.Write(p)
+	if failed := raw.end(); failed != nil {
+		return 0, failed
+	}
+	return n, err
+}

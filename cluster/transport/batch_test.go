@@ -1,0 +1,56 @@
+package transport
+
+import (
+	"bytes"
+	"crypto/rand"
+	"io"
+	"net"
+	"testing"
+)
+
+// countingConn counts its writes.
+type countingConn struct {
+	net.Conn
+	writes int
+}
+
+func (c *countingConn) Write(p []byte) (int, error) {
+	c.writes++
+	return c.Conn.Write(p)
+}
+
+func TestRecordsAreWrittenTogether(t *testing.T) {
+	secrets := Secrets{NewSecret()}
+	a, _ := start(t, "a", secrets, nil)
+	b, _ := start(t, "b", secrets, nil)
+	out, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw := out.(*tracked).NetConn().(*batchConn)
+	counted := &countingConn{Conn: raw.Conn}
+	raw.Conn = counted
+	in, err := b.Listener(ProtoPeer).Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	received := make(chan []byte)
+	go func() {
+		data, _ := io.ReadAll(in)
+		received <- data
+	}()
+	data := make([]byte, 256<<10)
+	_, _ = rand.Read(data)
+	if _, err := out.Write(data); err != nil || counted.writes != 1 {
+		t.Errorf("%d writes: %v", counted.writes, err)
+	}
+	if err := out.Close(); err != nil {
+		t.Error(err)
+	}
+	if got := <-received; !bytes.Equal(got, data) {
+		t.Errorf("received %d other bytes", len(got))
+	}
+	if _, err := out.Write(data); err == nil {
+		t.Error("a write to a closed connection succeeded")
+	}
+}
