@@ -221,7 +221,10 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 			entry.Extensions = checksum(entry)
 		}
 	}
-	err := s.write("write the raft log", false, func() error { return s.BoltStore.StoreLogs(l) })
+	err := s.write("write the raft log", false, func() error {
+		_ = boltfile.Extend(s.cfg.Path) // only for speed
+		return s.BoltStore.StoreLogs(l)
+	})
 	if err != nil && s.cut.Load() {
 		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.8.0, appendEntries).
 		s.die(err)
