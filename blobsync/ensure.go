@@ -54,7 +54,11 @@ func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, g
 	}
 	answers := make(chan ensureAnswer, 64)
 	for id, list := range lists {
-		asked.Go(func() { s.ensureOn(ctx, id, list, nodes, answers) })
+		if id == s.peers.Self() { // an fsync can't be canceled, and a slow one must not delay the push
+			go s.ensureOn(ctx, id, list, nodes, answers)
+		} else {
+			asked.Go(func() { s.ensureOn(ctx, id, list, nodes, answers) })
+		}
 	}
 	for len(missing) > 0 {
 		select {

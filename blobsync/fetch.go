@@ -31,6 +31,10 @@ const (
 	maxForPushes = 2 * maxStarted
 	maxSmall     = 2 * maxForPushes
 	smallBlob    = 1 << 20
+	// The download of a largeBlob gets its own connection, unless maxConnections downloads are under way: a peer
+	// accepts only so many handshakes at a time.
+	largeBlob      = 8 << 20
+	maxConnections = 64
 	// speedTime is how long the speed of a peer is measured. If the rest of the blob would take longer than slowRest at
 	// that speed, this node tries the blob's origin.
 	speedTime = 2 * time.Second
@@ -276,13 +280,13 @@ func (f *fetcher) sources(b Blob) []source {
 	me := slices.Index(order, f.peers.Self())
 	var all, last []source
 	for i := me - 1; i >= 0; i-- {
-		all = append(all, source{order[i], true})
+		all = append(all, source{id: order[i], join: true})
 	}
 	for _, id := range order[me+1:] {
-		all = append(all, source{id, false})
+		all = append(all, source{id: id})
 	}
 	if f.usesSource(b.Digest) {
-		all = append(all, source{sourceID, false})
+		all = append(all, source{id: sourceID})
 	}
 	all = slices.DeleteFunc(all, func(src source) bool {
 		until, failed := f.failed.Load(src.id)
@@ -309,7 +313,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 	sources := f.sources(d.blob)
 	// Each node of a chain downloads from the node before it, so a slow node delays all nodes after it. If the rest
 	// would take longer than slowRest, this node tries the origin, which received the upload.
-	origin := source{d.blob.Origin, true}
+	origin := source{id: d.blob.Origin, join: true}
 	least := 0.0
 	if slices.Index(sources, origin) > 0 {
 		least = float64(d.blob.Size-d.partial.Size()) / slowRest.Seconds()
@@ -348,6 +352,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src source, leas
 		return 0, f.receiveFromSource(ctx, d)
 	}
 	began, first := time.Now(), d.partial.Size()
+	src.own = d.blob.Size-first >= largeBlob && f.mayStart("", maxConnections)
 	from, err := f.read(ctx, src, d.blob, first, d.blob.Size)
 	if err != nil {
 		return 0, err

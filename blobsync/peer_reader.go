@@ -14,10 +14,8 @@ import (
 // alive.
 const minProgress = 16 << 10
 
-// ownConnection is the size from which a download gets its own connection, which is faster but costs a handshake.
-const ownConnection = 8 << 20
-
-// fillTime is how long a download with its own connection collects TLS records, since small writes to a file are slow.
+// fillTime is when a download with its own connection stops asking for more TLS records to fill its buffer. Small
+// writes to a file are slow.
 const fillTime = 10 * time.Millisecond
 
 // joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then this
@@ -37,7 +35,7 @@ type peerReader struct {
 	ctx      context.Context // of the request; its cause says why this node gave up
 	cancel   context.CancelCauseFunc
 	from     io.Reader
-	fill     bool // Read waits up to fillTime for more bytes
+	fill     bool // Read tries to fill its buffer
 	timer    *time.Timer
 	idle     time.Duration
 	left     time.Duration // of the idle timeout
@@ -48,6 +46,7 @@ type peerReader struct {
 type source struct {
 	id   NodeID
 	join bool
+	own  bool // the request gets its own connection
 }
 
 // read requests the bytes of a blob from an offset to an end.
@@ -67,7 +66,7 @@ func (c *cluster) read(ctx context.Context, src source, b Blob, offset, end int6
 		return nil, err
 	}
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, end-1))
-	req.Close = end-offset >= ownConnection
+	req.Close = src.own
 	resp, err := c.peers.Transport().RoundTrip(req)
 	r.timer.Stop()
 	if err != nil {
@@ -75,7 +74,7 @@ func (c *cluster) read(ctx context.Context, src source, b Blob, offset, end int6
 		r.stop()
 		return nil, err
 	}
-	r.Closer, r.from, r.fill = resp.Body, resp.Body, req.Close
+	r.Closer, r.from, r.fill = resp.Body, resp.Body, src.own
 	if err := checkRange(resp, offset); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}

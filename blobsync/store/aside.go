@@ -22,7 +22,7 @@ func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) err
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.unsynced[d] != 0 { // after a crash, only files in blobs/ are verified
+		if s.unsynced[d] != 0 { // after a crash, files in aside/ are put back unverified
 			return nil
 		}
 		if err := os.Rename(s.blobPath(d), s.asidePath(d)); err != nil {
@@ -74,6 +74,7 @@ func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
 
 // putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.
 func (s *Store) putBack(path string, d digest.Digest, size int64) error {
+	s.sync(d) // a new file may turn out to be lost
 	_, err := s.install(path, d, size)
 	s.sync(d)
 	if errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d) {

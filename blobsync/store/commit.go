@@ -34,7 +34,9 @@ func (s *Store) commitFile(path string, d digest.Digest, h *hasher) error {
 	}
 	s.remember(d, version, h.sums)
 	if large || waiting > maxUnsynced {
-		s.sync(d)
+		if s.sync(d); s.isMissing(d) {
+			return ErrLost
+		}
 	}
 	return nil
 }
@@ -48,11 +50,11 @@ func (s *Store) install(path string, d digest.Digest, size int64) (waiting int, 
 	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
 		return 0, cmp.Or(err, fs.ErrExist)
 	}
-	s.installed++
-	s.unsynced[d] = s.installed
+	s.serial++
+	s.unsynced[d] = s.serial
 	err = os.MkdirAll(filepath.Dir(final), 0o700)
-	if err == nil && os.Link(path, s.pathIn("unsynced", d)) != nil { // some file systems have no hard links
-		err = s.syncPath(path)
+	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
+		err = createFile(mark) // a link is faster, but some file systems have none
 	}
 	if err == nil {
 		err = os.Rename(path, final)

@@ -72,9 +72,9 @@ type Store struct {
 	blobs    atomic.Int64
 	bytes    atomic.Int64
 
-	mu        sync.Mutex               // held while a file enters blobs/, or is set aside
-	unsynced  map[digest.Digest]uint64 // the value of installed for each new file
-	installed uint64
+	mu       sync.Mutex               // held while a file enters blobs/, or is set aside
+	unsynced map[digest.Digest]uint64 // new blobs, each with a serial number
+	serial   uint64
 }
 
 const (
@@ -101,7 +101,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s := &Store{
 		cfg: cfg, verified: verified, cached: inPageCache, uncache: dropPageCache, fsync: (*os.File).Sync,
-		unsynced: make(map[digest.Digest]uint64), installed: 1,
+		unsynced: make(map[digest.Digest]uint64),
 	}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
@@ -185,6 +185,15 @@ func (s *Store) list(folder string) (blobs []digest.Digest, err error) {
 // its poller. The flag has no effect on files and folders.
 func openPath(path string, flag int) (*os.File, error) {
 	return os.OpenFile(path, flag|syscall.O_NONBLOCK, 0o600)
+}
+
+// createFile makes an empty file, and leaves an existing one as it is.
+func createFile(path string) error {
+	f, err := openPath(path, os.O_CREATE|os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 func (s *Store) blobPath(d digest.Digest) string { return Path(s.cfg.Dir, d) }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -14,16 +15,18 @@ import (
 )
 
 // A push has to be durable only when its manifest is acknowledged. So a new blob can be read at once, and is synced
-// later, together with all other new blobs. Until then its file has a second name in unsynced/, which makes Open verify
-// it after a crash.
+// later, together with all other new blobs. Until then its file has a second name in unsynced/, which makes the next
+// start verify it.
 
 const (
 	syncEvery = time.Second
 	// maxUnsynced is how many blobs may wait, and maxUnsyncedSize how large each may be. They bound the time that
-	// syncAll takes, and Open after a crash.
+	// syncAll takes, and a start after a crash.
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
 	maxSyncs        = 64 // concurrent fsyncs
+	// lost replaces the serial number of a file that must go to quarantine. Another fsync doesn't make it a copy.
+	lost = math.MaxUint64
 )
 
 // HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
@@ -54,10 +57,13 @@ func (s *Store) syncAll() {
 		s.mu.Unlock()
 		for d, err := range s.syncBlobs(blobs) {
 			if errors.Is(err, ErrLost) {
-				s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
-				_ = s.moveOut(d, "quarantine")
+				s.markLost(d, err)
+				blobs[d] = lost
 			}
-			if err == nil || s.isMissing(d) {
+			if blobs[d] == lost {
+				_ = s.moveOut(d, "quarantine") // the next call tries again
+			}
+			if err == nil && blobs[d] != lost || s.isMissing(d) {
 				s.markSynced(d, blobs[d])
 			}
 		}
@@ -93,7 +99,14 @@ func (s *Store) syncBlobs(blobs map[digest.Digest]uint64) map[digest.Digest]erro
 	return errs
 }
 
-// markSynced removes a blob from the unsynced ones, unless its file was replaced by one with another number.
+func (s *Store) markLost(d digest.Digest, err error) {
+	s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unsynced[d] = lost
+}
+
+// markSynced removes a blob from the unsynced ones, unless its file was replaced by one with another serial number.
 func (s *Store) markSynced(d digest.Digest, number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,9 +134,13 @@ func (s *Store) syncPath(path string) error {
 func (s *Store) loadUnsynced() error {
 	blobs, err := s.list("unsynced")
 	for _, d := range blobs {
-		s.unsynced[d] = 1
+		s.serial++
+		s.unsynced[d] = s.serial
+		if size, _ := s.Stat(d); size > maxUnsyncedSize {
+			continue // only its name may be unsynced
+		}
 		if failed := s.Scrub(d); failed != nil && !s.isMissing(d) {
-			return fmt.Errorf("verify a blob that wasn't synced: %w", failed)
+			s.markLost(d, failed)
 		}
 	}
 	s.syncAll()

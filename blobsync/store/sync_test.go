@@ -126,6 +126,26 @@ func TestFailedFsyncLosesASmallBlob(t *testing.T) {
 	}
 }
 
+// The kernel reports a failed write only once, and the move to quarantine may fail too.
+func TestFailedFsyncIsRemembered(t *testing.T) {
+	s := open(t, t.TempDir())
+	d := upload(t, s, []byte("hello"))
+	s.fsync = func(*os.File) error { return syscall.EIO }
+	if err := os.Remove(s.path("quarantine")); err != nil {
+		t.Fatal(err)
+	}
+	s.syncAll()
+	if countSyncs(s); s.HasCopy(d, 5) {
+		t.Error("a second fsync made a copy")
+	}
+	if err := s.makeFolders(); err != nil {
+		t.Fatal(err)
+	}
+	if s.syncAll(); s.Has(d, 5) || s.isUnsynced(d) {
+		t.Error("the file didn't go to quarantine")
+	}
+}
+
 func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	s := open(t, t.TempDir())
 	data := make([]byte, maxUnsyncedSize+1)

@@ -56,11 +56,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 		s: us.s, id: uuid.NewString(), label: label, hashes: hashers{alg: newHasher(alg)}, lastUsed: us.s.cfg.Now(),
 	}
 	u.name = uploadName(label, u.id)
-	f, err := openPath(u.path(), os.O_CREATE|os.O_EXCL|os.O_WRONLY) // so load finds it after a restart
-	if err == nil {
-		err = f.Close()
-	}
-	if err != nil {
+	if err := createFile(u.path()); err != nil { // so load finds it after a restart
 		return nil, fmt.Errorf("begin an upload: %w", noSpace(err))
 	}
 	us.mu.Lock()

@@ -59,7 +59,7 @@ func (system) Listen(a string) (net.Listener, error)         { return net.Listen
 func (system) ListenPacket(a string) (net.PacketConn, error) { return net.ListenPacket("udp", a) }
 func (system) Dial(ctx context.Context, a string) (net.Conn, error) {
 	d := net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: net.KeepAliveConfig{
-		Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3, // ends downloads from dead machines
+		Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3, // as fast as the pings of HTTP/2
 	}}
 	return d.DialContext(ctx, "tcp", a)
 }
