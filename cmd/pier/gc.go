@@ -22,8 +22,8 @@ func newGC() *cobra.Command {
 			if !now {
 				return fetch(o, client.GetCollection, printCollection)(cmd, args)
 			}
-			question := "This removes all images without a tag for good, also those in use by digest, " +
-				"and pushes under way may have to send layers again. Go on?"
+			question := "This empties the trash and removes all images without a tag, also those in use by digest. " +
+				"It can't be undone, and pushes under way may have to send layers again. Go on?"
 			if err := confirm.ask(cmd, question); err != nil {
 				return err
 			}

@@ -130,6 +130,10 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 	if resp.StatusCode != 503 {
 		t.Errorf("a removed member answers a push with %s %s", resp.Status, body)
 	}
+	_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
+	if err == nil || !strings.Contains(err.Error(), "pier cluster rejoin") {
+		t.Errorf("the status of a removed member doesn't say what to do: %v", err)
+	}
 	if removed.Cluster().Role() == "leader" {
 		t.Error("a removed member is the leader")
 	}

@@ -33,6 +33,9 @@ func (c *control) Status(ctx context.Context) (client.Status, error) {
 	if err != nil {
 		return client.Status{}, err
 	}
+	if c.cluster.MembershipError() != nil { // the others refuse this node, so they would look dead
+		return client.Status{}, conflict("this node was removed from its cluster; to use it again, %s", cluster.StartAnew)
+	}
 	out := client.Status{
 		ClusterID: s.ClusterID, Name: s.Name, Leader: string(s.Leader), Term: s.Term, Quorum: s.Quorum,
 		Healthy: s.Healthy, CanFail: s.CanFail, Nodes: make([]client.NodeStatus, 0, len(s.Nodes)),
