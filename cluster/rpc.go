@@ -117,8 +117,8 @@ type peers struct {
 	control     *rotatingTransport // the calls of this package, which must not wait behind them
 }
 
-// RoundTrip sends a request to the member whose ID is the host of the URL. A request with Close set gets a connection
-// of its own, with HTTP/1.1. For a large answer, that takes less processor time than HTTP/2.
+// RoundTrip sends a request to a member. The URL's host is the member's ID. If req.Close is set, the request gets its
+// own HTTP/1.1 connection. For a large answer, that takes less processor time than HTTP/2.
 func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Close {
 		return (&http.Transport{DialContext: p.dial, DisableKeepAlives: true}).RoundTrip(req)
