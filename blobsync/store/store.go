@@ -334,26 +334,40 @@ func (s *Store) movedName(d digest.Digest) string {
 
 // Walk calls fn for every blob until fn returns an error.
 func (s *Store) Walk(ctx context.Context, fn func(d digest.Digest, size int64) error) error {
-	return s.walk(ctx, s.path("blobs"), fn)
+	for folder := range Folders {
+		if err := s.WalkFolder(ctx, folder, fn); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func (s *Store) walk(ctx context.Context, dir string, fn func(d digest.Digest, size int64) error) error {
-	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return errors.Join(err, ctx.Err())
+// Folders is the number of folders that blobs of an algorithm are in.
+const Folders = 256
+
+// WalkFolder calls fn for the blobs of all algorithms in the folders with this number, until fn returns an error.
+func (s *Store) WalkFolder(ctx context.Context, folder int, fn func(d digest.Digest, size int64) error) error {
+	for _, algorithm := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
+		files, err := os.ReadDir(s.path("blobs", string(algorithm), fmt.Sprintf("%02x", folder)))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
-		algorithm := filepath.Base(filepath.Dir(filepath.Dir(path)))
-		d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), e.Name())
-		info, err := e.Info()
-		if errors.Is(err, fs.ErrNotExist) || d.Validate() != nil {
-			return ctx.Err()
+		for _, e := range files {
+			d := digest.NewDigestFromEncoded(algorithm, e.Name())
+			switch info, err := e.Info(); {
+			case ctx.Err() != nil:
+				return ctx.Err()
+			case errors.Is(err, fs.ErrNotExist) || e.IsDir() || d.Validate() != nil: // removed meanwhile, or not a blob
+			case err != nil:
+				s.cfg.Logger.Error("can't stat a blob's file; the disk may be failing", "digest", d, "err", err)
+			default:
+				if err := fn(d, info.Size()); err != nil {
+					return err
+				}
+			}
 		}
-		if err != nil {
-			s.cfg.Logger.Error("can't stat a blob's file; the disk may be failing", "digest", d, "err", err)
-			return ctx.Err()
-		}
-		return fn(d, info.Size())
-	})
+	}
+	return ctx.Err()
 }
 
 // Count returns the number of blobs and their bytes.
