@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 
@@ -25,20 +24,15 @@ func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) err
 		if s.unsynced[d] != 0 { // after a crash, files in aside/ are put back unverified
 			return nil
 		}
-		if err := os.Rename(s.blobPath(d), s.asidePath(d)); err != nil {
-			return fmt.Errorf("set %s aside: %w", d, err)
-		}
 		moved = true
-		s.verified.Remove(d)
-		s.count(-1, -size)
-		return nil
+		return s.move(d, size, s.pathIn("aside", d))
 	})
 	if !moved {
 		return err
 	}
 	for d := range s.Uploads.targets() { // after the walk, since an upload may rely on a file that was there before
-		if info, failed := os.Lstat(s.asidePath(d)); failed == nil {
-			err = errors.Join(err, s.putBack(s.asidePath(d), d, info.Size()))
+		if info, failed := os.Lstat(s.pathIn("aside", d)); failed == nil {
+			err = errors.Join(err, s.putBack(s.pathIn("aside", d), d, info.Size()))
 		}
 	}
 	return errors.Join(err, s.syncPath(s.path("aside")))
@@ -46,11 +40,9 @@ func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) err
 
 // IsAside reports whether a blob was set aside. Settle may put it back.
 func (s *Store) IsAside(d digest.Digest) bool {
-	_, err := os.Lstat(s.asidePath(d))
+	_, err := os.Lstat(s.pathIn("aside", d))
 	return err == nil
 }
-
-func (s *Store) asidePath(d digest.Digest) string { return s.pathIn("aside", d) }
 
 // Settle decides about the blobs that were set aside. It puts a blob back if keep returns true. It moves all other
 // blobs to the trash, and returns their size in bytes.
@@ -59,13 +51,13 @@ func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
 	if err != nil || len(blobs) == 0 {
 		return 0, err
 	}
-	for _, d := range blobs {
-		info, failed := os.Lstat(s.asidePath(d))
+	for path, d := range blobs {
+		info, failed := os.Lstat(path)
 		if failed == nil && keep(d) {
-			failed = s.putBack(s.asidePath(d), d, info.Size())
+			failed = s.putBack(path, d, info.Size())
 		} else if failed == nil {
 			bytes += info.Size()
-			failed = os.Rename(s.asidePath(d), s.path("trash", s.movedName(d)))
+			failed = os.Rename(path, s.movedPath("trash", d))
 		}
 		err = errors.Join(err, failed)
 	}

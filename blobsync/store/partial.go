@@ -191,10 +191,10 @@ func (p *Partial) Close() error { return p.f.Close() }
 // RemovePartials removes unfinished downloads, except those of digests that keep returns true for.
 func (s *Store) RemovePartials(keep func(digest.Digest) bool) error {
 	blobs, err := s.list("fetches")
-	for _, d := range blobs {
+	for path, d := range blobs {
 		if !keep(d) {
 			s.hashes.Delete(d)
-			err = errors.Join(err, os.Remove(s.pathIn("fetches", d)))
+			err = errors.Join(err, os.Remove(path))
 		}
 	}
 	return err

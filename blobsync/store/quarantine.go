@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"syscall"
 
 	"github.com/opencontainers/go-digest"
@@ -78,9 +77,11 @@ func (s *Store) verify(d digest.Digest) error {
 // Recover puts a blob back from quarantine if the disk now returns the right bytes. It returns ErrUnknown if there is
 // no such file.
 func (s *Store) Recover(d digest.Digest) error {
-	files, err := fs.Glob(os.DirFS(s.path("quarantine")), "*-"+string(d.Algorithm())+"-"+d.Encoded())
-	for _, name := range files {
-		path := s.path("quarantine", name)
+	blobs, err := s.list("quarantine")
+	for path, damaged := range blobs {
+		if damaged != d {
+			continue
+		}
 		f, err := os.Open(path)
 		if err != nil {
 			continue
@@ -98,12 +99,10 @@ func (s *Store) Recover(d digest.Digest) error {
 
 // DiscardDamaged moves the files in quarantine to the trash, except those of blobs that keep returns true for.
 func (s *Store) DiscardDamaged(keep func(digest.Digest) bool) error {
-	files, err := os.ReadDir(s.path("quarantine"))
-	for _, e := range files {
-		_, name, _ := strings.Cut(e.Name(), "-")
-		algorithm, hex, _ := strings.Cut(name, "-")
-		if d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), hex); !keep(d) {
-			err = errors.Join(err, os.Rename(s.path("quarantine", e.Name()), s.path("trash", s.movedName(d))))
+	blobs, err := s.list("quarantine")
+	for path, d := range blobs {
+		if !keep(d) {
+			err = errors.Join(err, os.Rename(path, s.movedPath("trash", d)))
 		}
 	}
 	return err

@@ -3,8 +3,6 @@ package store
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"syscall"
 )
 
@@ -59,21 +57,12 @@ func (s *Store) EnsureSpace(n int64) error {
 	}
 	s.freeing.Lock()
 	defer s.freeing.Unlock()
-	if err := s.CheckSpace(n); !errors.Is(err, ErrNoSpace) {
-		return err
+	lacks := func(n int64) bool { return errors.Is(s.CheckSpace(n), ErrNoSpace) }
+	if lacks(n) { // else another call has made space meanwhile
+		_ = s.trimTrash(func(string) bool { return lacks(n + freedAtOnce) }) // EmptyTrash reports files that stay
 	}
-	files, _ := os.ReadDir(s.path("trash")) // ordered by name, so by time: see movedName
-	for _, e := range files {
-		if err := removeFile(s.path("trash", e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		if err := s.CheckSpace(n + freedAtOnce); !errors.Is(err, ErrNoSpace) {
-			return err
-		}
+	if lacks(n) {
+		s.Uploads.expire(idleWhenFull)
 	}
-	if err := s.CheckSpace(n); !errors.Is(err, ErrNoSpace) {
-		return err
-	}
-	s.Uploads.expire(idleWhenFull)
 	return s.CheckSpace(n)
 }

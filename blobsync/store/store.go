@@ -170,12 +170,14 @@ func (s *Store) pathIn(folder string, d digest.Digest) string {
 	return s.path(folder, string(d.Algorithm())+"-"+d.Encoded())
 }
 
-// list returns the blobs that have a file at pathIn.
-func (s *Store) list(folder string) (blobs []digest.Digest, err error) {
+// list returns the blobs in a folder without subfolders, by the paths of their files. It leaves out other files.
+func (s *Store) list(folder string) (map[string]digest.Digest, error) {
+	blobs := make(map[string]digest.Digest)
 	entries, err := os.ReadDir(s.path(folder))
 	for _, e := range entries {
-		if d := digest.Digest(strings.Replace(e.Name(), "-", ":", 1)); d.Validate() == nil {
-			blobs = append(blobs, d)
+		name := strings.TrimLeft(e.Name(), "0123456789-") // without the time that movedPath adds
+		if d := digest.Digest(strings.Replace(name, "-", ":", 1)); d.Validate() == nil {
+			blobs[s.path(folder, e.Name())] = d
 		}
 	}
 	return blobs, err
@@ -301,36 +303,39 @@ func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "trash") }
 
 // ReleaseAll moves every blob to the trash.
 func (s *Store) ReleaseAll(ctx context.Context) error {
-	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, "trash") })
+	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, s.movedPath("trash", d)) })
 	return errors.Join(err, s.syncPath(s.path("trash")))
 }
 
+// moveOut moves a blob to the trash or to quarantine, and makes the move durable.
 func (s *Store) moveOut(d digest.Digest, folder string) error {
 	size, err := s.Stat(d)
 	if err != nil {
 		return err
 	}
-	if err := s.move(d, size, folder); err != nil {
+	if err := s.move(d, size, s.movedPath(folder, d)); err != nil {
 		return err
 	}
 	return errors.Join(s.syncPath(s.path(folder)), s.syncPath(filepath.Dir(s.blobPath(d))))
 }
 
-// move moves a blob to the trash or to quarantine. The file keeps its modification time, so movedName writes the time
-// of the move into the name.
-func (s *Store) move(d digest.Digest, size int64, folder string) error {
-	if err := os.Rename(s.blobPath(d), s.path(folder, s.movedName(d))); err != nil {
-		return fmt.Errorf("move %s to %s: %w", d, folder, err)
+// move moves a blob's file out of blobs/.
+func (s *Store) move(d digest.Digest, size int64, to string) error {
+	if err := os.Rename(s.blobPath(d), to); err != nil {
+		return err
 	}
 	s.verified.Remove(d)
 	s.count(-1, -size)
 	return nil
 }
 
-// movedName returns a name for a blob in the trash or in quarantine. It begins with the time, so the oldest come first.
-func (s *Store) movedName(d digest.Digest) string {
-	return fmt.Sprintf("%020d-%s-%s", s.cfg.Now().UnixNano(), d.Algorithm(), d.Encoded())
+// movedPath returns a path for a blob in the trash or in quarantine. A file keeps its modification time, so the name
+// begins with the time of the move, and the oldest come first.
+func (s *Store) movedPath(folder string, d digest.Digest) string {
+	return s.path(folder, fmt.Sprintf("%s-%s-%s", timestamp(s.cfg.Now()), d.Algorithm(), d.Encoded()))
 }
+
+func timestamp(t time.Time) string { return fmt.Sprintf("%020d", t.UnixNano()) }
 
 // Walk calls fn for every blob until fn returns an error.
 func (s *Store) Walk(ctx context.Context, fn func(d digest.Digest, size int64) error) error {

@@ -3,17 +3,30 @@ package store
 import (
 	"errors"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 )
 
+// trashTTL is how long a released blob stays in the trash.
+const trashTTL = 24 * time.Hour
+
 // EmptyTrash removes all files in the trash.
-func (s *Store) EmptyTrash() error {
-	trash, err := os.ReadDir(s.path("trash"))
-	for _, e := range trash {
-		if gone := removeFile(s.path("trash", e.Name())); !errors.Is(gone, os.ErrNotExist) { // else it is gone already
-			err = errors.Join(err, gone)
+func (s *Store) EmptyTrash() error { return s.trimTrash(func(string) bool { return true }) }
+
+// expireTrash removes files that have been in the trash for trashTTL.
+func (s *Store) expireTrash() {
+	limit := timestamp(s.cfg.Now().Add(-trashTTL))
+	_ = s.trimTrash(func(name string) bool { return name < limit })
+}
+
+// trimTrash removes files from the trash, the oldest first, until more returns false for the name of the next one.
+func (s *Store) trimTrash(more func(name string) bool) error {
+	files, err := os.ReadDir(s.path("trash")) // ordered by name, so by time: see movedPath
+	for _, e := range files {
+		if !more(e.Name()) {
+			break
+		}
+		if failed := removeFile(s.path("trash", e.Name())); !errors.Is(failed, os.ErrNotExist) { // else it is gone already
+			err = errors.Join(err, failed)
 		}
 	}
 	return err
@@ -25,18 +38,3 @@ func removeFile(path string) error {
 	_ = os.Truncate(path, 0)
 	return os.Remove(path)
 }
-
-// expireTrash removes files that have been in the trash for trashTTL.
-func (s *Store) expireTrash() {
-	trash, _ := os.ReadDir(s.path("trash"))
-	for _, e := range trash {
-		released, _, _ := strings.Cut(e.Name(), "-")
-		ns, _ := strconv.ParseInt(released, 10, 64)
-		if s.cfg.Now().Sub(time.Unix(0, ns)) > trashTTL {
-			_ = removeFile(s.path("trash", e.Name()))
-		}
-	}
-}
-
-// trashTTL is how long a released blob stays in the trash.
-const trashTTL = 24 * time.Hour
