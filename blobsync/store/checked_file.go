@@ -3,7 +3,6 @@ package store
 import (
 	"bytes"
 	"errors"
-	"hash"
 	"hash/crc32"
 	"io"
 	"os"
@@ -27,12 +26,19 @@ const (
 
 // hasher hashes content, and computes a checksum (CRC-32C) of each piece.
 type hasher struct {
-	hash.Hash
+	digest.Digester
 	length int64
 	sums   []uint32
 }
 
-func newHasher(alg digest.Algorithm) *hasher { return &hasher{Hash: alg.Hash()} }
+func newHasher(alg digest.Algorithm) *hasher { return &hasher{Digester: alg.Digester()} }
+
+// hashAll hashes the bytes of r. After an error, the hasher has the bytes that were read before.
+func hashAll(alg digest.Algorithm, r io.Reader) (*hasher, error) {
+	h := newHasher(alg)
+	_, err := io.Copy(h, r)
+	return h, err
+}
 
 func (h *hasher) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
@@ -46,7 +52,7 @@ func (h *hasher) Write(p []byte) (int, error) {
 		h.length += n
 		rest = rest[n:]
 	}
-	return h.Hash.Write(p)
+	return h.Hash().Write(p)
 }
 
 // checked holds the checksums of a verified file.
@@ -152,16 +158,10 @@ func (f *File) verifyPiece(piece int64) error {
 
 // check reads a piece and compares its checksum.
 func (f *File) check(piece int64) error {
-	buf, sum, n := make([]byte, bufferSize), uint32(0), 0
-	at, end := piece*pieceSize, min((piece+1)*pieceSize, f.Size())
-	for ; at < end; at += int64(n) {
-		var err error
-		if n, err = f.file.ReadAt(buf[:min(int64(len(buf)), end-at)], at); n == 0 && err != nil {
-			break
-		}
-		sum = crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), buf[:n])
-	}
-	if at == end && sum == f.known.sums[piece] {
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	size := min(pieceSize, f.Size()-piece*pieceSize)
+	n, err := io.CopyBuffer(sum, io.NewSectionReader(f.file, piece*pieceSize, size), make([]byte, bufferSize))
+	if err == nil && n == size && sum.Sum32() == f.known.sums[piece] {
 		return nil
 	}
 	f.s.verified.Remove(f.d)

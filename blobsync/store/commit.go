@@ -133,8 +133,7 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 	if err != nil {
 		return nil, err
 	}
-	got := digest.NewDigest(d.Algorithm(), h)
-	if got == d {
+	if h.Digest() == d {
 		return h, nil
 	}
 	if repeated, err := u.keepLast(d); err != nil {
@@ -142,5 +141,5 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 	} else if repeated {
 		return u.check(d)
 	}
-	return nil, fmt.Errorf("%w: the digest of the %d bytes is %s", ErrDigestMismatch, u.Size(), got)
+	return nil, fmt.Errorf("%w: the digest of the %d bytes is %s", ErrDigestMismatch, u.Size(), h.Digest())
 }

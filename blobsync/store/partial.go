@@ -142,7 +142,7 @@ func (p *Partial) Finish() error {
 	if p.Size() != p.want {
 		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.want, io.ErrUnexpectedEOF)
 	}
-	if digest.NewDigest(p.d.Algorithm(), p.hash) != p.d {
+	if p.hash.Digest() != p.d {
 		return errors.Join(&DamagedError{Digest: p.d}, p.remove())
 	}
 	err := p.s.commitFile(p.path(), p.d, p.hash)

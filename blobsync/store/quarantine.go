@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"syscall"
@@ -56,15 +55,14 @@ func (s *Store) verify(d digest.Digest) error {
 		if err != nil {
 			return nil, err
 		}
-		h := newHasher(d.Algorithm())
-		_, err = io.Copy(h, f)
+		h, err := hashAll(d.Algorithm(), f)
 		if err != nil && !errors.Is(err, syscall.EIO) {
 			return nil, fmt.Errorf("read %s: %w", d, err)
 		}
 		if now, err := versionOf(f.Stat()); err == nil && now != before {
 			return nil, nil // the file was removed meanwhile, and another one may have its name: the caller looks again
 		}
-		if err != nil || digest.NewDigest(d.Algorithm(), h) != d {
+		if err != nil || h.Digest() != d {
 			s.cfg.Logger.Error("a blob's file is damaged; moving it to quarantine", "digest", d)
 			return nil, s.removeBad(d)
 		}
@@ -87,11 +85,10 @@ func (s *Store) Recover(d digest.Digest) error {
 			continue
 		}
 		s.uncache(f) // memory may have the wrong bytes
-		v := d.Verifier()
-		size, err := io.Copy(v, f)
-		if _ = f.Close(); err == nil && v.Verified() {
+		h, err := hashAll(d.Algorithm(), f)
+		if _ = f.Close(); err == nil && h.Digest() == d {
 			s.cfg.Logger.Warn("a damaged file matches its digest again; the disk or the memory may be failing", "digest", d)
-			return s.putBack(path, d, size)
+			return s.putBack(path, d, h.length)
 		}
 	}
 	return cmp.Or(err, ErrUnknown)

@@ -21,12 +21,8 @@ func (u *Upload) keepLast(d digest.Digest) (repeated bool, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	size := u.Size() - began
-	h := newHasher(d.Algorithm())
-	if _, err := io.Copy(h, io.NewSectionReader(f, began, size)); err != nil {
+	if h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, began, size)); err != nil || h.Digest() != d {
 		return false, err
-	}
-	if digest.NewDigest(d.Algorithm(), h) != d {
-		return false, nil
 	}
 	u.mu.Lock()
 	u.size, u.hashes = size, hashers{}
