@@ -22,10 +22,16 @@ func (s *Store) commitFile(path string, d digest.Digest, h *hasher) error {
 		}
 	}
 	version, err := versionOf(os.Stat(path))
-	if err := errors.Join(err, s.removeDamaged(d)); err != nil {
+	if err != nil {
 		return err
 	}
 	waiting, err := s.install(path, d, h.length)
+	if errors.Is(err, fs.ErrExist) {
+		if err := s.removeDamaged(d); err != nil {
+			return err
+		}
+		waiting, err = s.install(path, d, h.length)
+	}
 	if errors.Is(err, fs.ErrExist) {
 		return os.Remove(path)
 	}
@@ -67,18 +73,13 @@ func (s *Store) install(path string, d digest.Digest, size int64) (waiting int, 
 }
 
 // removeDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
-func (s *Store) removeDamaged(d digest.Digest) (err error) {
-	for range 2 {
-		var f *File
-		if f, err = s.Open(d); err == nil {
-			return f.Close()
-		}
-		if errors.Is(err, ErrUnknown) {
-			return nil
-		}
-		if _, damaged := errors.AsType[*DamagedError](err); !damaged {
-			return err
-		}
+func (s *Store) removeDamaged(d digest.Digest) error {
+	f, err := s.Open(d)
+	if err == nil {
+		return f.Close()
+	}
+	if _, moved := errors.AsType[*DamagedError](err); moved || errors.Is(err, ErrUnknown) {
+		return nil
 	}
 	return err
 }
