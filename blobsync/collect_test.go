@@ -2,7 +2,6 @@ package blobsync
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"math"
 	"os"
@@ -96,9 +95,9 @@ func TestFileOfAnUploadStays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = u.Append(t.Context(), -1, bytes.NewReader(data))
+	_, err = u.Append(-1, bytes.NewReader(data))
 	d := digest.FromBytes(data)
-	if _, committed := u.Commit(context.Background(), d); err != nil || committed != nil {
+	if committed := u.Commit(d); err != nil || committed != nil {
 		t.Fatal(err, committed)
 	}
 	if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(Blob{Digest: d}) {
@@ -149,7 +148,7 @@ func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 	x, d := g.nodes[0], digest.FromString("")
 	u, err := x.Uploads.New("r", "")
 	if err == nil {
-		_, err = u.Commit(t.Context(), d)
+		err = u.Commit(d)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -120,10 +120,10 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, bytes.NewReader(data)); err != nil {
+	if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Commit(t.Context(), b.Digest); err != nil {
+	if err := u.Commit(b.Digest); err != nil {
 		t.Fatal(err)
 	}
 	g.link(b)

@@ -273,11 +273,11 @@ func (x *testNode) push(data []byte) Blob {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(context.Background(), -1, bytes.NewReader(data)); err != nil {
+	if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
 	d := digest.FromBytes(data)
-	if _, err := u.Commit(context.Background(), d); err != nil {
+	if err := u.Commit(d); err != nil {
 		t.Fatal(err)
 	}
 	return x.cluster.link(Blob{Digest: d, Size: int64(len(data)), Origin: x.id})

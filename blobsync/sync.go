@@ -26,7 +26,6 @@ type NodeID string
 // Types of the store that package api needs.
 type (
 	Upload       = store.Upload
-	OffsetError  = store.OffsetError
 	DamagedError = store.DamagedError
 )
 
@@ -34,6 +33,7 @@ type (
 var (
 	ErrUploadUnknown  = store.ErrUploadUnknown
 	ErrUploadBusy     = store.ErrUploadBusy
+	ErrOffset         = store.ErrOffset
 	ErrDigestMismatch = store.ErrDigestMismatch
 	ErrNoSpace        = store.ErrNoSpace
 	ErrLost           = store.ErrLost

@@ -39,8 +39,8 @@ func (g *base) endpoints() map[kind]map[string]endpoint {
 		},
 		kindUploads: {"POST": {access.Push, upload.post}},
 		kindUpload: {
-			"GET": {access.Push, upload.get}, "PATCH": {access.Push, upload.patch},
-			"PUT": {access.Push, upload.put}, "DELETE": {access.Push, upload.delete},
+			"GET": {access.Push, upload.find(upload.get)}, "PATCH": {access.Push, upload.find(upload.patch)},
+			"PUT": {access.Push, upload.find(upload.put)}, "DELETE": {access.Push, upload.find(deleteUpload)},
 		},
 	}
 }

@@ -37,7 +37,9 @@ type Limits struct {
 	QueueWait time.Duration
 	// RelayWait is how long an upload's node may be unreachable before the upload counts as lost (default 10 s).
 	RelayWait time.Duration
-	// BusyWait is how long a request waits while another request writes to the same upload (default 5 s).
+	// BusyWait is how long a request waits while another request writes to the same upload (default 5 s). Usually
+	// that is an earlier request of the same client, which lost its connection and is now retrying. Some clients, such
+	// as regctl, don't retry after a 503.
 	BusyWait time.Duration
 	// HolderWait is how long a HEAD waits for a node that has the blob, before it answers 404 (default 3 s).
 	HolderWait time.Duration

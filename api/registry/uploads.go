@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -33,12 +32,19 @@ func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *acce
 	}
 	query := r.URL.Query()
 	if query.Has("mount") {
-		mounted, err := g.mount(w, r, rt, s)
-		if mounted || err != nil {
+		if mounted, err := g.mount(w, r, rt, s); mounted || err != nil {
 			return err
 		}
 	}
-	if !s.IsRelayed() {
+	algorithm := digest.Algorithm(query.Get("digest-algorithm"))
+	if algorithm != "" && algorithm != digest.SHA256 && algorithm != digest.SHA512 {
+		return apierr.New(400, apierr.DigestInvalid, "unknown digest-algorithm; use sha256 or sha512")
+	}
+	if d, err := fsm.ParseDigest(query.Get("digest")); err == nil { // else put refuses it
+		algorithm = d.Algorithm()
+	}
+	up, err := g.sync.Uploads.New(string(rt.repo), algorithm)
+	if errors.Is(err, blobsync.ErrNoSpace) && !s.IsRelayed() {
 		if rt.owner = fsm.NodeID(g.sync.UploadNode(r.Context())); rt.owner != g.node.ID {
 			r = r.Clone(r.Context())
 			query.Del("mount")
@@ -46,20 +52,12 @@ func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *acce
 			return g.relay(w, r, rt, s)
 		}
 	}
-	algorithm := digest.Algorithm(query.Get("digest-algorithm"))
-	switch algorithm {
-	case "":
-		algorithm = digest.SHA256
-	case digest.SHA256, digest.SHA512:
-	default:
-		return apierr.New(400, apierr.DigestInvalid, "unknown digest-algorithm; use sha256 or sha512")
-	}
-	if d := query.Get("digest"); d != "" {
-		return g.postWhole(w, r, rt, s, d)
-	}
-	up, err := g.sync.Uploads.New(string(rt.repo), algorithm)
 	if err != nil {
 		return fmt.Errorf("start an upload: %w", err)
+	}
+	if query.Get("digest") != "" { // the body is the whole blob, and the upload ends with the request
+		defer func() { _ = up.Cancel() }() // does nothing after Commit
+		return g.put(w, r, rt, s, up)
 	}
 	if _, err := g.open.Acquire(r.Context(), s.Request.Source, 1, session{up}); err != nil {
 		_ = up.Cancel()
@@ -76,42 +74,18 @@ type session struct{ *blobsync.Upload }
 // End cancels the upload. Its client gets BLOB_UPLOAD_UNKNOWN and starts the blob again.
 func (s session) End() { _ = s.Cancel() }
 
-// postWhole takes a blob in the POST itself. The upload ends with the request.
-func (g *uploads) postWhole(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, text string) error {
-	d, err := fsm.ParseDigest(text)
-	if err != nil {
-		return err
-	}
-	up, err := g.sync.Uploads.New(string(rt.repo), d.Algorithm())
-	if err != nil {
-		return fmt.Errorf("start an upload: %w", err)
-	}
-	defer func() { _ = up.Cancel() }() // does nothing after Commit
-	if _, err := up.Append(context.WithoutCancel(r.Context()), -1, g.withinQuota(rt.repo, r.Body)); err != nil {
-		return fmt.Errorf("receive a whole blob: %w", err)
-	}
-	size, err := g.commit(r.Context(), rt.repo, up, d)
-	if err != nil {
-		return fmt.Errorf("commit %s: %w", d, err)
-	}
-	return g.linkBlob(w, r, rt, s, up, d, size)
-}
+// uploadHandler answers a request for an upload that exists.
+type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up *blobsync.Upload) error
 
-// commit makes an upload a blob, unless it exceeds a quota. The state checks the quota too, but only after the blob's
-// file was stored.
-func (g *uploads) commit(ctx context.Context, repo fsm.Repo, up *blobsync.Upload, d digest.Digest) (int64, error) {
-	if _, err := g.state.Blob(repo, d); isUnknown(err) {
-		if err := g.checkQuota(repo); err != nil {
-			_ = up.Cancel()
-			return 0, err
+// find makes a handler that calls serve with the route's upload, if the upload belongs to the route's repository.
+func (g *uploads) find(serve uploadHandler) handler {
+	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+		up, err := g.sync.Uploads.Find(string(rt.repo), rt.upload)
+		if err != nil {
+			return err
 		}
+		return serve(w, r, rt, s, up)
 	}
-	return up.Commit(context.WithoutCancel(ctx), d)
-}
-
-// find returns the upload of a route, if it belongs to the route's repository.
-func (g *uploads) find(rt route) (*blobsync.Upload, error) {
-	return g.sync.Uploads.Find(string(rt.repo), rt.upload)
 }
 
 // describe sets the upload's location and range. The range of an empty upload is 0-0, as in other registries.
@@ -123,21 +97,13 @@ func (g *uploads) describe(w http.ResponseWriter, repo fsm.Repo, up *blobsync.Up
 	h.Set("Docker-Upload-UUID", string(rt.owner)+"."+rt.upload)
 }
 
-func (g *uploads) get(w http.ResponseWriter, _ *http.Request, rt route, _ *access.Session) error {
-	up, err := g.find(rt)
-	if err != nil {
-		return err
-	}
+func (g *uploads) get(w http.ResponseWriter, _ *http.Request, rt route, _ *access.Session, up *blobsync.Upload) error {
 	g.describe(w, rt.repo, up)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-func (g *uploads) delete(w http.ResponseWriter, _ *http.Request, rt route, _ *access.Session) error {
-	up, err := g.find(rt)
-	if err != nil {
-		return err
-	}
+func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Session, up *blobsync.Upload) error {
 	if err := up.Cancel(); err != nil {
 		return fmt.Errorf("cancel an upload: %w", err)
 	}
@@ -146,14 +112,16 @@ func (g *uploads) delete(w http.ResponseWriter, _ *http.Request, rt route, _ *ac
 }
 
 // patch appends a chunk. If the body is interrupted, the upload keeps what was received.
-func (g *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session) error {
-	up, err := g.find(rt)
-	if err != nil {
+func (g *uploads) patch(
+	w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up *blobsync.Upload,
+) error {
+	if err := up.Lock(g.limits.BusyWait); err != nil {
 		return err
 	}
-	c, err := g.appendChunk(r, rt.repo, up)
-	if _, misplaced := errors.AsType[*blobsync.OffsetError](err); misplaced {
-		return g.outOfOrder(w, rt, up, c)
+	defer up.Unlock()
+	err := g.appendChunk(r, rt.repo, up)
+	if errors.Is(err, blobsync.ErrOffset) {
+		return g.outOfOrder(w, rt.repo, up)
 	}
 	if err != nil {
 		return err
@@ -162,49 +130,20 @@ func (g *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *acc
 	return accepted(w)
 }
 
-// put appends the last chunk if the request has one, commits the blob and links it. A client or proxy that lost
-// the answer can repeat the request and gets the same answer. Therefore a request continues without its client once
-// all its bytes are here: otherwise the repeated bytes would be appended again.
-func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+// put commits the blob and links it to the repository. A client or proxy that lost the answer can repeat the request
+// and gets the same answer. Therefore a request continues without its client once all its bytes are here: otherwise
+// the repeated bytes would be appended again.
+func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up *blobsync.Upload) error {
 	d, err := fsm.ParseDigest(r.URL.Query().Get("digest"))
 	if err != nil {
 		return err
 	}
-	up, err := g.find(rt)
-	if err != nil {
-		return err
-	}
-	c, err := g.appendChunk(r, rt.repo, up)
-	_, misplaced := errors.AsType[*blobsync.OffsetError](err)
-	if err != nil && !misplaced {
-		return err
-	}
-	// A chunk at another offset may be a repeated one. Then the upload's bytes already match the digest.
-	var size int64
-	err = g.retryWhileBusy(r.Context(), func() (err error) {
-		size, err = g.commit(r.Context(), rt.repo, up, d)
-		return err
-	})
-	if misplaced && errors.Is(err, blobsync.ErrDigestMismatch) {
-		return g.outOfOrder(w, rt, up, c)
-	}
-	if err != nil {
+	if err := g.commit(w, r, rt.repo, up, d); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
 	}
-	if misplaced {
-		_, _ = io.Copy(io.Discard, r.Body)
-	}
-	return g.linkBlob(w, r, rt, s, up, d, size)
-}
-
-// linkBlob adds a blob that this node stores to the repository, and answers 201. It continues if the client
-// disconnects: the client will retry and expect the blob.
-func (g *uploads) linkBlob(
-	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up *blobsync.Upload, d digest.Digest,
-	size int64,
-) error {
-	cmd := fsm.LinkBlob{Repo: rt.repo, Digest: d, Size: size, Origin: g.node.ID}
-	err := g.link(context.WithoutCancel(r.Context()), s, cmd)
+	_, _ = io.Copy(io.Discard, r.Body) // a repeated chunk wasn't read
+	cmd := fsm.LinkBlob{Repo: rt.repo, Digest: d, Size: up.Size(), Origin: g.node.ID}
+	err = g.link(context.WithoutCancel(r.Context()), s, cmd)
 	if err == nil || errors.Is(err, fsm.ErrQuota) { // a refused blob counts in no quota, so its file must not be protected
 		up.Linked()
 	}
@@ -212,6 +151,32 @@ func (g *uploads) linkBlob(
 		return fmt.Errorf("link %s: %w", d, err)
 	}
 	return created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
+}
+
+// commit appends the last chunk if the request has one, and makes the upload a blob.
+func (g *uploads) commit(
+	w http.ResponseWriter, r *http.Request, repo fsm.Repo, up *blobsync.Upload, d digest.Digest,
+) error {
+	if err := up.Lock(g.limits.BusyWait); err != nil {
+		return err
+	}
+	defer up.Unlock()
+	err := g.appendChunk(r, repo, up)
+	// A chunk at another offset may be a repeated one. Then the upload's bytes already match the digest.
+	misplaced := errors.Is(err, blobsync.ErrOffset)
+	if err != nil && !misplaced {
+		return err
+	}
+	if _, err := g.state.Blob(repo, d); isUnknown(err) {
+		if err := g.checkQuota(repo, up); err != nil { // the state checks it too, but only after the file was stored
+			return err
+		}
+	}
+	err = up.Commit(d)
+	if misplaced && errors.Is(err, blobsync.ErrDigestMismatch) {
+		return g.outOfOrder(w, repo, up)
+	}
+	return err
 }
 
 // created answers 201 for the blob or the manifest at a route.
@@ -224,17 +189,12 @@ func created(w http.ResponseWriter, rt route) error {
 	return nil
 }
 
-// chunk is the position of a request's body in an upload.
-type chunk struct {
-	at     int64 // -1 for the end of the upload
-	length int64 // -1 for the length of the body
-}
-
-// parseChunk parses Content-Range in the distribution spec's form (START-END) or in HTTP's (bytes START-END/SIZE).
-func parseChunk(r *http.Request) (chunk, error) {
+// parseChunk returns where a request's body begins in the upload, and its length. Both are -1 without Content-Range,
+// and for a POST. The header has the distribution spec's form (START-END) or HTTP's (bytes START-END/SIZE).
+func parseChunk(r *http.Request) (at, length int64, err error) {
 	header := r.Header.Get("Content-Range")
-	if header == "" {
-		return chunk{at: -1, length: -1}, nil
+	if header == "" || r.Method == http.MethodPost {
+		return -1, -1, nil
 	}
 	s := strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(header), "bytes "), "bytes=")
 	s, _, _ = strings.Cut(s, "/")
@@ -242,62 +202,53 @@ func parseChunk(r *http.Request) (chunk, error) {
 	start, okStart := parseOffset(first)
 	end, okEnd := parseOffset(last)
 	if !okStart || !okEnd || end < start {
-		return chunk{}, apierr.New(400, apierr.UploadInvalid, "invalid Content-Range: want START-END with START <= END")
+		return 0, 0, apierr.New(400, apierr.UploadInvalid, "invalid Content-Range: want START-END with START <= END")
 	}
-	c := chunk{at: start, length: end - start + 1}
-	if r.ContentLength >= 0 && r.ContentLength != c.length {
-		return chunk{}, apierr.New(400, apierr.SizeInvalid,
-			"Content-Range has %d bytes, but Content-Length is %d", c.length, r.ContentLength)
+	length = end - start + 1
+	if r.ContentLength >= 0 && r.ContentLength != length {
+		return 0, 0, apierr.New(400, apierr.SizeInvalid,
+			"Content-Range has %d bytes, but Content-Length is %d", length, r.ContentLength)
 	}
-	return c, nil
+	return start, length, nil
 }
 
-// retryWhileBusy gives another request a short time to finish with the upload. Usually that is an earlier request of
-// the same client, which lost its connection and is now retrying. Some clients, such as regctl, don't retry after a
-// 503.
-func (g *uploads) retryWhileBusy(ctx context.Context, do func() error) error {
-	deadline := time.Now().Add(g.limits.BusyWait)
-	for {
-		err := do()
-		if !errors.Is(err, blobsync.ErrUploadBusy) || time.Now().After(deadline) {
-			return err
-		}
-		if err := pause(ctx, busyPause); err != nil {
-			return err
-		}
-	}
-}
-
-const busyPause = 20 * time.Millisecond
-
-// appendChunk appends the body to the upload; a PUT may have none. If the chunk doesn't start at the end of the upload,
-// the error is a *blobsync.OffsetError. While the upload is busy, nothing of the body is read.
-func (g *uploads) appendChunk(r *http.Request, repo fsm.Repo, up *blobsync.Upload) (chunk, error) {
-	c, err := parseChunk(r)
+// appendChunk appends the body to an upload that the caller has locked; a PUT may have none. If the chunk doesn't
+// start at the end of the upload, the error is blobsync.ErrOffset.
+func (g *uploads) appendChunk(r *http.Request, repo fsm.Repo, up *blobsync.Upload) error {
+	at, length, err := parseChunk(r)
 	if err != nil || r.ContentLength == 0 && r.Method == http.MethodPut {
-		return c, err
-	}
-	body := g.withinQuota(repo, r.Body)
-	if c.length >= 0 {
-		body = io.LimitReader(body, c.length)
-	}
-	var n int64
-	err = g.retryWhileBusy(r.Context(), func() (err error) {
-		n, err = up.Append(context.WithoutCancel(r.Context()), c.at, body)
 		return err
+	}
+	var body io.Reader = &quotaReader{Reader: r.Body, check: func() error { return g.checkQuota(repo, up) }}
+	if length >= 0 {
+		body = io.LimitReader(body, length)
+	}
+	switch n, err := up.Append(at, body); {
+	case err != nil:
+		return fmt.Errorf("append to an upload: %w", err)
+	case length < 0:
+		return nil
+	case n != length:
+		return apierr.New(400, apierr.SizeInvalid, "Content-Range has %d bytes, but the body had %d", length, n)
+	}
+	extra, err := io.Copy(io.Discard, io.LimitReader(r.Body, 1))
+	if extra > 0 {
+		return apierr.New(400, apierr.SizeInvalid,
+			"the body is longer than its Content-Range; the upload has only the bytes of the range")
+	}
+	return err
+}
+
+// checkQuota cancels an upload if the uploads on this node exceed a quota. Otherwise its bytes would still count, and
+// other uploads would fail too.
+func (g *uploads) checkQuota(repo fsm.Repo, up *blobsync.Upload) error {
+	err := g.state.CheckQuota(repo, func(to func(fsm.Repo) bool) int64 {
+		return g.sync.Uploads.Bytes(func(label string) bool { return to(fsm.Repo(label)) })
 	})
 	if errors.Is(err, fsm.ErrQuota) {
-		_ = up.Cancel() // else its bytes would still count, and other uploads fail too
+		_ = up.Cancel()
 	}
-	switch {
-	case err != nil:
-		return c, fmt.Errorf("append to an upload: %w", err)
-	case c.length < 0:
-		return c, nil
-	case n != c.length:
-		return c, apierr.New(400, apierr.SizeInvalid, "Content-Range has %d bytes, but the body had %d", c.length, n)
-	}
-	return c, expectEOF(r.Body)
+	return err
 }
 
 // quotaStep is how many bytes of an upload arrive between two checks of the quota.
@@ -309,16 +260,6 @@ type quotaReader struct {
 	io.Reader
 	check func() error
 	left  int // until the next check
-}
-
-func (g *uploads) withinQuota(repo fsm.Repo, body io.Reader) io.Reader {
-	return &quotaReader{Reader: body, check: func() error { return g.checkQuota(repo) }}
-}
-
-func (g *uploads) checkQuota(repo fsm.Repo) error {
-	return g.state.CheckQuota(repo, func(to func(fsm.Repo) bool) int64 {
-		return g.sync.Uploads.Bytes(func(label string) bool { return to(fsm.Repo(label)) })
-	})
 }
 
 func (q *quotaReader) Read(p []byte) (int, error) {
@@ -334,21 +275,7 @@ func (q *quotaReader) Read(p []byte) (int, error) {
 }
 
 // outOfOrder tells the client where the upload ends.
-func (g *uploads) outOfOrder(w http.ResponseWriter, rt route, up *blobsync.Upload, c chunk) error {
-	g.describe(w, rt.repo, up)
-	return apierr.New(416, apierr.UploadInvalid,
-		"the chunk starts at %d, but the upload has %d bytes; continue there", c.at, up.Size())
-}
-
-func expectEOF(body io.Reader) error {
-	var one [1]byte
-	switch n, err := io.ReadFull(body, one[:]); {
-	case n > 0:
-		return apierr.New(400, apierr.SizeInvalid,
-			"the body is longer than its Content-Range; the upload has only the bytes of the range")
-	case errors.Is(err, io.EOF):
-		return nil
-	default:
-		return err
-	}
+func (g *uploads) outOfOrder(w http.ResponseWriter, repo fsm.Repo, up *blobsync.Upload) error {
+	g.describe(w, repo, up)
+	return apierr.New(416, apierr.UploadInvalid, "the upload has %d bytes; the next chunk must start there", up.Size())
 }

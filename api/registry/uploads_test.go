@@ -16,14 +16,14 @@ func FuzzRanges(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, header string, _ int64) {
 		r := &http.Request{Header: http.Header{"Content-Range": {header}}, ContentLength: -1}
-		c, err := parseChunk(r)
+		at, length, err := parseChunk(r)
 		switch {
 		case err != nil:
 			if apierr.From(err).Status != http.StatusBadRequest {
 				t.Fatalf("%q: %v", header, err)
 			}
-		case header != "" && (c.at < 0 || c.length < 1 || c.at+c.length < c.at):
-			t.Fatalf("%q is %+v", header, c)
+		case header != "" && (at < 0 || length < 1 || at+length < at):
+			t.Fatalf("%q is %d bytes at %d", header, length, at)
 		}
 	})
 }

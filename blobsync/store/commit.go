@@ -2,15 +2,37 @@ package store
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
 )
+
+// growingFile is the open file of an upload or a download.
+type growingFile struct {
+	s     *Store
+	f     *os.File
+	space int64 // bytes to write before the next EnsureSpace
+}
+
+// write writes p at the file's end, which is at. First, and after each UploadSpace bytes, it makes sure that the disk
+// has space for need bytes.
+func (g *growingFile) write(p []byte, at, need int64) (int, error) {
+	if g.space < int64(len(p)) {
+		if err := g.s.EnsureSpace(need); err != nil {
+			return 0, err
+		}
+		g.space = UploadSpace
+	}
+	g.space -= int64(len(p))
+	n, err := g.f.WriteAt(p, at)
+	WriteOut(g.f, at, at+int64(n))
+	return n, noSpace(err)
+}
 
 // commitFile makes a whole, verified file a blob. If the blob exists, the file is removed instead. After an ErrLost,
 // the caller must remove the file.
@@ -84,63 +106,71 @@ func (s *Store) removeDamaged(d digest.Digest) error {
 	return err
 }
 
-// Commit checks the digest, makes the upload a blob and returns its size. After an ErrDigestMismatch, the client can
-// continue the upload. A repeated Commit with the same digest succeeds.
-func (u *Upload) Commit(ctx context.Context, d digest.Digest) (int64, error) {
+// Commit checks the digest and makes the upload a blob. After an ErrDigestMismatch, the client can continue the upload.
+// A repeated Commit with the same digest succeeds.
+func (u *Upload) Commit(d digest.Digest) error {
 	if err := d.Validate(); err != nil {
-		return 0, fmt.Errorf("%w: %w", ErrDigestMismatch, err)
+		return fmt.Errorf("%w: %w", ErrDigestMismatch, err)
 	}
-	if err := u.lock(); err != nil {
-		return 0, err
-	}
-	defer u.unlock()
-	if u.committed != "" && u.committed != d {
-		return 0, ErrUploadUnknown
-	}
-	if u.committed != "" {
-		u.setTarget(d) // protects the file from SetAside, since the blob may have been deleted from all repositories
-		if _, err := u.s.Stat(d); errors.Is(err, ErrUnknown) {
-			return 0, ErrUploadUnknown
+	if u.digest != "" { // the blob may have been deleted from all repositories since
+		if u.digest != d || !u.setDigest(d) || u.s.isMissing(d) {
+			return ErrUploadUnknown
 		}
-		return u.Size(), nil
+		return nil
 	}
 	h, err := u.check(d)
-	if err == nil {
-		err = ctx.Err()
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		u.setTarget(d)
-		err = u.s.commitFile(u.path(), d, h)
+	if !u.setDigest(d) {
+		return ErrUploadUnknown
 	}
-	if errors.Is(err, ErrLost) {
-		u.remove()
-		return 0, err
+	if err := u.s.commitFile(u.path(), d, h); err != nil {
+		if u.setDigest(""); errors.Is(err, ErrLost) {
+			_ = u.Cancel()
+		}
+		return err
 	}
+	u.hashes = nil
+	return nil
+}
+
+// setDigest protects the upload from Cancel, and the blob's file from SetAside. An empty digest opens the upload again.
+// It returns false if the upload was removed.
+func (u *Upload) setDigest(d digest.Digest) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if err != nil && u.gone {
-		return 0, ErrUploadUnknown
+	if u.isOpen() { // a repeated Commit doesn't keep the upload from expiring
+		u.lastUsed = u.s.cfg.Now()
 	}
-	if err != nil {
-		return 0, err
-	}
-	u.committed, u.hashes, u.lastUsed = d, nil, u.s.cfg.Now()
-	return u.size, nil
+	u.digest, u.linked = d, false
+	return !u.gone
 }
 
 // check returns the hasher of the upload's bytes, or ErrDigestMismatch if their digest isn't d.
 func (u *Upload) check(d digest.Digest) (*hasher, error) {
-	h, err := u.hash(d.Algorithm())
+	h := u.hashes[d.Algorithm()]
+	if h != nil && h.Digest() == d {
+		return h, nil
+	}
+	f, err := u.open()
 	if err != nil {
 		return nil, err
 	}
-	if h.Digest() == d {
-		return h, nil
+	defer func() { _ = f.Close() }()
+	if h == nil {
+		u.s.uncache(f)
+		h = newHasher(d.Algorithm())
+		if _, err := io.CopyN(h, f, u.size); err != nil {
+			return nil, fmt.Errorf("hash the upload: %w", err)
+		}
+		u.hashes[d.Algorithm()] = h
+		return u.check(d)
 	}
-	if repeated, err := u.keepLast(d); err != nil {
+	if repeated, err := u.keepLast(f, d); err != nil {
 		return nil, fmt.Errorf("look for a repeated body: %w", noSpace(err))
 	} else if repeated {
 		return u.check(d)
 	}
-	return nil, fmt.Errorf("%w: the digest of the %d bytes is %s", ErrDigestMismatch, u.Size(), h.Digest())
+	return nil, fmt.Errorf("%w: the digest of the %d bytes is %s", ErrDigestMismatch, u.size, h.Digest())
 }

@@ -56,7 +56,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("hello")); err != nil {
+	if _, err := u.Append(-1, strings.NewReader("hello")); err != nil {
 		t.Fatal(err)
 	}
 	s := open(t, dir)
@@ -71,7 +71,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	if u, err = s.Uploads.Find("r", u.ID()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrDigestMismatch) {
+	if err := u.Commit(d); !errors.Is(err, ErrDigestMismatch) {
 		t.Errorf("the upload was committed: %v", err)
 	}
 	p, err := s.NewPartial(d, 5)
@@ -134,13 +134,13 @@ func TestRepeatedCommitNeedsTheBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := digest.FromString("")
-	if _, err := u.Commit(t.Context(), d); err != nil {
+	if err := u.Commit(d); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Release(d); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrUploadUnknown) {
+	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("committed a missing blob: %v", err)
 	}
 }

@@ -1,8 +1,8 @@
 package store
 
 import (
-	"errors"
 	"io"
+	"os"
 
 	"github.com/opencontainers/go-digest"
 )
@@ -10,17 +10,12 @@ import (
 // keepLast discards the bytes before the last request body, if that body alone matches the digest d. After an
 // interrupted request, containerd, regctl and Jib send the whole blob again to the same upload. Each body is checked
 // only once, since the check reads it from the disk.
-func (u *Upload) keepLast(d digest.Digest) (repeated bool, err error) {
+func (u *Upload) keepLast(f *os.File, d digest.Digest) (repeated bool, err error) {
 	began := u.last
 	if u.last = 0; began == 0 {
 		return false, nil
 	}
-	f, err := u.open()
-	if err != nil {
-		return false, err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	size := u.Size() - began
+	size := u.size - began
 	if h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, began, size)); err != nil || h.Digest() != d {
 		return false, err
 	}

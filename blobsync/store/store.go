@@ -30,17 +30,11 @@ var (
 	ErrUnknown        = errors.New("no such blob on this disk")
 	ErrUploadUnknown  = errors.New("no such upload")
 	ErrUploadBusy     = errors.New("another request is writing to this upload")
+	ErrOffset         = errors.New("the chunk doesn't begin at the upload's end")
 	ErrDigestMismatch = errors.New("the content does not match the digest")
 	ErrNoSpace        = errors.New("the disk is full except for its reserved space; add disk space")
 	ErrLost           = errors.New("the disk lost the bytes; send them again")
 )
-
-// OffsetError reports a chunk that doesn't begin at the upload's end.
-type OffsetError struct{ Size int64 }
-
-func (e *OffsetError) Error() string {
-	return fmt.Sprintf("the upload has %d bytes; the next chunk must begin there", e.Size)
-}
 
 // Config holds the settings. Zero values mean the defaults.
 type Config struct {

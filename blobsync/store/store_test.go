@@ -33,11 +33,11 @@ func upload(t testing.TB, s *Store, data []byte) digest.Digest {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, bytes.NewReader(data)); err != nil {
+	if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
 	d := digest.FromBytes(data)
-	if _, err := u.Commit(t.Context(), d); err != nil {
+	if err := u.Commit(d); err != nil {
 		t.Fatal(err)
 	}
 	return d
@@ -90,23 +90,22 @@ func TestUploadInPieces(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken := io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(io.ErrUnexpectedEOF))
-	if n, err := u.Append(t.Context(), 0, broken); n != 3 || !errors.Is(err, io.ErrUnexpectedEOF) {
+	if n, err := u.Append(0, broken); n != 3 || !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
-	var offset *OffsetError
-	if _, err := u.Append(t.Context(), 1, strings.NewReader("x")); !errors.As(err, &offset) || offset.Size != 3 {
+	if _, err := u.Append(1, strings.NewReader("x")); !errors.Is(err, ErrOffset) || u.Size() != 3 {
 		t.Errorf("a chunk in the wrong place: %v", err)
 	}
-	if _, err := u.Append(t.Context(), 3, strings.NewReader("lo")); err != nil {
+	if _, err := u.Append(3, strings.NewReader("lo")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Commit(t.Context(), digest.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
+	if err := u.Commit(digest.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
 		t.Errorf("a wrong digest: %v", err)
 	}
 	d := digest.SHA512.FromString("hello") // another algorithm than the session's
 	for range 2 {
-		if size, err := u.Commit(t.Context(), d); err != nil || size != 5 {
-			t.Fatalf("commit: %d, %v", size, err)
+		if err := u.Commit(d); err != nil || u.Size() != 5 {
+			t.Fatalf("commit: %d, %v", u.Size(), err)
 		}
 	}
 	if got := read(t, s, d); string(got) != "hello" {
@@ -122,13 +121,13 @@ func TestWrongDigestsReadOnce(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("repo", "")
 	if err == nil {
-		_, err = u.Append(t.Context(), -1, strings.NewReader("hello"))
+		_, err = u.Append(-1, strings.NewReader("hello"))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if _, err := u.Commit(t.Context(), digest.SHA512.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
+		if err := u.Commit(digest.SHA512.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
 			t.Errorf("a wrong digest: %v", err)
 		}
 		if err := os.Truncate(u.path(), 0); err != nil {
@@ -143,7 +142,7 @@ func TestUploadOutlivesARestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("hel")); err != nil {
+	if _, err := u.Append(-1, strings.NewReader("hel")); err != nil {
 		t.Fatal(err)
 	}
 	s := open(t, dir)
@@ -153,11 +152,11 @@ func TestUploadOutlivesARestart(t *testing.T) {
 	if u, err = s.Uploads.Find("team/app", u.ID()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), 3, strings.NewReader("lo")); err != nil {
+	if _, err := u.Append(3, strings.NewReader("lo")); err != nil {
 		t.Fatal(err)
 	}
-	if size, err := u.Commit(t.Context(), digest.FromString("hello")); err != nil || size != 5 {
-		t.Fatalf("%d, %v", size, err)
+	if err := u.Commit(digest.FromString("hello")); err != nil || u.Size() != 5 {
+		t.Fatalf("%d, %v", u.Size(), err)
 	}
 }
 
@@ -172,10 +171,10 @@ func TestUploadWithoutBytesOutlivesARestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), 0, strings.NewReader("hello")); err != nil {
+	if _, err := u.Append(0, strings.NewReader("hello")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Commit(t.Context(), digest.FromString("hello")); err != nil {
+	if err := u.Commit(digest.FromString("hello")); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -189,7 +188,7 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 	r, w := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		_, err := u.Append(t.Context(), -1, r)
+		_, err := u.Append(-1, r)
 		done <- errors.Join(err, r.CloseWithError(err))
 	}()
 	for range 2 { // the second is read when the first is written
@@ -214,19 +213,23 @@ func TestOneWriterAtATime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if err := u.Lock(time.Minute); err != nil {
+		t.Fatal(err)
+	}
 	r, w := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		_, err := u.Append(t.Context(), -1, r)
+		defer u.Unlock()
+		_, err := u.Append(-1, r)
 		done <- err
 	}()
 	if _, err := w.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("y")); !errors.Is(err, ErrUploadBusy) {
+	if err := u.Lock(time.Millisecond); !errors.Is(err, ErrUploadBusy) {
 		t.Errorf("a second writer: %v", err)
 	}
-	if err := errors.Join(w.Close(), <-done, u.Cancel()); err != nil {
+	if err := errors.Join(w.Close(), u.Lock(time.Minute), <-done, u.Cancel()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
@@ -324,7 +327,7 @@ func TestFullDisk(t *testing.T) {
 	if _, err := s.Uploads.New("r", ""); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("begun on a full disk: %v", err)
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("hello")); !errors.Is(err, ErrNoSpace) {
+	if _, err := u.Append(-1, strings.NewReader("hello")); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("went on on a full disk: %v", err)
 	}
 	p, err := s.NewPartial(digest.FromString("hello"), 5)
@@ -336,10 +339,10 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("fetched onto a full disk: %v, %d left", err, leftovers(t, s, "fetches"))
 	}
 	s.cfg.ReserveBytes = 1
-	if _, err := u.Append(t.Context(), 0, strings.NewReader("hello")); err != nil {
+	if _, err := u.Append(0, strings.NewReader("hello")); err != nil {
 		t.Errorf("after space was made: %v", err)
 	}
-	if _, err := u.Commit(t.Context(), digest.FromString("hello")); err != nil {
+	if err := u.Commit(digest.FromString("hello")); err != nil {
 		t.Error(err)
 	}
 	if err := p.Close(); err != nil {
@@ -511,12 +514,12 @@ func TestDamagedFileThatStaysFailsAnUpload(t *testing.T) {
 	}
 	u, err := s.Uploads.New("r", "")
 	if err == nil {
-		_, err = u.Append(t.Context(), -1, bytes.NewReader(data))
+		_, err = u.Append(-1, bytes.NewReader(data))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = u.Commit(t.Context(), d); err == nil {
+	if err = u.Commit(d); err == nil {
 		t.Error("the upload was taken, and the damaged file is still there")
 	}
 }

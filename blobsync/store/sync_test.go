@@ -159,7 +159,7 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = p.Close() }()
-	_, appended := u.Append(t.Context(), -1, bytes.NewReader(data))
+	_, appended := u.Append(-1, bytes.NewReader(data))
 	if _, err := p.Write(data); err != nil || appended != nil {
 		t.Fatal(err, appended)
 	}
@@ -167,11 +167,11 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	if err := p.Finish(); !errors.Is(err, ErrLost) || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("the download: %v, %d left", err, leftovers(t, s, "fetches"))
 	}
-	if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
+	if err := u.Commit(d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("the upload: %v", err)
 	}
 	countSyncs(s) // the kernel has dropped the pages, and says so only once
-	if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrUploadUnknown) {
+	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("committed what the disk lost: %v", err)
 	}
 	if !s.isMissing(d) || leftovers(t, s, "uploads") != 0 {
@@ -189,10 +189,10 @@ func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 		}
 		u, err := s.Uploads.New("r", "")
 		if err == nil {
-			_, err = u.Append(t.Context(), -1, bytes.NewReader([]byte("hello")))
+			_, err = u.Append(-1, bytes.NewReader([]byte("hello")))
 		}
 		if err == nil {
-			_, err = u.Commit(t.Context(), d)
+			err = u.Commit(d)
 			u.Linked()
 		}
 		return err == nil

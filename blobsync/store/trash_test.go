@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,7 +19,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	one, two := upload(t, s, []byte("one")), upload(t, s, []byte("two"))
-	for _, u := range s.Uploads.list() {
+	for _, u := range slices.Collect(s.Uploads.each) {
 		u.Linked()
 	}
 	if err := s.SetAside(t.Context(), func(digest.Digest) bool { return true }); err != nil {
@@ -49,7 +50,7 @@ func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 	for range maxCommitted + 100 {
 		u, err := s.Uploads.New("a", "")
 		if err == nil {
-			_, err = u.Commit(t.Context(), d)
+			err = u.Commit(d)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -57,7 +58,7 @@ func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 		u.Linked()
 		last = u
 	}
-	if n := len(s.Uploads.list()); n > maxCommitted {
+	if n := len(s.Uploads.all); n > maxCommitted {
 		t.Errorf("%d uploads that ended are in memory", n)
 	}
 	if found, err := s.Uploads.Find("a", last.ID()); found != last || err != nil {
@@ -75,7 +76,7 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	d := digest.FromString("")
 	for range 2 {
 		u.Linked()
-		if _, err := u.Commit(t.Context(), d); err != nil {
+		if err := u.Commit(d); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +85,7 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	}
 	u.Linked()
 	s.Uploads.forget(u)
-	if _, err := u.Commit(t.Context(), d); !errors.Is(err, ErrUploadUnknown) {
+	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("a forgotten upload is committed again: %v", err)
 	}
 }
@@ -97,12 +98,12 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := digest.FromString("one")
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("one")); err != nil {
+	if _, err := u.Append(-1, strings.NewReader("one")); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
 		u.Linked()
-		if _, err := u.Commit(t.Context(), d); err != nil {
+		if err := u.Commit(d); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,13 +1,14 @@
 package store
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -34,7 +35,7 @@ type Uploads struct {
 	s       *Store
 	buffers sync.Pool
 
-	mu     sync.Mutex
+	mu     sync.Mutex         // also guards the state of each upload; not held during I/O
 	all    map[string]*Upload // by the names of their files
 	linked []*Upload          // uploads after their call of Linked, the oldest first
 }
@@ -46,32 +47,45 @@ func uploadName(label, id string) string { return id + "." + digest.FromString(l
 // New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
 // as they arrive, or with sha256 if alg is empty.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
-	if alg == "" {
-		alg = digest.SHA256
-	}
 	if err := us.s.EnsureSpace(UploadSpace); err != nil {
 		return nil, err
 	}
+	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
-		s: us.s, id: uuid.NewString(), label: label, hashes: hashers{alg: newHasher(alg)}, lastUsed: us.s.cfg.Now(),
+		name: uploadName(label, uuid.NewString()), label: label, hashes: hashers{alg: newHasher(alg)},
+		lastUsed: us.s.cfg.Now(),
 	}
-	u.name = uploadName(label, u.id)
-	if err := createFile(u.path()); err != nil { // so load finds it after a restart
+	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
 		return nil, fmt.Errorf("begin an upload: %w", noSpace(err))
 	}
+	us.add(u)
+	return u, nil
+}
+
+// load finds the uploads of an earlier process.
+func (us *Uploads) load() error {
+	entries, err := os.ReadDir(us.s.path("uploads"))
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: info.ModTime()})
+		}
+	}
+	return err
+}
+
+func (us *Uploads) add(u *Upload) {
+	u.s, u.mu, u.writer = us.s, &us.mu, make(chan struct{}, 1)
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	us.all[u.name] = u
-	return u, nil
 }
 
 // Find returns an upload with that label that is open or was committed within committedTTL.
 func (us *Uploads) Find(label, id string) (*Upload, error) {
+	name := uploadName(label, id)
 	us.mu.Lock()
 	defer us.mu.Unlock()
-	if u, ok := us.all[uploadName(label, id)]; ok {
-		u.mu.Lock()
-		defer u.mu.Unlock()
+	if u, ok := us.all[name]; ok {
 		u.label = label
 		return u, nil
 	}
@@ -80,15 +94,12 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 
 // Bytes returns how many bytes were received for open uploads with a label that ok returns true for. It leaves out
 // uploads that EnsureSpace may remove: most clients never continue them.
-func (us *Uploads) Bytes(ok func(label string) bool) int64 {
-	var sum int64
-	for _, u := range us.list() {
-		idle := u.Idle(us.s.cfg.Now())
-		u.mu.Lock()
-		if idle <= idleWhenFull && ok(u.label) {
+func (us *Uploads) Bytes(ok func(label string) bool) (sum int64) {
+	now := us.s.cfg.Now()
+	for u := range us.each {
+		if u.idle(now) <= idleWhenFull && ok(u.label) {
 			sum += u.size
 		}
-		u.mu.Unlock()
 	}
 	return sum
 }
@@ -96,50 +107,49 @@ func (us *Uploads) Bytes(ok func(label string) bool) int64 {
 // Open counts the uploads that are neither committed nor cancelled.
 func (us *Uploads) Open() int {
 	n := 0
-	for _, u := range us.list() {
-		u.mu.Lock()
-		if u.committed == "" {
+	for u := range us.each {
+		if u.isOpen() {
 			n++
 		}
-		u.mu.Unlock()
 	}
 	return n
 }
 
-func (us *Uploads) list() []*Upload {
+// each iterates over the uploads, and holds mu meanwhile.
+func (us *Uploads) each(yield func(*Upload) bool) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
-	return slices.Collect(maps.Values(us.all))
+	maps.Values(us.all)(yield)
 }
 
-// load finds the uploads of an earlier process.
-func (us *Uploads) load() error {
-	entries, err := os.ReadDir(us.s.path("uploads"))
-	if err != nil {
-		return fmt.Errorf("list the uploads: %w", err)
-	}
-	for _, e := range entries {
-		if info, err := e.Info(); err == nil {
-			id, _, _ := strings.Cut(e.Name(), ".")
-			us.all[e.Name()] = &Upload{
-				s: us.s, id: id, name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: info.ModTime(),
-			}
+// targets returns the digests passed to Commit for which Linked wasn't called yet. Perhaps no repository has these
+// blobs yet.
+func (us *Uploads) targets() map[digest.Digest]bool {
+	out := make(map[digest.Digest]bool)
+	for u := range us.each {
+		if u.digest != "" && !u.linked {
+			out[u.digest] = true
 		}
 	}
-	return nil
+	return out
 }
 
 // expire removes uploads that have been idle for longer than after, and committed ones after committedTTL.
 func (us *Uploads) expire(after time.Duration) {
 	now := us.s.cfg.Now()
-	for _, u := range us.list() {
-		u.mu.Lock()
-		idle := now.Sub(u.lastUsed)
-		old := !u.busy && (idle > after || u.committed != "" && idle > committedTTL)
-		u.mu.Unlock()
-		if old {
-			u.remove()
-		}
+	for _, u := range slices.Collect(us.each) {
+		u.removeIf(func() bool {
+			idle := now.Sub(u.lastUsed)
+			return len(u.writer) == 0 && (idle > after || u.digest != "" && idle > committedTTL)
+		})
+	}
+}
+
+// forget removes a committed upload from memory, unless a repeated Commit needs it. The caller holds mu.
+func (us *Uploads) forget(u *Upload) {
+	if u.linked {
+		u.gone = true
+		delete(us.all, u.name)
 	}
 }
 
@@ -147,42 +157,39 @@ func (us *Uploads) expire(after time.Duration) {
 // bytes are read again once to compute the hash.
 type hashers map[digest.Algorithm]*hasher
 
-// Upload is a blob that a client is sending. Its bytes survive a restart. One request at a time may write to it; the
-// other methods are safe for concurrent use.
+// Upload is a blob that a client is sending. Its bytes survive a restart. Append and Commit are for one request at a
+// time, the writer (see Lock). The other methods are safe for concurrent use.
 type Upload struct {
-	s    *Store
-	id   string
-	name string // of its file
+	s      *Store
+	name   string        // of its file
+	writer chan struct{} // full between Lock and Unlock
 
-	mu        sync.Mutex
-	label     string // empty after a restart, until Find
-	busy      bool   // a request writes to it
-	size      int64
-	last      int64 // start of the last body that was appended without an offset; only for the writer
-	hashes    hashers
-	lastUsed  time.Time
-	gone      bool
-	target    digest.Digest // digest passed to Commit; empty again after Linked
-	committed digest.Digest
+	// Only the writer uses these fields.
+	hashes hashers
+	last   int64 // start of the last body that was appended without an offset
+
+	// Only the writer changes size and digest, so it can read them without mu.
+	mu       *sync.Mutex // of Uploads
+	size     int64
+	digest   digest.Digest // set by Commit
+	linked   bool          // Linked was called after the last Commit
+	gone     bool
+	label    string // empty after a restart, until Find
+	lastUsed time.Time
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
 
 func (u *Upload) open() (*os.File, error) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.gone {
+	f, err := openPath(u.path(), os.O_RDWR)
+	if errors.Is(err, os.ErrNotExist) {
 		return nil, ErrUploadUnknown
 	}
-	f, err := openPath(u.path(), os.O_RDWR)
-	if err != nil {
-		return nil, fmt.Errorf("open the upload: %w", noSpace(err))
-	}
-	return f, nil
+	return f, noSpace(err)
 }
 
 // ID returns the upload's ID on this node.
-func (u *Upload) ID() string { return u.id }
+func (u *Upload) ID() string { return strings.TrimSuffix(u.name, filepath.Ext(u.name)) }
 
 // Size returns the number of bytes received.
 func (u *Upload) Size() int64 {
@@ -196,192 +203,109 @@ func (u *Upload) Size() int64 {
 func (u *Upload) Idle(now time.Time) time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	return u.idle(now)
+}
+
+func (u *Upload) idle(now time.Time) time.Duration {
 	switch {
-	case u.gone || u.committed != "":
+	case !u.isOpen():
 		return math.MaxInt64
-	case u.busy:
+	case len(u.writer) > 0:
 		return -1
 	}
 	return max(0, now.Sub(u.lastUsed))
 }
 
-// lock makes the caller the only writer, or returns ErrUploadBusy.
-func (u *Upload) lock() error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.gone {
-		return ErrUploadUnknown
-	}
-	if u.busy {
+func (u *Upload) isOpen() bool { return !u.gone && u.digest == "" }
+
+// Lock makes the caller the writer until Unlock. It returns ErrUploadBusy if another writer takes longer than wait.
+func (u *Upload) Lock(wait time.Duration) error {
+	select {
+	case u.writer <- struct{}{}:
+		return nil
+	case <-time.After(wait):
 		return ErrUploadBusy
 	}
-	u.busy = true
-	return nil
 }
 
-func (u *Upload) unlock() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.busy = false
-}
+// Unlock lets the next request write.
+func (u *Upload) Unlock() { <-u.writer }
 
-// Append adds the bytes of r at the end of the upload, and returns their number. It returns an *OffsetError if at is
-// neither -1 nor the upload's size, or if the upload was committed. If r fails, the bytes read before stay in the
-// upload.
-func (u *Upload) Append(ctx context.Context, at int64, r io.Reader) (int64, error) {
-	if err := u.lock(); err != nil {
+// Append adds the bytes of r at the end of the upload, and returns their number. It returns ErrOffset if at is neither
+// -1 nor the upload's size, or if the upload was committed. If r fails, the bytes read before stay in the upload.
+func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
+	if u.digest != "" || at >= 0 && at != u.size {
+		return 0, ErrOffset
+	}
+	f, err := u.open()
+	if err != nil {
 		return 0, err
 	}
-	defer u.unlock()
-	size := u.Size()
-	if u.committed != "" || at >= 0 && at != size {
-		return 0, &OffsetError{Size: size}
-	}
-	if len(u.hashes) == 0 {
-		if _, err := u.hash(digest.SHA256); err != nil {
-			return 0, err
-		}
-	}
-	w := &uploadWriter{ctx: ctx, u: u}
 	buf := u.s.Uploads.buffers.Get().(*[bufferSize]byte)
 	defer u.s.Uploads.buffers.Put(buf)
-	n, err := io.CopyBuffer(w, struct{ io.Reader }{r}, buf[:])
-	if w.f != nil {
-		err = errors.Join(err, noSpace(w.f.Close()))
-	}
+	n, err := io.CopyBuffer(&uploadWriter{u, growingFile{s: u.s, f: f}}, struct{ io.Reader }{r}, buf[:])
 	if at < 0 && n > 0 {
-		u.last = size
+		u.last = u.size - n
 	}
-	return n, err
+	return n, errors.Join(err, noSpace(f.Close()))
 }
 
 // uploadWriter appends to the upload's file, and updates size and hash.
 type uploadWriter struct {
-	ctx   context.Context
-	u     *Upload
-	f     *os.File
-	space int64 // bytes until the next EnsureSpace
+	u    *Upload
+	file growingFile
 }
 
 func (w *uploadWriter) Write(p []byte) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, err
-	}
-	if w.space < int64(len(p)) {
-		if err := w.u.s.EnsureSpace(UploadSpace); err != nil {
-			return 0, err
-		}
-		w.space = UploadSpace
-	}
-	w.space -= int64(len(p))
-	if w.f == nil {
-		var err error
-		if w.f, err = w.u.open(); err != nil {
-			return 0, err
-		}
-	}
-	at := w.u.Size()
-	n, err := w.f.WriteAt(p, at)
-	WriteOut(w.f, at, at+int64(n))
-	w.u.mu.Lock()
-	defer w.u.mu.Unlock()
-	if w.u.gone {
-		return 0, ErrUploadUnknown
-	}
-	for _, h := range w.u.hashes {
+	u := w.u
+	n, err := w.file.write(p, u.size, UploadSpace)
+	for _, h := range u.hashes {
 		_, _ = h.Write(p[:n]) // never fails
 	}
-	w.u.size += int64(n)
-	w.u.lastUsed = w.u.s.cfg.Now() // requests without bytes don't keep an upload from expiring
-	return n, noSpace(err)
-}
-
-// hash returns the hash of the upload's bytes.
-func (u *Upload) hash(alg digest.Algorithm) (*hasher, error) {
-	if h := u.hashes[alg]; h != nil {
-		return h, nil
-	}
-	f, err := u.open()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = f.Close() }()
-	u.s.uncache(f)
-	h := newHasher(alg)
-	if _, err := io.CopyN(h, f, u.Size()); err != nil {
-		return nil, fmt.Errorf("hash the upload: %w", err)
-	}
-	u.hashes[alg] = h
-	return h, nil
-}
-
-func (u *Upload) setTarget(d digest.Digest) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.target = d
+	if u.size += int64(n); n > 0 { // requests without bytes don't keep an upload from expiring
+		u.lastUsed = u.s.cfg.Now()
+	}
+	if u.gone {
+		return n, ErrUploadUnknown
+	}
+	return n, err
 }
 
 // Linked tells the store that the blob's link is in the log, or was refused. Between Commit and Linked, but not
 // longer than committedTTL, SetAside keeps the blob's file although no repository has the blob.
 func (u *Upload) Linked() {
-	u.setTarget("")
 	us := u.s.Uploads
 	us.mu.Lock()
-	us.linked = append(us.linked, u)
-	var oldest *Upload
-	if len(us.linked) > maxCommitted {
-		oldest, us.linked = us.linked[0], us.linked[1:]
-	}
-	us.mu.Unlock()
-	if oldest != nil {
-		us.forget(oldest)
-	}
-}
-
-// forget removes a committed upload from memory, unless a repeated Commit needs it.
-func (us *Uploads) forget(u *Upload) {
-	us.mu.Lock()
 	defer us.mu.Unlock()
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.committed != "" && u.target == "" && !u.busy {
-		delete(us.all, u.name)
-		u.gone = true
+	u.linked = true
+	if us.linked = append(us.linked, u); len(us.linked) > maxCommitted {
+		us.forget(us.linked[0])
+		us.linked = us.linked[1:]
 	}
-}
-
-// targets returns the digests passed to Commit for which Linked wasn't called yet. Perhaps no repository has these
-// blobs yet.
-func (us *Uploads) targets() map[digest.Digest]bool {
-	out := make(map[digest.Digest]bool)
-	for _, u := range us.list() {
-		u.mu.Lock()
-		if u.target != "" {
-			out[u.target] = true
-		}
-		u.mu.Unlock()
-	}
-	return out
 }
 
 // Cancel ends the upload and removes its bytes. A request that is writing to it gets an ErrUploadUnknown.
 func (u *Upload) Cancel() error {
-	u.mu.Lock()
-	over := u.gone || u.committed != ""
-	u.mu.Unlock()
-	if over {
+	if !u.removeIf(u.isOpen) {
 		return ErrUploadUnknown
 	}
-	u.remove()
 	return nil
 }
 
-func (u *Upload) remove() {
-	u.s.Uploads.mu.Lock()
-	delete(u.s.Uploads.all, u.name)
-	u.s.Uploads.mu.Unlock()
+// removeIf removes the upload and its file if pick returns true, and returns that result. It holds mu while it calls
+// pick.
+func (u *Upload) removeIf(pick func() bool) bool {
 	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.gone = true
-	_ = os.Remove(u.path())
+	picked, hasFile := pick(), u.isOpen()
+	if picked {
+		u.gone = true
+		delete(u.s.Uploads.all, u.name)
+	}
+	u.mu.Unlock()
+	if picked && hasFile {
+		_ = os.Remove(u.path())
+	}
+	return picked
 }

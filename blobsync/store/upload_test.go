@@ -75,14 +75,14 @@ func TestIdleUploadsDontCount(t *testing.T) {
 			t.Errorf("%s, %d bytes count, not %d", when, got, n)
 		}
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("pier")); err != nil {
+	if _, err := u.Append(-1, strings.NewReader("pier")); err != nil {
 		t.Fatal(err)
 	}
 	now = now.Add(idleWhenFull)
 	want(4, "soon after the last byte")
 	now = now.Add(time.Second)
 	want(0, "after a while")
-	if _, err := u.Append(t.Context(), -1, strings.NewReader("!")); err != nil {
+	if _, err := u.Append(-1, strings.NewReader("!")); err != nil {
 		t.Fatal(err)
 	}
 	want(5, "after a client has continued")
@@ -96,7 +96,7 @@ func TestRepeatedBody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := u.Append(t.Context(), -1, strings.NewReader(whole[:300_000])); err != nil {
+	if _, err := u.Append(-1, strings.NewReader(whole[:300_000])); err != nil {
 		t.Fatal(err)
 	}
 	s := open(t, dir)
@@ -104,13 +104,13 @@ func TestRepeatedBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, body := range []string{whole[:5], whole, ""} {
-		if _, err := u.Append(t.Context(), -1, strings.NewReader(body)); err != nil {
+		if _, err := u.Append(-1, strings.NewReader(body)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	d := digest.FromString(whole)
-	if size, err := u.Commit(t.Context(), d); err != nil || size != int64(len(whole)) {
-		t.Fatalf("%d bytes, %v", size, err)
+	if err := u.Commit(d); err != nil || u.Size() != int64(len(whole)) {
+		t.Fatalf("%d bytes, %v", u.Size(), err)
 	}
 	if got := read(t, s, d); string(got) != whole {
 		t.Errorf("the blob has %d other bytes", len(got))
