@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"sync"
 
@@ -15,19 +14,17 @@ import (
 // Partial is a blob that is being downloaded. One goroutine writes; any number may read the bytes received, which are
 // unverified until Finish. The file stays open until Close.
 type Partial struct {
-	s     *Store
-	d     digest.Digest
-	want  int64
-	found int64 // bytes that an earlier download left in the file
-	f     *os.File
-
-	mu      sync.Mutex
-	hash    *hasher // of the bytes received
-	space   int64   // bytes to write before the next EnsureSpace
-	grown   chan struct{}
+	growingFile
+	d       digest.Digest
+	want    int64
+	found   int64 // bytes that an earlier download left in the file
 	removed bool
-	ended   bool
-	err     error // how it ended
+
+	mu    sync.Mutex
+	hash  *hasher // of the bytes received
+	grown chan struct{}
+	ended bool
+	err   error // how it ended
 }
 
 // NewPartial begins a download, or continues an earlier one. Call Resume before the first Write.
@@ -35,20 +32,21 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	p := &Partial{s: s, d: d, want: size, hash: newHasher(d.Algorithm()), grown: make(chan struct{})}
-	var err error
-	if p.f, err = openPath(p.path(), os.O_CREATE|os.O_RDWR); err != nil {
+	f, err := openPath(s.pathIn("fetches", d), os.O_CREATE|os.O_RDWR)
+	if err != nil {
 		return nil, fmt.Errorf("begin to download %s: %w", d, noSpace(err))
 	}
-	info, err := p.f.Stat()
-	if err == nil && info.Size() > size {
-		err = p.f.Truncate(0)
-	} else if err == nil {
-		p.found = info.Size()
+	found, err := f.Seek(0, io.SeekEnd)
+	if found > size {
+		found, err = 0, f.Truncate(0)
 	}
 	if err != nil {
-		_ = p.f.Close()
+		_ = f.Close()
 		return nil, fmt.Errorf("continue to download %s: %w", d, err)
+	}
+	p := &Partial{
+		growingFile: growingFile{s: s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
+		grown: make(chan struct{}),
 	}
 	if kept, ok := s.hashes.LoadAndDelete(d); ok && kept.(*hasher).length <= p.found {
 		p.hash = kept.(*hasher)
@@ -61,23 +59,19 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 func (p *Partial) Resume(ctx context.Context) error {
 	p.s.uncache(p.f)
 	buf := make([]byte, min(bufferSize, p.found))
-	for p.Size() < p.found {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
+	for p.Size() < p.found && ctx.Err() == nil {
 		n, err := p.f.ReadAt(buf[:min(int64(len(buf)), p.found-p.Size())], p.Size())
-		p.mu.Lock()
-		p.add(buf[:n])
-		p.mu.Unlock()
-		if err != nil {
-			return nil
+		if p.add(buf[:n]); err != nil {
+			break
 		}
 	}
-	return nil
+	return ctx.Err()
 }
 
-// add counts bytes that were written to the file. The caller holds mu.
+// add counts bytes that were written to the file, and wakes the callers of WaitFor.
 func (p *Partial) add(b []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	_, _ = p.hash.Write(b) // never fails
 	close(p.grown)
 	p.grown = make(chan struct{})
@@ -97,22 +91,13 @@ func (p *Partial) Size() int64 {
 
 // Write appends to the blob. It refuses more bytes than the blob has.
 func (p *Partial) Write(b []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.hash.length+int64(len(b)) > p.want {
+	at := p.Size()
+	if at+int64(len(b)) > p.want {
 		return 0, &DamagedError{Digest: p.d}
 	}
-	if p.space < int64(len(b)) {
-		if err := p.s.EnsureSpace(p.want - p.hash.length); err != nil {
-			return 0, err
-		}
-		p.space = UploadSpace
-	}
-	p.space -= int64(len(b))
-	n, err := p.f.WriteAt(b, p.hash.length)
-	WriteOut(p.f, p.hash.length, p.hash.length+int64(n))
+	n, err := p.write(b, at, p.want-at)
 	p.add(b[:n])
-	return n, noSpace(err)
+	return n, err
 }
 
 // ReadAt reads bytes received. It works until Close.
@@ -143,46 +128,35 @@ func (p *Partial) Finish() error {
 		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.want, io.ErrUnexpectedEOF)
 	}
 	if p.hash.Digest() != p.d {
-		return errors.Join(&DamagedError{Digest: p.d}, p.remove())
+		return p.discard(&DamagedError{Digest: p.d})
 	}
 	err := p.s.commitFile(p.path(), p.d, p.hash)
 	if errors.Is(err, ErrLost) {
-		return errors.Join(err, p.remove())
+		return p.discard(err)
 	}
 	return err
 }
 
-// remove removes the bytes: the next download begins from the start.
-func (p *Partial) remove() error {
-	p.mu.Lock()
+// discard removes the bytes because of err, and returns err. The next download begins from the start.
+func (p *Partial) discard(err error) error {
 	p.removed = true
-	p.mu.Unlock()
-	err := os.Remove(p.path())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	_ = os.Remove(p.path()) // if the file stays, the next download reads and verifies it again
 	return err
 }
 
 // End records how the download ended, and wakes the callers of WaitFor. After an error, the next download continues
 // with the file, unless Finish has removed it. If the blob doesn't fit on the disk, End removes the file to make space
-// for other blobs.
+// for other blobs. End is the last call of the writer.
 func (p *Partial) End(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.ended {
-		return
-	}
-	p.ended, p.err = true, err
 	if errors.Is(err, ErrNoSpace) {
-		p.removed = true
 		_ = removeFile(p.path())
-	}
-	if err != nil && !p.removed {
+	} else if err != nil && !p.removed {
 		p.s.hashes.Store(p.d, p.hash)
 	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ended, p.err = true, err
 	close(p.grown)
-	p.grown = make(chan struct{})
 }
 
 // Close closes the file.
