@@ -73,7 +73,7 @@ func Check(path string, options *bolt.Options) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	if err := dropPageCache(f); err != nil {
+	if err := DropPageCache(f); err != nil {
 		return fmt.Errorf("read %s from the disk: %w", path, err)
 	}
 	info, err := f.Stat()

@@ -4,6 +4,10 @@ package boltfile
 
 import "os"
 
-func dropPageCache(*os.File) error { return nil }
+// DropPageCache only syncs a file, since this system has no call that drops its pages.
+func DropPageCache(f *os.File) error { return f.Sync() }
+
+// SyncData makes a file's bytes durable.
+func SyncData(f *os.File) error { return f.Sync() }
 
 func readAhead([]byte) {}

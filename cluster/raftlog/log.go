@@ -44,7 +44,7 @@ type Config struct {
 
 // Store is Raft's log store and stable store. Safe for concurrent use.
 type Store struct {
-	*raftboltdb.BoltStore
+	*journaled
 	cfg  Config
 	once sync.Once
 	cut  atomic.Bool // entries were deleted from the end, and none were written since
@@ -77,10 +77,15 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the raft log: %w", err)
 	}
-	s := &Store{BoltStore: b, cfg: cfg}
+	j, err := openJournal(b, cfg.Path+JournalSuffix)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open the raft log's journal: %w", err), b.Close())
+	}
+	s := &Store{journaled: j, cfg: cfg}
+	s.reportNew(j.newest())
 	if cfg.Fatal != nil {
 		if err := s.checkUnapplied(); err != nil {
-			return nil, errors.Join(err, b.Close())
+			return nil, errors.Join(err, s.Close())
 		}
 	}
 	return s, nil
@@ -117,7 +122,7 @@ func (s *Store) Whole() (bool, error) {
 		return false, err
 	}
 	return replaced == applied, s.write("empty the raft log", false, func() error {
-		return s.BoltStore.DeleteRange(first, last)
+		return s.journaled.DeleteRange(first, last)
 	})
 }
 
@@ -221,10 +226,7 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 			entry.Extensions = checksum(entry)
 		}
 	}
-	err := s.write("write the raft log", false, func() error {
-		_ = boltfile.Extend(s.cfg.Path) // only for speed
-		return s.BoltStore.StoreLogs(l)
-	})
+	err := s.write("write the raft log", false, func() error { return s.journaled.StoreLogs(l) })
 	if err != nil && s.cut.Load() {
 		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.8.0, appendEntries).
 		s.die(err)
@@ -233,12 +235,16 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 		return err
 	}
 	s.cut.Store(false)
+	s.reportNew(l)
+	return nil
+}
+
+func (s *Store) reportNew(l []*raft.Log) {
 	for _, entry := range l {
 		if s.cfg.Stored != nil {
 			s.cfg.Stored(entry.Index, len(entry.Data))
 		}
 	}
-	return nil
 }
 
 // DeleteRange deletes entries from the front after a snapshot, or from the end when a leader replaces them. From the
@@ -267,7 +273,7 @@ func (s *Store) DeleteRange(first, last uint64) error {
 				return err
 			}
 		}
-		return s.BoltStore.DeleteRange(first, last)
+		return s.journaled.DeleteRange(first, last)
 	})
 }
 
@@ -296,7 +302,7 @@ func checksum(l *raft.Log) []byte {
 
 // read reads an entry. If it was changed, read returns a *boltfile.DamagedError.
 func (s *Store) read(index uint64, l *raft.Log) error {
-	err := boltfile.Recover(s.cfg.Path, func() error { return s.BoltStore.GetLog(index, l) })
+	err := boltfile.Recover(s.cfg.Path, func() error { return s.journaled.GetLog(index, l) })
 	if err == nil && !bytes.Equal(l.Extensions, checksum(l)) {
 		err = errors.New("it has a wrong checksum")
 	}
