@@ -23,7 +23,8 @@ import (
 // one of each, and move to bbolt together when the journal is full.
 //
 // The journal is a file of a fixed size. Each append is a record that begins at a new block, and has the journal's ID,
-// the length and the checksum of its entries, and the entries. The ID is in the bbolt file. A new ID empties the journal.
+// the length and the checksum of its entries, and the entries. The ID is in the bbolt file. A new ID empties the
+// journal.
 
 const (
 	// JournalSuffix is appended to the log's path to name its journal.
@@ -153,7 +154,8 @@ func (j *journaled) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// checkpoint moves the journal's entries to bbolt. If it is interrupted, both files have them. The caller holds writing.
+// checkpoint moves the journal's entries to bbolt. If it is interrupted, both files have them. The caller holds
+// writing.
 func (j *journaled) checkpoint() error {
 	if j.end == 0 {
 		return nil
