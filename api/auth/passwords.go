@@ -8,7 +8,6 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -128,7 +127,7 @@ func loginPool(size int) limits.Pool {
 }
 
 // checkPool is for checks that take much processor time. It leaves half of the processors to other requests.
-func checkPool() limits.Pool { return loginPool(max(1, runtime.GOMAXPROCS(0)/2)) }
+func checkPool() limits.Pool { return loginPool(limits.HalfOfCores()) }
 
 // loginLocal checks a login against the cluster's own users and robots.
 func (l *Authenticator) loginLocal(ctx context.Context, d *Policy, name, password, source string) (Caller, error) {

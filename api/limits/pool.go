@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +18,9 @@ var (
 	// ErrBusy says that nothing became free in time.
 	ErrBusy = errors.New("the node is busy with other requests")
 )
+
+// HalfOfCores is the size of a pool for work that keeps a core busy. GOMAXPROCS may be above the number of cores.
+func HalfOfCores() int { return max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) }
 
 // Holder is what holds a part of a pool: a request, a connection, an upload. A nil Holder is never ended.
 type Holder interface {

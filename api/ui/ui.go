@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"runtime"
 	"strings"
 	"time"
 
@@ -70,7 +69,7 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	p := &UI{
 		cfg: cfg, state: state, access: control, admin: calls, views: views, mux: http.NewServeMux(),
 		turns: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
-		Scans: limits.Pool{Size: int64(max(1, runtime.GOMAXPROCS(0)/2)), Queue: maxWaiting, Wait: maxWait},
+		Scans: limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
 	}
 	p.mux.HandleFunc("GET "+html.Assets, func(w http.ResponseWriter, r *http.Request) {
 		request.SendBuffered(w, func(w http.ResponseWriter) { views.ServeAsset(w, r) })

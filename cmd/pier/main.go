@@ -45,6 +45,7 @@ func main() {
 			}
 		}
 	}()
+	addThreads()
 	ballast := make([]byte, ballastSize)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	runtime.KeepAlive(ballast)
@@ -54,6 +55,17 @@ func main() {
 // ballastSize is the size of an unused slice, which makes Go collect garbage less often while the heap is small. Go
 // 1.26 has no setting for the smallest heap (golang/go issue 44309).
 const ballastSize = 16 << 20
+
+// minThreads is how many goroutines may run at a time, even on a machine with fewer cores. A goroutine in a slow system
+// call, such as fsync, counts as running until Go notices the wait. Two of them would leave two cores idle meanwhile.
+const minThreads = 6
+
+// addThreads raises GOMAXPROCS to minThreads, unless the environment or a container's CPU limit has set it.
+func addThreads() {
+	if n := runtime.GOMAXPROCS(0); n < minThreads && n == runtime.NumCPU() && os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(minThreads)
+	}
+}
 
 // exitError sets the exit code. Without err, the command has printed everything.
 type exitError struct {
