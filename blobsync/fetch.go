@@ -200,11 +200,16 @@ func (f *fetcher) isRunning(d digest.Digest) bool {
 	return f.downloads[d] != nil
 }
 
-// mayStart reports whether this blob is being downloaded already, or fewer than limit downloads are under way.
-func (f *fetcher) mayStart(d digest.Digest, limit int) bool {
+// count returns the number of downloads under way.
+func (f *fetcher) count() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.downloads[d] != nil || len(f.downloads) < limit
+	return len(f.downloads)
+}
+
+// mayStart reports whether this blob is being downloaded already, or fewer than limit downloads are under way.
+func (f *fetcher) mayStart(d digest.Digest, limit int) bool {
+	return f.isRunning(d) || f.count() < limit
 }
 
 // waitToStart returns nil once mayStart returns true.
@@ -352,7 +357,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src source, leas
 		return 0, f.receiveFromSource(ctx, d)
 	}
 	began, first := time.Now(), d.partial.Size()
-	src.own = d.blob.Size-first >= largeBlob && f.mayStart("", maxConnections)
+	src.own = d.blob.Size-first >= largeBlob && f.count() < maxConnections
 	from, err := f.read(ctx, src, d.blob, first, d.blob.Size)
 	if err != nil {
 		return 0, err

@@ -21,7 +21,7 @@ func (s *Store) SetAside(ctx context.Context, pick func(digest.Digest) bool) err
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.unsynced[d] != 0 { // after a crash, files in aside/ are put back unverified
+		if s.unsynced[d] != nil { // after a crash, files in aside/ are put back unverified
 			return nil
 		}
 		moved = true

@@ -78,8 +78,7 @@ func (s *Store) install(path string, d digest.Digest, size int64) (waiting int, 
 	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
 		return 0, cmp.Or(err, fs.ErrExist)
 	}
-	s.serial++
-	s.unsynced[d] = s.serial
+	s.unsynced[d] = new(newFile)
 	err = os.MkdirAll(filepath.Dir(final), 0o700)
 	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
 		err = createFile(mark) // a link is faster, but some file systems have none

@@ -48,8 +48,8 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 		growingFile: growingFile{s: s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
 		grown: make(chan struct{}),
 	}
-	if kept, ok := s.hashes.LoadAndDelete(d); ok && kept.(*hasher).length <= p.found {
-		p.hash = kept.(*hasher)
+	if kept, ok := s.hashes.LoadAndDelete(d); ok && kept.(hasher).length <= p.found {
+		*p.hash = kept.(hasher)
 	}
 	return p, nil
 }
@@ -57,7 +57,9 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 // Resume hashes the bytes that an earlier download left in the file, up to the first that can't be read. They count as
 // received.
 func (p *Partial) Resume(ctx context.Context) error {
-	p.s.uncache(p.f)
+	if p.found > 0 {
+		p.s.uncache(p.f)
+	}
 	buf := make([]byte, min(bufferSize, p.found))
 	for p.Size() < p.found && ctx.Err() == nil {
 		n, err := p.f.ReadAt(buf[:min(int64(len(buf)), p.found-p.Size())], p.Size())
@@ -151,7 +153,7 @@ func (p *Partial) End(err error) {
 	if errors.Is(err, ErrNoSpace) {
 		_ = removeFile(p.path())
 	} else if err != nil && !p.removed {
-		p.s.hashes.Store(p.d, p.hash)
+		p.s.hashes.Store(p.d, *p.hash) // a copy, since readers still use its length
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

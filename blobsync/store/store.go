@@ -61,14 +61,13 @@ type Store struct {
 	cached   func(f *os.File, at, n int64) bool
 	uncache  func(*os.File)
 	fsync    func(*os.File) error
-	hashes   sync.Map   // digest → *hasher of an unfinished download
+	hashes   sync.Map   // digest → hasher of an unfinished download
 	freeing  sync.Mutex // held by EnsureSpace while it removes files
 	blobs    atomic.Int64
 	bytes    atomic.Int64
 
-	mu       sync.Mutex               // held while a file enters blobs/, or is set aside
-	unsynced map[digest.Digest]uint64 // new blobs, each with a serial number
-	serial   uint64
+	mu       sync.Mutex // held while a file enters blobs/, or is set aside
+	unsynced map[digest.Digest]*newFile
 }
 
 const (
@@ -95,7 +94,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s := &Store{
 		cfg: cfg, verified: verified, cached: inPageCache, uncache: dropPageCache, fsync: (*os.File).Sync,
-		unsynced: make(map[digest.Digest]uint64),
+		unsynced: make(map[digest.Digest]*newFile),
 	}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
@@ -230,9 +229,7 @@ func (s *Store) isMissing(d digest.Digest) bool {
 func (s *Store) Has(d digest.Digest, size int64) bool {
 	got, err := s.Stat(d)
 	if err == nil && got != size {
-		if f, err := s.Open(d); err == nil {
-			_ = f.Close()
-		}
+		_ = s.removeDamaged(d)
 	}
 	return err == nil && got == size
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -25,9 +24,12 @@ const (
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
 	maxSyncs        = 64 // concurrent fsyncs
-	// lost replaces the serial number of a file that must go to quarantine. Another fsync doesn't make it a copy.
-	lost = math.MaxUint64
 )
+
+// newFile is the file of an unsynced blob.
+type newFile struct {
+	lost bool // it must go to quarantine; another fsync doesn't make it a copy
+}
 
 // HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
 func (s *Store) HasCopy(d digest.Digest, size int64) bool {
@@ -38,7 +40,7 @@ func (s *Store) HasCopy(d digest.Digest, size int64) bool {
 func (s *Store) isUnsynced(d digest.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.unsynced[d] != 0
+	return s.unsynced[d] != nil
 }
 
 // sync syncs a blob if it is new.
@@ -55,62 +57,53 @@ func (s *Store) syncAll() {
 		s.mu.Lock()
 		blobs := maps.Clone(s.unsynced)
 		s.mu.Unlock()
-		for d, err := range s.syncBlobs(blobs) {
-			if errors.Is(err, ErrLost) {
-				s.markLost(d, err)
-				blobs[d] = lost
+		syncs := s.startSyncs(blobs)
+		for d := range blobs {
+			var err error
+			for _, path := range s.pathsToSync(d) {
+				err = errors.Join(err, syncs[path]())
 			}
-			if blobs[d] == lost {
-				_ = s.moveOut(d, "quarantine") // the next call tries again
-			}
-			if err == nil && blobs[d] != lost || s.isMissing(d) {
-				s.markSynced(d, blobs[d])
-			}
+			s.finishSync(d, blobs[d], err)
 		}
 		return nil, nil
 	})
 }
 
-// syncBlobs syncs the files of blobs and the folders above them. The fsyncs run at the same time, so that they share
-// a commit of the file system's journal.
-func (s *Store) syncBlobs(blobs map[digest.Digest]uint64) map[digest.Digest]error {
+// pathsToSync returns the paths of a blob's file and of the folders above it.
+func (s *Store) pathsToSync(d digest.Digest) []string {
+	file := s.blobPath(d)
+	return []string{file, filepath.Dir(file), filepath.Dir(filepath.Dir(file))}
+}
+
+// startSyncs starts an fsync for each path of the blobs, and returns functions that wait for the results. The fsyncs
+// run at the same time, so that they share a commit of the file system's journal.
+func (s *Store) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() error {
 	var group errgroup.Group
 	group.SetLimit(maxSyncs)
-	syncs := make(map[string]func() error) // by path
-	paths := func(d digest.Digest) []string {
-		file := s.blobPath(d)
-		return []string{file, filepath.Dir(file), filepath.Dir(filepath.Dir(file))}
-	}
+	syncs := make(map[string]func() error)
 	for d := range blobs {
-		for _, path := range paths(d) {
+		for _, path := range s.pathsToSync(d) {
 			if syncs[path] == nil {
 				syncs[path] = sync.OnceValue(func() error { return s.syncPath(path) })
 				group.Go(syncs[path])
 			}
 		}
 	}
-	_ = group.Wait()
-	errs := make(map[digest.Digest]error, len(blobs))
-	for d := range blobs {
-		for _, path := range paths(d) {
-			errs[d] = errors.Join(errs[d], syncs[path]())
-		}
+	return syncs
+}
+
+// finishSync handles the result of the fsyncs for a file. Another file may have replaced it meanwhile.
+func (s *Store) finishSync(d digest.Digest, f *newFile, err error) {
+	if errors.Is(err, ErrLost) {
+		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
+		f.lost = true
 	}
-	return errs
-}
-
-func (s *Store) markLost(d digest.Digest, err error) {
-	s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
+	if f.lost {
+		_ = s.moveOut(d, "quarantine") // the next call tries again
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unsynced[d] = lost
-}
-
-// markSynced removes a blob from the unsynced ones, unless its file was replaced by one with another serial number.
-func (s *Store) markSynced(d digest.Digest, number uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.unsynced[d] == number {
+	if s.unsynced[d] == f && (err == nil && !f.lost || s.isMissing(d)) {
 		delete(s.unsynced, d)
 		_ = os.Remove(s.pathIn("unsynced", d))
 	}
@@ -134,14 +127,8 @@ func (s *Store) syncPath(path string) error {
 func (s *Store) loadUnsynced() error {
 	blobs, err := s.list("unsynced")
 	for _, d := range blobs {
-		s.serial++
-		s.unsynced[d] = s.serial
-		if size, _ := s.Stat(d); size > maxUnsyncedSize {
-			continue // only its name may be unsynced
-		}
-		if failed := s.Scrub(d); failed != nil && !s.isMissing(d) {
-			s.markLost(d, failed)
-		}
+		size, _ := s.Stat(d) // of a large blob, only the name may be unsynced
+		s.unsynced[d] = &newFile{lost: size <= maxUnsyncedSize && s.Scrub(d) != nil}
 	}
 	s.syncAll()
 	return err

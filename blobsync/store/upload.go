@@ -243,22 +243,24 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	}
 	buf := u.s.Uploads.buffers.Get().(*[bufferSize]byte)
 	defer u.s.Uploads.buffers.Put(buf)
-	n, err := io.CopyBuffer(&uploadWriter{u, growingFile{s: u.s, f: f}}, struct{ io.Reader }{r}, buf[:])
-	if at < 0 && n > 0 {
-		u.last = u.size - n
+	file, began := growingFile{s: u.s, f: f}, u.size
+	for err == nil {
+		// After aligned writes the kernel caches the file in large pages, which it writes and sends faster.
+		n, failed := r.Read(buf[u.size%bufferSize:])
+		err = cmp.Or(u.write(&file, buf[u.size%bufferSize:][:n]), failed)
 	}
-	return n, errors.Join(err, noSpace(f.Close()))
+	if at < 0 && u.size > began {
+		u.last = began
+	}
+	if err == io.EOF {
+		err = nil
+	}
+	return u.size - began, errors.Join(err, noSpace(f.Close()))
 }
 
-// uploadWriter appends to the upload's file, and updates size and hash.
-type uploadWriter struct {
-	u    *Upload
-	file growingFile
-}
-
-func (w *uploadWriter) Write(p []byte) (int, error) {
-	u := w.u
-	n, err := w.file.write(p, u.size, UploadSpace)
+// write appends to the upload's file, and updates size and hash.
+func (u *Upload) write(file *growingFile, p []byte) error {
+	n, err := file.write(p, u.size, UploadSpace)
 	for _, h := range u.hashes {
 		_, _ = h.Write(p[:n]) // never fails
 	}
@@ -268,9 +270,9 @@ func (w *uploadWriter) Write(p []byte) (int, error) {
 		u.lastUsed = u.s.cfg.Now()
 	}
 	if u.gone {
-		return n, ErrUploadUnknown
+		return ErrUploadUnknown
 	}
-	return n, err
+	return err
 }
 
 // Linked tells the store that the blob's link is in the log, or was refused. Between Commit and Linked, but not
