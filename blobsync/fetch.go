@@ -365,7 +365,8 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src source, leas
 	defer func() { _ = from.Close() }()
 	buf := newBuffer(d.blob.Size)
 	for d.partial.Size() < d.blob.Size {
-		n, err := from.Read(buf[:min(int64(len(buf)), d.blob.Size-d.partial.Size())])
+		at := d.partial.Size()
+		n, err := from.Read(buf[:min(copyBuffer-at%copyBuffer, d.blob.Size-at)]) // aligned writes are faster
 		if err := f.add(ctx, d, buf[:n]); err != nil {
 			return 0, err
 		}

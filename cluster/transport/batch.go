@@ -11,11 +11,24 @@ const (
 	batchSize  = 272 << 10 // has room for the records of a write of 256 KiB
 )
 
-// batchConn is the connection below TLS. Package tls writes each record with its own system call; batchConn joins them.
+// batchConn is the connection below TLS. Package tls makes a system call for about each record; batchConn joins them.
 type batchConn struct {
 	net.Conn
+	ahead *bufio.Reader // nil until a whole record arrives at once, so most connections need no buffer
+
 	mu    sync.Mutex
 	batch *bufio.Writer // nil between batches
+}
+
+func (c *batchConn) Read(p []byte) (int, error) {
+	if c.ahead != nil {
+		return c.ahead.Read(p)
+	}
+	n, err := c.Conn.Read(p)
+	if n >= recordSize {
+		c.ahead = bufio.NewReaderSize(c.Conn, batchSize)
+	}
+	return n, err
 }
 
 func (c *batchConn) Write(p []byte) (int, error) {
