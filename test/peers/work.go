@@ -76,10 +76,13 @@ type result struct {
 // touchMemory uses as much memory as a row needs, and frees it. A virtual machine returns free memory to its host, and
 // the first use of a page then takes longer than writing it. That would slow down some servers, and not others.
 func touchMemory() error {
-	const flags = unix.MAP_ANON | unix.MAP_PRIVATE | unix.MAP_POPULATE
-	memory, err := unix.Mmap(-1, 0, 2<<30, unix.PROT_WRITE, flags)
+	memory, err := unix.Mmap(-1, 0, 3<<30, unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
 		return err
+	}
+	_ = unix.Madvise(memory, unix.MADV_HUGEPAGE) // the cache of files uses large pages too
+	for i := 0; i < len(memory); i += unix.Getpagesize() {
+		memory[i] = 1
 	}
 	return unix.Munmap(memory)
 }
