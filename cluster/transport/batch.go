@@ -14,7 +14,7 @@ const (
 // batchConn is the connection below TLS. Package tls makes a system call for about each record; batchConn joins them.
 type batchConn struct {
 	net.Conn
-	ahead *bufio.Reader // nil until a whole record arrives at once, so most connections need no buffer
+	ahead *bufio.Reader // nil until a whole record arrives at once, then kept until the connection ends
 
 	mu    sync.Mutex
 	batch *bufio.Writer // nil between batches

@@ -60,7 +60,7 @@ const ballastSize = 16 << 20
 // call, such as fsync, counts as running until Go notices the wait. Two of them would leave two cores idle meanwhile.
 const minThreads = 6
 
-// addThreads raises GOMAXPROCS to minThreads, unless the environment or a container's CPU limit has set it.
+// addThreads raises GOMAXPROCS to minThreads, unless the environment sets it, or a CPU limit has lowered it.
 func addThreads() {
 	if n := runtime.GOMAXPROCS(0); n < minThreads && n == runtime.NumCPU() && os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(minThreads)
