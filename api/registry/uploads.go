@@ -115,7 +115,7 @@ func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Ses
 func (g *uploads) patch(
 	w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up *blobsync.Upload,
 ) error {
-	if err := up.Lock(g.limits.BusyWait); err != nil {
+	if err := up.Lock(r.Context(), g.limits.BusyWait); err != nil {
 		return err
 	}
 	defer up.Unlock()
@@ -157,7 +157,7 @@ func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *acces
 func (g *uploads) commit(
 	w http.ResponseWriter, r *http.Request, repo fsm.Repo, up *blobsync.Upload, d digest.Digest,
 ) error {
-	if err := up.Lock(g.limits.BusyWait); err != nil {
+	if err := up.Lock(r.Context(), g.limits.BusyWait); err != nil {
 		return err
 	}
 	defer up.Unlock()
@@ -252,7 +252,7 @@ func (g *uploads) checkQuota(repo fsm.Repo, up *blobsync.Upload) error {
 }
 
 // quotaStep is how many bytes of an upload arrive between two checks of the quota.
-const quotaStep = 1 << 20
+const quotaStep = 512 << 10
 
 // quotaReader is the body of an upload. It fails when the uploads on this node would exceed a quota: a blob counts only
 // once it is linked, and until then uploads could fill the disk.

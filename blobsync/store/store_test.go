@@ -213,7 +213,7 @@ func TestOneWriterAtATime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := u.Lock(time.Minute); err != nil {
+	if err := u.Lock(t.Context(), time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	r, w := io.Pipe()
@@ -226,10 +226,10 @@ func TestOneWriterAtATime(t *testing.T) {
 	if _, err := w.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if err := u.Lock(time.Millisecond); !errors.Is(err, ErrUploadBusy) {
+	if err := u.Lock(t.Context(), time.Millisecond); !errors.Is(err, ErrUploadBusy) {
 		t.Errorf("a second writer: %v", err)
 	}
-	if err := errors.Join(w.Close(), u.Lock(time.Minute), <-done, u.Cancel()); err != nil {
+	if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {

@@ -96,6 +96,9 @@ func (s *Store) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() e
 func (s *Store) finishSync(d digest.Digest, f *newFile, err error) {
 	if errors.Is(err, ErrLost) {
 		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
+		s.mu.Lock()
+		f = s.unsynced[d] // the fsync may have been that of the other file
+		s.mu.Unlock()
 		f.lost = true
 	}
 	if f.lost {

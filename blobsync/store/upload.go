@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -145,7 +146,7 @@ func (us *Uploads) expire(after time.Duration) {
 	}
 }
 
-// forget removes a committed upload from memory, unless a repeated Commit needs it. The caller holds mu.
+// forget removes a committed upload from memory, unless Commit was called again after Linked. The caller holds mu.
 func (us *Uploads) forget(u *Upload) {
 	if u.linked {
 		u.gone = true
@@ -208,10 +209,10 @@ func (u *Upload) Idle(now time.Time) time.Duration {
 
 func (u *Upload) idle(now time.Time) time.Duration {
 	switch {
+	case len(u.writer) > 0 && !u.gone && !u.linked: // a Commit may still fail
+		return -1
 	case !u.isOpen():
 		return math.MaxInt64
-	case len(u.writer) > 0:
-		return -1
 	}
 	return max(0, now.Sub(u.lastUsed))
 }
@@ -219,10 +220,17 @@ func (u *Upload) idle(now time.Time) time.Duration {
 func (u *Upload) isOpen() bool { return !u.gone && u.digest == "" }
 
 // Lock makes the caller the writer until Unlock. It returns ErrUploadBusy if another writer takes longer than wait.
-func (u *Upload) Lock(wait time.Duration) error {
+func (u *Upload) Lock(ctx context.Context, wait time.Duration) error {
+	select {
+	case u.writer <- struct{}{}: // also after the end of ctx: the request may have arrived in full
+		return nil
+	default:
+	}
 	select {
 	case u.writer <- struct{}{}:
 		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	case <-time.After(wait):
 		return ErrUploadBusy
 	}
@@ -246,8 +254,10 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	file, began := growingFile{s: u.s, f: f}, u.size
 	for err == nil {
 		// After aligned writes the kernel caches the file in large pages, which it writes and sends faster.
-		n, failed := r.Read(buf[u.size%bufferSize:])
-		err = cmp.Or(u.write(&file, buf[u.size%bufferSize:][:n]), failed)
+		p, n := buf[u.size%bufferSize:], 0
+		if n, err = r.Read(p); n > 0 { // requests without bytes don't keep an upload from expiring
+			err = cmp.Or(u.write(&file, p[:n]), err)
+		}
 	}
 	if at < 0 && u.size > began {
 		u.last = began
@@ -266,9 +276,7 @@ func (u *Upload) write(file *growingFile, p []byte) error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.size += int64(n); n > 0 { // requests without bytes don't keep an upload from expiring
-		u.lastUsed = u.s.cfg.Now()
-	}
+	u.size, u.lastUsed = u.size+int64(n), u.s.cfg.Now()
 	if u.gone {
 		return ErrUploadUnknown
 	}
