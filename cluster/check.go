@@ -48,5 +48,5 @@ func checkLog(path string) (err error) {
 			err = fmt.Errorf("entry %d of the raft log: %w", i, err)
 		}
 	}
-	return err
+	return errors.Join(err, log.Damage())
 }

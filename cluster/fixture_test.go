@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -258,13 +259,15 @@ func (m *testNode) saveDisk() (dir string, state *mapState) {
 // hangLog lets every write to a node's log hang until release is called.
 func hangLog(t *testing.T, c *Cluster) (release func()) {
 	t.Helper()
-	field := reflect.ValueOf(c.raft.Log.BoltStore).Elem().FieldByName("conn")
-	file := *(**bolt.DB)(unsafe.Pointer(field.UnsafeAddr()))
+	log := reflect.ValueOf(c.raft.Log).Elem()
+	journal := (*sync.Mutex)(unsafe.Pointer(log.FieldByName("writing").UnsafeAddr()))
+	file := (*bolt.DB)(log.FieldByName("db").Elem().FieldByName("conn").UnsafePointer())
+	journal.Lock()
 	tx, err := file.Begin(true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return func() { _ = tx.Rollback() }
+	return sync.OnceFunc(func() { _ = tx.Rollback(); journal.Unlock() })
 }
 
 func (m *testNode) put(key, value string) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
+	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 )
@@ -96,7 +97,7 @@ func FinishJoin(dir string, drop func() error) error {
 	if err := drop(); err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(dir, logFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := raftlog.Remove(filepath.Join(dir, logFile)); err != nil {
 		return fmt.Errorf("delete the old raft log: %w", err)
 	}
 	if err := writeIdentity(dir, s.Identity); err != nil {

@@ -317,6 +317,7 @@ func TestLostStateIsRefused(t *testing.T) {
 	t.Parallel()
 	_, rest := newTestCluster(t).startBehindLog()
 	m := rest[0]
+	m.mustPut("large", strings.Repeat("x", 1<<20)) // empties the journal, from which a restart would take cut entries
 	m.stop()
 	m.state = newMapState()
 	err := m.open()

@@ -148,11 +148,10 @@ func Forget(dir string) error {
 }
 
 // removeLog removes the Raft log, and the files of a join that has not been finished.
-func removeLog(dir string) (err error) {
-	for _, name := range []string{stagedFile, logFile} {
-		if failed := os.Remove(filepath.Join(dir, name)); !errors.Is(failed, os.ErrNotExist) {
-			err = errors.Join(err, failed)
-		}
+func removeLog(dir string) error {
+	err := raftlog.Remove(filepath.Join(dir, logFile))
+	if failed := os.Remove(filepath.Join(dir, stagedFile)); !errors.Is(failed, os.ErrNotExist) {
+		err = errors.Join(err, failed)
 	}
 	return err
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // A stale (outdated) disk may lack votes and entries that its node has acknowledged. A disk is stale if its Raft log is
-// missing, is a copy, or lacks entries that the state has. It is also stale if it has forgotten a boot (a start of the
-// node) that another node knows. Such a node still follows the leader at once. It votes again, without an operator,
-// when every other voter has answered with its Position:
+// missing, is a copy, has a damaged journal, or lacks entries that the state has. It is also stale if it has forgotten
+// a boot (a start of the node) that another node knows. Such a node still follows the leader at once. It votes again,
+// without an operator, when every other voter has answered with its Position:
 //
 //   - It votes only in terms after the highest term in the answers. The candidate that got a lost vote was in the term
 //     of that vote, so the highest term in the answers is at least that term.
@@ -367,6 +367,9 @@ func (n *node) checkLog(id *identity, path string) error {
 	if applied := n.state.AppliedIndex(); first > applied+1 {
 		return fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: restore the data directory, or %s",
 			applied, first, StartAnew)
+	}
+	if err := n.raft.Log.Damage(); err != nil {
+		n.cfg.Logger.Warn("the raft log may have lost its last changes, by a power cut or a failing disk", "err", err)
 	}
 	complete, err := n.raft.Log.Whole()
 	if err != nil {

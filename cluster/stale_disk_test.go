@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"pier/cluster/raftlog"
 )
 
 // waitVoting waits until a node takes part in elections without conditions.
@@ -33,6 +35,19 @@ func (m *testNode) checkRefuses(why string) {
 	}
 }
 
+const journalFile = logFile + raftlog.JournalSuffix
+
+// overwrite copies files from a directory into the node's own files.
+func (m *testNode) overwrite(dir string, names ...string) {
+	m.t.Helper()
+	for _, name := range names {
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		if err = errors.Join(err, os.WriteFile(filepath.Join(m.dir, name), data, 0o600)); err != nil {
+			m.t.Fatal(err)
+		}
+	}
+}
+
 // A node with an outdated disk must not help to elect a leader that lacks acknowledged writes. It votes again when
 // every other voter has answered.
 func TestStaleDiskVotesAfterAllOthersAnswer(t *testing.T) {
@@ -45,18 +60,17 @@ func TestStaleDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			}
 		},
 		"an old raft log in the same file": func(m *testNode, dir string, _ *mapState) {
-			data, err := os.ReadFile(filepath.Join(dir, logFile))
-			if err = errors.Join(err, os.WriteFile(filepath.Join(m.dir, logFile), data, 0o600)); err != nil {
+			m.overwrite(dir, logFile, journalFile)
+		},
+		"an old journal": func(m *testNode, dir string, _ *mapState) { m.overwrite(dir, journalFile) },
+		"no journal, and an old state": func(m *testNode, _ string, state *mapState) {
+			if err := os.Remove(filepath.Join(m.dir, journalFile)); err != nil {
 				m.t.Fatal(err)
 			}
+			m.state = state
 		},
 		"a copy over the newer files": func(m *testNode, dir string, state *mapState) {
-			for _, name := range []string{logFile, identityFile} {
-				data, err := os.ReadFile(filepath.Join(dir, name))
-				if err = errors.Join(err, os.WriteFile(filepath.Join(m.dir, name), data, 0o600)); err != nil {
-					m.t.Fatal(err)
-				}
-			}
+			m.overwrite(dir, logFile, journalFile, identityFile)
 			m.state = state
 		},
 	} {

@@ -20,16 +20,16 @@ import (
 )
 
 // bbolt needs several writes and two syncs for each append. So new entries are first appended to a journal, which needs
-// one of each, and move to bbolt together when the journal is full.
+// one of each. They move to bbolt together when the journal is full.
 //
-// The journal is a file of a fixed size. Each append is a record that begins at a new block, and has the journal's ID,
-// the length and the checksum of its entries, and the entries. The ID is in the bbolt file. A new ID empties the
-// journal.
+// The journal is a file of a fixed size. Each append is a record that begins at a new block. It has the journal's ID,
+// the length and the checksum of its entries, and the entries. A record replaces earlier entries from its first index
+// on. The valid ID is in the bbolt file, so a new ID empties the journal.
 
 const (
 	// JournalSuffix is appended to the log's path to name its journal.
 	JournalSuffix = "-journal"
-	journalSize   = 2 << 20
+	journalSize   = 1 << 20
 	blockSize     = 4 << 10
 	idSize        = 8
 	headerSize    = idSize + 4 + 4
@@ -38,10 +38,12 @@ const (
 
 // journaled is a bbolt log with a journal for its newest entries. Safe for concurrent use.
 type journaled struct {
-	*raftboltdb.BoltStore
-	file *os.File
+	db     *raftboltdb.BoltStore
+	file   *os.File
+	damage error // what load found
 
 	writing sync.Mutex
+	ready   bool // for appends, see prepare
 	id      []byte
 	end     int // where the next record begins
 
@@ -49,62 +51,49 @@ type journaled struct {
 	entries []*raft.Log // in the journal; changed only with both locks
 }
 
-// openJournal reads the journal of a log, or creates it. It doesn't write to an existing one: the disk may be full.
+// openJournal reads the journal of a log. It writes nothing, since the disk may be full.
 func openJournal(db *raftboltdb.BoltStore, path string) (j *journaled, err error) {
-	j = &journaled{BoltStore: db}
+	j = &journaled{db: db}
 	if j.id, err = db.Get([]byte(keyJournalID)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, err
 	}
-	if j.file, err = os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600); err != nil {
-		return nil, err
+	if j.file, err = os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600); err != nil || j.id == nil {
+		return j, err
 	}
-	if j.id == nil {
-		err = j.create()
-	} else {
-		err = j.load()
-	}
-	if err != nil {
+	if err := boltfile.DropPageCache(j.file); err != nil {
 		return nil, errors.Join(err, j.file.Close())
 	}
+	if err := j.load(); err != nil {
+		j.damage = &boltfile.DamagedError{Path: path, Reason: err}
+	}
+	j.ready = j.damage == nil
 	return j, nil
 }
 
-// create fills the file with zeros, so that later syncs don't have to record its growth.
-func (j *journaled) create() error {
-	dir, err := os.Open(filepath.Dir(j.file.Name()))
-	if err != nil {
-		return err
-	}
-	_, err = j.file.Write(make([]byte, journalSize))
-	if err := errors.Join(err, boltfile.DropPageCache(j.file), dir.Sync(), dir.Close()); err != nil {
-		return err
-	}
-	return j.reset()
-}
-
-// load reads the records. A crash may have torn the last one, which wasn't acknowledged then. If another record is
-// invalid, the file is damaged.
+// load reads the records up to the first invalid one, and returns an error if there is one. A power cut may have torn
+// that record before it was acknowledged, but load can't know that. Nor can it notice that the last records have become
+// zeros; Store.Whole does if the state has their entries.
 func (j *journaled) load() error {
-	if err := boltfile.DropPageCache(j.file); err != nil {
-		return err
-	}
 	data := make([]byte, journalSize)
-	if n, err := j.file.ReadAt(data, 0); err != nil {
-		return &boltfile.DamagedError{Path: j.file.Name(), Reason: fmt.Errorf("after %d of %d bytes: %w", n, len(data), err)}
-	}
-	for at := 0; at < journalSize; at += blockSize {
+	n, err := j.file.ReadAt(data, 0)
+	for at := 0; at < n; at += blockSize {
 		if !slices.Equal(data[at:at+idSize], j.id) {
 			continue
 		}
-		if at != j.end {
-			return &boltfile.DamagedError{Path: j.file.Name(), Reason: fmt.Errorf("invalid record at byte %d", j.end)}
-		}
 		logs, size := decodeRecord(data[at:])
-		j.entries, j.end = append(j.entries, logs...), at+size
+		if at != j.end || len(logs) == 0 {
+			return fmt.Errorf("the record at byte %d is invalid", j.end)
+		}
+		replaced := func(l *raft.Log) bool { return l.Index >= logs[0].Index }
+		j.entries, j.end = append(slices.DeleteFunc(j.entries, replaced), logs...), at+size
+	}
+	if err != nil {
+		return fmt.Errorf("after %d of %d bytes: %w", n, journalSize, err)
 	}
 	return nil
 }
 
+// encodeRecord returns a record without its ID.
 func encodeRecord(logs []*raft.Log) ([]byte, error) {
 	body, err := msgpack.Marshal(logs)
 	record := make([]byte, recordSize(len(body)))
@@ -114,7 +103,7 @@ func encodeRecord(logs []*raft.Log) ([]byte, error) {
 	return record, err
 }
 
-// decodeRecord returns the entries and the size of the record at the start of data. The size of an invalid one is 0.
+// decodeRecord returns the entries and the size of the record at the start of data. An invalid one has no entries.
 func decodeRecord(data []byte) (logs []*raft.Log, size int) {
 	length, body := binary.BigEndian.Uint32(data[idSize:]), data[headerSize:]
 	if length > uint32(len(body)) || crc32.ChecksumIEEE(body[:length]) != binary.BigEndian.Uint32(data[idSize+4:]) ||
@@ -126,21 +115,26 @@ func decodeRecord(data []byte) (logs []*raft.Log, size int) {
 
 func recordSize(length int) int { return (headerSize + length + blockSize - 1) / blockSize * blockSize }
 
-// StoreLogs appends entries, durably.
-func (j *journaled) StoreLogs(logs []*raft.Log) error {
+// append appends entries, durably.
+func (j *journaled) append(logs []*raft.Log) error {
 	record, err := encodeRecord(logs)
-	if err != nil {
+	if err != nil || len(logs) == 0 {
 		return err
 	}
 	j.writing.Lock()
 	defer j.writing.Unlock()
+	if !j.ready {
+		if err := j.prepare(); err != nil {
+			return err
+		}
+	}
 	if j.end+len(record) > journalSize {
 		if err := j.checkpoint(); err != nil {
 			return err
 		}
 	}
 	if len(record) > journalSize {
-		return j.BoltStore.StoreLogs(logs)
+		return j.db.StoreLogs(logs)
 	}
 	copy(record, j.id)
 	if _, err := j.file.WriteAt(record, int64(j.end)); err != nil {
@@ -154,27 +148,63 @@ func (j *journaled) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// checkpoint moves the journal's entries to bbolt. If it is interrupted, both files have them. The caller holds
-// writing.
+// prepare fills a new or damaged journal with zeros after its valid records. Later syncs then don't have to record the
+// file's growth.
+func (j *journaled) prepare() error {
+	if _, err := j.file.WriteAt(make([]byte, journalSize-j.end), int64(j.end)); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(j.file.Name()))
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(boltfile.DropPageCache(j.file), dir.Sync(), dir.Close()); err == nil && j.id == nil {
+		err = j.reset()
+	}
+	j.ready = err == nil
+	return err
+}
+
+// checkpoint moves the journal's entries to bbolt. If it is interrupted, both files have them.
 func (j *journaled) checkpoint() error {
 	if j.end == 0 {
 		return nil
 	}
-	if err := j.BoltStore.StoreLogs(j.entries); err != nil {
+	if err := j.db.StoreLogs(j.entries); err != nil {
 		return err
 	}
 	return j.reset()
 }
 
-// reset empties the journal. The ID is random, so that a client can't put a valid record into a manifest.
+// reset empties the journal. Its blocks keep old bytes that clients have sent, so clients must not know the new ID.
 func (j *journaled) reset() error {
 	id := make([]byte, idSize)
 	_, _ = rand.Read(id) // never fails
-	if err := j.BoltStore.Set([]byte(keyJournalID), id); err != nil {
+	if err := j.db.Set([]byte(keyJournalID), id); err != nil {
 		return err
 	}
 	j.id, j.end = id, 0
 	j.setEntries(nil)
+	return nil
+}
+
+// deleteRange deletes entries from the front or from the end. It needs no more disk space than bbolt does. If the
+// journal keeps some of its entries, a restart may undo the deletion of its others. Raft allows that: it deletes from
+// the end only to append other entries, and their record makes the deletion durable.
+func (j *journaled) deleteRange(first, last uint64) error {
+	j.writing.Lock()
+	defer j.writing.Unlock()
+	deleted := func(l *raft.Log) bool { return first <= l.Index && l.Index <= last }
+	kept := slices.DeleteFunc(slices.Clone(j.entries), deleted)
+	if len(kept) == 0 && j.end > 0 {
+		if err := j.reset(); err != nil {
+			return err
+		}
+	}
+	if err := j.db.DeleteRange(first, last); err != nil {
+		return err
+	}
+	j.setEntries(kept)
 	return nil
 }
 
@@ -191,10 +221,20 @@ func (j *journaled) newest() []*raft.Log {
 	return j.entries
 }
 
+// get reads an entry.
+func (j *journaled) get(index uint64, l *raft.Log) error {
+	newest, byIndex := j.newest(), func(l *raft.Log, index uint64) int { return cmp.Compare(l.Index, index) }
+	if i, ok := slices.BinarySearchFunc(newest, index, byIndex); ok {
+		*l = *newest[i]
+		return nil
+	}
+	return j.db.GetLog(index, l)
+}
+
 // FirstIndex returns the index of the first entry, or 0 if there is none.
 func (j *journaled) FirstIndex() (uint64, error) {
 	newest := j.newest()
-	first, err := j.BoltStore.FirstIndex()
+	first, err := j.db.FirstIndex()
 	if first == 0 && len(newest) > 0 {
 		first = newest[0].Index
 	}
@@ -203,39 +243,21 @@ func (j *journaled) FirstIndex() (uint64, error) {
 
 // LastIndex returns the index of the last entry, or 0 if there is none.
 func (j *journaled) LastIndex() (uint64, error) {
-	if newest := j.newest(); len(newest) > 0 {
-		return newest[len(newest)-1].Index, nil
+	newest := j.newest()
+	last, err := j.db.LastIndex()
+	if len(newest) > 0 {
+		last = max(last, newest[len(newest)-1].Index)
 	}
-	return j.BoltStore.LastIndex()
+	return last, err
 }
 
-// GetLog reads an entry.
-func (j *journaled) GetLog(index uint64, l *raft.Log) error {
-	newest, byIndex := j.newest(), func(l *raft.Log, index uint64) int { return cmp.Compare(l.Index, index) }
-	if i, ok := slices.BinarySearchFunc(newest, index, byIndex); ok {
-		*l = *newest[i]
-		return nil
-	}
-	return j.BoltStore.GetLog(index, l)
-}
+// Damage returns what was wrong with the journal when the log was opened, or nil. The log ends before the damage.
+func (j *journaled) Damage() error { return j.damage }
 
-// DeleteRange deletes entries. It needs no checkpoint for those before the journal's, which matters on a full disk.
-func (j *journaled) DeleteRange(first, last uint64) error {
-	j.writing.Lock()
-	defer j.writing.Unlock()
-	if len(j.entries) > 0 && last >= j.entries[0].Index {
-		if err := j.checkpoint(); err != nil {
-			return err
-		}
-	}
-	return j.BoltStore.DeleteRange(first, last)
-}
-
-// Close closes both files. If it can't move the journal's entries to bbolt, the next start reads them.
+// Close closes both files.
 func (j *journaled) Close() error {
 	j.writing.Lock()
 	defer j.writing.Unlock()
-	_ = boltfile.Recover(j.file.Name(), j.checkpoint)
 	_ = j.file.Close() // all writes were synced
-	return j.BoltStore.Close()
+	return j.db.Close()
 }

@@ -9,13 +9,11 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-
-	"pier/boltfile"
 )
 
 // crashCopy opens a copy of an open log's files, as the next start after a crash would. change may change the journal's
 // bytes.
-func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) (*Store, error) {
+func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) *Store {
 	t.Helper()
 	cfg := s.cfg
 	cfg.Path = filepath.Join(t.TempDir(), "raft.db")
@@ -29,10 +27,11 @@ func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) (*Sto
 		t.Fatal(err)
 	}
 	again, err := Open(cfg)
-	if err == nil {
-		t.Cleanup(func() { _ = again.Close() })
+	if err != nil {
+		t.Fatal(err)
 	}
-	return again, err
+	t.Cleanup(func() { _ = again.Close() })
+	return again
 }
 
 // wantEntries checks that the log has exactly these entries.
@@ -69,14 +68,18 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 		case n == 0 && len(want) > 0:
 			keep := random.IntN(len(want))
 			err = s.DeleteRange(want[keep].Index, next-1)
-			want, next = want[:keep], want[keep].Index
+			other := &raft.Log{Index: want[keep].Index, Term: step + 1}
+			want, next, err = append(want[:keep], other), other.Index+1, errors.Join(err, s.StoreLog(other))
 		case n == 1 && len(want) > 0:
 			drop := random.IntN(len(want))
 			applied = want[drop].Index
 			err = s.DeleteRange(want[0].Index, applied)
 			want = want[drop+1:]
 		case n == 2:
-			s, err = crashCopy(t, s, nil)
+			s = crashCopy(t, s, nil)
+			if first, _ := s.FirstIndex(); first > 0 && first <= applied { // the front of the journal is back
+				err = s.DeleteRange(first, applied)
+			}
 		default:
 			before := len(want)
 			for range 1 + random.IntN(3) {
@@ -99,72 +102,92 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 func TestDeletedEntriesStayDeleted(t *testing.T) {
 	s := open(t, 0, 0, nil)
 	fill(t, s, 3)
-	other := &raft.Log{Index: 1, Term: 2}
-	if err := errors.Join(s.DeleteRange(1, 3), s.StoreLog(other)); err != nil {
-		t.Fatal(err)
+	for _, want := range [][]*raft.Log{{{Index: 1, Term: 1}, {Index: 2, Term: 2}}, {{Index: 1, Term: 3}}} {
+		other := want[len(want)-1]
+		if err := errors.Join(s.DeleteRange(other.Index, 3), s.StoreLog(other)); err != nil {
+			t.Fatal(err)
+		}
+		wantEntries(t, crashCopy(t, s, nil), want)
 	}
-	again, err := crashCopy(t, s, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantEntries(t, again, []*raft.Log{other})
 }
 
 func TestInterruptedCheckpoint(t *testing.T) {
 	s := open(t, 0, 0, nil)
 	want := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}
-	if err := errors.Join(s.StoreLogs(want), s.BoltStore.StoreLogs(want)); err != nil {
+	if err := errors.Join(s.StoreLogs(want), s.db.StoreLogs(want)); err != nil {
 		t.Fatal(err)
 	}
-	again, err := crashCopy(t, s, nil)
-	if err == nil {
-		wantEntries(t, again, want)
-		err = again.DeleteRange(2, 2)
-	}
-	if err != nil {
+	again := crashCopy(t, s, nil)
+	wantEntries(t, again, want)
+	if err := again.DeleteRange(1, 2); err != nil {
 		t.Fatal(err)
 	}
-	wantEntries(t, again, want[:1])
-}
-
-func TestTornRecordIsDropped(t *testing.T) {
-	s := open(t, 0, 0, nil)
-	want := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1, Data: bytes.Repeat([]byte("x"), 3*blockSize)}}
-	if err := errors.Join(s.StoreLog(want[0]), s.StoreLog(want[1])); err != nil {
-		t.Fatal(err)
-	}
-	want[1] = &raft.Log{Index: 2, Term: 2}
-	for lost := 1; lost <= 4; lost++ {
-		again, err := crashCopy(t, s, func(b []byte) []byte { clear(b[lost*blockSize:][:blockSize]); return b })
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantEntries(t, again, want[:1])
-		if err = again.StoreLog(want[1]); err == nil {
-			again, err = crashCopy(t, again, nil)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantEntries(t, again, want)
-	}
+	wantEntries(t, crashCopy(t, again, nil), nil)
 }
 
 // A node must not vote as if it had never acknowledged the lost entries.
-func TestLostRecordIsDamage(t *testing.T) {
+func TestLogEndsBeforeDamage(t *testing.T) {
 	s := open(t, 0, 0, nil)
-	fill(t, s, 3)
-	for name, change := range map[string]func([]byte) []byte{
-		"empty file":     func([]byte) []byte { return nil },
-		"half the file":  func(b []byte) []byte { return b[:len(b)/2] },
-		"first block":    func(b []byte) []byte { clear(b[:blockSize]); return b },
-		"changed ID":     func(b []byte) []byte { b[blockSize]++; return b },
-		"changed length": func(b []byte) []byte { b[blockSize+idSize] = 0xff; return b },
-		"changed entry":  func(b []byte) []byte { b[blockSize+headerSize+20]++; return b },
+	all := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}, {Index: 3, Term: 1, Data: make([]byte, blockSize)}}
+	if err := errors.Join(s.SetTerm(2), s.StoreLog(all[0]), s.StoreLog(all[1]), s.StoreLog(all[2])); err != nil {
+		t.Fatal(err)
+	}
+	for name, test := range map[string]struct {
+		left   int
+		change func([]byte) []byte
+	}{
+		"empty file":     {0, func([]byte) []byte { return nil }},
+		"half the file":  {3, func(b []byte) []byte { return b[:len(b)/2] }},
+		"first block":    {0, func(b []byte) []byte { clear(b[:blockSize]); return b }},
+		"changed ID":     {1, func(b []byte) []byte { b[blockSize]++; return b }},
+		"changed length": {1, func(b []byte) []byte { b[blockSize+idSize] = 0xff; return b }},
+		"changed entry":  {1, func(b []byte) []byte { b[blockSize+headerSize+20]++; return b }},
+		"torn record":    {2, func(b []byte) []byte { clear(b[3*blockSize:]); return b }},
 	} {
-		_, err := crashCopy(t, s, change)
-		if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged {
-			t.Errorf("%s: %v", name, err)
+		t.Run(name, func(t *testing.T) {
+			again := crashCopy(t, crashCopy(t, s, test.change), nil) // reading doesn't hide the damage
+			wantEntries(t, again, all[:test.left])
+			if whole, err := again.Whole(); whole || err != nil || again.Damage() == nil {
+				t.Errorf("whole is %t, %v; damage: %v", whole, err, again.Damage())
+			}
+			next := &raft.Log{Index: uint64(test.left) + 1, Term: 2}
+			if err := again.StoreLog(next); err != nil {
+				t.Fatal(err)
+			}
+			again = crashCopy(t, again, nil)
+			wantEntries(t, again, append(all[:test.left:test.left], next))
+			if whole, err := again.Whole(); !whole || err != nil {
+				t.Errorf("after an append, whole is %t, %v", whole, err)
+			}
+		})
+	}
+}
+
+// An old bbolt file may still have the journal's ID, but lacks the votes since.
+func TestOldVotesAreNoticed(t *testing.T) {
+	s := open(t, 0, 0, nil)
+	if err := errors.Join(s.SetTerm(1), s.StoreLog(&raft.Log{Index: 1, Term: 2})); err != nil {
+		t.Fatal(err)
+	}
+	if whole, err := crashCopy(t, s, nil).Whole(); whole || err != nil {
+		t.Errorf("whole is %t, %v", whole, err)
+	}
+}
+
+// A node with a full disk must be able to follow a new leader, and to take a snapshot.
+func TestDeletionDoesNotMoveEntriesToBolt(t *testing.T) {
+	for _, r := range []struct{ applied, first, last uint64 }{{4, 1, 4}, {8, 1, 8}, {4, 7, 8}} {
+		s := open(t, r.applied, 1, nil)
+		for i := range uint64(8) {
+			if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, journalSize/10)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := errors.Join(s.DeleteRange(r.first, r.last), s.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if info, err := os.Stat(s.cfg.Path); err != nil || info.Size() > journalSize/8 {
+			t.Errorf("deleting %v: %v, %v", r, info, err)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,6 +51,16 @@ type Store struct {
 	cut  atomic.Bool // entries were deleted from the end, and none were written since
 	// overdue points at the "ended" flag of the last write that took longer than HangLimit.
 	overdue atomic.Pointer[atomic.Bool]
+}
+
+// Remove removes the files of a log that isn't open. Missing files are no error.
+func Remove(path string) error {
+	for _, name := range []string{path, path + JournalSuffix} {
+		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // Open opens the log, or creates it.
@@ -107,10 +118,21 @@ func (s *Store) checkUnapplied() error {
 // keyReplaced is the key in the stable store for the index of the last snapshot that replaced the whole log.
 const keyReplaced = "SnapshotReplacedLog"
 
-// Whole reports whether the log has all entries up to the state's index, or was replaced by a snapshot. If entries are
-// lost, Whole also deletes the rest of the log, since new entries would leave a gap in it. With a gap, a leader would
-// send followers the no-op that GetLog returns for the snapshot's index, instead of the real entry.
+// Whole reports whether the log seems to have all entries and votes that were written to it. It may shorten the log.
 func (s *Store) Whole() (bool, error) {
+	term, err := s.GetUint64([]byte(keyTerm))
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return false, err
+	}
+	oldVotes := slices.ContainsFunc(s.newest(), func(l *raft.Log) bool { return l.Term > term }) // bbolt's file is a copy
+	reaches, err := s.reachesState()
+	return reaches && !oldVotes && s.Damage() == nil, err
+}
+
+// reachesState reports whether the log has all entries up to the state's index, or was replaced by a snapshot. If
+// entries are lost, it also deletes the rest of the log, since new entries would leave a gap in it. With a gap, a
+// leader would send followers the no-op that GetLog returns for the snapshot's index, instead of the real entry.
+func (s *Store) reachesState() (bool, error) {
 	first, err := s.FirstIndex()
 	last, lastErr := s.LastIndex()
 	applied, _ := s.cfg.Snapshot()
@@ -122,7 +144,7 @@ func (s *Store) Whole() (bool, error) {
 		return false, err
 	}
 	return replaced == applied, s.write("empty the raft log", false, func() error {
-		return s.journaled.DeleteRange(first, last)
+		return s.deleteRange(first, last)
 	})
 }
 
@@ -226,7 +248,7 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 			entry.Extensions = checksum(entry)
 		}
 	}
-	err := s.write("write the raft log", false, func() error { return s.journaled.StoreLogs(l) })
+	err := s.write("write the raft log", false, func() error { return s.append(l) })
 	if err != nil && s.cut.Load() {
 		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.8.0, appendEntries).
 		s.die(err)
@@ -269,26 +291,35 @@ func (s *Store) DeleteRange(first, last uint64) error {
 	}
 	return s.write("shorten the raft log", false, func() error {
 		if last == end {
-			if err := s.BoltStore.SetUint64([]byte(keyReplaced), applied); err != nil {
+			if err := s.db.SetUint64([]byte(keyReplaced), applied); err != nil {
 				return err
 			}
 		}
-		return s.journaled.DeleteRange(first, last)
+		return s.deleteRange(first, last)
 	})
 }
 
+// Get reads a vote.
+func (s *Store) Get(k []byte) ([]byte, error) { return s.db.Get(k) }
+
+// GetUint64 reads a term.
+func (s *Store) GetUint64(k []byte) (uint64, error) { return s.db.GetUint64(k) }
+
 // Set writes a vote or a term, durably. Raft panics when that fails, so Set waits for room on a full disk.
 func (s *Store) Set(k, v []byte) error {
-	return s.write("write the raft vote", true, func() error { return s.BoltStore.Set(k, v) })
+	return s.write("write the raft vote", true, func() error { return s.db.Set(k, v) })
 }
 
 // SetUint64 writes a vote or a term, durably, as Set does.
 func (s *Store) SetUint64(k []byte, v uint64) error {
-	return s.write("write the raft term", true, func() error { return s.BoltStore.SetUint64(k, v) })
+	return s.write("write the raft term", true, func() error { return s.db.SetUint64(k, v) })
 }
 
-// SetTerm writes the term with which Raft starts. The library has no call for that, so SetTerm uses its private key.
-func (s *Store) SetTerm(term uint64) error { return s.SetUint64([]byte("CurrentTerm"), term) }
+// keyTerm is Raft's private key for its current term.
+const keyTerm = "CurrentTerm"
+
+// SetTerm writes the term with which Raft starts. The library has no call for that.
+func (s *Store) SetTerm(term uint64) error { return s.SetUint64([]byte(keyTerm), term) }
 
 // IsMonotonic makes Raft delete the whole log when it installs a snapshot, so that the log has no gaps. A follower
 // that kept a conflicting entry would get snapshots for ever (hashicorp/raft issue 697).
@@ -302,7 +333,7 @@ func checksum(l *raft.Log) []byte {
 
 // read reads an entry. If it was changed, read returns a *boltfile.DamagedError.
 func (s *Store) read(index uint64, l *raft.Log) error {
-	err := boltfile.Recover(s.cfg.Path, func() error { return s.journaled.GetLog(index, l) })
+	err := boltfile.Recover(s.cfg.Path, func() error { return s.get(index, l) })
 	if err == nil && !bytes.Equal(l.Extensions, checksum(l)) {
 		err = errors.New("it has a wrong checksum")
 	}

@@ -192,7 +192,7 @@ func TestDamageIsAnError(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Close(); err != nil {
+	if err := errors.Join(s.checkpoint(), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	f, err := os.OpenFile(s.cfg.Path, os.O_WRONLY, 0)
@@ -220,7 +220,8 @@ func TestChangedEntryIsDamage(t *testing.T) {
 		{"a manifest", "A manifest"}, {"\xa4Type\x00", "\xa4Type\x01"}, {"\xa4Data", "\xc1Data"},
 	} {
 		s := open(t, 0, 0, nil)
-		if err := errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: []byte("a manifest")}), s.Close()); err != nil {
+		entry := &raft.Log{Index: 1, Term: 1, Data: []byte("a manifest")}
+		if err := errors.Join(s.StoreLog(entry), s.checkpoint(), s.Close()); err != nil {
 			t.Fatal(err)
 		}
 		file, err := os.ReadFile(s.cfg.Path)

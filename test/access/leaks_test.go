@@ -517,7 +517,8 @@ func (l *leakTest) gatherAll() {
 		data, err := os.ReadFile(path)
 		lines += bytes.Count(data, []byte(`"msg":"request"`))
 		var may []string
-		if strings.HasSuffix(path, ".db") { // the state and its log have password hashes, and credentials for providers
+		// The state and its log have password hashes, and credentials for providers.
+		if strings.HasSuffix(strings.TrimSuffix(path, "-journal"), ".db") {
 			may = []string{"carol's hash", "the bind password", "the client's secret"}
 		}
 		l.Gather(path, data, may...)

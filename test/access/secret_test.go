@@ -267,7 +267,7 @@ func (r *rotating) checkNoSecretsLeak() {
 	for _, x := range r.Nodes[:3] {
 		for _, secret := range append(slices.Clone(now), r.before...) {
 			text := base64.StdEncoding.EncodeToString(secret)
-			for _, name := range []string{"raft.db", "state.db", "audit.log"} {
+			for _, name := range []string{"raft.db", "raft.db-journal", "state.db", "audit.log"} {
 				data, err := os.ReadFile(filepath.Join(x.Dir, name))
 				if err != nil && name != "audit.log" {
 					r.T.Error(err)

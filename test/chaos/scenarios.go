@@ -367,6 +367,8 @@ func breakages() [][2]string {
 		{"half of the state file", fmt.Sprintf(half, "state.db")}, {"half of the Raft log", fmt.Sprintf(half, "raft.db")},
 		{"an old state file", "cp ../copy/state.db state.db"}, {"an old Raft log", "cp ../copy/raft.db raft.db"},
 		{"zeros in the state file", fmt.Sprintf(zero, "state.db")}, {"zeros in the Raft log", fmt.Sprintf(zero, "raft.db")},
+		{"no journal", "rm raft.db-journal"}, {"an old journal", "cp ../copy/raft.db-journal raft.db-journal"},
+		{"zeros in the journal", fmt.Sprintf(zero, "raft.db-journal")},
 	}
 }
 

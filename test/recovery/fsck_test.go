@@ -68,6 +68,8 @@ func TestFsck(t *testing.T) {
 		{"lost identity", "cluster", client.LevelProblem, lose("node.json")},
 		{"damaged log", "cluster", client.LevelProblem, cut("raft.db", 9000)},
 		{"lost log", "cluster", client.LevelProblem, lose("raft.db")},
+		{"damaged journal", "cluster", client.LevelProblem, flip("raft.db-journal", 0)},
+		{"lost journal", "cluster", client.LevelProblem, lose("raft.db-journal")},
 	} {
 		dir := filepath.Join(t.TempDir(), "copy")
 		c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))

@@ -10,9 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/api/client"
+	"pier/cluster/raftlog"
 	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
@@ -129,6 +131,17 @@ func crashAfterPush(c *harness.Cluster, x *harness.Node, img harness.Image) (fil
 	return file, before
 }
 
+// emptyJournal moves all entries of a stopped node's log to raft.db, by an entry that is too large for the journal.
+func emptyJournal(c *harness.Cluster, x *harness.Node) {
+	c.T.Helper()
+	nothing := func() (index, term uint64) { return 0, 0 }
+	log, err := raftlog.Open(raftlog.Config{Path: filepath.Join(x.Dir, "raft.db"), Snapshot: nothing})
+	c.Must(err)
+	last, err := log.LastIndex()
+	large := &raft.Log{Index: last + 1, Data: make([]byte, 4<<20)}
+	c.Must(errors.Join(err, log.StoreLog(large), log.DeleteRange(large.Index, large.Index), log.Close()))
+}
+
 // An entry in the log of a stopped node is damaged. The node has none of the changes from there on, also if its state
 // has to be rebuilt, so another survivor may be newer.
 func TestDamagedEntryEndsTheLog(t *testing.T) {
@@ -136,6 +149,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 	c, img := harness.StartWithImage(t, 1)
 	x := c.Nodes[0]
 	file, before := crashAfterPush(c, x, harness.NewImage("team/app", "last", 1000))
+	emptyJournal(c, x)
 	db, err := bolt.Open(filepath.Join(x.Dir, "raft.db"), 0o600, nil)
 	c.Must(err)
 	var damaged uint64
