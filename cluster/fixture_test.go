@@ -22,7 +22,7 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
-	"pier/test/faultnet"
+	faultnet "pier/test/faultnet/loopback"
 	"pier/test/ports"
 	"pier/test/wait"
 )

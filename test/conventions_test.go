@@ -72,6 +72,7 @@ var arrows = map[string][]string{
 	},
 	"cmd/pier/backup": {"api/client", "blobsync/store", "fsm"},
 	"cmd/pier":        {"cmd/pier/backup", "cmd/pier/node", "api/client"},
+	"test/bubble":     {},
 	"test/certs":      {},
 	"test/faultnet":   {},
 	"test/oidc":       {},
@@ -81,7 +82,9 @@ var arrows = map[string][]string{
 }
 
 // tools are the packages below test/ that every test may use. They import nothing of this module.
-var tools = []string{"test/certs", "test/faultnet", "test/oidc", "test/ports", "test/wait"}
+var tools = []string{
+	"test/bubble", "test/certs", "test/faultnet", "test/faultnet/loopback", "test/oidc", "test/ports", "test/wait",
+}
 
 // source is one parsed file.
 type source struct {
@@ -340,7 +343,9 @@ func testFaults(all []source) []string {
 			continue
 		}
 		for _, c := range calls(s, map[string][]string{"time": {"Sleep"}}) {
-			faults = append(faults, c+": wait for a condition, not for a time")
+			if !usesBubbles(s) {
+				faults = append(faults, c+": outside a bubble, wait for a condition, not for a time")
+			}
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			sel, ok := n.(*ast.SelectorExpr)
@@ -354,6 +359,13 @@ func testFaults(all []source) []string {
 		})
 	}
 	return faults
+}
+
+// usesBubbles reports whether a file has tests on the fake clock.
+func usesBubbles(s source) bool {
+	return slices.ContainsFunc(s.file.Imports, func(spec *ast.ImportSpec) bool {
+		return spec.Path.Value == `"pier/test/bubble"` || spec.Path.Value == `"testing/synctest"`
+	})
 }
 
 func exitFaults(all []source) []string {

@@ -22,6 +22,8 @@ type Options struct {
 	Socket string
 	Server string
 	Login  Login // for Server
+	// Dial connects to the socket or the server; nil uses the machine's network.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Client calls the API of one node. It is safe for concurrent use. Calls end with their context.
@@ -35,21 +37,23 @@ type Client struct {
 
 // New makes a client; it connects with the first call.
 func New(o Options) *Client {
+	if o.Dial == nil {
+		o.Dial = (&net.Dialer{Timeout: connectWait}).DialContext
+	}
 	if o.Server != "" {
+		transport := o.Login.transport()
+		transport.DialContext = o.Dial
 		base := strings.TrimSuffix(o.Server, "/")
 		if !strings.Contains(base, "://") {
 			base = "http://" + base
 		}
-		c := &Client{base: base, at: base, http: &http.Client{Transport: o.Login.transport(), CheckRedirect: stay}}
+		c := &Client{base: base, at: base, http: &http.Client{Transport: transport, CheckRedirect: stay}}
 		if o.Login.Token != "" {
 			c.login = &bearer{login: o.Login, tokens: make(map[string]accessToken)}
 		}
 		return c
 	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		var d net.Dialer
-		return d.DialContext(ctx, "unix", o.Socket)
-	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return o.Dial(ctx, "unix", o.Socket) }
 	socket := &http.Client{Transport: &http.Transport{DialContext: dial}}
 	return &Client{base: "http://pier", at: o.Socket, socket: true, http: socket}
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -127,7 +126,7 @@ const connectWait = 10 * time.Second
 func (l Login) transport() *http.Transport {
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{},
-		DialContext: (&net.Dialer{Timeout: connectWait}).DialContext, TLSHandshakeTimeout: connectWait,
+		TLSHandshakeTimeout: connectWait,
 	}
 	if l.CA != "" {
 		roots, err := x509.SystemCertPool()

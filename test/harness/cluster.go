@@ -18,7 +18,7 @@ import (
 	"pier/blobsync/store"
 	"pier/cluster/transport"
 	"pier/cmd/pier/node"
-	"pier/test/faultnet"
+	faultnet "pier/test/faultnet/loopback"
 	"pier/test/ports"
 	"pier/test/wait"
 )
