@@ -58,7 +58,7 @@ type Members struct {
 	once   sync.Once
 	killed chan struct{}
 
-	ending sync.Mutex // Leave after Shutdown panics (memberlist v0.7.0)
+	ending sync.Mutex // Leave after Shutdown panics (memberlist v0.6.0)
 	ended  bool
 
 	mu    sync.Mutex
@@ -93,7 +93,7 @@ func New(cfg Config) (*Members, error) {
 }
 
 // SetKeys replaces the keys. The first encrypts, all decrypt. Keys are removed from the end of the ring: memberlist
-// v0.7.0 shifts the keys after a removed one, even while another goroutine reads them.
+// v0.6.0 shifts the keys after a removed one, even while another goroutine reads them.
 func (m *Members) SetKeys(keys [][]byte) error {
 	for _, k := range keys {
 		if err := m.keys.AddKey(k); err != nil {

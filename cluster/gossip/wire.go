@@ -16,7 +16,7 @@ import (
 const (
 	maxPacket = 65536
 	// encryptedPacket is the first byte of every packet that a member sends: the version of the encryption. memberlist
-	// v0.7.0 doesn't authenticate this byte. If an attacker replays a packet with version 0, memberlist takes the last
+	// v0.6.0 doesn't authenticate this byte. If an attacker replays a packet with version 0, memberlist takes the last
 	// byte as the length of padding, and panics. So packets with other versions are dropped. This is needed until
 	// memberlist's pkcs7decode checks the length.
 	encryptedPacket = 1

@@ -1,5 +1,5 @@
 // Package raftlog stores the Raft log and votes in a bbolt file, and the newest entries in a journal beside it. It
-// works around what hashicorp/raft v1.8.0 does when that fails.
+// works around what hashicorp/raft v1.7.3 does when that fails.
 //
 // A write that fails or hangs ends the process: a leader with a dead disk must not keep its lease, and after a failed
 // fsync the contents of the disk are unknown. A full disk doesn't end the process, nor does a slow one if no other node

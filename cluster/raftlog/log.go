@@ -250,7 +250,7 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 	}
 	err := s.write("write the raft log", false, func() error { return s.append(l) })
 	if err != nil && s.cut.Load() {
-		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.8.0, appendEntries).
+		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.7.3, appendEntries).
 		s.die(err)
 	}
 	if err != nil {
@@ -344,7 +344,7 @@ func (s *Store) read(index uint64, l *raft.Log) error {
 }
 
 // GetLog reads an entry. If the entry at the snapshot's index is gone, GetLog returns a no-op of the snapshot's term: a
-// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.8.0, setPreviousLog).
+// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.7.3, setPreviousLog).
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
 	err := s.read(index, l)
 	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) && s.cfg.Fatal != nil {

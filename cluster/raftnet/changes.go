@@ -92,7 +92,7 @@ func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error
 // transferTriggers has the channels through which a transfer asks Raft's replication to send the newest entries. Each
 // has room for one request. A transfer that times out leaves its request there if the replication is blocked. The next
 // transfer would wait for room without a timeout, and this node would refuse all changes meanwhile. If the node stepped
-// down, it would refuse them in every later term (hashicorp/raft v1.8.0, leadershipTransfer; issue 696).
+// down, it would refuse them in every later term (hashicorp/raft v1.7.3, leadershipTransfer; issue 696).
 type transferTriggers struct {
 	channels sync.Map // from raft.ServerID to reflect.Value
 }

@@ -1,4 +1,4 @@
-// Package raftnet runs hashicorp/raft v1.8.0 over the cluster port, and works around its defects and limits. "Until"
+// Package raftnet runs hashicorp/raft v1.7.3 over the cluster port, and works around its defects and limits. "Until"
 // says when a workaround can be removed. Those without an issue number have no known upstream report:
 //
 //   - pipeline.go: an append may wait for ever after a refused one. Until issue 612 is fixed.

@@ -87,7 +87,7 @@ func (r *Raft) follow(f raft.Future) (<-chan error, bool) {
 }
 
 // releaseOnShutdown makes a future return when Raft ends. The library never answers a future that is still queued then.
-// Futures have the field ShutdownCh for that, but the library sets it for some kinds only (hashicorp/raft v1.8.0, until
+// Futures have the field ShutdownCh for that, but the library sets it for some kinds only (hashicorp/raft v1.7.3, until
 // ApplyLog and Barrier set it).
 func releaseOnShutdown(f raft.Future, ended chan struct{}) {
 	v := reflect.Indirect(reflect.ValueOf(f))

@@ -41,7 +41,7 @@ func (l *lastIndex) beginTransfer() (done func()) {
 // boundedPipeline closes at the first refused append. An append without an answer within the transport's timeout counts
 // as refused. After a refusal, Raft stops reading the answers before it stops sending. Without the close, a sender with
 // two appends in flight would wait for room for ever: the follower would get no more entries, and this node couldn't
-// stop (hashicorp/raft v1.8.0, pipelineReplicate; issue 612).
+// stop (hashicorp/raft v1.7.3, pipelineReplicate; issue 612).
 //
 // It also lets an idle leader sleep. Raft makes an append per follower in each CommitTimeout, so that followers learn
 // soon what is committed. An append that repeats the last one isn't sent, and has no answer. The leader's lease doesn't

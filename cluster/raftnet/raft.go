@@ -181,7 +181,7 @@ func (r *Raft) raftConfig(id NodeID) *raft.Config {
 }
 
 // Bootstrap stores the first configuration. A process that is killed meanwhile may leave a log with a term and no
-// configuration, which Raft would refuse for ever (hashicorp/raft v1.8.0, BootstrapCluster).
+// configuration, which Raft would refuse for ever (hashicorp/raft v1.7.3, BootstrapCluster).
 func (r *Raft) Bootstrap(servers []raft.Server) error {
 	if r.LastIndex() == 0 && r.CurrentTerm() == 1 {
 		if err := r.Log.SetTerm(0); err != nil {
@@ -373,7 +373,7 @@ func (r *Raft) Leaderless() time.Duration {
 }
 
 // Committed returns the last committed configuration and its index. Raft refuses a change that names an older index.
-// GetConfiguration never returns the index (hashicorp/raft v1.8.0).
+// GetConfiguration never returns the index (hashicorp/raft v1.7.3).
 func (r *Raft) Committed() (servers []raft.Server, index uint64) {
 	list, err := r.cfg.State.Snapshots().List()
 	if err != nil || len(list) == 0 {

@@ -111,7 +111,7 @@ func (t *Transport) AppendEntries(
 const maxAppendBytes = 8 << 20
 
 // limitSize cuts an append to maxAppendBytes. Raft itself counts entries only. After the call, Raft looks in the
-// request for the last entry that was sent, and continues after it (hashicorp/raft v1.8.0, replicateTo and
+// request for the last entry that was sent, and continues after it (hashicorp/raft v1.7.3, replicateTo and
 // pipelineSend; until it can limit bytes).
 func limitSize(a *raft.AppendEntriesRequest) {
 	size := 0
@@ -168,7 +168,7 @@ func (t *Transport) run(ctx context.Context) error {
 				rpc.Reader = snapshotReader{rpc.Reader, t.idleTimeout, func() { t.drop(NodeID(r.ID)) }}
 			case *raft.AppendEntriesRequest:
 				// Later entries in this log may come from an earlier leader, and must not count as committed
-				// (hashicorp/raft v1.8.0, appendEntries).
+				// (hashicorp/raft v1.7.3, appendEntries).
 				r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
 				// Raft stops answering and voting when its queue of entries to apply is full. The leader sends its
 				// commit index again soon.
@@ -188,7 +188,7 @@ func (t *Transport) run(ctx context.Context) error {
 }
 
 // snapshotReader reads a snapshot from the leader's connection, and gives up when no byte arrives for a while. Raft
-// handles no other message until it has read the snapshot (hashicorp/raft v1.8.0, installSnapshot). So if the leader
+// handles no other message until it has read the snapshot (hashicorp/raft v1.7.3, installSnapshot). So if the leader
 // hangs meanwhile, this node couldn't vote for another one.
 type snapshotReader struct {
 	io.Reader
@@ -212,7 +212,7 @@ func (t *Transport) ElectNow() {
 
 // SetHeartbeatHandler counts each heartbeat as a task until it is answered, so that the log stays open until then.
 // Raft's shutdown doesn't wait for heartbeats, and its handler panics if it must write a newer term to a closed log
-// (hashicorp/raft v1.8.0, processHeartbeat; issue 717).
+// (hashicorp/raft v1.7.3, processHeartbeat; issue 717).
 func (t *Transport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		if !t.tasks.Enter() {

@@ -8,7 +8,7 @@ import (
 )
 
 // Main runs the tests of a package, and fails if they leave a goroutine behind. It gives goroutines half a minute to
-// end: memberlist v0.7.0 doesn't wait for its last probe, nor net/http for its dials and closing connections.
+// end: memberlist v0.6.0 doesn't wait for its last probe, nor net/http for its dials and closing connections.
 func Main(m *testing.M, ignore ...goleak.Option) {
 	goleak.VerifyTestMain(settling{m, ignore}, ignore...)
 }
