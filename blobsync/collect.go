@@ -52,7 +52,7 @@ func (c *collector) run(ctx context.Context) {
 	}
 }
 
-// collect moves the files of blobs that no repository has to the trash, and returns their size in bytes. This node may
+// collect moves the files of blobs that no repository has to removed/, and returns their size in bytes. This node may
 // not know the latest uploads yet. Therefore it first sets the files aside, then waits for the latest state, and puts
 // back the blobs that this state has. A push can't lose a copy that it has counted: it counts only blobs that are
 // already in the state, and never counts files that are set aside. Without a majority, collect removes nothing.
@@ -74,7 +74,7 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 	return freed, errors.Join(err, failed, settled)
 }
 
-// discardDamaged moves damaged files to the trash unless needsDamaged keeps them, since a new copy may need their
+// discardDamaged moves damaged files to removed/ unless needsDamaged keeps them, since a new copy may need their
 // space. The caller has waited for the latest state.
 func (c *collector) discardDamaged(ctx context.Context) error {
 	return c.store.DiscardDamaged(func(d digest.Digest) bool { return c.needsDamaged(ctx, d) })
@@ -90,12 +90,12 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	return !c.store.HasCopy(d, b.Size) && c.findHolder(ctx, b, nil) == ""
 }
 
-// Collect removes the files of all blobs that no repository has now, and empties the trash. It returns the size of
+// Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of
 // these files in bytes.
 func (s *Sync) Collect(ctx context.Context) (int64, error) {
 	if err := s.index.Current(ctx); err != nil { // else this node might not know the latest deletions yet
 		return 0, err
 	}
 	freed, err := s.collector.collect(ctx)
-	return freed, errors.Join(err, s.store.EmptyTrash())
+	return freed, errors.Join(err, s.store.PurgeRemoved())
 }

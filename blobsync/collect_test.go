@@ -59,7 +59,7 @@ func TestFilesOfDeletedBlobsGo(t *testing.T) {
 	if !x.holds(kept) || !x.holds(relinked) || x.holds(deleted) {
 		t.Errorf("kept %t, linked again %t, deleted %t", x.holds(kept), x.holds(relinked), x.holds(deleted))
 	}
-	for _, folder := range []string{"aside", "trash"} {
+	for _, folder := range []string{"aside", "removed"} {
 		if left, err := os.ReadDir(filepath.Join(x.dir, folder)); err != nil || len(left) != 0 {
 			t.Errorf("%s has %v, %v", folder, left, err)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// surplusBlobs are the blobs on this disk that only other nodes should hold. Such a blob is released (moved to the
-// trash) once all its holders have promised to keep it.
+// surplusBlobs are the blobs on this disk that only other nodes should hold. Such a blob is released (moved to
+// removed/) once all its holders have promised to keep it.
 type surplusBlobs struct {
 	*cluster
 	// deciding is held while this node promises to keep blobs, and while it releases one. Otherwise two nodes with
@@ -72,7 +72,7 @@ func (s *surplusBlobs) releasePage(ctx context.Context, page []Blob) {
 	}
 }
 
-// releaseBlob moves a blob to the trash, unless this node has meanwhile become one that should hold it.
+// releaseBlob moves a blob to removed/, unless this node has meanwhile become one that should hold it.
 func (s *surplusBlobs) releaseBlob(b Blob) {
 	s.deciding.Lock()
 	defer s.deciding.Unlock()
@@ -81,7 +81,7 @@ func (s *surplusBlobs) releaseBlob(b Blob) {
 		return // an empty list of nodes means that the state can't be read
 	}
 	if err := s.store.Release(b.Digest); err != nil {
-		s.cfg.Logger.Warn("can't move a blob to the trash", "digest", b.Digest, "err", err)
+		s.cfg.Logger.Warn("can't remove a blob", "digest", b.Digest, "err", err)
 		return
 	}
 	s.blobs.Delete(b.Digest)

@@ -14,6 +14,7 @@ import (
 
 	"pier/boltfile"
 	"pier/cluster/transport"
+	"pier/internal/disk"
 )
 
 const (
@@ -113,7 +114,7 @@ func loadIdentity(dir string) (identity, error) {
 }
 
 func writeIdentity(dir string, id identity) error {
-	err := replaceFile(filepath.Join(dir, identityFile), func(f *os.File) (err error) {
+	err := disk.WriteFile(filepath.Join(dir, identityFile), func(f *os.File) (err error) {
 		if id.File, err = fileID(f.Name()); err != nil {
 			return err
 		}
@@ -123,26 +124,6 @@ func writeIdentity(dir string, id identity) error {
 		return fmt.Errorf("write the node's identity: %w", err)
 	}
 	return nil
-}
-
-// replaceFile replaces a file durably and as a whole.
-func replaceFile(path string, write func(*os.File) error) error {
-	f, err := os.OpenFile(path+".next", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	if err = errors.Join(write(f), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	return errors.Join(err, syncDir(filepath.Dir(path)))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // identityStore is this node's identity, in memory and on disk. Safe for concurrent use.

@@ -17,6 +17,7 @@ import (
 	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
+	"pier/internal/disk"
 )
 
 const stagedFile = "join.json"
@@ -70,7 +71,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 
 func stage(dir string, s staged) error {
 	path := filepath.Join(dir, stagedFile)
-	err := replaceFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
+	err := disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
 	if err != nil {
 		_ = os.Remove(path) // or the next start would join despite the error
 		return fmt.Errorf("store the answer to the invite: %w", err)
@@ -106,7 +107,7 @@ func FinishJoin(dir string, drop func() error) error {
 	if err := transport.SaveSecrets(filepath.Join(dir, secretFile), s.Secrets); err != nil {
 		return fmt.Errorf("store the cluster's secret: %w", err)
 	}
-	return errors.Join(os.Remove(path), syncDir(dir))
+	return errors.Join(os.Remove(path), disk.SyncDir(dir))
 }
 
 // serveJoin adds a node that has the secret, or changes a member's address.

@@ -9,12 +9,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/boltfile"
+	"pier/internal/disk"
 )
 
 // The state file itself is the newest snapshot in Raft's store, up to its applied index, so taking a snapshot copies
@@ -22,9 +24,9 @@ import (
 // checksum and then the copy. The follower writes the copy beside its own state file, and Raft then restores it.
 
 const (
-	ownSnapshot    = "state"
-	receivedSuffix = ".received-"
-	nextSuffix     = receivedSuffix + "next"
+	ownSnapshot = "state"
+	nextSuffix  = ".received-next" // of a snapshot that this node receives
+	sentSuffix  = ".sent-"         // of a copy for a follower; a UUID follows
 )
 
 // Snapshot returns a snapshot that is on disk already. A stopped state returns an error: after a snapshot, Raft would
@@ -98,7 +100,7 @@ func (v snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // openOwn copies the state to an unlinked file. Without the copy, the read transaction would stay open while a slow
 // follower reads, and bbolt couldn't reuse freed pages.
 func (s *State) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
-	path := s.cfg.Path + receivedSuffix + "out-" + uuid.NewString()
+	path := s.cfg.Path + sentSuffix + uuid.NewString()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, nil, fmt.Errorf("copy the state for a follower: %w", err)
@@ -154,7 +156,7 @@ func (k *sink) ID() string { return k.meta.ID }
 
 func (k *sink) Write(p []byte) (int, error) {
 	if k.f == nil {
-		f, err := os.OpenFile(k.s.cfg.Path+nextSuffix, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600) // it contains password hashes
+		f, err := disk.Create(k.s.cfg.Path + nextSuffix)
 		if err != nil {
 			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
 		}
@@ -221,7 +223,7 @@ func (s *State) Restore(io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("install the snapshot: %w", errors.Join(s.makeRoom(err), os.Remove(next)))
 	}
-	if err := syncDir(filepath.Dir(s.cfg.Path)); err != nil {
+	if err := disk.SyncDir(filepath.Dir(s.cfg.Path)); err != nil {
 		s.stop(err) // after a restart, either file may be there
 		return errors.Join(err, db.Close())
 	}
@@ -241,19 +243,15 @@ func (s *State) replaceFile(db *bolt.DB) *bolt.DB {
 	return old
 }
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
 // removeLeftovers removes files of snapshots that a crash interrupted.
 func removeLeftovers(path string) error {
-	old, err := filepath.Glob(path + receivedSuffix + "*")
-	for _, f := range old {
-		err = errors.Join(err, os.Remove(f))
+	dir, state := filepath.Dir(path), filepath.Base(path)
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		id, sent := strings.CutPrefix(e.Name(), state+sentSuffix)
+		if e.Name() == state+nextSuffix || sent && uuid.Validate(id) == nil {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
 	}
 	return err
 }

@@ -22,8 +22,16 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	if err := os.Symlink("/dev/full", path+nextSuffix); err != nil {
 		t.Fatal(err)
 	}
-	if err := install(follower, snapshot); err == nil || rooms != 1 {
+	full, err := os.OpenFile(path+nextSuffix, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := &sink{s: follower, f: full}
+	if _, err := first.Write(snapshot); err == nil || rooms != 1 {
 		t.Errorf("made room %d times, %v", rooms, err)
+	}
+	if err := first.Cancel(); err != nil {
+		t.Error(err)
 	}
 	if err := install(follower, snapshot); err != nil {
 		t.Errorf("the next try: %v", err)

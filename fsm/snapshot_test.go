@@ -10,6 +10,9 @@ import (
 	"slices"
 	"testing"
 
+	"pier/test/stranger"
+
+	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -239,7 +242,7 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 	left, err := os.ReadFile(path)
 	if err := errors.Join(err, s.Close(), os.WriteFile(path, left, 0o600),
 		os.WriteFile(path+nextSuffix, data[:100], 0o600),
-		os.WriteFile(path+receivedSuffix+"x", data, 0o600)); err != nil {
+		os.WriteFile(path+sentSuffix+uuid.NewString(), data, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	again := open(t, path)
@@ -248,5 +251,20 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 	}
 	if all := files(t, dir); len(all) != 1 {
 		t.Errorf("%v", all)
+	}
+}
+
+func TestSnapshotsKeepOtherFiles(t *testing.T) {
+	leader := open(t, filepath.Join(t.TempDir(), "s"))
+	configure(leader)
+	_, data := snapshotOf(t, leader)
+	for _, link := range stranger.Links() {
+		dir := filepath.Join(t.TempDir(), "x[1") // not a pattern
+		stranger.Files(t, dir, "s.received-by-mail", "s"+nextSuffix+".bak", "s"+sentSuffix+"monday")
+		follower := open(t, filepath.Join(dir, "s"))
+		link(t, filepath.Join(dir, "s"+nextSuffix))
+		if err := install(follower, data); err != nil {
+			t.Error(err)
+		}
 	}
 }

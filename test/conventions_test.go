@@ -77,13 +77,15 @@ var arrows = map[string][]string{
 	"test/faultnet":   {},
 	"test/oidc":       {},
 	"test/ports":      {},
+	"test/stranger":   {},
 	"test/wait":       {},
 	"test":            {"*"},
 }
 
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
-	"test/bubble", "test/certs", "test/faultnet", "test/faultnet/loopback", "test/oidc", "test/ports", "test/wait",
+	"test/bubble", "test/certs", "test/faultnet", "test/faultnet/loopback", "test/oidc", "test/ports",
+	"test/stranger", "test/wait",
 }
 
 // source is one parsed file.
@@ -231,7 +233,7 @@ func importFaults(all []source) []string {
 				continue
 			}
 			target, ours := strings.CutPrefix(name, "pier/")
-			list := allowed(dir)
+			list := append(allowed(dir), "internal/disk") // a leaf that all may use
 			if s.test {
 				list = append(reachable(list), tools...)
 			}

@@ -18,6 +18,8 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/request"
+	"pier/internal/disk"
+	"pier/test/stranger"
 )
 
 func open(dir string) *Log {
@@ -330,5 +332,20 @@ func TestDamagedLines(t *testing.T) {
 	l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 202})
 	if lines := everything(t, l); len(lines) != 2 || lines[1].Status != 202 {
 		t.Errorf("%+v", lines)
+	}
+}
+
+func TestShorteningKeepsLinkedFiles(t *testing.T) {
+	for _, link := range stranger.Links() {
+		l := open(t.TempDir())
+		l.file.max = 10_000
+		link(t, l.file.path+disk.TempSuffix)
+		for range 500 {
+			l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "GET blob", Status: 200})
+		}
+		l.file.end()
+		if n := len(everything(t, l)); n == 0 || n == 500 {
+			t.Errorf("%d lines are left", n)
+		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"os"
+
+	"pier/internal/disk"
 )
 
 // makeRoom makes room for n more bytes below the file's maximum size. It begins to shorten the file before that is
@@ -24,7 +26,7 @@ func (f *file) makeRoom(n int64) error {
 // shorten begins to copy the newest lines of each kind to a new file. Meanwhile, new lines still go to the old file.
 // The copy may use the disk's reserved space, since it soon replaces the old file.
 func (f *file) shorten() error {
-	next, err := os.OpenFile(f.path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	next, err := disk.Create(f.path + disk.TempSuffix)
 	if err != nil {
 		return err
 	}
@@ -42,13 +44,13 @@ func (f *file) replace() error {
 		_, err = io.Copy(f.next, io.NewSectionReader(f.f, f.copied, f.size-f.copied))
 	}
 	if err = errors.Join(err, f.next.Sync(), f.next.Close()); err == nil {
-		err = os.Rename(f.next.Name(), f.path)
+		err = disk.Rename(f.next.Name(), f.path)
 	}
 	if err != nil {
-		return errors.Join(err, os.Remove(f.next.Name()))
+		_ = os.Remove(f.next.Name()) // the rename may have succeeded
 	}
 	f.close()
-	return f.open()
+	return errors.Join(err, f.open())
 }
 
 // copyNewest copies the newest lines of each kind from the first size bytes.

@@ -45,7 +45,7 @@ func (s *Store) IsAside(d digest.Digest) bool {
 }
 
 // Settle decides about the blobs that were set aside. It puts a blob back if keep returns true. It moves all other
-// blobs to the trash, and returns their size in bytes.
+// blobs to removed/, and returns their size in bytes.
 func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
 	blobs, err := s.list("aside")
 	if err != nil || len(blobs) == 0 {
@@ -57,11 +57,11 @@ func (s *Store) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
 			failed = s.putBack(path, d, info.Size())
 		} else if failed == nil {
 			bytes += info.Size()
-			failed = os.Rename(path, s.movedPath("trash", d))
+			failed = os.Rename(path, s.movedPath("removed", d))
 		}
 		err = errors.Join(err, failed)
 	}
-	return bytes, errors.Join(err, s.syncPath(s.path("aside")), s.syncPath(s.path("trash")))
+	return bytes, errors.Join(err, s.syncPath(s.path("aside")), s.syncPath(s.path("removed")))
 }
 
 // putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.

@@ -87,8 +87,8 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	}
 }
 
-// A released blob stays in the trash for trashTTL, however old its file is.
-func TestTrashIsKept(t *testing.T) {
+// A released blob stays in removed/ for removedTTL, however old its file is.
+func TestRemovedFilesAreKept(t *testing.T) {
 	now := time.Now()
 	s, err := Open(Config{Dir: t.TempDir(), ReserveBytes: 1, Now: func() time.Time { return now }})
 	if err != nil {
@@ -102,27 +102,27 @@ func TestTrashIsKept(t *testing.T) {
 	if err := s.Release(d); err != nil {
 		t.Fatal(err)
 	}
-	now = now.Add(trashTTL - time.Minute)
-	if s.expireTrash(); leftovers(t, s, "trash") != 1 {
+	now = now.Add(removedTTL - time.Minute)
+	if s.expireRemoved(); leftovers(t, s, "removed") != 1 {
 		t.Fatal("removed too early")
 	}
 	now = now.Add(2 * time.Minute)
-	if s.expireTrash(); leftovers(t, s, "trash") != 0 {
+	if s.expireRemoved(); leftovers(t, s, "removed") != 0 {
 		t.Error("not removed")
 	}
 }
 
-func TestFullDiskEmptiesTheTrash(t *testing.T) {
+func TestFullDiskPurgesRemovedFiles(t *testing.T) {
 	s := open(t, t.TempDir())
 	if err := s.Release(upload(t, s, []byte("hello"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.EnsureSpace(1); err != nil || leftovers(t, s, "trash") != 1 {
+	if err := s.EnsureSpace(1); err != nil || leftovers(t, s, "removed") != 1 {
 		t.Fatalf("with enough space: %v", err)
 	}
 	s.cfg.ReserveBytes = 1 << 62
-	if err := s.EnsureSpace(1); !errors.Is(err, ErrNoSpace) || leftovers(t, s, "trash") != 0 {
-		t.Errorf("without space: %v, and the trash is not empty", err)
+	if err := s.EnsureSpace(1); !errors.Is(err, ErrNoSpace) || leftovers(t, s, "removed") != 0 {
+		t.Errorf("without space: %v, and removed/ is not empty", err)
 	}
 }
 

@@ -7,6 +7,9 @@ import (
 	"io"
 	"os"
 	"sync"
+	"syscall"
+
+	"pier/internal/disk"
 
 	"github.com/opencontainers/go-digest"
 )
@@ -32,17 +35,9 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	f, err := openPath(s.pathIn("fetches", d), os.O_CREATE|os.O_RDWR)
+	f, found, err := openPartial(s.pathIn("fetches", d), size)
 	if err != nil {
 		return nil, fmt.Errorf("begin to download %s: %w", d, noSpace(err))
-	}
-	found, err := f.Seek(0, io.SeekEnd)
-	if found > size {
-		found, err = 0, f.Truncate(0)
-	}
-	if err != nil {
-		_ = f.Close()
-		return nil, fmt.Errorf("continue to download %s: %w", d, err)
 	}
 	p := &Partial{
 		growingFile: growingFile{s: s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
@@ -52,6 +47,17 @@ func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
 		*p.hash = kept.(hasher)
 	}
 	return p, nil
+}
+
+// openPartial opens the file of a download, and returns its size. It replaces a file that is larger than the blob, and
+// a symbolic link.
+func openPartial(path string, size int64) (f *os.File, found int64, err error) {
+	if info, err := os.Lstat(path); err == nil && info.Mode().IsRegular() && info.Size() <= size {
+		f, err = openPath(path, os.O_CREATE|os.O_RDWR|syscall.O_NOFOLLOW)
+		return f, info.Size(), err
+	}
+	f, err = disk.Create(path)
+	return f, 0, err
 }
 
 // Resume hashes the bytes that an earlier download left in the file, up to the first that can't be read. They count as
@@ -151,7 +157,7 @@ func (p *Partial) discard(err error) error {
 // for other blobs. End is the last call of the writer.
 func (p *Partial) End(err error) {
 	if errors.Is(err, ErrNoSpace) {
-		_ = removeFile(p.path())
+		_ = disk.Free(p.path())
 	} else if err != nil && !p.removed {
 		p.s.hashes.Store(p.d, *p.hash) // a copy, since readers still use its length
 	}

@@ -94,12 +94,12 @@ func (s *Store) Recover(d digest.Digest) error {
 	return cmp.Or(err, ErrUnknown)
 }
 
-// DiscardDamaged moves the files in quarantine to the trash, except those of blobs that keep returns true for.
+// DiscardDamaged moves the files in quarantine to removed/, except those of blobs that keep returns true for.
 func (s *Store) DiscardDamaged(keep func(digest.Digest) bool) error {
 	blobs, err := s.list("quarantine")
 	for path, d := range blobs {
 		if !keep(d) {
-			err = errors.Join(err, os.Rename(path, s.movedPath("trash", d)))
+			err = errors.Join(err, os.Rename(path, s.movedPath("removed", d)))
 		}
 	}
 	return err

@@ -4,6 +4,8 @@ import (
 	"io"
 	"os"
 
+	"pier/internal/disk"
+
 	"github.com/opencontainers/go-digest"
 )
 
@@ -19,11 +21,18 @@ func (u *Upload) keepLast(f *os.File, d digest.Digest) (repeated bool, err error
 	if h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, began, size)); err != nil || h.Digest() != d {
 		return false, err
 	}
+	to := f
+	if links, err := disk.Links(f); err != nil || links > 1 { // the other names keep the old bytes
+		if to, err = disk.Create(u.path()); err != nil {
+			return false, err
+		}
+		defer func() { _ = to.Close() }()
+	}
 	u.mu.Lock()
 	u.size, u.hashes = size, hashers{}
 	u.mu.Unlock()
-	if _, err := io.Copy(io.NewOffsetWriter(f, 0), io.NewSectionReader(f, began, size)); err != nil {
+	if _, err := io.Copy(io.NewOffsetWriter(to, 0), io.NewSectionReader(f, began, size)); err != nil {
 		return false, err
 	}
-	return true, f.Truncate(size)
+	return true, to.Truncate(size)
 }

@@ -46,11 +46,11 @@ func (s *Store) CheckSpace(n int64) error {
 	return err
 }
 
-// freedAtOnce is how many bytes EnsureSpace frees beyond what is needed, since listing a large trash is slow.
+// freedAtOnce is how many bytes EnsureSpace frees beyond what is needed, since listing a large folder is slow.
 const freedAtOnce = 1 << 30
 
-// EnsureSpace returns ErrNoSpace if n more bytes would use the reserve. To make space, it first removes files from the
-// trash, the oldest first, and then uploads that have been idle for idleWhenFull.
+// EnsureSpace returns ErrNoSpace if n more bytes would use the reserve. To make space, it first removes files from
+// removed/, the oldest first, and then uploads that have been idle for idleWhenFull.
 func (s *Store) EnsureSpace(n int64) error {
 	if err := s.CheckSpace(n); !errors.Is(err, ErrNoSpace) {
 		return err
@@ -59,7 +59,7 @@ func (s *Store) EnsureSpace(n int64) error {
 	defer s.freeing.Unlock()
 	lacks := func(n int64) bool { return errors.Is(s.CheckSpace(n), ErrNoSpace) }
 	if lacks(n) { // else another call has made space meanwhile
-		_ = s.trimTrash(func(string) bool { return lacks(n + freedAtOnce) }) // EmptyTrash reports files that stay
+		_ = s.trimRemoved(func(string) bool { return lacks(n + freedAtOnce) }) // PurgeRemoved reports files that stay
 	}
 	if lacks(n) {
 		s.Uploads.expire(idleWhenFull)

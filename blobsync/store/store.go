@@ -50,7 +50,7 @@ type Config struct {
 }
 
 // Store is the blobs and uploads on one disk. It is safe for concurrent use. It has many methods, since each kind of
-// file (blob, download, trash and so on) needs some.
+// file (blob, download, upload and so on) needs some.
 type Store struct {
 	// Uploads are the uploads of this node.
 	Uploads *Uploads
@@ -78,7 +78,9 @@ const (
 	maxVerified = 200_000
 )
 
-var folders = []string{"blobs/sha256", "blobs/sha512", "uploads", "fetches", "unsynced", "quarantine", "aside", "trash"}
+var folders = []string{
+	"blobs/sha256", "blobs/sha512", "uploads", "fetches", "unsynced", "quarantine", "aside", "removed",
+}
 
 // Open makes the folders and counts the blobs.
 func Open(cfg Config) (*Store, error) {
@@ -136,7 +138,7 @@ func (s *Store) makeFolders() error {
 	return nil
 }
 
-// Run syncs new blobs, and removes idle uploads and old trash, until ctx ends.
+// Run syncs new blobs, and removes idle uploads and old files in removed/, until ctx ends.
 func (s *Store) Run(ctx context.Context) error {
 	for syncs, minutes := time.Tick(syncEvery), time.Tick(time.Minute); ; {
 		select {
@@ -149,7 +151,7 @@ func (s *Store) Run(ctx context.Context) error {
 				s.cfg.Logger.Error("can't use the data directory", "err", err)
 			}
 			s.Uploads.expire(s.cfg.UploadTTL)
-			s.expireTrash()
+			s.expireRemoved()
 		}
 	}
 }
@@ -168,12 +170,27 @@ func (s *Store) list(folder string) (map[string]digest.Digest, error) {
 	blobs := make(map[string]digest.Digest)
 	entries, err := os.ReadDir(s.path(folder))
 	for _, e := range entries {
-		name := strings.TrimLeft(e.Name(), "0123456789-") // without the time that movedPath adds
-		if d := digest.Digest(strings.Replace(name, "-", ":", 1)); d.Validate() == nil {
+		if d, ok := blobOf(folder, e); ok {
 			blobs[s.path(folder, e.Name())] = d
 		}
 	}
 	return blobs, err
+}
+
+// blobOf returns the digest in the name of a file in a folder without subfolders. It returns false unless pathIn or
+// movedPath could have made that name in that folder.
+func blobOf(folder string, e fs.DirEntry) (digest.Digest, bool) {
+	name := e.Name()
+	if folder == "removed" || folder == "quarantine" {
+		moved, rest, _ := strings.Cut(name, "-")
+		if len(moved) != timestampLength || strings.Trim(moved, "0123456789") != "" {
+			return "", false
+		}
+		name = rest
+	}
+	algorithm, hex, _ := strings.Cut(name, "-")
+	d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), hex)
+	return d, !e.IsDir() && d.Validate() == nil
 }
 
 // openPath is os.OpenFile with four fewer system calls: without O_NONBLOCK, package os sets and clears that flag to try
@@ -289,16 +306,16 @@ func versionOf(info fs.FileInfo, err error) (fileVersion, error) {
 	return version, nil
 }
 
-// Release moves a blob to the trash.
-func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "trash") }
+// Release moves a blob to removed/.
+func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "removed") }
 
-// ReleaseAll moves every blob to the trash.
+// ReleaseAll moves every blob to removed/.
 func (s *Store) ReleaseAll(ctx context.Context) error {
-	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, s.movedPath("trash", d)) })
-	return errors.Join(err, s.syncPath(s.path("trash")))
+	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, s.movedPath("removed", d)) })
+	return errors.Join(err, s.syncPath(s.path("removed")))
 }
 
-// moveOut moves a blob to the trash or to quarantine, and makes the move durable.
+// moveOut moves a blob to removed/ or to quarantine, and makes the move durable.
 func (s *Store) moveOut(d digest.Digest, folder string) error {
 	size, err := s.Stat(d)
 	if err != nil {
@@ -320,13 +337,15 @@ func (s *Store) move(d digest.Digest, size int64, to string) error {
 	return nil
 }
 
-// movedPath returns a path for a blob in the trash or in quarantine. A file keeps its modification time, so the name
+// movedPath returns a path for a blob in removed/ or in quarantine. A file keeps its modification time, so the name
 // begins with the time of the move, and the oldest come first.
 func (s *Store) movedPath(folder string, d digest.Digest) string {
 	return s.path(folder, fmt.Sprintf("%s-%s-%s", timestamp(s.cfg.Now()), d.Algorithm(), d.Encoded()))
 }
 
-func timestamp(t time.Time) string { return fmt.Sprintf("%020d", t.UnixNano()) }
+const timestampLength = 20
+
+func timestamp(t time.Time) string { return fmt.Sprintf("%0*d", timestampLength, t.UnixNano()) }
 
 // Walk calls fn for every blob until fn returns an error.
 func (s *Store) Walk(ctx context.Context, fn func(d digest.Digest, size int64) error) error {

@@ -427,7 +427,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	if blobs, _ := s.Count(); blobs != 1 {
 		t.Errorf("%d blobs", blobs)
 	}
-	if err := s.Release(d); err != nil || leftovers(t, s, "trash") != 1 {
+	if err := s.Release(d); err != nil || leftovers(t, s, "removed") != 1 {
 		t.Errorf("released: %v", err)
 	}
 }

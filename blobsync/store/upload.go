@@ -45,6 +45,13 @@ type Uploads struct {
 // restart.
 func uploadName(label, id string) string { return id + "." + digest.FromString(label).Encoded()[:16] }
 
+// isUploadName reports whether uploadName could have returned the name.
+func isUploadName(name string) bool {
+	id, label, _ := strings.Cut(name, ".")
+	parsed, err := uuid.Parse(id)
+	return err == nil && parsed.String() == id && len(label) == 16 && strings.Trim(label, "0123456789abcdef") == ""
+}
+
 // New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
 // as they arrive, or with sha256 if alg is empty.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
@@ -67,7 +74,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 func (us *Uploads) load() error {
 	entries, err := os.ReadDir(us.s.path("uploads"))
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil {
+		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && isUploadName(e.Name()) {
 			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: info.ModTime()})
 		}
 	}

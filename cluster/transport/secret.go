@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"pier/internal/disk"
 )
 
 const secretSize = 32
@@ -65,23 +67,10 @@ func SaveSecrets(path string, secrets Secrets) error {
 	for _, s := range secrets {
 		fmt.Fprintln(&b, base64.StdEncoding.EncodeToString(s))
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".secret-*")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b.Bytes())
-	if err = errors.Join(err, copyMode(f, path), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name())
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return disk.WriteSharedFile(path, func(f *os.File) error {
+		_, err := f.Write(b.Bytes())
+		return errors.Join(err, copyMode(f, path))
+	})
 }
 
 // copyMode gives f the mode of the file at path and, if allowed, its owner and group.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -21,6 +22,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/disk"
 )
 
 func newCA() *cobra.Command {
@@ -108,17 +110,48 @@ func (o *caInstallOptions) run(cmd *cobra.Command, address string) (needed bool,
 		}
 		return true, nil
 	}
+	if err := o.refuseOtherFiles(address, content); err != nil {
+		return false, err
+	}
 	if err := o.confirm(cmd, fingerprint); err != nil {
 		return false, err
 	}
 	for _, f := range files {
 		path := filepath.Join(o.root, f.path)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, content, 0o644)); err != nil {
+		if err := writeCA(path, content); err != nil {
 			return false, err
 		}
 		fmt.Fprintf(out, "wrote %s (%s)\n", path, f.program)
 	}
 	return true, nil
+}
+
+// refuseOtherFiles fails if installing the CA would replace a file that `pier ca install` didn't write. The copy for
+// pier itself shows what the last installation wrote.
+func (o *caInstallOptions) refuseOtherFiles(address string, content []byte) error {
+	last, _ := os.ReadFile(filepath.Join(o.root, installedPath(address))) // missing before the first installation
+	for _, f := range caFiles(address) {
+		path := filepath.Join(o.root, f.path)
+		old, err := os.ReadFile(path)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+		if err == nil && !bytes.Equal(old, content) && !bytes.Equal(old, last) {
+			return fmt.Errorf("%s has a certificate that pier didn't install; rename or remove the file, and try again", path)
+		}
+	}
+	return nil
+}
+
+// writeCA writes a file that all users can read.
+func writeCA(path string, content []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return disk.WriteSharedFile(path, func(f *os.File) error {
+		_, err := f.Write(content)
+		return errors.Join(err, f.Chmod(0o644))
+	})
 }
 
 // printHints names the programs that need more than the files.

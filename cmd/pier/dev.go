@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/cmd/pier/node"
+	"pier/internal/disk"
 )
 
 const (
@@ -112,7 +113,7 @@ func nodeName(i int) string { return fmt.Sprintf("node%d", i) }
 func devAddress(port int) string { return net.JoinHostPort(devHost, strconv.Itoa(port)) }
 
 func (o *devOptions) build(cmd *cobra.Command, dir string) ([]*node.Node, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := disk.Claim(dir, disk.DevMark); err != nil {
 		return nil, err
 	}
 	secret := filepath.Join(dir, "cluster.secret") // created by the first node

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/disk"
 )
 
 // logins are the user's logins by server URL, in a file that only the user can read.
@@ -56,19 +57,10 @@ func (l logins) save() error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	// The name is random, so that another user can't place a link or a readable file there in advance.
-	next, err := os.CreateTemp(filepath.Dir(path), "logins-*.json")
-	if err != nil {
+	return disk.WriteSharedFile(path, func(f *os.File) error {
+		_, err := f.Write(data)
 		return err
-	}
-	_, err = next.Write(data)
-	if err = errors.Join(err, next.Close()); err == nil {
-		err = os.Rename(next.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(next.Name())
-	}
-	return err
+	})
 }
 
 // loginFlags are the flags of `pier login`.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// settle is the time that goroutines get to end after a test. memberlist v0.7.0 doesn't wait for its last probe, nor
+// settle is the time that goroutines get to end after a test. memberlist v0.6.0 doesn't wait for its last probe, nor
 // net/http for its dials and closing connections.
 const settle = time.Minute
 

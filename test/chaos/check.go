@@ -230,7 +230,7 @@ func (w *workload) checkLeftovers() {
 		if len(fetches) > 30 { // those of deleted blobs are swept once an hour
 			w.violate("%s has %d unfinished fetches and lacks no blob", x.Name, len(fetches))
 		}
-		for _, pattern := range []string{"*.next", "*.received-*", "*.tmp"} {
+		for _, pattern := range []string{"*.next", "*.received-*", "*.sent-*", "*.tmp"} {
 			if left, _ := filepath.Glob(filepath.Join(x.DataDir, pattern)); len(left) > 0 {
 				w.violate("%s has left %v", x.Name, left)
 			}

@@ -9,13 +9,15 @@ import (
 	"io/fs"
 	"path"
 	"time"
+
+	"pier/internal/disk"
 )
 
 // archive writes files to a tar archive, one at a time. It begins empty, and can't read files again.
 type archive struct{ tar *tar.Writer }
 
 func (a archive) lock(ctx context.Context) (context.Context, func() error, error) {
-	return ctx, a.tar.Close, nil
+	return ctx, a.tar.Close, write(ctx, a, string(disk.BackupMark), nil)
 }
 
 func (a archive) open(_ context.Context, name string) (io.ReadCloser, error) {
@@ -43,7 +45,7 @@ func (a archive) layout(ctx context.Context, name string, index []byte) error {
 	link := &tar.Header{
 		Typeflag: tar.TypeSymlink, Name: path.Join(name, "blobs"), Linkname: sharedBlobs, Mode: 0o777, ModTime: modified(),
 	}
-	return errors.Join(a.tar.WriteHeader(link),
+	return errors.Join(write(ctx, a, path.Join(name, layoutMark), nil), a.tar.WriteHeader(link),
 		write(ctx, a, path.Join(name, "oci-layout"), []byte(layoutVersion)),
 		write(ctx, a, path.Join(name, "index.json"), index))
 }

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 )
 
 // directory keeps files in a directory. Other users may write there too, so it follows no links that lead out of it.
@@ -31,12 +32,20 @@ func (d directory) root(name string) (*os.Root, string, error) {
 	return root, path.Clean(name), err
 }
 
-// unfinished ends the names of temporary files.
-const unfinished = ".unfinished"
+// claim makes and marks the directory. If blobs is a link, claim marks its target too.
+func (d directory) claim() error {
+	if info, err := os.Lstat(d.at("blobs")); err != nil || info.Mode().Type() != fs.ModeSymlink {
+		return disk.Claim(string(d), disk.BackupMark)
+	}
+	if err := disk.Claim(string(d), disk.BackupMark, "blobs"); err != nil {
+		return err
+	}
+	return disk.Claim(d.at("blobs"), disk.BackupMark)
+}
 
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
-	if err := os.MkdirAll(string(d), 0o700); err != nil {
-		return nil, nil, fmt.Errorf("make the directory for backups: %w", err)
+	if err := d.claim(); err != nil {
+		return nil, nil, fmt.Errorf("use the directory for backups: %w", err)
 	}
 	root, name, err := d.root("lock")
 	if err != nil {
@@ -48,7 +57,7 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 		return nil, nil, err
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("another backup is writing to %s, or a node uses it", d), f.Close())
+		return nil, nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
 	}
 	for _, name := range append(blobFolders(), "points", "images") {
 		if err := os.MkdirAll(d.at(name), 0o700); err != nil {
@@ -90,14 +99,14 @@ func (d directory) write(_ context.Context, name string, _ int64, fill func(io.W
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	folder := path.Dir(name)
-	if err := root.MkdirAll(folder, 0o700); err != nil {
+	if err := root.MkdirAll(path.Dir(name), 0o700); err != nil {
 		return err
 	}
 	if err := writeIn(root, name, fill); err != nil {
 		return err
 	}
-	return errors.Join(syncFolder(root, folder), syncFolder(root, path.Dir(folder)))
+	folder := filepath.Join(root.Name(), path.Dir(name))
+	return errors.Join(disk.SyncDir(folder), disk.SyncDir(filepath.Join(root.Name(), path.Dir(path.Dir(name)))))
 }
 
 // writeFile writes a file atomically. It fsyncs the content, but not the folder.
@@ -124,23 +133,7 @@ func (w *earlyWriter) Write(p []byte) (int, error) {
 }
 
 func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
-	f, err := root.OpenFile(name+unfinished, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(fill(&earlyWriter{file: f}), f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, root.Remove(name+unfinished))
-	}
-	return root.Rename(name+unfinished, name)
-}
-
-// syncFolder makes the names of the files in a folder durable.
-func syncFolder(root *os.Root, name string) error {
-	f, err := root.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return disk.WriteIn(root, name, func(f *os.File) error { return fill(&earlyWriter{file: f}) })
 }
 
 func (d directory) list(_ context.Context, folder string) (map[string]int64, error) {
@@ -152,6 +145,9 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 	entries, err := fs.ReadDir(root.FS(), folder)
 	out := make(map[string]int64, len(entries))
 	for _, e := range entries {
+		if e.Type() == fs.ModeSymlink { // a backup makes no links in the folders that it lists
+			continue
+		}
 		info, failed := e.Info()
 		if failed != nil {
 			return nil, failed
@@ -161,35 +157,62 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 	return out, err
 }
 
-// remove removes a folder with its content only if the name ends with a slash. Other folders must stay: blobs/ may be a
-// link to a disk that other programs use too.
+// remove removes a folder only if the name ends with a slash and the folder is empty.
 func (d directory) remove(_ context.Context, name string) error {
 	root, below, err := d.root(name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	if strings.HasSuffix(name, "/") {
-		return root.RemoveAll(below)
+	info, err := root.Lstat(below)
+	if err == nil && info.IsDir() == strings.HasSuffix(name, "/") {
+		err = root.Remove(below)
 	}
-	if err := root.Remove(below); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.ENOTDIR) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // layout does no fsync, since the next backup writes the layout again. The layout has a symbolic link to the blobs. On
 // exFAT and many network shares, links don't work, so programs that read the layout need the path of the blobs.
+//
+// If the name belongs to a file, or to a folder with other files and no mark, layout writes nothing. It doesn't fail,
+// since any client could then stop backups by its choice of a repository's name.
 func (d directory) layout(_ context.Context, name string, index []byte) error {
 	root, name, err := d.root(name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	if err := root.MkdirAll(name, 0o700); err != nil {
+	info, err := root.Lstat(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = root.MkdirAll(name, 0o700)
+	} else if err == nil && !info.IsDir() {
+		return nil
+	}
+	if err != nil {
 		return err
 	}
+	if _, err := root.Lstat(path.Join(name, layoutMark)); err != nil {
+		if others, err := fs.ReadDir(root.FS(), name); err != nil || len(others) > 0 {
+			return err
+		}
+		if err := createIn(root, path.Join(name, layoutMark), nil); err != nil {
+			return err
+		}
+	}
 	_ = root.Symlink(sharedBlobs, path.Join(name, "blobs")) // an earlier backup may have made it
-	return errors.Join(root.WriteFile(path.Join(name, "oci-layout"), []byte(layoutVersion), 0o600),
-		root.WriteFile(path.Join(name, "index.json"), index, 0o600))
+	return errors.Join(createIn(root, path.Join(name, "oci-layout"), []byte(layoutVersion)),
+		createIn(root, path.Join(name, "index.json"), index))
+}
+
+// createIn writes a file without an fsync.
+func createIn(root *os.Root, name string, data []byte) error {
+	f, err := disk.CreateIn(root, name)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Close())
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/internal/disk"
 )
 
 // Keep says how many points stay: one for each of the last days, weeks and months. The newest always stays.
@@ -138,15 +139,10 @@ func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error)
 		return err
 	}
 	for name := range old {
-		if folders[name] {
+		if folders[name] || !isPointName(name) {
 			continue
 		}
-		folder := path.Join("points", name)
-		// The summary goes first, since a folder without a summary isn't a point.
-		if err := t.remove(ctx, path.Join(folder, summaryFile)); err != nil {
-			return err
-		}
-		if err := t.remove(ctx, folder+"/"); err != nil {
+		if err := t.removePoint(ctx, path.Join("points", name)); err != nil {
 			return err
 		}
 	}
@@ -158,11 +154,31 @@ func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error)
 	return nil
 }
 
+// removePoint removes the files that a backup writes to a point's folder. The summary goes first, since a folder
+// without a summary isn't a point.
+func (t *Target) removePoint(ctx context.Context, folder string) error {
+	stored, err := t.list(ctx, folder)
+	if errors.Is(err, syscall.ENOTDIR) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, file := range []string{summaryFile, listFile, stateFile, stateFile + suffix} {
+		for _, name := range []string{file, file + disk.TempSuffix} {
+			if _, ok := stored[name]; ok {
+				names = append(names, name)
+			}
+		}
+	}
+	return removeFolder(ctx, t, folder, names...)
+}
+
 func (t *Target) expireBlobs(ctx context.Context, folder string, needed map[string]bool) error {
 	stored, err := t.list(ctx, folder)
 	for name := range stored {
-		blob, _, _ := strings.Cut(name, ".")
-		if !needed[path.Join(folder, blob)] {
+		if b, ok := blobOf(path.Join(folder, name)); ok && !needed[blobFile(b)] {
 			err = errors.Join(err, t.remove(ctx, path.Join(folder, name)))
 		}
 	}

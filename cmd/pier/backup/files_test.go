@@ -15,10 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/disk"
+
 	"filippo.io/age"
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7"
+	"github.com/opencontainers/go-digest"
 )
 
 // newBucket returns a path in a bucket of an S3 server that runs until the test ends, and the server's clock.
@@ -53,6 +56,9 @@ func TestFiles(t *testing.T) {
 		key.Recipient(),
 	}, identities: []age.Identity{key}}
 	encrypt := func(to files) files {
+		if err := claim(t, to); err != nil {
+			t.Fatal(err)
+		}
 		e, err := (&Target{files: to, keys: k}).encrypted(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -103,7 +109,13 @@ func testFiles(t *testing.T, at files) {
 	if got, err := at.list(ctx, "blobs"); err != nil || len(got) == 0 {
 		t.Errorf("the folders are %v, %v", got, err)
 	}
-	if err := at.remove(ctx, "blobs/"); err != nil {
+	if err := at.remove(ctx, "blobs/sha256/"); err != nil {
+		t.Error(err)
+	}
+	if _, err := read(ctx, at, "blobs/sha256/whole"); err != nil {
+		t.Errorf("a file was removed with its folder: %v", err)
+	}
+	if err := removeFolder(ctx, at, "blobs/sha256", "whole", "whole"+suffix); err != nil {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); !errors.Is(err, fs.ErrNotExist) {
@@ -132,7 +144,8 @@ func TestBucketAfterAKill(t *testing.T) {
 	if err != nil || len(left) != 1 {
 		t.Fatalf("the writers are %v, %v", left, err)
 	}
-	if _, err := b.NewMultipartUpload(t.Context(), b.name, b.key("blobs/sha256/x"), minio.PutObjectOptions{}); err != nil {
+	key := b.key(blobFile(digest.FromString("x")))
+	if _, err := b.NewMultipartUpload(t.Context(), b.name, key, minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	clock.Advance(lockEnds)
@@ -155,21 +168,28 @@ func TestBucketAfterAKill(t *testing.T) {
 func TestLinksOutOfADirectory(t *testing.T) {
 	ctx, at, outside := t.Context(), directory(t.TempDir()), directory(t.TempDir())
 	_, unlock, err := at.lock(ctx)
-	err = errors.Join(err, unlock(), write(ctx, outside, "file", []byte("kept")), at.remove(ctx, "points"),
-		os.Symlink(outside.at(""), at.at("points")), os.Symlink(outside.at("file"), at.at("blobs/sha256/a"+unfinished)))
+	err = errors.Join(err, unlock(), write(ctx, outside, "file", []byte("kept")), at.remove(ctx, "points/"),
+		os.Symlink(outside.at(""), at.at("points")), os.Symlink(outside.at("file"), at.at("blobs/sha256/a"+disk.TempSuffix)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for what, err := range map[string]error{
-		"write through a link":            write(ctx, at, "blobs/sha256/a", nil),
 		"write to a linked folder":        write(ctx, at, "points/file", nil),
 		"write a layout there":            at.layout(ctx, "points/a", nil),
 		"remove a file of another folder": at.remove(ctx, "points/file"),
-		"remove a folder as if a file":    at.remove(ctx, "blobs/sha256"),
 	} {
 		if err == nil {
 			t.Errorf("%s: it succeeded", what)
 		}
+	}
+	if err := write(ctx, at, "blobs/sha256/a", nil); err != nil { // it replaces the link
+		t.Error(err)
+	}
+	if err := at.remove(ctx, "blobs/sha512"); err != nil {
+		t.Error(err)
+	}
+	if _, err := at.list(ctx, "blobs/sha512"); err != nil {
+		t.Errorf("a folder was removed as if it were a file: %v", err)
 	}
 	files, err := outside.list(ctx, ".")
 	if err != nil || len(files) != 1 || files["file"] != 4 {

@@ -25,6 +25,8 @@ type layouts interface {
 const (
 	layoutVersion = `{"imageLayoutVersion":"1.0.0"}`
 	sharedBlobs   = "../../blobs" // relative to a layout's folder
+	// layoutMark is an empty file that distinguishes a backup's layouts from those of other programs.
+	layoutMark = "pier-layout.mark"
 )
 
 // writeLayouts writes an image layout of each repository, so that other programs can read the images.
@@ -54,10 +56,22 @@ func (r *run) writeLayouts(ctx context.Context, state *fsm.State, to layouts) er
 	}
 	for name := range old {
 		if !now[name] {
-			err = errors.Join(err, r.to.remove(ctx, path.Join("images", name)+"/"))
+			err = errors.Join(err, r.removeLayout(ctx, path.Join("images", name)))
 		}
 	}
 	return err
+}
+
+// removeLayout removes the files of a layout that a backup wrote, and its folder if that is then empty.
+func (r *run) removeLayout(ctx context.Context, folder string) error {
+	mark, err := r.to.open(ctx, path.Join(folder, layoutMark))
+	if err != nil {
+		return nil // it belongs to another program
+	}
+	if err := mark.Close(); err != nil {
+		return err
+	}
+	return removeFolder(ctx, r.to, folder, "index.json", "oci-layout", "blobs", layoutMark)
 }
 
 // index returns the index of a repository's layout, and stores its manifests.

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/disk"
+
 	"github.com/google/uuid"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -51,6 +53,9 @@ func openBucket(target string) (*bucket, error) {
 }
 
 func (b *bucket) key(name string) string { return path.Join(b.folder, name) }
+
+// relative is the inverse of key.
+func (b *bucket) relative(key string) string { return strings.TrimPrefix(key, b.folder+"/") }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
 	object, _, _, err := b.GetObject(ctx, b.name, b.key(name), minio.GetObjectOptions{})
@@ -127,7 +132,8 @@ func (w *sizedWriter) finish() error {
 
 // objects lists a folder, with the content of its subfolders if below is set.
 func (b *bucket) objects(ctx context.Context, folder string, below bool) iter.Seq[minio.ObjectInfo] {
-	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.key(folder) + "/", Recursive: below})
+	prefix := strings.TrimPrefix(b.key(folder)+"/", "/") // empty for the whole bucket
+	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: below})
 }
 
 func (b *bucket) list(ctx context.Context, folder string) (map[string]int64, error) {
@@ -142,15 +148,35 @@ func (b *bucket) list(ctx context.Context, folder string) (map[string]int64, err
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
-	if !strings.HasSuffix(name, "/") {
-		return b.RemoveObject(ctx, b.name, b.key(name), minio.RemoveObjectOptions{})
+	if strings.HasSuffix(name, "/") {
+		return nil // a folder exists only while it has objects
 	}
-	for o := range b.objects(ctx, name, true) {
-		if err := cmp.Or(o.Err, b.RemoveObject(ctx, b.name, o.Key, minio.RemoveObjectOptions{})); err != nil {
-			return err
+	return b.RemoveObject(ctx, b.name, b.key(name), minio.RemoveObjectOptions{})
+}
+
+// claim marks the prefix, as disk.Claim marks a directory. It ignores the empty objects that consoles make for folders.
+func (b *bucket) claim(ctx context.Context) error {
+	const mark = string(disk.BackupMark)
+	isMarked := func() bool {
+		_, err := read(ctx, b, mark)
+		return err == nil
+	}
+	if isMarked() {
+		return nil
+	}
+	for o := range b.objects(ctx, "", true) {
+		switch {
+		case o.Err != nil:
+			return o.Err
+		case strings.HasSuffix(o.Key, "/"):
+		case isMarked(): // another process has marked the prefix meanwhile
+			return nil
+		default:
+			place := scheme + path.Join(b.name, b.folder)
+			return &disk.ForeignError{Place: place, File: b.relative(o.Key), Mark: disk.BackupMark}
 		}
 	}
-	return nil
+	return write(ctx, b, mark, nil)
 }
 
 const (
@@ -164,7 +190,10 @@ const (
 // context ends.
 func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error) {
 	own := path.Join(writers, uuid.NewString())
-	err := write(ctx, b, own, nil)
+	err := b.claim(ctx)
+	if err == nil {
+		err = write(ctx, b, own, nil)
+	}
 	if isFull(err) { // removing old backups without the lock could take layers from a backup that is running
 		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; raise the "+
 			"bucket's quota above its size, or free space on its server, and run this again with --keep: %w", scheme, b.name,
@@ -209,7 +238,9 @@ func (b *bucket) clean(ctx context.Context, own string) error {
 		if o.Err != nil {
 			return o.Err
 		}
-		begun[o.Key] = o.LastModified
+		if uuid.Validate(strings.TrimPrefix(b.relative(o.Key), writers+"/")) == nil {
+			begun[o.Key] = o.LastModified
+		}
 	}
 	now := begun[b.key(own)]
 	delete(begun, b.key(own))
@@ -223,7 +254,7 @@ func (b *bucket) clean(ctx context.Context, own string) error {
 		}
 	}
 	for upload := range b.Client.ListIncompleteUploads(ctx, b.name, b.key("blobs")+"/", true) {
-		if upload.Err == nil { // not every server has this list
+		if _, ok := blobOf(b.relative(upload.Key)); ok && upload.Err == nil { // not every server has this list
 			_ = b.RemoveIncompleteUpload(ctx, b.name, upload.Key) // if this fails, the upload only wastes space
 		}
 	}

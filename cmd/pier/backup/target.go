@@ -13,7 +13,10 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
+
+	"pier/internal/disk"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
@@ -34,10 +37,11 @@ type files interface {
 	write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error
 	// list returns the names in a folder, and the sizes of files.
 	list(ctx context.Context, folder string) (map[string]int64, error)
-	// remove removes a file, or a folder if the name ends with a slash.
+	// remove removes a file, or an empty folder if the name ends with a slash. It leaves anything else, without an error.
 	remove(ctx context.Context, name string) error
-	// lock fails if another process is writing, and removes what killed processes left. The returned context ends if
-	// the lock is lost.
+	// lock marks the place as Pier's, and removes what killed processes left. It fails if another process is writing,
+	// and with a *disk.ForeignError if the place has other files and no mark. The returned context ends if the lock is
+	// lost.
 	lock(ctx context.Context) (locked context.Context, unlock func() error, err error)
 }
 
@@ -97,6 +101,34 @@ func (p Point) file(name string) string {
 	return path.Join("points", p.Time.UTC().Format(timeFormat), name)
 }
 
+// isPointName reports whether a backup could have made a folder of that name in points/.
+func isPointName(name string) bool {
+	t, err := time.Parse(timeFormat, name)
+	return err == nil && t.Format(timeFormat) == name
+}
+
+// blobOf returns the blob that a file below blobs/ belongs to. It returns false unless a backup could have made that
+// name.
+func blobOf(name string) (digest.Digest, bool) {
+	hex, _, _ := strings.Cut(path.Base(name), ".")
+	b := digest.NewDigestFromEncoded(digest.Algorithm(path.Base(path.Dir(name))), hex)
+	if b.Validate() != nil {
+		return "", false
+	}
+	file := blobFile(b)
+	return b, slices.Contains([]string{file, file + suffix, file + damaged}, strings.TrimSuffix(name, disk.TempSuffix))
+}
+
+// removeFolder removes the named files of a folder in their order, and then the folder if it is empty.
+func removeFolder(ctx context.Context, from files, folder string, names ...string) error {
+	for _, name := range names {
+		if err := from.remove(ctx, path.Join(folder, name)); err != nil {
+			return err
+		}
+	}
+	return from.remove(ctx, folder+"/")
+}
+
 func blobFolders() []string { return []string{"blobs/sha256", "blobs/sha512"} }
 
 func blobFile(b digest.Digest) string { return path.Join("blobs", string(b.Algorithm()), b.Encoded()) }
@@ -109,9 +141,12 @@ func (t *Target) Points(ctx context.Context) ([]Point, error) {
 	}
 	var out []Point
 	for name := range names {
+		if !isPointName(name) {
+			continue
+		}
 		var p Point
 		data, err := read(ctx, t, path.Join("points", name, summaryFile))
-		if errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 			continue
 		}
 		if err == nil && json.Unmarshal(data, &p) != nil {

@@ -18,8 +18,10 @@ const SocketName = "pier.sock"
 // killed process left. No running process uses this file, since this process holds the lock of the data directory.
 func (n *Node) openSocket() error {
 	path := filepath.Join(n.cfg.DataDir, SocketName)
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("remove the old control socket: %w", err)
+	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == os.ModeSocket {
+		if err := os.Remove(path); err != nil {
+			return fmt.Errorf("remove the old control socket: %w", err)
+		}
 	}
 	if !n.cfg.ControlSocket {
 		return nil
@@ -38,6 +40,9 @@ func listenSocket(path string) (net.Listener, error) {
 	if errors.Is(err, syscall.EINVAL) {
 		return nil, fmt.Errorf("the path of the control socket, %s, is too long for this system; use a shorter "+
 			"--data-dir", path)
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("%s isn't a socket, and the control socket needs its name; move the file away", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen on the control socket: %w", err)

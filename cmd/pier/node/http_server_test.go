@@ -36,8 +36,8 @@ func TestWithoutControlSocket(t *testing.T) {
 	var path string
 	n := run(t, func(c *Config) {
 		path = filepath.Join(c.DataDir, SocketName)
-		// left by a killed process
-		if err := errors.Join(os.MkdirAll(c.DataDir, 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
+		// A killed process has left its socket.
+		if err := errors.Join(claimDirectory(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
 			t.Fatal(err)
 		}
 		c.ControlSocket = false

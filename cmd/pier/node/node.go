@@ -102,8 +102,8 @@ func New(cfg Config, opts Options) (*Node, error) {
 }
 
 func (n *Node) open() error {
-	if err := os.MkdirAll(n.cfg.DataDir, 0o700); err != nil {
-		return fmt.Errorf("make the data directory: %w", err)
+	if err := claimDirectory(n.cfg.DataDir, n.cfg.filesInDataDir()...); err != nil {
+		return err
 	}
 	var err error
 	if n.lock, err = lockDirectory(n.cfg.DataDir); err != nil {

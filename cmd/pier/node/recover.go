@@ -12,6 +12,7 @@ import (
 	"pier/boltfile"
 	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 // Survivor describes the state on a stopped node's disk. The node with the highest Term has the newest state. If
@@ -43,7 +44,7 @@ func Recover(dir string) (Survivor, error) {
 			err = cluster.Recover(dir, state)
 		}
 		if err == nil {
-			err = os.Rename(filepath.Join(dir, formerFile), filepath.Join(dir, stateFile))
+			err = disk.Rename(filepath.Join(dir, formerFile), filepath.Join(dir, stateFile))
 		}
 		return err
 	})
@@ -117,7 +118,7 @@ func rebuildState(dir string, err error) error {
 	if failed != nil {
 		return fmt.Errorf("%w, and can't be rebuilt: %w; use another survivor or a backup", err, failed)
 	}
-	return os.Rename(fresh, filepath.Join(dir, formerFile))
+	return disk.Rename(fresh, filepath.Join(dir, formerFile))
 }
 
 func changeState(dir, path string, change changeFunc) (out Survivor, err error) {

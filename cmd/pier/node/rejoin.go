@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"pier/cluster"
+	"pier/internal/disk"
 )
 
 // Rejoin resets a stopped node, so that it joins a cluster as a new node. It keeps its blobs.
@@ -28,7 +29,7 @@ func Rejoin(dir string) (err error) {
 	if hasFormer(dir) {
 		err = os.Remove(state)
 	} else {
-		err = os.Rename(state, filepath.Join(dir, formerFile))
+		err = disk.Rename(state, filepath.Join(dir, formerFile))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("move the old state aside: %w", err)

@@ -11,14 +11,15 @@ import (
 
 	"pier/blobsync/store"
 	"pier/cluster"
+	"pier/internal/disk"
 )
 
 // Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
 // write, which must write the state to the path state, and each blob to the path that blob returns. After an
 // interruption, call it again.
 func Restore(dir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the data directory: %w", err)
+	if err := claimDirectory(dir); err != nil {
+		return err
 	}
 	lock, err := lockDirectory(dir)
 	if err != nil {
@@ -41,8 +42,8 @@ func Restore(dir string, write func(state string, blob func(digest.Digest) strin
 		return errors.Join(state.ForgetRotation(), cluster.Recover(dir, state))
 	})
 	if err == nil {
-		err = os.Rename(fresh, state)
+		syscall.Sync() // makes the names of all other files durable
+		err = disk.Rename(fresh, state)
 	}
-	syscall.Sync() // makes the names of all files durable
 	return err
 }

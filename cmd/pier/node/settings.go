@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"reflect"
 	"strconv"
 	"strings"
@@ -187,4 +188,21 @@ func (r *Reserve) UnmarshalText(text []byte) error {
 	}
 	*r = Reserve{Bytes: int64(size)}
 	return nil
+}
+
+// filesInDataDir returns the names in the data directory of the files that settings refer to, or of their folders.
+func (c Config) filesInDataDir() []string {
+	var names []string
+	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
+	for _, file := range []string{
+		c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey, c.Access.TLSClientCA,
+		c.Access.ACMECAFile, c.Access.AdminPasswordFile,
+	} {
+		path, _ := filepath.Abs(file)
+		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {
+			name, _, _ := strings.Cut(below, string(filepath.Separator))
+			names = append(names, name)
+		}
+	}
+	return names
 }

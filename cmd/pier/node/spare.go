@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"pier/internal/disk"
 )
 
 const (
@@ -90,7 +92,7 @@ func (s *spare) allocate() error {
 	if err != nil || free-s.size < reserve {
 		return err
 	}
-	f, err := os.OpenFile(s.path+".next", os.O_CREATE|os.O_WRONLY, 0o600)
+	f, err := disk.Create(s.path + disk.TempSuffix)
 	if err != nil {
 		return err
 	}

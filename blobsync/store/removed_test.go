@@ -116,20 +116,20 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 	}
 }
 
-// Several users can empty the trash at the same time.
-func TestEmptyTrashTogether(t *testing.T) {
+// Several users can empty removed/ at the same time.
+func TestPurgeRemovedTogether(t *testing.T) {
 	s := open(t, t.TempDir())
 	for i := range 2000 {
-		if err := os.WriteFile(s.path("trash", fmt.Sprint(i)), nil, 0o600); err != nil {
+		if err := os.WriteFile(s.movedPath("removed", digest.FromString(fmt.Sprint(i))), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var group errgroup.Group
 	for range 4 {
-		group.Go(s.EmptyTrash)
+		group.Go(s.PurgeRemoved)
 	}
-	if err := group.Wait(); err != nil {
-		t.Error(err)
+	if err := group.Wait(); err != nil || leftovers(t, s, "removed") != 0 {
+		t.Errorf("files stay: %v", err)
 	}
 }
 
@@ -137,12 +137,13 @@ func TestEmptyTrashTogether(t *testing.T) {
 func TestRemovedFilesTakeNoSpace(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, bytes.Repeat([]byte("x"), 2*smallSize))
+	s.syncAll() // removes the second name
 	f, err := s.Open(d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := errors.Join(s.Release(d), s.EmptyTrash()); err != nil {
+	if err := errors.Join(s.Release(d), s.PurgeRemoved()); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := f.file.Stat(); err != nil || info.Size() != 0 {

@@ -1,0 +1,88 @@
+package store
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/test/stranger"
+)
+
+func never(digest.Digest) bool { return false }
+
+// No cleanup touches a name that the store could not have made in that folder.
+func TestCleanupsKeepOtherFiles(t *testing.T) {
+	dir, hex := t.TempDir(), digest.FromString("other").Encoded()
+	const moved, id = "00000000000000000001-", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
+	for _, folder := range append([]string{"blobs/sha256/" + hex[:2]}, folders...) {
+		stranger.Files(t, dir+"/"+folder, "0.txt", id, id+".jpg", "2024-sha256-"+hex, "sha256-"+hex+".bak", "sha256:"+hex,
+			moved+"notes", moved+"sha256-"+hex+"/file", id+".0123456789abcdef/file")
+	}
+	stranger.Files(t, dir, "removed/sha256-"+hex, "quarantine/sha256-"+hex)
+	s := open(t, dir)
+	upload(t, s, []byte("own"))
+	s.Uploads.expire(-1)
+	s.expireRemoved()
+	_, err := s.Settle(never)
+	err = errors.Join(err, s.RemovePartials(never), s.DiscardDamaged(never), s.ReleaseAll(t.Context()), s.PurgeRemoved())
+	if err != nil {
+		t.Error(err)
+	}
+	if err := s.EnsureSpace(1 << 60); !errors.Is(err, ErrNoSpace) {
+		t.Error(err)
+	}
+	if n := s.Uploads.Open(); n != 0 {
+		t.Errorf("%d other files count as uploads", n)
+	}
+}
+
+// A copy made with `cp -al` outlives the blob.
+func TestRemovedBlobKeepsItsCopies(t *testing.T) {
+	s := open(t, t.TempDir())
+	d := upload(t, s, []byte("layer"))
+	s.syncAll()
+	stranger.HardLink(t, s.blobPath(d))
+	stranger.Symlink(t, s.movedPath("removed", digest.FromString("other")))
+	if err := errors.Join(s.Release(d), s.PurgeRemoved()); err != nil || leftovers(t, s, "removed") != 0 {
+		t.Errorf("the files aren't removed: %v", err)
+	}
+}
+
+func TestDownloadsKeepLinkedFiles(t *testing.T) {
+	for kind, link := range stranger.Links() {
+		for name, size := range map[string]int64{"the file is too large": 3, "the disk is full": 1 << 60} {
+			t.Run(kind+"/"+name, func(t *testing.T) {
+				s, d := open(t, t.TempDir()), digest.FromString("new")
+				link(t, s.pathIn("fetches", d))
+				p, err := s.NewPartial(d, size)
+				if err != nil {
+					t.Fatal(err)
+				}
+				_, err = p.Write([]byte("new"))
+				if p.End(err); errors.Is(err, ErrNoSpace) != (size > 3) || p.Close() != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+}
+
+func TestRepeatedBodyKeepsCopiesOfTheUpload(t *testing.T) {
+	s := open(t, t.TempDir())
+	u, err := s.Uploads.New("r", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, body := range []string{"wh", "whole"} {
+		if _, err := u.Append(-1, strings.NewReader(body)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stranger.HardLink(t, u.path())
+	d := digest.FromString("whole")
+	if err := u.Commit(d); err != nil || string(read(t, s, d)) != "whole" {
+		t.Error(err)
+	}
+}

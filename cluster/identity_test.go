@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pier/cluster/transport"
+	"pier/internal/disk"
+	"pier/test/stranger"
+)
+
+// Requests ask whether this node was removed. They don't wait while the disk stores a change.
+func TestSlowDiskHoldsUpNoRequest(t *testing.T) {
+	s := &identityStore{dir: t.TempDir(), makeRoom: func(bool) bool { return false }}
+	done := make(chan error)
+	go func() {
+		done <- s.update(func(*identity) {
+			if !s.mu.TryLock() { // the test keeps the lock that requests need, until the file is written
+				t.Error("a request would wait")
+			}
+		})
+	}()
+	eventually(t, func() error {
+		_, err := os.Stat(filepath.Join(s.dir, identityFile))
+		return err
+	})
+	s.mu.Unlock()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}
+
+func TestIdentityKeepsLinkedFiles(t *testing.T) {
+	for _, link := range stranger.Links() {
+		dir := t.TempDir()
+		stranger.Files(t, dir, logFile+".bak", secretFile+disk.TempSuffix)
+		for _, name := range []string{identityFile, stagedFile} {
+			link(t, filepath.Join(dir, name))
+			link(t, filepath.Join(dir, name+disk.TempSuffix))
+		}
+		link(t, filepath.Join(dir, logFile))
+		stranger.HardLink(t, filepath.Join(dir, secretFile))
+		joined := staged{Identity: identity{ID: "a"}, Secrets: transport.Secrets{transport.NewSecret()}}
+		if err := errors.Join(stage(dir, joined), FinishJoin(dir, func() error { return nil }), Forget(dir)); err != nil {
+			t.Error(err)
+		}
+	}
+}

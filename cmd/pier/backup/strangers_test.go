@@ -1,0 +1,183 @@
+package backup
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/minio/minio-go/v7"
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
+	"pier/test/stranger"
+)
+
+// eachTarget runs a test with a directory, a prefix in a bucket, and a whole bucket.
+func eachTarget(t *testing.T, test func(t *testing.T, at files)) {
+	t.Run("directory", func(t *testing.T) { test(t, directory(t.TempDir())) })
+	for name, folder := range map[string]string{"prefix": "a/b", "bucket": ""} {
+		t.Run(name, func(t *testing.T) {
+			b, _ := newBucket(t)
+			b.folder = folder
+			test(t, b)
+		})
+	}
+}
+
+func writeAll(t *testing.T, at files, content string, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if err := write(t.Context(), at, name, []byte(content)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func claim(t *testing.T, at files) error {
+	_, unlock, err := at.lock(t.Context())
+	if err != nil {
+		return err
+	}
+	return unlock()
+}
+
+func TestTargetWithOtherFilesIsRefused(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		writeAll(t, at, stranger.Content, "images/vm.qcow2")
+		err := claim(t, at)
+		if foreign, ok := errors.AsType[*disk.ForeignError](err); !ok || foreign.File != "images/vm.qcow2" {
+			t.Errorf("%v, want an error that names the file", err)
+		}
+		if names, err := at.list(t.Context(), ""); err != nil || len(names) != 1 {
+			t.Errorf("the refused target has %v, %v", names, err)
+		}
+		writeAll(t, at, "", string(disk.BackupMark)) // as the error advises
+		if err := claim(t, at); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestNeighboursOfAPrefixDontCount(t *testing.T) {
+	b, _ := newBucket(t)
+	writeAll(t, &bucket{Core: b.Core, name: b.name}, stranger.Content, b.folder+"2/file", "file")
+	if err := claim(t, b); err != nil {
+		t.Error(err)
+	}
+}
+
+// The folder blobs may be a link to another disk. Other programs have blobs with the same names.
+func TestLinkToOtherBlobsIsRefused(t *testing.T) {
+	at, other := directory(t.TempDir()), t.TempDir()
+	stranger.Files(t, other, "sha256/"+digest.FromString("other").Encoded())
+	if err := os.Symlink(other, at.at("blobs")); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
+		t.Error("the link is accepted")
+	}
+}
+
+func TestExpireKeepsOtherFiles(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		if err := claim(t, at); err != nil {
+			t.Fatal(err)
+		}
+		const (
+			old        = "points/2020-01-01T000000Z/"
+			unfinished = "points/2020-01-02T000000Z/"
+			newest     = "points/2021-01-01T000000Z/"
+		)
+		z, err := zstd.NewWriter(nil, zstd.WithZeroFrames(true))
+		if err != nil {
+			t.Fatal(err)
+		}
+		blob := blobFile(digest.FromString("unneeded"))
+		own := []string{
+			old + summaryFile, old + listFile, old + stateFile, unfinished + stateFile + suffix + disk.TempSuffix,
+			blob, blob + suffix, blob + damaged, blob + disk.TempSuffix,
+		}
+		others := []string{
+			"notes.txt", "points/notes.txt", "points/2019-01-01T000000Z", "points/survey/" + summaryFile, old + "notes.txt",
+			old + "more/" + stateFile, "blobs/sha256/other", blob + ".bak", blobFile(digest.FromString("a")) + "/file",
+			"writers/list.txt",
+		}
+		writeAll(t, at, `{"time":"2020-01-01T00:00:00Z"}`, own...)
+		writeAll(t, at, stranger.Content, others...)
+		writeAll(t, at, `{"time":"2021-01-01T00:00:00Z"}`, newest+summaryFile)
+		writeAll(t, at, string(z.EncodeAll(nil, nil)), newest+listFile)
+		if err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, ""); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range own {
+			if _, err := read(t.Context(), at, name); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("%s stays: %v", name, err)
+			}
+		}
+		for _, name := range others {
+			if got, err := read(t.Context(), at, name); string(got) != stranger.Content {
+				t.Errorf("%s has %q, %v", name, got, err)
+			}
+		}
+		if names, err := at.list(t.Context(), "points"); err != nil || len(names) != 5 {
+			t.Errorf("points has %v, want all but the unfinished one; %v", names, err)
+		}
+	})
+}
+
+func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
+	b, clock := newBucket(t)
+	if err := claim(t, b); err != nil {
+		t.Fatal(err)
+	}
+	writeAll(t, b, stranger.Content, "writers/list.txt")
+	if _, err := b.NewMultipartUpload(t.Context(), b.name, b.key("blobs/video"), minio.PutObjectOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	clock.Advance(time.Hour)
+	if err := claim(t, b); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := read(t.Context(), b, "writers/list.txt"); err != nil {
+		t.Error(err)
+	}
+	if left, err := b.ListMultipartUploads(t.Context(), b.name, b.folder, "", "", "", 10); len(left.Uploads) != 1 {
+		t.Errorf("the uploads are %v, %v", left.Uploads, err)
+	}
+}
+
+func TestLayoutsKeepOtherFiles(t *testing.T) {
+	dir, state := begin(t)
+	stranger.Files(t, dir.at("images"), "vm.qcow2", "holidays/1.jpg", "exported/index.json", "exported/oci-layout")
+	for _, name := range []string{"deleted", "annotated", "exported", "vm.qcow2"} {
+		if err := dir.layout(t.Context(), path.Join("images", name), []byte("old")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stranger.Files(t, dir.at("images"), "annotated/notes.txt")
+	stranger.HardLink(t, dir.at("images/deleted/index.json"))
+	if err := dir.layout(t.Context(), "images/deleted", []byte("new")); err != nil {
+		t.Fatal(err)
+	}
+	if err := (&run{to: dir}).writeLayouts(t.Context(), state, dir); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"images/deleted", "images/annotated/index.json"} {
+		if _, err := os.Lstat(dir.at(name)); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s stays: %v", name, err)
+		}
+	}
+}
+
+func TestWritesKeepLinkedFiles(t *testing.T) {
+	for _, link := range stranger.Links() {
+		dir, _ := begin(t)
+		link(t, dir.at("blobs/sha256/a"))
+		link(t, dir.at("blobs/sha256/a"+disk.TempSuffix))
+		writeAll(t, dir, "new", "blobs/sha256/a")
+	}
+}
