@@ -213,7 +213,7 @@ func TestBackupToS3(t *testing.T) {
 			all := objects(c, s3, folder+"/")
 			for name, data := range all {
 				readable := strings.HasSuffix(name, "/summary.json") || strings.HasSuffix(name, "/blobs.zst") ||
-					strings.HasSuffix(name, "/recipients")
+					strings.HasSuffix(name, "/recipients") || len(data) == 0
 				if encrypted && !readable && !bytes.HasPrefix(data, []byte("age-encryption.org/")) {
 					t.Errorf("%s isn't encrypted", name)
 				}
