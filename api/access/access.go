@@ -38,6 +38,8 @@ type Config struct {
 	// add.
 	Closed bool
 	Now    func() time.Time // default time.Now
+	// Dial connects to OpenID issuers; nil uses the machine's network.
+	Dial identity.DialFunc
 }
 
 // Control authenticates and authorizes requests. It is safe for concurrent use.
@@ -66,10 +68,11 @@ func New(cfg Config, state *fsm.State, log Log, logger *slog.Logger) *Control {
 		cfg.Now = time.Now
 	}
 	cfg.TokenLife = cmp.Or(cfg.TokenLife, accessLife)
-	providers := new(identity.Providers)
+	providers, issuers := new(identity.Providers), identity.NewIssuers(cfg.Now)
+	issuers.Dial = cfg.Dial
 	return &Control{state: state, log: log, providers: providers, authenticator: authenticator{
 		Config: cfg, logger: logger,
-		logins: auth.NewAuthenticator(cfg.Now, providers), issuers: identity.NewIssuers(cfg.Now),
+		logins: auth.NewAuthenticator(cfg.Now, providers), issuers: issuers,
 	}}
 }
 

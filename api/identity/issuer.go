@@ -59,12 +59,15 @@ type issuerCache struct {
 	fault error // error of the last request
 }
 
+// DialFunc opens a connection, like net.Dialer.DialContext.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
 // client returns an HTTP client that follows no redirects and keeps no connections.
-func (i Issuer) client() *http.Client {
+func (i Issuer) client(dial DialFunc) *http.Client {
 	roots, _ := rootsOf(i.CA) // checked by Validate
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots},
+		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}, DialContext: dial,
 	}
 	return &http.Client{Transport: limitedTransport{issuer: i, next: t}, Timeout: askTimeout,
 		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
@@ -348,7 +351,9 @@ const maxKnown = 256 // cached issuers
 
 // Issuers verifies ID tokens and caches the keys of their issuers. It is safe for concurrent use.
 type Issuers struct {
-	now func() time.Time
+	// Dial connects to issuers; nil uses the machine's network. Set it before the first use.
+	Dial DialFunc
+	now  func() time.Time
 
 	mu    sync.Mutex
 	known map[Issuer]*issuerCache
@@ -368,7 +373,7 @@ func (s *Issuers) of(i Issuer) *issuerCache {
 		if len(s.known) >= maxKnown {
 			clear(s.known) // issuers in use are asked again with their next token
 		}
-		p = &issuerCache{issuer: i, now: s.now, client: i.client()}
+		p = &issuerCache{issuer: i, now: s.now, client: i.client(s.Dial)}
 		s.known[i] = p
 	}
 	return p

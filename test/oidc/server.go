@@ -26,8 +26,18 @@ type Server struct {
 	answer map[string]string // replaces the issuer's own answer, by path
 }
 
-// New starts a server. It uses TLS if cfg isn't nil.
+// New starts a server on the machine's network. It uses TLS if cfg isn't nil.
 func New(t testing.TB, cfg *tls.Config) *Server {
+	t.Helper()
+	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Serve(t, lis, cfg)
+}
+
+// Serve is like New, but the server accepts connections from lis.
+func Serve(t testing.TB, lis net.Listener, cfg *tls.Config) *Server {
 	t.Helper()
 	m, err := mockoidc.NewServer(nil)
 	if err == nil {
@@ -40,14 +50,10 @@ func New(t testing.TB, cfg *tls.Config) *Server {
 	if err := m.AddMiddleware(s.between); err != nil {
 		t.Fatal(err)
 	}
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err == nil && cfg != nil {
+	if cfg != nil {
 		lis = tls.NewListener(lis, cfg)
 	}
-	if err == nil {
-		err = m.Start(lis, cfg)
-	}
-	if err != nil {
+	if err := m.Start(lis, cfg); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Shutdown() })
