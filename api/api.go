@@ -17,12 +17,12 @@ import (
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/limits"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/api/ui"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pier/api/access"
-	"pier/api/limits"
 	"pier/api/request"
+	"pier/internal/limits"
 )
 
 const (

@@ -21,9 +21,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
-	"pier/api/limits"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 // stuckPulls sends n GET requests for path on separate connections, and doesn't read the answers.

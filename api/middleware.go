@@ -10,8 +10,8 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/api/limits"
 	"pier/api/request"
+	"pier/internal/limits"
 )
 
 // track is the outermost layer. It tracks the request, recovers from panics, and writes logs and metrics.

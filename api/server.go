@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 const (

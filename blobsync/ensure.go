@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/wait"
 )
 
 // Ensure returns once each blob has as many checked and fsynced copies as a push needs, on nodes that should hold it.
@@ -109,22 +111,15 @@ func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Nod
 		case <-ctx.Done():
 		}
 	}
-	for pause := firstPause; ; pause = min(2*pause, lastEnsurePause) {
+	_ = wait.Backoff(ctx, firstPause, lastEnsurePause, func() bool {
 		if id == s.peers.Self() {
 			s.fetches.fetchForPush(ctx, list, report)
 		} else if err := s.ensureOnPeer(ctx, id, list, nodes, report); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
 		}
 		list = slices.DeleteFunc(list, func(b Blob) bool { return !left[b.Digest] })
-		if len(list) == 0 {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
-	}
+		return len(list) == 0
+	})
 }
 
 // confirmation is a node's answer that it has a blob. It is cached for confirmationAge, since images share layers and

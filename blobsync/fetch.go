@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/wait"
 )
 
 const (
@@ -214,14 +215,7 @@ func (f *fetcher) mayStart(d digest.Digest, limit int) bool {
 
 // waitToStart returns nil once mayStart returns true.
 func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) error {
-	for !f.mayStart(d, limit) {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(startPause):
-		}
-	}
-	return nil
+	return wait.Retry(ctx, startPause, func() bool { return f.mayStart(d, limit) })
 }
 
 // joinOrStart joins the download of a blob, or starts it. The caller must call leave when it has finished reading.

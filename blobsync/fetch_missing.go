@@ -9,6 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
+
+	"pier/internal/wait"
 )
 
 const (
@@ -79,12 +81,8 @@ func (m *missingBlobs) run(ctx context.Context) {
 		}
 		work.Go(func() {
 			defer func() { <-slots }()
-			if m.fetch(ctx, p) {
-				return
-			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(workerPause):
+			if !m.fetch(ctx, p) {
+				_ = wait.Sleep(ctx, workerPause)
 			}
 		})
 	}

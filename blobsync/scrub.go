@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/wait"
 )
 
 const (
@@ -81,10 +82,7 @@ func (c *scrubber) next(ctx context.Context) {
 			c.s.cfg.Logger.Error("can't check a blob's file", "digest", d, "err", err)
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Duration(float64(size) / scrubRate * float64(time.Second))):
-		}
+		_ = wait.Sleep(ctx, time.Duration(float64(size)/scrubRate*float64(time.Second)))
 		return err
 	})
 	if err != nil && ctx.Err() == nil {

@@ -17,6 +17,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/wait"
 )
 
 const formPause = 200 * time.Millisecond
@@ -107,19 +108,17 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 		// This node was restarted after its bootstrap vote. The others may need its vote to elect their first leader.
 		b.votes.enableVoting(raftnet.Position{}, false)
 	}
-	for {
+	return wait.Retry(ctx, formPause, func() bool {
 		err := b.tryFormOrJoin(ctx)
 		if len(b.raft.Servers()) > 0 {
 			b.joinFault.Store(nil)
-			return nil
+			return true
 		}
 		if b.joinFault.Store(&err); err != nil {
 			b.log.info("waiting for the other nodes", "", err)
 		}
-		if err := pause(ctx, formPause); err != nil {
-			return err
-		}
-	}
+		return false
+	})
 }
 
 // tryFormOrJoin asks the other nodes once. It returns an error if this node can't form or join a cluster yet.
@@ -302,7 +301,7 @@ func (b *bootstrap) requestJoin(ctx context.Context, found []hello) (err error) 
 // again.
 func (b *bootstrap) joinGossip(ctx context.Context) error {
 	var last time.Time
-	return every(ctx, contactPause, func() {
+	wait.Every(ctx, contactPause, func() {
 		switch {
 		case b.identity.isRemoved() || len(b.raft.Servers()) < 2:
 		case b.gossip.Alone():
@@ -316,6 +315,7 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 			}
 		}
 	})
+	return nil
 }
 
 // nameCluster gives a new cluster its ID. It first waits for the latest state, since a new leader may not yet have

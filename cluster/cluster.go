@@ -13,11 +13,11 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/errgroup"
 
-	"pier/boltfile"
 	"pier/cluster/gossip"
 	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
+	"pier/internal/boltfile"
 )
 
 // Cluster is this node's view of the cluster. Most methods come from the embedded types. Safe for concurrent use.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"pier/internal/wait"
 )
 
 // Drain prepares a node for a stop: it gives up leadership, and others copy the blobs that only it has. It still votes.
@@ -36,7 +38,7 @@ func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(conte
 			logged = total
 			m.cfg.Logger.Info("waiting until others have copied a node's blobs", "peer", id, "blobs", total, "err", err)
 		}
-		if err := pause(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"pier/boltfile"
 	"pier/cluster/transport"
+	"pier/internal/boltfile"
 	"pier/internal/disk"
 )
 

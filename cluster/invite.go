@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"pier/api/limits"
 	"pier/cluster/gossip"
 	"pier/cluster/transport"
+	"pier/internal/limits"
 )
 
 const (

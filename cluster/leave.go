@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"pier/internal/wait"
 )
 
 // Leave removes this node from the cluster. It first waits until the other nodes have as many copies of each blob as a
@@ -63,7 +65,7 @@ func (m *membership) handOver(ctx context.Context) error {
 			return nil
 		}
 		m.copies.SetLeaving(false)
-		if err := pause(ctx, rand.N(formPause+4*time.Since(began))); err != nil {
+		if err := wait.Sleep(ctx, rand.N(formPause+4*time.Since(began))); err != nil {
 			return err
 		}
 	}

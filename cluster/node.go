@@ -17,6 +17,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/wait"
 )
 
 // node is what all parts of a Cluster share: the identity of this node, its state and its connections. It is large
@@ -191,7 +192,7 @@ func (n *node) retry(ctx context.Context, do func() error, final ...error) error
 		if time.Now().After(deadline) {
 			return &UnavailableError{Reason: err.Error(), RetryAfter: 2 * n.cfg.RaftTimeout}
 		}
-		if err := pause(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/wait"
 )
 
 const readTimeout = 5 * time.Second
@@ -112,10 +113,8 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 			}
 			reason = ErrBehind
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryPause) != nil {
 			return fmt.Errorf("%w (%w)", reason, err)
-		case <-time.After(retryPause):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/wait"
 )
 
 // reconciler is the leader's loop: it promotes new nodes, replaces dead ones, and marks nodes that have been down for
@@ -28,7 +29,7 @@ type aliveSince struct {
 }
 
 func (r *reconciler) run(ctx context.Context) error {
-	return every(ctx, max(r.cfg.RaftTimeout/2, 50*time.Millisecond), func() {
+	wait.Every(ctx, max(r.cfg.RaftTimeout/2, 50*time.Millisecond), func() {
 		if err := r.trackRemovals(); err != nil {
 			r.log.info("can't store the list of members", "", err)
 		}
@@ -43,6 +44,7 @@ func (r *reconciler) run(ctx context.Context) error {
 		r.nameCluster(ctx)
 		r.step(ctx)
 	})
+	return nil
 }
 
 // step observes the members and does the next action.

@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
-	"pier/boltfile"
 	"pier/cluster/raftlog"
+	"pier/internal/boltfile"
 )
 
 // DetachedState is the state of a stopped node.

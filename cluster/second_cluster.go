@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/wait"
 )
 
 // checkOnlyCluster returns an error if this recovered node finds another cluster, at an address in Join or at a former
@@ -48,7 +49,7 @@ func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
 			}
 			return err
 		}
-		if err := pause(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/wait"
 )
 
 // A stale (outdated) disk may lack votes and entries that its node has acknowledged. A disk is stale if its Raft log is
@@ -227,7 +228,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		if ctx.Err() == nil {
 			v.cfg.Logger.Debug("this node's start isn't recorded yet", "err", err)
 		}
-		if err := pause(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}
@@ -311,7 +312,7 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 	told := make(map[NodeID]bool)
 	var written time.Time // when the identity was last written
 	var last uint64       // the last index of the log at that time
-	return every(ctx, contactPause, func() {
+	wait.Every(ctx, contactPause, func() {
 		if v.identity.isRemoved() {
 			return
 		}
@@ -328,6 +329,7 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 			}
 		}
 	})
+	return nil
 }
 
 // contact tells one member of this boot and, if it has moved, of its address. It reports whether the member knows the

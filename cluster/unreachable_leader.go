@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"sync/atomic"
+
+	"pier/internal/wait"
 )
 
 // leaderProbes is how many calls in a row a leader must fail to answer before a voter counts it as unreachable.
@@ -76,7 +78,7 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
 // nodes that accept no connections would replace each other for ever.
 func (w *leaderWatch) supports(ctx context.Context, candidate, leader NodeID) bool {
 	for range leaderProbes {
-		if w.reaches(ctx, leader) || pause(ctx, w.cfg.RaftTimeout) != nil {
+		if w.reaches(ctx, leader) || wait.Sleep(ctx, w.cfg.RaftTimeout) != nil {
 			return false
 		}
 	}

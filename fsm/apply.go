@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 // A push of a layer or a manifest is answered once it is in the Raft logs of a majority, before it is in the state
@@ -117,7 +117,7 @@ func (s *State) apply(logs []*raft.Log) (answers [][]byte, err error) {
 	}
 	o := s.open
 	answers = make([][]byte, len(logs))
-	return answers, boltfile.Recover(s.cfg.Path, func() error {
+	return answers, boltfile.Guard(s.cfg.Path, func() error {
 		if o.change == nil {
 			o.change, o.term = newChange(o.tx), readNumber(o.tx, keyTerm)
 			o.change.leaveOut = s.cfg.LeaveOut
@@ -194,7 +194,7 @@ func (s *State) commitOnce() (*uncommitted, error) {
 	o := s.open
 	s.open = nil
 	defer func() { _ = o.tx.Rollback() }()
-	return o, boltfile.Recover(s.cfg.Path, func() error {
+	return o, boltfile.Guard(s.cfg.Path, func() error {
 		putNumber(o.tx, keyApplied, o.last)
 		putNumber(o.tx, keyTerm, o.term)
 		if err := o.change.store(); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 // zeroPages overwrites a state file except its first two pages, which point to the others.

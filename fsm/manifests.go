@@ -14,7 +14,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
+	"pier/internal/wait"
 )
 
 // maxMissing bounds the digests in a MissingError, since the state stores it.
@@ -317,7 +318,7 @@ func (d DeleteManifest) apply(c *change) (Answer, error) {
 // time that it applies the deletion.
 func (c *change) copyBody(r repoID, h hash, rec manifestRecord) (body []byte) {
 	stored := c.get(bucketBodies, r.key(string(h)))
-	err := boltfile.Recover(c.tx.DB().Path(), func() error { body = bytes.Clone(stored); return nil })
+	err := boltfile.Guard(c.tx.DB().Path(), func() error { body = bytes.Clone(stored); return nil })
 	if err != nil {
 		return make([]byte, rec.Size)
 	}
@@ -389,7 +390,7 @@ func manifestBody(tx *bolt.Tx, r Repo, d digest.Digest) ([]byte, error) {
 func checkedBody(tx *bolt.Tx, part repoID, r Repo, d digest.Digest) ([]byte, error) {
 	body := valueOf(tx, bucketBodies, part.key(string(hashOf(d))))
 	damaged := &DamagedManifestError{Repo: r, Digest: d}
-	err := boltfile.Recover(tx.DB().Path(), func() error {
+	err := boltfile.Guard(tx.DB().Path(), func() error {
 		if d.Algorithm().FromBytes(body) != d {
 			return damaged
 		}
@@ -409,7 +410,7 @@ func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
 	}
 	s.swap.RLock()
 	defer s.swap.RUnlock()
-	return boltfile.Recover(s.cfg.Path, func() error {
+	return boltfile.Guard(s.cfg.Path, func() error {
 		return s.db.Update(func(tx *bolt.Tx) error {
 			if _, err := manifestInfo(tx, r, d); err != nil {
 				return err
@@ -430,10 +431,7 @@ func (s *State) DamagedManifests(ctx context.Context, pause bool, found func(*Da
 			return err
 		})
 		if pause {
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Since(start)):
-			}
+			_ = wait.Sleep(ctx, time.Since(start))
 		}
 		if damaged, ok := errors.AsType[*DamagedManifestError](err); ok {
 			err = found(damaged)

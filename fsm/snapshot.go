@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 	"pier/internal/disk"
 )
 

@@ -13,7 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 // Config holds the settings. Only Path is required.
@@ -189,7 +189,7 @@ func (s *State) tryView(fn func(*bolt.Tx) error) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	return boltfile.Recover(s.cfg.Path, func() error { return fn(tx) })
+	return boltfile.Guard(s.cfg.Path, func() error { return fn(tx) })
 }
 
 // query returns what read finds in a read transaction.

@@ -32,42 +32,44 @@ const (
 
 // arrows lists the packages of this module that each package may import; "*" means all. A package that isn't listed
 // follows the rule of the nearest directory above it that is. Without such a directory it may import nothing.
+// All packages outside internal may also import those inside it.
 var arrows = map[string][]string{
-	"boltfile":          {},
-	"fsm":               {"boltfile"},
-	"cluster/transport": {"api/limits"},
-	"cluster/raftlog":   {"boltfile"},
+	"internal":          {"internal/wait"},
+	"fsm":               {},
+	"cluster/transport": {},
+	"cluster/raftlog":   {},
 	"cluster/raftnet":   {"cluster/transport", "cluster/raftlog"},
 	"cluster/gossip":    {"cluster/transport"},
 	"cluster/rotation":  {"cluster/transport"},
 	"blobsync/store":    {},
 	"api/client":        {},
 	"api/acme":          {},
-	"api/limits":        {},
-	"api/auth":          {"api/limits"},
+	"api/auth":          {},
 	"api/identity":      {"api/auth", "api/client"},
-	"api/apierr":        {"api/limits", "blobsync", "fsm"},
-	"api/request":       {"api/apierr", "api/auth", "api/limits"},
+	"api/apierr":        {"blobsync", "fsm"},
+	"api/request":       {"api/apierr", "api/auth"},
 	"api/access":        {"api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm"},
 	"api/audit":         {"api/apierr", "api/client", "api/request"},
-	"api/registry":      {"api/access", "api/apierr", "api/limits", "api/request", "blobsync", "fsm"},
-	"api/admin": {"api/access", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity", "api/limits",
-		"api/request", "fsm"},
+	"api/registry":      {"api/access", "api/apierr", "api/request", "blobsync", "fsm"},
+	"api/admin": {
+		"api/access", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity", "api/request", "fsm",
+	},
 	"api/html": {},
-	"api/ui": {"api/access", "api/admin", "api/apierr", "api/auth", "api/client", "api/html", "api/limits",
-		"api/request", "fsm"},
+	"api/ui": {
+		"api/access", "api/admin", "api/apierr", "api/auth", "api/client", "api/html", "api/request", "fsm",
+	},
 	"cluster": {
-		"api/limits", "boltfile", "cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
+		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
 		"cluster/rotation",
 	},
 	"blobsync": {"blobsync/store"},
 	"api": {
-		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/limits", "api/registry",
+		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "fsm",
 	},
 	"cmd/pier/node": {
 		"api", "api/access", "api/acme", "api/admin", "api/apierr", "api/audit", "api/auth", "api/client", "api/identity",
-		"api/registry", "api/html", "blobsync", "blobsync/store", "boltfile", "cluster", "cluster/raftlog",
+		"api/registry", "api/html", "blobsync", "blobsync/store", "cluster", "cluster/raftlog",
 		"cluster/rotation", "cluster/transport", "cmd/pier/backup", "fsm",
 	},
 	"cmd/pier/backup": {"api/client", "blobsync/store", "fsm"},
@@ -237,7 +239,8 @@ func importFaults(all []source) []string {
 			if s.test {
 				list = append(reachable(list), tools...)
 			}
-			if !ours || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {
+			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
+			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {
 				continue
 			}
 			faults = append(faults, s.line(spec.Pos())+": "+dir+" may not import "+target)

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/acme"
+
+	"pier/internal/wait"
 )
 
 // pollInterval is how often a node checks whether a certificate has to be ordered.
@@ -97,18 +99,14 @@ func New(cfg Config) (*Manager, error) {
 // Run orders certificates that are missing or about to expire, until ctx ends.
 func (m *Manager) Run(ctx context.Context) error {
 	defer m.http.CloseIdleConnections()
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
+	orderAll := func() {
 		for _, host := range m.cfg.Names {
 			m.order(ctx, host)
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
 	}
+	orderAll()
+	wait.Every(ctx, pollInterval, orderAll)
+	return nil
 }
 
 // load reads the record of host. A damaged record doesn't replace the last good certificate.

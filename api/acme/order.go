@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/acme"
+
+	"pier/internal/wait"
 )
 
 const (
@@ -112,10 +114,7 @@ func (a *attempt) saveResult(ctx context.Context) error {
 		if err == nil || errors.Is(err, ErrChanged) || ctx.Err() != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		_ = wait.Sleep(ctx, pollInterval) // after the end of ctx, there is one more try
 	}
 }
 

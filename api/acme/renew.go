@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"pier/internal/wait"
 )
 
 var (
@@ -60,8 +62,6 @@ func (m *Manager) requestRenewal(ctx context.Context, host string) error {
 
 // waitRenewed waits until this node has a certificate for host that isn't due for renewal, and returns its expiry time.
 func (m *Manager) waitRenewed(ctx context.Context, host string) (expiry time.Time, err error) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	for {
 		s, err := m.loadOrder(host)
 		switch {
@@ -72,10 +72,8 @@ func (m *Manager) waitRenewed(ctx context.Context, host string) (expiry time.Tim
 		case s.record.Error != "" && s.record.Lease.IsZero():
 			return expiry, fmt.Errorf("%s: %w to node %s: %s", host, ErrNotIssued, s.record.Node, s.record.Error)
 		}
-		select {
-		case <-ctx.Done():
-			return expiry, ctx.Err()
-		case <-tick.C:
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
+			return expiry, err
 		}
 	}
 }

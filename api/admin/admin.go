@@ -13,9 +13,9 @@ import (
 	"pier/api/audit"
 	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/limits"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/limits"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 	"pier/test/certs"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 // ErrWrongLogin means that the name or the password is wrong. It doesn't say which.

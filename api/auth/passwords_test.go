@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 // clock is a clock that the test controls.

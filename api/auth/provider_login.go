@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 // ExternalUsers checks passwords at identity providers. A Caller that it returns has a name, groups, the provider and

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pier/internal/wait"
 )
 
 // reloadInterval is the time between two checks for a change.
@@ -39,16 +41,8 @@ func (r *reloader[T]) start() error {
 
 // Run checks for a new value until ctx ends.
 func (r *reloader[T]) Run(ctx context.Context) error {
-	tick := time.NewTicker(reloadInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			r.Refresh()
-		}
-	}
+	wait.Every(ctx, reloadInterval, r.Refresh)
+	return nil
 }
 
 // Refresh checks for a new value now.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/wait"
 )
 
 const (
@@ -78,10 +80,8 @@ func (c *Client) push(
 			refused.Status != http.StatusServiceUnavailable && refused.Status != http.StatusRequestTimeout {
 			break
 		}
-		select {
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		case <-time.After(pushPause):
+		if err := wait.Sleep(ctx, pushPause); err != nil {
+			return 0, err
 		}
 	}
 	return status, err

@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/wait"
 )
 
 // maxRanges is how many ranges of a blob a request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
@@ -48,7 +49,7 @@ func (g *base) waitForHolder(ctx context.Context, b blobsync.Blob) error {
 		if time.Now().After(deadline) || !g.hasNode(func(n fsm.Node) bool { return n.ID != g.node.ID && !n.Away }) {
 			return fsm.ErrBlobUnknown
 		}
-		if err := pause(ctx, relayPause); err != nil {
+		if err := wait.Sleep(ctx, relayPause); err != nil {
 			return err
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"net/http"
 
 	"pier/api/access"
-	"pier/api/limits"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 // endpoint answers one method of one kind of route, for callers that have the required rights.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pier/api/access"
-	"pier/api/limits"
 	"pier/api/request"
+	"pier/internal/limits"
 )
 
 // currentLog reports that the local state is the latest.

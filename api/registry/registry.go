@@ -12,10 +12,10 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/api/limits"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 const (

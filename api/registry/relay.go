@@ -18,6 +18,7 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/wait"
 )
 
 const (
@@ -102,7 +103,7 @@ func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 				"peer", rt.owner, "request", s.Request.ID, "err", err)
 			return errOwnerLost
 		}
-		if err := pause(r.Context(), relayPause); err != nil {
+		if err := wait.Sleep(r.Context(), relayPause); err != nil {
 			return err
 		}
 	}
@@ -122,17 +123,6 @@ func withoutBody(r *http.Request) *http.Request {
 func (g *base) isMember(ctx context.Context, s *access.Session, id fsm.NodeID) bool {
 	match := func(n fsm.Node) bool { return n.ID == id }
 	return g.hasNode(match) || s.Wait(ctx, access.Latest) == nil && g.hasNode(match)
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }
 
 // relayOnce relays a request once. If sent is true, part of the body was consumed, so the request can't be relayed

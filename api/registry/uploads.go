@@ -13,9 +13,9 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/api/limits"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 // uploads answers requests for uploads.

@@ -12,7 +12,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/auth"
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 // HeaderID has the request's ID, in requests and in answers.

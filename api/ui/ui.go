@@ -15,9 +15,9 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
-	"pier/api/limits"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 const (

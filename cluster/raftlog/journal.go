@@ -16,7 +16,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/vmihailenco/msgpack/v5"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 // bbolt needs several writes and two syncs for each append. So new entries are first appended to a journal, which needs

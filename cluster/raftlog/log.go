@@ -17,7 +17,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 // ErrOverwritten means that the leader replaces entries that this node has applied. Raft never does that to committed
@@ -78,7 +78,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	var b *raftboltdb.BoltStore
 	if err == nil {
-		err = boltfile.Recover(cfg.Path, func() (err error) {
+		err = boltfile.Guard(cfg.Path, func() (err error) {
 			b, err = raftboltdb.New(raftboltdb.Options{
 				Path: cfg.Path, MsgpackUseNewTimeFormat: true, BoltOptions: options,
 			})
@@ -195,7 +195,7 @@ func (s *Store) write(what string, wait bool, write func() error) error {
 func (s *Store) watched(what string, write func() error) error {
 	var ended atomic.Bool
 	watch := s.watch(what, hangTicks, &ended)
-	err := boltfile.Recover(s.cfg.Path, write)
+	err := boltfile.Guard(s.cfg.Path, write)
 	ended.Store(true)
 	watch.Stop()
 	if err != nil {
@@ -333,7 +333,7 @@ func checksum(l *raft.Log) []byte {
 
 // read reads an entry. If it was changed, read returns a *boltfile.DamagedError.
 func (s *Store) read(index uint64, l *raft.Log) error {
-	err := boltfile.Recover(s.cfg.Path, func() error { return s.get(index, l) })
+	err := boltfile.Guard(s.cfg.Path, func() error { return s.get(index, l) })
 	if err == nil && !bytes.Equal(l.Extensions, checksum(l)) {
 		err = errors.New("it has a wrong checksum")
 	}

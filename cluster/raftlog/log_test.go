@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pier/boltfile"
+	"pier/internal/boltfile"
 )
 
 func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/internal/wait"
 )
 
 // ChangeTimeout bounds a membership change or a transfer of leadership.
@@ -80,10 +82,8 @@ func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error
 		if err == nil || !r.Leading() {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, transferPause) != nil { // after a failure, Raft refuses another transfer for a moment
 			return err
-		case <-time.After(transferPause): // after a failure, Raft refuses another transfer for a moment
 		}
 	}
 	return err

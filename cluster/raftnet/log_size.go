@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/internal/wait"
 )
 
 // logSizeTracker counts the bytes of the log, so that it can be bounded by bytes: a hundred thousand manifests of 4 MiB
@@ -65,15 +67,8 @@ func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, a
 // little here, since the state's file is its own snapshot. So watchLogSize takes a snapshot whenever the log has grown
 // by a quarter of TrailingBytes.
 func (r *Raft) watchLogSize(ctx context.Context) error {
-	tick := time.NewTicker(max(r.cfg.SnapshotInterval/10, 50*time.Millisecond))
-	defer tick.Stop()
 	trailing, snapshotAt := r.cfg.TrailingLogs, int64(0)
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	wait.Every(ctx, max(r.cfg.SnapshotInterval/10, 50*time.Millisecond), func() {
 		keep, all := r.size.entriesFor(r.cfg.TrailingBytes, r.LastIndex())
 		if keep = min(keep, r.cfg.TrailingLogs); all {
 			keep = r.cfg.TrailingLogs
@@ -90,5 +85,6 @@ func (r *Raft) watchLogSize(ctx context.Context) error {
 				r.cfg.Logger.Debug("can't shorten the raft log yet", "err", err)
 			}
 		}
-	}
+	})
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/wait"
 )
 
 // reportTimeout bounds the wait for members that don't answer.
@@ -220,17 +221,10 @@ func (r *Rotator) Run(ctx context.Context) error {
 	upToDate := false
 	var followed uint64 // generation
 	var asked time.Time
-	tick := time.NewTicker(r.cfg.Interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	wait.Every(ctx, r.cfg.Interval, func() {
 		upToDate = upToDate || r.cluster.ReadIndex(ctx) == nil
 		if !upToDate || r.cluster.MembershipError() != nil {
-			continue
+			return
 		}
 		now, generation, err := r.State()
 		if r.lostSecret(now) {
@@ -242,7 +236,7 @@ func (r *Rotator) Run(ctx context.Context) error {
 		r.fault.Store(&err)
 		if err != nil {
 			r.cfg.LogFault("can't follow the rotation of the cluster's secret", err)
-			continue
+			return
 		}
 		if generation != followed && now.Step != StepRoll {
 			r.cluster.Reconnect() // the connections use the old secret
@@ -254,7 +248,8 @@ func (r *Rotator) Run(ctx context.Context) error {
 				r.cfg.LogFault("the rotation of the cluster's secret can't go on yet", err)
 			}
 		}
-	}
+	})
+	return nil
 }
 
 // startStep starts the next step if every member has finished the current one.

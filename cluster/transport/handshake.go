@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 )
 
 const (

@@ -16,7 +16,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"pier/api/limits"
+	"pier/internal/limits"
+	"pier/internal/wait"
 )
 
 // The protocols of the port, by their ALPN names.
@@ -167,10 +168,7 @@ func (p *Port) Run(ctx context.Context) error {
 			return nil
 		}
 		p.cfg.Logger.Warn("the cluster port can't accept a connection", "err", err)
-		select {
-		case <-p.running.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		_ = wait.Sleep(p.running, 100*time.Millisecond)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/limits"
+	"pier/internal/limits"
 	"pier/test/wait"
 )
 

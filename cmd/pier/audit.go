@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/wait"
 )
 
 func newAudit() *cobra.Command {
@@ -74,13 +75,8 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, r client.AuditRequest, f
 		}
 		more := r.After != "" && len(page.Lines) >= followLimit
 		r.After, r.Since, r.Limit = page.Next, time.Time{}, followLimit
-		if more {
-			continue
-		}
-		select {
-		case <-cmd.Context().Done():
+		if !more && wait.Sleep(cmd.Context(), followPause) != nil {
 			return nil
-		case <-time.After(followPause):
 		}
 	}
 }

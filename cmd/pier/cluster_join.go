@@ -3,11 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/wait"
 )
 
 func newJoin(o *controlOptions) *cobra.Command {
@@ -49,21 +51,17 @@ func newJoin(o *controlOptions) *cobra.Command {
 func (o *controlOptions) waitMember(ctx context.Context, j client.Joined) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for {
-		if o.client().Health(ctx, true) == nil {
-			s, err := client.GetStatus.Do(ctx, o.client(), client.None{})
-			for _, n := range s.Nodes {
-				if err == nil && n.ID == j.ID && s.Quorum {
-					return nil
-				}
-			}
+	isMember := func() bool {
+		if o.client().Health(ctx, true) != nil {
+			return false
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("the cluster accepted the invite, but this node isn't ready yet; the others must "+
-				"reach it at %s. If they can't, restart it with other values of --cluster-listen and "+
-				"--cluster-advertise", j.Cluster)
-		case <-time.After(200 * time.Millisecond):
-		}
+		s, err := client.GetStatus.Do(ctx, o.client(), client.None{})
+		return err == nil && s.Quorum && slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.ID == j.ID })
 	}
+	if wait.Retry(ctx, 200*time.Millisecond, isMember) != nil {
+		return fmt.Errorf("the cluster accepted the invite, but this node isn't ready yet; the others must "+
+			"reach it at %s. If they can't, restart it with other values of --cluster-listen and "+
+			"--cluster-advertise", j.Cluster)
+	}
+	return nil
 }

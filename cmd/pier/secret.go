@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/wait"
 )
 
 func newSecret(o *controlOptions) *cobra.Command {
@@ -92,10 +93,8 @@ func (o *controlOptions) watchRotation(cmd *cobra.Command, s client.SecretStatus
 			printed = waiting
 			fmt.Fprintln(cmd.ErrOrStderr(), waiting)
 		}
-		select {
-		case <-cmd.Context().Done():
-			return s, cmd.Context().Err()
-		case <-time.After(300 * time.Millisecond):
+		if err := wait.Sleep(cmd.Context(), 300*time.Millisecond); err != nil {
+			return s, err
 		}
 		var err error
 		if s, err = do(cmd, o, client.GetSecretStatus, client.None{}); err != nil {

@@ -24,6 +24,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/wait"
 )
 
 const (
@@ -107,14 +108,14 @@ func hold(ctx context.Context, from *client.Client) (release func(), err error) 
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	wait := every(ctx, renewal, func() {
+	finish := renewEvery(ctx, renewal, func() {
 		ctx, cancel := context.WithTimeout(ctx, renewal)
 		defer cancel()
 		_ = client.HoldImages.Run(ctx, from, request) // a later renewal may succeed
 	})
 	return func() {
 		cancel()
-		wait()
+		finish()
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		request.Hours = 0
@@ -122,21 +123,11 @@ func hold(ctx context.Context, from *client.Client) (release func(), err error) 
 	}, nil
 }
 
-// every calls the function do at each interval, until the context ends.
-func every(ctx context.Context, interval time.Duration, do func()) (wait func()) {
+// renewEvery calls renew in the background, after each interval. The function that it returns waits for the last call,
+// and must be called after the end of ctx.
+func renewEvery(ctx context.Context, interval time.Duration, renew func()) (finish func()) {
 	var running sync.WaitGroup
-	running.Go(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-				do()
-			}
-		}
-	})
+	running.Go(func() { wait.Every(ctx, interval, renew) })
 	return running.Wait
 }
 

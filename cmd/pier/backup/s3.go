@@ -204,14 +204,14 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 	}
 	locked, stop := context.WithCancel(ctx)
 	var lost error
-	wait := every(locked, renewLock, func() {
+	finish := renewEvery(locked, renewLock, func() {
 		if lost = b.renew(locked, own); lost != nil {
 			stop()
 		}
 	})
 	unlock := func() error {
 		stop()
-		wait()
+		finish()
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		return errors.Join(lost, b.remove(end, own))

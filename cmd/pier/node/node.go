@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api"
-	"pier/boltfile"
 	"pier/cluster"
 	"pier/cluster/raftlog"
 	"pier/cluster/transport"
 	"pier/fsm"
+	"pier/internal/boltfile"
 )
 
 // Options has what a node needs besides its settings. The zero value uses the machine's network and writes no log

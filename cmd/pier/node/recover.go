@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"pier/boltfile"
 	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/boltfile"
 	"pier/internal/disk"
 )
 

@@ -167,7 +167,7 @@ func TestRecoverCatchesFaults(t *testing.T) {
 	if err := os.Truncate(path, int64(2*os.Getpagesize())); err != nil {
 		t.Fatal(err)
 	}
-	err = Recover(path, func() error {
+	err = Guard(path, func() error {
 		return db.View(func(tx *bolt.Tx) error {
 			tx.Bucket([]byte("a")).Get([]byte("0001"))
 			return nil

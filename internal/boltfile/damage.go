@@ -26,8 +26,8 @@ func (e *DamagedError) Error() string { return fmt.Sprintf("%s is damaged (%v)",
 
 func (e *DamagedError) Unwrap() error { return e.Reason }
 
-// Recover calls use, and returns a *DamagedError if use panics or reads memory beyond the file's end.
-func Recover(path string, use func() error) (err error) {
+// Guard calls use, and returns a *DamagedError if use panics or reads memory beyond the file's end.
+func Guard(path string, use func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if reason := recover(); reason != nil {
@@ -56,7 +56,7 @@ func Open(path string, options *bolt.Options) (db *bolt.DB, err error) {
 	if err := Check(path, options); err != nil {
 		return nil, err
 	}
-	err = Recover(path, func() error {
+	err = Guard(path, func() error {
 		db, err = bolt.Open(path, 0o600, options)
 		return err
 	})
@@ -80,7 +80,7 @@ func Check(path string, options *bolt.Options) error {
 	if err != nil || info.Size() == 0 {
 		return err
 	}
-	return Recover(path, func() error {
+	return Guard(path, func() error {
 		db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: options.Timeout, ReadOnly: true})
 		if errors.Is(err, bolterrors.ErrTimeout) {
 			return err
@@ -155,7 +155,7 @@ func (w *walk) take(id uint64, kinds ...uint16) ([]byte, error) {
 			return nil, err
 		}
 	}
-	return page[: pages*w.pageSize : pages*w.pageSize], nil // reading beyond these pages panics, which Recover catches
+	return page[: pages*w.pageSize : pages*w.pageSize], nil // reading beyond these pages panics, which Guard catches
 }
 
 func (w *walk) mark(id uint64) error {

@@ -1,0 +1,58 @@
+package wait
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestSleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		if err := Sleep(ctx, time.Second); err != nil || time.Since(began) != time.Second {
+			t.Errorf("after %s: %v", time.Since(began), err)
+		}
+		if err := Sleep(ctx, time.Hour); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != time.Minute {
+			t.Errorf("after %s: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seconds []float64
+		began := time.Now()
+		err := Backoff(t.Context(), time.Second, 4*time.Second, func() bool {
+			seconds = append(seconds, time.Since(began).Seconds())
+			return len(seconds) == 5
+		})
+		if err != nil || !slices.Equal(seconds, []float64{0, 1, 3, 7, 11}) {
+			t.Errorf("tried at %v: %v", seconds, err)
+		}
+	})
+}
+
+func TestRetryAfterTheEnd(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	tries := 0
+	if err := Retry(ctx, time.Hour, func() bool { tries++; return false }); tries != 1 || !errors.Is(err, ctx.Err()) {
+		t.Errorf("%d tries: %v", tries, err)
+	}
+}
+
+func TestEvery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
+		defer cancel()
+		calls := 0
+		if Every(ctx, time.Second, func() { calls++ }); calls != 3 {
+			t.Errorf("%d calls, want 3", calls)
+		}
+	})
+}
