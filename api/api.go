@@ -22,6 +22,7 @@ import (
 	"pier/api/ui"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/limits"
 )
 
@@ -71,12 +72,12 @@ type API struct {
 }
 
 // New checks cfg and returns an API.
-func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, log access.Log, cluster admin.Cluster) (*API, error) {
+func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images, cluster admin.Cluster) (*API, error) {
 	if !request.IsToken(string(cfg.ID), maxNodeID) {
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
 	cfg.Limits = cfg.Limits.WithDefaults()
-	control := access.New(cfg.Access, state, log, cfg.Logger)
+	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace = blobs.Collect, blobs.EnsureSpace
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
@@ -87,7 +88,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, log access.Log, clu
 	cfg.OpenBlob = func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
-		registry: registry.New(cfg.Node, cfg.Limits, state, blobs, control),
+		registry: registry.New(cfg.Node, cfg.Limits, state, all, control),
 		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
 		requests: limits.Pool{
 			Size: int64(cmp.Or(cfg.MaxInFlight, 1024)), Patience: request.Patience,
@@ -107,20 +108,11 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, log access.Log, clu
 }
 
 func openBlob(ctx context.Context, blobs *blobsync.Sync, b fsm.Blob) (io.ReadCloser, error) {
-	from, err := blobs.Open(ctx, registry.SyncBlob(b), true)
+	from, err := blobs.Open(ctx, b, true)
 	if errors.Is(err, blobsync.ErrNoHolder) {
 		return nil, fsm.ErrBlobUnknown // so that a backup skips the blob
 	}
 	return from, err
-}
-
-// ReportPulls tells the state which images were pulled.
-func (a *API) ReportPulls(ctx context.Context) error { return a.registry.ReportPulls(ctx) }
-
-// CheckManifests replaces damaged manifests in this node's state. It returns how many it found, and an error if it
-// couldn't read or replace all.
-func (a *API) CheckManifests(ctx context.Context) (int64, error) {
-	return a.registry.CheckManifests(ctx)
 }
 
 // Handler returns the handler for clients.

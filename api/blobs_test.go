@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -236,7 +235,7 @@ func TestBlobElsewhere(t *testing.T) {
 // HEAD waits for the node that has the blob, if that node returns in time.
 func TestHeadWaitsForHolder(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, 2, func(c *Config) { c.HolderWait = time.Minute })
+	f := newFixture(t, 2, nil)
 	f.setPeer("node-1", "127.0.0.1:1")
 	f.setPeer("node-0", "127.0.0.1:1")
 	d := f.pushBlob(f.nodes[1], "a", []byte("away"))

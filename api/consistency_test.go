@@ -192,7 +192,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if name != "access/authorize.go" && !strings.HasSuffix(name, "_test.go") &&
+		if name != "access/log.go" && !strings.HasSuffix(name, "_test.go") &&
 			strings.Contains(string(text), "log.Propose(") {
 			t.Errorf("%s proposes without a session", name)
 		}

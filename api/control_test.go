@@ -15,6 +15,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // recordingCluster is a cluster that records the last call and returns err.
@@ -162,7 +163,7 @@ func TestControl(t *testing.T) {
 			*got != (client.Error{Status: 409, Code: "LAST_COPY", Message: "no: it has the last copy"}) {
 			t.Errorf("%+v: a refusal arrives as %v", call.want, err)
 		}
-		cluster.err = &apierr.UnavailableError{Reason: "no quorum"}
+		cluster.err = &model.UnavailableError{Reason: "no quorum"}
 		if err := call.do(); !errors.As(err, &got) || got.Status != 503 || got.Message != "no quorum" {
 			t.Errorf("%+v: no quorum arrives as %v", call.want, err)
 		}

@@ -26,11 +26,14 @@ import (
 	"pier/api/apierr"
 	"pier/api/audit"
 	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 	"pier/test/wait"
 )
 
@@ -47,16 +50,17 @@ type nodeLog struct {
 	log  *testLog
 	node *testNode
 
-	mu       sync.Mutex
-	alone    bool
-	lagging  bool
-	backlog  []*raft.Log
-	currents int
+	mu         sync.Mutex
+	alone      bool
+	lagging    bool
+	backlog    []*raft.Log
+	currents   int
+	leaderless time.Duration
 }
 
 func (l *nodeLog) Propose(_ context.Context, cmd fsm.Command) (fsm.Answer, error) {
 	if l.isAlone() {
-		return nil, &apierr.UnavailableError{Reason: "no quorum", RetryAfter: 2 * time.Second}
+		return nil, &model.UnavailableError{Reason: "no quorum", RetryAfter: 2 * time.Second}
 	}
 	l.log.mu.Lock()
 	defer l.log.mu.Unlock()
@@ -76,7 +80,7 @@ func (l *nodeLog) Propose(_ context.Context, cmd fsm.Command) (fsm.Answer, error
 
 func (l *nodeLog) Current(context.Context) error {
 	if l.isAlone() {
-		return &apierr.UnavailableError{Reason: "no quorum", RetryAfter: 2 * time.Second}
+		return &model.UnavailableError{Reason: "no quorum", RetryAfter: 2 * time.Second}
 	}
 	l.log.mu.Lock()
 	defer l.log.mu.Unlock()
@@ -85,6 +89,14 @@ func (l *nodeLog) Current(context.Context) error {
 	l.mu.Unlock()
 	l.flush()
 	return nil
+}
+
+func (l *nodeLog) Leading() bool { return false }
+
+func (l *nodeLog) Leaderless() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.leaderless
 }
 
 func (l *nodeLog) hand(entry *raft.Log) {
@@ -129,6 +141,7 @@ type testNode struct {
 	blobs          *blobsync.Sync
 	log            *nodeLog
 	last           []byte
+	images         *images.Images
 	api            *API                             // replaced by renew
 	served         *atomic.Pointer[[2]http.Handler] // for clients and for peers
 	cfg            Config
@@ -214,7 +227,7 @@ func (f *fixture) start(id fsm.NodeID, change func(*Config)) *testNode {
 // newSync returns a Sync for the node that keeps blobs in s. It doesn't run it.
 func (f *fixture) newSync(n *testNode, s *store.Store) *blobsync.Sync {
 	f.Helper()
-	index := stateIndex{registry.BlobIndex{State: n.state}}
+	index := stateIndex{images.BlobIndex{State: n.state}}
 	blobs, err := blobsync.New(blobsync.Config{EnsureTimeout: 10 * time.Second}, s, index, statePeers{n})
 	f.must(blobs, err)
 	return blobs
@@ -226,12 +239,12 @@ func configOf(id fsm.NodeID, dir string) Config {
 	return Config{
 		Node: access.Node{
 			ID: id, Name: string(id), Alive: func(fsm.NodeID) bool { return true },
-			CheckMajority: func() error { return nil }, Logger: logger,
+			Logger: logger,
 		},
-		Limits: registry.Limits{RelayWait: time.Millisecond, HolderWait: time.Millisecond},
+		Limits: registry.Limits{RelayWait: time.Millisecond},
 		Access: access.Config{Keys: func() *auth.Keys { return nil }},
 		Options: admin.Options{
-			CA:       func() (*auth.CA, error) { return auth.NewCA(make([]byte, 32)) },
+			CA:       func() (*certs.CA, error) { return certs.NewCA(make([]byte, 32)) },
 			Exposure: func() string { return "" },
 			Doctor:   func(context.Context) []client.Finding { return nil },
 			Audit:    audit.Open(audit.Config{Dir: dir, ID: string(id), Name: string(id), Logger: logger}),
@@ -242,10 +255,14 @@ func configOf(id fsm.NodeID, dir string) Config {
 }
 
 // renew replaces the API of a running node, using the node's current configuration and cluster.
-func (f *fixture) renew(n *testNode, blobs *blobsync.Sync, log access.Log) {
+func (f *fixture) renew(n *testNode, blobs *blobsync.Sync, log images.Log) {
 	f.Helper()
 	var err error
-	n.api, err = New(n.cfg, n.state, blobs, log, n.cluster)
+	n.images = images.New(images.Config{
+		ID: n.id, State: n.state, Blobs: blobs, Log: log, FetchManifest: registry.ManifestFetcher(n.cfg.Node),
+		Logger: n.cfg.Logger,
+	})
+	n.api, err = New(n.cfg, n.state, blobs, n.images, n.cluster)
 	f.must(n.api, err)
 	n.served.Store(&[2]http.Handler{n.api.Handler(), n.api.Peer()})
 }
@@ -381,7 +398,7 @@ func eventually(t testing.TB, check func() error) {
 	wait.Until(t, time.Minute, t.Name(), check)
 }
 
-type stateIndex struct{ registry.BlobIndex }
+type stateIndex struct{ images.BlobIndex }
 
 func (stateIndex) Current(context.Context) error { return nil }
 
@@ -389,7 +406,7 @@ func (stateIndex) Drop(context.Context, blobsync.Blob) error { return nil }
 
 type statePeers struct{ node *testNode }
 
-func (p statePeers) Self() blobsync.NodeID        { return blobsync.NodeID(p.node.id) }
+func (p statePeers) ID() blobsync.NodeID          { return blobsync.NodeID(p.node.id) }
 func (p statePeers) Transport() http.RoundTripper { return p.node.relayTransport }
 func (p statePeers) Nodes() []blobsync.Node {
 	nodes, err := p.node.state.Nodes()

@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 // disconnectingLog applies a command and disconnects the client before it answers.
@@ -180,10 +181,10 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 	early, other := session(), session()
 	f.must(n.log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
 	// only the first request waits for the log
-	if err := other.Wait(t.Context(), access.SinceStart); err != access.ErrLogin {
+	if err := other.Wait(t.Context(), images.SinceStart); err != access.ErrLogin {
 		t.Errorf("the first request: %v", err)
 	}
-	if err := early.Wait(t.Context(), access.SinceStart); err != access.ErrLogin {
+	if err := early.Wait(t.Context(), images.SinceStart); err != access.ErrLogin {
 		t.Errorf("the second request: %v", err)
 	}
 }

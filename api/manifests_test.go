@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -240,6 +241,10 @@ type failingLog struct{ err error }
 func (l failingLog) Propose(context.Context, fsm.Command) (fsm.Answer, error) { return nil, l.err }
 func (l failingLog) Current(context.Context) error                            { return l.err }
 
+func (failingLog) Leading() bool { return false }
+
+func (failingLog) Leaderless() time.Duration { return 0 }
+
 // Errors inside a node are answered with a 503 and not a 4xx: docker retries after a 503, and gives up after a 4xx.
 func TestTroubleInsideIsUnavailable(t *testing.T) {
 	t.Parallel()
@@ -308,12 +313,12 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 		f.must(m, err)
 	}
 	damage(damaged)
-	if n, err := damaged.api.CheckManifests(t.Context()); n != 1 || err != nil {
+	if n, err := damaged.images.Manifests.Check(t.Context()); n != 1 || err != nil {
 		t.Errorf("%d damaged manifests, %v", n, err)
 	}
 	damage(damaged)
 	damage(f.nodes[0])
-	if n, err := damaged.api.CheckManifests(t.Context()); n != 1 || err == nil {
+	if n, err := damaged.images.Manifests.Check(t.Context()); n != 1 || err == nil {
 		t.Errorf("%d damaged manifests without a good copy, %v", n, err)
 	}
 	f.want(f.doOn(damaged, "GET", "/v2/a/manifests/1", nil), 503, apierr.Unavailable)
@@ -327,11 +332,11 @@ func TestHeadIsAPull(t *testing.T) {
 	f.pushImage(n, "a", "1", "")
 	f.want(f.doOn(n, "HEAD", "/v2/a/manifests/1", nil), 200, "")
 	n.log.set(func(l *nodeLog) { l.alone = true })
-	if err := n.api.ReportPulls(t.Context()); err == nil {
+	if err := n.images.Leases.ReportPulls(t.Context()); err == nil {
 		t.Error("pulls were reported without a majority")
 	}
 	n.log.set(func(l *nodeLog) { l.alone = false })
-	f.must(nil, n.api.ReportPulls(t.Context()))
+	f.must(nil, n.images.Leases.ReportPulls(t.Context()))
 	if tags, _, err := n.state.TagsByTime("a", "", 1); err != nil || len(tags) != 1 || tags[0].Pulled.IsZero() {
 		t.Errorf("%+v, %v", tags, err)
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // Figures has the metrics of the node's parts outside this package.
@@ -89,7 +89,7 @@ func (a *API) authorizeMetrics(x *request.Info, r *http.Request) error {
 		return nil
 	}
 	if err := a.cfg.Ready(false); err != nil {
-		return &apierr.UnavailableError{Reason: err.Error(), Err: err}
+		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 	p := access.Permission{Need: access.PullAll}
 	_, err := a.access.Authorize(x, r, p)

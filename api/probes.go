@@ -6,6 +6,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/request"
+	"pier/internal/model"
 )
 
 // ErrStarting is what Config.Ready returns until this node has its cluster's state.
@@ -16,7 +17,7 @@ var ErrStarting = errors.New("this node has not joined its cluster yet")
 func (a *API) whenReady(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		if err := a.cfg.Ready(false); err != nil {
-			return &apierr.UnavailableError{Reason: err.Error(), Err: err}
+			return &model.UnavailableError{Reason: err.Error(), Err: err}
 		}
 		next.ServeHTTP(w, r)
 		return nil
@@ -31,7 +32,7 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 // readyz answers whether this node can serve pulls, or with ?for=push also pushes.
 func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	if err := a.cfg.Ready(r.URL.Query().Get("for") == "push"); err != nil {
-		answer := apierr.From(&apierr.UnavailableError{Reason: "not ready: " + err.Error()})
+		answer := apierr.From(&model.UnavailableError{Reason: "not ready: " + err.Error()})
 		answer.Write(w) // if readyz returned the error, each probe would be logged
 		return nil
 	}

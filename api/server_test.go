@@ -16,19 +16,19 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/certs"
 )
 
 // encrypted runs a server with TLS until the test ends.
 func (f *fixture) encrypted(server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
-	authority, err := auth.NewCA(make([]byte, 32))
+	authority, err := certs.NewCA(make([]byte, 32))
 	f.must(authority, err)
-	certs, err := auth.FromCA(func() (*auth.CA, error) { return authority, nil }, func() []string {
+	cert, err := certs.FromCA(func() (*certs.CA, error) { return authority, nil }, func() []string {
 		return []string{"127.0.0.1"}
 	}, time.Now, f.nodes[0].cfg.Logger)
-	f.must(certs, err)
-	server.TLSConfig = certs.TLS()
+	f.must(cert, err)
+	server.TLSConfig = cert.TLS()
 	lis := TLSListener(f.listen())
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.ServeTLS(lis, "", "") })

@@ -170,10 +170,8 @@ func TestUploadWithoutQuorum(t *testing.T) {
 // A push that would fail is refused before the client sends a layer. A client that first asks for the layer gets a 404,
 // so it begins the push and can show why that is refused.
 func TestPushWithoutMajority(t *testing.T) {
-	f := newFixture(t, 1, func(c *Config) {
-		c.Node.CheckMajority = func() error { return apierr.New(408, apierr.Unavailable, "no majority") }
-	})
-	f.nodes[0].log.set(func(l *nodeLog) { l.alone = true })
+	f := newFixture(t, 1, nil)
+	f.nodes[0].log.set(func(l *nodeLog) { l.alone, l.leaderless = true, time.Minute })
 	f.want(f.do("HEAD", "/v2/a/blobs/"+someDigest, nil), 404, "")
 	f.want(f.do("GET", "/v2/a/blobs/"+someDigest, nil), 503, apierr.Unavailable)
 	f.want(f.do("POST", "/v2/a/blobs/uploads/", nil), 408, apierr.Unavailable)
@@ -288,7 +286,7 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 // disconnected.
 func TestUploadBusy(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, 1, func(c *Config) { c.BusyWait = 100 * time.Millisecond })
+	f := newFixture(t, 1, nil)
 	loc := f.begin(f.nodes[0], "a", "")
 	conn := f.dial(f.nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nhello")
 	eventually(t, func() error {
@@ -302,8 +300,6 @@ func TestUploadBusy(t *testing.T) {
 		got := f.want(f.do(c.method, c.path, nil), 503, apierr.Unavailable)
 		f.wantHeader(got, "Retry-After: 3")
 	}
-	f.nodes[0].cfg.BusyWait = time.Minute
-	f.renew(f.nodes[0], f.nodes[0].blobs, f.nodes[0].log)
 	var work sync.WaitGroup
 	work.Go(func() { f.want(f.do("PATCH", loc, []byte(" world")), 202, "") })
 	f.must(nil, conn.Close())

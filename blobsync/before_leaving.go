@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
 // ask returns those of the blobs that a node has.
@@ -73,10 +75,10 @@ func (s *Sync) OnlyOn(ctx context.Context, id NodeID, limit int) ([]digest.Diges
 func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 
 // ShortWithoutSelf returns how many blobs on this disk would have too few copies if this node left the cluster: fewer
-// than a push to the other nodes waits for. Surplus copies on other nodes don't count. It returns ErrTooFewActive if
+// than a push to the other nodes waits for. Surplus copies on other nodes don't count. It returns model.ErrDrained if
 // the other nodes won't make enough copies.
 func (s *Sync) ShortWithoutSelf(ctx context.Context) (total int, err error) {
-	self := s.peers.Self()
+	self := s.peers.ID()
 	nodes := s.peers.Nodes()
 	others := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.ID == self })
 	copies := s.copies(len(others), len(s.holders("", others)))
@@ -84,7 +86,7 @@ func (s *Sync) ShortWithoutSelf(ctx context.Context) (total int, err error) {
 	// Replicas-1 copies of those blobs.
 	active := slices.DeleteFunc(slices.Clone(others), func(n Node) bool { return n.Away || n.Draining })
 	if len(nodes) > 0 && len(active) < s.majority(len(nodes)) && copies == s.cfg.Replicas {
-		return 0, ErrTooFewActive
+		return 0, model.ErrDrained
 	}
 	err = s.eachPage(ctx, func(page []Blob) error {
 		own := slices.DeleteFunc(slices.Clone(page), func(b Blob) bool { return !s.store.Has(b.Digest, b.Size) })

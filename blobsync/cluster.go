@@ -89,7 +89,7 @@ func (c *cluster) post(ctx context.Context, id NodeID, question string, blobs []
 
 // askHave returns those of the blobs that a node has on its disk.
 func (c *cluster) askHave(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error) {
-	if id == c.peers.Self() {
+	if id == c.peers.ID() {
 		return c.have(blobs), nil
 	}
 	return c.askList(ctx, id, "has", blobs)
@@ -105,7 +105,7 @@ func (c *cluster) findHolder(ctx context.Context, b Blob, except []NodeID) NodeI
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	nodes := slices.DeleteFunc(c.peers.Nodes(), func(n Node) bool {
-		return n.ID == c.peers.Self() || !n.Up || slices.Contains(except, n.ID)
+		return n.ID == c.peers.ID() || !n.Up || slices.Contains(except, n.ID)
 	})
 	answers := make(chan NodeID, len(nodes))
 	for _, n := range nodes {

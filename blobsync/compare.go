@@ -30,7 +30,7 @@ func (s *Sync) compare(ctx context.Context) {
 			if err := s.eachPage(ctx, s.compareSome); err != nil && ctx.Err() == nil {
 				s.cfg.Logger.Error("can't list the blobs in the state", "err", err)
 				ticks = compareAll
-			} else if !joined && slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == s.peers.Self() }) {
+			} else if !joined && slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == s.peers.ID() }) {
 				joined = true
 				s.missing.markOld()
 			}

@@ -56,7 +56,7 @@ func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, g
 	}
 	answers := make(chan ensureAnswer, 64)
 	for id, list := range lists {
-		if id == s.peers.Self() { // an fsync can't be canceled, and a slow one must not delay the push
+		if id == s.peers.ID() { // an fsync can't be canceled, and a slow one must not delay the push
 			go s.ensureOn(ctx, id, list, nodes, answers)
 		} else {
 			asked.Go(func() { s.ensureOn(ctx, id, list, nodes, answers) })
@@ -112,7 +112,7 @@ func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Nod
 		}
 	}
 	_ = wait.Backoff(ctx, firstPause, lastEnsurePause, func() bool {
-		if id == s.peers.Self() {
+		if id == s.peers.ID() {
 			s.fetches.fetchForPush(ctx, list, report)
 		} else if err := s.ensureOnPeer(ctx, id, list, nodes, report); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)

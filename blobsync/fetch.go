@@ -276,7 +276,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 func (f *fetcher) sources(b Blob) []source {
 	nodes := f.peers.Nodes()
 	order := chain(b, nodes)
-	me := slices.Index(order, f.peers.Self())
+	me := slices.Index(order, f.peers.ID())
 	var all, last []source
 	for i := me - 1; i >= 0; i-- {
 		all = append(all, source{id: order[i], join: true})

@@ -195,7 +195,7 @@ func (m *missingBlobs) isLost(ctx context.Context, b Blob) bool {
 }
 
 func (m *missingBlobs) askLacks(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error) {
-	if id != m.peers.Self() {
+	if id != m.peers.ID() {
 		return m.askList(ctx, id, "lacks", blobs)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.IdleTimeout)

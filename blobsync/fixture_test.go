@@ -178,7 +178,7 @@ func (g *testCluster) join(x *testNode) {
 	g.nodes = append(g.nodes, x)
 }
 
-func (x *testNode) Self() NodeID { return x.id }
+func (x *testNode) ID() NodeID { return x.id }
 
 func (x *testNode) Nodes() []Node {
 	var out []Node

@@ -108,7 +108,7 @@ func (s *Sync) askSpace(ctx context.Context, nodes []Node, fn func(id NodeID, is
 	defer cancel()
 	var asked sync.WaitGroup
 	for _, n := range nodes {
-		if n.ID == s.peers.Self() {
+		if n.ID == s.peers.ID() {
 			continue
 		}
 		asked.Go(func() {
@@ -128,7 +128,7 @@ func (s *Sync) askSpace(ctx context.Context, nodes []Node, fn func(id NodeID, is
 // UploadNode returns the node that should take an upload: this one, or another one that has space if this disk is full.
 func (s *Sync) UploadNode(ctx context.Context) NodeID {
 	if s.store.EnsureSpace(store.UploadSpace) == nil {
-		return s.peers.Self()
+		return s.peers.ID()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -146,7 +146,7 @@ func (s *Sync) UploadNode(ctx context.Context) NodeID {
 	case id := <-found:
 		return id
 	default:
-		return s.peers.Self()
+		return s.peers.ID()
 	}
 }
 

@@ -77,7 +77,7 @@ func (c *cluster) active(nodes []Node, size int) []Node {
 
 // holdsHere reports whether this node should hold a blob.
 func (c *cluster) holdsHere(d digest.Digest, nodes []Node) bool {
-	return slices.Contains(c.holders(d, nodes), c.peers.Self())
+	return slices.Contains(c.holders(d, nodes), c.peers.ID())
 }
 
 // countsHere reports whether a push may count this node's copy. The copies of a leaving node never count. Those of a
@@ -87,8 +87,8 @@ func (c *cluster) countsHere(d digest.Digest, nodes []Node) bool {
 	if c.leaving.Load() {
 		return false
 	}
-	draining := func(n Node) bool { return n.ID == c.peers.Self() && n.Draining }
-	return !slices.ContainsFunc(nodes, draining) || slices.Contains(c.pushTargets(d, nodes, nil), c.peers.Self())
+	draining := func(n Node) bool { return n.ID == c.peers.ID() && n.Draining }
+	return !slices.ContainsFunc(nodes, draining) || slices.Contains(c.pushTargets(d, nodes, nil), c.peers.ID())
 }
 
 // counted lists the blobs on this disk that a push may count, and the others.

@@ -38,7 +38,7 @@ func (s *surplusBlobs) release(ctx context.Context) {
 
 func (s *surplusBlobs) releasePage(ctx context.Context, page []Blob) {
 	nodes := s.peers.Nodes()
-	draining := func(n Node) bool { return n.ID == s.peers.Self() && n.Draining }
+	draining := func(n Node) bool { return n.ID == s.peers.ID() && n.Draining }
 	if len(nodes) == 0 || slices.ContainsFunc(nodes, draining) {
 		return // the state can't be read, or this node will soon hold them again
 	}

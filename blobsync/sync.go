@@ -18,10 +18,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 )
 
-// NodeID is the ID of a node of the cluster.
-type NodeID string
+// NodeID is an alias.
+type NodeID = model.NodeID
 
 // Types of the store that package api needs.
 type (
@@ -40,7 +41,6 @@ var (
 	ErrUnwanted       = errors.New("no repository has this blob")
 	ErrNodesFull      = errors.New("half of the nodes' disks are full")
 	ErrNoHolder       = errors.New("no reachable node has this blob")
-	ErrTooFewActive   = errors.New("too many other nodes are away or draining")
 )
 
 // ShortError lists blobs that have too few copies yet. Copying continues.
@@ -54,22 +54,11 @@ func (e *ShortError) Error() string {
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
 
-// Blob is a blob that at least one repository has, as the state describes it.
-type Blob struct {
-	Digest digest.Digest `json:"digest"`
-	Size   int64         `json:"size"`
-	Origin NodeID        `json:"origin"`
-	Since  uint64        `json:"since"`
-}
+// Blob is an alias.
+type Blob = model.Blob
 
-// Node is a member of the cluster. An Away node has been down for a long time, and a Draining node is about to stop.
-// Other nodes hold their blobs meanwhile.
-type Node struct {
-	ID             NodeID
-	Epoch          uint64 // rises with each start of the node
-	Up             bool   // may be outdated
-	Away, Draining bool
-}
+// Node is an alias.
+type Node = model.Node
 
 // Index is what blobsync needs from the replicated state.
 type Index interface {
@@ -91,7 +80,7 @@ type Index interface {
 
 // Peers lists the cluster's nodes and reaches them. In a URL for Transport the host is a node's ID.
 type Peers interface {
-	Self() NodeID
+	ID() NodeID
 	Nodes() []Node
 	Transport() http.RoundTripper
 }
@@ -213,7 +202,7 @@ func (s *Sync) dropUnwantedFetches() {
 	err := s.store.RemovePartials(func(d digest.Digest) bool {
 		_, err := s.index.Blob(d)
 		_, absent := s.store.Stat(d)
-		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.Self())
+		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.ID())
 		return !errors.Is(err, ErrUnwanted) && (s.fetches.downloads[d] != nil || placed && absent != nil)
 	})
 	if err != nil {

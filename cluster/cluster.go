@@ -23,7 +23,7 @@ import (
 // Cluster is this node's view of the cluster. Most methods come from the embedded types. Safe for concurrent use.
 type Cluster struct {
 	*node
-	*proposer
+	*forwarder
 	*reader
 	*voteKeeper
 	*membership
@@ -40,7 +40,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.log.logger = cfg.Logger
-	c := &Cluster{node: n, proposer: &proposer{n}}
+	c := &Cluster{node: n, forwarder: &forwarder{n}}
 	n.rotator = newRotator(c)
 	if err := n.open(); err != nil {
 		n.Close()
@@ -103,7 +103,7 @@ func (n *node) open() error {
 	if err != nil {
 		return err
 	}
-	if err := n.checkUsed(id); err != nil {
+	if err := n.refuseEmptyMember(id); err != nil {
 		return err
 	}
 	return n.raft.Start(n.id, n.port)
@@ -149,7 +149,7 @@ func (n *node) Close() {
 func (c *Cluster) handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, part := range []interface{ register(*http.ServeMux) }{
-		c.node, c.proposer, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch,
+		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch,
 	} {
 		part.register(mux)
 	}

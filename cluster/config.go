@@ -8,9 +8,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // State is what commands are applied to.
@@ -38,21 +41,15 @@ type Metadata interface {
 	Nodes() ([]Record, error)
 }
 
-// Record is what the state knows of a node.
-type Record struct {
-	ID                          NodeID
-	Name, API, Cluster, Version string
-	Epoch                       uint64
-	Nonce                       string // with Epoch, identifies the last start, see boot
-	Away, Draining              bool
-}
+// Record is an alias.
+type Record = model.Node
 
 // CopyChecker finds blobs that would be lost with a node.
 type CopyChecker interface {
 	// OnlyOn returns at most limit of the blobs that only the node id holds, and the total number of such blobs.
-	OnlyOn(ctx context.Context, id NodeID, limit int) (digests []string, total int, err error)
+	OnlyOn(ctx context.Context, id NodeID, limit int) (digests []digest.Digest, total int, err error)
 	// ShortWithoutSelf counts the blobs that would have fewer copies than a push needs if this node left. It returns
-	// ErrDrained if the other nodes won't make enough copies.
+	// model.ErrDrained if the other nodes won't make enough copies.
 	ShortWithoutSelf(ctx context.Context) (int, error)
 	// SetLeaving makes pushes and other nodes ignore this node's copies, or rely on them again.
 	SetLeaving(leaving bool)

@@ -1,7 +1,7 @@
 // Package cluster forms or joins a cluster, puts commands into a replicated log, and changes the members. A command is
 // any byte slice that State can apply. The package knows nothing of registries.
 //
-// Each job has its own type, such as proposer or membership. These types share node, and Cluster embeds them.
+// Each job has its own type, such as forwarder or membership. These types share node, and Cluster embeds them.
 //
 // Invariants:
 //

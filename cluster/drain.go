@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -26,12 +27,12 @@ func (m *membership) Drain(ctx context.Context, id NodeID) error {
 }
 
 // waitCopied waits until other nodes have copied enough blobs of node id. count returns how many they must still copy,
-// or ErrDrained if they won't.
+// or model.ErrDrained if they won't.
 func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(context.Context) (int, error)) error {
 	logged := -1
 	for {
 		total, err := count(ctx)
-		if err == nil && total == 0 || errors.Is(err, ErrDrained) {
+		if err == nil && total == 0 || errors.Is(err, model.ErrDrained) {
 			return err
 		}
 		if total != logged {

@@ -2,7 +2,8 @@ package cluster
 
 import (
 	"errors"
-	"time"
+
+	"pier/internal/model"
 )
 
 // StartAnew is the advice for a node whose data directory can't be used any more.
@@ -14,12 +15,11 @@ const Repair = "if most nodes of its cluster run, " + StartAnew + "; if not, run
 
 // Errors that callers can recognize with errors.Is.
 var (
-	ErrUnavailable = errors.New("the cluster is unavailable")
-	ErrNoQuorum    = errors.New("this node reaches no majority of the cluster")
-	ErrBehind      = errors.New("this node is still catching up with the others")
-	ErrNotMember   = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
-	ErrStaleDisk   = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
-	ErrCopied      = errors.New("another node runs with a copy of this node's data directory; to use both, " +
+	ErrNoQuorum  = errors.New("this node reaches no majority of the cluster")
+	ErrBehind    = errors.New("this node is still catching up with the others")
+	ErrNotMember = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
+	ErrStaleDisk = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
+	ErrCopied    = errors.New("another node runs with a copy of this node's data directory; to use both, " +
 		"run `pier cluster rejoin` on one of them")
 	ErrOtherCluster = errors.New("another cluster runs there, and this recovered or restored node would form a second " +
 		"one with different images; to join that cluster and lose the images that only this node has, " +
@@ -39,8 +39,6 @@ var (
 	ErrWouldLoseQuorum = errors.New("without this node the cluster would have no quorum")
 	ErrLastCopy        = errors.New("some of the node's blobs are on no other node; " +
 		"keep the node running until they are copied, or use --force and lose them")
-	ErrDrained = errors.New("too many other nodes are drained or down to take this node's data; " +
-		"run `pier cluster undrain NODE` for those that are drained, and start the others")
 	ErrCantLead     = errors.New("can't transfer leadership")
 	ErrNodeUnknown  = errors.New("no such node")
 	ErrTokenInvalid = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
@@ -57,17 +55,6 @@ var (
 	errRemoved = errors.New("the calling node was removed from the cluster")
 )
 
-// UnavailableError says why there was no answer, and when to try again. A proposed command may have been applied.
-type UnavailableError struct {
-	Reason     string
-	RetryAfter time.Duration
-}
-
-func (e *UnavailableError) Error() string { return ErrUnavailable.Error() + ": " + e.Reason }
-
-// Is makes every UnavailableError an ErrUnavailable.
-func (e *UnavailableError) Is(target error) bool { return target == ErrUnavailable }
-
 // innermost returns the root cause of an error. The outer errors name ports and paths that differ between tries.
 func innermost(err error) error {
 	for {
@@ -77,4 +64,16 @@ func innermost(err error) error {
 		}
 		err = inner
 	}
+}
+
+// AsUnavailable turns ErrNoQuorum and ErrNotMember into a *model.UnavailableError, since a change may succeed later or
+// at another node. It returns other errors as they are.
+func AsUnavailable(err error) error {
+	switch {
+	case errors.Is(err, ErrNoQuorum):
+		return &model.UnavailableError{Reason: ErrNoQuorum.Error() + ": " + model.MajorityRemedy, Err: err}
+	case errors.Is(err, ErrNotMember):
+		return &model.UnavailableError{Reason: err.Error(), Err: err}
+	}
+	return err
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/cluster/rotation"
@@ -51,7 +52,7 @@ func newTestCluster(t testing.TB) *testCluster {
 		t:           t,
 		secrets:     transport.Secrets{transport.NewSecret()},
 		net:         faultnet.New(),
-		copies:      &fakeCopies{only: map[NodeID][]string{}},
+		copies:      &fakeCopies{only: map[NodeID][]digest.Digest{}},
 		raftTimeout: 300 * time.Millisecond,
 	}
 	return h

@@ -93,7 +93,7 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration) (string, tim
 	addresses := []string{m.advertise}
 	for _, o := range m.Members() {
 		if !o.Self && o.State == gossip.Alive {
-			addresses = append(addresses, o.Address)
+			addresses = append(addresses, o.Cluster)
 		}
 	}
 	t := newToken(addresses, transport.Fingerprint(secrets[0]), expires)

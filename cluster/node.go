@@ -17,6 +17,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -52,6 +53,9 @@ func (n *node) Advertised() string { return n.advertise }
 
 // Ready returns a channel that closes when this node is a member, has caught up once, and its boot is recorded.
 func (n *node) Ready() <-chan struct{} { return n.ready }
+
+// IsReady reports whether the channel of Ready is closed.
+func (n *node) IsReady() bool { return isClosed(n.ready) }
 
 // Term returns Raft's current term.
 func (n *node) Term() uint64 { return n.raft.CurrentTerm() }
@@ -95,13 +99,13 @@ func (n *node) JoinFault() error {
 	return nil
 }
 
-// Member is a node in Raft's configuration, with its state according to gossip.
+// Member is a node in Raft's configuration, with its state according to gossip. Of a node that hasn't recorded its
+// start yet, only ID and Cluster are certain to be set.
 type Member struct {
-	ID                 NodeID
-	Name, Address, API string
-	Role               string // leader, voter, nonvoter
-	State              string // alive, suspect, dead, left
-	Self, Draining     bool
+	model.Node
+	Role  string // leader, voter, nonvoter
+	State string // alive, suspect, dead, left
+	Self  bool
 }
 
 // Members lists the nodes of the configuration, sorted by name.
@@ -111,22 +115,47 @@ func (n *node) Members() []Member {
 	for _, s := range n.raft.Servers() {
 		id := NodeID(s.ID)
 		// A member that gossip hasn't heard of may be alive: a node that has just started knows no others yet.
-		m := Member{ID: id, Address: string(s.Address), Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
+		m := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
 		if i := slices.IndexFunc(records, func(r Record) bool { return r.ID == id }); i >= 0 {
-			m.Name, m.API, m.Draining = records[i].Name, records[i].API, records[i].Draining
+			m.Node = records[i]
 		}
+		m.ID, m.Cluster = id, string(s.Address)
 		if h, ok := n.gossip.Hint(id); ok {
 			m.State, m.Name, m.API = h.State, h.Name, h.API
 		}
 		if m.Self {
 			m.State, m.Name, m.API = gossip.Alive, n.cfg.Name, n.cfg.API
 		}
+		m.Up = m.State == gossip.Alive || m.State == gossip.Suspect
 		out = append(out, m)
 	}
 	slices.SortFunc(out, func(a, b Member) int {
 		return strings.Compare(a.Name+"\x00"+string(a.ID), b.Name+"\x00"+string(b.ID))
 	})
 	return out
+}
+
+// Nodes lists the nodes that blobs are placed on, or nil if the state can't be read. The list comes from the state, so
+// that all nodes place blobs in the same way. Other members that the state doesn't know yet count too: otherwise a push
+// could count a single node as a majority.
+func (n *node) Nodes() []model.Node {
+	nodes, err := n.records.Nodes()
+	if err != nil {
+		return nil
+	}
+	for _, m := range n.Members() {
+		if i := slices.IndexFunc(nodes, func(known model.Node) bool { return known.ID == m.ID }); i >= 0 {
+			nodes[i].Up = m.Up
+		} else if !m.Self {
+			nodes = append(nodes, model.Node{ID: m.ID, Up: m.Up})
+		}
+	}
+	return nodes
+}
+
+// IsUp reports whether a node is a member that gossip has not declared dead.
+func (n *node) IsUp(id NodeID) bool {
+	return slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id && m.Up })
 }
 
 // memberInfo is how a node introduces itself to a cluster.
@@ -190,7 +219,7 @@ func (n *node) retry(ctx context.Context, do func() error, final ...error) error
 			return err
 		}
 		if time.Now().After(deadline) {
-			return &UnavailableError{Reason: err.Error(), RetryAfter: 2 * n.cfg.RaftTimeout}
+			return &model.UnavailableError{Reason: err.Error(), RetryAfter: 2 * n.cfg.RaftTimeout}
 		}
 		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/cluster/gossip"
+	"pier/internal/model"
 )
 
 const (
@@ -22,13 +23,13 @@ const (
 	maxCommand     = 8 << 20
 )
 
-// proposer puts commands into the replicated log.
-type proposer struct{ *node }
+// forwarder puts commands into the replicated log.
+type forwarder struct{ *node }
 
-func (p *proposer) register(mux *http.ServeMux) {
-	mux.HandleFunc("POST /cluster/propose", p.servePropose)
+func (f *forwarder) register(mux *http.ServeMux) {
+	mux.HandleFunc("POST /cluster/propose", f.servePropose)
 	handle(mux, "applied", func(ctx context.Context, _ NodeID, index uint64) (struct{}, error) {
-		return struct{}{}, p.state.WaitApplied(ctx, index)
+		return struct{}{}, f.state.WaitApplied(ctx, index)
 	})
 }
 
@@ -36,44 +37,44 @@ func (p *proposer) register(mux *http.ServeMux) {
 type onlyHereKey struct{}
 
 // Propose calls Append, and then waits for at most five seconds until the state of this node holds the command.
-func (p *proposer) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	answer, index, err := p.Append(ctx, cmd)
+func (f *forwarder) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	answer, index, err := f.Append(ctx, cmd)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTimeout)
 		defer cancel()
-		_ = p.state.WaitApplied(ctx, index) // the command is committed, even if this node's state is slow
+		_ = f.state.WaitApplied(ctx, index) // the command is committed, even if this node's state is slow
 	}
 	return answer, index, err
 }
 
 // Append puts a command into the log of a majority, and returns the state's answer and the command's index. If the
 // leader changes, it sends the same bytes to the new one, for at most ten seconds in all. After ErrNoQuorum or an
-// *UnavailableError the command may or may not be applied.
-func (p *proposer) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+// *model.UnavailableError the command may or may not be applied.
+func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	if ctx.Value(onlyHereKey{}) != nil {
-		return p.applyHere(ctx, cmd) // Raft refuses it if this node doesn't lead
+		return f.applyHere(ctx, cmd) // Raft refuses it if this node doesn't lead
 	}
 	pause := retryPause
 	for {
-		otherLeader := p.raft.LeaderChange.Wait()
-		if p.identity.isRemoved() {
+		otherLeader := f.raft.LeaderChange.Wait()
+		if f.identity.isRemoved() {
 			return nil, 0, ErrNotMember
 		}
-		answer, index, err := p.proposeOnce(ctx, cmd)
+		answer, index, err := f.proposeOnce(ctx, cmd)
 		if err == nil || errors.Is(err, ErrNotMember) {
 			return answer, index, err
 		}
 		select {
 		case <-ctx.Done():
-			if p.Alone() {
+			if f.Alone() {
 				return nil, 0, ErrNoQuorum
 			}
 			reason := fmt.Sprintf("no leader took the change within %s (%v)", proposeTimeout, err)
-			return nil, 0, &UnavailableError{Reason: reason, RetryAfter: 2 * p.cfg.RaftTimeout}
-		case <-p.raft.Ended():
-			return nil, 0, &UnavailableError{Reason: "this node is stopping"}
+			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.cfg.RaftTimeout}
+		case <-f.raft.Ended():
+			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
 		case <-otherLeader:
 		case <-time.After(pause):
 			pause = min(2*pause, maxRetryPause)
@@ -81,17 +82,17 @@ func (p *proposer) Append(ctx context.Context, cmd []byte) ([]byte, uint64, erro
 	}
 }
 
-func (p *proposer) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	leader, ok := p.raft.Leader()
+func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	leader, ok := f.raft.Leader()
 	switch {
 	case !ok:
 		return nil, 0, errNotLeader
-	case leader == p.id:
-		return p.applyHere(ctx, cmd)
+	case leader == f.id:
+		return f.applyHere(ctx, cmd)
 	}
-	ctx, cancel := p.raft.WhileLeads(ctx, leader)
+	ctx, cancel := f.raft.WhileLeads(ctx, leader)
 	defer cancel()
-	body, err := p.peers.send(ctx, leader, "propose", cmd)
+	body, err := f.peers.send(ctx, leader, "propose", cmd)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -102,8 +103,8 @@ func (p *proposer) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64,
 }
 
 // applyHere applies a command on the leader.
-func (p *proposer) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	future, err := p.raft.Append(ctx, cmd, proposeTimeout)
+func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	future, err := f.raft.Append(ctx, cmd, proposeTimeout)
 	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", errNotLeader, err)
 	}
@@ -115,15 +116,15 @@ func (p *proposer) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, e
 }
 
 // servePropose answers with the command's index in 8 bytes, and the state's answer after them.
-func (p *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
+func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 	cmd, err := io.ReadAll(io.LimitReader(r.Body, maxCommand))
 	if err == nil {
-		err = p.checkLeading(peerOf(r.Context()))
+		err = f.checkLeading(peerOf(r.Context()))
 	}
 	var answer []byte
 	var index uint64
 	if err == nil {
-		answer, index, err = p.applyHere(r.Context(), cmd)
+		answer, index, err = f.applyHere(r.Context(), cmd)
 	}
 	if err != nil {
 		writeError(w, http.StatusConflict, err)
@@ -141,21 +142,21 @@ const (
 
 // WaitAppliedEverywhere waits, for at most two seconds, until every live member has applied an index. Members that
 // gossip hasn't heard of count as alive: a node that has just started knows no others yet.
-func (p *proposer) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
+func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	var group errgroup.Group
-	for _, s := range p.raft.Servers() {
+	for _, s := range f.raft.Servers() {
 		id := NodeID(s.ID)
-		if id == p.id {
+		if id == f.id {
 			continue
 		}
 		timeout := spreadTimeout
-		if h, _ := p.gossip.Hint(id); h.State == gossip.Dead || h.State == gossip.Left {
+		if h, _ := f.gossip.Hint(id); h.State == gossip.Dead || h.State == gossip.Left {
 			timeout = deadTimeout
 		}
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			return p.peers.call(ctx, id, "applied", index, nil)
+			return f.peers.call(ctx, id, "applied", index, nil)
 		})
 	}
 	return group.Wait()

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // Writes through a follower survive the death of the leader. None fails, and none is applied twice.
@@ -253,7 +254,7 @@ func TestMinorityRefuses(t *testing.T) {
 	fresh.mustPut("a", "2")
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, ErrUnavailable) {
+	if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
 		t.Fatalf("the minority's read: %v", err)
 	}
 	short, stop := context.WithTimeout(t.Context(), time.Second)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/opencontainers/go-digest"
 
 	"pier/cluster/transport"
 	"pier/test/ports"
@@ -83,7 +84,7 @@ func TestRemoveRefuses(t *testing.T) {
 	victim := others(nodes, leader(t, nodes))[0]
 	id := victim.cluster.ID()
 	h.copies.mu.Lock()
-	h.copies.only[id] = []string{"sha256:1", "sha256:2"}
+	h.copies.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
 	h.copies.mu.Unlock()
 	err := nodes[0].cluster.Remove(ctx, id, false)
 	if !errors.Is(err, ErrLastCopy) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
@@ -102,7 +103,7 @@ func TestRemoveRefuses(t *testing.T) {
 		return nil
 	})
 	h.copies.mu.Lock()
-	h.copies.only[id] = []string{"sha256:1"}
+	h.copies.only[id] = []digest.Digest{"sha256:1"}
 	h.copies.mu.Unlock()
 	if err := victim.cluster.Leave(ctx, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
 		t.Fatalf("a node leaves, and a majority would be lost: %v", err)

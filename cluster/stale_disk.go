@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -266,7 +267,7 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 				return 0, ErrNoQuorum
 			}
 			const reason = "this node's start isn't recorded yet"
-			return 0, &UnavailableError{Reason: reason, RetryAfter: 2 * v.cfg.RaftTimeout}
+			return 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * v.cfg.RaftTimeout}
 		}
 	}
 	return v.identity.get().Boot.Epoch, nil
@@ -382,8 +383,8 @@ func (n *node) checkLog(id *identity, path string) error {
 	return nil
 }
 
-// checkUsed refuses to start a member that has lost all but its identity: it would vote as if it were new.
-func (n *node) checkUsed(id identity) error {
+// refuseEmptyMember refuses to start a member that has lost all but its identity: it would vote as if it were new.
+func (n *node) refuseEmptyMember(id identity) error {
 	used, err := n.raft.Used()
 	if err == nil && id.Member && !used {
 		err = fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/opencontainers/go-digest"
 
 	"pier/cluster/rotation"
 )
@@ -404,13 +405,13 @@ func (r *mapRecords) Nodes() ([]Record, error) {
 // fakeCopies lists the blobs that only one node holds.
 type fakeCopies struct {
 	mu   sync.Mutex
-	only map[NodeID][]string
+	only map[NodeID][]digest.Digest
 
 	leaving bool
 	late    int // how often a blob arrives on a leaving node in the last moment
 }
 
-func (g *fakeCopies) OnlyOn(_ context.Context, id NodeID, limit int) ([]string, int, error) {
+func (g *fakeCopies) OnlyOn(_ context.Context, id NodeID, limit int) ([]digest.Digest, int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all := g.only[id]

@@ -24,13 +24,11 @@ type Status struct {
 	Nodes     []NodeStatus
 }
 
-// NodeStatus describes one member. The fields after Cluster are the member's own answer, and empty if it gave none.
+// NodeStatus describes one member. Version and the fields after Member are its own answer, or empty.
 type NodeStatus struct {
 	Member
-	Cluster      string
 	AppliedIndex uint64
 	Figures
-	Version string
 	Started time.Time
 	fit     bool // the member answers, is ready, and may vote
 }
@@ -129,7 +127,8 @@ func (c *Cluster) Status(ctx context.Context) (Status, error) {
 }
 
 func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
-	s := NodeStatus{Member: m, Cluster: m.Address}
+	s := NodeStatus{Member: m}
+	s.Version = ""
 	if m.ID == c.id {
 		s.Cluster = c.advertise // after a recovery, the configuration has no address yet
 	}

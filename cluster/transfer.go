@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/internal/model"
 )
 
 // ResignLeadership transfers leadership to another node if this one leads. A node does so before it stops.
@@ -39,7 +41,7 @@ func (m *membership) Transfer(ctx context.Context, to NodeID) error {
 	if err == nil || errors.Is(err, ErrCantLead) || errors.Is(err, ErrNodeUnknown) {
 		return err
 	}
-	return &UnavailableError{Reason: "leadership was not transferred: " + err.Error(), RetryAfter: m.cfg.RaftTimeout}
+	return &model.UnavailableError{Reason: "leadership was not transferred: " + err.Error(), RetryAfter: m.cfg.RaftTimeout}
 }
 
 func (m *membership) transferHere(ctx context.Context, to NodeID) error {

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"pier/internal/model"
 )
 
 // Leadership can be transferred while entries are written: the new leader gets the last ones in time.
@@ -173,7 +175,7 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 		b.leader.mustPut("a", "1")
 		c.port.Drop(id) // ends the pipeline: the next append is repeated until it succeeds
 		err := c.Transfer(t.Context(), id)
-		if errors.As(err, new(*UnavailableError)) && c.raft.CurrentTerm() == term {
+		if errors.As(err, new(*model.UnavailableError)) && c.raft.CurrentTerm() == term {
 			return nil
 		}
 		b.releaseLog()

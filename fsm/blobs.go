@@ -5,15 +5,12 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
 )
 
-// Blob is the record of a blob.
-type Blob struct {
-	Digest digest.Digest
-	Size   int64
-	Origin NodeID // the node that received the upload
-	Since  uint64 // log index of the last upload
-}
+// Blob is an alias.
+type Blob = model.Blob
 
 type blobRecord struct {
 	Size   int64

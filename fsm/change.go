@@ -18,8 +18,8 @@ type change struct {
 	urgent  bool   // commit at once, since the batch has an entry that isn't a push
 
 	// The batch writes these once, at its end.
-	repos     map[repoID]*openRepo
-	proposers map[NodeID]*proposer
+	repos   map[repoID]*openRepo
+	senders map[NodeID]*sender
 
 	used  []repoID    // by the current command
 	rules cachedRules // see policyOf
@@ -38,7 +38,7 @@ type Counts struct {
 func newChange(tx *bolt.Tx) *change {
 	c := &change{
 		tx: tx, now: readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
-		proposers: make(map[NodeID]*proposer), policies: hasPrefix(tx, bucketPolicies, nil),
+		senders: make(map[NodeID]*sender), policies: hasPrefix(tx, bucketPolicies, nil),
 	}
 	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
@@ -54,8 +54,8 @@ func (c *change) store() error {
 			c.putRecord(bucketRepos, r.key(), &open.now)
 		}
 	}
-	for id, p := range c.proposers {
-		c.putRecord(bucketProposers, []byte(id), p)
+	for id, p := range c.senders {
+		c.putRecord(bucketSenders, []byte(id), p)
 	}
 	return c.err
 }

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// proposer is what the state remembers about a node that proposes commands: its boot epoch, and the last command number
+// sender is what the state remembers about a node that proposes commands: its boot epoch, and the last command number
 // up to which the node needs no more answers. This is the scheme of RIFL (SOSP 2015).
-type proposer struct {
+type sender struct {
 	Epoch, Done uint64
 }
 
-func (c *change) proposer(id NodeID) *proposer {
-	p := c.proposers[id]
+func (c *change) sender(id NodeID) *sender {
+	p := c.senders[id]
 	if p == nil {
-		p = &proposer{}
-		c.record(bucketProposers, []byte(id), p)
-		c.proposers[id] = p
+		p = &sender{}
+		c.record(bucketSenders, []byte(id), p)
+		c.senders[id] = p
 	}
 	return p
 }
@@ -34,7 +34,7 @@ func (c *change) rememberedAnswer(id CommandID) ([]byte, error) {
 	if err := checkID(string(id.Node)); err != nil {
 		return nil, err
 	}
-	p := c.proposer(id.Node)
+	p := c.sender(id.Node)
 	if id.Epoch < p.Epoch {
 		return nil, ErrStale
 	}
@@ -52,10 +52,10 @@ func (c *change) rememberAnswer(id CommandID, answer []byte) error {
 	if id.Node == "" {
 		return nil
 	}
-	p := c.proposer(id.Node)
+	p := c.sender(id.Node)
 	if id.Epoch > p.Epoch {
 		c.forgetAnswers(id.Node, append(number(id.Epoch), number(0)...))
-		*p = proposer{Epoch: id.Epoch}
+		*p = sender{Epoch: id.Epoch}
 	}
 	if id.Done > p.Done {
 		c.forgetAnswers(id.Node, append(number(id.Epoch), number(id.Done+1)...))

@@ -1,6 +1,10 @@
 package fsm
 
-import bolt "go.etcd.io/bbolt"
+import (
+	"errors"
+
+	bolt "go.etcd.io/bbolt"
+)
 
 // Document is a small record whose body the state doesn't read.
 type Document struct {
@@ -113,4 +117,9 @@ func (s *State) Documents(kind string) ([]Document, error) {
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
 		return recordsOf[Document](tx, bucketDocuments, prefix(kind))
 	})
+}
+
+// IsDocumentConflict reports whether err says that a document doesn't have the generation that a PutDocument expected.
+func IsDocumentConflict(err error) bool {
+	return errors.Is(err, ErrDocumentExists) || errors.Is(err, ErrDocumentUnknown) || errors.Is(err, ErrDocumentChanged)
 }

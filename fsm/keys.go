@@ -34,7 +34,7 @@ var (
 	bucketDue        = []byte("due")        // lease, item → nothing
 	bucketPolicies   = []byte("policies")   // pattern → PolicyUse
 	bucketNodes      = []byte("nodes")      // node → Node
-	bucketProposers  = []byte("proposers")  // node → proposer
+	bucketSenders    = []byte("proposers")  // node → sender
 	bucketAnswers    = []byte("answers")    // node, epoch+seq → answer
 	bucketInvites    = []byte("invites")    // hash → expiry in ms
 	bucketSettings   = []byte("settings")   // key → value
@@ -52,7 +52,7 @@ var (
 	// sharedBuckets are all other buckets.
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
-		bucketNodes, bucketProposers, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
+		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
 		bucketDocuments, bucketLarge,
 	}
 

@@ -35,17 +35,17 @@ type modelState struct {
 	attached uint8 // what was attached to a thing in the trash when that was deleted
 }
 
-type model struct {
+type leaseModel struct {
 	things        []modelThing
 	upload, undo  int8 // leases, in hours
 	without       string
 	depth, states int
 }
 
-func (m *model) keeps(rule string) bool { return m.without != rule }
+func (m *leaseModel) keeps(rule string) bool { return m.without != rule }
 
 // isNamed reports whether a manifest in one of the places names a thing.
-func (m *model) isNamed(i int, places ...*[modelThings]int8) bool {
+func (m *leaseModel) isNamed(i int, places ...*[modelThings]int8) bool {
 	for p, t := range m.things {
 		for _, place := range places {
 			if place[p] != nowhere && slices.Contains(t.parts, i) {
@@ -56,7 +56,7 @@ func (m *model) isNamed(i int, places ...*[modelThings]int8) bool {
 	return false
 }
 
-func (m *model) isKept(s *modelState, i int) bool {
+func (m *leaseModel) isKept(s *modelState, i int) bool {
 	if m.keeps("what is in the trash keeps its parts") {
 		return int(s.tag) == i || m.isNamed(i, &s.live, &s.trash)
 	}
@@ -70,7 +70,7 @@ func lengthen(place *int8, hours int8) {
 }
 
 // release gives a lease to the parts of a manifest that is gone.
-func (m *model) release(s *modelState, i int) {
+func (m *leaseModel) release(s *modelState, i int) {
 	for _, p := range m.things[i].parts {
 		if m.things[p].blob && s.trash[p] != nowhere && !m.isNamed(p, &s.trash) {
 			s.trash[p] = nowhere
@@ -86,7 +86,7 @@ func (m *model) release(s *modelState, i int) {
 }
 
 // next calls to with each state that can follow, and with what happens.
-func (m *model) next(s modelState, to func(what string, next modelState)) {
+func (m *leaseModel) next(s modelState, to func(what string, next modelState)) {
 	hour := s
 	for i := range m.things {
 		for _, left := range []*int8{&hour.live[i], &hour.trash[i]} {
@@ -128,7 +128,7 @@ func (m *model) next(s modelState, to func(what string, next modelState)) {
 	}
 }
 
-func (m *model) sweep(s modelState, i int, to func(string, modelState)) {
+func (m *leaseModel) sweep(s modelState, i int, to func(string, modelState)) {
 	t := m.things[i]
 	if s.live[i] == dueNow {
 		next := s
@@ -152,7 +152,7 @@ func (m *model) sweep(s modelState, i int, to func(string, modelState)) {
 	}
 }
 
-func (m *model) useBlob(s modelState, i int, to func(string, modelState)) {
+func (m *leaseModel) useBlob(s modelState, i int, to func(string, modelState)) {
 	pushed := s
 	if pushed.live[i] == nowhere {
 		pushed.live[i], pushed.trash[i] = dueNow+m.upload, nowhere
@@ -172,7 +172,7 @@ func (m *model) useBlob(s modelState, i int, to func(string, modelState)) {
 	to("delete "+m.things[i].name, deleted)
 }
 
-func (m *model) useManifest(s modelState, i int, to func(string, modelState)) {
+func (m *leaseModel) useManifest(s modelState, i int, to func(string, modelState)) {
 	t := m.things[i]
 	whole := !slices.ContainsFunc(t.parts, func(p int) bool { return s.live[p] == nowhere })
 	if whole {
@@ -210,7 +210,7 @@ func (m *model) useManifest(s modelState, i int, to func(string, modelState)) {
 }
 
 // untag leaves the tag's manifest a lease, so that the tag can be put back.
-func (m *model) untag(s *modelState) {
+func (m *leaseModel) untag(s *modelState) {
 	if s.tag < 0 {
 		return
 	}
@@ -222,7 +222,7 @@ func (m *model) untag(s *modelState) {
 	}
 }
 
-func (m *model) restore(s modelState, i int, to func(string, modelState)) {
+func (m *leaseModel) restore(s modelState, i int, to func(string, modelState)) {
 	next := s
 	for _, p := range m.things[i].parts {
 		if next.live[p] != nowhere {
@@ -238,7 +238,7 @@ func (m *model) restore(s modelState, i int, to func(string, modelState)) {
 }
 
 // fault says what is wrong with a state, or "".
-func (m *model) fault(s modelState) string {
+func (m *leaseModel) fault(s modelState) string {
 	for i, t := range m.things {
 		switch {
 		case s.told[i] > 0 && s.live[i] == nowhere:
@@ -265,7 +265,7 @@ func (m *model) fault(s modelState) string {
 }
 
 // search tries everything that can happen, and returns the shortest way to a fault.
-func (m *model) search() string {
+func (m *leaseModel) search() string {
 	start := modelState{tag: -1, before: -1}
 	type origin struct {
 		from modelState
@@ -308,7 +308,7 @@ func TestNothingNeededIsSwept(t *testing.T) {
 	for name, things := range map[string][]modelThing{
 		"two images with a layer": modelImages, "an index": modelIndex, "a signed image": modelSigned,
 	} {
-		m := &model{things: things, upload: 2, undo: 2}
+		m := &leaseModel{things: things, upload: 2, undo: 2}
 		if way := m.search(); way != "" {
 			t.Errorf("%s: %s", name, way)
 		}
@@ -326,7 +326,7 @@ func TestEachRuleOfLeasesIsNeeded(t *testing.T) {
 		"no deletion of what an index lists":          modelIndex,
 		"a lease for what loses its tag":              modelImages,
 	} {
-		m := &model{things: things, upload: 2, undo: 3, without: rule}
+		m := &leaseModel{things: things, upload: 2, undo: 3, without: rule}
 		way := m.search()
 		if way == "" {
 			t.Errorf("no fault without the rule: %s", rule)

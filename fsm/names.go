@@ -8,6 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
+
 	// The registry accepts digests of these two algorithms.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
@@ -19,8 +21,8 @@ type Repo string
 // Tag is a name for a manifest in a repository.
 type Tag string
 
-// NodeID is the ID of a node in the cluster.
-type NodeID string
+// NodeID is an alias.
+type NodeID = model.NodeID
 
 const (
 	maxRepo = 255

@@ -14,7 +14,7 @@ func (s *State) Detach(server raft.Server) (term uint64, err error) {
 	cfg := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}})
 	err = s.db.Update(func(tx *bolt.Tx) error {
 		term = readNumber(tx, keyTerm)
-		for _, name := range [][]byte{bucketNodes, bucketProposers, bucketAnswers, bucketInvites} {
+		for _, name := range [][]byte{bucketNodes, bucketSenders, bucketAnswers, bucketInvites} {
 			if err := errors.Join(tx.DeleteBucket(name), create(tx, name)); err != nil {
 				return err
 			}

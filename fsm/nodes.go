@@ -4,17 +4,12 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
 )
 
-// Node is the record of a node.
-type Node struct {
-	ID                          NodeID
-	Name, API, Cluster, Version string
-	Epoch                       uint64
-	Nonce                       string
-	Level                       int
-	Away, Draining              bool
-}
+// Node is an alias.
+type Node = model.Node
 
 var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
 

@@ -20,7 +20,10 @@ func TestUploads(t *testing.T) {
 	}
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1, Origin: "n2"})
 	second := s.AppliedIndex()
-	want := []Blob{{blobDigest(0), 1, "n1", first}, {blobDigest(1), 1, "n2", second}}
+	want := []Blob{
+		{Digest: blobDigest(0), Size: 1, Origin: "n1", Since: first},
+		{Digest: blobDigest(1), Size: 1, Origin: "n2", Since: second},
+	}
 	for after, want := range map[uint64][]Blob{0: want, first: want[1:], second: want[2:]} {
 		got, last, complete := s.Uploads(after)
 		if fmt.Sprint(got) != fmt.Sprint(want) || last != second || !complete {

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/config"
 )
 
 // TestExampleConfiguration loads deploy/pier.yaml with all its settings, including those in comments.
@@ -32,11 +32,11 @@ func TestExampleConfiguration(t *testing.T) {
 		t.Fatal(err)
 	}
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	node.AddFlags(flags)
+	config.AddFlags(flags)
 	if err := flags.Parse([]string{"--config", path}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := node.Load(flags, nil); err != nil {
+	if _, err := config.Load(flags, nil); err != nil {
 		t.Errorf("the example with all settings uncommented: %v", err)
 	}
 }
@@ -100,8 +100,8 @@ func TestKubernetesExample(t *testing.T) {
 		}
 	}
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	node.AddFlags(flags)
-	cfg, err := node.Load(flags, env)
+	config.AddFlags(flags)
+	cfg, err := config.Load(flags, env)
 	if err != nil || cfg.BootstrapExpect != 3 || !slices.Contains(cfg.Join, cfg.ClusterAdvertise) {
 		t.Errorf("the settings are %+v: %v", cfg, err)
 	}

@@ -2,7 +2,6 @@ package access
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -12,18 +11,8 @@ import (
 	"pier/api/auth"
 	"pier/api/identity"
 	"pier/fsm"
+	"pier/images"
 )
-
-// Log is the replicated log.
-type Log interface {
-	// Propose returns the state's answer once a majority has the command. It also waits a few seconds until the local
-	// state has the command, except for a manifest. The state refuses a command with the errors of fsm. If no leader
-	// decides in time, the error is an apierr.ErrUnavailable.
-	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
-	// Current returns nil once the local state has everything that was acknowledged before the call, or an
-	// apierr.ErrUnavailable.
-	Current(ctx context.Context) error
-}
 
 // Config configures a Control. Only Keys must be set.
 type Config struct {
@@ -46,12 +35,11 @@ type Config struct {
 type Control struct {
 	authenticator
 	state     *fsm.State
-	log       Log
+	log       *images.GuardedLog
 	providers *identity.Providers
 
-	current  atomic.Pointer[Snapshot]
-	making   sync.Mutex  // held while the next snapshot is made
-	caughtUp atomic.Bool // this node has had the latest state once since it started
+	current atomic.Pointer[Snapshot]
+	making  sync.Mutex // held while the next snapshot is made
 }
 
 // Snapshot has the permissions of one version of the state.
@@ -63,7 +51,7 @@ type Snapshot struct {
 }
 
 // New returns a Control for a state and its log.
-func New(cfg Config, state *fsm.State, log Log, logger *slog.Logger) *Control {
+func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logger) *Control {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}

@@ -11,6 +11,7 @@ import (
 	"pier/api/auth"
 	"pier/api/identity"
 	"pier/api/request"
+	"pier/internal/model"
 )
 
 // authenticator identifies the callers of requests.
@@ -134,7 +135,7 @@ func (a *authenticator) explain(err error) error {
 	case errors.Is(err, auth.ErrNoAnswer):
 		a.logger.Warn("can't check a login", "err", err)
 		const reason = "the login can't be checked now; tokens and other users still work"
-		return &apierr.UnavailableError{Reason: reason, Err: err}
+		return &model.UnavailableError{Reason: reason, Err: err}
 	}
 	return err
 }

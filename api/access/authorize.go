@@ -1,20 +1,15 @@
 package access
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"strconv"
-	"time"
 
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/fsm"
 )
-
-// retryTime limits how long a change is retried while permissions keep changing.
-const retryTime = 10 * time.Second
 
 // errNoSession is returned for an operation that needs an authorized session.
 var errNoSession = errors.New("the request was not authorized for this")
@@ -157,35 +152,6 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 		return nil, ErrLogin
 	}
 	return nil, nil
-}
-
-// Propose makes a change through the log. The state refuses it if permissions have changed since the caller was
-// authorized; this node then waits for the new ones and decides again. So a node with outdated permissions can't use
-// them.
-func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
-	if s.control == nil || s.needs.Need < Push && !s.relayed {
-		return nil, errNoSession
-	}
-	ctx = context.WithoutCancel(ctx) // continue if the client disconnects: the audit log needs the result
-	if s.IsOperator() {
-		return s.control.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: s.caller.Name, Command: cmd})
-	}
-	for deadline := time.Now().Add(retryTime); ; {
-		answer, err := s.control.log.Propose(ctx, fsm.Guarded{Access: s.version, By: s.caller.Name, Command: cmd})
-		if !errors.Is(err, fsm.ErrAccessChanged) || s.relayed || time.Now().After(deadline) {
-			return answer, err
-		}
-		if err := s.Wait(ctx, Latest); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// Renew postpones the removal of unreferenced blobs and manifests, and records pulls. It needs no permission, since it
-// neither removes nor reveals anything.
-func (c *Control) Renew(ctx context.Context, uses []fsm.Use) error {
-	_, err := c.log.Propose(ctx, fsm.Renew{Uses: uses})
-	return err
 }
 
 // HeaderVersion is a header of relayed requests. It has the version of the permissions that authorized the request, or

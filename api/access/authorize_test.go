@@ -7,6 +7,7 @@ import (
 
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 // An operator's call doesn't read the permissions. Otherwise an import would build a new snapshot of them for each
@@ -26,7 +27,7 @@ func TestChangesNeedAPermission(t *testing.T) {
 			t.Errorf("%+v: %v", s, err)
 		}
 	}
-	if err := new(Session).Wait(t.Context(), Latest); err != errNoSession {
+	if err := new(Session).Wait(t.Context(), images.Latest); err != errNoSession {
 		t.Errorf("wait: %v", err)
 	}
 }

@@ -17,11 +17,8 @@ type Node struct {
 	// Relay reaches other nodes at http://NODE-ID/.
 	Relay http.RoundTripper
 	// Alive reports whether a node seems to be reachable.
-	Alive func(id fsm.NodeID) bool
-	// CheckMajority returns an error for clients if a push would fail because this node has been without a majority for
-	// too long.
-	CheckMajority func() error
-	Logger        *slog.Logger
+	Alive  func(id fsm.NodeID) bool
+	Logger *slog.Logger
 }
 
 // Get sends this node's own request to another node, with the rights of the operator. It returns at most limit bytes of

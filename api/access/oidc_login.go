@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/api/identity"
 	"pier/api/request"
+	"pier/internal/model"
 )
 
 // byUserToken returns the user of an ID token that another program obtained. If provider is empty, any provider may
@@ -135,7 +136,7 @@ func (c *Control) StartLogin(ctx context.Context, in client.LoginRequest) (out c
 	if errors.As(err, &down) {
 		c.logger.Warn("can't reach a provider", "provider", p.Name, "err", err)
 		reason := "the provider " + p.Name + " can't be reached now; tokens and other users still work"
-		return out, &apierr.UnavailableError{Reason: reason, Err: err}
+		return out, &model.UnavailableError{Reason: reason, Err: err}
 	}
 	return client.LoginStart{
 		Provider: p.Name, Issuer: p.OIDC.Issuer, ClientID: p.OIDC.ClientID, Scopes: p.Scopes(),

@@ -8,6 +8,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/identity"
+	"pier/internal/model"
 )
 
 // The names of RFC 8693 and RFC 6749.
@@ -67,7 +68,7 @@ func (a *authenticator) explainToken(err error) error {
 	case errors.As(err, &down):
 		a.logger.Warn("can't reach an issuer of ID tokens", "issuer", down.Issuer, "err", down.Err)
 		const reason = "this node can't reach the issuer of the ID token; try again or use another node"
-		return &apierr.UnavailableError{Reason: reason, Err: err}
+		return &model.UnavailableError{Reason: reason, Err: err}
 	}
 	return a.explain(err)
 }

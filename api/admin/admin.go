@@ -11,7 +11,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/audit"
-	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
@@ -31,7 +31,7 @@ const (
 // Options has the functions of the node that some calls use.
 type Options struct {
 	// CA returns the cluster's own CA, which signs the HTTPS certificates of --tls auto.
-	CA func() (*auth.CA, error)
+	CA func() (*certs.CA, error)
 	// Exposure returns a warning if access from other machines is insecure.
 	Exposure func() string
 	// Doctor returns this node's findings about itself.

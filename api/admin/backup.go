@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 // backup sends the state and the blobs to `pier backup`.
@@ -42,7 +43,7 @@ func download(path string, send func(http.ResponseWriter, *http.Request) error) 
 		p := access.Permission{Need: access.Admin}
 		s, err := a.access.Authorize(x, r, p)
 		if err == nil {
-			err = s.Wait(r.Context(), access.Latest)
+			err = s.Wait(r.Context(), images.Latest)
 		}
 		if err == nil {
 			w.Header().Set("Content-Type", "application/octet-stream")

@@ -3,11 +3,11 @@ package admin
 import (
 	"context"
 
-	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/client"
 )
 
-func caRoutes(load func() (*auth.CA, error)) []route {
+func caRoutes(load func() (*certs.CA, error)) []route {
 	getCA := func(context.Context) (client.CA, error) {
 		ca, err := load()
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 // maxRequest is how many bytes a request may have. The settings of a provider or a trust rule may take half of that.
@@ -104,9 +105,9 @@ func perform[In, Out any](
 		}
 	}
 	if call.Right != client.Public && !s.IsOperator() {
-		fresh := access.Latest // the state checks permissions again only for commands, not for cluster changes
+		fresh := images.Latest // the state checks permissions again only for commands, not for cluster changes
 		if call.Read {
-			fresh = access.SinceStart
+			fresh = images.SinceStart
 		}
 		if err := s.Wait(ctx, fresh); err != nil {
 			return out, err
@@ -139,7 +140,7 @@ func CallFromPage[In, Out any](
 // latest returns a handler that first waits for the latest state. Without a quorum, it uses the local state.
 func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (out Out, err error) {
-		if err := s.Wait(ctx, access.LatestOrStale); err != nil {
+		if err := s.Wait(ctx, images.LatestOrStale); err != nil {
 			return out, err
 		}
 		return handle(ctx, s, in)

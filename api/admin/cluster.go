@@ -6,7 +6,7 @@ import (
 	"pier/api/client"
 )
 
-// Cluster changes the cluster and its members. It refuses with an *apierr.Error or an apierr.ErrUnavailable.
+// Cluster changes the cluster and its members. It refuses with an *apierr.Error or an model.ErrUnavailable.
 type Cluster interface {
 	Status(ctx context.Context) (client.Status, error)
 	Invite(ctx context.Context, r client.InviteRequest) (client.Invite, error)

@@ -14,6 +14,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 )
 
 const (
@@ -117,10 +119,10 @@ func compareClocks(other string, given, asked, answered time.Time) client.Findin
 }
 
 func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
-	if err := s.Wait(ctx, access.Latest); err != nil {
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.Problem("quorum",
 			"no majority answers: pushes wait, and tags may be old ("+apierr.OneLine(err.Error())+")",
-			client.MajorityRemedy)
+			model.MajorityRemedy)
 	}
 	return client.Fine("quorum", "a majority of the nodes agrees")
 }

@@ -11,6 +11,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 )
 
 // grants lists, changes and explains permissions, and turns access control on and off.
@@ -142,7 +143,7 @@ func disableAccess(ctx context.Context, s *access.Session, _ client.None) (clien
 // enableAccess turns access control on again. It fails if there has never been a user. Adding the first user turns
 // access control on and makes that user an administrator.
 func (gs grants) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
-	if err := s.Wait(ctx, access.Latest); err != nil {
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.None{}, err
 	}
 	all, err := gs.state.Access()

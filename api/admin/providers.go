@@ -8,6 +8,7 @@ import (
 	"pier/api/client"
 	"pier/api/identity"
 	"pier/fsm"
+	"pier/images"
 )
 
 func providerRoutes(control *access.Control) []route {
@@ -22,7 +23,7 @@ func providerRoutes(control *access.Control) []route {
 
 // listProviders returns the providers without their secrets.
 func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]client.Provider, error) {
-	now, err := s.Snapshot(ctx, access.LatestOrStale)
+	now, err := s.Snapshot(ctx, images.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/api/identity"
 	"pier/fsm"
+	"pier/images"
 )
 
 // maxRules bounds the trust rules, since a token may have to be checked with all of them.
@@ -32,7 +33,7 @@ func (t trustRules) routes() []route {
 }
 
 func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]client.TrustRule, error) {
-	now, err := s.Snapshot(ctx, access.LatestOrStale)
+	now, err := s.Snapshot(ctx, images.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +49,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 	if err = errors.Join(auth.CheckName(in.Rule.Name), auth.CheckName(in.Rule.Robot), err); err != nil {
 		return client.None{}, invalid(err)
 	}
-	now, err := s.Snapshot(ctx, access.Latest)
+	now, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return client.None{}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 )
 
 // users adds users, and changes and removes users and robots.
@@ -69,7 +70,7 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 // checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an
 // import must not choose that user by accident.
 func (u users) checkImport(ctx context.Context, s *access.Session) error {
-	if err := s.Wait(ctx, access.Latest); err != nil {
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
 	all, err := u.state.Access()
@@ -94,7 +95,7 @@ func checkProviderUser(in client.UserRequest) error {
 }
 
 func (u users) checkProvider(ctx context.Context, s *access.Session, name string) error {
-	if err := s.Wait(ctx, access.Latest); err != nil {
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
 	_, found, err := u.state.Document(fsm.KindProvider, name)
@@ -116,7 +117,7 @@ func checkNames(names []string) error {
 func editPrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {
-	if err := s.Wait(ctx, access.Latest); err != nil {
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
 	all, err := state.Access()
@@ -181,7 +182,7 @@ func (u users) changePrincipal(
 }
 
 func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRequest) (client.None, error) {
-	now, err := s.Snapshot(ctx, access.Latest)
+	now, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return client.None{}, err
 	}

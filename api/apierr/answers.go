@@ -11,8 +11,11 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
+	"pier/cluster"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -84,7 +87,11 @@ var answers = []struct {
 	{fsm.ErrHalted, 503, Unavailable, long,
 		"this node stopped applying changes; see its log, and use another node"},
 	{fsm.ErrStale, 503, Unavailable, soon, "the change took too long and was dropped; try again"},
-	{ErrUnavailable, 503, Unavailable, soon, "the cluster can't answer now; try again"},
+	{cluster.ErrNotMember, 503, Unavailable, 0, cluster.ErrNotMember.Error()},
+	// Docker and Podman show an error's text only for a 4xx, and all clients that repeat a request after a 503 also do so
+	// after a 408.
+	{images.ErrNoMajority, 408, Unavailable, later, images.ErrNoMajority.Error()},
+	{model.ErrUnavailable, 503, Unavailable, soon, "the cluster can't answer now; try again"},
 
 	{blobsync.ErrUploadUnknown, 404, UploadUnknown, 0,
 		"no such upload: it was finished or cancelled, it expired, or its node is gone; start the blob again " +
@@ -139,9 +146,15 @@ func fromTyped(err error) *Error {
 	var missing *fsm.MissingError
 	var referenced *fsm.ReferencedError
 	var short *blobsync.ShortError
-	var unavailable *UnavailableError
+	var unavailable *model.UnavailableError
 	var damaged *fsm.DamagedManifestError
+	var wrongDigest *images.DigestError
+	var wrongSize *images.SizeError
 	switch {
+	case errors.As(err, &wrongDigest):
+		return New(400, DigestInvalid, "%v", wrongDigest)
+	case errors.As(err, &wrongSize):
+		return New(400, SizeInvalid, "%v", wrongSize)
 	case errors.As(err, &damaged):
 		return &Error{Status: 503, Code: Unavailable, RetryAfter: soon,
 			Message: "this node's copy of the manifest is damaged, and no other node sent one; push the image again"}

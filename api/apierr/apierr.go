@@ -1,9 +1,7 @@
 package apierr
 
 import (
-	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -52,26 +50,6 @@ func New(status int, code, format string, args ...any) *Error {
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("%d %s: %s", e.Status, e.Code, e.Message) }
-
-// ErrUnavailable matches every UnavailableError.
-var ErrUnavailable = errors.New("not available at the moment")
-
-// UnavailableError says why the cluster can't answer now.
-type UnavailableError struct {
-	Reason     string
-	RetryAfter time.Duration // zero means a few seconds
-	Err        error         // the cause; may be nil
-}
-
-func (e *UnavailableError) Error() string { return cmp.Or(e.Reason, ErrUnavailable.Error()) }
-
-// Unwrap returns ErrUnavailable and the cause.
-func (e *UnavailableError) Unwrap() []error {
-	if e.Err == nil {
-		return []error{ErrUnavailable}
-	}
-	return []error{ErrUnavailable, e.Err}
-}
 
 // BodyError is a failure to read a request's body, which is the client's fault.
 type BodyError struct{ Err error }

@@ -10,7 +10,9 @@ import (
 	"testing"
 
 	"pier/blobsync"
+	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 func TestEveryErrorHasAnAnswer(t *testing.T) {
@@ -18,8 +20,8 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 		fsm.ErrNameInvalid, fsm.ErrTagInvalid, fsm.ErrDigestInvalid, fsm.ErrNameUnknown, fsm.ErrManifestUnknown,
 		fsm.ErrManifestTooBig,
 		fsm.ErrBlobUnknown, fsm.ErrConditionFailed, fsm.ErrSizeMismatch, fsm.ErrStale, fsm.ErrHalted, fsm.ErrCommandInvalid,
-		fsm.ErrManifestInvalid, &fsm.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{}, ErrUnavailable,
-		&UnavailableError{},
+		fsm.ErrManifestInvalid, &fsm.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{},
+		model.ErrUnavailable, &model.UnavailableError{},
 		blobsync.ErrUploadUnknown, blobsync.ErrUploadBusy, blobsync.ErrDigestMismatch, blobsync.ErrNoSpace,
 		blobsync.ErrNoHolder, &blobsync.ShortError{},
 		&os.PathError{Err: syscall.EIO}, &os.PathError{Err: syscall.EROFS}, &os.PathError{Err: syscall.EMFILE},
@@ -35,5 +37,12 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 	}
 	if p := From(errors.New("secret path")); p.Status != 500 || strings.Contains(p.Message, "secret") {
 		t.Errorf("an unknown error is answered by %v", p)
+	}
+}
+
+// A removed node refuses reads with a status that makes clients try another node.
+func TestRemovedNodeIsUnavailable(t *testing.T) {
+	if got := From(cluster.ErrNotMember); got.Status != 503 {
+		t.Errorf("got %v", got)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"pier/internal/limits"
+	"pier/internal/reload"
 )
 
 const (
@@ -38,7 +39,7 @@ const (
 // and workloads. A certificate for a host must not log in as a user with the same name. Groups come from the cluster's
 // state, where they can be revoked.
 type ClientCertVerifier struct {
-	reloader[bundle]
+	*reload.Value[bundle]
 	checks limits.Pool
 }
 
@@ -78,14 +79,11 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 		last = data
 		return next, nil
 	}
-	c := &ClientCertVerifier{
-		reloader: reloader[bundle]{what: "list of CAs for client certificates", load: load, logger: logger},
-		checks:   checkPool(),
-	}
-	if err := c.start(); err != nil {
+	cas, err := reload.New("list of CAs for client certificates", load, logger)
+	if err != nil {
 		return nil, err
 	}
-	return c, nil
+	return &ClientCertVerifier{Value: cas, checks: checkPool()}, nil
 }
 
 // parseBundle rejects a file if any part of it is invalid: a truncated file would silently lock clients out.
@@ -121,7 +119,7 @@ func parseBundle(data []byte) (*bundle, error) {
 }
 
 // Ends returns when the first of the CAs expires.
-func (c *ClientCertVerifier) Ends() time.Time { return c.current().ends }
+func (c *ClientCertVerifier) Ends() time.Time { return c.Current().ends }
 
 // TLSConfig makes a listener request client certificates. The handshake only proves that the client has the key. Verify
 // checks the certificate with each request, for two reasons: a handshake can't explain a rejection, and a certificate
@@ -131,7 +129,7 @@ func (c *ClientCertVerifier) TLSConfig(base *tls.Config) *tls.Config {
 	asking := base.Clone()
 	asking.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		cfg := base.Clone()
-		current := c.current()
+		current := c.Current()
 		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, current.pool
 		cfg.SessionTicketsDisabled = true // a ticket contains the certificates again, and a client may send both
 		limited, ok := hello.Conn.(*limits.BoundedConn)
@@ -189,7 +187,7 @@ func (c *ClientCertVerifier) Verify(
 		chain = append(chain, s.Raw...)
 	}
 	key := sha256.Sum256(chain)
-	current := c.current()
+	current := c.Current()
 	v, ok := current.seen.get(key)
 	if !ok || !now.Before(v.until) {
 		// Any client can send a chain that takes a tenth of a second to verify.

@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -140,16 +141,16 @@ func TestBundles(t *testing.T) {
 		if _, err := ClientsFromFile(path, silent()); err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v", name, err)
 		}
-		before := c.current()
+		before := c.Current()
 		c.Refresh()
-		if c.Fault() == nil || c.current() != before {
+		if c.Fault() == nil || c.Current() != before {
 			t.Errorf("%s: fault %v", name, c.Fault())
 		}
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if c.Refresh(); c.Fault() == nil || c.current() == nil {
+	if c.Refresh(); c.Fault() == nil || c.Current() == nil {
 		t.Error("a missing file has no fault")
 	}
 	if _, err := ClientsFromFile(path, silent()); err == nil {
@@ -184,8 +185,8 @@ func TestBundleThatIsGood(t *testing.T) {
 	if !c.Ends().Equal(short.NotAfter) {
 		t.Errorf("it ends %v", c.Ends())
 	}
-	before := c.current()
-	if c.Refresh(); c.current() != before {
+	before := c.Current()
+	if c.Refresh(); c.Current() != before {
 		t.Error("an unchanged file is read again, which clears the cache of verified certificates")
 	}
 }
@@ -284,3 +285,5 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 		<-ended
 	}
 }
+
+func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }

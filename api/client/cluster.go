@@ -7,10 +7,6 @@ import (
 	"time"
 )
 
-// MajorityRemedy is the advice for a cluster without a majority.
-const MajorityRemedy = "start the nodes that are down; if half of the nodes or more are lost for good, " +
-	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), and `pier cluster rejoin` on the others"
-
 // Status is the cluster as one node sees it. CanFail is how many nodes can fail before pushes stop.
 type Status struct {
 	ClusterID string       `json:"cluster_id"`

@@ -71,7 +71,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 		})
 		return err
 	}
-	for _, root := range []string{"..", "../../cluster", "../../cmd/pier/node"} {
+	for _, root := range []string{"..", "../../cluster", "../../cmd/pier/doctor", "../../images", "../../internal"} {
 		if err := filepath.WalkDir(root, read); err != nil {
 			t.Fatal(err)
 		}

@@ -1,13 +1,11 @@
 package registry
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,7 +14,6 @@ import (
 	"pier/api/apierr"
 	"pier/blobsync"
 	"pier/fsm"
-	"pier/internal/wait"
 )
 
 // maxRanges is how many ranges of a blob a request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
@@ -39,48 +36,13 @@ func writeBlobHeader(w http.ResponseWriter, size int64) {
 	w.WriteHeader(http.StatusOK)
 }
 
-// waitForHolder waits until a node that has the blob can be reached, at most HolderWait. If there are no other nodes,
-// it doesn't wait. If none is reached, the error is fsm.ErrBlobUnknown.
-func (g *base) waitForHolder(ctx context.Context, b blobsync.Blob) error {
-	for deadline := time.Now().Add(g.limits.HolderWait); !g.sync.Reachable(ctx, b); {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if time.Now().After(deadline) || !g.hasNode(func(n fsm.Node) bool { return n.ID != g.node.ID && !n.Away }) {
-			return fsm.ErrBlobUnknown
-		}
-		if err := wait.Sleep(ctx, relayPause); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// hasNode reports whether match returns true for a node of the state.
-func (g *base) hasNode(match func(fsm.Node) bool) bool {
-	nodes, err := g.state.Nodes()
-	if err != nil {
-		g.node.Logger.Warn("can't read the nodes", "err", err)
-	}
-	return slices.ContainsFunc(nodes, match)
-}
-
-// get sends a blob or ranges of it, from the disk or from another node. A HEAD asks whether the client can rely on the
-// blob. If no node that has it can be reached, the answer is 404: the client then pushes it again, which repairs it.
-// A HEAD for an unknown blob gets 404 even without a majority: the client then begins a push, and the answer to that
-// says what is wrong.
+// get sends a blob or ranges of it. A HEAD asks whether the client can rely on the blob.
 func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	found, err := lookUp(r.Context(), s, func() (fsm.Blob, error) { return g.state.Blob(rt.repo, rt.digest) })
-	if errors.Is(err, fsm.ErrNameUnknown) || r.Method == http.MethodHead && errors.Is(err, apierr.ErrUnavailable) {
-		err = fsm.ErrBlobUnknown
+	find := g.images.Blobs.Stat
+	if r.Method == http.MethodHead {
+		find = g.images.Blobs.Confirm
 	}
-	b := SyncBlob(found)
-	if err == nil && r.Method == http.MethodHead {
-		err = g.waitForHolder(r.Context(), b)
-	}
-	if err == nil && r.Method == http.MethodHead {
-		err = g.keep(r.Context(), s, rt.repo, b.Digest, true)
-	}
+	b, err := find(r.Context(), s.Who(), rt.repo, rt.digest)
 	if err != nil {
 		return err
 	}
@@ -98,9 +60,9 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 		return apierr.New(400, apierr.RangeInvalid, "at most %d ranges are allowed; ask for fewer, larger ones", maxRanges)
 	}
 	ranges := r.Header.Get("Range") != ""
-	src, err := g.sync.Open(r.Context(), b, ranges)
+	src, err := g.images.Blobs.Open(r.Context(), b, ranges)
 	if err != nil {
-		return fmt.Errorf("open blob %s: %w", b.Digest, err)
+		return err
 	}
 	defer func() { _ = src.Close() }()
 	if ranges {
@@ -157,14 +119,11 @@ func (b *rangeWriter) ReadFrom(src io.Reader) (sent int64, err error) {
 	return sent, b.err
 }
 
-// delete removes the blob from the repository. The state refuses while a manifest references it.
+// delete removes the blob from the repository.
 func (g *blobs) delete(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	_, err := g.propose(r.Context(), s, 0, fsm.DeleteBlob{Repo: rt.repo, Digest: rt.digest})
+	err := g.images.Blobs.Delete(r.Context(), s.Who(), rt.repo, rt.digest)
 	if _, referenced := errors.AsType[*fsm.ReferencedError](err); referenced {
 		w.Header().Set("Allow", "GET, HEAD")
-	}
-	if errors.Is(err, fsm.ErrNameUnknown) {
-		return fsm.ErrBlobUnknown
 	}
 	if err != nil {
 		return err

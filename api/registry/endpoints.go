@@ -5,7 +5,6 @@ import (
 
 	"pier/api/access"
 	"pier/fsm"
-	"pier/internal/limits"
 )
 
 // endpoint answers one method of one kind of route, for callers that have the required rights.
@@ -22,8 +21,8 @@ func (g *base) endpoints() map[kind]map[string]endpoint {
 	repos := g.pages("application/json", maxPage, g.getCatalog)
 	tags := g.pages("application/json", maxPage, g.getTags)
 	referrers := g.pages(fsm.TypeOCIIndex, maxReferrers, g.getReferrers)
-	manifest := &manifests{base: g}
-	upload := &uploads{base: g, open: limits.Pool{Size: maxUploads}}
+	manifest := &manifests{g}
+	upload := &uploads{g}
 	return map[kind]map[string]endpoint{
 		kindRoot:      {"GET": {access.Login, getRoot}, "HEAD": {access.Login, getRoot}},
 		kindCatalog:   {"GET": {access.Catalog, repos}, "HEAD": {access.Catalog, repos}},

@@ -1,16 +1,13 @@
 package registry
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/fsm"
+	"pier/images"
 )
 
 // mount links a blob that another repository has. It returns false if the client must upload the blob, and doesn't
@@ -30,12 +27,12 @@ func (g *uploads) mount(
 	if allowed == nil {
 		return false, err
 	}
-	err = g.mountFrom(r.Context(), allowed, rt.repo, from, d)
+	err = g.images.Blobs.Mount(r.Context(), allowed.Who(), rt.repo, from, d)
 	switch {
 	case err == nil:
 		return true, created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
 	case errors.Is(err, access.ErrLogin): // Wait returns nil if only the right to pull the source was revoked
-		return false, s.Wait(r.Context(), access.Latest)
+		return false, s.Wait(r.Context(), images.Latest)
 	case errors.Is(err, fsm.ErrBlobUnknown):
 		return false, nil
 	}
@@ -54,23 +51,4 @@ func mountSource(r *http.Request) (fsm.Repo, bool) {
 	}
 	from, err := fsm.ParseRepo(query.Get("from"))
 	return from, err == nil
-}
-
-func (g *uploads) mountFrom(ctx context.Context, s *access.Session, to, from fsm.Repo, d digest.Digest) error {
-	b, err := lookUp(ctx, s, func() (fsm.Blob, error) {
-		if from == "" {
-			return g.state.BlobByDigest(d)
-		}
-		return g.state.Blob(from, d)
-	})
-	if isUnknown(err) || errors.Is(err, apierr.ErrUnavailable) {
-		return fsm.ErrBlobUnknown // the client can still upload the blob
-	}
-	if err != nil {
-		return err
-	}
-	if err := g.waitForHolder(ctx, SyncBlob(b)); err != nil {
-		return err
-	}
-	return g.link(ctx, s, fsm.MountBlob{Repo: to, From: from, Digest: d})
 }

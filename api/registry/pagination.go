@@ -59,7 +59,7 @@ func (g *base) pages(mediaType string, limit int, collect collector) handler {
 		}
 		defer memory.Release()
 		// A long page takes as much CPU time as parsing a large manifest, so both share a limit.
-		turn, err := g.parsing.Acquire(r.Context(), s.Request.Source, fsm.MaxManifest, nil)
+		turn, err := g.images.Parsing.Acquire(r.Context(), s.Request.Source, fsm.MaxManifest, nil)
 		if err != nil {
 			return err
 		}

@@ -11,11 +11,12 @@ import (
 
 	"pier/api/access"
 	"pier/api/request"
+	"pier/images"
 	"pier/internal/limits"
 )
 
 // currentLog reports that the local state is the latest.
-type currentLog struct{ access.Log }
+type currentLog struct{ images.Log }
 
 func (currentLog) Current(context.Context) error { return nil }
 
@@ -23,10 +24,10 @@ func (currentLog) Current(context.Context) error { return nil }
 func TestManyLists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &base{
-			memory:  limits.Pool{Size: maxMemory, Queue: maxWaiting, Wait: time.Minute},
-			parsing: limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: time.Minute},
+			memory: limits.Pool{Size: maxMemory, Queue: maxWaiting, Wait: time.Minute},
+			images: images.New(images.Config{Log: currentLog{}}),
 		}
-		control := access.New(access.Config{}, nil, currentLog{}, nil)
+		control := access.New(access.Config{}, nil, g.images.Log, nil)
 		made, open := make(chan string, 11), make(chan struct{})
 		list := g.pages("application/json", maxPage, func(
 			_ http.ResponseWriter, _ *http.Request, _ route, s *access.Session, _ page,

@@ -32,7 +32,7 @@ func (g *base) getReferrers(
 		w.Header().Set("OCI-Filters-Applied", "artifactType")
 	}
 	found, next, err := g.collectReferrers(rt, artifactType, p)
-	if g.repaired(r.Context(), s, err) {
+	if g.images.Manifests.Repair(r.Context(), s.Who(), err) {
 		found, next, err = g.collectReferrers(rt, artifactType, p)
 	}
 	return referrerIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: found}, next, err

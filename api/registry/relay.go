@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,8 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -86,7 +89,7 @@ func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 			return nil
 		}
 		if errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut && time.Since(began) < relayRetry {
-			if err := s.Wait(r.Context(), access.Latest); err != nil {
+			if err := s.Wait(r.Context(), images.Latest); err != nil {
 				return err
 			}
 			r = withoutBody(r) // the upload already has the body
@@ -120,9 +123,15 @@ func withoutBody(r *http.Request) *http.Request {
 }
 
 // isMember reports whether the state has the node.
-func (g *base) isMember(ctx context.Context, s *access.Session, id fsm.NodeID) bool {
-	match := func(n fsm.Node) bool { return n.ID == id }
-	return g.hasNode(match) || s.Wait(ctx, access.Latest) == nil && g.hasNode(match)
+func (g *base) isMember(ctx context.Context, s *access.Session, id model.NodeID) bool {
+	known := func() bool {
+		nodes, err := g.state.Nodes()
+		if err != nil {
+			g.node.Logger.Warn("can't read the nodes", "err", err)
+		}
+		return slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == id })
+	}
+	return known() || s.Wait(ctx, images.Latest) == nil && known()
 }
 
 // relayOnce relays a request once. If sent is true, part of the body was consumed, so the request can't be relayed

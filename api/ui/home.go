@@ -23,7 +23,7 @@ const (
 // homePage lists and searches the repositories.
 type homePage struct {
 	*UI
-	images images
+	images imageViews
 }
 
 func (p homePage) route() {

@@ -33,13 +33,13 @@ const (
 )
 
 // images reads what pages show about images and their tags. Its callers check that the visitor may pull them.
-type images struct {
+type imageViews struct {
 	state     *fsm.State
 	openBlob  func(context.Context, fsm.Blob) (io.ReadCloser, error)
 	platforms func(context.Context, fsm.Repo, fsm.Move) []string
 }
 
-func (im images) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
+func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
 	out := html.Image{Reference: "@" + ref.digest.String()}
 	var err error
 	if ref.digest == "" {
@@ -80,7 +80,7 @@ func (im images) image(r *http.Request, s *access.Session, ref reference) (html.
 
 // compare marks the layers that the previous image has too. The previous image is the last other image that any of the
 // tags pointed at.
-func (im images) compare(out *html.Image, repo fsm.Repo, tags []string) {
+func (im imageViews) compare(out *html.Image, repo fsm.Repo, tags []string) {
 	var before fsm.Move
 	for _, tag := range tags {
 		moves, err := im.state.History(repo, fsm.Tag(tag), historyRows)
@@ -131,7 +131,7 @@ type manifest struct {
 }
 
 // manifest returns a parsed manifest. It is empty if the content can't be read or is longer than limit.
-func (im images) manifest(repo fsm.Repo, d digest.Digest, limit int64) (out manifest) {
+func (im imageViews) manifest(repo fsm.Repo, d digest.Digest, limit int64) (out manifest) {
 	info, err := im.state.StatManifest(repo, d)
 	if err != nil || info.Size > limit {
 		return out
@@ -155,7 +155,7 @@ func (m manifest) kind() html.Kind {
 
 // choosePlatform adds the platforms of an index to out. It returns the manifest of the platform want, or else of the
 // first platform.
-func (im images) choosePlatform(out *html.Image, repo fsm.Repo, index manifest, want string) (chosen manifest) {
+func (im imageViews) choosePlatform(out *html.Image, repo fsm.Repo, index manifest, want string) (chosen manifest) {
 	for _, m := range index.Manifests[:min(len(index.Manifests), maxRows)] {
 		if m.Annotations["vnd.docker.reference.type"] == "attestation-manifest" {
 			out.Attachments = append(out.Attachments, html.Attachment{
@@ -199,7 +199,7 @@ type configuration struct {
 }
 
 // describe adds the layers and the configuration of one platform. Content without a configuration has only layers.
-func (im images) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
+func (im imageViews) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
 	var c configuration
 	if blob, err := im.state.Blob(repo, m.Config.Digest); err == nil && blob.Size <= maxShownConfig {
 		if from, err := im.openBlob(ctx, blob); err == nil {
@@ -281,7 +281,7 @@ func instruction(step string) string {
 
 // attachments returns the signatures, SBOMs and so on of an image: its referrers, and what cosign stores under tags
 // made from the image's digest. If more is true, there may be further ones.
-func (im images) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachment, more bool) {
+func (im imageViews) attachments(repo fsm.Repo, d digest.Digest) (out []html.Attachment, more bool) {
 	tag := strings.Replace(d.String(), ":", "-", 1)
 	// State.Referrers also reads the whole index under this fallback tag, so skip it if that is large.
 	if list, err := im.state.ResolveTag(repo, fsm.Tag(tag)); err == nil {

@@ -20,7 +20,7 @@ import (
 // repositoryPages shows the tags of one repository, or one of its images.
 type repositoryPages struct {
 	*UI
-	images images
+	images imageViews
 }
 
 func (p repositoryPages) route() {

@@ -26,7 +26,7 @@ var signatureTag = regexp.MustCompile(`^sha256-[0-9a-f]{64}(\.[a-z]+)?$`)
 func isSignature(t fsm.TagInfo) bool { return signatureTag.MatchString(string(t.Tag)) }
 
 // tag describes the image of a tag. Its name is the first tag of namesOf, which may not be t. The others are aliases.
-func (im images) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag {
+func (im imageViews) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag {
 	out := html.Tag{
 		Repository: string(repo), Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
 		Platforms: im.platforms(ctx, repo, t.Move),
@@ -47,7 +47,7 @@ func (im images) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag
 }
 
 // namesOf returns the tags of an image: versions before others, 1.2.3 before 1.2, and latest last.
-func (im images) namesOf(repo fsm.Repo, d digest.Digest) []string {
+func (im imageViews) namesOf(repo fsm.Repo, d digest.Digest) []string {
 	tags, err := im.state.TagsOf(repo, d, maxAliases)
 	if err != nil {
 		return nil
@@ -67,7 +67,7 @@ func (im images) namesOf(repo fsm.Repo, d digest.Digest) []string {
 
 // newestTags returns the n newest tags or a few more, and the cursor of the next page. It leaves out signatures, which
 // are shown with their images. After reading maxSkipped tags it returns what it has found.
-func (im images) newestTags(repo fsm.Repo, after string, n int) (tags []fsm.TagInfo, next string, err error) {
+func (im imageViews) newestTags(repo fsm.Repo, after string, n int) (tags []fsm.TagInfo, next string, err error) {
 	step := max(n, 5)
 	for read := 0; len(tags) < n && read < maxSkipped; read += step {
 		page, rest, err := im.state.TagsByTime(repo, after, step)
@@ -83,7 +83,7 @@ func (im images) newestTags(repo fsm.Repo, after string, n int) (tags []fsm.TagI
 }
 
 // history returns the last moves of a tag, or nil if there are none.
-func (im images) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *html.History {
+func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *html.History {
 	moves, err := im.state.History(repo, tag, historyRows)
 	if err != nil || len(moves) == 0 {
 		return nil

@@ -13,11 +13,14 @@ import (
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -40,7 +43,7 @@ type Config struct {
 	// Ready returns nil if this node can serve pulls. Otherwise it returns why not.
 	Ready func() error
 	// CA and OpenBlob are the same as in admin.Options.
-	CA       func() (*auth.CA, error)
+	CA       func() (*certs.CA, error)
 	OpenBlob func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error)
 	// Status returns the status of the cluster.
 	Status func(ctx context.Context) (client.Status, error)
@@ -79,9 +82,9 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 		return nil
 	}))
 	p.routeLogin()
-	images := images{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms}
-	homePage{p, images}.route()
-	repositoryPages{p, images}.route()
+	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms}
+	homePage{p, details}.route()
+	repositoryPages{p, details}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
@@ -100,7 +103,7 @@ func Handles(r *http.Request) bool {
 func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 	request.Of(w).Route = "ui"
 	if err := p.cfg.Ready(); err != nil && !strings.HasPrefix(r.URL.Path, html.Assets) {
-		return p.fail(w, r, nil, &apierr.UnavailableError{Reason: err.Error(), Err: err})
+		return p.fail(w, r, nil, &model.UnavailableError{Reason: err.Error(), Err: err})
 	}
 	p.mux.ServeHTTP(w, r)
 	return nil
@@ -143,7 +146,7 @@ func (p *UI) render(
 		return html.Page{}, err
 	}
 	defer turn.Release()
-	if err = s.Wait(r.Context(), access.LatestOrStale); err != nil {
+	if err = s.Wait(r.Context(), images.LatestOrStale); err != nil {
 		return html.Page{}, err
 	}
 	body, err := show(r, s)

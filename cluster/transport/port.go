@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -41,8 +42,8 @@ const (
 	backlog      = 64
 )
 
-// NodeID is the name in a node's certificate.
-type NodeID string
+// NodeID is an alias.
+type NodeID = model.NodeID
 
 // Network opens connections. Tests use a Network with faults instead of System.
 type Network interface {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/oidc"
 )
@@ -24,7 +25,7 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	t.Helper()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	provider = oidc.New(t, nil)
-	cfg := node.Default()
+	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
 	n, err := node.New(cfg, node.Options{Version: "test"})
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 func newCluster() *cobra.Command {
@@ -71,7 +72,7 @@ func printStatus(w io.Writer, s client.Status) {
 	case !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" }):
 		fmt.Fprint(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`\n\n")
 	default:
-		fmt.Fprintf(w, "%s\n\n", client.MajorityRemedy)
+		fmt.Fprintf(w, "%s\n\n", model.MajorityRemedy)
 	}
 	fmt.Fprintln(w, "NAME\tROLE\tSTATE\tAPPLIED\tBLOBS\tMISSING\tSIZE\tFREE\tAPI\tCLUSTER\tVERSION\tID")
 	for _, n := range s.Nodes {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 // A cluster that has just started has no leader yet. That is no reason to recover it.
@@ -12,7 +13,7 @@ func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
 	for state, want := range map[string]bool{"alive": false, "dead": true} {
 		var out strings.Builder
 		printStatus(&out, client.Status{Nodes: []client.NodeStatus{{State: "alive"}, {State: state}}})
-		if got := strings.Contains(out.String(), client.MajorityRemedy); got != want {
+		if got := strings.Contains(out.String(), model.MajorityRemedy); got != want {
 			t.Errorf("with a node that is %s:\n%s", state, &out)
 		}
 	}

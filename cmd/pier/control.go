@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 )
 
@@ -46,7 +47,7 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 }
 
 func addDataDir(cmd *cobra.Command, dir *string, usage string) {
-	cmd.PersistentFlags().StringVar(dir, "data-dir", cmp.Or(os.Getenv("PIER_DATA_DIR"), node.Default().DataDir),
+	cmd.PersistentFlags().StringVar(dir, "data-dir", cmp.Or(os.Getenv("PIER_DATA_DIR"), config.Default().DataDir),
 		usage+" (PIER_DATA_DIR)")
 }
 

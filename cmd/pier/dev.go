@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/internal/disk"
 )
@@ -127,7 +128,7 @@ func (o *devOptions) build(cmd *cobra.Command, dir string) ([]*node.Node, error)
 	}
 	var nodes []*node.Node
 	for i := range o.nodes {
-		cfg := node.Default()
+		cfg := config.Default()
 		cfg.Name = nodeName(i + 1)
 		cfg.DataDir = filepath.Join(dir, cfg.Name)
 		cfg.Listen = devAddress(o.port + i)

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/config"
 )
 
 // Exit codes in addition to 0 and 1.
@@ -52,9 +52,10 @@ func main() {
 	os.Exit(code)
 }
 
-// ballastSize is the size of an unused slice, which makes Go collect garbage less often while the heap is small. Go
-// 1.26 has no setting for the smallest heap (golang/go issue 44309).
-const ballastSize = 16 << 20
+// ballastSize is the size of an unused slice. The garbage collector starts when the heap has doubled, and a node's heap
+// is small, so it would run several times a second. The slice takes no RAM, since nothing touches it. Go 1.26 has no
+// setting for the smallest heap (golang/go issue 44309).
+const ballastSize = 48 << 20
 
 // minThreads is how many goroutines may run at a time, even on a machine with fewer cores. A goroutine in a slow system
 // call, such as fsync, counts as running until Go notices the wait. Two of them would leave two cores idle meanwhile.
@@ -153,7 +154,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && len(unknown.GetSpecifiedName()) > 1 {
 		var known []string
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
-		hint = node.DidYouMean("--"+unknown.GetSpecifiedName(), known)
+		hint = config.DidYouMean("--"+unknown.GetSpecifiedName(), known)
 	}
 	return usageError("%w%s%s", err, hint, seeHelp)
 }
@@ -171,7 +172,7 @@ func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 		for _, sub := range cmd.Commands() {
 			known = append(known, sub.Name())
 		}
-		hint := node.DidYouMean(args[0], known)
+		hint := config.DidYouMean(args[0], known)
 		if other := synonyms[args[0]]; other != "" && !cmd.HasParent() {
 			hint = "; did you mean " + other + "?"
 		}

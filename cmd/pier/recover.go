@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 )
 
 func newRecover(o *controlOptions) *cobra.Command {
@@ -23,7 +23,7 @@ func newRecover(o *controlOptions) *cobra.Command {
 			"their old disks: clients that reach them would see the old cluster.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := node.Examine(o.dataDir)
+			s, err := repair.Examine(o.dataDir)
 			if err != nil {
 				return err
 			}
@@ -36,7 +36,7 @@ func newRecover(o *controlOptions) *cobra.Command {
 			if err := confirm.ask(cmd, question); err != nil {
 				return err
 			}
-			if s, err = node.Recover(o.dataDir); err != nil {
+			if s, err = repair.Recover(o.dataDir); err != nil {
 				return err
 			}
 			return o.print(cmd, s, func(w io.Writer) {
@@ -65,7 +65,7 @@ func newRejoin(o *controlOptions) *cobra.Command {
 			if err := confirm.ask(cmd, question); err != nil {
 				return err
 			}
-			if err := node.Rejoin(o.dataDir); err != nil {
+			if err := repair.Rejoin(o.dataDir); err != nil {
 				return err
 			}
 			return o.show(cmd, struct{}{}, "start the node with its usual settings; it joins the cluster as a new node")

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/backup"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 )
 
 // restoreOptions are the flags of `pier restore`. With a REPOSITORY, the data directory belongs to a running node.
@@ -96,7 +96,7 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) (before time.T
 
 func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p backup.Point, target string) error {
 	var lost []digest.Digest
-	err := node.Restore(o.dataDir, func(state string, blob backup.Paths) (err error) {
+	err := repair.Restore(o.dataDir, func(state string, blob backup.Paths) (err error) {
 		if o.withoutLayers {
 			blob = nil
 		}

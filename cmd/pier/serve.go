@@ -7,11 +7,11 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"runtime"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 )
 
@@ -26,14 +26,14 @@ func newServe() *cobra.Command {
 			"  pier serve --cluster-listen 0.0.0.0:7000 --cluster-advertise a:7000 --join a:7000,b:7000,c:7000 " +
 			"--bootstrap-expect 3",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := node.Load(cmd.Flags(), os.Environ())
+			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err != nil {
 				return usageError("invalid settings:\n%w", err)
 			}
 			return serve(cmd.Context(), cfg, newLogger(cmd.ErrOrStderr(), cfg))
 		},
 	}
-	node.AddFlags(cmd.Flags())
+	config.AddFlags(cmd.Flags())
 	cmd.SetUsageFunc(serveUsage)
 	completeFlag(cmd, "log-format", "text", "json")
 	completeFlag(cmd, "log-level", "debug", "info", "warn", "error")
@@ -45,7 +45,7 @@ func newServe() *cobra.Command {
 func serveUsage(cmd *cobra.Command) error {
 	out := cmd.OutOrStderr()
 	fmt.Fprintf(out, "Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
-	defaults := node.Default()
+	defaults := config.Default()
 	for i, section := range defaults.Sections() {
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		flags.SortFlags = false
@@ -53,7 +53,7 @@ func serveUsage(cmd *cobra.Command) error {
 			flags.AddFlag(cmd.Flags().Lookup(s.Name))
 		}
 		if i == 0 {
-			flags.AddFlag(cmd.Flags().Lookup(node.ConfigFlag))
+			flags.AddFlag(cmd.Flags().Lookup(config.FileFlag))
 		}
 		fmt.Fprintf(out, "\n%s:\n%s", section.Title, flags.FlagUsages())
 	}
@@ -61,12 +61,7 @@ func serveUsage(cmd *cobra.Command) error {
 }
 
 // serve runs a node until ctx ends. It restarts the node after node.ErrRestart.
-func serve(ctx context.Context, cfg node.Config, logger *slog.Logger) error {
-	// The garbage collector starts when the heap has doubled. A node's heap is small, so the collector would run
-	// several times a second. This large slice makes it run less often, and takes no RAM, since nothing touches it.
-	// With the slice, a push of a manifest takes 14% less processor time.
-	ballast := make([]byte, 32<<20)
-	defer runtime.KeepAlive(ballast)
+func serve(ctx context.Context, cfg config.Config, logger *slog.Logger) error {
 	for {
 		n, err := node.New(cfg, node.Options{Logger: logger, Version: versionText()})
 		if errors.Is(err, node.ErrLeft) {
@@ -86,7 +81,7 @@ func serve(ctx context.Context, cfg node.Config, logger *slog.Logger) error {
 	}
 }
 
-func newLogger(w io.Writer, cfg node.Config) *slog.Logger {
+func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // validated with the settings
 	options := &slog.HandlerOptions{Level: level}

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/certs"
+	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/harness"
-
-	"pier/api/client"
 )
 
 // serving returns the certificate that a node uses for a new connection.
@@ -53,7 +53,7 @@ func writeCertificate(t testing.TB, dir string, c *tls.Certificate) {
 // use the previous certificate.
 func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 	t.Parallel()
-	ca, err := auth.NewCA(make([]byte, 32))
+	ca, err := certs.NewCA(make([]byte, 32))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 	dir := t.TempDir()
 	current := issue()
 	writeCertificate(t, dir, current)
-	g := enableAccessControl(t, harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+	g := enableAccessControl(t, harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.RaftTimeout = 2 * time.Second
 		cfg.Access.TLSCert, cfg.Access.TLSKey = filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 	}), ca.PEM())
@@ -104,7 +104,7 @@ func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 	t.Parallel()
 	var at clock
 	c := harness.StartConfigured(t, 3, node.Tuning{Clock: at.now, TokenLife: 1000 * 24 * time.Hour},
-		func(_ *harness.Node, cfg *node.Config) {
+		func(_ *harness.Node, cfg *config.Config) {
 			cfg.Access.TLS, cfg.RaftTimeout = "auto", 2*time.Second
 		})
 	ca, err := client.GetCA.Do(t.Context(), c.Nodes[0].Control(), client.None{})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/fsm"
 	"pier/test/harness"
@@ -17,7 +18,7 @@ import (
 // node receives messages again, it refuses the push.
 func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
 	})
 	admin := c.Nodes[0].Control()

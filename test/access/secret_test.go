@@ -23,6 +23,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/fsm"
 	"pier/test/harness"
@@ -40,7 +41,7 @@ func startRotating(t *testing.T, tune node.Tuning) *rotating {
 	t.Helper()
 	r := &rotating{}
 	var once sync.Once
-	c := harness.StartConfigured(t, 3, tune, func(x *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 3, tune, func(x *harness.Node, cfg *config.Config) {
 		shared, err := transport.LoadSecrets(cfg.ClusterSecretFile)
 		if err != nil {
 			return // this node forms its own cluster

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
@@ -35,7 +36,7 @@ type benchNode struct {
 // logs the clients in.
 func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 	b.Helper()
-	c := harness.StartConfigured(b, 1, node.Tuning{TokenLife: 24 * time.Hour}, func(_ *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(b, 1, node.Tuning{TokenLife: 24 * time.Hour}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.AccessLog = false
 		if secure {
 			cfg.Access.TLS = "auto"

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/node"
+	"pier/internal/model"
 	"pier/test/harness"
 )
 
@@ -141,7 +142,7 @@ func (g *securedCluster) checkMembershipErrors(c *client.Client) {
 		"remove": client.RemoveNode.Run(ctx, c, client.RemoveRequest{Node: g.Nodes[0].Name, Force: true}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "no majority") ||
-			!strings.Contains(err.Error(), client.MajorityRemedy) {
+			!strings.Contains(err.Error(), model.MajorityRemedy) {
 			g.T.Errorf("%s without a majority: %v", what, err)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"pier/api/auth"
+	"pier/api/certs"
 	"pier/test/process"
 	"pier/test/proxy"
 )
@@ -33,7 +33,7 @@ func secured(ctx context.Context, s suite, o options, c *process.Cluster, dir st
 	roots.AppendCertsFromPEM([]byte(c.CA)) // process.Start has checked it
 	seed := make([]byte, 32)
 	_, _ = rand.Read(seed) // never fails
-	authority, err := auth.NewCA(seed)
+	authority, err := certs.NewCA(seed)
 	if err != nil {
 		return err
 	}

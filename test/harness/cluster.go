@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/blobsync/store"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	faultnet "pier/test/faultnet/loopback"
 	"pier/test/ports"
@@ -35,7 +36,7 @@ type Cluster struct {
 	http  *http.Client
 	tune  node.Tuning
 	// configure changes a node's settings before each start; it may be nil.
-	configure func(x *Node, cfg *node.Config)
+	configure func(x *Node, cfg *config.Config)
 }
 
 // Node is a node of a Cluster, running or not.
@@ -78,7 +79,7 @@ func StartTuned(t testing.TB, n int, tune node.Tuning) *Cluster {
 }
 
 // StartConfigured is like StartTuned, but configure can change the settings of each node.
-func StartConfigured(t testing.TB, n int, tune node.Tuning, configure func(x *Node, cfg *node.Config)) *Cluster {
+func StartConfigured(t testing.TB, n int, tune node.Tuning, configure func(x *Node, cfg *config.Config)) *Cluster {
 	t.Helper()
 	c := newCluster(t, n, tune)
 	c.configure = configure
@@ -174,7 +175,7 @@ func (c *Cluster) peers(but string) []string {
 func (x *Node) Start() {
 	t := x.cluster.T
 	t.Helper()
-	cfg := node.Default()
+	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Name, x.Dir, x.listen, x.address
 	cfg.RaftTimeout = 300 * time.Millisecond
 	cfg.ClusterSecretFile = x.secret

@@ -22,7 +22,7 @@ import (
 
 	"github.com/go-ldap/ldap/v3"
 
-	"pier/api/auth"
+	"pier/api/certs"
 	"pier/test/ports"
 )
 
@@ -139,7 +139,7 @@ func (s *Server) must(err error) {
 func (s *Server) certify() {
 	seed := make([]byte, 32)
 	_, _ = rand.Read(seed) // never fails
-	ca, err := auth.NewCA(seed)
+	ca, err := certs.NewCA(seed)
 	s.must(err)
 	cert, err := ca.Issue([]string{"127.0.0.1", "localhost"}, time.Now())
 	s.must(err)

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/crypto/acme"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/fsm"
 	"pier/test/harness"
@@ -43,7 +44,7 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, server *Server, n int, names ...string) *harness.Cluster {
 	t.Helper()
 	httpListen := map[string]string{}
-	return harness.StartConfigured(t, n, node.Tuning{}, func(x *harness.Node, cfg *node.Config) {
+	return harness.StartConfigured(t, n, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
 		if httpListen[x.Name] == "" {
 			httpListen[x.Name] = ports.Address(t)
 			server.TLS.AddTarget(cfg.Listen)

@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
@@ -29,7 +30,7 @@ func TestLeaderWithABlockedPort(t *testing.T) {
 // A node that gossip calls alive accepts no connections. Other nodes hold its blobs until it has them.
 func TestHolderWithABlockedPort(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) { cfg.Replicas = 2 })
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
 	blocked := c.Follower()
 	img := harness.NewImage("team/app", "1")
 	for !slices.Contains(holdersOf(c, img.AnyBlob()), blobsync.NodeID(blocked.ID())) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
@@ -16,7 +17,7 @@ import (
 // has them when it is back.
 func TestDrain(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) { cfg.Replicas = 1 })
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 1 })
 	var images []harness.Image
 	for i := range 12 {
 		images = append(images, harness.NewImage("team/app", fmt.Sprint(i), 1000))
@@ -53,7 +54,7 @@ func TestLeaveWithADrainedNode(t *testing.T) {
 	for _, replicas := range []int{0, 2} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
 			t.Parallel()
-			c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+			c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 				cfg.Replicas = replicas
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

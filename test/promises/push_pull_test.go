@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/fsm"
 	"pier/test/harness"
@@ -64,7 +65,7 @@ func TestUploadThroughEveryNode(t *testing.T) {
 // what a manifest of an unknown type names.
 func TestOptionalLayersHaveCopies(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.ReplicationRate = 1 << 20
 	})
 	x := c.Nodes[0]
@@ -98,7 +99,7 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 // enough for the first pushes to a new cluster.
 func TestMembersWithoutRecordCount(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.ReplicationRate = 1 << 20
 	})
 	x := c.Nodes[0]

@@ -27,7 +27,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/cmd/pier/backup"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/test/harness"
 )
 
@@ -249,7 +249,7 @@ func TestBackupToS3(t *testing.T) {
 
 			x.Kill()
 			x.Wipe()
-			c.Must(node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 				lost, err := saved.Restore(t.Context(), p, state, blob, noProgress)
 				if len(lost) > 0 {
 					t.Errorf("it lacks %v", lost)

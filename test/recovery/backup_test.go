@@ -12,7 +12,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/cmd/pier/backup"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/test/harness"
 )
@@ -68,7 +68,7 @@ func TestBackupAndRestore(t *testing.T) {
 		x.Kill()
 		x.Wipe()
 	}
-	c.Must(node.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"pier/cmd/pier/backup"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/test/harness"
 )
 
@@ -22,7 +24,7 @@ func save(c *harness.Cluster, path string) (saved *backup.Target, p backup.Point
 // startWithSource starts a cluster whose nodes fetch blobs from a backup.
 func startWithSource(t *testing.T, target, identity string) *harness.Cluster {
 	t.Helper()
-	return harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *node.Config) {
+	return harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
 		cfg.BlobSource, cfg.BlobSourceKey = target, identity
 	})
 }
@@ -63,7 +65,7 @@ func TestRestoreWithoutLayers(t *testing.T) {
 		x.Kill()
 		x.Wipe()
 	}
-	c.Must(node.Restore(c.Nodes[0].Dir, func(state string, _ backup.Paths) error {
+	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, _ backup.Paths) error {
 		_, err := saved.Restore(t.Context(), p, state, nil, noProgress)
 		return err
 	}))

@@ -10,7 +10,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/doctor"
 	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/test/harness"
 )
 
@@ -18,7 +21,7 @@ import (
 // recover the node, that repairs the damage.
 func TestFsck(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, 1, node.Tuning{}, func(x *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 1, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
 		cfg.ClusterSecretFile = ""
 	})
 	img := harness.NewImage("team/app", "1", 100_000)
@@ -116,7 +119,7 @@ func flip(name string, at float64) func(dir string) error {
 // wantRepaired recovers a node, and wants fsck to find nothing then.
 func wantRepaired(t *testing.T, name, dir string) {
 	t.Helper()
-	if _, err := node.Recover(dir); err != nil {
+	if _, err := repair.Recover(dir); err != nil {
 		t.Errorf("%s: the advice fails: %v", name, err)
 	}
 	found := check(t, name, dir)
@@ -127,7 +130,7 @@ func wantRepaired(t *testing.T, name, dir string) {
 
 func check(t *testing.T, name, dir string) []client.Finding {
 	t.Helper()
-	found, err := node.Check(t.Context(), dir)
+	found, err := doctor.Fsck(t.Context(), dir)
 	if err != nil {
 		t.Errorf("%s: %v", name, err)
 	}

@@ -19,7 +19,9 @@ import (
 	"pier/api/client"
 	"pier/cluster"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/test/harness"
 )
@@ -27,7 +29,7 @@ import (
 // recoverNode does what `pier cluster recover` does with a node that doesn't run.
 func recoverNode(c *harness.Cluster, x *harness.Node) {
 	c.T.Helper()
-	_, err := node.Recover(x.Dir)
+	_, err := repair.Recover(x.Dir)
 	c.Must(err)
 }
 
@@ -45,13 +47,13 @@ func TestRecoverALostMajority(t *testing.T) {
 	}
 	all.Wait()
 	first, second := c.Nodes[0], c.Nodes[1]
-	before, err := node.Examine(first.Dir)
+	before, err := repair.Examine(first.Dir)
 	c.Must(err)
 	if before.Tags != 1 {
 		t.Errorf("it has %+v", before)
 	}
 	recoverNode(c, first)
-	c.Must(node.Rejoin(second.Dir))
+	c.Must(repair.Rejoin(second.Dir))
 	first.Start()
 	c.WaitReady()
 	c.Must(first.Pull(img))
@@ -107,7 +109,7 @@ func TestRecoverASecondCluster(t *testing.T) {
 	c.Leader()
 	early.Start()
 	c.Eventually("the recovered node ends", early.Ended)
-	c.Must(node.Rejoin(early.Dir))
+	c.Must(repair.Rejoin(early.Dir))
 	early.Start()
 	c.WaitReady()
 
@@ -122,7 +124,7 @@ func TestRecoverASecondCluster(t *testing.T) {
 	}
 	c.Eventually("all but one end", func() bool { return len(ended(c)) == 2 })
 	for _, x := range ended(c) {
-		c.Must(node.Rejoin(x.Dir))
+		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
 	}
 	c.WaitReady()
@@ -148,7 +150,7 @@ func TestRecoverAnotherNodeInstead(t *testing.T) {
 	c.WaitReady()
 	first.Start()
 	c.Eventually("the node that was recovered first ends", first.Ended)
-	c.Must(node.Rejoin(first.Dir))
+	c.Must(repair.Rejoin(first.Dir))
 	first.Start()
 	c.WaitReady()
 	c.Whole(img)
@@ -198,7 +200,7 @@ func TestRecoverTheWrongNode(t *testing.T) {
 	}
 	fresh := c.Nodes[1]
 	fresh.Stop()
-	if _, err := node.Recover(fresh.Dir); err == nil {
+	if _, err := repair.Recover(fresh.Dir); err == nil {
 		t.Error("a new node was recovered")
 	}
 	fresh.Start()
@@ -227,7 +229,7 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 	for _, other := range c.Nodes[:2] {
 		other.Stop()
 	}
-	cfg := node.Default() // a service manager starts it again while the cluster is down
+	cfg := config.Default() // a service manager starts it again while the cluster is down
 	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 	n, err := node.New(cfg, node.Options{})
 	if err == nil {
@@ -239,7 +241,7 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 	for _, other := range c.Nodes[:2] {
 		other.Start()
 	}
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	x.Start()
 	c.WaitReady()
 	c.Whole(img)
@@ -269,7 +271,7 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 	x := c.Nodes[0]
 	x.Kill()
 	c.Must(os.Truncate(filepath.Join(x.Dir, "raft.db"), 9000))
-	before, err := node.Examine(x.Dir)
+	before, err := repair.Examine(x.Dir)
 	c.Must(err)
 	if before.Tags != 1 {
 		t.Errorf("it has %+v", before)
@@ -287,7 +289,7 @@ func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
 	c, img := harness.StartWithImage(t, 1)
 	x := c.Nodes[0]
 	x.Kill()
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	recoverNode(c, x)
 	c.Must(os.Rename(filepath.Join(x.Dir, "state.db"), filepath.Join(x.Dir, "state.former")))
 	x.Start()
@@ -313,7 +315,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 		t.Error("a push succeeded without a majority")
 	}
 	old.Kill()
-	alone, err := node.Examine(old.Dir)
+	alone, err := repair.Examine(old.Dir)
 	c.Must(err)
 	for _, x := range rest {
 		x.Start()
@@ -324,7 +326,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 	c.Whole(img, after)
 	for _, x := range rest {
 		x.Kill()
-		if s, err := node.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
+		if s, err := repair.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
 			t.Errorf("%s has %+v, %v; the deposed leader has %+v", x.Name, s, err, alone)
 		}
 		x.Start()
@@ -366,12 +368,12 @@ func TestInterruptedRecover(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Must(state.Close())
-	cfg := node.Default()
+	cfg := config.Default()
 	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 	if _, err := node.New(cfg, node.Options{}); !errors.Is(err, node.ErrLeft) {
 		t.Fatalf("it starts: %v", err)
 	}
-	c.Must(node.Rejoin(x.Dir)) // as the error advises
+	c.Must(repair.Rejoin(x.Dir)) // as the error advises
 	x.Start()
 	c.WaitReady()
 	c.Whole(img)
@@ -386,7 +388,7 @@ func TestResetAfterACrash(t *testing.T) {
 	last.Tag = "last"
 	file, before := crashAfterPush(c, x, last)
 	c.Must(os.WriteFile(file, before, 0o600)) // as if the state had not been written yet
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	recoverNode(c, x)
 	x.Start()
 	c.WaitReady()
@@ -401,7 +403,7 @@ func TestResetNodeKeepsItsImages(t *testing.T) {
 	img := harness.NewImage("team/app", "1", 1000)
 	c.Must(x.Push(img))
 	x.Stop()
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	x.Start()
 	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
 	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
@@ -423,7 +425,7 @@ func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
 	x := c.StartAlone()
 	c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
 	x.Stop()
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	x.Start()
 	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
 	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
@@ -441,7 +443,7 @@ func startRotated(t *testing.T) (c *harness.Cluster, secretFile func(x *harness.
 	t.Helper()
 	secretFile = func(x *harness.Node) string { return filepath.Join(x.Dir, "cluster.secret") }
 	tune := node.Tuning{SecretGrace: 300 * time.Millisecond}
-	c = harness.StartConfigured(t, 2, tune, func(x *harness.Node, cfg *node.Config) {
+	c = harness.StartConfigured(t, 2, tune, func(x *harness.Node, cfg *config.Config) {
 		if _, err := os.Stat(x.Dir); err != nil {
 			secret, err := os.ReadFile(x.SecretFile())
 			if err = errors.Join(err, os.Mkdir(x.Dir, 0o700), os.WriteFile(secretFile(x), secret, 0o600)); err != nil {
@@ -477,7 +479,7 @@ func TestRecoverDuringARotation(t *testing.T) {
 	t.Parallel()
 	c, _ := startRotated(t)
 	recoverNode(c, c.Nodes[0])
-	c.Must(node.Rejoin(c.Nodes[1].Dir))
+	c.Must(repair.Rejoin(c.Nodes[1].Dir))
 	for _, x := range c.Nodes {
 		x.Start()
 		c.WaitReady()
@@ -497,7 +499,7 @@ func TestRecoverWithoutTheSecret(t *testing.T) {
 	recoverNode(c, first)
 	first.Start()
 	c.WaitReady()
-	c.Must(node.Rejoin(second.Dir))
+	c.Must(repair.Rejoin(second.Dir))
 	secret, err := os.ReadFile(secretFile(first))
 	c.Must(err)
 	c.Must(os.WriteFile(secretFile(second), secret, 0o600))
@@ -519,7 +521,7 @@ func TestRecoverOlderCopiesThanTheSecret(t *testing.T) {
 		c.Must(transport.SaveSecrets(secretFile(x), now))
 	}
 	recoverNode(c, first)
-	c.Must(node.Rejoin(second.Dir))
+	c.Must(repair.Rejoin(second.Dir))
 	for _, x := range c.Nodes {
 		x.Start()
 		c.WaitReady()
@@ -569,7 +571,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 			return nil
 		})
 	}), db.Close()))
-	s, err := node.Recover(x.Dir)
+	s, err := repair.Recover(x.Dir)
 	c.Must(err)
 	if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
 		t.Errorf("it left out %q", s.LeftOut)

@@ -15,7 +15,9 @@ import (
 
 	"pier/api/client"
 	"pier/cluster/raftlog"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/test/harness"
 )
 
@@ -31,7 +33,7 @@ func TestStartingAnew(t *testing.T) {
 	c.Whole(img)
 	x.Kill()
 	c.Must(os.Remove(filepath.Join(x.Dir, "state.db")))
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	x.Start()
 	c.WaitReady()
 	c.Whole(img)
@@ -47,7 +49,7 @@ func TestResetNodeServesNoClient(t *testing.T) {
 	c, img := harness.StartWithImage(t, 1)
 	x := c.StartAlone()
 	x.Stop()
-	c.Must(node.Rejoin(x.Dir))
+	c.Must(repair.Rejoin(x.Dir))
 	before := x.Logged("msg=ready")
 	x.Start()
 	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster")+x.Logged("msg=ready") > before })
@@ -68,14 +70,14 @@ func TestUndoAReset(t *testing.T) {
 	c, img := harness.StartWithImage(t, 2)
 	for _, x := range c.Nodes {
 		x.Stop()
-		c.Must(node.Rejoin(x.Dir))
+		c.Must(repair.Rejoin(x.Dir))
 	}
 	first := c.Nodes[0]
 	first.Start()
 	c.Eventually("it waits", func() bool { return first.Logged("waiting for the other nodes") > 0 })
 	first.Stop()
-	c.Must(node.Rejoin(first.Dir)) // another try
-	before, err := node.Examine(first.Dir)
+	c.Must(repair.Rejoin(first.Dir)) // another try
+	before, err := repair.Examine(first.Dir)
 	c.Must(err)
 	if before.Tags != 1 {
 		t.Errorf("it has %+v", before)
@@ -98,8 +100,8 @@ func TestUndoAReset(t *testing.T) {
 func TestDamagedStateIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(dir string) error{
-		"recover": func(dir string) error { _, err := node.Examine(dir); return err },
-		"rejoin":  node.Rejoin,
+		"recover": func(dir string) error { _, err := repair.Examine(dir); return err },
+		"rejoin":  repair.Rejoin,
 		"lost":    func(dir string) error { return os.Remove(filepath.Join(dir, "state.db")) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -162,7 +164,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 	}), db.Close()))
 	for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
 		c.Must(os.WriteFile(file, state, 0o600))
-		if s, err := node.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
+		if s, err := repair.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
 			t.Errorf("%s: entry %d is damaged, but the node has %+v, %v", name, damaged, s, err)
 		}
 		_ = os.Remove(filepath.Join(x.Dir, "state.former"))
@@ -178,7 +180,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 	t.Parallel()
 	replaced := false
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(x *harness.Node, cfg *node.Config) {
+	c := harness.StartConfigured(t, 3, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
 		if replaced && x.Name != "n1" {
 			cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2 // without n1
 		}
@@ -190,7 +192,7 @@ func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 		x.Kill()
 	}
 	first, fresh := c.Nodes[0], c.Nodes[1:]
-	c.Must(node.Rejoin(first.Dir))
+	c.Must(repair.Rejoin(first.Dir))
 	replaced = true
 	for _, x := range fresh {
 		x.Wipe()
@@ -225,7 +227,7 @@ func TestLostSecret(t *testing.T) {
 	x := c.Nodes[0]
 	c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
 	x.Stop()
-	cfg := node.Default()
+	cfg := config.Default()
 	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 	n, err := node.New(cfg, node.Options{})
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/backup"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/test/harness"
 )
@@ -72,7 +72,7 @@ func TestRestoreIsComplete(t *testing.T) {
 				x.Kill()
 				x.Wipe()
 			}
-			c.Must(node.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+			c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
 				_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 				return err
 			}))
@@ -123,7 +123,7 @@ func TestRestoreAgain(t *testing.T) {
 	x.Kill()
 	x.Wipe()
 	obstacle := filepath.Join(x.Dir, "raft.db", "folder")
-	err = node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+	err = repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return errors.Join(err, os.MkdirAll(obstacle, 0o700))
 	})
@@ -131,7 +131,7 @@ func TestRestoreAgain(t *testing.T) {
 		t.Error("a restore succeeded without a log")
 	}
 	c.Must(os.Remove(obstacle))
-	c.Must(node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))
@@ -181,7 +181,7 @@ func TestRestoreBesideANewMachine(t *testing.T) {
 	c.Must(err)
 	x.Kill()
 	x.Wipe()
-	c.Must(node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))
@@ -209,7 +209,7 @@ func TestRestoreForgetsTheRotation(t *testing.T) {
 	c.Must(err)
 	x.Kill()
 	x.Wipe()
-	c.Must(node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))
@@ -242,7 +242,7 @@ func TestDamagedSummary(t *testing.T) {
 	c.Must(err)
 	x.Kill()
 	x.Wipe()
-	c.Must(node.Restore(x.Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"testing"
 
-	"pier/api/acme"
+	"pier/api/certs/acme"
+	"pier/cmd/pier/config"
 )
 
 func TestACMEStore(t *testing.T) {
-	n := run(t, func(*Config) {})
-	store := acmeStore{n.parts}
+	n := run(t, func(*config.Config) {})
+	store := n.parts.certsConfig(nil).ACME.Records
 	if _, generation, err := store.Get("x"); generation != 0 || err != nil {
 		t.Errorf("a document before Put: generation %d, %v", generation, err)
 	}
@@ -35,9 +36,9 @@ func TestACMEStore(t *testing.T) {
 }
 
 func TestGone(t *testing.T) {
-	n := run(t, func(*Config) {})
+	n := run(t, func(*config.Config) {})
 	for node, want := range map[string]bool{"node " + n.ID(): false, "node another": true, "": false} {
-		if (acmeStore{n.parts}).gone(node) != want {
+		if n.parts.certsConfig(nil).ACME.Records.Gone(node) != want {
 			t.Errorf("gone(%q) is not %v", node, want)
 		}
 	}

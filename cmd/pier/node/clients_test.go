@@ -20,6 +20,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/test/certs"
 	"pier/test/wait"
 )
@@ -51,9 +52,9 @@ func startCertified(t *testing.T) *certNode {
 	c := &certNode{T: t, ca: newTestCA(t), bundle: filepath.Join(t.TempDir(), "clients.crt")}
 	c.write(c.bundle, c.ca.PEM())
 	var dir string
-	c.node = run(t, func(cfg *Config) {
+	c.node = run(t, func(cfg *config.Config) {
 		dir = cfg.DataDir
-		cfg.Access = AccessConfig{TLS: "auto", TLSClientCA: c.bundle}
+		cfg.Access = config.Access{TLS: "auto", TLSClientCA: c.bundle}
 	})
 	c.control = client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
 	ca, err := client.GetCA.Do(t.Context(), c.control, client.None{})
@@ -308,7 +309,7 @@ func TestClientCAsAreReloaded(t *testing.T) {
 	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 	for _, broken := range []string{"", "broken", c.ca.PEM() + other.PEM()[:200]} {
 		c.write(c.bundle, broken)
-		c.eventually(func() bool { return c.node.parts.tls.clients.Fault() != nil })
+		c.eventually(func() bool { return c.node.parts.certs.Clients.Fault() != nil })
 		c.want(c.ask(root, "GET", "/v2/", ""), 200)
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 	}

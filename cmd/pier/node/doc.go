@@ -1,6 +1,3 @@
-// Package node connects all parts of Pier (state, cluster, blobs, API) to a node. `pier serve`, `pier dev` and the
-// tests start nodes with it.
-//
-// It also defines the settings. Flags, variables, keys of the configuration file, help and deploy/configuration.md are
-// derived from one definition (Sections). Decisions belong in the parts, not here.
+// Package node connects the parts of Pier (state, cluster, blobs, images, API) to a node, starts it and stops it.
+// `pier serve`, `pier dev` and the tests start nodes with it. Decisions belong in the parts, not here.
 package node

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/test/certs"
 	"pier/test/wait"
 )
@@ -44,7 +45,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 		return func(c *certNode, dir string) { c.must(os.Chmod(filepath.Join(dir, file), mode)) }
 	}
 	ca := newTestCA(t)
-	goodCert, goodCA, secret := cert("registry.lan", month), write("clients.crt", ca.PEM()), "data/"+secretFile
+	goodCert, goodCA, secret := cert("registry.lan", month), write("clients.crt", ca.PEM()), "data/"+datadir.SecretFile
 	for _, step := range []struct {
 		check, level, says string
 		harm, mend         change
@@ -66,9 +67,9 @@ func TestDoctorFindsProblems(t *testing.T) {
 			in := func(file string) string { return filepath.Join(dir, file) }
 			goodCert(c, dir)
 			goodCA(c, dir)
-			n := run(t, func(cfg *Config) {
+			n := run(t, func(cfg *config.Config) {
 				cfg.DataDir = in("data")
-				cfg.Access = AccessConfig{TLSCert: in("tls.crt"), TLSKey: in("tls.key"), TLSClientCA: in("clients.crt"),
+				cfg.Access = config.Access{TLSCert: in("tls.crt"), TLSKey: in("tls.key"), TLSClientCA: in("clients.crt"),
 					Hostnames: []string{"registry.lan"}}
 			})
 			control := client.New(client.Options{Socket: filepath.Join(in("data"), SocketName)})
@@ -95,7 +96,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 // An open registry is a warning until it has a user.
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	var dir string
-	run(t, func(cfg *Config) {
+	run(t, func(cfg *config.Config) {
 		cfg.Listen, cfg.Access.TLS = "0.0.0.0:0", "auto"
 		dir = cfg.DataDir
 	})
@@ -123,17 +124,5 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	}
 	if f := exposure(); f.Level != client.LevelOK {
 		t.Errorf("a closed one: %+v", f)
-	}
-}
-
-// certificateFor returns nil if there is no certificate for a name.
-func TestCertificateForUnknownName(t *testing.T) {
-	for _, cfg := range []*tls.Config{
-		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }},
-		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, os.ErrNotExist }},
-	} {
-		if certificateFor(cfg, "a.lan") != nil {
-			t.Error("a certificate for a name that has none")
-		}
 	}
 }

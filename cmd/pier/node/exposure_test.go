@@ -5,32 +5,22 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/client"
-	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
+	"pier/cmd/pier/doctor"
 	"pier/fsm"
 )
 
-func TestIsLoopback(t *testing.T) {
-	for address, want := range map[string]bool{
-		"127.0.0.1:5000": true, "127.9.9.9:0": true, "[::1]:5000": true, "localhost:5000": true,
-		"": false, "127.0.0.1": false, ":5000": false, "0.0.0.0:5000": false, "[::]:5000": false,
-		"10.0.0.1:5000": false, "registry.lan:5000": false, "localhost.evil:5000": false,
-	} {
-		if isLoopback(address) != want {
-			t.Errorf("%q is this machine's alone: %v", address, !want)
-		}
-	}
-}
-
 // The exposure depends on the address, TLS, and whether the registry has users.
 func TestExposure(t *testing.T) {
-	inner := run(t, func(*Config) {})
-	node := func(listen, tls string, edit func(*Config)) Config {
+	inner := run(t, func(*config.Config) {})
+	node := func(listen, tls string, edit func(*config.Config)) config.Config {
 		cfg := inner.cfg
 		cfg.Listen, cfg.Access.TLS = listen, tls
 		if edit != nil {
@@ -38,20 +28,20 @@ func TestExposure(t *testing.T) {
 		}
 		return cfg
 	}
-	promised := func(c *Config) { c.Access.AdminUser = "root" }
-	insecure := func(c *Config) { c.Access.InsecureHTTP = true }
-	proxied := func(c *Config) { c.Access.TrustedProxies = []string{"172.17.0.1/32"} }
+	promised := func(c *config.Config) { c.Access.AdminUser = "root" }
+	insecure := func(c *config.Config) { c.Access.InsecureHTTP = true }
+	proxied := func(c *config.Config) { c.Access.TrustedProxies = []string{"172.17.0.1/32"} }
 	const here, anywhere = "127.0.0.1:0", "0.0.0.0:0"
 	const open, readable = "THE REGISTRY IS OPEN", "PASSWORDS ARE SENT UNENCRYPTED"
 	const local = "only clients on this machine can log in"
 	type expected struct {
-		cfg     Config
+		cfg     config.Config
 		exposed string
 	}
 	check := func(when string, all ...expected) {
 		t.Helper()
 		for i, x := range all {
-			said, remedy := exposure(x.cfg, inner.parts.state)
+			said, remedy := doctor.Exposure(x.cfg, inner.parts.state)
 			if (said == "") != (x.exposed == "") || (remedy == "") != (said == "") ||
 				!strings.HasPrefix(said, x.exposed) {
 				t.Errorf("%s, %d: said %q (%s), want %q", when, i, said, remedy, x.exposed)
@@ -84,14 +74,14 @@ func TestUnusableFiles(t *testing.T) {
 	if err := os.WriteFile(text, []byte("no PEM"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	acme := AccessConfig{TLS: tlsACME, Hostnames: []string{"registry.example"}, ACMEDirectory: letsEncrypt}
+	acme := config.Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: config.LetsEncrypt}
 	missing, bad := acme, acme
 	missing.ACMECAFile, bad.ACMECAFile = none, text
-	for want, access := range map[string]AccessConfig{
+	for want, access := range map[string]config.Access{
 		"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
 		"acme-ca-file: open": missing, "contains no PEM certificate": bad,
 	} {
-		cfg := Default()
+		cfg := config.Default()
 		cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access
 		cfg.Listen, cfg.ClusterListen = "127.0.0.1:0", "127.0.0.1:0"
 		n, err := New(cfg, Options{})
@@ -104,51 +94,9 @@ func TestUnusableFiles(t *testing.T) {
 	}
 }
 
-// The certificate of --tls auto covers the setting hostnames and the names of the machine.
-func TestHostnames(t *testing.T) {
-	cfg := Default()
-	cfg.Access.Hostnames = []string{"registry.lan", "localhost"}
-	own, err := os.Hostname()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for advertise, more := range map[string]string{"node.lan:7000": "node.lan", ":7000": "", "": ""} {
-		cfg.ClusterAdvertise = advertise
-		hosts := cfg.hostnames()
-		for _, want := range []string{"registry.lan", "localhost", own, "127.0.0.1", more} {
-			if slices.Contains(hosts, want) != (want != "") {
-				t.Errorf("advertising %q: %q is there or missing in %q", advertise, want, hosts)
-			}
-		}
-		if !slices.IsSorted(hosts) || len(slices.Compact(slices.Clone(hosts))) != len(hosts) {
-			t.Errorf("%q", hosts)
-		}
-	}
-}
-
-func TestClientTLSWithoutSecret(t *testing.T) {
-	var a clientTLS
-	if ca, err := a.ca(); err == nil {
-		t.Errorf("a CA without a secret: %v", ca)
-	}
-	if err := a.setSeeds(transport.Secrets{transport.NewSecret()}.AuthoritySeeds()); err != nil {
-		t.Fatal(err)
-	}
-	first, err := a.ca()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := a.setSeeds([][]byte{nil}); err == nil {
-		t.Error("an empty secret is accepted for the CA")
-	}
-	if again, err := a.ca(); again != first || err != nil {
-		t.Errorf("a failed change replaced the CA: %v", err)
-	}
-}
-
 // loadSecrets keeps an existing file, and creates a missing one.
 func TestLoadSecrets(t *testing.T) {
-	cfg := Default()
+	cfg := config.Default()
 	cfg.DataDir = t.TempDir()
 	made, err := loadSecrets(cfg, false)
 	if err != nil || len(made) != 1 {
@@ -157,7 +105,7 @@ func TestLoadSecrets(t *testing.T) {
 	if again, err := loadSecrets(cfg, false); err != nil || !bytes.Equal(again[0], made[0]) {
 		t.Errorf("another one: %v", err)
 	}
-	path := filepath.Join(cfg.DataDir, secretFile)
+	path := filepath.Join(cfg.DataDir, datadir.SecretFile)
 	if left, err := os.ReadDir(cfg.DataDir); err != nil || len(left) != 1 {
 		t.Errorf("%v, %v", left, err)
 	}
@@ -188,7 +136,7 @@ func TestLoadSecrets(t *testing.T) {
 // without TLS.
 func TestFirstUser(t *testing.T) {
 	var dir string
-	run(t, func(c *Config) { c.Listen = "0.0.0.0:0"; dir = c.DataDir })
+	run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0"; dir = c.DataDir })
 	control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
 	hash, err := auth.HashPassword("imported password")
 	if err != nil {

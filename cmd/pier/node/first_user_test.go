@@ -8,13 +8,15 @@ import (
 	"testing"
 
 	"pier/api/access"
-	"pier/api/apierr"
+	"pier/cmd/pier/config"
 	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 )
 
 // failingLog is a log that refuses some commands before it accepts one.
 type failingLog struct {
-	access.Log
+	images.Log
 	refusals []error
 }
 
@@ -30,10 +32,10 @@ func (h *failingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, 
 // The first user is added even if the cluster isn't available at first.
 func TestFirstUserRetries(t *testing.T) {
 	t.Parallel()
-	n := run(t, func(*Config) {})
+	n := run(t, func(*config.Config) {})
 	u := newFirstUser(t, n)
-	u.log = &failingLog{Log: u.log, refusals: []error{&apierr.UnavailableError{Reason: "no leader"}}}
-	if err := u.run(t.Context()); err != nil {
+	u.Log = &failingLog{Log: u.Log, refusals: []error{&model.UnavailableError{Reason: "no leader"}}}
+	if err := u.Run(t.Context()); err != nil {
 		t.Errorf("the node would end: %v", err)
 	}
 	if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 || a.Mode != fsm.AccessOn {
@@ -43,24 +45,24 @@ func TestFirstUserRetries(t *testing.T) {
 
 // The first user is added once, by one node, and never after access control was turned on or off.
 func TestFirstUserIsAddedOnce(t *testing.T) {
-	n := run(t, func(*Config) {})
+	n := run(t, func(*config.Config) {})
 	u := newFirstUser(t, n)
 	for _, err := range []error{fsm.ErrPrincipalExists, nil} {
 		log := &failingLog{Log: n.parts.log}
 		if err != nil {
 			log.refusals = []error{err} // another node was faster
 		}
-		u.log = log
-		if err := u.run(t.Context()); err != nil {
+		u.Log = log
+		if err := u.Run(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
 	for _, set := range []string{fsm.AccessOn, fsm.AccessOpen} {
-		if _, err := u.log.Propose(t.Context(), fsm.SetSetting{Key: fsm.SettingAccess, Value: set}); err != nil {
+		if _, err := u.Log.Propose(t.Context(), fsm.SetSetting{Key: fsm.SettingAccess, Value: set}); err != nil {
 			t.Fatal(err)
 		}
-		u.name = "late"
-		if err := u.run(t.Context()); err != nil {
+		u.Name = "late"
+		if err := u.Run(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 {
@@ -71,19 +73,19 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 
 // Invalid settings for the first user stop the node with an error.
 func TestInvalidFirstUser(t *testing.T) {
-	n := run(t, func(*Config) {})
-	for want, edit := range map[string]func(u *firstUser){
-		"admin-password-file": func(u *firstUser) { u.passwordFile += ".none" },
-		"admin-user: name":    func(u *firstUser) { u.name = "a b" },
-		"admin-user: a passw": func(u *firstUser) {
-			if err := os.WriteFile(u.passwordFile, []byte("short\r\n"), 0o600); err != nil {
+	n := run(t, func(*config.Config) {})
+	for want, edit := range map[string]func(u *access.FirstUser){
+		"admin-password-file": func(u *access.FirstUser) { u.PasswordFile += ".none" },
+		"admin-user: name":    func(u *access.FirstUser) { u.Name = "a b" },
+		"admin-user: a passw": func(u *access.FirstUser) {
+			if err := os.WriteFile(u.PasswordFile, []byte("short\r\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		},
 	} {
 		u := newFirstUser(t, n)
 		edit(&u)
-		if err := u.run(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+		if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
@@ -93,33 +95,33 @@ func TestInvalidFirstUser(t *testing.T) {
 }
 
 // newFirstUser returns the administrator root for a node.
-func newFirstUser(t *testing.T, n *Node) firstUser {
+func newFirstUser(t *testing.T, n *Node) access.FirstUser {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("long enough"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return firstUser{"root", file, n.parts.state, n.parts.log, n.opts.Logger}
+	return access.FirstUser{Name: "root", PasswordFile: file, State: n.State(), Log: n.parts.log, Logger: n.opts.Logger}
 }
 
 // stoppingLog is the log of a node that stops before a command is answered.
 type stoppingLog struct {
-	access.Log
+	images.Log
 	end func()
 }
 
 func (p stoppingLog) Propose(context.Context, fsm.Command) (fsm.Answer, error) {
 	p.end()
-	return nil, &apierr.UnavailableError{Reason: "no leader"}
+	return nil, &model.UnavailableError{Reason: "no leader"}
 }
 
 // A node that stops while it adds the first user returns no error.
 func TestFirstUserWhileStopping(t *testing.T) {
-	n := run(t, func(*Config) {})
+	n := run(t, func(*config.Config) {})
 	ctx, cancel := context.WithCancel(t.Context())
 	u := newFirstUser(t, n)
-	u.log = stoppingLog{u.log, cancel}
-	if err := u.run(ctx); err != nil {
+	u.Log = stoppingLog{u.Log, cancel}
+	if err := u.Run(ctx); err != nil {
 		t.Errorf("a polite stop ends with %v", err)
 	}
 }

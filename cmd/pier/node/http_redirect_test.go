@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"pier/cmd/pier/config"
 )
 
 // rawRequest sends a request and returns everything that the server sends until it closes the connection.
@@ -27,8 +29,8 @@ func rawRequest(t *testing.T, address, request string) string {
 
 // The HTTP port redirects browsers to HTTPS, and the HTTPS port explains HTTP requests.
 func TestHTTPRedirect(t *testing.T) {
-	n := run(t, func(c *Config) {
-		c.Access = AccessConfig{TLS: "auto", Hostnames: []string{"registry.lan"}, HTTPListen: "127.0.0.1:0"}
+	n := run(t, func(c *config.Config) {
+		c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, HTTPListen: "127.0.0.1:0"}
 	})
 	_, port, _ := net.SplitHostPort(n.Address())
 	get := func(path string) string {
@@ -59,24 +61,5 @@ func TestHTTPRedirect(t *testing.T) {
 	if got := rawRequest(t, n.Address(), "GET /v2/ HTTP/1.1\r\nHost: registry.lan\r\n\r\n"); !strings.Contains(got,
 		"HTTP request to an HTTPS server") {
 		t.Errorf("HTTP at the port for HTTPS: %s", got)
-	}
-}
-
-// The settings of the HTTP port and of ACME need each other.
-func TestHTTPAndACMESettings(t *testing.T) {
-	for _, args := range [][]string{
-		{"--http-listen", "127.0.0.1:0"}, {"--http-listen", "80", "--tls", "auto"}, {"--tls", "acme"},
-		{"--tls", "acme", "--hostnames", "192.0.2.7"},
-		{"--tls", "acme", "--hostnames", "*.lan"},
-		{"--tls", "acme", "--hostnames", "a.example", "--acme-directory", "http://ca.lan"},
-		{"--tls", "acme", "--hostnames", "a.example", "--acme-email", "me"},
-	} {
-		if cfg, err := load(t, "", nil, args...); err == nil {
-			t.Errorf("%v was taken: %+v", args, cfg.Access)
-		}
-	}
-	if _, err := load(t, "", nil, "--tls", "acme", "--hostnames", "a.example,b", "--acme-email", "me@a.example",
-		"--http-listen", ":80"); err != nil {
-		t.Error(err)
 	}
 }

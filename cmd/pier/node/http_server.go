@@ -86,8 +86,8 @@ func (n *Node) openRedirect() error {
 		return fmt.Errorf("listen for HTTP: %w%s", err, portInUseHint(err, "http-listen"))
 	}
 	_, port, _ := net.SplitHostPort(n.Address()) // always valid for a listener
-	redirect := api.HTTPSRedirect{PublicURL: n.cfg.Access.PublicURL, Port: port, Covers: n.parts.tls.certs.Covers}
-	redirect.Challenge, _ = n.parts.tls.certs.(http.Handler) // answers ACME servers
+	redirect := api.HTTPSRedirect{PublicURL: n.cfg.Access.PublicURL, Port: port, Covers: n.parts.certs.Server.Covers}
+	redirect.Challenge, _ = n.parts.certs.Server.(http.Handler) // answers ACME servers
 	server := redirect.Server(n.opts.Logger)
 	server.ReadTimeout, server.WriteTimeout = redirectTimeout, redirectTimeout
 	server.SetKeepAlivesEnabled(false)

@@ -12,12 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 )
 
 // Only the owner of the data directory can use the control socket.
 func TestSocketPermissions(t *testing.T) {
 	var path string
-	run(t, func(c *Config) { path = filepath.Join(c.DataDir, SocketName) })
+	run(t, func(c *config.Config) { path = filepath.Join(c.DataDir, SocketName) })
 	info, err := os.Stat(path)
 	if err != nil || info.Mode() != os.ModeSocket|0o600 {
 		t.Errorf("%s is %v (%v)", path, info.Mode(), err)
@@ -34,14 +36,14 @@ func TestWithoutControlSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	var path string
-	n := run(t, func(c *Config) {
+	n := run(t, func(c *config.Config) {
 		path = filepath.Join(c.DataDir, SocketName)
 		// A killed process has left its socket.
-		if err := errors.Join(claimDirectory(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
+		if err := errors.Join(datadir.Claim(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
 			t.Fatal(err)
 		}
 		c.ControlSocket = false
-		c.Access = AccessConfig{AdminUser: "root", AdminPasswordFile: password}
+		c.Access = config.Access{AdminUser: "root", AdminPasswordFile: password}
 	})
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the socket: %v", err)

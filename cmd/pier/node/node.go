@@ -18,7 +18,11 @@ import (
 	"pier/cluster"
 	"pier/cluster/raftlog"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
+	"pier/cmd/pier/doctor"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/boltfile"
 )
 
@@ -66,7 +70,7 @@ var (
 
 // Node is one running Pier. It owns the data directory, the listeners for clients and the parts behind them.
 type Node struct {
-	cfg      Config
+	cfg      config.Config
 	opts     Options
 	lock     *os.File
 	public   *httpServer
@@ -80,7 +84,7 @@ type Node struct {
 }
 
 // New locks the data directory, binds the listeners and opens all parts. Run or Close must follow.
-func New(cfg Config, opts Options) (*Node, error) {
+func New(cfg config.Config, opts Options) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -102,11 +106,11 @@ func New(cfg Config, opts Options) (*Node, error) {
 }
 
 func (n *Node) open() error {
-	if err := claimDirectory(n.cfg.DataDir, n.cfg.filesInDataDir()...); err != nil {
+	if err := datadir.Claim(n.cfg.DataDir, n.cfg.FilesInDataDir()...); err != nil {
 		return err
 	}
 	var err error
-	if n.lock, err = lockDirectory(n.cfg.DataDir); err != nil {
+	if n.lock, err = datadir.Lock(n.cfg.DataDir); err != nil {
 		return err
 	}
 	lis, err := listenTCP(n.cfg.Listen)
@@ -120,7 +124,7 @@ func (n *Node) open() error {
 		return advise(err)
 	}
 	n.public.server = n.parts.api.Server()
-	n.public.server.TLSConfig = n.parts.tls.config()
+	n.public.server.TLSConfig = n.parts.certs.TLS()
 	if n.public.server.TLSConfig != nil {
 		n.public.lis = api.TLSListener(lis)
 	}
@@ -164,7 +168,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.watchReady(runCtx) })
 	tlsCtx, stopTLS := context.WithCancel(runCtx)
 	defer stopTLS()
-	group.Go(func() error { return n.parts.tls.run(tlsCtx) })
+	group.Go(func() error { return n.parts.certs.Run(tlsCtx) })
 
 	select {
 	case <-ctx.Done():
@@ -226,7 +230,7 @@ func (n *Node) Ready() <-chan struct{} { return n.parts.cluster.Ready() }
 
 // URL returns the URL for clients.
 func (n *Node) URL() string {
-	if n.cfg.Access.secure() {
+	if n.cfg.Access.Secure() {
 		return "https://" + n.Address()
 	}
 	return "http://" + n.Address()
@@ -250,25 +254,25 @@ func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 // State returns the replicated state, for tests.
 func (n *Node) State() *fsm.State { return n.parts.state }
 
+// Images returns the images of the cluster, as this node serves them.
+func (n *Node) Images() *images.Images { return n.parts.images }
+
 // Exposure returns the security problem of this node's access from other machines, or "" if there is none.
 func (n *Node) Exposure() string {
-	problem, _ := exposure(n.cfg, n.parts.state)
+	problem, _ := doctor.Exposure(n.cfg, n.parts.state)
 	return problem
 }
 
 // CertificateFault returns why the configured certificate isn't in use, or nil. It is for tests of nodes with HTTPS.
-func (n *Node) CertificateFault() error { return n.parts.tls.certs.Fault() }
-
-// lostState is the advice for a node that can't read its state.
-const lostState = cluster.Repair + "; if that fails, restore a backup"
+func (n *Node) CertificateFault() error { return n.parts.certs.Server.Fault() }
 
 // advise adds the remedy to errors that would recur after a restart.
 func advise(err error) error {
 	switch damaged := new(boltfile.DamagedError); {
-	case errors.As(err, &damaged) && filepath.Base(damaged.Path) != stateFile:
+	case errors.As(err, &damaged) && filepath.Base(damaged.Path) != datadir.StateFile:
 		return fmt.Errorf("%w; %s", err, cluster.Repair)
 	case errors.As(err, &damaged):
-		return fmt.Errorf("%w; %s", err, lostState)
+		return fmt.Errorf("%w; %s", err, datadir.LostState)
 	case errors.Is(err, fsm.ErrOverwritten), errors.Is(err, raftlog.ErrOverwritten):
 		return fmt.Errorf("%w: nodes with lost or restored disks formed a majority, and may lack acknowledged "+
 			"changes; keep a copy of this node's data directory, then %s", err, cluster.StartAnew)

@@ -13,19 +13,22 @@ import (
 	"pier/api/admin"
 	"pier/api/audit"
 	"pier/api/auth"
+	"pier/api/certs"
+	"pier/api/certs/acme"
 	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/cluster"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/doctor"
 	"pier/fsm"
+	"pier/images"
 )
-
-const stateFile = "state.db"
 
 // parts holds the connected parts of a node.
 type parts struct {
-	cfg     Config
+	cfg     config.Config
 	opts    Options
 	spare   *spare
 	state   *fsm.State
@@ -33,8 +36,9 @@ type parts struct {
 	store   *store.Store
 	blobs   *blobsync.Sync
 	audit   *audit.Log
-	log     *proposer
-	tls     clientTLS
+	log     *images.Proposer
+	images  *images.Images
+	certs   *certs.Set
 	keys    atomic.Pointer[auth.Keys]
 	api     *api.API
 	joined  atomic.Bool // the state has a record of this node
@@ -46,7 +50,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 	return cluster.Config{
 		DataDir: p.cfg.DataDir, Name: p.cfg.Name, Listen: p.cfg.ClusterListen, Advertise: p.cfg.ClusterAdvertise,
 		API: cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise), Join: p.cfg.Join, BootstrapExpect: p.cfg.BootstrapExpect,
-		Secrets: secrets, SecretFile: secretPath(p.cfg), OnSecrets: p.useSecrets, SecretGrace: tuning.SecretGrace,
+		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets, SecretGrace: tuning.SecretGrace,
 		Network: p.opts.Network, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, VoterDelay: tuning.VoterDelay,
 		TrailingLogs: tuning.TrailingLogs, TrailingBytes: p.raftLogBytes(),
@@ -59,23 +63,15 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 func (p *parts) apiConfig(n *Node) api.Config {
 	settings, tuning := p.cfg.Access, p.opts.Tuning
 	cfg := api.Config{
-		Node: access.Node{
-			ID: fsm.NodeID(p.cluster.ID()), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.alive,
-			CheckMajority: p.checkMajority, Logger: p.opts.Logger,
-		},
-		Limits: registry.Limits{
-			RelayWait: tuning.AwayWait, HolderWait: tuning.AwayWait, BusyWait: tuning.BusyWait,
-		},
-		Options: admin.Options{
-			CA: p.tls.ca, Doctor: (&doctor{p}).examine, Audit: p.audit,
-			Exposure: n.Exposure,
-		},
+		Node:    p.self(),
+		Limits:  registry.Limits{RelayWait: tuning.AwayWait},
+		Options: admin.Options{CA: p.certs.CA, Doctor: p.doctor().Examine, Audit: p.audit, Exposure: n.Exposure},
 		Access: access.Config{
 			Network: access.Network{
-				PublicURL: settings.PublicURL, Proxies: settings.proxies(),
-				Names: p.cfg.hostnames, RequireHTTPS: !settings.InsecureHTTP,
+				PublicURL: settings.PublicURL, Proxies: settings.Proxies(),
+				Names: p.cfg.CertificateNames, RequireHTTPS: !settings.InsecureHTTP,
 			},
-			Keys: p.keys.Load, ClientCerts: p.tls.clients, TokenLife: tuning.TokenLife, Closed: settings.AdminUser != "",
+			Keys: p.keys.Load, ClientCerts: p.certs.Clients, TokenLife: tuning.TokenLife, Closed: settings.AdminUser != "",
 			Now: tuning.Clock,
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
@@ -87,11 +83,41 @@ func (p *parts) apiConfig(n *Node) api.Config {
 	return cfg
 }
 
+// self returns what the API knows of this node and its peers.
+func (p *parts) self() access.Node {
+	return access.Node{
+		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp, Logger: p.opts.Logger,
+	}
+}
+
+func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
+	a := p.cfg.Access
+	return certs.Config{
+		Mode: a.TLS, CertFile: a.TLSCert, KeyFile: a.TLSKey, ClientCAFile: a.TLSClientCA, Seeds: secrets.AuthoritySeeds(),
+		Hostnames: p.cfg.CertificateNames, Now: p.opts.Tuning.Clock, Logger: p.opts.Logger,
+		ACME: certs.ACMEConfig{
+			Config: acme.Config{
+				Names: a.Hostnames, Directory: a.ACMEDirectory, Email: a.ACMEEmail, HTTP01: a.HTTPListen != "",
+				UserAgent: "pier/" + p.opts.Version,
+			},
+			CAFile: a.ACMECAFile, NodeName: p.cfg.Name,
+			Records: certs.ACMEStore{State: p.state, Log: p.log, Cluster: p.cluster},
+		},
+	}
+}
+
+func (p *parts) doctor() *doctor.Doctor {
+	return &doctor.Doctor{
+		Config: p.cfg, Cluster: p.cluster, State: p.state, Store: p.store, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
+		Now: p.opts.Tuning.Clock,
+	}
+}
+
 // run runs the parts until ctx ends or one fails.
 func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
-		p.spare.run, p.store.Run, p.blobs.Run, p.audit.Run, p.cluster.Run, p.addFirstUser, p.collect,
+		p.spare.run, p.store.Run, p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser,
 	} {
 		group.Go(func() error { return run(ctx) })
 	}
@@ -99,6 +125,22 @@ func (p *parts) run(ctx context.Context) error {
 		return err
 	}
 	return nil
+}
+
+// addFirstUser adds the administrator of the settings, once this node is a member of its cluster.
+func (p *parts) addFirstUser(ctx context.Context) error {
+	a := p.cfg.Access
+	if a.AdminUser == "" {
+		return nil
+	}
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-p.cluster.Ready():
+	}
+	return access.FirstUser{
+		Name: a.AdminUser, PasswordFile: a.AdminPasswordFile, State: p.state, Log: p.log, Logger: p.opts.Logger,
+	}.Run(ctx)
 }
 
 // close releases the files. Call it after run has returned, or if run is never called.

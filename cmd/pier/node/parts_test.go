@@ -9,15 +9,14 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/cmd/pier/config"
 )
 
 // The metrics of a node match its content.
 func TestMetrics(t *testing.T) {
-	cfg, err := load(t, "", nil, "--name", "one", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",
-		"--cluster-listen", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := config.Default()
+	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
 	n, err := New(cfg, Options{Version: "v1.0.0"})
 	if err != nil {
 		t.Fatal(err)

@@ -1,29 +1,16 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"pier/api/apierr"
-	"pier/cluster"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/fsm"
 )
-
-// Without a quorum a node answers reads from its own state. One that hears that it was removed must not: its users may
-// have been removed too.
-func TestARemovedNodeAnswersNothing(t *testing.T) {
-	if err := cantRead(cluster.ErrNoQuorum); !errors.Is(err, apierr.ErrUnavailable) {
-		t.Errorf("without a quorum: %v", err)
-	}
-	err := cantRead(cluster.ErrNotMember)
-	if errors.Is(err, apierr.ErrUnavailable) || apierr.From(err).Status != 503 {
-		t.Errorf("after its removal: %v", err)
-	}
-}
 
 // futureCommand is a command of the next release. This build can't encode it.
 type futureCommand struct{ fsm.SetSetting }
@@ -32,10 +19,10 @@ func (futureCommand) Level() int { return fsm.Level + 1 }
 
 // A command of a higher level waits until every member has recorded that level.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
-	a := run(t, func(cfg *Config) { cfg.Name = "a" }).parts
-	run(t, func(cfg *Config) {
+	a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
+	run(t, func(cfg *config.Config) {
 		cfg.Name, cfg.Join = "b", []string{a.cluster.Addr()}
-		cfg.ClusterSecretFile = filepath.Join(a.cfg.DataDir, secretFile)
+		cfg.ClusterSecretFile = filepath.Join(a.cfg.DataDir, datadir.SecretFile)
 	})
 	propose := func(cmd fsm.Command) {
 		t.Helper()

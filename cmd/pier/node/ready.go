@@ -6,8 +6,7 @@ import (
 	"slices"
 
 	"pier/api"
-	"pier/cluster"
-	"pier/fsm"
+	"pier/internal/model"
 )
 
 // ready returns nil when this node can serve pulls, or with push also pushes.
@@ -37,19 +36,10 @@ func (p *parts) serves() error {
 	if err != nil {
 		return err
 	}
-	self := fsm.NodeID(p.cluster.ID())
-	if !slices.ContainsFunc(nodes, func(n fsm.Node) bool { return n.ID == self }) {
+	self := p.cluster.ID()
+	if !slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == self }) {
 		return api.ErrStarting
 	}
 	p.joined.Store(true)
 	return nil
-}
-
-func (p *parts) alive(id fsm.NodeID) bool {
-	for _, m := range p.cluster.Members() {
-		if m.ID == cluster.NodeID(id) {
-			return m.Self || m.State != "dead" && m.State != "left"
-		}
-	}
-	return false
 }

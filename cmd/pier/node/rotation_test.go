@@ -10,19 +10,28 @@ import (
 	"pier/api/client"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/fsm"
 )
 
 // The doctor reports a rotation that can't continue.
 func TestDoctorChecksRotation(t *testing.T) {
 	dir := t.TempDir()
-	n := run(t, func(cfg *Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
+	n := run(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
 	<-n.Ready()
-	d := &doctor{n.parts}
-	if f := d.checkRotation(); f.Check != "" {
+	checkRotation := func() client.Finding {
+		for _, f := range n.parts.doctor().Examine(t.Context()) {
+			if f.Check == "secret-rotation" {
+				return f
+			}
+		}
+		return client.Finding{}
+	}
+	if f := checkRotation(); f.Check != "" {
 		t.Errorf("without a rotation: %+v", f)
 	}
-	stored, err := transport.LoadSecrets(filepath.Join(dir, secretFile))
+	stored, err := transport.LoadSecrets(filepath.Join(dir, datadir.SecretFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,8 +40,8 @@ func TestDoctorChecksRotation(t *testing.T) {
 		t.Helper()
 		body, err := json.Marshal(r)
 		if err == nil {
-			_, err = d.log.Propose(t.Context(),
-				fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindRotation, Name: rotationName, Body: body},
+			_, err = n.parts.log.Propose(t.Context(),
+				fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindRotation, Name: "secret", Body: body},
 					Overwrite: true})
 		}
 		if err != nil {
@@ -57,7 +66,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 		put(c.r)
 		deadline := time.After(20 * time.Second)
 		for {
-			f := d.checkRotation()
+			f := checkRotation()
 			if f.Level == c.level && strings.Contains(f.Message, c.says) {
 				break
 			}

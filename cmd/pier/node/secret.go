@@ -1,37 +1,31 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 
 	"github.com/google/uuid"
 
+	"pier/api/auth"
 	"pier/cluster/transport"
+	"pier/cmd/pier/config"
 )
 
-const secretFile = "cluster.secret"
-
 // warnReadable logs a warning if every user of this machine can use the cluster's secret.
-func warnReadable(cfg Config, logger *slog.Logger) {
-	path := secretPath(cfg)
+func warnReadable(cfg config.Config, logger *slog.Logger) {
+	path := cfg.SecretFile()
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o007 != 0 {
 		logger.Warn("THE CLUSTER SECRET IS NOT PROTECTED: every user of this machine can read it; chmod o= the file",
 			"file", path, "mode", info.Mode().Perm())
 	}
 }
 
-func secretPath(cfg Config) string {
-	return cmp.Or(cfg.ClusterSecretFile, filepath.Join(cfg.DataDir, secretFile))
-}
-
 // loadSecrets reads the cluster's secrets. If the file is missing, it creates a new secret. But if the cluster has
 // other nodes, it fails, since this node needs their secret.
-func loadSecrets(cfg Config, hasOthers bool) (transport.Secrets, error) {
-	path := secretPath(cfg)
+func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
+	path := cfg.SecretFile()
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if hasOthers {
 			return nil, fmt.Errorf("%s with the cluster's secret is missing: copy it from another node; "+
@@ -59,6 +53,18 @@ func createSecret(path string) error {
 	}
 	if errors.Is(err, os.ErrExist) {
 		return nil
+	}
+	return err
+}
+
+// useSecrets derives the token keys and the CA of --tls auto from the cluster's secrets.
+func (p *parts) useSecrets(secrets transport.Secrets) error {
+	keys, err := auth.NewKeys(secrets.TokenSeeds())
+	if err == nil {
+		err = p.certs.SetSeeds(secrets.AuthoritySeeds())
+	}
+	if err == nil {
+		p.keys.Store(keys) // forgets the tokens that were verified with older keys
 	}
 	return err
 }

@@ -16,7 +16,7 @@ func (n *Node) drain(servers ...*httpServer) {
 	ctx, cancel := context.WithTimeout(context.Background(), n.opts.Tuning.Grace)
 	defer cancel()
 	report, stop := context.WithTimeout(ctx, reportTime)
-	if err := n.parts.api.ReportPulls(report); err != nil {
+	if err := n.parts.images.Leases.ReportPulls(report); err != nil {
 		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
 	}
 	stop()

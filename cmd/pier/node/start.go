@@ -9,14 +9,20 @@ import (
 	"path/filepath"
 
 	"pier/api"
+	"pier/api/admin"
 	"pier/api/audit"
+	"pier/api/auth"
+	"pier/api/certs"
 	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/cluster"
+	"pier/cluster/records"
 	"pier/cluster/transport"
-	"pier/cmd/pier/backup"
+	"pier/cmd/pier/datadir"
+	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/images"
 )
 
 // open opens the parts. The caller closes them, also after an error.
@@ -25,12 +31,27 @@ func (p *parts) open(n *Node) error {
 	if err != nil {
 		return err
 	}
-	peerMux := http.NewServeMux()
-	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, records{p}, records{p})
-	if err != nil {
+	// The cluster needs the proposer, the blobs and the handlers, and they need the cluster. It uses them only in Run.
+	p.log = &images.Proposer{State: p.state}
+	copies, peerMux := new(struct{ *blobsync.Sync }), http.NewServeMux()
+	metadata := records.Records{State: p.state, Log: p.log, Booted: p.dropFormerState}
+	if p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, metadata, copies); err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
-	p.log = &proposer{cluster: p.cluster, state: p.state, open: make(map[uint64]struct{})}
+	p.log.Cluster = p.cluster
+	if err := p.openImages(); err != nil {
+		return err
+	}
+	copies.Sync = p.blobs
+	if err := p.openAPI(n, secrets); err != nil {
+		return err
+	}
+	peerMux.Handle("/blobs/", p.blobs.Handler())
+	peerMux.Handle("/", p.api.Peer())
+	return nil
+}
+
+func (p *parts) openImages() error {
 	source, err := openBlobSource(p.cfg)
 	if err != nil {
 		return fmt.Errorf("open the blob source: %w", err)
@@ -40,37 +61,36 @@ func (p *parts) open(n *Node) error {
 		EnsureTimeout: p.opts.Tuning.EnsureTimeout, CompareInterval: p.opts.Tuning.CompareInterval,
 		CollectInterval: p.opts.Tuning.Hour, ScrubInterval: p.opts.Tuning.ScrubInterval,
 		Source: source, Logger: p.opts.Logger,
-		CheckState: func(ctx context.Context) (int64, error) { return p.api.CheckManifests(ctx) }, // p.api is set below
-	}, p.store, index{p, registry.BlobIndex{State: p.state}}, peers{p})
+		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) }, // set below
+	}, p.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)
 	if err != nil {
 		return fmt.Errorf("set up replication: %w", err)
 	}
-	if err := p.useSecrets(secrets); err != nil {
-		return fmt.Errorf("derive the keys for clients: %w", err)
-	}
-	if err := p.tls.open(p); err != nil {
+	p.images = images.New(images.Config{
+		ID: p.cluster.ID(), State: p.state, Blobs: p.blobs, Log: p.log, FetchManifest: registry.ManifestFetcher(p.self()),
+		Logger: p.opts.Logger, Hour: p.opts.Tuning.Hour,
+	})
+	return nil
+}
+
+func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
+	if p.certs, err = certs.Open(p.certsConfig(secrets)); err != nil {
 		return err
 	}
+	keys, err := auth.NewKeys(secrets.TokenSeeds())
+	if err != nil {
+		return fmt.Errorf("derive the keys for clients: %w", err)
+	}
+	p.keys.Store(keys)
 	p.audit = audit.Open(audit.Config{
 		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
 		Space: p.store.CheckSpace, Max: p.auditLogBytes(), Logger: p.opts.Logger,
 	})
-	p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.log, &control{parts: p, node: n})
-	if err != nil {
+	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
+	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, members); err != nil {
 		return fmt.Errorf("set up the API: %w", err)
 	}
-	peerMux.Handle("/blobs/", p.blobs.Handler())
-	peerMux.Handle("/", p.api.Peer())
 	return nil
-}
-
-// openBlobSource returns the backup of the setting blob-source, or nil. The backup needn't be reachable yet.
-func openBlobSource(cfg Config) (blobsync.Source, error) {
-	if cfg.BlobSource == "" {
-		return nil, nil
-	}
-	saved, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey})
-	return blobSource{saved}, err
 }
 
 // openStorage opens the files of the data directory and returns the cluster's secrets.
@@ -94,7 +114,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		return nil, err
 	}
 	p.state, err = fsm.Open(fsm.Config{
-		Path: filepath.Join(dir, stateFile), Fatal: n.end, MakeRoom: p.spare.makeRoom,
+		Path: filepath.Join(dir, datadir.StateFile), Fatal: n.end, MakeRoom: p.spare.makeRoom,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
@@ -116,10 +136,21 @@ func (p *parts) dropOldData() error {
 	if err := p.store.ReleaseAll(context.Background()); err != nil {
 		return fmt.Errorf("remove the old cluster's blobs: %w", err)
 	}
-	for _, name := range []string{formerFile, stateFile} {
+	for _, name := range []string{datadir.FormerFile, datadir.StateFile} {
 		if err := os.Remove(filepath.Join(p.cfg.DataDir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("remove the old cluster's state: %w", err)
 		}
 	}
 	return nil
+}
+
+// dropFormerState removes the state from before `pier cluster rejoin`, if there is one.
+func (p *parts) dropFormerState(ctx context.Context) error {
+	if !datadir.HasFormer(p.cfg.DataDir) {
+		return nil
+	}
+	if err := p.cluster.ReadIndex(ctx); err != nil {
+		return err
+	}
+	return repair.DropFormer(p.cfg.DataDir, p.state)
 }

@@ -15,12 +15,13 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 )
 
 // run starts a node and waits until it accepts pushes. The node stops with the test.
-func run(t *testing.T, edit func(*Config)) *Node {
+func run(t *testing.T, edit func(*config.Config)) *Node {
 	t.Helper()
-	cfg := Default()
+	cfg := config.Default()
 	cfg.DataDir, cfg.Listen, cfg.ClusterListen = filepath.Join(t.TempDir(), "data"), "127.0.0.1:0", "127.0.0.1:0"
 	edit(&cfg)
 	n, err := New(cfg, Options{})
@@ -51,9 +52,9 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 		t.Fatal(err)
 	}
 	var dir string
-	n := run(t, func(c *Config) {
+	n := run(t, func(c *config.Config) {
 		dir = c.DataDir
-		c.Access = AccessConfig{TLS: "auto", Hostnames: []string{"registry.lan"}, AdminUser: "root",
+		c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, AdminUser: "root",
 			AdminPasswordFile: password}
 	})
 	control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
@@ -105,7 +106,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 // and clients that used HTTPS are never sent to HTTP. Without a proxy, clients on the machine can log in.
 func TestLoginsThroughAProxy(t *testing.T) {
 	var dir string
-	n := run(t, func(c *Config) { dir = c.DataDir })
+	n := run(t, func(c *config.Config) { dir = c.DataDir })
 	control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
 	if _, err := client.AddUser.Do(t.Context(), control,
 		client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
@@ -156,7 +157,7 @@ func TestUsersWithoutTLS(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	for _, start := range []string{"first", "second"} {
 		t.Run(start, func(t *testing.T) {
-			n := run(t, func(c *Config) { c.Listen, c.DataDir = "0.0.0.0:0", dir })
+			n := run(t, func(c *config.Config) { c.Listen, c.DataDir = "0.0.0.0:0", dir })
 			if start == "first" {
 				control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
 				if _, err := client.AddUser.Do(t.Context(), control,

@@ -1,0 +1,211 @@
+package config
+
+import (
+	"cmp"
+	"encoding"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/dustin/go-humanize"
+
+	"pier/cmd/pier/datadir"
+)
+
+// Config has the settings of a node, one field for each.
+type Config struct {
+	Name              string
+	DataDir           string
+	Listen            string
+	ClusterListen     string
+	ClusterAdvertise  string
+	Join              []string
+	BootstrapExpect   int
+	ClusterSecretFile string
+	Replicas          int
+	WriteQuorum       int
+	LogFormat         string
+	LogLevel          string
+	AccessLog         bool
+	AuditPulls        bool
+	RaftTimeout       time.Duration
+	RepairDelay       time.Duration
+	MaxVoters         int
+	ReplicationRate   Size
+	DiskReserve       Reserve
+	UploadTTL         time.Duration
+	BlobSource        string
+	BlobSourceKey     string
+	MaxInFlight       int
+	ControlSocket     bool
+	UI                bool
+	Access            Access
+}
+
+// Access has the settings for HTTPS and logins.
+type Access struct {
+	TLS               string
+	TLSCert, TLSKey   string
+	TLSClientCA       string
+	Hostnames         []string
+	HTTPListen        string
+	ACMEDirectory     string
+	ACMEEmail         string
+	ACMECAFile        string
+	PublicURL         string
+	TrustedProxies    []string
+	InsecureHTTP      bool
+	AdminUser         string
+	AdminPasswordFile string
+	MetricsPublic     bool
+}
+
+// LetsEncrypt is the default of the setting acme-directory.
+const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
+
+// Section is a group of settings in the help and in the reference.
+type Section struct {
+	Title    string
+	Settings []Setting
+	Note     string // in the reference only
+}
+
+// Setting is one setting of a Config. Its name is the key in the configuration file.
+type Setting struct {
+	Name  string
+	field any // pointer to the value
+	Help  string
+}
+
+// Flag returns the setting on the command line.
+func (s Setting) Flag() string { return "--" + s.Name }
+
+// variable returns the setting's name in the environment.
+func (s Setting) variable() string {
+	return "PIER_" + strings.ToUpper(strings.ReplaceAll(s.Name, "-", "_"))
+}
+
+// Type names the type of the value in the help.
+func (s Setting) Type() string {
+	switch s.field.(type) {
+	case *[]string:
+		return "strings"
+	case *time.Duration:
+		return "duration"
+	case encoding.TextUnmarshaler:
+		return "size"
+	}
+	return strings.TrimPrefix(fmt.Sprintf("%T", s.field), "*")
+}
+
+// Set parses a value. Its error says what to write instead.
+func (s Setting) Set(value string) error {
+	var err error
+	want := ""
+	switch field := s.field.(type) {
+	case *string:
+		*field = value
+	case *[]string:
+		*field = strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	case *bool:
+		*field, err = strconv.ParseBool(value)
+		want = "true or false"
+	case *int:
+		*field, err = strconv.Atoi(value)
+		want = "a whole number"
+	case *time.Duration:
+		*field, err = time.ParseDuration(value)
+		want = "a duration such as 500ms or 15m"
+	case encoding.TextUnmarshaler:
+		return field.UnmarshalText([]byte(value))
+	}
+	if err != nil {
+		return errors.New("want " + want)
+	}
+	return nil
+}
+
+// String returns the value as Set accepts it.
+func (s Setting) String() string {
+	switch field := s.field.(type) {
+	case *[]string:
+		return strings.Join(*field, ",")
+	case fmt.Stringer:
+		return field.String()
+	}
+	return fmt.Sprint(reflect.ValueOf(s.field).Elem())
+}
+
+// Size is a number of bytes.
+type Size int64
+
+func (s *Size) String() string { return humanize.IBytes(uint64(*s)) }
+
+// UnmarshalText parses a size such as 50MiB.
+func (s *Size) UnmarshalText(text []byte) error {
+	n, err := humanize.ParseBytes(string(text))
+	if err != nil || n > math.MaxInt64 {
+		return errors.New("want a size such as 50MiB")
+	}
+	*s = Size(n)
+	return nil
+}
+
+// Reserve is disk space to keep free: Bytes, or a share of the disk if Bytes is 0.
+type Reserve struct {
+	Share float64
+	Bytes int64
+}
+
+func (r *Reserve) String() string {
+	if r.Bytes > 0 {
+		return humanize.IBytes(uint64(r.Bytes))
+	}
+	return strconv.FormatFloat(r.Share*100, 'g', 6, 64) + "%"
+}
+
+// UnmarshalText parses a percentage such as 5% or a size such as 10GiB.
+func (r *Reserve) UnmarshalText(text []byte) error {
+	if share, ok := strings.CutSuffix(string(text), "%"); ok {
+		n, err := strconv.ParseFloat(share, 64)
+		if err != nil || !(n >= 0 && n <= 90) { // false for NaN, too
+			return errors.New("want a percentage from 0% to 90%")
+		}
+		*r = Reserve{Share: n / 100}
+		return nil
+	}
+	var size Size
+	if size.UnmarshalText(text) != nil {
+		return errors.New("want a percentage such as 5% or a size such as 10GiB")
+	}
+	*r = Reserve{Bytes: int64(size)}
+	return nil
+}
+
+// FilesInDataDir returns the names in the data directory of the files that settings refer to, or of their folders.
+func (c Config) FilesInDataDir() []string {
+	var names []string
+	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
+	for _, file := range []string{
+		c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey, c.Access.TLSClientCA,
+		c.Access.ACMECAFile, c.Access.AdminPasswordFile,
+	} {
+		path, _ := filepath.Abs(file)
+		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {
+			name, _, _ := strings.Cut(below, string(filepath.Separator))
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// SecretFile returns the path of the cluster's secret.
+func (c Config) SecretFile() string {
+	return cmp.Or(c.ClusterSecretFile, filepath.Join(c.DataDir, datadir.SecretFile))
+}

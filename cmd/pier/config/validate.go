@@ -1,0 +1,138 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/mail"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"pier/api/certs"
+	"pier/api/certs/acme"
+)
+
+// problem is an invalid value of a setting.
+type problem struct {
+	setting string
+	err     error
+}
+
+// problems collects invalid settings.
+type problems []problem
+
+// require adds a problem unless ok.
+func (p *problems) require(ok bool, setting, format string, args ...any) {
+	if !ok {
+		*p = append(*p, problem{setting, fmt.Errorf(format, args...)})
+	}
+}
+
+// Validate returns all problems of the settings.
+func (c Config) Validate() error {
+	var out []error
+	for _, p := range c.problems() {
+		out = append(out, fmt.Errorf("%s: %w", p.setting, p.err))
+	}
+	return errors.Join(out...)
+}
+
+func (c Config) problems() problems {
+	var p problems
+	p.require(c.Name != "" && len(c.Name) <= 100, "name", "want 1 to 100 characters")
+	p.require(c.DataDir != "", "data-dir", "want a directory")
+	p.require(isListenAddress(c.Listen), "listen", "%q is not HOST:PORT", c.Listen)
+	p.require(isListenAddress(c.ClusterListen), "cluster-listen", "%q is not HOST:PORT", c.ClusterListen)
+	p.require(c.ClusterAdvertise == "" || isAddress(c.ClusterAdvertise), "cluster-advertise",
+		"%q is not HOST:PORT", c.ClusterAdvertise)
+	for _, a := range c.Join {
+		p.require(isAddress(a), "join", "%q is not HOST:PORT", a)
+	}
+	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
+	p.require(c.BootstrapExpect <= 1 || len(c.Join) > 0, "bootstrap-expect",
+		"%d nodes need the setting join to find each other", c.BootstrapExpect)
+	p.require(c.Replicas >= 0, "replicas", "want 0 or more")
+	p.require(c.WriteQuorum >= 0, "write-quorum", "want 0 or more")
+	p.require(c.Replicas <= 0 || c.WriteQuorum <= c.Replicas, "write-quorum", "want at most replicas (%d)", c.Replicas)
+	p.require(slices.Contains([]string{"text", "json"}, c.LogFormat), "log-format", "want text or json, not %q",
+		c.LogFormat)
+	p.require(slices.Contains([]string{"debug", "info", "warn", "error"}, c.LogLevel), "log-level",
+		"want debug, info, warn or error, not %q", c.LogLevel)
+	p.require(c.RaftTimeout >= 50*time.Millisecond && c.RaftTimeout <= time.Minute, "raft-timeout", "want 50ms to 1m")
+	p.require(c.RepairDelay > 0, "repair-delay", "want more than 0")
+	p.require(c.MaxVoters >= 1 && c.MaxVoters <= 9, "max-voters", "want 1 to 9")
+	p.require(c.UploadTTL > 0, "upload-ttl", "want more than 0")
+	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity", "needs blob-source")
+	p.require(c.MaxInFlight >= 1, "max-in-flight", "want 1 or more")
+	return append(p, c.Access.problems()...)
+}
+
+func (a Access) problems() problems {
+	var p problems
+	p.require(slices.Contains([]string{"", certs.ModeAuto, certs.ModeACME}, a.TLS), "tls",
+		"want auto or acme, not %q", a.TLS)
+	p.require(a.TLS == "" || a.TLSCert == "", "tls", "use either tls or tls-cert")
+	p.require((a.TLSCert == "") == (a.TLSKey == ""), "tls-key", "use tls-cert and tls-key together")
+	p.require(a.TLSClientCA == "" || a.Secure(), "tls-client-ca", "needs HTTPS: set tls or tls-cert")
+	for _, network := range a.TrustedProxies {
+		_, err := netip.ParsePrefix(network)
+		p.require(err == nil, "trusted-proxies", "%q is not a network such as 10.0.0.0/8", network)
+	}
+	p.require(a.PublicURL == "" || isURL(a.PublicURL, "http", "https"), "public-url",
+		"%q is not a URL such as https://registry.lan", a.PublicURL)
+	p.require(a.HTTPListen == "" || isListenAddress(a.HTTPListen), "http-listen", "%q is not HOST:PORT", a.HTTPListen)
+	p.require(a.HTTPListen == "" || a.Secure(), "http-listen", "needs HTTPS: set tls or tls-cert")
+	if a.TLS == certs.ModeACME {
+		p.require(len(a.Hostnames) > 0, "hostnames", "tls acme needs at least one name")
+		for _, name := range a.Hostnames {
+			p.require(acme.IsHostname(name), "hostnames",
+				"ACME servers give no certificate for %q; want a name such as registry.example.org", name)
+		}
+		p.require(isURL(a.ACMEDirectory, "https"), "acme-directory", "%q is not a URL such as %s", a.ACMEDirectory,
+			LetsEncrypt)
+		email, err := mail.ParseAddress(a.ACMEEmail)
+		p.require(a.ACMEEmail == "" || err == nil && email.Address == a.ACMEEmail, "acme-email",
+			"%q is not an address such as ops@example.org", a.ACMEEmail)
+	}
+	p.require((a.AdminUser == "") == (a.AdminPasswordFile == ""), "admin-password-file",
+		"use admin-user and admin-password-file together")
+	return p
+}
+
+// Secure reports whether clients use HTTPS.
+func (a Access) Secure() bool { return a.TLS != "" || a.TLSCert != "" }
+
+// Proxies returns the networks of the setting trusted-proxies.
+func (a Access) Proxies() []netip.Prefix {
+	var out []netip.Prefix
+	for _, s := range a.TrustedProxies {
+		if p, err := netip.ParsePrefix(s); err == nil { // validated with the settings
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+func isURL(s string, schemes ...string) bool {
+	u, err := url.Parse(s)
+	return err == nil && slices.Contains(schemes, u.Scheme) && u.Host != "" && u.User == nil
+}
+
+// isListenAddress reports whether s is an address to listen on, such as :5000.
+func isListenAddress(s string) bool {
+	_, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return false
+	}
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
+}
+
+// isAddress reports whether s is an address to connect to.
+func isAddress(s string) bool {
+	host, port, _ := net.SplitHostPort(s)
+	return isListenAddress(s) && host != "" && port != "0"
+}

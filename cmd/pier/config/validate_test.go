@@ -1,0 +1,122 @@
+package config
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"pier/api/certs"
+)
+
+// Invalid combinations of access settings are refused under the right name.
+func TestAccessSettings(t *testing.T) {
+	acme := Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: LetsEncrypt,
+		ACMEEmail: "ops@example.org", HTTPListen: ":80"}
+	with := func(a Access, change func(a *Access)) Access {
+		change(&a)
+		return a
+	}
+	for name, x := range map[string]struct {
+		access Access
+		bad    string // the refused setting, or none
+	}{
+		"nothing": {Access{}, ""},
+		"auto":    {Access{TLS: "auto", TLSClientCA: "ca", HTTPListen: "127.0.0.1:80"}, ""},
+		"files": {Access{TLSCert: "cert", TLSKey: "key", TLSClientCA: "ca", HTTPListen: ":80"},
+			""},
+		"acme": {acme, ""},
+		"behind a proxy": {Access{PublicURL: "https://registry.lan",
+			TrustedProxies: []string{"10.0.0.0/8", "2001:db8::/32"}}, ""},
+		"by HTTP":               {Access{PublicURL: "http://registry.lan:5000/"}, ""},
+		"a first user":          {Access{AdminUser: "root", AdminPasswordFile: "file"}, ""},
+		"another TLS":           {Access{TLS: "on"}, "tls"},
+		"two certificates":      {Access{TLS: "auto", TLSCert: "cert", TLSKey: "key"}, "tls"},
+		"no key":                {Access{TLSCert: "cert"}, "tls-key"},
+		"no certificate":        {Access{TLSKey: "key"}, "tls-key"},
+		"client CAs alone":      {Access{TLSClientCA: "ca"}, "tls-client-ca"},
+		"a proxy's address":     {Access{TrustedProxies: []string{"10.0.0.1"}}, "trusted-proxies"},
+		"no URL":                {Access{PublicURL: "registry.lan"}, "public-url"},
+		"a broken URL":          {Access{PublicURL: "https://[registry"}, "public-url"},
+		"another scheme":        {Access{PublicURL: "ftp://registry.lan"}, "public-url"},
+		"no host":               {Access{PublicURL: "https:///v2"}, "public-url"},
+		"HTTP without HTTPS":    {Access{HTTPListen: ":80"}, "http-listen"},
+		"HTTP nowhere":          {Access{TLS: "auto", HTTPListen: "80"}, "http-listen"},
+		"no password":           {Access{AdminUser: "root"}, "admin-password-file"},
+		"password without user": {Access{AdminPasswordFile: "file"}, "admin-password-file"},
+		"acme, without a name":  {with(acme, func(a *Access) { a.Hostnames = nil }), "hostnames"},
+		"acme, for an address": {with(acme, func(a *Access) { a.Hostnames = []string{"10.0.0.1"} }),
+			"hostnames"},
+		"acme, by HTTP": {with(acme,
+			func(a *Access) { a.ACMEDirectory = "http://acme.example/directory" }), "acme-directory"},
+		"acme, nowhere": {with(acme, func(a *Access) { a.ACMEDirectory = "https:///directory" }),
+			"acme-directory"},
+		"acme, a broken URL": {with(acme, func(a *Access) { a.ACMEDirectory = "https://[acme" }),
+			"acme-directory"},
+		"acme, with a password": {with(acme,
+			func(a *Access) { a.ACMEDirectory = "https://me:secret@acme.example/directory" }), "acme-directory"},
+		"acme, without e-mail": {with(acme, func(a *Access) { a.ACMEEmail = "" }), ""},
+		"acme, no address":     {with(acme, func(a *Access) { a.ACMEEmail = "ops" }), "acme-email"},
+		"acme, a whole name": {with(acme, func(a *Access) { a.ACMEEmail = "Ops <ops@example.org>" }),
+			"acme-email"},
+	} {
+		var got []string
+		for _, p := range x.access.problems() {
+			got = append(got, p.setting)
+		}
+		want := []string{x.bad}
+		if x.bad == "" {
+			want = nil
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: problems of %q, want %q", name, got, want)
+		}
+	}
+	if got := (Access{TrustedProxies: []string{"10.0.0.0/8", "bad", "192.0.2.0/24"}}).Proxies(); len(got) != 2 ||
+		got[1].String() != "192.0.2.0/24" {
+		t.Errorf("proxies %v", got)
+	}
+	if (Access{}).Secure() || !(Access{TLS: "auto"}).Secure() || !(Access{TLSCert: "cert"}).Secure() {
+		t.Error("secure returns the wrong result")
+	}
+}
+
+// The settings of the HTTP port and of ACME need each other.
+func TestHTTPAndACMESettings(t *testing.T) {
+	for _, args := range [][]string{
+		{"--http-listen", "127.0.0.1:0"}, {"--http-listen", "80", "--tls", "auto"}, {"--tls", "acme"},
+		{"--tls", "acme", "--hostnames", "192.0.2.7"},
+		{"--tls", "acme", "--hostnames", "*.lan"},
+		{"--tls", "acme", "--hostnames", "a.example", "--acme-directory", "http://ca.lan"},
+		{"--tls", "acme", "--hostnames", "a.example", "--acme-email", "me"},
+	} {
+		if cfg, err := load(t, "", nil, args...); err == nil {
+			t.Errorf("%v was taken: %+v", args, cfg.Access)
+		}
+	}
+	if _, err := load(t, "", nil, "--tls", "acme", "--hostnames", "a.example,b", "--acme-email", "me@a.example",
+		"--http-listen", ":80"); err != nil {
+		t.Error(err)
+	}
+}
+
+// The certificate of --tls auto covers the setting hostnames and the names of the machine.
+func TestHostnames(t *testing.T) {
+	cfg := Default()
+	cfg.Access.Hostnames = []string{"registry.lan", "localhost"}
+	own, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for advertise, more := range map[string]string{"node.lan:7000": "node.lan", ":7000": "", "": ""} {
+		cfg.ClusterAdvertise = advertise
+		hosts := cfg.CertificateNames()
+		for _, want := range []string{"registry.lan", "localhost", own, "127.0.0.1", more} {
+			if slices.Contains(hosts, want) != (want != "") {
+				t.Errorf("advertising %q: %q is there or missing in %q", advertise, want, hosts)
+			}
+		}
+		if !slices.IsSorted(hosts) || len(slices.Compact(slices.Clone(hosts))) != len(hosts) {
+			t.Errorf("%q", hosts)
+		}
+	}
+}

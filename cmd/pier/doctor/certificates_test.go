@@ -1,0 +1,19 @@
+package doctor
+
+import (
+	"crypto/tls"
+	"os"
+	"testing"
+)
+
+// certificateFor returns nil if there is no certificate for a name.
+func TestCertificateForUnknownName(t *testing.T) {
+	for _, cfg := range []*tls.Config{
+		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }},
+		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, os.ErrNotExist }},
+	} {
+		if certificateFor(cfg, "a.lan") != nil {
+			t.Error("a certificate for a name that has none")
+		}
+	}
+}

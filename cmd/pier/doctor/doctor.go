@@ -1,0 +1,38 @@
+package doctor
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"pier/api/audit"
+	"pier/api/certs"
+	"pier/api/client"
+	"pier/blobsync"
+	"pier/blobsync/store"
+	"pier/cluster"
+	"pier/cmd/pier/config"
+	"pier/fsm"
+)
+
+// Doctor checks a running node. Its fields are the node's settings and parts, and must all be set.
+type Doctor struct {
+	Config  config.Config
+	Cluster *cluster.Cluster
+	State   *fsm.State
+	Store   *store.Store
+	Blobs   *blobsync.Sync
+	Certs   *certs.Set
+	Audit   *audit.Log
+	Now     func() time.Time
+}
+
+// Examine returns the findings of all checks that apply to this node.
+func (d *Doctor) Examine(ctx context.Context) []client.Finding {
+	out := []client.Finding{
+		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
+		d.checkClientCAs(), d.checkSecret(),
+		d.checkRotation(), d.checkDataDir(), d.checkDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
+	}
+	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply
+}

@@ -1,0 +1,96 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/blobsync/store"
+	"pier/cluster"
+	"pier/cmd/pier/datadir"
+	"pier/fsm"
+)
+
+// Fsck reads all files of a stopped node, and returns what is wrong with them. Damaged layers go to quarantine, so the
+// node replaces them when it starts.
+func Fsck(ctx context.Context, dir string) (out []client.Finding, err error) {
+	unlock, err := datadir.LockStopped(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, unlock()) }()
+	for _, err := range cluster.CheckFiles(dir) {
+		out = append(out, client.Problem("cluster", err.Error(), cluster.Repair))
+	}
+	if out == nil {
+		out = append(out, client.Fine("cluster", "the identity and the log are intact"))
+	}
+	path := filepath.Join(dir, datadir.StateFile)
+	if _, err := os.Stat(path); err != nil { // Open would create an empty state
+		return append(out, client.Problem("state", err.Error(),
+			"start the node; it applies its whole Raft log again, or says what to do")), nil
+	}
+	state, err := fsm.Open(fsm.Config{Path: path})
+	if err != nil {
+		return append(out, client.Problem("state", err.Error(), datadir.LostState)), nil
+	}
+	defer func() { _ = state.Close() }()
+	if err := state.Check(); err != nil {
+		// `pier cluster recover` would keep the fault, and delete the log.
+		remedy := "restore a backup, or, in a cluster, " + cluster.StartAnew
+		if _, damaged := errors.AsType[*fsm.DamagedManifestError](err); damaged {
+			remedy = "start the node; if no other node has the manifest, push the image again"
+		}
+		return append(out, client.Problem("state", err.Error(), remedy)), nil
+	}
+	layers, err := checkLayers(ctx, dir, state)
+	return append(append(out, client.Fine("state", "all records agree")), layers...), err
+}
+
+func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Finding, error) {
+	const check = "layers"
+	files, err := store.Open(store.Config{Dir: dir})
+	if err != nil {
+		return nil, err
+	}
+	var out []client.Finding
+	missing, last := 0, digest.Digest("")
+	for more := true; more; {
+		var page []fsm.Blob
+		if page, more, err = state.Blobs(last, 1000); err != nil {
+			return nil, err
+		}
+		for _, b := range page {
+			last = b.Digest
+			if _, err := files.Stat(last); err != nil {
+				missing++
+			}
+		}
+	}
+	if missing > 0 {
+		out = append(out, client.Warning(check, english.Plural(missing, "layer", "")+" not on this disk",
+			"start the node; it copies those that it should hold"))
+	}
+	err = files.Walk(ctx, func(d digest.Digest, _ int64) error {
+		err := files.Scrub(d)
+		if damaged := new(store.DamagedError); errors.As(err, &damaged) {
+			out = append(out, client.Problem(check, err.Error(), "start the node; it copies the layer from another one"))
+			err = nil
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if out == nil {
+		blobs, _ := files.Count()
+		out = append(out, client.Fine(check, fmt.Sprintf("%s read, none damaged", english.Plural(int(blobs), "layer", ""))))
+	}
+	return out, nil
+}

@@ -1,0 +1,153 @@
+package doctor
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"pier/api/client"
+	"pier/blobsync/store"
+	"pier/fsm"
+)
+
+const (
+	blobsLate = time.Minute // how long a blob may be missing on this node
+	pageSize  = 1000
+)
+
+func (d *Doctor) checkDataDir() client.Finding {
+	const check = "data-directory"
+	path := d.Config.DataDir
+	mode, err := modeOf(path)
+	switch {
+	case err != nil:
+		return client.Problem(check, "can't read the data directory: "+err.Error(),
+			"make it readable for the user that runs pier")
+	case mode&0o002 != 0:
+		return client.Problem(check, fmt.Sprintf("every user of this machine can change %s (mode %04o)", path, mode),
+			"chmod o= "+path)
+	case mode&0o005 != 0:
+		return client.Warning(check,
+			fmt.Sprintf("every user of this machine can read the images in %s (mode %04o)", path, mode),
+			"chmod o= "+path)
+	}
+	return client.Fine(check, "only its user can access the data directory")
+}
+
+func modeOf(path string) (fs.FileMode, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0, err
+	}
+	return info.Mode().Perm(), nil
+}
+
+func (d *Doctor) checkDisk() client.Finding {
+	const check = "disk"
+	if d.Cluster.DiskHangs() {
+		return client.Problem(check, "the disk has not answered a write for more than ten seconds, so pushes wait",
+			"stop other programs that keep the disk busy, and see the system's log for errors of the disk")
+	}
+	free, reserve, err := d.Store.Space()
+	space := fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(free, 0))),
+		humanize.IBytes(uint64(max(reserve, 0))))
+	remedy := "delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
+		"the setting disk-reserve is " +
+		"the space to keep free"
+	switch {
+	case err != nil:
+		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+	case free >= 2*reserve:
+		return client.Fine(check, space)
+	}
+	if n := d.reclaimable(); n > 0 {
+		remedy = "`pier gc --now` frees " + humanize.IBytes(uint64(n)) + " of deleted and replaced images; or " + remedy
+	}
+	if free-store.UploadSpace < reserve {
+		return client.Problem(check, "the disk is full, so the node refuses pushes: "+space, remedy)
+	}
+	return client.Warning(check, "the disk is nearly full: "+space, remedy)
+}
+
+// reclaimable returns the size of the blobs that only deleted and replaced images need.
+func (d *Doctor) reclaimable() (sum int64) {
+	for after, more := "", true; more; {
+		var repos []fsm.Repo
+		var err error
+		if repos, more, err = d.State.Repositories("", after, pageSize); err != nil {
+			return 0
+		}
+		for _, name := range repos {
+			after = string(name)
+			days, _ := d.State.Reclaimable(name)
+			for _, day := range days {
+				sum += day.Bytes
+			}
+		}
+	}
+	for after, more := "", true; more; more = after != "" {
+		var deleted []fsm.Deleted
+		var err error
+		all := func(fsm.Repo) bool { return true }
+		if deleted, after, err = d.State.DeletedRepositories(after, pageSize, all); err != nil {
+			return sum
+		}
+		for _, repo := range deleted {
+			sum += repo.ImageSize
+		}
+	}
+	return sum
+}
+
+func (d *Doctor) checkBlobs() client.Finding {
+	const check = "blobs"
+	if images := d.incompleteImages(); len(images) > 0 {
+		return client.Problem(check, "no node has all layers of "+strings.Join(images, ", "),
+			"push these images again, restore them with `pier restore TARGET REPOSITORY`, or delete them")
+	}
+	if f := d.Blobs.Stats(); f.Missing > 0 && f.OldestMissing > blobsLate {
+		remedy := "start the nodes that have them; the log names the errors"
+		if d.Config.BlobSource != "" {
+			remedy = "start the nodes that have them, or make the backup " + d.Config.BlobSource +
+				" readable; the log names the errors"
+		}
+		return client.Problem(check, fmt.Sprintf("blobs missing on this node: %d, the oldest for %s",
+			f.Missing, f.OldestMissing.Round(time.Second)), remedy)
+	}
+	return client.Fine(check, "the node has its blobs, or is copying them")
+}
+
+// incompleteImages returns images with a layer that no node has. It looks at the first 100 such layers.
+func (d *Doctor) incompleteImages() []string {
+	var out []string
+	lost := d.Blobs.Lost()
+	for _, layer := range lost[:min(len(lost), 100)] {
+		reasons, err := d.State.Why(layer)
+		if err != nil {
+			return nil
+		}
+		for _, r := range reasons {
+			if len(r.Tags) > 0 {
+				out = append(out, string(r.Repo)+":"+string(r.Tags[0]))
+			} else if len(r.Path) > 0 {
+				out = append(out, string(r.Repo)+"@"+r.Path[len(r.Path)-1].String())
+			}
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+func (d *Doctor) checkAudit() client.Finding {
+	const check = "audit"
+	if n := d.Audit.Dropped(); n > 0 {
+		return client.Warning(check, fmt.Sprintf("lines of the audit log lost since the node started: %d", n),
+			"the disk was full or too slow, or very many requests were refused; see pier_audit_dropped_total")
+	}
+	return client.Fine(check, "the audit log is complete")
+}

@@ -1,0 +1,50 @@
+package repair
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync/store"
+	"pier/cluster"
+	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
+)
+
+// Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
+// write, which must write the state to the path state, and each blob to the path that blob returns. After an
+// interruption, call it again.
+func Restore(dir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
+	if err := datadir.Claim(dir); err != nil {
+		return err
+	}
+	unlock, err := datadir.LockForCommand(dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, unlock()) }()
+	state := filepath.Join(dir, datadir.StateFile)
+	if _, err := os.Stat(state); err == nil || datadir.HasFormer(dir) {
+		return fmt.Errorf("%s has a node's data; restore into an empty directory", dir)
+	}
+	if err := cluster.Forget(dir); err != nil { // an interrupted restore may have left files
+		return err
+	}
+	fresh := state + ".restored" // renamed at the end, when the restore is complete
+	if err := write(fresh, func(d digest.Digest) string { return store.Path(dir, d) }); err != nil {
+		return err
+	}
+	_, err = changeState(dir, fresh, func(dir string, state cluster.DetachedState) error {
+		// A rotation in the backup doesn't apply: this node's secret is new, or may be newer than the backup.
+		return errors.Join(state.ForgetRotation(), cluster.Recover(dir, state))
+	})
+	if err == nil {
+		syscall.Sync() // makes the names of all other files durable
+		err = disk.Rename(fresh, state)
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/internal/limits"
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+const (
+	// holderWait is how long Confirm and Mount wait for a node that has the blob.
+	holderWait  = 3 * time.Second
+	holderPause = 100 * time.Millisecond
+)
+
+// Blobs stores, finds and deletes the blobs of repositories. Besides the errors that they name, its methods return
+// those of GuardedLog.
+type Blobs struct {
+	*shared
+	open limits.Pool // uploads that were started here
+}
+
+// Stat returns a blob of a repository, or fsm.ErrBlobUnknown. It needs a quorum only if the local state lacks the blob.
+func (b *Blobs) Stat(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
+	blob, err := lookUp(ctx, b.log, who, func() (model.Blob, error) { return b.state.Blob(repo, d) })
+	if errors.Is(err, fsm.ErrNameUnknown) {
+		err = fsm.ErrBlobUnknown
+	}
+	return blob, err
+}
+
+// Confirm is Stat for a caller that will rely on the blob instead of uploading it. It renews the blob's lease. If no
+// node that has the blob can be reached, the error is fsm.ErrBlobUnknown: the caller then uploads it again, which
+// repairs it. An unknown blob gets that error even without a majority: the caller then begins an upload, and learns
+// there what is wrong.
+func (b *Blobs) Confirm(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
+	blob, err := b.Stat(ctx, who, repo, d)
+	if errors.Is(err, model.ErrUnavailable) {
+		err = fsm.ErrBlobUnknown
+	}
+	if err == nil {
+		err = b.waitForHolder(ctx, blob)
+	}
+	if err == nil {
+		err = b.leases.renew(ctx, who, fsm.Use{Repo: repo, Digest: d, Blob: true})
+	}
+	return blob, err
+}
+
+// waitForHolder waits until a node that has the blob can be reached, at most holderWait. If there are no other nodes,
+// it doesn't wait. If none is reached, the error is fsm.ErrBlobUnknown.
+func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
+	for deadline := time.Now().Add(holderWait); !b.sync.Reachable(ctx, blob); {
+		nodes, err := b.state.Nodes()
+		if err := cmp.Or(ctx.Err(), err); err != nil {
+			return err
+		}
+		hasPeers := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID != b.id && !n.Away })
+		if !hasPeers || time.Now().After(deadline) {
+			return fsm.ErrBlobUnknown
+		}
+		if err := wait.Sleep(ctx, holderPause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Open opens a blob that Stat has returned, from this disk or from another node. Set ranges if only parts will be read:
+// this node then doesn't download the whole blob. The error is blobsync.ErrNoHolder if no node that has it answers.
+func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, error) {
+	r, err := b.sync.Open(ctx, blob, ranges)
+	if err != nil {
+		return nil, fmt.Errorf("open blob %s: %w", blob.Digest, err)
+	}
+	return r, nil
+}
+
+// Put stores a whole blob, and links it to a repository. The errors are those of StartUpload and Upload.Commit.
+func (b *Blobs) Put(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest, content io.Reader) error {
+	up, err := b.newUpload(ctx, who, repo, d.Algorithm())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = up.Cancel() }() // does nothing after Commit
+	return up.Commit(ctx, who, d, Chunk{At: AtEnd, Content: content})
+}
+
+// Mount links a blob of the repository from to the repository to. An empty from means any repository. After
+// fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, blobsync.ErrNoSpace
+// and blobsync.ErrNodesFull.
+func (b *Blobs) Mount(ctx context.Context, who Caller, to, from fsm.Repo, d digest.Digest) error {
+	if err := b.checkMajority(who); err != nil {
+		return err
+	}
+	blob, err := lookUp(ctx, b.log, who, func() (model.Blob, error) {
+		if from == "" {
+			return b.state.BlobByDigest(d)
+		}
+		return b.state.Blob(from, d)
+	})
+	if IsUnknown(err) || errors.Is(err, model.ErrUnavailable) {
+		return fsm.ErrBlobUnknown
+	}
+	if err != nil {
+		return err
+	}
+	if err := b.waitForHolder(ctx, blob); err != nil {
+		return err
+	}
+	return b.link(ctx, who, fsm.MountBlob{Repo: to, From: from, Digest: d})
+}
+
+// link makes a change that links a blob to a repository. The state grows with each link, so most nodes must have space.
+// Otherwise links could use up the disk space that deletions need.
+func (b *Blobs) link(ctx context.Context, who Caller, cmd fsm.Command) error {
+	if err := b.sync.EnsureSpace(ctx, 0); err != nil {
+		return err
+	}
+	return b.propose(ctx, who, 0, cmd)
+}
+
+// Delete removes a blob from a repository. The errors are fsm.ErrBlobUnknown, and an *fsm.ReferencedError while a
+// manifest references the blob.
+func (b *Blobs) Delete(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) error {
+	err := b.propose(ctx, who, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
+	if errors.Is(err, fsm.ErrNameUnknown) {
+		return fsm.ErrBlobUnknown
+	}
+	return err
+}

@@ -1,0 +1,116 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/internal/limits"
+	"pier/internal/model"
+)
+
+const (
+	// maxWaiting is how many calls may wait in each queue, and queueWait is how long each may wait.
+	maxWaiting = 4096
+	queueWait  = 30 * time.Second
+	// parsedAtOnce is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
+	parsedAtOnce = 8 << 20
+	// changeCost is the minimum cost of a change in the pool shared.changes, in bytes. This limits one client to 32
+	// changes in the Raft log's queue, where the changes of other clients wait behind them.
+	changeCost = 128 << 10
+)
+
+// Config has the parts of a node that Images uses. All fields must be set.
+type Config struct {
+	ID    model.NodeID // of this node
+	State *fsm.State
+	Blobs *blobsync.Sync
+	Log   Log
+	// FetchManifest returns another node's copy of a manifest. Images checks its digest.
+	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
+	Logger        *slog.Logger
+	// Hour is how long an hour of leases takes; zero means an hour.
+	Hour time.Duration
+}
+
+// Images is the cluster's images, as one node serves them. It is safe for concurrent use.
+type Images struct {
+	Blobs     *Blobs
+	Manifests *Manifests
+	Leases    *Leases
+	// Log reads and changes the rest of the state for a Caller, such as users and policies.
+	Log *GuardedLog
+	// Parsing limits how many bytes are parsed at a time. Other work that keeps a core busy can share it.
+	Parsing *limits.Pool
+
+	collector collector
+}
+
+// shared is what the parts of Images have in common.
+type shared struct {
+	id      model.NodeID
+	state   *fsm.State
+	sync    *blobsync.Sync
+	log     *GuardedLog
+	leases  *Leases
+	logger  *slog.Logger
+	changes limits.Pool // bytes of changes on their way into the Raft log
+}
+
+// New returns the images of a node. Only Run starts goroutines.
+func New(cfg Config) *Images {
+	s := &shared{
+		id: cfg.ID, state: cfg.State, sync: cfg.Blobs, log: NewGuardedLog(cfg.Log), logger: cfg.Logger,
+		leases:  &Leases{state: cfg.State, log: cfg.Log},
+		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: queueWait},
+	}
+	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: queueWait}
+	return &Images{
+		Blobs:     &Blobs{shared: s, open: limits.Pool{Size: maxUploads}},
+		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},
+		Leases:    s.leases, Log: s.log, Parsing: parsing,
+		collector: collector{
+			state: cfg.State, log: cfg.Log, leases: s.leases, logger: cfg.Logger, hour: cmp.Or(cfg.Hour, time.Hour),
+		},
+	}
+}
+
+// Run reports pulls until ctx ends. While this node leads, it also sweeps and applies retention policies. It logs
+// failures, tries again later, and returns nil.
+func (i *Images) Run(ctx context.Context) error {
+	i.collector.run(ctx)
+	return nil
+}
+
+// checkMajority refuses a push before its bytes arrive, if it couldn't be finished.
+func (s *shared) checkMajority(who Caller) error {
+	if !who.Relayed && s.log.log.Leaderless() >= outage {
+		return ErrNoMajority
+	}
+	return nil
+}
+
+// outage is how long a node may be without a leader before it refuses pushes. Until then pushes wait, since most
+// outages are shorter.
+const outage = 10 * time.Second
+
+// waitTurn waits until the caller may make a change, which counts as cost bytes until the lease is released.
+func (s *shared) waitTurn(ctx context.Context, who Caller, cost int64) (*limits.Lease, error) {
+	return s.changes.Acquire(ctx, who.Source, max(cost, changeCost), nil)
+}
+
+// propose makes a change when it is the caller's turn.
+func (s *shared) propose(ctx context.Context, who Caller, cost int64, cmd fsm.Command) error {
+	turn, err := s.waitTurn(ctx, who, cost)
+	if err != nil {
+		return err
+	}
+	defer turn.Release()
+	_, err = s.log.Propose(ctx, who, cmd)
+	return err
+}

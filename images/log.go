@@ -1,0 +1,128 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+const (
+	// quorumWait bounds the wait for a quorum.
+	quorumWait = 5 * time.Second
+	// retryTime limits how long a change is repeated while permissions keep changing.
+	retryTime = 10 * time.Second
+)
+
+// Log is the replicated log. Proposer implements it with Raft.
+type Log interface {
+	// Propose returns the state's answer once a majority has the command. It also waits a few seconds until the local
+	// state has the command, except for the layers and manifests of a push. The state refuses a command with the errors
+	// of fsm. If no leader decides in time, the error is model.ErrUnavailable.
+	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
+	// Current returns nil once the local state has everything that was acknowledged before the call. Without a majority
+	// the error is model.ErrUnavailable.
+	Current(ctx context.Context) error
+	// Leading reports whether this node is the leader.
+	Leading() bool
+	// Leaderless returns for how long this node has known no leader, or 0 if it knows one.
+	Leaderless() time.Duration
+}
+
+// Freshness says how recent the local state must be.
+type Freshness int
+
+const (
+	// Latest needs everything that was acknowledged before the call.
+	Latest Freshness = iota
+	// LatestOrStale is Latest, but accepts the local state if there is no quorum, or if this node needs too long to catch
+	// up.
+	LatestOrStale
+	// SinceStart needs everything that was acknowledged before this node started, since it may have missed deletions
+	// while it was down. It accepts the local state if there is no quorum.
+	SinceStart
+)
+
+// GuardedLog is a Log for callers. It checks a caller's rights again whenever the permissions may have changed. It is
+// safe for concurrent use.
+type GuardedLog struct {
+	log      Log
+	caughtUp atomic.Bool // this node has had the latest state once since it started
+}
+
+// NewGuardedLog returns a GuardedLog for log.
+func NewGuardedLog(log Log) *GuardedLog { return &GuardedLog{log: log} }
+
+// Wait returns once the local state is fresh enough. If it accepts a state that may be old, stale is the reason. err is
+// model.ErrUnavailable if there is no quorum for Latest, cluster.ErrNotMember if this node was removed, or the error of
+// Rights.Recheck.
+func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, err error) {
+	if f == SinceStart && g.caughtUp.Load() {
+		return nil, who.Rights.Recheck()
+	}
+	err = g.current(ctx)
+	if f != Latest && errors.Is(err, model.ErrUnavailable) {
+		return err, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	g.caughtUp.Store(true)
+	return nil, who.Rights.Recheck()
+}
+
+func (g *GuardedLog) waitLatest(ctx context.Context, who Caller) error {
+	_, err := g.Wait(ctx, who, Latest)
+	return err
+}
+
+// current is Log.Current, for at most quorumWait.
+func (g *GuardedLog) current(ctx context.Context) error {
+	bounded, cancel := context.WithTimeout(ctx, quorumWait)
+	defer cancel()
+	err := g.log.Current(bounded)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil && bounded.Err() != nil && !errors.Is(err, model.ErrUnavailable):
+		return &model.UnavailableError{Reason: "no quorum answered in time", Err: err}
+	}
+	return err
+}
+
+// Propose makes a change, and continues if ctx ends. The state refuses the change if permissions have changed since the
+// caller was authorized; this node then waits for the new ones and decides again. So a node with outdated permissions
+// can't use them. The errors are those of Log.Propose and of Rights, and fsm.ErrAccessChanged.
+func (g *GuardedLog) Propose(ctx context.Context, who Caller, cmd fsm.Command) (fsm.Answer, error) {
+	ctx = context.WithoutCancel(ctx) // the audit log needs the result
+	for deadline := time.Now().Add(retryTime); ; {
+		version, err := who.Rights.Version()
+		if err != nil {
+			return nil, err
+		}
+		answer, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: who.Name, Command: cmd})
+		if !errors.Is(err, fsm.ErrAccessChanged) || who.Relayed || time.Now().After(deadline) {
+			return answer, err
+		}
+		if err := g.waitLatest(ctx, who); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// lookUp returns what look finds in the local state. If it finds nothing, it looks again in the latest state. If there
+// is no quorum for that, the error is model.ErrUnavailable.
+func lookUp[T any](ctx context.Context, log *GuardedLog, who Caller, look func() (T, error)) (found T, err error) {
+	for _, f := range []Freshness{SinceStart, Latest} {
+		if _, err := log.Wait(ctx, who, f); err != nil {
+			return found, err
+		}
+		if found, err = look(); !IsUnknown(err) {
+			return found, err
+		}
+	}
+	return found, err
+}

@@ -1,0 +1,110 @@
+package images
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/limits"
+	"pier/internal/model"
+)
+
+// deleteCost is the cost of deleting a manifest in the pool shared.changes, in bytes. A manifest may have thousands of
+// tags and layers.
+const deleteCost = fsm.MaxManifest
+
+// Manifests stores, resolves and deletes manifests and tags. Besides the errors that they name, its methods return
+// those of GuardedLog.
+type Manifests struct {
+	*shared
+	parsing *limits.Pool
+	fetch   func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
+	storing atomic.Int64 // bytes of manifests on their way into the Raft log; the disk must have space for all
+}
+
+// Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.
+type Reference struct {
+	Repo   fsm.Repo
+	Tag    fsm.Tag
+	Digest digest.Digest
+}
+
+// Resolved describes the manifest that a Reference names.
+type Resolved struct {
+	fsm.ManifestInfo
+	// Stale is set if a tag was resolved without a quorum, and may have moved. It holds the reason.
+	Stale error
+}
+
+// Resolve finds a manifest, and counts that as a pull: clients that already have the image ask no more than this. A tag
+// is resolved by the latest state, or without a quorum by the local one. A digest needs a quorum only if the local
+// state lacks it. The errors are fsm.ErrNameUnknown and fsm.ErrManifestUnknown.
+func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
+	if ref.Tag != "" {
+		out, err = m.resolveTag(ctx, who, ref)
+	} else {
+		out.ManifestInfo, err = lookUp(ctx, m.log, who, func() (fsm.ManifestInfo, error) {
+			return m.state.StatManifest(ref.Repo, ref.Digest)
+		})
+	}
+	if err != nil {
+		return Resolved{}, err
+	}
+	m.leases.pulls.note(ref.Repo, out.ManifestInfo)
+	if ref.Tag == "" {
+		err = m.leases.renew(ctx, who, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
+	}
+	return out, err
+}
+
+func (m *Manifests) resolveTag(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
+	stale, err := m.log.Wait(ctx, who, LatestOrStale)
+	if err != nil {
+		return Resolved{}, err
+	}
+	info, err := m.statTag(ref.Repo, ref.Tag)
+	if stale != nil && IsUnknown(err) {
+		err = stale
+	}
+	return Resolved{info, stale}, err
+}
+
+// statTag resolves a tag. It tries twice, since the tag may move and its old manifest be deleted in between.
+func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error) {
+	for try := 0; ; try++ {
+		d, err := m.state.ResolveTag(repo, tag)
+		if err != nil {
+			return fsm.ManifestInfo{}, err
+		}
+		info, err := m.state.StatManifest(repo, d)
+		if try > 0 || !IsUnknown(err) {
+			return info, err
+		}
+	}
+}
+
+// Read returns the bytes of a manifest that Resolve has found, as they were pushed. It repairs a damaged copy first.
+// The errors are fsm.ErrNameUnknown, fsm.ErrManifestUnknown, and an *fsm.DamagedManifestError if no node sent a good
+// copy.
+func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
+	body, err := m.state.ManifestBody(repo, d)
+	if m.Repair(ctx, who, err) {
+		return m.state.ManifestBody(repo, d)
+	}
+	return body, err
+}
+
+// Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrNameUnknown,
+// fsm.ErrManifestUnknown, fsm.ErrTagImmutable, and an *fsm.ReferencedError while an index references the manifest.
+func (m *Manifests) Delete(ctx context.Context, who Caller, ref Reference) error {
+	// Without a quorum, refuse at once. Otherwise each deletion would wait until the one before it has timed out.
+	if err := m.log.waitLatest(ctx, who); err != nil {
+		return err
+	}
+	if ref.Tag != "" {
+		return m.propose(ctx, who, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}})
+	}
+	return m.propose(ctx, who, deleteCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest})
+}

@@ -1,0 +1,220 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+const (
+	// tagCost is the cost of each tag of a push in the pool shared.changes, in bytes. Setting a tag takes about as long
+	// as storing that many bytes.
+	tagCost = 64 << 10
+	// referenceCost is the same for a layer that a manifest references: each can be on another page of the state's file.
+	referenceCost = 4 << 10
+	// manifestWrites is how many bytes are written to the disk for each byte of a manifest: in the Raft log, in the state,
+	// and in the copies of pages in both files.
+	manifestWrites = 4
+	// quorumEvery is how often a push that waits for copies checks that there is still a quorum.
+	quorumEvery = 2 * time.Second
+)
+
+// Push is a manifest to store.
+type Push struct {
+	// MediaType may be empty if the manifest names its own.
+	MediaType string
+	Body      []byte
+	// Tags are set with a push by digest.
+	Tags []fsm.Tag
+	// If is a condition, or nil. It gets the digest that the reference resolves to now, or "" if there is none.
+	If func(current digest.Digest) bool
+}
+
+// Put stores a manifest once enough nodes have synced the blobs that it references. That can take minutes.
+//
+// A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, a *SizeError, or an
+// *fsm.MissingError if the repository lacks something that it references. Rules refuse with fsm.ErrConditionFailed,
+// fsm.ErrTagImmutable or fsm.ErrQuota. The caller can try again after ErrNoMajority, a *blobsync.ShortError,
+// blobsync.ErrNoSpace or blobsync.ErrNodesFull.
+func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
+	if err := m.checkMajority(who); err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	cmd, parsed, err := m.parse(ctx, who, ref, push)
+	if err == nil && push.If != nil {
+		cmd.If, err = m.condition(ctx, who, ref, push.If)
+	}
+	if err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	return m.countAndStore(ctx, who, cmd, parsed)
+}
+
+// parse returns the command for a push, and the parsed manifest.
+func (m *Manifests) parse(
+	ctx context.Context, who Caller, ref Reference, push Push,
+) (cmd fsm.PutManifest, parsed fsm.Parsed, err error) {
+	cmd = fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: push.Tags, Body: push.Body}
+	if ref.Tag != "" {
+		cmd.Digest, cmd.Tags = digest.FromBytes(push.Body), []fsm.Tag{ref.Tag}
+	} else if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {
+		return cmd, parsed, err
+	} else if actual := ref.Digest.Algorithm().FromBytes(push.Body); actual != ref.Digest {
+		return cmd, parsed, &DigestError{Actual: actual}
+	}
+	turn, err := m.parsing.Acquire(ctx, who.Source, int64(len(push.Body)), nil)
+	if err != nil {
+		return cmd, parsed, err
+	}
+	defer turn.Release()
+	parsed, err = fsm.ParseManifest(push.MediaType, push.Body)
+	cmd.MediaType, parsed.Annotations = parsed.MediaType, nil // annotations may be large, and are not needed here
+	return cmd, parsed, err
+}
+
+// condition checks the condition of a push by the latest state. The state checks the result again when it applies the
+// push.
+func (m *Manifests) condition(
+	ctx context.Context, who Caller, ref Reference, holds func(digest.Digest) bool,
+) (fsm.Condition, error) {
+	err := m.log.waitLatest(ctx, who)
+	if err != nil {
+		return fsm.Condition{}, err
+	}
+	var current digest.Digest
+	if ref.Tag != "" {
+		current, err = m.state.ResolveTag(ref.Repo, ref.Tag)
+	} else if _, err = m.state.StatManifest(ref.Repo, ref.Digest); err == nil {
+		current = ref.Digest
+	}
+	switch {
+	case err != nil && !IsUnknown(err):
+		return fsm.Condition{}, err
+	case !holds(current):
+		return fsm.Condition{}, fsm.ErrConditionFailed
+	case ref.Tag == "":
+		return fsm.Condition{}, nil // content under a digest doesn't change
+	}
+	return fsm.Condition{Absent: current == "", Digest: current}, nil
+}
+
+// countAndStore stores a manifest once enough nodes have what it references. If one of its blobs was deleted and
+// uploaded again meanwhile, the copies that were counted may be gone, so they are counted once more.
+func (m *Manifests) countAndStore(
+	ctx context.Context, who Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
+) (answer fsm.PutManifestAnswer, err error) {
+	for range 2 {
+		var blobs []model.Blob
+		if blobs, cmd.Counted, err = m.references(ctx, who, cmd.Repo, parsed); err == nil {
+			err = m.ensureCopies(ctx, who, blobs)
+		}
+		if err != nil {
+			return answer, err
+		}
+		answer, err = m.store(ctx, who, cmd, len(parsed.Needs))
+		if !errors.Is(err, fsm.ErrBlobReplaced) {
+			break
+		}
+		if err := m.log.waitLatest(ctx, who); err != nil {
+			return answer, err
+		}
+	}
+	if err != nil {
+		err = fmt.Errorf("store the manifest: %w", err)
+	}
+	return answer, err
+}
+
+// references returns the blobs that a manifest references, as the state knew them at the log index at. It refuses early
+// what the state would refuse.
+func (m *Manifests) references(
+	ctx context.Context, who Caller, repo fsm.Repo, p fsm.Parsed,
+) (blobs []model.Blob, at uint64, err error) {
+	at = m.state.AppliedIndex()
+	found, err := m.state.BlobsOf(repo, p)
+	// What is missing may have been pushed through another node.
+	if _, missing := errors.AsType[*fsm.MissingError](err); missing || len(p.Optional) > 0 {
+		if err = m.log.waitLatest(ctx, who); err == nil {
+			at = m.state.AppliedIndex()
+			found, err = m.state.BlobsOf(repo, p)
+		}
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, d := range slices.Concat(p.Blobs, p.Others) {
+		if b, isBlob := found[d.Digest]; isBlob && d.Size != b.Size {
+			return nil, 0, &SizeError{Digest: d.Digest, Claimed: d.Size, Actual: b.Size}
+		}
+	}
+	return slices.Collect(maps.Values(found)), at, nil
+}
+
+// ensureCopies waits until enough nodes have the blobs. It stops when there is no quorum, without which the push
+// would fail. Copies of large layers take minutes, so a limits.Pool can end a long wait when other requests need room.
+func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.Blob) error {
+	if len(blobs) == 0 {
+		return nil
+	}
+	copying, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- m.sync.Ensure(copying, blobs) }()
+	long := time.After(queueWait / 2) // other calls give up after queueWait
+	tick := time.NewTicker(quorumEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-long:
+			if who.Request != nil {
+				defer who.Request.Yield(cancel)()
+			}
+		case <-tick.C:
+			if err := m.log.waitLatest(ctx, who); err != nil {
+				cancel()
+				<-done
+				return err
+			}
+		}
+	}
+}
+
+// store proposes a manifest if the disk has space for it and for all others that are being stored now.
+func (m *Manifests) store(
+	ctx context.Context, who Caller, cmd fsm.PutManifest, references int,
+) (fsm.PutManifestAnswer, error) {
+	size := int64(len(cmd.Body))
+	turn, err := m.waitTurn(ctx, who, size+tagCost*int64(len(cmd.Tags))+referenceCost*int64(references))
+	if err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	defer turn.Release()
+	defer m.storing.Add(-size)
+	if err := m.sync.EnsureSpace(ctx, manifestWrites*m.storing.Add(size)); err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	got, err := m.log.Propose(ctx, who, cmd)
+	if err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	answer, ok := got.(fsm.PutManifestAnswer)
+	if !ok {
+		return answer, fmt.Errorf("unexpected answer of the state: %T", got)
+	}
+	// A manifest that was there before may be damaged in this node's file.
+	_, err = m.state.ManifestBody(cmd.Repo, cmd.Digest)
+	if _, damaged := errors.AsType[*fsm.DamagedManifestError](err); damaged {
+		return answer, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
+	}
+	return answer, nil
+}

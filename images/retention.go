@@ -1,0 +1,63 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"pier/fsm"
+)
+
+// retentionBatch is how many tags are looked at, and deleted, at a time.
+const retentionBatch = 1000
+
+// retain deletes the tags that policies don't keep. If that fails in one repository, it logs the error and goes on.
+func (c *collector) retain(ctx context.Context) error {
+	policies, err := c.state.Policies()
+	if err != nil || !slices.ContainsFunc(policies, func(u fsm.PolicyUse) bool { return u.HasRetention() }) {
+		return err
+	}
+	for after, more := "", true; more && ctx.Err() == nil; {
+		var repos []fsm.Repo
+		if repos, more, err = c.state.Repositories("", after, retentionBatch); err != nil {
+			return err
+		}
+		for _, name := range repos {
+			after = string(name)
+			if err := c.retainIn(ctx, name); !IsUnknown(err) {
+				c.failed(ctx, "can't apply the retention policy of a repository", err, "repository", name)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+func (c *collector) retainIn(ctx context.Context, repo fsm.Repo) error {
+	_, rules, err := c.state.PoliciesOf(repo)
+	if err != nil || !rules.HasRetention() {
+		return err
+	}
+	keep := rules.Retention()
+	for after := ""; ctx.Err() == nil; {
+		tags, next, err := c.state.TagsByTime(repo, after, retentionBatch)
+		if err != nil {
+			return err
+		}
+		old := fsm.DeleteTags{Repo: repo}
+		for _, t := range tags {
+			if kept, _ := keep.Keeps(t); !kept {
+				old.Tags = append(old.Tags, fsm.TagAt{Tag: t.Tag, Digest: t.Digest})
+			}
+		}
+		if len(old.Tags) > 0 {
+			c.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(old.Tags))
+			by := "a policy" // has a space, unlike the names of users
+			_, err = c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: by, Command: old})
+		}
+		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) || next == "" {
+			return err
+		}
+		after = next
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,11 @@
+package model
+
+import "github.com/opencontainers/go-digest"
+
+// Blob is a blob that at least one repository has. Nodes send it to each other as JSON.
+type Blob struct {
+	Digest digest.Digest `json:"digest"`
+	Size   int64         `json:"size"`   // in bytes
+	Origin NodeID        `json:"origin"` // the node that received the last upload
+	Since  uint64        `json:"since"`  // log index of the last upload
+}
