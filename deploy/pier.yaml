@@ -1,4 +1,4 @@
-# An example for `pier serve --config pier.yaml`. configuration.md describes all settings.
+# An example for `pier serve --config pier.yaml`. docs/configuration.md describes all settings.
 
 data-dir: /var/lib/pier
 

@@ -36,7 +36,7 @@ func TestSynonymsNameCommands(t *testing.T) {
 // The documents name only commands and flags that exist.
 func TestDocumentedCommandsExist(t *testing.T) {
 	all, found := known(newRoot(), map[string]bool{"--help": true}), 0
-	paths := []string{"README.md", "CHANGELOG.md", "deploy/security.md", "deploy/clients.md", "deploy/images.md"}
+	paths := []string{"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md"}
 	for _, path := range paths {
 		text, err := os.ReadFile("../../" + path)
 		if err != nil {
