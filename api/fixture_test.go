@@ -208,7 +208,7 @@ func (f *fixture) start(id fsm.NodeID, change func(*Config)) *testNode {
 	var err error
 	n.state, err = fsm.Open(fsm.Config{Path: filepath.Join(n.dir, "state.db"), Fatal: func(err error) { f.Error(err) }})
 	f.must(n.state, err)
-	n.store, err = store.Open(store.Config{Dir: n.dir, ReserveBytes: 1})
+	n.store, err = store.Open(store.Config{Dir: n.dir})
 	f.must(n.store, err)
 	n.log = &nodeLog{log: f.log, node: n}
 	n.relayTransport = f.peerTransport()

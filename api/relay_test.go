@@ -20,6 +20,7 @@ import (
 	"pier/api/apierr"
 	"pier/blobsync/store"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 // Each request of an upload may go to another node.
@@ -82,7 +83,7 @@ func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
 	f.user("root")
 	f.user("alice", "push:**")
 	n := f.nodes[0]
-	full, err := store.Open(store.Config{Dir: n.dir, ReserveBytes: 1 << 60})
+	full, err := store.Open(store.Config{Dir: n.dir, Space: disk.NewSpace(n.dir, disk.Reserve{Bytes: 1 << 60}, nil)})
 	f.must(full, err)
 	f.renew(n, f.newSync(n, full), n.log)
 	n.log.set(func(l *nodeLog) { l.lagging = true })

@@ -15,6 +15,7 @@ import (
 	"pier/api/apierr"
 	"pier/blobsync/store"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 func (f *fixture) begin(n *testNode, repo, query string) string {
@@ -121,10 +122,10 @@ func TestRepeatedPutKeepsQuotas(t *testing.T) {
 	f.want(f.do("POST", "/v2/a/blobs/uploads/?digest="+digest.FromBytes(other).String(), other), 201, "")
 	f.want(f.do("PUT", put, nil), 403, apierr.Denied)
 	isDeleted := func(blob digest.Digest) bool { return blob == d }
-	if err := n.store.SetAside(t.Context(), isDeleted); err != nil {
+	if err := n.store.Aside.Hide(t.Context(), isDeleted); err != nil {
 		t.Fatal(err)
 	}
-	if freed, err := n.store.Settle(func(digest.Digest) bool { return false }); err != nil ||
+	if freed, err := n.store.Aside.Settle(func(digest.Digest) bool { return false }); err != nil ||
 		freed != int64(len(deleted)) {
 		t.Errorf("a collection freed %d bytes of the deleted blob: %v", freed, err)
 	}
@@ -374,7 +375,7 @@ func TestUploadOnFullDisk(t *testing.T) {
 	loc := f.begin(n, "a", "")
 	f.want(f.do("PUT", "/v2/a/manifests/1", emptyIndex(), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 	f.want(f.do("PATCH", loc, []byte("some ")), 202, "")
-	full, err := store.Open(store.Config{Dir: n.dir, ReserveBytes: 1 << 60})
+	full, err := store.Open(store.Config{Dir: n.dir, Space: disk.NewSpace(n.dir, disk.Reserve{Bytes: 1 << 60}, nil)})
 	f.must(full, err)
 	f.renew(n, f.newSync(n, full), n.log)
 	for _, c := range []struct{ method, path string }{

@@ -89,7 +89,7 @@ func (f *fetcher) usesSource(d digest.Digest) bool {
 // aside, since they may be put back. If the source can't be read, it assumes that the source has the blob.
 func (f *fetcher) unavailable(ctx context.Context, blobs []Blob) []digest.Digest {
 	return digestsOf(blobs, func(b Blob) bool {
-		return !f.store.Has(b.Digest, b.Size) && !f.store.IsAside(b.Digest) && (!f.usesSource(b.Digest) ||
+		return !f.store.Has(b.Digest, b.Size) && !f.store.Aside.Has(b.Digest) && (!f.usesSource(b.Digest) ||
 			errors.Is(f.cfg.Source.ReadBlob(ctx, b.Digest, refusingWriter{}), fs.ErrNotExist))
 	})
 }

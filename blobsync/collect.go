@@ -33,7 +33,7 @@ func (c *collector) run(ctx context.Context) {
 		case <-next.C:
 		}
 		next.Reset(short)
-		if time.Since(last) < c.cfg.CollectInterval && c.store.CheckSpace(store.UploadSpace) == nil {
+		if time.Since(last) < c.cfg.CollectInterval && c.store.Space.Check(store.UploadSpace) == nil {
 			latest, cancel := context.WithTimeout(ctx, collectWait)
 			if c.index.Current(latest) == nil {
 				_ = c.discardDamaged(latest) // the next collection tries again
@@ -63,11 +63,11 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 		_, err := c.index.Blob(d)
 		return errors.Is(err, ErrUnwanted)
 	}
-	err := c.store.SetAside(ctx, unwanted)
+	err := c.store.Aside.Hide(ctx, unwanted)
 	latest, cancel := context.WithTimeout(ctx, collectWait)
 	defer cancel()
 	failed := c.index.Current(latest)
-	freed, settled := c.store.Settle(func(d digest.Digest) bool { return failed != nil || !unwanted(d) })
+	freed, settled := c.store.Aside.Settle(func(d digest.Digest) bool { return failed != nil || !unwanted(d) })
 	if failed == nil {
 		failed = c.discardDamaged(latest)
 	}
@@ -77,7 +77,7 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 // discardDamaged moves damaged files to removed/ unless needsDamaged keeps them, since a new copy may need their
 // space. The caller has waited for the latest state.
 func (c *collector) discardDamaged(ctx context.Context) error {
-	return c.store.DiscardDamaged(func(d digest.Digest) bool { return c.needsDamaged(ctx, d) })
+	return c.store.Quarantine.Discard(func(d digest.Digest) bool { return c.needsDamaged(ctx, d) })
 }
 
 // needsDamaged reports whether a blob's damaged file has to stay: a repository has the blob, and no other copy was
@@ -97,5 +97,5 @@ func (s *Sync) Collect(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	freed, err := s.collector.collect(ctx)
-	return freed, errors.Join(err, s.store.PurgeRemoved())
+	return freed, errors.Join(err, s.store.Removed.Purge())
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 	"pier/test/wait"
 )
 
@@ -128,7 +129,7 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 	if _, err := full.Collect(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := full.store.EnsureSpace(1); !errors.Is(err, store.ErrNoSpace) {
+	if err := full.store.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) {
 		t.Fatal(err)
 	}
 	left, err := filepath.Glob(filepath.Join(full.dir, "quarantine", "*"))

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 	"pier/internal/wait"
 )
 
@@ -186,7 +187,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(di
 			if starts {
 				<-urgent
 			}
-			if errors.Is(err, store.ErrNoSpace) {
+			if errors.Is(err, disk.ErrNoSpace) {
 				reportOne(fullAnswer)
 			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(b.Digest, f.peers.Nodes()) {
 				reportOne(b.Digest)
@@ -228,7 +229,7 @@ func (f *fetcher) joinOrStart(b Blob) (*download, error) {
 	if f.running == nil || f.running.Err() != nil {
 		return nil, fmt.Errorf("%w: this node is starting or stopping", ErrNoHolder)
 	}
-	p, err := f.store.NewPartial(b.Digest, b.Size)
+	p, err := f.store.Partials.New(b.Digest, b.Size)
 	if err != nil {
 		return nil, err
 	}
@@ -305,7 +306,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}
-	if err := f.store.EnsureSpace(d.blob.Size - d.partial.Size()); err != nil {
+	if err := f.store.Space.Ensure(d.blob.Size - d.partial.Size()); err != nil {
 		return nil, err
 	}
 	var failed []error
@@ -333,7 +334,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 			}
 			continue
 		}
-		if errors.Is(err, store.ErrNoSpace) || ctx.Err() != nil {
+		if errors.Is(err, disk.ErrNoSpace) || ctx.Err() != nil {
 			return from, err
 		}
 		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) {

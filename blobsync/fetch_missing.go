@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
+	"pier/internal/disk"
 	"pier/internal/wait"
 )
 
@@ -117,7 +118,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	}
 	if errors.Is(err, ErrNoHolder) {
 		done = m.dropLost(ctx, p, current)
-	} else if errors.Is(err, ErrNoSpace) && m.cfg.Replicas > 0 {
+	} else if errors.Is(err, disk.ErrNoSpace) && m.cfg.Replicas > 0 {
 		_ = m.ensure(ctx, []Blob{current}) // another node keeps a copy until there is space
 	}
 	m.mu.Lock()
@@ -147,7 +148,7 @@ func (m *missingBlobs) recover(p *pending) bool {
 	if time.Now().Before(p.reread) {
 		return false
 	}
-	err := m.store.Recover(p.blob.Digest)
+	err := m.store.Quarantine.Reread(p.blob.Digest)
 	p.rereadPause = max(2*p.rereadPause, firstPause)
 	p.reread = time.Now().Add(p.rereadPause)
 	return err == nil

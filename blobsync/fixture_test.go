@@ -21,6 +21,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 	"pier/test/wait"
 )
 
@@ -84,7 +85,8 @@ func (x *testNode) build(cfg Config) {
 	t := x.cluster.t
 	var err error
 	x.dir = t.TempDir()
-	if x.store, err = store.Open(store.Config{Dir: x.dir, ReserveBytes: max(x.reserve, 1)}); err != nil {
+	space := disk.NewSpace(x.dir, disk.Reserve{Bytes: x.reserve}, nil)
+	if x.store, err = store.Open(store.Config{Dir: x.dir, Space: space}); err != nil {
 		t.Fatal(err)
 	}
 	if x.Sync, err = New(cfg, x.store, x.cluster, x); err != nil {

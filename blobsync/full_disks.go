@@ -58,11 +58,11 @@ func (f *fullNodes) silentAsDown(nodes []Node) []Node {
 	return out
 }
 
-// EnsureSpace returns ErrNoSpace if n more bytes don't fit on this node's disk, and ErrNodesFull if the disks of at
-// least half of the nodes are full. It asks the other nodes at most once in fullInterval. A node with a full disk must
-// refuse manifests too: it needs the rest of its disk for deletions.
+// EnsureSpace returns disk.ErrNoSpace if n more bytes don't fit on this node's disk, and ErrNodesFull if the disks of
+// at least half of the nodes are full. It asks the other nodes at most once in fullInterval. A node with a full disk
+// must refuse manifests too: it needs the rest of its disk for deletions.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
-	if err := s.store.EnsureSpace(n); err != nil {
+	if err := s.store.Space.Ensure(n); err != nil {
 		return err
 	}
 	nodes := s.peers.Nodes()
@@ -127,7 +127,7 @@ func (s *Sync) askSpace(ctx context.Context, nodes []Node, fn func(id NodeID, is
 
 // UploadNode returns the node that should take an upload: this one, or another one that has space if this disk is full.
 func (s *Sync) UploadNode(ctx context.Context) NodeID {
-	if s.store.EnsureSpace(store.UploadSpace) == nil {
+	if s.store.Space.Ensure(store.UploadSpace) == nil {
 		return s.peers.ID()
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -151,7 +151,7 @@ func (s *Sync) UploadNode(ctx context.Context) NodeID {
 }
 
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
-	if s.store.EnsureSpace(store.UploadSpace) != nil {
+	if s.store.Space.Ensure(store.UploadSpace) != nil {
 		_, _ = io.WriteString(w, fullAnswer)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 )
 
 const (
@@ -67,7 +68,7 @@ func (s *Sync) open(ctx context.Context, b Blob, ranges bool) (content, error) {
 	download := !ranges && s.fetches.mayStart(b.Digest, maxStarted)
 	if download {
 		f, err := s.fetches.follow(ctx, b, unverifiedTail)
-		if !errors.Is(err, store.ErrNoSpace) {
+		if !errors.Is(err, disk.ErrNoSpace) {
 			return f, err
 		}
 	}

@@ -195,7 +195,7 @@ func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
 	if _, err := io.ReadFull(r, first); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(g.nodes[1].store.Release(b.Digest), g.nodes[1].store.PurgeRemoved()); err != nil {
+	if err := errors.Join(g.nodes[1].store.Release(b.Digest), g.nodes[1].store.Removed.Purge()); err != nil {
 		t.Fatal(err)
 	}
 	rest, err := io.ReadAll(r)

@@ -12,7 +12,7 @@ import (
 
 // A pass that was asked for takes longer than the pause between two folders. It stays complete during the next pause.
 func TestScrubStaysComplete(t *testing.T) {
-	disk, err := store.Open(store.Config{Dir: t.TempDir(), ReserveBytes: 1})
+	disk, err := store.Open(store.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestScrubStaysComplete(t *testing.T) {
 // After a check that left damage behind, the node doesn't report that it has checked everything. After the next, it
 // does.
 func TestScrubReportsOnlyCompletePasses(t *testing.T) {
-	disk, err := store.Open(store.Config{Dir: t.TempDir(), ReserveBytes: 1})
+	disk, err := store.Open(store.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

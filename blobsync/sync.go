@@ -36,7 +36,6 @@ var (
 	ErrUploadBusy     = store.ErrUploadBusy
 	ErrOffset         = store.ErrOffset
 	ErrDigestMismatch = store.ErrDigestMismatch
-	ErrNoSpace        = store.ErrNoSpace
 	ErrLost           = store.ErrLost
 	ErrUnwanted       = errors.New("no repository has this blob")
 	ErrNodesFull      = errors.New("half of the nodes' disks are full")
@@ -199,7 +198,7 @@ func (s *Sync) dropUnwantedFetches() {
 	nodes := s.peers.Nodes()
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
-	err := s.store.RemovePartials(func(d digest.Digest) bool {
+	err := s.store.Partials.Remove(func(d digest.Digest) bool {
 		_, err := s.index.Blob(d)
 		_, absent := s.store.Stat(d)
 		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.ID())
@@ -227,7 +226,8 @@ func (s *Sync) Stats() Stats {
 		UploadsOpen: int64(s.store.Uploads.Open()), Damaged: s.scrubber.damaged.Load(),
 	}
 	out.Blobs, out.Bytes = s.store.Count()
-	out.DiskFree, _, _ = s.store.Space()
+	usage, _ := s.store.Space.Usage() // zero if the disk can't be measured
+	out.DiskFree = usage.Free
 	out.Missing, out.OldestMissing = s.missing.count()
 	out.Wanted = out.Blobs + out.Missing
 	return out

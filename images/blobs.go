@@ -98,7 +98,7 @@ func (b *Blobs) Put(ctx context.Context, who Caller, repo fsm.Repo, d digest.Dig
 }
 
 // Mount links a blob of the repository from to the repository to. An empty from means any repository. After
-// fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, blobsync.ErrNoSpace
+// fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace
 // and blobsync.ErrNodesFull.
 func (b *Blobs) Mount(ctx context.Context, who Caller, to, from fsm.Repo, d digest.Digest) error {
 	if err := b.checkMajority(who); err != nil {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -15,15 +15,15 @@ import (
 var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " + model.MajorityRemedy)
 
 // DiskFullError says that this node's disk has no room for an upload, but the disk of the node Other has. No byte of
-// the blob was read. It matches blobsync.ErrNoSpace.
+// the blob was read. It matches disk.ErrNoSpace.
 type DiskFullError struct{ Other model.NodeID }
 
 func (e *DiskFullError) Error() string {
 	return fmt.Sprintf("the disk of this node is full; upload the blob to node %s", e.Other)
 }
 
-// Unwrap returns blobsync.ErrNoSpace.
-func (e *DiskFullError) Unwrap() error { return blobsync.ErrNoSpace }
+// Unwrap returns disk.ErrNoSpace.
+func (e *DiskFullError) Unwrap() error { return disk.ErrNoSpace }
 
 // DigestError says that a manifest doesn't have the digest that it was pushed under.
 type DigestError struct{ Actual digest.Digest }

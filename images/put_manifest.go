@@ -43,7 +43,7 @@ type Push struct {
 // A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, a *SizeError, or an
 // *fsm.MissingError if the repository lacks something that it references. Rules refuse with fsm.ErrConditionFailed,
 // fsm.ErrTagImmutable or fsm.ErrQuota. The caller can try again after ErrNoMajority, a *blobsync.ShortError,
-// blobsync.ErrNoSpace or blobsync.ErrNodesFull.
+// disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
 	if err := m.checkMajority(who); err != nil {
 		return fsm.PutManifestAnswer{}, err

@@ -11,6 +11,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 const (
@@ -39,7 +40,7 @@ type Chunk struct {
 const AtEnd = -1
 
 // StartUpload starts an upload to a repository. Its bytes are hashed with the algorithm as they arrive; an empty one
-// means sha256. The errors are ErrNoMajority, a *DiskFullError, blobsync.ErrNoSpace, and limits.ErrBusy or
+// means sha256. The errors are ErrNoMajority, a *DiskFullError, disk.ErrNoSpace, and limits.ErrBusy or
 // limits.ErrFlood if too many uploads are open.
 func (b *Blobs) StartUpload(ctx context.Context, who Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
 	up, err := b.newUpload(ctx, who, repo, alg)
@@ -58,7 +59,7 @@ func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg di
 		return Upload{}, err
 	}
 	file, err := b.sync.Uploads.New(string(repo), alg)
-	if errors.Is(err, blobsync.ErrNoSpace) && !who.Relayed {
+	if errors.Is(err, disk.ErrNoSpace) && !who.Relayed {
 		if other := b.sync.UploadNode(ctx); other != b.id {
 			return Upload{}, &DiskFullError{Other: other}
 		}
@@ -92,7 +93,7 @@ func (u Upload) Size() int64 { return u.file.Size() }
 func (u Upload) Cancel() error { return u.file.Cancel() }
 
 // Append adds a chunk. If reading it fails, the upload keeps what was read. The errors are blobsync.ErrOffset if the
-// chunk doesn't begin at the upload's end, blobsync.ErrUploadBusy, blobsync.ErrUploadUnknown, blobsync.ErrNoSpace, and
+// chunk doesn't begin at the upload's end, blobsync.ErrUploadBusy, blobsync.ErrUploadUnknown, disk.ErrNoSpace, and
 // fsm.ErrQuota, which cancels the upload.
 func (u Upload) Append(ctx context.Context, c Chunk) error {
 	if err := u.file.Lock(ctx, busyWait); err != nil {

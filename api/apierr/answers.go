@@ -14,6 +14,7 @@ import (
 	"pier/cluster"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -103,7 +104,7 @@ var answers = []struct {
 			"digest"},
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
 	{blobsync.ErrNodesFull, 408, Unavailable, long, "half of the nodes' disks are full; free space before you push"},
-	{blobsync.ErrNoSpace, 408, Unavailable, long,
+	{disk.ErrNoSpace, 408, Unavailable, long,
 		"the disk of this node is full; free space or push to another node"},
 	{blobsync.ErrLost, 503, Unavailable, soon,
 		"the disk of this node lost the upload; start it again, preferably at another node"},

@@ -12,6 +12,7 @@ import (
 	"pier/blobsync"
 	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -22,7 +23,7 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 		fsm.ErrBlobUnknown, fsm.ErrConditionFailed, fsm.ErrSizeMismatch, fsm.ErrStale, fsm.ErrHalted, fsm.ErrCommandInvalid,
 		fsm.ErrManifestInvalid, &fsm.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{},
 		model.ErrUnavailable, &model.UnavailableError{},
-		blobsync.ErrUploadUnknown, blobsync.ErrUploadBusy, blobsync.ErrDigestMismatch, blobsync.ErrNoSpace,
+		blobsync.ErrUploadUnknown, blobsync.ErrUploadBusy, blobsync.ErrDigestMismatch, disk.ErrNoSpace,
 		blobsync.ErrNoHolder, &blobsync.ShortError{},
 		&os.PathError{Err: syscall.EIO}, &os.PathError{Err: syscall.EROFS}, &os.PathError{Err: syscall.EMFILE},
 		context.DeadlineExceeded,

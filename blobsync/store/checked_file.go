@@ -67,7 +67,7 @@ type checked struct {
 // File is a blob's file, open for reading. It returns only bytes that were checked after they came from the disk. It is
 // not safe for concurrent use.
 type File struct {
-	s     *Store
+	s     *verifier
 	d     digest.Digest
 	file  *os.File
 	known *checked
@@ -91,7 +91,7 @@ func (f *File) Close() error {
 
 // readSmall reads and checks a small blob that was verified before. It returns nil if the blob is larger or must be
 // verified again. It uses system calls, since creating an os.File costs more than the read.
-func (s *Store) readSmall(d digest.Digest) *File {
+func (s *verifier) readSmall(d digest.Digest) *File {
 	v, _ := s.verified.Get(d)
 	known, ok := v.(*checked)
 	if !ok || known.version.size > smallSize || known.version.size == 0 {

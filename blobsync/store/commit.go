@@ -1,29 +1,28 @@
 package store
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 // growingFile is the open file of an upload or a download.
 type growingFile struct {
 	s     *Store
 	f     *os.File
-	space int64 // bytes to write before the next EnsureSpace
+	space int64 // bytes to write before the next Space.Ensure
 }
 
 // write writes p at the file's end, which is at. First, and after each UploadSpace bytes, it makes sure that the disk
 // has space for need bytes.
 func (g *growingFile) write(p []byte, at, need int64) (int, error) {
 	if g.space < int64(len(p)) {
-		if err := g.s.EnsureSpace(need); err != nil {
+		if err := g.s.Space.Ensure(need); err != nil {
 			return 0, err
 		}
 		g.space = UploadSpace
@@ -31,78 +30,7 @@ func (g *growingFile) write(p []byte, at, need int64) (int, error) {
 	g.space -= int64(len(p))
 	n, err := g.f.WriteAt(p, at)
 	WriteOut(g.f, at, at+int64(n))
-	return n, noSpace(err)
-}
-
-// commitFile makes a whole, verified file a blob. If the blob exists, the file is removed instead. After an ErrLost,
-// the caller must remove the file.
-func (s *Store) commitFile(path string, d digest.Digest, h *hasher) error {
-	large := h.length > maxUnsyncedSize
-	if large {
-		if err := s.syncPath(path); err != nil {
-			return err
-		}
-	}
-	version, err := versionOf(os.Stat(path))
-	if err != nil {
-		return err
-	}
-	waiting, err := s.install(path, d, h.length)
-	if errors.Is(err, fs.ErrExist) {
-		if err := s.removeDamaged(d); err != nil {
-			return err
-		}
-		waiting, err = s.install(path, d, h.length)
-	}
-	if errors.Is(err, fs.ErrExist) {
-		return os.Remove(path)
-	}
-	if err != nil {
-		return err
-	}
-	s.remember(d, version, h.sums)
-	if large || waiting > maxUnsynced {
-		if s.sync(d); s.isMissing(d) {
-			return ErrLost
-		}
-	}
-	return nil
-}
-
-// install moves a file to its blob's name, and returns the number of unsynced blobs. If the blob exists, it returns
-// fs.ErrExist.
-func (s *Store) install(path string, d digest.Digest, size int64) (waiting int, err error) {
-	final := s.blobPath(d)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
-		return 0, cmp.Or(err, fs.ErrExist)
-	}
-	s.unsynced[d] = new(newFile)
-	err = os.MkdirAll(filepath.Dir(final), 0o700)
-	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
-		err = createFile(mark) // a link is faster, but some file systems have none
-	}
-	if err == nil {
-		err = os.Rename(path, final)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("store %s: %w", d, noSpace(err))
-	}
-	s.count(1, size)
-	return len(s.unsynced), nil
-}
-
-// removeDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
-func (s *Store) removeDamaged(d digest.Digest) error {
-	f, err := s.Open(d)
-	if err == nil {
-		return f.Close()
-	}
-	if _, moved := errors.AsType[*DamagedError](err); moved || errors.Is(err, ErrUnknown) {
-		return nil
-	}
-	return err
+	return n, disk.WrapFull(err)
 }
 
 // Commit checks the digest and makes the upload a blob. After an ErrDigestMismatch, the client can continue the upload.
@@ -134,8 +62,8 @@ func (u *Upload) Commit(d digest.Digest) error {
 	return nil
 }
 
-// setDigest protects the upload from Cancel, and the blob's file from SetAside. An empty digest opens the upload again.
-// It returns false if the upload was removed.
+// setDigest protects the upload from Cancel, and the blob's file from Aside.Hide. An empty digest opens the upload
+// again. It returns false if the upload was removed.
 func (u *Upload) setDigest(d digest.Digest) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -167,7 +95,7 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 		return u.check(d)
 	}
 	if repeated, err := u.keepLast(f, d); err != nil {
-		return nil, fmt.Errorf("look for a repeated body: %w", noSpace(err))
+		return nil, fmt.Errorf("look for a repeated body: %w", disk.WrapFull(err))
 	} else if repeated {
 		return u.check(d)
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 // An upload of the right bytes replaces a damaged file.
@@ -74,7 +76,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	if err := u.Commit(d); !errors.Is(err, ErrDigestMismatch) {
 		t.Errorf("the upload was committed: %v", err)
 	}
-	p, err := s.NewPartial(d, 5)
+	p, err := s.Partials.New(d, 5)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +92,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 // A released blob stays in removed/ for removedTTL, however old its file is.
 func TestRemovedFilesAreKept(t *testing.T) {
 	now := time.Now()
-	s, err := Open(Config{Dir: t.TempDir(), ReserveBytes: 1, Now: func() time.Time { return now }})
+	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,11 +105,11 @@ func TestRemovedFilesAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	now = now.Add(removedTTL - time.Minute)
-	if s.expireRemoved(); leftovers(t, s, "removed") != 1 {
+	if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
 		t.Fatal("removed too early")
 	}
 	now = now.Add(2 * time.Minute)
-	if s.expireRemoved(); leftovers(t, s, "removed") != 0 {
+	if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
 		t.Error("not removed")
 	}
 }
@@ -117,11 +119,11 @@ func TestFullDiskPurgesRemovedFiles(t *testing.T) {
 	if err := s.Release(upload(t, s, []byte("hello"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.EnsureSpace(1); err != nil || leftovers(t, s, "removed") != 1 {
+	if err := s.Space.Ensure(1); err != nil || leftovers(t, s, "removed") != 1 {
 		t.Fatalf("with enough space: %v", err)
 	}
-	s.cfg.ReserveBytes = 1 << 62
-	if err := s.EnsureSpace(1); !errors.Is(err, ErrNoSpace) || leftovers(t, s, "removed") != 0 {
+	s.Space.MinReserve = func() int64 { return 1 << 62 }
+	if err := s.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "removed") != 0 {
 		t.Errorf("without space: %v, and removed/ is not empty", err)
 	}
 }
@@ -149,7 +151,7 @@ func TestUnwantedPartialsAreRemoved(t *testing.T) {
 	s := open(t, t.TempDir())
 	keep, drop := digest.FromString("keep"), digest.FromString("drop")
 	for _, d := range []digest.Digest{keep, drop} {
-		p, err := s.NewPartial(d, 5)
+		p, err := s.Partials.New(d, 5)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,7 +159,7 @@ func TestUnwantedPartialsAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.RemovePartials(func(d digest.Digest) bool { return d == keep }); err != nil ||
+	if err := s.Partials.Remove(func(d digest.Digest) bool { return d == keep }); err != nil ||
 		leftovers(t, s, "fetches") != 1 {
 		t.Errorf("%v, %d fetches", err, leftovers(t, s, "fetches"))
 	}

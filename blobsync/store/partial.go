@@ -9,9 +9,9 @@ import (
 	"sync"
 	"syscall"
 
-	"pier/internal/disk"
-
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 // Partial is a blob that is being downloaded. One goroutine writes; any number may read the bytes received, which are
@@ -30,20 +30,26 @@ type Partial struct {
 	err   error // how it ended
 }
 
-// NewPartial begins a download, or continues an earlier one. Call Resume before the first Write.
-func (s *Store) NewPartial(d digest.Digest, size int64) (*Partial, error) {
+// Partials are the unfinished downloads of a store.
+type Partials struct {
+	s      *Store
+	hashes sync.Map // digest → hasher
+}
+
+// New begins a download, or continues an earlier one. Call Resume before the first Write.
+func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	f, found, err := openPartial(s.pathIn("fetches", d), size)
+	f, found, err := openPartial(ps.s.pathIn("fetches", d), size)
 	if err != nil {
-		return nil, fmt.Errorf("begin to download %s: %w", d, noSpace(err))
+		return nil, fmt.Errorf("begin to download %s: %w", d, disk.WrapFull(err))
 	}
 	p := &Partial{
-		growingFile: growingFile{s: s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
+		growingFile: growingFile{s: ps.s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
 		grown: make(chan struct{}),
 	}
-	if kept, ok := s.hashes.LoadAndDelete(d); ok && kept.(hasher).length <= p.found {
+	if kept, ok := ps.hashes.LoadAndDelete(d); ok && kept.(hasher).length <= p.found {
 		*p.hash = kept.(hasher)
 	}
 	return p, nil
@@ -156,10 +162,10 @@ func (p *Partial) discard(err error) error {
 // with the file, unless Finish has removed it. If the blob doesn't fit on the disk, End removes the file to make space
 // for other blobs. End is the last call of the writer.
 func (p *Partial) End(err error) {
-	if errors.Is(err, ErrNoSpace) {
+	if errors.Is(err, disk.ErrNoSpace) {
 		_ = disk.Free(p.path())
 	} else if err != nil && !p.removed {
-		p.s.hashes.Store(p.d, *p.hash) // a copy, since readers still use its length
+		p.s.Partials.hashes.Store(p.d, *p.hash) // a copy, since readers still use its length
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,12 +176,12 @@ func (p *Partial) End(err error) {
 // Close closes the file.
 func (p *Partial) Close() error { return p.f.Close() }
 
-// RemovePartials removes unfinished downloads, except those of digests that keep returns true for.
-func (s *Store) RemovePartials(keep func(digest.Digest) bool) error {
-	blobs, err := s.list("fetches")
+// Remove removes unfinished downloads, except those of digests that keep returns true for.
+func (ps *Partials) Remove(keep func(digest.Digest) bool) error {
+	blobs, err := ps.s.list("fetches")
 	for path, d := range blobs {
 		if !keep(d) {
-			s.hashes.Delete(d)
+			ps.hashes.Delete(d)
 			err = errors.Join(err, os.Remove(path))
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A process may be killed between SetAside and Settle.
+// A process may be killed between Aside.Hide and Settle.
 func TestBlobsSetAsideComeBack(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -22,7 +22,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 	for _, u := range slices.Collect(s.Uploads.each) {
 		u.Linked()
 	}
-	if err := s.SetAside(t.Context(), func(digest.Digest) bool { return true }); err != nil {
+	if err := s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Stat(one); err == nil {
@@ -107,8 +107,8 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err = s.SetAside(t.Context(), func(digest.Digest) bool { return true })
-	if _, settled := s.Settle(func(digest.Digest) bool { return false }); err != nil || settled != nil {
+	err = s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true })
+	if _, settled := s.Aside.Settle(func(digest.Digest) bool { return false }); err != nil || settled != nil {
 		t.Fatal(err, settled)
 	}
 	if _, err := s.Stat(d); err != nil {
@@ -126,7 +126,7 @@ func TestPurgeRemovedTogether(t *testing.T) {
 	}
 	var group errgroup.Group
 	for range 4 {
-		group.Go(s.PurgeRemoved)
+		group.Go(s.Removed.Purge)
 	}
 	if err := group.Wait(); err != nil || leftovers(t, s, "removed") != 0 {
 		t.Errorf("files stay: %v", err)
@@ -143,7 +143,7 @@ func TestRemovedFilesTakeNoSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := errors.Join(s.Release(d), s.PurgeRemoved()); err != nil {
+	if err := errors.Join(s.Release(d), s.Removed.Purge()); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := f.file.Stat(); err != nil || info.Size() != 0 {

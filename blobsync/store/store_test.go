@@ -16,11 +16,13 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 func open(t testing.TB, dir string) *Store {
 	t.Helper()
-	s, err := Open(Config{Dir: dir, ReserveBytes: 1})
+	s, err := Open(Config{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,22 +325,22 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.cfg.ReserveBytes = math.MaxInt64 / 2
-	if _, err := s.Uploads.New("r", ""); !errors.Is(err, ErrNoSpace) {
+	s.Space.MinReserve = func() int64 { return math.MaxInt64 / 2 }
+	if _, err := s.Uploads.New("r", ""); !errors.Is(err, disk.ErrNoSpace) {
 		t.Errorf("begun on a full disk: %v", err)
 	}
-	if _, err := u.Append(-1, strings.NewReader("hello")); !errors.Is(err, ErrNoSpace) {
+	if _, err := u.Append(-1, strings.NewReader("hello")); !errors.Is(err, disk.ErrNoSpace) {
 		t.Errorf("went on on a full disk: %v", err)
 	}
-	p, err := s.NewPartial(digest.FromString("hello"), 5)
+	p, err := s.Partials.New(digest.FromString("hello"), 5)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = p.Write([]byte("hello"))
-	if p.End(err); !errors.Is(err, ErrNoSpace) || leftovers(t, s, "fetches") != 0 {
+	if p.End(err); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("fetched onto a full disk: %v, %d left", err, leftovers(t, s, "fetches"))
 	}
-	s.cfg.ReserveBytes = 1
+	s.Space.MinReserve = nil
 	if _, err := u.Append(0, strings.NewReader("hello")); err != nil {
 		t.Errorf("after space was made: %v", err)
 	}
@@ -353,7 +355,7 @@ func TestFullDisk(t *testing.T) {
 func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	dir := t.TempDir()
 	d := digest.FromString("hello")
-	p, err := open(t, dir).NewPartial(d, 5)
+	p, err := open(t, dir).Partials.New(d, 5)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -361,7 +363,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.End(errors.New("cut"))
-	again, err := p.s.NewPartial(d, 5)
+	again, err := p.s.Partials.New(d, 5)
 	if err != nil || again.Size() != 3 {
 		t.Fatalf("the hash state is lost: %d bytes, %v", again.Size(), err)
 	}
@@ -369,7 +371,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := open(t, dir)
-	if p, err = s.NewPartial(d, 5); err != nil {
+	if p, err = s.Partials.New(d, 5); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.Resume(t.Context()); err != nil || p.Size() != 3 {
@@ -399,7 +401,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("%q, %d files", got, leftovers(t, s, "fetches"))
 	}
-	bad, err := s.NewPartial(digest.FromString("other"), 5)
+	bad, err := s.Partials.New(digest.FromString("other"), 5)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/disk"
 	"pier/test/stranger"
 )
 
@@ -24,13 +25,14 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 	s := open(t, dir)
 	upload(t, s, []byte("own"))
 	s.Uploads.expire(-1)
-	s.expireRemoved()
-	_, err := s.Settle(never)
-	err = errors.Join(err, s.RemovePartials(never), s.DiscardDamaged(never), s.ReleaseAll(t.Context()), s.PurgeRemoved())
+	s.Removed.expire()
+	_, err := s.Aside.Settle(never)
+	err = errors.Join(err, s.Partials.Remove(never), s.Quarantine.Discard(never), s.ReleaseAll(t.Context()),
+		s.Removed.Purge())
 	if err != nil {
 		t.Error(err)
 	}
-	if err := s.EnsureSpace(1 << 60); !errors.Is(err, ErrNoSpace) {
+	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
 		t.Error(err)
 	}
 	if n := s.Uploads.Open(); n != 0 {
@@ -45,7 +47,7 @@ func TestRemovedBlobKeepsItsCopies(t *testing.T) {
 	s.syncAll()
 	stranger.HardLink(t, s.blobPath(d))
 	stranger.Symlink(t, s.movedPath("removed", digest.FromString("other")))
-	if err := errors.Join(s.Release(d), s.PurgeRemoved()); err != nil || leftovers(t, s, "removed") != 0 {
+	if err := errors.Join(s.Release(d), s.Removed.Purge()); err != nil || leftovers(t, s, "removed") != 0 {
 		t.Errorf("the files aren't removed: %v", err)
 	}
 }
@@ -56,12 +58,12 @@ func TestDownloadsKeepLinkedFiles(t *testing.T) {
 			t.Run(kind+"/"+name, func(t *testing.T) {
 				s, d := open(t, t.TempDir()), digest.FromString("new")
 				link(t, s.pathIn("fetches", d))
-				p, err := s.NewPartial(d, size)
+				p, err := s.Partials.New(d, size)
 				if err != nil {
 					t.Fatal(err)
 				}
 				_, err = p.Write([]byte("new"))
-				if p.End(err); errors.Is(err, ErrNoSpace) != (size > 3) || p.Close() != nil {
+				if p.End(err); errors.Is(err, disk.ErrNoSpace) != (size > 3) || p.Close() != nil {
 					t.Error(err)
 				}
 			})

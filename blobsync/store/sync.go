@@ -1,8 +1,10 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -11,6 +13,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
+
+	"pier/internal/disk"
 )
 
 // A push has to be durable only when its manifest is acknowledged. So a new blob can be read at once, and is synced
@@ -26,25 +31,34 @@ const (
 	maxSyncs        = 64 // concurrent fsyncs
 )
 
+// syncer makes files blobs, and syncs them.
+type syncer struct {
+	*verifier
+	syncing singleflight.Group // calls of syncAll
+
+	mu       sync.Mutex // held while a file enters blobs/, or is set aside
+	unsynced map[digest.Digest]*newFile
+}
+
 // newFile is the file of an unsynced blob.
 type newFile struct {
 	lost bool // it must go to quarantine; another fsync doesn't make it a copy
 }
 
 // HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
-func (s *Store) HasCopy(d digest.Digest, size int64) bool {
+func (s *syncer) HasCopy(d digest.Digest, size int64) bool {
 	s.sync(d)
 	return s.Has(d, size) && !s.isUnsynced(d)
 }
 
-func (s *Store) isUnsynced(d digest.Digest) bool {
+func (s *syncer) isUnsynced(d digest.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.unsynced[d] != nil
 }
 
 // sync syncs a blob if it is new.
-func (s *Store) sync(d digest.Digest) {
+func (s *syncer) sync(d digest.Digest) {
 	for try := 0; try < 2 && s.isUnsynced(d); try++ { // a call that is under way may have begun without the blob
 		s.syncAll()
 	}
@@ -52,8 +66,8 @@ func (s *Store) sync(d digest.Digest) {
 
 // syncAll syncs all new blobs, or waits for a call that is under way. If the disk loses a blob's bytes or its name, the
 // file goes to quarantine. After another error, the blob stays unsynced.
-func (s *Store) syncAll() {
-	_, _, _ = s.shared.Do("sync", func() (any, error) {
+func (s *syncer) syncAll() {
+	_, _, _ = s.syncing.Do("sync", func() (any, error) {
 		s.mu.Lock()
 		blobs := maps.Clone(s.unsynced)
 		s.mu.Unlock()
@@ -70,14 +84,14 @@ func (s *Store) syncAll() {
 }
 
 // pathsToSync returns the paths of a blob's file and of the folders above it.
-func (s *Store) pathsToSync(d digest.Digest) []string {
+func (s *syncer) pathsToSync(d digest.Digest) []string {
 	file := s.blobPath(d)
 	return []string{file, filepath.Dir(file), filepath.Dir(filepath.Dir(file))}
 }
 
 // startSyncs starts an fsync for each path of the blobs, and returns functions that wait for the results. The fsyncs
 // run at the same time, so that they share a commit of the file system's journal.
-func (s *Store) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() error {
+func (s *syncer) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() error {
 	var group errgroup.Group
 	group.SetLimit(maxSyncs)
 	syncs := make(map[string]func() error)
@@ -93,7 +107,7 @@ func (s *Store) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() e
 }
 
 // finishSync handles the result of the fsyncs for a file. Another file may have replaced it meanwhile.
-func (s *Store) finishSync(d digest.Digest, f *newFile, err error) {
+func (s *syncer) finishSync(d digest.Digest, f *newFile, err error) {
 	if errors.Is(err, ErrLost) {
 		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
 		s.mu.Lock()
@@ -112,27 +126,83 @@ func (s *Store) finishSync(d digest.Digest, f *newFile, err error) {
 	}
 }
 
-// syncPath makes a file's bytes durable, or the names in a folder. After an ErrLost they count as lost, even if another
-// fsync succeeds: the kernel may have dropped them.
-func (s *Store) syncPath(path string) error {
-	f, err := openPath(path, os.O_RDONLY)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	if err := s.fsync(f); err != nil {
-		return fmt.Errorf("%w: %w", ErrLost, noSpace(err))
-	}
-	return nil
-}
-
 // loadUnsynced verifies the blobs that an earlier process hadn't synced, and syncs them.
-func (s *Store) loadUnsynced() error {
+func (s *syncer) loadUnsynced() error {
 	blobs, err := s.list("unsynced")
 	for _, d := range blobs {
 		size, _ := s.Stat(d) // of a large blob, only the name may be unsynced
 		s.unsynced[d] = &newFile{lost: size <= maxUnsyncedSize && s.Scrub(d) != nil}
 	}
 	s.syncAll()
+	return err
+}
+
+// commitFile makes a whole, verified file a blob. If the blob exists, the file is removed instead. After an ErrLost,
+// the caller must remove the file.
+func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
+	large := h.length > maxUnsyncedSize
+	if large {
+		if err := s.syncPath(path); err != nil {
+			return err
+		}
+	}
+	version, err := versionOf(os.Stat(path))
+	if err != nil {
+		return err
+	}
+	waiting, err := s.install(path, d, h.length)
+	if errors.Is(err, fs.ErrExist) {
+		if err := s.removeDamaged(d); err != nil {
+			return err
+		}
+		waiting, err = s.install(path, d, h.length)
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return os.Remove(path)
+	}
+	if err != nil {
+		return err
+	}
+	s.remember(d, version, h.sums)
+	if large || waiting > maxUnsynced {
+		if s.sync(d); s.isMissing(d) {
+			return ErrLost
+		}
+	}
+	return nil
+}
+
+// install moves a file to its blob's name, and returns the number of unsynced blobs. If the blob exists, it returns
+// fs.ErrExist.
+func (s *syncer) install(path string, d digest.Digest, size int64) (waiting int, err error) {
+	final := s.blobPath(d)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
+		return 0, cmp.Or(err, fs.ErrExist)
+	}
+	s.unsynced[d] = new(newFile)
+	err = os.MkdirAll(filepath.Dir(final), 0o700)
+	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
+		err = createFile(mark) // a link is faster, but some file systems have none
+	}
+	if err == nil {
+		err = os.Rename(path, final)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("store %s: %w", d, disk.WrapFull(err))
+	}
+	s.count(1, size)
+	return len(s.unsynced), nil
+}
+
+// putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.
+func (s *syncer) putBack(path string, d digest.Digest, size int64) error {
+	s.sync(d) // a new file may turn out to be lost
+	_, err := s.install(path, d, size)
+	s.sync(d)
+	if errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d) {
+		return os.Remove(path)
+	}
 	return err
 }

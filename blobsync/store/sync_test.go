@@ -154,7 +154,7 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := s.NewPartial(d, int64(len(data)))
+	p, err := s.Partials.New(d, int64(len(data)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,7 +183,7 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))
-	err := s.SetAside(t.Context(), func(digest.Digest) bool {
+	err := s.Aside.Hide(t.Context(), func(digest.Digest) bool {
 		if err := s.Release(d); err != nil {
 			t.Error(err)
 		}
@@ -197,7 +197,7 @@ func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 		}
 		return err == nil
 	})
-	if err != nil || s.IsAside(d) {
-		t.Errorf("%v; set aside: %v", err, s.IsAside(d))
+	if err != nil || s.Aside.Has(d) {
+		t.Errorf("%v; set aside: %v", err, s.Aside.Has(d))
 	}
 }

@@ -17,11 +17,14 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 const (
 	bufferSize = 128 << 10
-	// UploadSpace is how many bytes an upload asks EnsureSpace for at a time. A node with less free space refuses uploads.
+	// UploadSpace is how many bytes an upload asks Space.Ensure for at a time. A node with less free space refuses
+	// uploads.
 	UploadSpace = 8 << 20
 	// committedTTL is how long an upload that became a blob still answers a repeated commit.
 	committedTTL = 10 * time.Minute
@@ -55,7 +58,7 @@ func isUploadName(name string) bool {
 // New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
 // as they arrive, or with sha256 if alg is empty.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
-	if err := us.s.EnsureSpace(UploadSpace); err != nil {
+	if err := us.s.Space.Ensure(UploadSpace); err != nil {
 		return nil, err
 	}
 	alg = cmp.Or(alg, digest.SHA256)
@@ -64,7 +67,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 		lastUsed: us.s.cfg.Now(),
 	}
 	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
-		return nil, fmt.Errorf("begin an upload: %w", noSpace(err))
+		return nil, fmt.Errorf("begin an upload: %w", disk.WrapFull(err))
 	}
 	us.add(u)
 	return u, nil
@@ -101,7 +104,7 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 }
 
 // Bytes returns how many bytes were received for open uploads with a label that ok returns true for. It leaves out
-// uploads that EnsureSpace may remove: most clients never continue them.
+// uploads that Space.Ensure may remove: most clients never continue them.
 func (us *Uploads) Bytes(ok func(label string) bool) (sum int64) {
 	now := us.s.cfg.Now()
 	for u := range us.each {
@@ -193,7 +196,7 @@ func (u *Upload) open() (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, ErrUploadUnknown
 	}
-	return f, noSpace(err)
+	return f, disk.WrapFull(err)
 }
 
 // ID returns the upload's ID on this node.
@@ -272,7 +275,7 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if err == io.EOF {
 		err = nil
 	}
-	return u.size - began, errors.Join(err, noSpace(f.Close()))
+	return u.size - began, errors.Join(err, disk.WrapFull(f.Close()))
 }
 
 // write appends to the upload's file, and updates size and hash.
@@ -291,7 +294,7 @@ func (u *Upload) write(file *growingFile, p []byte) error {
 }
 
 // Linked tells the store that the blob's link is in the log, or was refused. Between Commit and Linked, but not
-// longer than committedTTL, SetAside keeps the blob's file although no repository has the blob.
+// longer than committedTTL, Aside.Hide keeps the blob's file although no repository has the blob.
 func (u *Upload) Linked() {
 	us := u.s.Uploads
 	us.mu.Lock()

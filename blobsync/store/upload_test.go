@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 func TestIdleUploadsExpire(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), ReserveBytes: 1, UploadTTL: time.Hour,
+	s, err := Open(Config{Dir: t.TempDir(), UploadTTL: time.Hour,
 		Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
@@ -35,7 +37,7 @@ func TestIdleUploadsExpire(t *testing.T) {
 // Idle uploads are removed when the disk is full.
 func TestFullDiskRemovesIdleUploads(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), ReserveBytes: 1, Now: func() time.Time { return now }})
+	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +51,7 @@ func TestFullDiskRemovesIdleUploads(t *testing.T) {
 		t.Fatal(err)
 	}
 	now = now.Add(time.Second)
-	if err := s.EnsureSpace(1 << 60); !errors.Is(err, ErrNoSpace) {
+	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
 		t.Fatal(err)
 	}
 	_, gone := s.Uploads.Find("r", idle.ID())
@@ -61,7 +63,7 @@ func TestFullDiskRemovesIdleUploads(t *testing.T) {
 // An interrupted upload must not use up a quota until it expires. It counts again when a client continues it.
 func TestIdleUploadsDontCount(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), ReserveBytes: 1, Now: func() time.Time { return now }})
+	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -102,7 +102,7 @@ func isFull(err error) bool {
 	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull": // of Ceph and MinIO
 		return true
 	}
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	return disk.IsFull(err)
 }
 
 // Expire removes the points of a cluster that k doesn't keep, the parts of unfinished points, and blobs that no point

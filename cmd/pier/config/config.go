@@ -16,6 +16,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
 )
 
 // Config has the settings of a node, one field for each.
@@ -157,11 +158,8 @@ func (s *Size) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Reserve is disk space to keep free: Bytes, or a share of the disk if Bytes is 0.
-type Reserve struct {
-	Share float64
-	Bytes int64
-}
+// Reserve is the value of the setting disk-reserve.
+type Reserve disk.Reserve
 
 func (r *Reserve) String() string {
 	if r.Bytes > 0 {

@@ -9,10 +9,10 @@ import (
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/blobsync"
-	"pier/blobsync/store"
 	"pier/cluster"
 	"pier/cmd/pier/config"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 // Doctor checks a running node. Its fields are the node's settings and parts, and must all be set.
@@ -20,7 +20,7 @@ type Doctor struct {
 	Config  config.Config
 	Cluster *cluster.Cluster
 	State   *fsm.State
-	Store   *store.Store
+	Space   *disk.Space
 	Blobs   *blobsync.Sync
 	Certs   *certs.Set
 	Audit   *audit.Log

@@ -53,22 +53,22 @@ func (d *Doctor) checkDisk() client.Finding {
 		return client.Problem(check, "the disk has not answered a write for more than ten seconds, so pushes wait",
 			"stop other programs that keep the disk busy, and see the system's log for errors of the disk")
 	}
-	free, reserve, err := d.Store.Space()
-	space := fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(free, 0))),
-		humanize.IBytes(uint64(max(reserve, 0))))
+	u, err := d.Space.Usage()
+	space := fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(u.Free, 0))),
+		humanize.IBytes(uint64(max(u.Reserve, 0))))
 	remedy := "delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
 		"the setting disk-reserve is " +
 		"the space to keep free"
 	switch {
 	case err != nil:
 		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
-	case free >= 2*reserve:
+	case u.Fits(u.Reserve):
 		return client.Fine(check, space)
 	}
 	if n := d.reclaimable(); n > 0 {
 		remedy = "`pier gc --now` frees " + humanize.IBytes(uint64(n)) + " of deleted and replaced images; or " + remedy
 	}
-	if free-store.UploadSpace < reserve {
+	if !u.Fits(store.UploadSpace) {
 		return client.Problem(check, "the disk is full, so the node refuses pushes: "+space, remedy)
 	}
 	return client.Warning(check, "the disk is nearly full: "+space, remedy)

@@ -24,25 +24,27 @@ import (
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/disk"
 )
 
 // parts holds the connected parts of a node.
 type parts struct {
-	cfg     config.Config
-	opts    Options
-	spare   *spare
-	state   *fsm.State
-	cluster *cluster.Cluster
-	store   *store.Store
-	blobs   *blobsync.Sync
-	audit   *audit.Log
-	log     *images.Proposer
-	images  *images.Images
-	certs   *certs.Set
-	keys    atomic.Pointer[auth.Keys]
-	api     *api.API
-	joined  atomic.Bool // the state has a record of this node
-	leaving atomic.Bool // this node is about to join another cluster
+	cfg      config.Config
+	opts     Options
+	space    *disk.Space
+	diskSize int64
+	state    *fsm.State
+	cluster  *cluster.Cluster
+	store    *store.Store
+	blobs    *blobsync.Sync
+	audit    *audit.Log
+	log      *images.Proposer
+	images   *images.Images
+	certs    *certs.Set
+	keys     atomic.Pointer[auth.Keys]
+	api      *api.API
+	joined   atomic.Bool // the state has a record of this node
+	leaving  atomic.Bool // this node is about to join another cluster
 }
 
 func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Handler) cluster.Config {
@@ -56,7 +58,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		TrailingLogs: tuning.TrailingLogs, TrailingBytes: p.raftLogBytes(),
 		SnapshotInterval: tuning.SnapshotInterval, SnapshotThreshold: tuning.SnapshotThreshold,
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
-		Fatal: n.end, MakeRoom: p.spare.makeRoom, Logger: p.opts.Logger,
+		Fatal: n.end, MakeRoom: p.space.MakeRoom, Logger: p.opts.Logger,
 	}
 }
 
@@ -108,7 +110,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 
 func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
-		Config: p.cfg, Cluster: p.cluster, State: p.state, Store: p.store, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
+		Config: p.cfg, Cluster: p.cluster, State: p.state, Space: p.space, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
 		Now: p.opts.Tuning.Clock,
 	}
 }
@@ -117,7 +119,7 @@ func (p *parts) doctor() *doctor.Doctor {
 func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
-		p.spare.run, p.store.Run, p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser,
+		p.space.Run, p.store.Run, p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser,
 	} {
 		group.Go(func() error { return run(ctx) })
 	}
@@ -158,7 +160,7 @@ func (p *parts) clusterFigures() cluster.Figures {
 	f := p.blobs.Stats()
 	return cluster.Figures{
 		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
-		Full: errors.Is(p.store.EnsureSpace(store.UploadSpace), store.ErrNoSpace),
+		Full: errors.Is(p.space.Ensure(store.UploadSpace), disk.ErrNoSpace),
 	}
 }
 

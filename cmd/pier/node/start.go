@@ -23,6 +23,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/disk"
 )
 
 // open opens the parts. The caller closes them, also after an error.
@@ -84,7 +85,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 	p.keys.Store(keys)
 	p.audit = audit.Open(audit.Config{
 		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
-		Space: p.store.CheckSpace, Max: p.auditLogBytes(), Logger: p.opts.Logger,
+		Space: p.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
 	})
 	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
 	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, members); err != nil {
@@ -96,29 +97,30 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 // openStorage opens the files of the data directory and returns the cluster's secrets.
 func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	dir, logger := p.cfg.DataDir, p.opts.Logger
-	var err error
-	if p.spare, err = newSpare(dir, logger); err != nil {
+	reserve := disk.Reserve(p.cfg.DiskReserve)
+	reserve.Bytes = max(reserve.Bytes, p.opts.Tuning.ReserveBytes)
+	p.space = disk.NewSpace(dir, reserve, logger)
+	usage, err := p.space.Usage()
+	if err != nil {
 		return nil, err
 	}
-	p.store, err = store.Open(store.Config{
-		Dir: dir, Logger: logger, UploadTTL: p.cfg.UploadTTL, Reserve: p.cfg.DiskReserve.Share,
-		ReserveBytes: max(p.cfg.DiskReserve.Bytes, p.opts.Tuning.ReserveBytes),
-		// Deletions make the state grow, and a node that was away for long receives a second copy of it.
-		MinReserve: func() int64 { return p.state.Size() },
-	})
+	p.diskSize = usage.Size
+	p.space.MakeRoomToStart(usage)
+	p.store, err = store.Open(store.Config{Dir: dir, Space: p.space, UploadTTL: p.cfg.UploadTTL, Logger: logger})
 	if err != nil {
 		return nil, fmt.Errorf("open the blob store: %w", err)
 	}
-	p.spare.space = p.store.Space
 	if err := cluster.FinishJoin(dir, p.dropOldData); err != nil {
 		return nil, err
 	}
 	p.state, err = fsm.Open(fsm.Config{
-		Path: filepath.Join(dir, datadir.StateFile), Fatal: n.end, MakeRoom: p.spare.makeRoom,
+		Path: filepath.Join(dir, datadir.StateFile), Fatal: n.end, MakeRoom: p.space.MakeRoom,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
+	// Deletions make the state grow, and a node that was away for long receives a second copy of it.
+	p.space.MinReserve = p.state.Size
 	nodes, err := p.state.Nodes()
 	if err != nil {
 		return nil, err

@@ -1,0 +1,85 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"pier/internal/wait"
+)
+
+// The spare file has no content, and only takes disk space. It is deleted when the disk is full, so that the node can
+// still start, vote, lead and delete images.
+
+const (
+	spareFile  = "spare"
+	spareSize  = 64 << 20 // at most a sixteenth of the disk
+	spareCheck = 5 * time.Second
+	roomPause  = time.Second
+)
+
+func (u Usage) spareSize() int64 { return min(spareSize, u.Size/16) }
+
+// MakeRoomToStart deletes the spare file if a node that starts with this usage may need its space.
+func (s *Space) MakeRoomToStart(u Usage) {
+	if u.Free < u.spareSize() {
+		s.MakeRoom(false)
+	}
+}
+
+// MakeRoom deletes the spare file after a write found the disk full, and reports whether to repeat the write. If the
+// file is already gone and wait is false, it returns false. If wait is true, it pauses and then returns true, since
+// clients may delete images meanwhile. Once Run has returned, it returns false.
+func (s *Space) MakeRoom(wait bool) bool {
+	if os.Remove(filepath.Join(s.dir, spareFile)) == nil {
+		s.logger.Warn("the disk is full: deleted the spare file to make room; delete images, or enlarge the disk")
+		return true
+	}
+	if !wait {
+		return false
+	}
+	select {
+	case <-s.ended:
+		return false
+	case <-time.After(roomPause):
+		return true
+	}
+}
+
+// Run makes the spare file whenever there is enough space, until ctx ends. It may be called once, and returns nil.
+func (s *Space) Run(ctx context.Context) error {
+	defer close(s.ended)
+	check := func() {
+		if err := s.makeSpare(); err != nil {
+			s.logger.Warn("there is no spare file for a full disk", "err", err)
+		}
+	}
+	check()
+	wait.Every(ctx, spareCheck, check)
+	return nil
+}
+
+func (s *Space) makeSpare() error {
+	path := filepath.Join(s.dir, spareFile)
+	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	u, err := s.Usage()
+	if err != nil || !u.Fits(u.spareSize()) {
+		return err
+	}
+	f, err := Create(path + TempSuffix)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(allocateBlocks(f, u.spareSize()), f.Close())
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		err = errors.Join(err, os.Remove(f.Name()))
+	}
+	return err
+}

@@ -1,0 +1,24 @@
+package disk
+
+import (
+	"log/slog"
+	"path/filepath"
+	"testing"
+
+	"pier/test/stranger"
+)
+
+func TestSpareKeepsLinkedFiles(t *testing.T) {
+	for _, link := range stranger.Links() {
+		s := NewSpace(t.TempDir(), Reserve{}, slog.New(slog.DiscardHandler))
+		path := filepath.Join(s.dir, spareFile)
+		link(t, path)
+		link(t, path+TempSuffix)
+		if !s.MakeRoom(false) {
+			t.Error("the file isn't deleted")
+		}
+		if err := s.makeSpare(); err != nil {
+			t.Error(err)
+		}
+	}
+}
