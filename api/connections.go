@@ -184,7 +184,8 @@ func (c *connection) End() {
 		}
 		conn = outer.NetConn()
 	}
-	if tcp, ok := conn.(*net.TCPConn); ok && time.Since(time.Unix(0, c.since.Load())) > request.Patience {
+	age := time.Since(time.Unix(0, c.since.Load()))
+	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok && age > request.Patience {
 		_ = tcp.SetLinger(0)
 	}
 	_ = conn.Close()

@@ -56,7 +56,7 @@ func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logg
 		cfg.Now = time.Now
 	}
 	cfg.TokenLife = cmp.Or(cfg.TokenLife, accessLife)
-	providers, issuers := new(identity.Providers), identity.NewIssuers(cfg.Now)
+	providers, issuers := &identity.Providers{Dial: cfg.Dial}, identity.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
 	return &Control{state: state, log: log, providers: providers, authenticator: authenticator{
 		Config: cfg, logger: logger,

@@ -80,6 +80,7 @@ type ldapProvider struct {
 	cfg    client.LDAP
 	roots  *x509.CertPool // nil means the system's
 	groups groupMap
+	dial   dialFunc
 
 	loginTimeout  time.Duration
 	serverTimeout time.Duration // for one server's part of a login
@@ -90,11 +91,14 @@ type ldapProvider struct {
 	backoffEnd time.Time
 }
 
-func newLDAPProvider(l client.LDAP) *ldapProvider {
+func newLDAPProvider(l client.LDAP, dial dialFunc) *ldapProvider {
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
 	l.Filter, l.NameAttribute = cmp.Or(l.Filter, defaultFilter), cmp.Or(l.NameAttribute, defaultName)
 	roots, _ := rootsOf(l.CA) // checked by Check
 	return &ldapProvider{
-		cfg: l, roots: roots, groups: newGroupMap(l.Groups),
+		cfg: l, roots: roots, groups: newGroupMap(l.Groups), dial: dial,
 		loginTimeout: ldapTime, serverTimeout: serverTime, backoff: backoffTime,
 	}
 }
@@ -246,8 +250,7 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 	if port == "" {
 		port = map[string]string{"ldap": ldap.DefaultLdapPort, "ldaps": ldap.DefaultLdapsPort}[u.Scheme]
 	}
-	var dialer net.Dialer
-	raw, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), port))
+	raw, err := d.dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), port))
 	if err != nil {
 		return nil, err
 	}

@@ -146,7 +146,7 @@ func TestBrokenServers(t *testing.T) {
 		for _, insecure := range []bool{true, false} { // without TLS, and with StartTLS
 			l := example()
 			l.URLs, l.Insecure = []string{server(t, serve)}, insecure
-			d := newLDAPProvider(l)
+			d := newLDAPProvider(l, nil)
 			d.serverTimeout = 300 * time.Millisecond
 			began := time.Now()
 			_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
@@ -172,7 +172,7 @@ func TestAnswersAreBounded(t *testing.T) {
 		_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
 		writeForever(conn, append([]byte{0x04, 0x82, 0x10, 0x00}, make([]byte, 4096)...))
 	})}
-	d := newLDAPProvider(l)
+	d := newLDAPProvider(l, nil)
 	d.loginTimeout, d.serverTimeout = time.Minute, time.Minute
 	_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 	if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -15,9 +16,14 @@ import (
 
 // Providers is the set of configured providers. The zero value is an empty set. It is safe for concurrent use.
 type Providers struct {
+	// Dial connects to LDAP servers; nil uses the machine's network.
+	Dial dialFunc
+
 	mu   sync.Mutex
 	list []provider // sorted by name
 }
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // provider is a provider and its LDAP directory. ldap is nil for OpenID providers.
 type provider struct {
@@ -36,7 +42,7 @@ func (p *Providers) Set(providers []Provider) {
 		case i >= 0:
 			next = append(next, p.list[i])
 		case n.LDAP != nil:
-			next = append(next, provider{Provider: n, ldap: newLDAPProvider(*n.LDAP)})
+			next = append(next, provider{Provider: n, ldap: newLDAPProvider(*n.LDAP, p.Dial)})
 		default:
 			next = append(next, provider{Provider: n})
 		}
