@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"bufio"
@@ -16,20 +16,23 @@ import (
 	"testing"
 	"time"
 
+	"pier/api"
 	"pier/api/certs"
+	"pier/test/apitest"
+	"pier/test/bubble"
 )
 
 // encrypted runs a server with TLS until the test ends.
-func (f *fixture) encrypted(server *http.Server) (address string, trust *tls.Config) {
+func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
 	authority, err := certs.NewCA(make([]byte, 32))
-	f.must(authority, err)
+	f.Must(authority, err)
 	cert, err := certs.FromCA(func() (*certs.CA, error) { return authority, nil }, func() []string {
 		return []string{"127.0.0.1"}
-	}, time.Now, f.nodes[0].cfg.Logger)
-	f.must(cert, err)
+	}, time.Now, f.Nodes[0].Config.Logger)
+	f.Must(cert, err)
 	server.TLSConfig = cert.TLS()
-	lis := TLSListener(f.listen())
+	lis := api.TLSListener(f.Listen())
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.ServeTLS(lis, "", "") })
 	f.Cleanup(func() {
@@ -41,96 +44,104 @@ func (f *fixture) encrypted(server *http.Server) (address string, trust *tls.Con
 	return lis.Addr().String(), &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
 }
 
+func dialTLS(f *apitest.Fixture, address string, cfg *tls.Config) (*tls.Conn, error) {
+	conn, err := f.Net.Dial(f.Context(), address)
+	f.Must(conn, err)
+	secured := tls.Client(conn, cfg)
+	return secured, secured.HandshakeContext(f.Context())
+}
+
 // halfHello returns the beginning of a TLS handshake.
 func halfHello() string { return "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half" }
 
 // Five thousand connections stop in the middle of a TLS handshake. Their cost is bounded, existing connections stay,
 // and new clients are served.
 func TestHalfOpenHandshakes(t *testing.T) {
-	f := newFixture(t, 1, nil)
-	address, trust := f.encrypted(NewServer(f.nodes[0].api.Handler(), nil))
-	client := func() *http.Client {
-		transport := &http.Transport{TLSClientConfig: trust.Clone(), ForceAttemptHTTP2: true}
-		t.Cleanup(transport.CloseIdleConnections)
-		return &http.Client{Transport: transport}
-	}
-	ask := func(c *http.Client) {
-		t.Helper()
-		resp, err := c.Get("https://" + address + "/v2/")
-		f.must(resp, err)
-		_ = resp.Body.Close()
-		if resp.StatusCode != 200 || resp.ProtoMajor != 1 {
-			t.Fatal(resp.Proto, resp.Status)
+	bubble.Serial(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		client := func() *http.Client {
+			transport := &http.Transport{DialContext: f.Net.DialContext, TLSClientConfig: trust.Clone(), ForceAttemptHTTP2: true}
+			t.Cleanup(transport.CloseIdleConnections)
+			return &http.Client{Transport: transport}
 		}
-	}
-	first := client()
-	ask(first)
-	goroutines, before := runtime.NumGoroutine(), heap()
-	slowest := time.Duration(0)
-	for i := range 5000 {
-		c, err := net.Dial("tcp", address)
-		f.must(c, err)
-		t.Cleanup(func() { _ = c.Close() })
-		_, _ = io.WriteString(c, halfHello()) // the oldest are closed by now
-		if i%500 == 0 {
-			begun := time.Now()
-			ask(client())
-			slowest = max(slowest, time.Since(begun))
+		ask := func(c *http.Client) {
+			t.Helper()
+			resp, err := c.Get("https://" + address + "/v2/")
+			f.Must(resp, err)
+			_ = resp.Body.Close()
+			if resp.StatusCode != 200 || resp.ProtoMajor != 1 {
+				t.Fatal(resp.Proto, resp.Status)
+			}
 		}
-	}
-	ask(first)
-	eventually(t, func() error {
-		if n := runtime.NumGoroutine() - goroutines; n > maxConnections/2+200 {
-			return errors.New("there are too many goroutines")
+		first := client()
+		ask(first)
+		goroutines, before := runtime.NumGoroutine(), apitest.Heap()
+		slowest := time.Duration(0)
+		for i := range 5000 {
+			c, err := f.Net.Dial(f.Context(), address)
+			f.Must(c, err)
+			t.Cleanup(func() { _ = c.Close() })
+			_, _ = io.WriteString(c, halfHello()) // the oldest are closed by now
+			if i%500 == 0 {
+				begun := time.Now()
+				ask(client())
+				slowest = max(slowest, time.Since(begun))
+			}
 		}
-		return nil
+		ask(first)
+		apitest.Eventually(t, func() error {
+			if n := runtime.NumGoroutine() - goroutines; n > api.MaxConnections/2+200 {
+				return errors.New("there are too many goroutines")
+			}
+			return nil
+		})
+		grown := apitest.Heap() - before
+		t.Logf("%d goroutines and %d MiB more; the slowest new client took %v",
+			runtime.NumGoroutine()-goroutines, grown>>20, slowest)
+		if grown > 64<<20 {
+			t.Errorf("the heap grew by %d MiB", grown>>20)
+		}
 	})
-	grown := heap() - before
-	t.Logf("%d goroutines and %d MiB more; the slowest new client took %v",
-		runtime.NumGoroutine()-goroutines, grown>>20, slowest)
-	if grown > 64<<20 {
-		t.Errorf("the heap grew by %d MiB", grown>>20)
-	}
 }
 
 // Unfinished headers take a limited amount of memory, although many short fields take twenty times their size.
 func TestUnfinishedHeadersAreBounded(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	counting := &countingListener{Listener: lis}
-	server := NewServer(http.NotFoundHandler(), nil)
-	var work sync.WaitGroup
-	work.Go(func() { _ = server.Serve(counting) })
-	defer work.Wait()
-	defer server.Close()
+	bubble.Serial(t, func(t *testing.T) {
+		f := apitest.New(t, 0, nil)
+		lis := f.Listen()
+		counting := &countingListener{Listener: lis}
+		server := api.NewServer(http.NotFoundHandler(), nil)
+		var work sync.WaitGroup
+		work.Go(func() { _ = server.Serve(counting) })
+		defer work.Wait()
+		defer server.Close()
 
-	header := "GET / HTTP/1.1\r\n"
-	for i := 0; len(header) < maxHeader+4000; i++ {
-		header += string(rune('A'+i%26)) + string(rune('A'+i/26%26)) + string(rune('A'+i/26/26)) + ":\n"
-	}
-	before := heap()
-	for i := range maxIdle {
-		from := &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+i%10))}
-		c, err := (&net.Dialer{LocalAddr: from}).Dial("tcp", lis.Addr().String())
-		if err != nil {
-			t.Fatal(err)
+		header := "GET / HTTP/1.1\r\n"
+		for i := 0; len(header) < api.MaxHeader+4000; i++ {
+			header += string(rune('A'+i%26)) + string(rune('A'+i/26%26)) + string(rune('A'+i/26/26)) + ":\n"
 		}
-		defer c.Close()
-		_, _ = io.WriteString(c, header)
-	}
-	eventually(t, func() error {
-		if n := counting.read.Load(); n < int64(maxIdle*len(header)) {
-			return fmt.Errorf("the server has read %d bytes", n)
+		before := apitest.Heap()
+		for i := range api.MaxIdle {
+			c, err := f.Net.From(fmt.Sprint("127.0.1.", 1+i%10)).Dial(t.Context(), lis.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			_, _ = io.WriteString(c, header)
 		}
-		return nil
+		apitest.Eventually(t, func() error {
+			if n := counting.read.Load(); n < int64(api.MaxIdle*len(header)) {
+				return fmt.Errorf("the server has read %d bytes", n)
+			}
+			return nil
+		})
+		if grown := (apitest.Heap() - before) >> 20; grown > 600 {
+			t.Errorf("the heap grew by %d MiB", grown)
+		} else {
+			t.Logf("the heap grew by %d MiB", grown)
+		}
 	})
-	if grown := (heap() - before) >> 20; grown > 600 {
-		t.Errorf("the heap grew by %d MiB", grown)
-	} else {
-		t.Logf("the heap grew by %d MiB", grown)
-	}
 }
 
 // countingListener counts the bytes that its connections read.
@@ -155,135 +166,128 @@ func (c countingConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// heap returns the memory in use, including stacks.
-func heap() int64 {
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapInuse + m.StackInuse)
-}
-
 // A handshake that takes too long is cut off, even if there are only a few.
 func TestHandshakesEnd(t *testing.T) {
-	f := newFixture(t, 1, nil)
-	server := NewServer(f.nodes[0].api.Handler(), nil)
-	server.ReadHeaderTimeout = 100 * time.Millisecond
-	address, _ := f.encrypted(server)
-	for _, sent := range []string{"", halfHello()} {
-		c, err := net.Dial("tcp", address)
-		f.must(c, err)
-		_, err = io.WriteString(c, sent)
-		f.must(nil, err)
-		f.must(nil, c.SetReadDeadline(time.Now().Add(20*time.Second)))
-		if _, err := io.Copy(io.Discard, c); err != nil {
-			t.Errorf("after %q: %v", sent, err)
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		address, _ := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		for _, sent := range []string{"", halfHello()} {
+			c, err := f.Net.Dial(f.Context(), address)
+			f.Must(c, err)
+			_, err = io.WriteString(c, sent)
+			f.Must(nil, err)
+			f.Must(nil, c.SetReadDeadline(time.Now().Add(api.HeaderTimeout+time.Second)))
+			if _, err := io.Copy(io.Discard, c); err != nil {
+				t.Errorf("after %q: %v", sent, err)
+			}
+			_ = c.Close()
 		}
-		_ = c.Close()
-	}
+	})
 }
 
 // Old versions of TLS are rejected, and plain HTTP gets an explanation.
 func TestOldVersionsAreRefused(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t, 1, nil)
-	address, trust := f.encrypted(NewServer(f.nodes[0].api.Handler(), nil))
-	for version, fine := range map[uint16]bool{
-		tls.VersionTLS10: false, tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true,
-	} {
-		cfg := trust.Clone()
-		cfg.MinVersion, cfg.MaxVersion = version, version
-		c, err := tls.Dial("tcp", address, cfg)
-		if (err == nil) != fine {
-			t.Errorf("%s: %v", tls.VersionName(version), err)
-		}
-		if c != nil {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		for version, fine := range map[uint16]bool{
+			tls.VersionTLS10: false, tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true,
+		} {
+			cfg := trust.Clone()
+			cfg.MinVersion, cfg.MaxVersion = version, version
+			c, err := dialTLS(f, address, cfg)
+			if (err == nil) != fine {
+				t.Errorf("%s: %v", tls.VersionName(version), err)
+			}
 			_ = c.Close()
 		}
-	}
+	})
 }
 
 // A client can ask for an answer that needs no body, and never send the rest of its request. Its connections count as
 // idle.
 func TestMissingBodiesAreBounded(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := NewServer(http.NotFoundHandler(), nil)
-	var work sync.WaitGroup
-	work.Go(func() { _ = server.Serve(lis) })
-	defer work.Wait()
-	defer server.Close()
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 0, nil)
+		lis := f.Listen()
+		server := api.NewServer(http.NotFoundHandler(), nil)
+		var work sync.WaitGroup
+		work.Go(func() { _ = server.Serve(lis) })
+		defer work.Wait()
+		defer server.Close()
 
-	const more = 100
-	var closed atomic.Int64
-	for i := range maxIdle/2 + more {
-		c, err := net.Dial("tcp", lis.Addr().String())
-		if err != nil {
-			t.Fatal(err)
+		const more = 100
+		var closed atomic.Int64
+		for i := range api.MaxIdle/2 + more {
+			c, err := f.Net.Dial(f.Context(), lis.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = io.WriteString(c, []string{"POST /", "OPTIONS *"}[i%2]+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n"+
+				[]string{"", "Expect: x\r\n"}[i/2%2]+"\r\n")
+			work.Go(func() {
+				_, _ = io.Copy(io.Discard, c)
+				closed.Add(1)
+				_ = c.Close()
+			})
 		}
-		_, _ = io.WriteString(c, []string{"POST /", "OPTIONS *"}[i%2]+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n"+
-			[]string{"", "Expect: x\r\n"}[i/2%2]+"\r\n")
-		work.Go(func() {
-			_, _ = io.Copy(io.Discard, c)
-			closed.Add(1)
-			_ = c.Close()
+		apitest.Eventually(t, func() error {
+			if n := closed.Load(); n < more {
+				return fmt.Errorf("the server has closed %d connections", n)
+			}
+			return nil
 		})
-	}
-	eventually(t, func() error {
-		if n := closed.Load(); n < more {
-			return fmt.Errorf("the server has closed %d connections", n)
-		}
-		return nil
 	})
 }
 
 // Chunks of a body may be larger than what a client may send at once before HTTP gets a part of it.
 func TestLargeChunksOverTLS(t *testing.T) {
-	f := newFixture(t, 1, nil)
-	address, trust := f.encrypted(NewServer(f.nodes[0].api.Handler(), nil))
-	c, err := tls.Dial("tcp", address, trust)
-	f.must(c, err)
-	defer func() { _ = c.Close() }()
-	const size = 1 << 20
-	_, err = fmt.Fprintf(c, "PATCH %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n",
-		f.begin(f.nodes[0], "a", ""), size, make([]byte, size))
-	f.must(nil, err)
-	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	f.must(resp, err)
-	if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", size-1) {
-		t.Error(resp.Status, resp.Header.Get("Range"))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		c, err := dialTLS(f, address, trust)
+		f.Must(c, err)
+		defer func() { _ = c.Close() }()
+		const size = 1 << 20
+		_, err = fmt.Fprintf(c, "PATCH %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n",
+			f.Begin(f.Nodes[0], "a", ""), size, make([]byte, size))
+		f.Must(nil, err)
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		f.Must(resp, err)
+		if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", size-1) {
+			t.Error(resp.Status, resp.Header.Get("Range"))
+		}
+	})
 }
 
 // All clients of a proxy share its address, so their connections aren't limited together.
 func TestProxiesHaveAllConnections(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := newServer(http.NotFoundHandler(), nil, 4, 4, func(address string) bool {
-		return strings.HasPrefix(address, "127.0.0.1:")
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 0, nil)
+		lis := f.Listen()
+		server := api.NewLimitedServer(http.NotFoundHandler(), 4, 4, func(address string) bool {
+			return strings.HasPrefix(address, "127.0.0.1:")
+		})
+		var work sync.WaitGroup
+		work.Go(func() { _ = server.Serve(lis) })
+		defer work.Wait()
+		defer server.Close()
+		var open []net.Conn
+		for range 3 {
+			for range 10 {
+				c, err := f.Net.Dial(f.Context(), lis.Addr().String())
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+				open = append(open, c)
+			}
+			for i, c := range open {
+				_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+				if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || resp.StatusCode != 404 {
+					t.Fatalf("connection %d: %v", i, err)
+				}
+			}
+		}
 	})
-	var work sync.WaitGroup
-	work.Go(func() { _ = server.Serve(lis) })
-	defer work.Wait()
-	defer server.Close()
-	var open []net.Conn
-	for range 3 {
-		for range 10 {
-			c, err := net.Dial("tcp", lis.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer c.Close()
-			open = append(open, c)
-		}
-		for i, c := range open {
-			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-			if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || resp.StatusCode != 404 {
-				t.Fatalf("connection %d: %v", i, err)
-			}
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/apitest"
 )
 
 // discardWriter is a ResponseWriter that counts the body's bytes and discards them.
@@ -21,8 +22,10 @@ type discardWriter struct {
 	body   int64
 }
 
-func (v *discardWriter) Header() http.Header              { return v.header }
-func (v *discardWriter) WriteHeader(status int)           { v.status = status }
+func (v *discardWriter) Header() http.Header { return v.header }
+
+func (v *discardWriter) WriteHeader(status int) { v.status = status }
+
 func (v *discardWriter) SetWriteDeadline(time.Time) error { return nil }
 
 func (v *discardWriter) Write(p []byte) (int, error) {
@@ -46,22 +49,22 @@ func (v *discardWriter) ReadFrom(src io.Reader) (int64, error) {
 // 10,000 grants.
 func BenchmarkPull(b *testing.B) {
 	const path = "team5/a/b/app-7"
-	content := randomBytes(4 << 10)
+	content := apitest.RandomBytes(4 << 10)
 	for _, closed := range []bool{false, true} {
 		b.Run(map[bool]string{false: "open", true: "closed"}[closed], func(b *testing.B) {
-			f := withAccess(b, 1, nil)
-			n := f.nodes[0]
+			f := apitest.WithAccess(b, 1, nil)
+			n := f.Nodes[0]
 			r, err := http.NewRequestWithContext(b.Context(), "GET",
-				"/v2/"+path+"/blobs/"+f.pushBlob(n, path, content).String(), nil)
-			f.must(r, err)
+				"/v2/"+path+"/blobs/"+f.PushBlob(n, path, content).String(), nil)
+			f.Must(r, err)
 			r.Host, r.RemoteAddr = "registry.lan", "192.0.2.1:40000"
 			if closed {
-				f.user("root")
-				f.addRobots(100, 100)
-				f.user("puller", "pull:team5/**/app-*")
-				r.Header.Set("Authorization", "Bearer "+f.token(n, "puller", "repository:"+path+":pull"))
+				f.User("root")
+				addRobots(f, 100, 100)
+				f.User("puller", "pull:team5/**/app-*")
+				r.Header.Set("Authorization", "Bearer "+f.Token(n, "puller", "repository:"+path+":pull"))
 			}
-			h := n.api.Handler()
+			h := n.API.Handler()
 			b.ReportAllocs()
 			for b.Loop() {
 				w := &discardWriter{header: http.Header{}}
@@ -75,7 +78,7 @@ func BenchmarkPull(b *testing.B) {
 }
 
 // addRobots makes robots with grants on repositories of their own.
-func (f *fixture) addRobots(robots, grants int) {
+func addRobots(f *apitest.Fixture, robots, grants int) {
 	f.Helper()
 	for i := range robots {
 		a := fsm.PutPrincipal{Principal: fsm.Principal{Name: fmt.Sprintf("robot%d", i), Robot: true}}
@@ -83,22 +86,22 @@ func (f *fixture) addRobots(robots, grants int) {
 			a.Grants = append(a.Grants,
 				fsm.Grant{Subject: a.Principal.Name, Right: "push", Pattern: fmt.Sprintf("group%d/**/app-%d*", i, j)})
 		}
-		f.must(f.nodes[0].log.Propose(f.Context(), a))
+		f.Propose(a)
 	}
 }
 
 // BenchmarkPage measures pages without the connection: the newest 50 tags of a repository, each with three platforms,
 // and a search among a million tags of 1,000 repositories that finds nothing.
 func BenchmarkPage(b *testing.B) {
-	f := withPages(b, 1, nil)
-	n := f.nodes[0]
+	f := apitest.WithPages(b, 1, nil)
+	n := f.Nodes[0]
 	config := []byte(`{"os":"linux","architecture":"amd64"}`)
-	f.pushBlob(n, "team/app", config)
+	f.PushBlob(n, "team/app", config)
 	for i := range 200 {
 		var parts []string
 		for _, arch := range []string{"amd64", "arm64", "arm"} {
-			m := image(fmt.Sprintf(`,"annotations":{"a":"%s%d"}`, arch, i), config)
-			f.want(f.do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(m).String(), m, "Content-Type: "+fsm.TypeOCIManifest),
+			m := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%s%d"}`, arch, i), config)
+			f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(m).String(), m, "Content-Type: "+fsm.TypeOCIManifest),
 				201, "")
 			parts = append(parts,
 				fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d,"platform":{"os":"linux","architecture":%q}}`,
@@ -106,15 +109,15 @@ func BenchmarkPage(b *testing.B) {
 		}
 		index := fmt.Sprintf(`{"schemaVersion":2,"mediaType":%q,"manifests":[%s]}`,
 			fsm.TypeOCIIndex, strings.Join(parts, ","))
-		f.want(f.do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 	}
-	f.million(n, config)
+	million(f, n, config)
 	for name, path := range map[string]string{"tags": "/team/app", "search": "/?q=nothing", "repositories": "/"} {
 		b.Run(name, func(b *testing.B) {
 			r, err := http.NewRequestWithContext(b.Context(), "GET", path, nil)
-			f.must(r, err)
+			f.Must(r, err)
 			r.Host, r.RemoteAddr = "registry.lan", "192.0.2.1:40000"
-			h := n.api.Handler()
+			h := n.API.Handler()
 			b.ReportAllocs()
 			for b.Loop() {
 				w := &discardWriter{header: http.Header{}}
@@ -127,15 +130,15 @@ func BenchmarkPage(b *testing.B) {
 }
 
 // million adds 1,000 repositories with 1,000 tags each, whose images have a configuration.
-func (f *fixture) million(n *testNode, config []byte) {
+func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
 	f.Helper()
 	for r := range 1000 {
 		repo := fsm.Repo(fmt.Sprintf("group/app-%d", r))
 		commands := []fsm.Command{fsm.LinkBlob{
-			Repo: repo, Digest: digest.FromBytes(config), Size: int64(len(config)), Origin: n.id,
+			Repo: repo, Digest: digest.FromBytes(config), Size: int64(len(config)), Origin: n.ID,
 		}}
 		for m := range 10 {
-			body := image(fmt.Sprintf(`,"annotations":{"a":"%d"}`, m), config)
+			body := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%d"}`, m), config)
 			put := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIManifest, Body: body}
 			for t := range 100 {
 				put.Tags = append(put.Tags, fsm.Tag(fmt.Sprintf("%d.%d", m, t)))
@@ -144,11 +147,10 @@ func (f *fixture) million(n *testNode, config []byte) {
 		}
 		var logs []*raft.Log // one transaction is faster than one for each command
 		for _, c := range commands {
-			n.log.log.index++
 			data, err := fsm.Encode(fsm.CommandID{}, c)
-			f.must(data, err)
-			logs = append(logs, &raft.Log{Index: n.log.log.index, Term: 1, Type: raft.LogCommand, Data: data})
+			f.Must(data, err)
+			logs = append(logs, &raft.Log{Index: n.Log.NextIndex(), Term: 1, Type: raft.LogCommand, Data: data})
 		}
-		n.state.ApplyBatch(logs)
+		n.State.ApplyBatch(logs)
 	}
 }

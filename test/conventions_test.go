@@ -254,6 +254,9 @@ func importFaults(all []source) []string {
 			if s.test {
 				list = append(reachable(list), tools...)
 			}
+			if s.test && strings.HasPrefix(dir+"/", "api/") && strings.HasSuffix(s.file.Name.Name, "_test") {
+				list = append(reachable([]string{"api"}), append(tools, "test/apitest")...) // they test through the whole API
+			}
 			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
 			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {
 				continue

@@ -27,7 +27,7 @@ type Config struct {
 	// add.
 	Closed bool
 	Now    func() time.Time // default time.Now
-	// Dial connects to OpenID issuers; nil uses the machine's network.
+	// Dial connects to OpenID issuers and LDAP servers; nil uses the machine's network.
 	Dial identity.DialFunc
 }
 

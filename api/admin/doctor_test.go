@@ -1,38 +1,120 @@
-package admin
+package admin_test
 
 import (
+	"context"
+	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"pier/api"
+	"pier/api/apierr"
 	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
 )
 
-// compareClocks reports a clock that is off, unless the duration of the request explains the difference.
-func TestClocks(t *testing.T) {
-	now := time.Now()
-	for off, want := range map[time.Duration]string{
-		0: client.LevelOK, 4 * time.Second: client.LevelOK, 6 * time.Second: client.LevelWarning,
-		time.Minute: client.LevelProblem, -6 * time.Second: client.LevelWarning, -time.Minute: client.LevelProblem,
-	} {
-		if f := compareClocks("a", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
-			!strings.Contains(f.Message, "a") {
-			t.Errorf("%v: %+v", off, f)
+// Findings always have the same order.
+func TestFindingsAreInOrder(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+		for _, name := range []string{"c", "f", "a", "e", "b", "d"} {
+			p := f.DeadProvider()
+			p.Name = name
+			f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: p}), 200, "")
 		}
-	}
-	// The request took a minute, which explains the difference.
-	if f := compareClocks("a", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
-		t.Errorf("within the time that the answer took: %+v", f)
-	}
+		var all []client.Finding
+		f.Must(nil, json.Unmarshal(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content, &all))
+		var said []string
+		for _, x := range all {
+			if strings.HasPrefix(x.Check, "provider ") {
+				said = append(said, x.Check)
+			}
+		}
+		if len(said) != 6 || !slices.IsSorted(said) {
+			t.Errorf("%q", said)
+		}
+	})
 }
 
-// A rotation that waits for a node is a warning. One that makes progress is fine.
-func TestRotationFinding(t *testing.T) {
-	if f := rotationFinding(client.SecretStatus{Step: "keep"}); f.Level != client.LevelOK {
-		t.Errorf("%+v", f)
-	}
-	if f := rotationFinding(client.SecretStatus{Step: "roll", Waiting: []string{"n2"}}); f.Level != client.LevelWarning ||
-		!strings.Contains(f.Message, "n2") || f.Remedy == "" {
-		t.Errorf("%+v", f)
-	}
+// Each node checks itself. The node that was asked also reports unreachable nodes and differences between the nodes.
+func TestDoctorAsksAllNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		slow := time.Duration(0)
+		f := apitest.WithAccess(t, 3, func(c *api.Config) {
+			c.Doctor = func(context.Context) []client.Finding { return []client.Finding{client.Fine("own "+c.Name, "well")} }
+			if c.Name == "node-1" {
+				c.Access.Now = func() time.Time { return time.Now().Add(-slow) }
+			}
+		})
+		f.User("root")
+		f.User("eve")
+		check := func(want map[string]string) {
+			t.Helper()
+			got := f.Doctor()
+			for _, x := range []string{
+				"node-0 own node-0", "node-1 own node-1", "node-2 own node-2", "node-0 quorum", "node-0 versions",
+				"node-0 secret-rotation", "node-1 clock", "node-2 clock",
+			} {
+				if _, ok := want[x]; !ok {
+					want[x] = client.LevelOK
+				}
+			}
+			for x, level := range want {
+				if got[x] != level {
+					t.Errorf("%s is %q, not %q", x, got[x], level)
+				}
+				delete(got, x)
+			}
+			if len(got) > 0 {
+				t.Errorf("unexpected findings: %v", got)
+			}
+		}
+		check(map[string]string{})
+		slow = 10 * time.Second
+		check(map[string]string{"node-1 clock": client.LevelWarning})
+		slow = time.Hour
+		check(map[string]string{"node-1 clock": client.LevelProblem})
+		slow = -time.Hour
+		check(map[string]string{"node-1 clock": client.LevelProblem})
+		slow = 0
+		f.Propose(fsm.BootNode{ID: "node-2", Name: "node-2", Epoch: 2, Version: "v2", Nonce: "n"})
+		check(map[string]string{"node-0 versions": client.LevelWarning})
+		f.Nodes[0].Log.SetAlone(true)
+		f.Nodes[2].Down()
+		check(map[string]string{
+			"node-0 versions": client.LevelWarning, "node-0 quorum": client.LevelProblem, "node-2 reach": client.LevelProblem,
+			"node-2 own node-2": "", "node-2 clock": "",
+		})
+		f.Want(f.Do("GET", "/api/v1/doctor", nil, f.As("eve")), 403, apierr.Denied)
+		f.Want(f.Do("GET", "/api/v1/doctor", nil), 401, apierr.Unauthorized)
+	})
+}
+
+// expecting is a cluster with a member that has never started.
+type expecting struct{ apitest.NoCluster }
+
+func (expecting) Status(context.Context) (client.Status, error) {
+	return client.Status{Nodes: []client.NodeStatus{
+		{ID: "node-0", Name: "node-0"}, {ID: "newcomer", Cluster: "127.0.0.1:7000"},
+	}}, nil
+}
+
+// The doctor also reports a member that was added but has never started.
+func TestDoctorReportsMemberThatNeverStarted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+		if got := f.Doctor(); got["newcomer reach"] != "" {
+			t.Errorf("before: %v", got)
+		}
+		f.Nodes[0].Cluster = expecting{}
+		f.Nodes[0].Renew()
+		if got := f.Doctor(); got["newcomer reach"] != client.LevelWarning || got["node-0 reach"] != "" {
+			t.Errorf("%v", got)
+		}
+	})
 }

@@ -80,7 +80,7 @@ type ldapProvider struct {
 	cfg    client.LDAP
 	roots  *x509.CertPool // nil means the system's
 	groups groupMap
-	dial   dialFunc
+	dial   DialFunc
 
 	loginTimeout  time.Duration
 	serverTimeout time.Duration // for one server's part of a login
@@ -91,7 +91,7 @@ type ldapProvider struct {
 	backoffEnd time.Time
 }
 
-func newLDAPProvider(l client.LDAP, dial dialFunc) *ldapProvider {
+func newLDAPProvider(l client.LDAP, dial DialFunc) *ldapProvider {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}

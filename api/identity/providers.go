@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -17,13 +16,11 @@ import (
 // Providers is the set of configured providers. The zero value is an empty set. It is safe for concurrent use.
 type Providers struct {
 	// Dial connects to LDAP servers; nil uses the machine's network.
-	Dial dialFunc
+	Dial DialFunc
 
 	mu   sync.Mutex
 	list []provider // sorted by name
 }
-
-type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // provider is a provider and its LDAP directory. ldap is nil for OpenID providers.
 type provider struct {

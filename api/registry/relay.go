@@ -10,7 +10,6 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -154,7 +153,7 @@ func (g *base) relayOnce(
 			watch.Reset(2 * g.limits.BodyIdle) // the client's own deadline is half of that
 		}
 	}
-	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, moved: moved}
+	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, moved: moved, reading: make(chan struct{}, 1)}
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { moved(!body.expected) },
 	})
@@ -242,13 +241,13 @@ type relayBody struct {
 	ended    atomic.Bool
 	stopped  atomic.Bool
 
-	mu  sync.Mutex // held while a read is under way
-	err error      // why the client's body could not be read
+	reading chan struct{} // full while a read is under way; waiting for a mutex would stop the fake clock of tests
+	err     error         // why the client's body could not be read
 }
 
 func (b *relayBody) Read(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	b.reading <- struct{}{}
+	defer func() { <-b.reading }()
 	if b.stopped.Load() {
 		return 0, io.ErrClosedPipe
 	}
@@ -273,18 +272,18 @@ func (b *relayBody) Close() error {
 // stop prevents further reads, and waits at most lingerTime for the current one.
 func (b *relayBody) stop(w http.ResponseWriter) {
 	b.stopped.Store(true)
-	if b.mu.TryLock() {
-		b.mu.Unlock()
-		return
+	select {
+	case b.reading <- struct{}{}:
+	default:
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(lingerTime))
+		b.reading <- struct{}{}
 	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(lingerTime))
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	<-b.reading
 }
 
 // broken returns why the client's body could not be read, or nil. It must be called after stop.
 func (b *relayBody) broken() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	b.reading <- struct{}{}
+	defer func() { <-b.reading }()
 	return b.err
 }

@@ -1,38 +1,73 @@
-package ui
+package ui_test
 
 import (
-	"fmt"
+	"encoding/csv"
+	"errors"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 
-	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
 )
 
-// Older pages continue where the newer ones end, so that each event is on one of them.
-func TestEvents(t *testing.T) {
-	var lines []client.AuditLine
-	now := time.Now()
-	for i := range 300 {
-		repo := fmt.Sprint("app", i/3)
-		lines = append(lines, client.AuditLine{
-			Time: now.Add(time.Duration(i) * time.Second), Principal: "ci",
-			Action: []string{"PUT upload", "PUT manifest"}[min(i%3, 1)],
-			Status: 201, Repository: repo, Reference: []string{"", "1.0", "latest"}[i%3],
-		})
-	}
-	for want := 100; want > 0; {
-		events, rest := eventsOf(lines)
-		for _, e := range events {
-			if want--; e.Repository != fmt.Sprint("app", want) || strings.Join(e.Tags, " ") != "1.0 latest" || e.Refused() {
-				t.Fatalf("event %d: %+v", want, e)
+func TestPageOfActivity(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 2, apitest.Audits(t, false))
+		f.See(f.Nodes[0], "/-/activity", 403, "", "Access control is off")
+		f.User("root", "admin:**")
+		f.User("alice", "push:team/**")
+		root, alice := logIn(f, f.Nodes[0], "root"), logIn(f, f.Nodes[0], "alice")
+		f.See(f.Nodes[0], "/-/activity", 403, alice, `!href="/-/activity"`)
+		f.See(f.Nodes[0], "/-/activity.csv", 403, alice)
+		f.See(f.Nodes[0], "/-/activity", 401, "")
+
+		// A push is one event, though its requests went to different nodes.
+		push := func(n *apitest.Node, repo string, tags ...string) {
+			as := f.As("alice")
+			for _, tag := range tags {
+				f.Do("POST", "/v2/"+repo+"/blobs/uploads/?digest="+apitest.DigestOf([]byte("{}")), []byte("{}"), as)
+				f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/"+tag, apitest.Image("", []byte("{}")), as,
+					"Content-Type: "+fsm.TypeOCIManifest)
 			}
 		}
-		if lines = rest; len(events) != PageRows {
-			t.Fatalf("a page has %d events", len(events))
+		push(f.Nodes[0], "team/app", "1.0")
+		push(f.Nodes[1], "team/app", "latest")
+		push(f.Nodes[0], "other/app", "1", "1")
+		f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", "wrong"))
+		submit(f, f.Nodes[1], "/-/access/grant", root, "subject=alice", "right=pull", "pattern=<b>")
+		submit(f, f.Nodes[1], "/-/access/grant", root, "subject=alice", "right=pull", "pattern==cmd/**")
+		submit(f, f.Nodes[1], "/-/access/grant", root, "subject=alice", "right=pull", "pattern=other/**")
+		submit(f, f.Nodes[1], "/-/tag/set", alice, "repository=team/app", "tag=latest", "digest="+apitest.SomeDigest)
+		submit(f, f.Nodes[1], "/-/tag/delete", root, "repository=team/app", "tag=1.0")
+		apitest.Eventually(t, func() error {
+			for i, last := range []string{"GET root", "POST /api/v1/images/delete"} {
+				if lines := f.Nodes[i].AuditLines(); len(lines) == 0 || lines[len(lines)-1].Action != last {
+					return errors.New("lines are missing")
+				}
+			}
+			return nil
+		})
+		f.See(f.Nodes[0], "/-/activity", 200, root, `>team/app:1.0</a><span class="soft">, latest</span>`,
+			"could not push to", "wrong password for",
+			`<b>alice pull other/**</b>`, "deleted", "on all nodes", "Refused:", "!<b><b>")
+		f.See(f.Nodes[0], "/-/activity?only=refusals", 200, root, "could not push to", "!pushed")
+		f.See(f.Nodes[0], "/-/activity?who=root", 200, root, "granted", "!could not push to")
+		f.See(f.Nodes[0], "/-/activity?repository=other/app", 200, root, "could not push to", "!team/app")
+		f.See(f.Nodes[0], "/-/activity?only=pulls", 200, root, "--audit-pulls")
+		f.See(f.Nodes[0], "/-/activity?only=%3Cb%3E", 400, root, "!<b>")
+		f.See(f.Nodes[0], "/-/activity?before=yesterday", 400, root)
+		f.See(f.Nodes[0], "/-/activity?before="+url.QueryEscape(time.Now().Add(-time.Hour).Format(time.RFC3339)), 200, root,
+			"Nothing.")
+
+		a := f.Do("GET", "/-/activity.csv?who=root", nil, "Cookie: "+root)
+		rows, err := csv.NewReader(strings.NewReader(string(a.Content))).ReadAll()
+		if err != nil || len(rows) < 4 || !strings.HasPrefix(a.Header.Get("Content-Type"), "text/csv") {
+			t.Errorf("the table: %v %v %q", err, a.Header, rows)
 		}
-	}
-	if events, _ := eventsOf(lines); len(events) != 0 {
-		t.Errorf("more events: %+v", events)
-	}
+		f.Nodes[1].Down()
+		f.See(f.Nodes[0], "/-/activity", 200, root, "without the lines of node-1")
+	})
 }

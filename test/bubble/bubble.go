@@ -27,6 +27,7 @@ func Run(t *testing.T, name string, f func(*testing.T)) {
 func Serial(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC))) // CAs are valid from 2020
 		t.Cleanup(func() { time.Sleep(settle) })
 		f(t)
 	})

@@ -66,6 +66,10 @@ func (s *stream) take(p []byte, early bool) (n int) {
 
 // put appends a copy of p. It arrives after the latency, and delay after the data before it.
 func (s *stream) put(p []byte, delay time.Duration) {
+	if !s.abandoned.IsZero() { // the data would stay on the heap, and tests measure that
+		s.unread += len(p)
+		return
+	}
 	arrives := time.Now().Add(Latency)
 	if len(s.segments) > 0 && s.segments[len(s.segments)-1].arrives.After(arrives) {
 		arrives = s.segments[len(s.segments)-1].arrives

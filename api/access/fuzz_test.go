@@ -1,0 +1,181 @@
+package access_test
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/base64"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/crypto/bcrypt"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/auth"
+	"pier/api/request"
+	"pier/fsm"
+	"pier/test/apitest"
+)
+
+const (
+	fuzzPassword = "alice's-password"
+	fuzzMarker   = "what-only-root-may-see"
+)
+
+// fuzzNode starts one node. Its users are root and alice, who can push to team/** and pull public/**. It has an image
+// in each of team/app, public/x and secret/app.
+func fuzzNode(t testing.TB) (*apitest.Node, *auth.Keys) {
+	t.Helper()
+	f := apitest.WithAccess(t, 1, nil)
+	n := f.Nodes[0]
+	hash, err := bcrypt.GenerateFromPassword([]byte(fuzzPassword), bcrypt.MinCost)
+	f.Must(hash, err)
+	index := []byte(`{"schemaVersion":2,"manifests":[],"annotations":{"x":"` + fuzzMarker + `"}}`)
+	for _, c := range []fsm.Command{
+		fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}},
+		fsm.PutPrincipal{Principal: fsm.Principal{Name: "alice", Password: hash}},
+		fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}},
+		fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "delete", Pattern: "team/**"}},
+		fsm.PutGrant{Grant: fsm.Grant{Subject: "anonymous", Right: "pull", Pattern: "public/**"}},
+		fsm.PutManifest{Repo: "secret/app", Digest: digest.FromBytes(
+			index), MediaType: fsm.TypeOCIIndex, Body: index, Tags: []fsm.Tag{"1", fuzzMarker}},
+		fsm.PutManifest{Repo: "team/app", Digest: digest.FromBytes(
+			apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}},
+		fsm.PutManifest{Repo: "public/x", Digest: digest.FromBytes(
+			apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}},
+	} {
+		f.Must(n.Log.Propose(f.Context(), c))
+	}
+	return n, n.Config.Access.Keys()
+}
+
+// FuzzAuthorization checks that no Authorization header without a valid password or token is accepted, and that no
+// answer repeats the header.
+func FuzzAuthorization(f *testing.F) {
+	n, keys := fuzzNode(f)
+	now, err := n.Access.Snapshot()
+	if err != nil {
+		f.Fatal(err)
+	}
+	alice, _ := now.Policy.Active("alice", time.Now())
+	token, err := keys.Issue(auth.UseAccess, alice, nil, time.Now(), time.Hour)
+	if err != nil {
+		f.Fatal(err)
+	}
+	right := "Basic " + base64.StdEncoding.EncodeToString([]byte("alice:"+fuzzPassword))
+	f.Add(right)
+	f.Add("Bearer " + token.Text)
+	f.Fuzz(func(t *testing.T, header string) {
+		r := httptest.NewRequest("GET", "http://x/v2/", nil)
+		r.Header["Authorization"] = []string{header}
+		x, r := request.New(httptest.NewRecorder(), r, time.Minute, false)
+		_, err := n.Access.Authorize(x, r, access.Permission{Need: access.Login})
+		c := x.Caller
+		scheme, value, _ := strings.Cut(header, " ")
+		switch {
+		case err != nil:
+			answer := apierr.From(err)
+			if answer.Status >= 500 || len(value) > 12 && strings.Contains(answer.Message, value) {
+				t.Errorf("%q: %v", header, err)
+			}
+		case strings.EqualFold(scheme, "bearer"):
+			if was, err := keys.Verify(auth.UseAccess, strings.TrimSpace(value), time.Now()); err != nil ||
+				was.Name != "alice" || c.Name != "alice" {
+				t.Errorf("%q lets %+v in", header, c)
+			}
+		default:
+			said, _ := base64.StdEncoding.DecodeString(value)
+			if name, password, _ := strings.Cut(string(said), ":"); c.Name != "alice" || name != "alice" ||
+				password != fuzzPassword {
+				t.Errorf("%q lets %+v in", header, c)
+			}
+		}
+	})
+}
+
+// FuzzRequest checks that no request, with any credentials, reads or changes anything without permission.
+func FuzzRequest(f *testing.F) {
+	n, keys := fuzzNode(f)
+	now, err := n.Access.Snapshot()
+	if err != nil {
+		f.Fatal(err)
+	}
+	alice, _ := now.Policy.Active("alice", time.Now())
+	token, err := keys.Issue(auth.UseAccess, alice, []auth.Scope{{
+		Type: "repository", Name: "team/app", Actions: []string{"pull", "push", "delete"},
+	}}, time.Now(), 24*time.Hour)
+	if err != nil {
+		f.Fatal(err)
+	}
+	credentials := []string{
+		"", "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("alice:"+fuzzPassword)) + "\r\n",
+		"Authorization: Bearer " + token.Text + "\r\n", "Authorization: Bearer x\r\n",
+	}
+	handler := n.API.Handler()
+	f.Fuzz(func(t *testing.T, method, target, host, headers string, who uint8) {
+		raw := method + " " + target + " HTTP/1.1\r\nHost: " + host + "\r\n" + credentials[int(who)%len(credentials)] +
+			headers + "\r\n\r\n{}"
+		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
+		if err != nil {
+			return
+		}
+		r.RemoteAddr = "192.0.2.1:5"
+		w := &brief{ResponseRecorder: httptest.NewRecorder()}
+		serveAborting(handler, w, r)
+		got := w.Result()
+		if got.StatusCode >= 500 && got.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("%q: %d %s", raw, got.StatusCode, w.Body)
+		}
+		var said bytes.Buffer
+		_ = got.Header.Write(&said)
+		said.Write(w.Body.Bytes())
+		if strings.Contains(said.String(), fuzzMarker) && !strings.Contains(raw, fuzzMarker) {
+			t.Errorf("%q shows %s", raw, said.String())
+		}
+		if challenge := got.Header.Get("WWW-Authenticate"); strings.ContainsAny(challenge, "\r\n") {
+			t.Errorf("%q: the challenge is %q", raw, challenge)
+		}
+		repos, _, err := n.State.Repositories("", "", 100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tags, _, err := n.State.Tags("secret/app", "", 10)
+		if err != nil || !slices.Equal(tags, []fsm.Tag{"1", fuzzMarker}) {
+			t.Errorf("%q: the tags of secret/app are %v, %v", raw, tags, err)
+		}
+		for _, repo := range repos {
+			if repo != "secret/app" && repo != "public/x" && !strings.HasPrefix(string(repo), "team/") {
+				t.Errorf("%q created %s", raw, repo)
+			}
+		}
+		if who%4 == 0 || who%4 == 3 {
+			if tags, _, err := n.State.Tags("public/x", "", 10); err != nil || len(tags) != 1 {
+				t.Errorf("%q: the tags of public/x are %v, %v", raw, tags, err)
+			}
+		}
+	})
+}
+
+// brief is a connection without deadlines.
+type brief struct{ *httptest.ResponseRecorder }
+
+func (*brief) SetReadDeadline(time.Time) error { return nil }
+
+func (*brief) SetWriteDeadline(time.Time) error { return nil }
+
+// serveAborting serves a request and recovers from http.ErrAbortHandler, as a server does.
+func serveAborting(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	defer func() {
+		if v := recover(); v != nil && v != http.ErrAbortHandler {
+			panic(v)
+		}
+	}()
+	h.ServeHTTP(w, r)
+	_, _ = io.Copy(io.Discard, r.Body)
+}

@@ -1,0 +1,38 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/client"
+)
+
+// compareClocks reports a clock that is off, unless the duration of the request explains the difference.
+func TestClocks(t *testing.T) {
+	now := time.Now()
+	for off, want := range map[time.Duration]string{
+		0: client.LevelOK, 4 * time.Second: client.LevelOK, 6 * time.Second: client.LevelWarning,
+		time.Minute: client.LevelProblem, -6 * time.Second: client.LevelWarning, -time.Minute: client.LevelProblem,
+	} {
+		if f := compareClocks("a", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
+			!strings.Contains(f.Message, "a") {
+			t.Errorf("%v: %+v", off, f)
+		}
+	}
+	// The request took a minute, which explains the difference.
+	if f := compareClocks("a", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
+		t.Errorf("within the time that the answer took: %+v", f)
+	}
+}
+
+// A rotation that waits for a node is a warning. One that makes progress is fine.
+func TestRotationFinding(t *testing.T) {
+	if f := rotationFinding(client.SecretStatus{Step: "keep"}); f.Level != client.LevelOK {
+		t.Errorf("%+v", f)
+	}
+	if f := rotationFinding(client.SecretStatus{Step: "roll", Waiting: []string{"n2"}}); f.Level != client.LevelWarning ||
+		!strings.Contains(f.Message, "n2") || f.Remedy == "" {
+		t.Errorf("%+v", f)
+	}
+}

@@ -1,0 +1,56 @@
+package admin_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/apierr"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// Calls of the admin API take little memory while they wait: for the rest of a long request, which is refused if there
+// are too many, or for the calls before them. A list of empty entries takes ten times as much when it is decoded.
+func TestWaitingCallsAreBounded(t *testing.T) {
+	bubble.Serial(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		log := f.Nodes[0].BlockLog()
+		defer close(log.Open)
+		const calls = 400
+		for _, c := range []struct{ size, missing, least, most int }{
+			{500 << 10, 1, 1, calls / 2}, {30 << 10, 0, calls, calls},
+		} {
+			body := `{"repository":"a","tags":[{}` + strings.Repeat(",{}", c.size/3) + "]}"
+			request := fmt.Appendf(nil,
+				"POST /api/v1/images/delete?repository=a HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
+				len(body)+c.missing, body)
+			before, busy := apitest.Heap(), f.BusyRequests()
+			for range calls {
+				conn := f.Dial(f.Nodes[0], "")
+				go func() { _, _ = conn.Write(request) }() // the node may not read all of it
+			}
+			time.Sleep(15 * time.Second) // longer than a request waits for memory
+			now, grown := f.BusyRequests()-busy, apitest.Heap()-before
+			if now < c.least || now > c.most || grown > 100<<20 {
+				t.Errorf("%d requests are under way, and the heap grew by %d MiB", now, grown>>20)
+			}
+		}
+	})
+}
+
+// A call to the admin API may change a hundred tags or read a whole repository. Hundreds of them by one client leave
+// room for other clients.
+func TestManyAdminCallsDelayNoOthers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, apitest.TrustProxies)
+		d, _ := f.PushImage(f.Nodes[0], "a", "t", "")
+		set := func(from string, tags int) apitest.Answer {
+			body := fmt.Sprintf(`{"repository":"a","digest":"%s","tags":["t"%s]}`, d, strings.Repeat(`,"t"`, tags-1))
+			return f.Do("POST", "/api/v1/tag/set?repository=a", []byte(body), "X-Forwarded-For: "+from)
+		}
+		f.Want(set("192.0.2.1", 101), 413, apierr.TagInvalid)
+		f.FillQueue(100, 2, func(from string, _ int) { f.Want(set(from, 1), 200, "") })
+	})
+}

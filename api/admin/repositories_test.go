@@ -1,0 +1,64 @@
+package admin_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"testing"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// An image names its platforms itself. They can't forge lines in a terminal, and many of them can't keep a node busy.
+func TestPlatformsOfAnAttacker(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		index := `{"manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],"padding":"%*s"}`
+		f.Want(f.Do("PUT", "/v2/a/manifests/small", fmt.Appendf(nil, index, 1, ""), "Content-Type: x/y"), 201, "")
+		f.Want(f.Do("PUT", "/v2/a/manifests/large", fmt.Appendf(nil, index, 1<<17, ""), "Content-Type: x/y"), 201, "")
+		var got client.Tags
+		if err := json.Unmarshal(f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content,
+			&got); err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range [][]string{nil, {"linux v2 root/amd64"}} {
+			if !slices.Equal(got.Tags[i].Platforms, want) {
+				t.Errorf("%s is for %q", got.Tags[i].Name, got.Tags[i].Platforms)
+			}
+		}
+	})
+}
+
+// An index can name any blob as its config. It shows nothing of one in another repository.
+func TestPlatformsOfAnotherRepository(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		hidden := f.PushBlob(f.Nodes[0], "hidden", []byte(`{"os":"secret"}`))
+		index := fmt.Appendf(nil, `{"config":{"digest":%q,"size":1}}`, hidden)
+		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		body := f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content
+		if bytes.Contains(body, []byte("secret")) {
+			t.Errorf("the list of tags is %s", body)
+		}
+	})
+}
+
+// Layers such as an empty one are in most repositories. To ask why costs no more than a page.
+func TestWhyIsCheapForACommonBlob(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		common := f.PushBlob(f.Nodes[0], "a", []byte("common"))
+		for i := range 1100 {
+			f.Propose(fsm.MountBlob{Repo: fsm.Repo(fmt.Sprint("b", i)), Digest: common})
+		}
+		var got []client.Reason
+		body := f.Want(f.Do("GET", "/api/v1/why?digest="+common.String(), nil), 200, "").Content
+		if err := json.Unmarshal(body, &got); err != nil || len(got) != 1000 {
+			t.Errorf("%d reasons, %v", len(got), err)
+		}
+	})
+}

@@ -1,0 +1,338 @@
+package audit_test
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// The log has the changes and refused requests of all nodes with their users, and no secrets.
+func TestAudit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
+		f.User("root")
+		f.User("alice", "pull:a")
+		upload := f.Do("POST", "/v2/c/blobs/uploads/", nil, f.As("root")).Header.Get("Location")
+		f.Want(f.Do("PATCH", upload, nil, f.As("root")), 202, "") // not recorded: it changes nothing yet
+		f.Want(f.Do("PUT", upload+"?digest="+apitest.DigestOf(nil), nil, f.As("root")), 201, "")
+		f.Want(f.DoOn(f.Nodes[1], "PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), f.As("alice"),
+			"Content-Type: "+fsm.TypeOCIIndex), 403, apierr.Denied)
+		f.Want(f.Do("GET", "/v2/", nil, f.As("nobody")), 401, apierr.Unauthorized)
+		f.Want(f.Do("GET", "/v2/", nil), 401, apierr.Unauthorized)
+		f.Want(f.Do("GET", "/v2/a/tags/list", nil, f.As("alice")), 404, apierr.NameUnknown)
+		f.Want(f.Do("HEAD", "/v2/a/manifests/1", nil, f.As("alice")), 404, "")
+		f.Want(f.Do("GET", "/v2/b/tags/list", nil, f.As("alice")), 403, apierr.Denied)
+		root := f.Token(f.Nodes[0], "root", "cluster:pier:admin")
+		var page client.AuditPage
+		var lines []client.AuditLine
+		read := func(query string) apitest.Answer {
+			got := f.Want(f.Do("GET", "/api/v1/audit"+query, nil, "Authorization: Bearer "+root), 200, "")
+			page = client.AuditPage{}
+			f.Must(nil, json.Unmarshal(got.Content, &page))
+			lines = page.Lines
+			return got
+		}
+		want := []string{"root PUT upload 201", "alice PUT manifest 403", " GET root 401", "alice GET tags 403"}
+		apitest.Eventually(t, func() error {
+			got := read("")
+			var said []string
+			for _, l := range lines {
+				said = append(said, fmt.Sprintf("%s %s %d", l.Principal, l.Action, l.Status))
+			}
+			if !slices.Equal(said, want) {
+				return fmt.Errorf("the log says %q", said)
+			}
+			if strings.Contains(string(got.Content), "password") || strings.Contains(string(got.Content), root) {
+				t.Errorf("a secret is in the log: %s", got.Content)
+			}
+			return nil
+		})
+		l := lines[1]
+		if l.Repository != "a" || l.Reference != "1" || l.Address != "127.0.0.1" || l.Request == "" || l.Node != "node-1" {
+			t.Errorf("a refusal: %+v", l)
+		}
+		for query, want := range map[string]int{
+			"principal=alice": 2, "principal=alic": 0, "repository=a": 1, "repository=b": 1,
+			"principal=alice&repository=a": 1, "principal=root&repository=b": 0,
+			"since=" + lines[1].Time.Format(time.RFC3339Nano): 2, "since=" + lines[3].Time.Format(time.RFC3339Nano): 0,
+		} {
+			if read("?" + query); len(lines) != want {
+				t.Errorf("%s: %+v", query, lines)
+			}
+		}
+		if read("?limit=1"); len(lines) != 1 || lines[0].Status != 403 {
+			t.Errorf("the newest: %+v", lines)
+		}
+		read("") // a failed login is recorded under its name if a user has that name
+		after := page.Next
+		f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/", nil, apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
+		f.Want(f.Do("POST", "/token", []byte("grant_type=password&username=alice&password=wrong"),
+			"Content-Type: application/x-www-form-urlencoded"), 401, apierr.Unauthorized)
+		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("my-password", "")), 401, apierr.Unauthorized)
+		apitest.Eventually(t, func() error {
+			read("?after=" + url.QueryEscape(after))
+			if said := names(lines); said != "alice alice  " {
+				return fmt.Errorf("the failed logins have the names %q: %+v", said, lines)
+			}
+			return nil
+		})
+		if read("?after=" + url.QueryEscape(page.Next)); len(lines) != 0 {
+			t.Errorf("lines after the last one: %+v", lines)
+		}
+		if read("?principal=alice"); len(lines) != 4 {
+			t.Errorf("alice's requests and failed logins: %+v", lines)
+		}
+	})
+}
+
+// names returns the name in each line, whether or not its login succeeded.
+func names(lines []client.AuditLine) (all string) {
+	for _, l := range lines {
+		all += l.Claimed + l.Principal + " "
+	}
+	return all
+}
+
+func TestAuditRefusesBadRequests(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		f.User("alice", "pull:a")
+		root := f.Token(f.Nodes[0], "root", "cluster:pier:admin")
+		f.Want(f.Do("GET", "/api/v1/audit?after=x", nil, "Authorization: Bearer "+root), 400, apierr.Invalid)
+		f.Want(f.Do("GET", "/api/v1/audit?limit=x", nil, "Authorization: Bearer "+root), 400, apierr.Invalid)
+		f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("alice")), 403, apierr.Denied)
+		f.Want(f.Do("GET", "/api/v1/audit", nil), 401, apierr.Unauthorized)
+	})
+}
+
+// A copy of the state has the hashes of all passwords, so the log says who got one.
+func TestAuditHasCopiesOfTheState(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		// a state without one can't be copied
+		f.Nodes[0].State.StoreConfiguration(f.Nodes[0].Log.NextIndex(), raft.Configuration{})
+		f.Want(f.Do("GET", "/api/v1/backup/state", nil, f.As("root")), 200, "")
+		apitest.Eventually(t, func() error {
+			var page client.AuditPage
+			f.Must(nil,
+				json.Unmarshal(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "").Content, &page))
+			if len(page.Lines) != 1 || page.Lines[0].Principal != "root" || page.Lines[0].Action != "GET /api/v1/backup/state" {
+				return fmt.Errorf("the log has %+v", page.Lines)
+			}
+			return nil
+		})
+	})
+}
+
+// The answer names the nodes that don't respond, because their lines are missing.
+func TestAuditNamesUnreachableNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
+		f.User("root")
+		silent := func() []string {
+			t.Helper()
+			var page client.AuditPage
+			f.Must(nil,
+				json.Unmarshal(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "").Content, &page))
+			return page.Unreachable
+		}
+		if got := silent(); len(got) != 0 {
+			t.Errorf("all nodes respond, but these are unreachable: %q", got)
+		}
+		f.Nodes[1].Down()
+		if got := silent(); !slices.Equal(got, []string{"node-1"}) {
+			t.Errorf("node-1 is down, but these are unreachable: %q", got)
+		}
+	})
+}
+
+// Pulls are logged only if the settings say so. A relayed request is logged only by the node that the client sent it
+// to.
+func TestAuditOfPulls(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, pulls := range []bool{true, false} {
+			f := apitest.WithAccess(t, 2, apitest.Audits(t, pulls))
+			f.User("root")
+			f.User("alice", "push:**")
+			alice := f.As("alice")
+			content := apitest.RandomBytes(100)
+			upload := f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/a/blobs/uploads/", nil, alice), 202, "").Header.Get("Location")
+			f.Want(f.DoOn(f.Nodes[1], "PUT", upload+"?digest="+apitest.DigestOf(content), content, alice), 201, "")
+			f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), alice, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+			f.Want(f.Do("GET", "/v2/a/manifests/1", nil, alice), 200, "")
+			f.Want(f.Do("HEAD", "/v2/a/blobs/"+apitest.DigestOf(content), nil, alice), 200, "")
+			f.Want(f.Do("GET", "/v2/a/tags/list", nil, alice), 200, "")
+			f.Want(f.Do("DELETE", "/v2/a/manifests/1", nil, alice), 403, apierr.Denied) // the last line
+			want := "0 PUT manifest 201, 0 GET manifest 200, 0 HEAD blob 200, 0 DELETE manifest 403, 1 PUT upload 201"
+			if !pulls {
+				want = strings.ReplaceAll(want, "0 GET manifest 200, 0 HEAD blob 200, ", "")
+			}
+			apitest.Eventually(t, func() error {
+				var said []string
+				for i, n := range f.Nodes {
+					for _, l := range n.AuditLines() {
+						said = append(said, fmt.Sprint(i, " ", l.Action, " ", l.Status))
+					}
+				}
+				if got := strings.Join(said, ", "); got != want {
+					return fmt.Errorf("with pulls %v the logs say %s", pulls, got)
+				}
+				return nil
+			})
+		}
+	})
+}
+
+// Unknown clients can't create long or forged lines, or lines under a user's name.
+func TestAuditOfUnknownClients(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		f.User("alice", "pull:a")
+		root := f.As("root")
+		form := []byte("grant_type=password&username=root&password=guess")
+		f.Want(f.Do("POST", "/token", form, "Content-Type: application/x-www-form-urlencoded"), 401, apierr.Unauthorized)
+		f.Want(f.Do("POST", "/api/v1/"+strings.Repeat("x", 10_000)+"%0a%1b[2Jforged", nil), 404, apierr.Unsupported)
+		f.Want(f.Do(strings.Repeat("X", 10_000), "/v2/a/manifests/1", nil), 405, apierr.Unsupported)
+		f.Want(f.Do("POST", "/nowhere", nil), 404, apierr.Unsupported)
+		for range 5 {
+			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil), 401, apierr.Unauthorized)
+		}
+		for range 5 { // known users have limits of their own
+			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil, f.As("alice")), 403, apierr.Denied)
+		}
+		f.Want(f.Do("POST", "/api/v1/access/grant", []byte(`{"subject":"alice","right":"push","pattern":"b/**"}`), root), 200,
+			"")
+		f.Want(f.Do("POST", "/api/v1/access/change",
+			[]byte(`{"name":"alice","password":"another one","groups":["x","y\n"],"disabled":false}`), root), 400,
+			apierr.Invalid)
+		want := []string{
+			" POST token  401", " POST /api/v1/*  404",
+			"anonymous PUT manifest  401", "anonymous PUT manifest  401", "anonymous PUT manifest  401",
+			"anonymous PUT manifest  401", "anonymous PUT manifest  401",
+			"alice PUT manifest  403", "alice PUT manifest  403", "alice PUT manifest  403", "alice PUT manifest  403",
+			"alice PUT manifest  403",
+			"root POST /api/v1/access/grant alice push b/** 200",
+			"root POST /api/v1/access/change alice password groups=x,y  disabled=false 400",
+		}
+		apitest.Eventually(t, func() error {
+			var said []string
+			for _, l := range f.Nodes[0].AuditLines() {
+				said = append(said, fmt.Sprintf("%s %s %s %d", cmp.Or(l.Principal, l.Kind), l.Action, l.Target, l.Status))
+			}
+			if !slices.Equal(said, want) {
+				return fmt.Errorf("the log says %q", said)
+			}
+			return nil
+		})
+	})
+}
+
+// disconnectingLog applies a command and disconnects the client before it answers.
+type disconnectingLog struct {
+	*apitest.Log
+	leave func()
+}
+
+func (l disconnectingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+	answer, err := l.Log.Propose(ctx, cmd)
+	l.leave()
+	if ctx.Done() != nil {
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(5 * time.Second):
+		}
+	}
+	return answer, err
+}
+
+// A change is logged as done even if its client disconnects before the answer. Otherwise it would count as a refusal,
+// and of those only ten a second are logged.
+func TestAuditOfChangesWithoutTheirClient(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		n, d := f.Nodes[0], digest.FromString("x")
+		token := "Bearer " + f.Token(n, "root", "repository:a:*", "cluster:pier:admin")
+		f.Must(n.Log.Propose(t.Context(), fsm.LinkBlob{Repo: "a", Digest: d, Size: 1, Origin: n.ID}))
+		for _, change := range []struct{ method, path, body string }{
+			{"DELETE", "/v2/a/blobs/" + d.String(), ""},
+			{"POST", "/api/v1/access/grant", `{"subject":"root","right":"push","pattern":"b"}`},
+		} {
+			ctx, cancel := context.WithCancel(t.Context())
+			n.UseLog(disconnectingLog{n.Log, cancel})
+			r, err := http.NewRequestWithContext(ctx, change.method, n.URL+change.path, strings.NewReader(change.body))
+			f.Must(r, err)
+			r.Header.Set("Authorization", token)
+			if resp, err := f.Client.Do(r); err == nil {
+				_ = resp.Body.Close()
+			}
+			apitest.Eventually(t, func() error {
+				for _, l := range f.Nodes[0].AuditLines() {
+					if strings.HasPrefix(l.Action, change.method) && l.Status < 300 {
+						return nil
+					}
+				}
+				return fmt.Errorf("%s %s was done, but the log says %+v", change.method, change.path, f.Nodes[0].AuditLines())
+			})
+		}
+	})
+}
+
+// The log names the tags that a push by digest sets.
+func TestAuditOfTagParameters(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		path := "/v2/a/manifests/" + digest.FromBytes(apitest.EmptyIndex()).String() + "?tag=prod&tag=latest"
+		f.Want(f.Do("PUT", path, apitest.EmptyIndex(), f.As("root"), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		apitest.Eventually(t, func() error {
+			lines := f.Nodes[0].AuditLines()
+			if text := fmt.Sprintf("%+v", lines); !strings.Contains(text, "prod") || !strings.Contains(text, "latest") {
+				return fmt.Errorf("no tags in %s", text)
+			}
+			return nil
+		})
+	})
+}
+
+// A dangerous grant is logged, however many harmless grants come with it.
+func TestAuditOfManyGrants(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		in := client.RobotRequest{Name: "ci"}
+		for i := range 20 {
+			in.Grants = append(in.Grants, client.Grant{Right: "pull", Pattern: fmt.Sprintf("team/app-%d", i)})
+		}
+		in.Grants = append(in.Grants, client.Grant{Right: "admin", Pattern: "**"})
+		body, err := json.Marshal(in)
+		f.Must(body, err)
+		f.Want(f.Do("POST", "/api/v1/access/robot/add", body, f.As("root")), 200, "")
+		apitest.Eventually(t, func() error {
+			if lines := f.Nodes[0].AuditLines(); len(lines) != 1 || !strings.Contains(lines[0].Target, "admin:**") {
+				return fmt.Errorf("no admin grant in %+v", lines)
+			}
+			return nil
+		})
+	})
+}

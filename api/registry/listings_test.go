@@ -1,0 +1,310 @@
+package registry_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/apierr"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// follow reads all pages of a listing by their links, and returns the items and the number of pages.
+func follow(f *apitest.Fixture, path string, items func(body []byte) []string) (all []string, pages int) {
+	f.Helper()
+	for path != "" {
+		got := f.Want(f.Do("GET", path, nil), 200, "")
+		all = append(all, items(got.Content)...)
+		pages++
+		link := got.Header.Get("Link")
+		if link == "" {
+			return all, pages
+		}
+		rest, ok := strings.CutSuffix(strings.TrimPrefix(link, "<"), `>; rel="next"`)
+		if !ok || !strings.HasPrefix(rest, "/v2/") {
+			f.Fatalf("Link is %q", link)
+		}
+		path = rest
+	}
+	return all, pages
+}
+
+func tagsOf(body []byte) []string {
+	var l struct{ Tags []string }
+	_ = json.Unmarshal(body, &l)
+	return l.Tags
+}
+
+func reposOf(body []byte) []string {
+	var l struct{ Repositories []string }
+	_ = json.Unmarshal(body, &l)
+	return l.Repositories
+}
+
+func TestTags(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		_, body := f.PushImage(f.Nodes[0], "a", "t00", "")
+		want := []string{"t00"}
+		for i := 1; i < 25; i++ {
+			tag := fmt.Sprintf("t%02d", i)
+			want = append(want, tag)
+			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, body, apitest.TypeManifest), 201, "")
+		}
+		all, pages := follow(f, "/v2/a/tags/list", tagsOf)
+		if !slices.Equal(all, want) || pages != 1 {
+			t.Errorf("in one: %v on %d pages", all, pages)
+		}
+		all, pages = follow(f, "/v2/a/tags/list?n=10", tagsOf)
+		if !slices.Equal(all, want) || pages != 3 {
+			t.Errorf("in tens: %v on %d pages", all, pages)
+		}
+		f.Want(f.Do("DELETE", "/v2/a/manifests/t10", nil), 202, "")
+		for query, expect := range map[string]string{
+			"?n=0":                             `{"name":"a","tags":[]}`,
+			"?n=1e9":                           "",
+			"?n=-1":                            "",
+			"?n=x":                             "",
+			"?n=":                              "",
+			"?n=2&last=t10":                    `{"name":"a","tags":["t11","t12"]}`,
+			"?n=2&last=t09zz":                  `{"name":"a","tags":["t11","t12"]}`,
+			"?last=t23":                        `{"name":"a","tags":["t24"]}`,
+			"?last=zzz":                        `{"name":"a","tags":[]}`,
+			"?last=%ff%00":                     `{"name":"a","tags":[]}`,
+			"?n=99999999999999999999&last=t23": `{"name":"a","tags":["t24"]}`,
+		} {
+			got := f.Do("GET", "/v2/a/tags/list"+query, nil)
+			if expect == "" {
+				f.Want(got, 400, apierr.PageInvalid)
+				continue
+			}
+			if f.Want(got, 200, ""); string(got.Content) != expect {
+				t.Errorf("%s: %s, want %s", query, got.Content, expect)
+			}
+			f.WantHeader(got, "Content-Type: application/json")
+			if (got.Header.Get("Link") != "") != (strings.HasPrefix(query, "?n=2")) {
+				t.Errorf("%s: Link %q", query, got.Header.Get("Link"))
+			}
+		}
+		f.Want(f.Do("GET", "/v2/none/tags/list", nil), 404, apierr.NameUnknown)
+		f.Want(f.Do("GET", "/v2/none/tags/list?n=0", nil), 404, apierr.NameUnknown)
+		f.Want(f.Do("POST", "/v2/a/tags/list", nil), 405, apierr.Unsupported)
+	})
+}
+
+// A page has a maximum length, whatever n the client asks for. The Link leads to the rest.
+func TestTagsAreCapped(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		d, body := f.PushImage(f.Nodes[0], "a", "latest", "")
+		tags := make([]fsm.Tag, 0, 10_000+5)
+		for i := range 10_000 + 5 {
+			tags = append(tags, fsm.Tag(fmt.Sprintf("t%05d", i)))
+		}
+		f.Propose(fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIManifest, Body: body, Tags: tags})
+		for _, path := range []string{"/v2/a/tags/list?n=1000000000", "/v2/a/tags/list"} {
+			all, pages := follow(f, path, tagsOf)
+			if len(all) != 10_000+6 || pages != 2 {
+				t.Errorf("%s: %d tags on %d pages", path, len(all), pages)
+			}
+		}
+	})
+}
+
+// Without a quorum, a node answers 503 and not 404 for an unknown repository, because other nodes may have it.
+func TestTagsOfUnheardRepository(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		f.Nodes[0].Log.SetAlone(true)
+		got := f.Want(f.Do("GET", "/v2/unheard/tags/list", nil), 503, apierr.Unavailable)
+		f.WantHeader(got, "Retry-After: 2", "Warning: ")
+	})
+}
+
+func TestCatalog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		if got := f.Do("GET", "/v2/_catalog", nil); string(got.Content) != `{"repositories":[]}` {
+			t.Errorf("empty: %s", got.Content)
+		}
+		var want []string
+		for i := range 7 {
+			repo := fmt.Sprintf("team/app%d", i)
+			want = append(want, repo)
+			f.PushBlob(f.Nodes[0], repo, []byte("x"))
+		}
+		all, pages := follow(f, "/v2/_catalog?n=3", reposOf)
+		if !slices.Equal(all, want) || pages != 3 {
+			t.Errorf("%v on %d pages", all, pages)
+		}
+		if got := f.Do("GET", "/v2/_catalog?n=0", nil); string(got.Content) != `{"repositories":[]}` ||
+			got.Header.Get("Link") != "" {
+			t.Errorf("n=0: %s", got.Content)
+		}
+		// The next page is right even if the last repository of the previous page was deleted.
+		f.Want(f.Do("DELETE", "/v2/team/app3/blobs/"+digest.FromString("x").String(), nil), 202, "")
+		for _, path := range []string{"/v2/_catalog?n=2&last=team/app3", "/v2/_catalog?n=2&last=team%2Fapp3"} {
+			got := f.Want(f.Do("GET", path, nil), 200, "")
+			if string(got.Content) != `{"repositories":["team/app4","team/app5"]}` || got.Header.Get("Link") == "" {
+				t.Errorf("%s: %s, Link %q", path, got.Content, got.Header.Get("Link"))
+			}
+		}
+		got := f.Want(f.Do("GET", "/v2/_catalog?n=1000000000&last=team/app5", nil), 200, "")
+		if string(got.Content) != `{"repositories":["team/app6"]}` || got.Header.Get("Link") != "" {
+			t.Errorf("a huge n: %s, Link %q", got.Content, got.Header.Get("Link"))
+		}
+		f.Want(f.Do("GET", "/v2/_catalog?n=-1", nil), 400, apierr.PageInvalid)
+		f.Want(f.Do("GET", "/v2/_catalog?n=1e9", nil), 400, apierr.PageInvalid)
+	})
+}
+
+func TestNoReferrers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		subject, _ := f.PushImage(f.Nodes[0], "a", "t", "")
+		for _, p := range []string{"/v2/a/referrers/" + subject.String(), "/v2/none/referrers/" + apitest.SomeDigest} {
+			got := f.Want(f.Do("GET", p, nil), 200, "")
+			f.WantHeader(got, "Content-Type: "+fsm.TypeOCIIndex, "OCI-Filters-Applied: ")
+			if string(got.Content) != noReferrers {
+				t.Errorf("none: %s", got.Content)
+			}
+		}
+		f.Want(f.Do("GET", "/v2/a/referrers/nonsense", nil), 400, apierr.DigestInvalid)
+	})
+}
+
+const noReferrers = `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`
+
+func TestReferrers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		subject, _ := f.PushImage(f.Nodes[0], "a", "t", "")
+		path := "/v2/a/referrers/" + subject.String()
+		config := []byte("{}")
+		attach := func(i int, kind, note string) {
+			f.Helper()
+			extra := fmt.Sprintf(
+				`,"artifactType":%q,"annotations":{"i":"%d","note":%q},"subject":{"mediaType":%q,"digest":%q,"size":1}`,
+				kind, i, note, fsm.TypeOCIManifest, subject)
+			got := f.Want(f.Do("PUT", fmt.Sprintf("/v2/a/manifests/ref-%d", i), apitest.Image(extra, config),
+				apitest.TypeManifest), 201, "")
+			f.WantHeader(got, "OCI-Subject: "+subject.String())
+		}
+		for i := range 9 {
+			attach(i, []string{"example/sbom", "example/sig"}[i%2], "")
+		}
+		digests := func(body []byte) []string {
+			var l struct {
+				Manifests []fsm.Descriptor
+			}
+			_ = json.Unmarshal(body, &l)
+			var out []string
+			for _, m := range l.Manifests {
+				if m.Annotations["i"] == "" || m.ArtifactType == "" || m.MediaType != fsm.TypeOCIManifest {
+					t.Errorf("descriptor %+v", m)
+				}
+				out = append(out, m.Digest.String())
+			}
+			return out
+		}
+		all, _ := follow(f, path, digests)
+		paged, pages := follow(f, path+"?n=4", digests)
+		if len(all) != 9 || pages != 3 || !slices.Equal(all, paged) {
+			t.Errorf("%d in one, %d on %d pages", len(all), len(paged), pages)
+		}
+		sbom := path + "?artifactType=" + url.QueryEscape("example/sbom")
+		f.WantHeader(f.Do("GET", sbom, nil), "OCI-Filters-Applied: artifactType")
+		if found, pages := follow(f, sbom+"&n=2", digests); len(found) != 5 || pages != 3 {
+			t.Errorf("filtered: %d on %d pages", len(found), pages)
+		}
+		for query, status := range map[string]int{
+			"?n=-1": 400, "?n=x": 400, "?n=1000000000": 200, "?last=gone": 200, "?last=%00%ff": 200,
+		} {
+			if got := f.Do("GET", path+query, nil); got.StatusCode != status {
+				t.Errorf("%s: %s", query, got.Status)
+			}
+		}
+		if got := f.Do("GET", path+"?n=0", nil); string(got.Content) != noReferrers || got.Header.Get("Link") != "" {
+			t.Errorf("n=0: %s", got.Content)
+		}
+		// A deleted referrer isn't listed any more, but the next page can still begin after it.
+		f.Want(f.Do("DELETE", "/v2/a/manifests/"+all[3], nil), 202, "")
+		rest, _ := follow(f, path+"?last="+all[3], digests)
+		if left, _ := follow(f, path, digests); len(left) != 8 || slices.Contains(left, all[3]) ||
+			!slices.Equal(rest, all[4:]) {
+			t.Errorf("after a delete: %d, behind it %d", len(left), len(rest))
+		}
+		// Pages with large annotations have fewer items, so that clients can read them.
+		for i := 10; i < 14; i++ {
+			attach(i, "example/large", strings.Repeat("z", 1<<20))
+		}
+		found, pages := follow(f, path+"?artifactType=example/large", func(body []byte) []string {
+			if len(body) > fsm.MaxManifest {
+				t.Errorf("a page of %d bytes", len(body))
+			}
+			return digests(body)
+		})
+		if len(found) != 4 || pages != 2 {
+			t.Errorf("large: %d on %d pages", len(found), pages)
+		}
+	})
+}
+
+// The history of a tag can be read in pages, also after its deletion.
+func TestTagHistory(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		n := f.Nodes[0]
+		first, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"1"}`)
+		second, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"2"}`)
+		f.Want(f.Do("DELETE", "/v2/a/manifests/t", nil), 202, "")
+		var got []string
+		for next := "/v2/a/_oci/tag-history/t?n=1"; next != ""; {
+			a := f.Want(f.Do("GET", next, nil), 200, "")
+			var index struct{ Manifests []fsm.Descriptor }
+			f.Must(a, json.Unmarshal(a.Content, &index))
+			for _, m := range index.Manifests {
+				got = append(got, m.Annotations["org.opencontainers.distribution.tag.event"]+" "+m.Digest.String())
+			}
+			next, _, _ = strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<"), ">")
+		}
+		want := []string{"deleted " + second.String(), "created " + second.String(), "created " + first.String()}
+		if !slices.Equal(got, want) {
+			t.Errorf("%v, not %v", got, want)
+		}
+		a := f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?digest="+first.String(), nil), 200, "")
+		if strings.Count(string(a.Content), "created") != 1 || strings.Contains(string(a.Content), "deleted") {
+			t.Errorf("the history of one image: %s", a.Content)
+		}
+		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?before=yesterday", nil), 400, apierr.PageInvalid)
+		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/none", nil), 404, apierr.ManifestUnknown)
+	})
+}
+
+// A client that is told that a layer is there can rely on it, though no image has the layer yet.
+func TestHeadRenewsALease(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		n := f.Nodes[0]
+		d := f.PushBlob(n, "a", []byte("layer"))
+		endsSoon := func() bool {
+			soon, err := n.State.EndsSoon("a", d, true)
+			f.Must(soon, err)
+			return soon
+		}
+		for hour := uint32(1); !endsSoon(); hour++ {
+			f.Must(n.Log.Propose(t.Context(), fsm.Sweep{Hour: hour}))
+		}
+		f.Want(f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
+		if endsSoon() {
+			t.Error("the lease was not renewed")
+		}
+	})
+}

@@ -1,0 +1,292 @@
+package registry_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api"
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/blobsync/store"
+	"pier/fsm"
+	"pier/internal/disk"
+	"pier/test/apitest"
+	"pier/test/bubble"
+	"pier/test/faultnet"
+)
+
+// A body with invalid chunked encoding gets a 400, both from the upload's node and through a relay. The upload keeps
+// the bytes before the error.
+func TestBrokenChunks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		for _, n := range f.Nodes {
+			loc := f.Begin(f.Nodes[1], "a", "")
+			head := "PATCH " + loc + " HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+			f.Want(f.Raw(n, head+"3\r\nabc\r\nnonsense\r\n"), 400, apierr.UploadInvalid)
+			conn := f.Dial(n, head+"3\r\ndef\r\n")
+			f.Must(nil, conn.(*faultnet.Conn).CloseWrite())
+			if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.Contains(got,
+				apierr.SizeInvalid) {
+				t.Errorf("a stream that ends without its last chunk: %s", got)
+			}
+			if n == f.Nodes[1] {
+				f.WantHeader(f.Do("GET", loc, nil), "Range: 0-5")
+			}
+		}
+	})
+}
+
+// Each request of an upload may go to another node.
+func TestRelayWholeUpload(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 3, nil)
+		a, b, c := f.Nodes[0], f.Nodes[1], f.Nodes[2]
+		content := apitest.RandomBytes(3 << 20)
+		d := digest.FromBytes(content)
+		loc := f.Begin(a, "team/app", "")
+		got := f.Want(f.DoOn(b, "PATCH", loc, io.MultiReader(bytes.NewReader(content[:1<<20])), "X-Request-Id: follows-me"),
+			202, "")
+		f.WantHeader(got, "Location: "+loc, "Range: 0-1048575", "X-Request-Id: follows-me")
+		got = f.Want(f.DoOn(c, "PATCH", loc, content[:5], "Content-Range: 0-4"), 416, apierr.UploadInvalid)
+		f.WantHeader(got, "Location: "+loc, "Range: 0-1048575")
+		f.Want(f.DoOn(c, "PATCH", loc, content[1<<20:2<<20], "Content-Range: 1048576-2097151"), 202, "")
+		f.WantHeader(f.Want(f.DoOn(b, "GET", loc, nil), 204, ""), "Range: 0-2097151")
+		for _, n := range []*apitest.Node{b, c, a} {
+			got = f.Want(f.DoOn(n, "PUT", loc+"?digest="+d.String(), content[2<<20:], "Content-Range: 2097152-3145727"), 201, "")
+			f.WantHeader(got, "Location: /v2/team/app/blobs/"+d.String())
+		}
+		for _, n := range f.Nodes {
+			f.WantBlob(n, "team/app", content, d)
+		}
+		loc = f.Begin(a, "team/app", "")
+		f.Want(f.DoOn(b, "PUT", loc+"?digest="+apitest.SomeDigest, content), 400, apierr.DigestInvalid)
+		f.Want(f.DoOn(b, "DELETE", loc, nil), 204, "")
+		f.Want(f.DoOn(c, "GET", loc, nil), 404, apierr.UploadUnknown)
+		f.Want(f.DoOn(b, "PATCH", "/v2/other/blobs/uploads/"+loc[strings.LastIndex(loc, "/")+1:], content), 404,
+			apierr.UploadUnknown)
+	})
+}
+
+// A node authorizes a request before it relays it, so the relayed request has no password. Nor can the client close the
+// connection between the nodes.
+func TestRelayKeepsCredentials(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, nil)
+		f.User("root")
+		root := f.As("root")
+		loc := f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, root), 202, "").Header.Get("Location")
+		var relayed http.Header
+		f.Nodes[0].Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
+			relayed = r.Header.Clone()
+			if r.Close {
+				t.Error("the relayed request closes its connection")
+			}
+			return f.Nodes[0].Transport.RoundTrip(r)
+		})
+		f.Nodes[0].Renew()
+		f.Want(f.Do("GET", loc, nil, root, "Connection: close"), 204, "")
+		if relayed == nil || relayed.Get("Authorization") != "" {
+			t.Errorf("relayed with %v", relayed)
+		}
+	})
+}
+
+// A node with a full disk relays a whole blob. If permissions have changed meanwhile, the client must send it again.
+func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, nil)
+		f.User("root")
+		f.User("alice", "push:**")
+		n := f.Nodes[0]
+		full, err := store.Open(store.Config{Dir: n.Dir, Space: disk.NewSpace(n.Dir, disk.Reserve{Bytes: 1 << 60}, nil)})
+		f.Must(full, err)
+		n.UseStore(full)
+		n.Log.Lag()
+		f.Must(f.Nodes[1].Log.Propose(f.Context(),
+			fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "b"}}))
+		content := apitest.RandomBytes(1000)
+		push := func() apitest.Answer {
+			return f.Do("POST", "/v2/a/blobs/uploads/?digest="+apitest.DigestOf(content), content, f.As("alice"))
+		}
+		f.WantHeader(f.Want(push(), 503, apierr.Unavailable), "Retry-After: 3")
+		f.Must(nil, n.Log.Current(f.Context()))
+		f.Want(push(), 201, "")
+	})
+}
+
+// Without the node that has the upload, the answer makes clients start the blob again.
+func TestRelayOwnerGone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[1], "a", "")
+		f.Want(f.Do("GET", loc, nil), 204, "")
+		f.Nodes[1].Down()
+		for _, method := range []string{"GET", "PATCH", "PUT", "DELETE"} {
+			f.Want(f.Do(method, loc+"?digest="+apitest.SomeDigest, []byte("x")), 404, apierr.UploadInvalid)
+		}
+	})
+}
+
+// A node may die while another one sends it a small blob.
+func TestRelaySmallBlobToADyingOwner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		n := f.Nodes[0]
+		n.Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			return nil, io.ErrUnexpectedEOF
+		})
+		n.Renew()
+		content := []byte("{}")
+		put := func(d digest.Digest) apitest.Answer {
+			return f.Do("PUT", f.Begin(f.Nodes[1], "a", "")+"?digest="+d.String(), content)
+		}
+		f.Want(put(digest.FromString("more than {}")), 404, apierr.UploadInvalid) // its beginning is lost
+		f.Want(put(digest.FromBytes(content)), 201, "")
+		f.WantBlob(n, "a", content, digest.FromBytes(content))
+	})
+}
+
+// Uploads survive a restart of their node, and a relay waits for that node.
+func TestRelayWaitsForOwner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[1], "a", "")
+		f.SetPeer("node-1", "127.0.0.1:1")
+		var tried sync.Once
+		first := make(chan struct{})
+		f.Nodes[0].Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
+			resp, err := f.Nodes[0].Transport.RoundTrip(r)
+			tried.Do(func() { close(first) })
+			return resp, err
+		})
+		f.Nodes[0].Renew()
+		var back sync.WaitGroup
+		back.Go(func() {
+			<-first
+			f.SetPeer("node-1", f.Nodes[1].Peer)
+		})
+		f.WantHeader(f.Want(f.Do("PATCH", loc, []byte("hello")), 202, ""), "Range: 0-4")
+		back.Wait()
+	})
+}
+
+// The owner of an upload dies between the header and the body of its answer. The request is sent again.
+func TestRelayAnswerBreaksOff(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		n, loc := f.Nodes[0], f.Begin(f.Nodes[1], "a", "")
+		var first sync.Once
+		n.Config.Relay = roundTripper(func(r *http.Request) (resp *http.Response, err error) {
+			first.Do(func() {
+				resp = &http.Response{StatusCode: 416, Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))}
+			})
+			if resp != nil {
+				return resp, nil
+			}
+			return n.Transport.RoundTrip(r)
+		})
+		n.Renew()
+		f.Want(f.Do("PATCH", loc, []byte("late"), "Content-Range: 5-8"), 416, apierr.UploadInvalid)
+	})
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// A relayed request isn't relayed again, so an upload on a third node is unknown.
+func TestRelayOnlyOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[0], "a", "")
+		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://node-1/relay"+loc, nil)
+		f.Must(r, err)
+		r.Header.Set(access.HeaderVersion, "operator")
+		resp, err := f.Nodes[0].Transport.RoundTrip(r)
+		f.Must(resp, err)
+		body, _ := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		f.Want(apitest.Answer{Response: resp, Content: body}, 404, apierr.UploadUnknown)
+	})
+}
+
+// If the upload's node answers before the end of the body, the client gets the answer at once.
+func TestRelayEarlyAnswer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[1], "a", "")
+		conn := f.Dial(f.Nodes[0],
+			"PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\nContent-Range: 5-1000004\r\n\r\nabc")
+		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 416 ") || !strings.Contains(got,
+			"Connection: close") {
+			t.Errorf("answer: %s", got)
+		}
+	})
+}
+
+// If a client disconnects during a relayed request, the upload keeps the received bytes and accepts the next request.
+func TestRelayClientBreaksOff(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[1], "a", "")
+		conn := f.Dial(f.Nodes[0],
+			"PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"+strings.Repeat("x", 5000))
+		apitest.Eventually(t, func() error {
+			if got := f.Do("GET", loc, nil).Header.Get("Range"); got != "0-4999" {
+				return errors.New("Range is " + got)
+			}
+			return nil
+		})
+		_ = conn.Close()
+		f.Want(f.Do("PATCH", loc, []byte("more")), 202, "")
+	})
+}
+
+// A body that arrives too slowly gets a 408 through a relay too.
+func TestRelayDrippingBody(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 2, nil)
+		loc := f.Begin(f.Nodes[1], "a", "")
+		conn := f.Dial(f.Nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nabc")
+		time.Sleep(time.Minute)
+		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
+			apierr.UploadInvalid) {
+			t.Errorf("answer: %s", got)
+		}
+		f.Want(f.Do("PATCH", loc, []byte("more")), 202, "")
+	})
+}
+
+// A relayed request has one ID in the logs of both nodes.
+func TestRelayKeepsRequestID(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log apitest.Buffer
+		f := apitest.New(t, 2, func(c *api.Config) {
+			c.AccessLog = slog.New(slog.NewTextHandler(&log, nil)).With("node", c.ID)
+		})
+		loc := f.Begin(f.Nodes[1], "a", "")
+		id := f.Want(f.Do("PATCH", loc, []byte("hello")), 202, "").Header.Get("X-Request-Id")
+		apitest.Eventually(t, func() error {
+			for _, n := range f.Nodes {
+				if line := fmt.Sprintf("msg=request node=%s request=%s method=PATCH ",
+					n.ID, id); !strings.Contains(log.String(), line) {
+					return fmt.Errorf("no %q in\n%s", line, log.String())
+				}
+			}
+			return nil
+		})
+	})
+}

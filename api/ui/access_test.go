@@ -1,0 +1,116 @@
+package ui_test
+
+import (
+	"errors"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"pier/api/apierr"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// secretOf returns the secret that a page shows.
+func secretOf(f *apitest.Fixture, a apitest.Answer) string {
+	f.Helper()
+	found := regexp.MustCompile(`class="command secret"><code>([^<]+)<`).FindSubmatch(a.Content)
+	if found == nil || a.Header.Get("Cache-Control") != "no-store" {
+		f.Fatalf("%d %v shows no secret: %s", a.StatusCode, a.Header, a.Content)
+	}
+	return string(found[1])
+}
+
+func TestPageOfAccess(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 2, apitest.Audits(t, false))
+		n, other := f.Nodes[0], f.Nodes[1]
+		f.See(n, "/-/access", 200, "", "pier user add root", "!Add user<")
+		f.Seen(submit(f, n, "/-/access/user", "", "name=eve"), 403)
+
+		f.User("root", "admin:**")
+		f.User("alice", "push:team/**", "admin:team/**")
+		f.See(n, "/-/access", 401, "")
+		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
+		f.See(n, "/-/access", 403, alice, "!root", "!href=\"/-/access")
+		f.See(n, "/-/access/root", 403, alice)
+		f.See(n, "/-/access", 200, root, `href="/-/access/alice"`, "<code>team/**</code>", "you")
+
+		// A new user gets a password, and can use it at once at each node.
+		password := secretOf(f, submit(f, n, "/-/access/user", root, "name=bob", "groups=dev, ops"))
+		if a := submit(f, other, "/-/login", "", "name=bob", "password="+password); a.StatusCode != http.StatusSeeOther {
+			t.Errorf("the new user can't log in: %d", a.StatusCode)
+		}
+		f.See(n, "/-/access/bob", 200, root, "No grants of its own", `href="/-/access/group:dev"`)
+		f.See(n, "/-/access/group:ops", 200, root, `href="/-/access/bob"`)
+		f.Seen(submit(f, n, "/-/access/user", root, "name=bob"), 409)
+		f.See(n, "/-/access/nobody", 404, root, "No such user", "!such image")
+
+		// Grants count at once. The page explains them.
+		question := "/-/access?right=push&repository=team/app&who="
+		f.See(n, question+"bob", 200, root, "no grant allows it")
+		grant := []string{"subject=group:dev", "right=push", "pattern=team/*", "to=/-/access/group:dev"}
+		f.WantHeader(submit(f, n, "/-/access/grant", root, grant...), "Location: /-/access/group:dev")
+		f.See(other, question+"bob", 200, root, "Yes,", `href="/-/access/group:dev"`, "<code>team/*</code>")
+		f.WantHeader(submit(f, n, "/-/access/revoke", root, grant...), "Location: /-/access/group:dev")
+		f.See(other, question+"bob", 200, root, "No:")
+		f.See(other, question+`"><script>alert(1)</script>`, 200, root, "there is no such user or robot", "!<script>alert")
+		f.See(other, "/-/access?who=bob&repository=%3Cb%3E", 200, root, "No:", "!<b><")
+		f.Seen(submit(f, n, "/-/access/grant", root, "subject=bob", "right=push", "pattern=<script>"), 400, "!<script>")
+
+		f.WantHeader(submit(f, n, "/-/access/change", root, "name=bob", "disabled=yes", "to=/-/access/bob"),
+			"Location: /-/access/bob")
+		f.See(n, question+"bob", 200, root, "is disabled")
+		submit(f, n, "/-/access/change", root, "name=bob", "disabled=no", "groups=")
+		f.See(n, "/-/access/bob", 200, root, "No grants.", "!group:dev", "Disable")
+		if next := secretOf(f, submit(f, n, "/-/access/secret", root, "name=bob", "kind=user")); next == password {
+			t.Error("the new password is the old one")
+		}
+		f.Seen(submit(f, other, "/-/login", "", "name=bob", "password="+password), 401)
+
+		secret := secretOf(f, submit(f, n, "/-/access/robot", root, "name=ci", "ttl=30d", "right=push", "pattern=team/app"))
+		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 200, "")
+		secretOf(f, submit(f, n, "/-/access/secret", root, "name=ci", "kind=robot"))
+		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 401, apierr.Unauthorized)
+		f.See(n, "/-/access?kind=robot", 200, root, "<code>team/app</code>", "secret until", "!alice")
+		f.WantHeader(submit(f, n, "/-/access/remove", root, "name=ci", "kind=robot", "to=/-/access"), "Location: /-/access")
+		f.See(n, "/-/access?kind=robot", 200, root, "None yet.")
+		f.See(n, "/-/access?kind=provider", 200, root, "pier provider add")
+
+		// The audit log has changes as those of the admin API, without secrets.
+		apitest.Eventually(t, func() error {
+			for _, l := range n.AuditLines() {
+				if l.Action == "POST /api/v1/access/grant" && l.Principal == "root" && l.Target == "group:dev push team/*" &&
+					l.Status < 400 {
+					return nil
+				}
+			}
+			return errors.New("the grant is not in the audit log")
+		})
+
+		n.Log.SetAlone(true)
+		f.See(n, "/-/access", 200, root, "can&#39;t reach a majority", "!Add user")
+		f.See(n, "/-/access/bob", 200, root, "!New password", "!Disable")
+		f.Seen(submit(f, n, "/-/access/grant", root, grant...), 503)
+	})
+}
+
+// Only administrators change anything, and only from these pages.
+func TestPageOfAccessRefusesChanges(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root", "admin:**")
+		f.User("alice", "push:team/**", "admin:team/**")
+		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
+		for _, path := range []string{"user", "robot", "secret", "change", "remove", "grant", "revoke"} {
+			fields := []string{"name=root", "disabled=yes", "subject=alice", "right=admin", "pattern=**"}
+			f.Seen(submit(f, n, "/-/access/"+path, "", fields...), 401)
+			f.Seen(submit(f, n, "/-/access/"+path, alice, fields...), 403)
+			f.Seen(f.Do("POST", "/-/access/"+path, strings.Join(fields, "&"), "Cookie: "+root, "Sec-Fetch-Site: cross-site",
+				"Content-Type: application/x-www-form-urlencoded"), 403, "Another site")
+		}
+		f.See(n, "/-/access", 200, root)
+	})
+}

@@ -1,0 +1,38 @@
+package ui
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/client"
+)
+
+// Older pages continue where the newer ones end, so that each event is on one of them.
+func TestEvents(t *testing.T) {
+	var lines []client.AuditLine
+	now := time.Now()
+	for i := range 300 {
+		repo := fmt.Sprint("app", i/3)
+		lines = append(lines, client.AuditLine{
+			Time: now.Add(time.Duration(i) * time.Second), Principal: "ci",
+			Action: []string{"PUT upload", "PUT manifest"}[min(i%3, 1)],
+			Status: 201, Repository: repo, Reference: []string{"", "1.0", "latest"}[i%3],
+		})
+	}
+	for want := 100; want > 0; {
+		events, rest := eventsOf(lines)
+		for _, e := range events {
+			if want--; e.Repository != fmt.Sprint("app", want) || strings.Join(e.Tags, " ") != "1.0 latest" || e.Refused() {
+				t.Fatalf("event %d: %+v", want, e)
+			}
+		}
+		if lines = rest; len(events) != PageRows {
+			t.Fatalf("a page has %d events", len(events))
+		}
+	}
+	if events, _ := eventsOf(lines); len(events) != 0 {
+		t.Errorf("more events: %+v", events)
+	}
+}

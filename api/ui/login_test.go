@@ -1,0 +1,176 @@
+package ui_test
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"pier/api"
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+func TestPageSessions(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 2, func(c *api.Config) { c.Access.Proxies = apitest.Prefixes("127.0.0.1/32") })
+		first, second := f.Nodes[0], f.Nodes[1]
+		f.PushImage(first, "team/app", "1", "")
+		f.PushImage(first, "secret/app", "1", "")
+		f.User("root", "admin:**")
+		f.User("alice", "pull:team/**")
+
+		f.See(first, "/", 401, "", `action="/-/login"`, "!See what is public")
+		f.See(first, "/?q=1", 401, "", `action="/-/login"`)
+		f.Seen(submit(f, first, "/-/login", "", "name=alice", "password=wrong"), 401, "Wrong name or password.")
+		alice, root := logIn(f, first, "alice"), logIn(f, first, "root")
+
+		// All nodes accept the session, for pages only.
+		f.See(second, "/", 200, alice, "/team/app", "!secret", "!/-/cluster")
+		f.See(second, "/?q=1", 200, alice, "/team/app:1", "!secret")
+		f.See(second, "/", 200, root, "/secret/app", "/-/cluster")
+		f.See(second, "/-/cluster", 403, alice)
+		f.Want(f.DoOn(second, "GET", "/v2/team/app/manifests/1", nil, "Cookie: "+alice), 401, apierr.Unauthorized)
+		f.Want(f.DoOn(second, "GET", "/api/v1/access", nil, "Cookie: "+root), 401, apierr.Unauthorized)
+		_, token, _ := strings.Cut(alice, "=")
+		f.Want(f.DoOn(second, "GET", "/v2/team/app/manifests/1", nil, "Authorization: Bearer "+token), 401,
+			apierr.Unauthorized)
+		bearer := f.Token(first, "alice", "repository:team/app:pull")
+		f.Seen(f.Do("GET", "/team/app", nil, "Authorization: Bearer "+bearer), 401, `action="/-/login"`)
+		f.See(first, "/team/app", 401, "pier="+bearer)
+
+		// A visitor who logs in returns to the page, but to no other site.
+		f.See(first, "/-/login?to=%2Fteam%2Fapp%3Ffilter%3D1", 200, "", `value="/team/app?filter=1"`)
+		f.See(first, "/-/login?to=%2F%2Fother.example", 200, "", `name="to" value="/"`)
+
+		f.See(second, "/Team", 404, root, "Log out", "/-/cluster", "There is no such image")
+
+		// A hidden repository looks like one that doesn't exist.
+		hidden := f.See(first, "/secret/app", 403, alice)
+		missing := f.See(first, "/secret/nop", 403, alice)
+		same := strings.NewReplacer("secret/nop", "secret/app", missing.Header.Get("X-Request-Id"),
+			hidden.Header.Get("X-Request-Id"))
+		if same.Replace(string(missing.Content)) != string(hidden.Content) {
+			t.Errorf("a hidden repository differs from a missing one:\n%s\n%s", hidden.Content, missing.Content)
+		}
+
+		// The next click of a disabled user is refused, and ends the session.
+		now, err := first.State.Access()
+		f.Must(now, err)
+		for _, p := range now.Principals {
+			if p.Name == "alice" {
+				p.Disabled = true
+				f.Must(first.Log.Propose(f.Context(), fsm.PutPrincipal{Principal: p, Expected: p.Generation}))
+			}
+		}
+		if a := f.See(second, "/team/app", 401, alice); len(a.Cookies()) != 1 || a.Cookies()[0].MaxAge >= 0 {
+			t.Errorf("the session of a disabled user stays: %v", a.Cookies())
+		}
+
+		// HTTPS, here in front of a proxy, has a cookie of its own.
+		a := f.Do("POST", "/-/login", "name=root&password=root's-password&to=//other.example/", "X-Forwarded-Proto: https",
+			"Content-Type: application/x-www-form-urlencoded")
+		if c := a.Cookies(); len(c) != 1 || c[0].Name != "__Host-pier" || !c[0].Secure || !c[0].HttpOnly ||
+			c[0].SameSite != http.SameSiteLaxMode {
+			t.Errorf("over HTTPS, the cookies are %v", c)
+		}
+		f.WantHeader(a, "Location: /")
+		f.Seen(f.Do("POST", "/-/login", "name=root&password=root's-password", "Sec-Fetch-Site: cross-site",
+			"Content-Type: application/x-www-form-urlencoded"), 403)
+	})
+}
+
+// TestPagesWaitForTheCluster checks that a node refuses logins until it serves clients.
+func TestPagesWaitForTheCluster(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		f.Nodes[0].Config.Ready = func(bool) error { return api.ErrStarting }
+		f.Nodes[0].Renew()
+		for _, path := range []string{"/", "/-/login", "/-/login/provider", "/-/login/callback"} {
+			f.See(f.Nodes[0], path, 503, "", "has not joined")
+		}
+		f.Seen(submit(f, f.Nodes[0], "/-/login", "", "name=root", "password=wrong"), 503, "has not joined")
+		f.Want(f.Do("GET", "/-/assets/pier.css", nil), 200, "")
+	})
+}
+
+func TestPageLoginsAreLimited(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		f.User("root", "admin:**")
+		for range 100 {
+			a := submit(f, f.Nodes[0], "/-/login", "", "name=root", "password=wrong")
+			if a.StatusCode == http.StatusTooManyRequests {
+				f.Seen(a, 429, `action="/-/login"`)
+				return
+			}
+		}
+		t.Error("a hundred wrong passwords were checked")
+	})
+}
+
+// TestPageLoginAtProvider starts a login at one node and finishes it at another.
+func TestPageLoginAtProvider(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, _ := apitest.WithOIDCUsers(t, 2, func(c *api.Config) { c.UI = true })
+		first, second := f.Nodes[0], f.Nodes[1]
+		start := "/-/login/provider?provider=corp&to=/-/trash"
+		f.See(first, "/-/login?to=/-/trash", 200, "", "Log in with corp",
+			`href="/-/login/provider?provider=corp&amp;to=%2f-%2ftrash"`)
+
+		// away returns where the issuer sends the browser, and the cookie that it has then.
+		away := func() (back, cookie string) {
+			t.Helper()
+			a := f.Do("GET", start, nil)
+			if a.StatusCode != http.StatusSeeOther || len(a.Cookies()) != 1 || !a.Cookies()[0].HttpOnly {
+				t.Fatalf("the login starts with %d %v", a.StatusCode, a.Header)
+			}
+			resp, err := f.Client.Get(a.Header.Get("Location"))
+			f.Must(resp, err)
+			_ = resp.Body.Close()
+			back, found := strings.CutPrefix(resp.Header.Get("Location"), first.URL)
+			if !found {
+				t.Fatalf("the issuer sends the browser to %q", resp.Header.Get("Location"))
+			}
+			return back, a.Cookies()[0].Name + "=" + a.Cookies()[0].Value
+		}
+		back, cookie := away()
+		a := f.DoOn(second, "GET", back, nil, "Cookie: "+cookie)
+		f.WantHeader(a, "Location: /-/trash")
+		session := ""
+		for _, c := range a.Cookies() {
+			if c.Name == "pier" {
+				session = c.Name + "=" + c.Value
+			} else if c.MaxAge >= 0 {
+				t.Errorf("the cookie %s stays", c.Name)
+			}
+		}
+		f.See(first, "/-/trash", 200, session, "jane.doe")
+		f.See(first, "/-/access", 403, session)
+
+		f.Seen(f.DoOn(second, "GET", back, nil, "Cookie: "+cookie), 401, `action="/-/login"`) // the code was used
+		f.Seen(f.DoOn(second, "GET", back, nil), 400, "This login has ended")
+		other, _ := away()
+		f.Seen(f.DoOn(second, "GET", other, nil, "Cookie: "+cookie), 400, "This login has ended")
+		refused, cookie := away()
+		refused = refused[:strings.Index(refused,
+			"?")] + "?error=access_denied&state=" + url.QueryEscape(queryOf(t, refused).Get("state"))
+		f.Seen(f.DoOn(second, "GET", refused, nil, "Cookie: "+cookie), 401, "Corp refused the login")
+		f.Seen(f.Do("GET", "/-/login/provider?provider=none", nil), 404, "No OpenID provider")
+
+		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
+		f.See(first, "/-/trash", 401, session, "!Log in with")
+	})
+}
+
+func queryOf(t *testing.T, address string) url.Values {
+	t.Helper()
+	u, err := url.Parse(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return u.Query()
+}
