@@ -1,8 +1,10 @@
 package fsm
 
 import (
-	"errors"
+	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -31,6 +33,22 @@ const (
 	pageSize  = 4 << 10
 )
 
+// applier is the state as Raft sees it: it applies entries, commits them, and makes and installs snapshots.
+type applier struct {
+	stateFile
+	progress
+	access atomic.Uint64 // see AccessVersion
+	waits  atomic.Bool   // see WaitsForSpace
+
+	writing sync.Mutex
+	open    *uncommitted // nil: all that was applied can be read
+	due     *time.Timer  // calls commitDue
+	queued  atomic.Bool  // a call of commitDue waits for the lock
+	waiting atomic.Int64 // callers of WaitApplied
+
+	received atomic.Pointer[raft.SnapshotMeta] // the last snapshot from a leader
+}
+
 // uncommitted is an open transaction and what was applied in it.
 type uncommitted struct {
 	tx         *bolt.Tx
@@ -54,9 +72,9 @@ func IsPush(c Command) bool {
 }
 
 // Apply applies one entry, and commits it. Raft uses ApplyBatch instead.
-func (s *State) Apply(l *raft.Log) any {
-	answer := s.ApplyBatch([]*raft.Log{l})[0]
-	if err := s.Commit(); err != nil {
+func (a *applier) Apply(l *raft.Log) any {
+	answer := a.ApplyBatch([]*raft.Log{l})[0]
+	if err := a.Commit(); err != nil {
 		return err
 	}
 	return answer
@@ -66,30 +84,30 @@ func (s *State) Apply(l *raft.Log) any {
 // already, since Raft replays its log after a restart. If the state has stopped, it returns ErrHalted in place of each
 // answer. The log still has the commands: the proposing node sends them again to the next leader, which returns the
 // answers.
-func (s *State) ApplyBatch(logs []*raft.Log) []any {
+func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	for i := range answers {
 		answers[i] = ErrHalted
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	a.writing.Lock()
+	defer a.writing.Unlock()
 	for i := range logs {
-		if s.stopped.Load() { // also after a failed commit, since the next entry depends on the lost changes
+		if a.stopped.Load() { // also after a failed commit, since the next entry depends on the lost changes
 			return answers
 		}
-		answer, err := s.apply(logs[i : i+1])
+		answer, err := a.apply(logs[i : i+1])
 		if err != nil {
-			s.stop(err)
+			a.stop(err)
 			return answers
 		}
 		answers[i] = answer[0]
 		last := i == len(logs)-1
-		if s.open.isFull() || last && s.open.change.urgent {
-			s.commit()
-		} else if last && s.waiting.Load() > 0 {
-			s.due.Reset(0)
-		} else if last && len(s.open.change.uploads) > 0 {
-			s.due.Reset(time.Until(s.open.began.Add(uploadPause)))
+		if a.open.isFull() || last && a.open.change.urgent {
+			a.commit()
+		} else if last && a.waiting.Load() > 0 {
+			a.due.Reset(0)
+		} else if last && len(a.open.change.uploads) > 0 {
+			a.due.Reset(time.Until(a.open.began.Add(uploadPause)))
 		}
 	}
 	return answers
@@ -100,27 +118,27 @@ func (o *uncommitted) isFull() bool {
 }
 
 // apply applies entries in the open transaction, or in a new one. After an error it rolls the transaction back.
-func (s *State) apply(logs []*raft.Log) (answers [][]byte, err error) {
+func (a *applier) apply(logs []*raft.Log) (answers [][]byte, err error) {
 	defer func() {
-		if err != nil && s.open != nil {
-			_ = s.open.tx.Rollback()
-			s.open = nil
+		if err != nil && a.open != nil {
+			_ = a.open.tx.Rollback()
+			a.open = nil
 		}
 	}()
-	if s.open == nil {
-		tx, err := s.db.Begin(true)
+	if a.open == nil {
+		tx, err := a.db.Begin(true)
 		if err != nil {
 			return nil, err
 		}
-		s.open = &uncommitted{tx: tx, began: time.Now(), last: s.AppliedIndex()}
-		s.due.Reset(commitPause)
+		a.open = &uncommitted{tx: tx, began: time.Now(), last: a.AppliedIndex()}
+		a.due.Reset(commitPause)
 	}
-	o := s.open
+	o := a.open
 	answers = make([][]byte, len(logs))
-	return answers, boltfile.Guard(s.cfg.Path, func() error {
+	return answers, boltfile.Guard(a.cfg.Path, func() error {
 		if o.change == nil {
 			o.change, o.term = newChange(o.tx), readNumber(o.tx, keyTerm)
-			o.change.leaveOut = s.cfg.LeaveOut
+			o.change.leaveOut = a.cfg.LeaveOut
 		}
 		for i, l := range logs {
 			if l.Index <= o.last {
@@ -142,11 +160,11 @@ func (s *State) apply(logs []*raft.Log) (answers [][]byte, err error) {
 }
 
 // Commit makes all applied entries readable and durable. It returns ErrHalted if the state has stopped.
-func (s *State) Commit() error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	s.commit()
-	if s.stopped.Load() {
+func (a *applier) Commit() error {
+	a.writing.Lock()
+	defer a.writing.Unlock()
+	a.commit()
+	if a.stopped.Load() {
 		return ErrHalted
 	}
 	return nil
@@ -154,87 +172,84 @@ func (s *State) Commit() error {
 
 // commitDue commits the open transaction, unless another call already waits to do so. Each waiting reader causes a
 // call, and on a full disk, where a commit waits for space, the calls would pile up.
-func (s *State) commitDue() {
-	if s.queued.Swap(true) {
+func (a *applier) commitDue() {
+	if a.queued.Swap(true) {
 		return
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	s.queued.Store(false)
-	s.commit()
+	a.writing.Lock()
+	defer a.writing.Unlock()
+	a.queued.Store(false)
+	a.commit()
 }
 
 // commit ends the open transaction. On a full disk it waits for space, while queries continue.
-func (s *State) commit() {
-	if s.open == nil {
+func (a *applier) commit() {
+	if a.open == nil {
 		return
 	}
-	o, err := s.commitOnce()
+	o, err := a.commitOnce()
 	if boltfile.IsFull(err) {
-		s.waits.Store(true)
-		defer s.waits.Store(false)
+		a.waits.Store(true)
+		defer a.waits.Store(false)
 	}
-	for boltfile.IsFull(err) && s.cfg.MakeRoom(true) {
-		if _, err = s.apply(o.logs); err == nil {
-			o, err = s.commitOnce()
+	for boltfile.IsFull(err) && a.cfg.MakeRoom(true) {
+		if _, err = a.apply(o.logs); err == nil {
+			o, err = a.commitOnce()
 		}
 	}
 	if err != nil {
-		s.stop(err)
+		a.stop(err)
 		return
 	}
-	s.advance(o.last, o.change.uploads)
+	a.advance(o.last, o.change.uploads)
 }
 
 // WaitsForSpace reports whether a commit waits for disk space.
-func (s *State) WaitsForSpace() bool { return s.waits.Load() }
+func (a *applier) WaitsForSpace() bool { return a.waits.Load() }
 
 // commitOnce commits the open transaction, and returns it. After an error its changes are lost.
-func (s *State) commitOnce() (*uncommitted, error) {
-	o := s.open
-	s.open = nil
+func (a *applier) commitOnce() (*uncommitted, error) {
+	o := a.open
+	a.open = nil
 	defer func() { _ = o.tx.Rollback() }()
-	return o, boltfile.Guard(s.cfg.Path, func() error {
+	return o, boltfile.Guard(a.cfg.Path, func() error {
 		putNumber(o.tx, keyApplied, o.last)
 		putNumber(o.tx, keyTerm, o.term)
 		if err := o.change.store(); err != nil {
 			return err
 		}
-		s.access.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
+		a.access.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
 		return o.tx.Commit()
 	})
 }
 
-// applyEntry applies one log entry and returns its encoded answer, also for a refused command. After an error the
-// state has to stop.
-func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
-	c.index, c.by = l.Index, ""
-	if l.Type == raft.LogConfiguration {
-		c.urgent = true
-		return nil, c.tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(l.Index), l.Data...))
+// StoreConfiguration stores a Raft configuration. Raft itself passes its configurations to ApplyBatch instead.
+func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
+	a.Apply(&raft.Log{Index: index, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(cfg)})
+}
+
+// WaitApplied waits until the command or configuration at index can be read.
+func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
+	if a.AppliedIndex() >= index {
+		return nil
 	}
-	if l.Type != raft.LogCommand {
-		return nil, nil
+	a.waiting.Add(1)
+	defer a.waiting.Add(-1)
+	a.due.Reset(0)
+	return a.waitFor(ctx, index)
+}
+
+// Close waits for running queries and closes the file.
+func (a *applier) Close() error {
+	a.writing.Lock()
+	defer a.writing.Unlock()
+	a.due.Stop()
+	if a.open != nil {
+		_, _ = a.commitOnce() // if it fails, Raft applies the entries again after the next start
 	}
-	id, cmd, err := Decode(l.Data)
-	if unknown := new(UnknownCommandError); errors.As(err, &unknown) {
-		return nil, err
-	}
-	if err != nil {
-		return encodeAnswer(nil, err), nil
-	}
-	if !l.AppendedAt.IsZero() { // the clocks of leaders differ, but the state's time never goes back
-		c.now = max(c.now, uint64(max(l.AppendedAt.UnixMilli(), 0)))
-	}
-	known, err := c.rememberedAnswer(id)
-	if err != nil {
-		return encodeAnswer(nil, err), nil
-	}
-	if known != nil {
-		return known, nil
-	}
-	c.urgent = c.urgent || !IsPush(cmd)
-	answer := encodeAnswer(cmd.apply(c))
-	c.closeRepos()
-	return answer, errors.Join(c.err, c.rememberAnswer(id, answer))
+	a.swap.Lock()
+	defer a.swap.Unlock()
+	a.db.NoFreelistSync = false
+	_ = a.db.Update(func(*bolt.Tx) error { return nil }) // writes the list of free pages, for a faster Open
+	return a.db.Close()
 }

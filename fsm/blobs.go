@@ -41,7 +41,7 @@ func (l LinkBlob) apply(c *change) (Answer, error) {
 	if known && rec.Size != l.Size || l.Size < 0 {
 		return nil, ErrSizeMismatch
 	}
-	if err := c.checkQuota(l.Repo, h, l.Size); err != nil {
+	if err := c.quotas.checkNewBlob(l.Repo, h, l.Size); err != nil {
 		return nil, err
 	}
 	if !known {
@@ -75,7 +75,7 @@ func (m MountBlob) apply(c *change) (Answer, error) {
 	if m.From != "" && !c.has(bucketLinks, findRepo(c.tx, m.From).key(string(h))) {
 		return nil, ErrBlobUnknown
 	}
-	if err := c.checkQuota(m.Repo, h, rec.Size); err != nil {
+	if err := c.quotas.checkNewBlob(m.Repo, h, rec.Size); err != nil {
 		return nil, err
 	}
 	c.link(m.Repo, h, rec)
@@ -161,7 +161,7 @@ func (d DeleteBlob) apply(c *change) (Answer, error) {
 	}
 	if hasPrefix(c.tx, bucketNeeds, r.trash().key(string(h))) {
 		c.moveLink(r, r.trash(), h)
-	} else if d.Since == 0 && c.hasQuota(d.Repo) {
+	} else if d.Since == 0 && c.quotas.limit(d.Repo) {
 		c.keepUntilSweep(r, h)
 	} else {
 		c.drop(r, h)

@@ -1,32 +1,31 @@
 package fsm
 
 import (
+	"errors"
+
+	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 )
 
-// change is the transaction of a batch of commands. It keeps the first write error, which ends the batch. Commands
-// write through its methods, so that no write error is lost.
+// change is the transaction of a batch of commands. Its methods are the steps that several commands share, each in the
+// file of its noun.
 type change struct {
-	tx      *bolt.Tx
+	*writer
+	answers answerLog
+	quotas  quotas
+
 	index   uint64
 	now     uint64 // the state's time, ms since 1970
 	hour    uint32 // number of hours that the cluster has run, see Sweep
 	by      string // the user that sent the current command
 	counts  Counts
 	uploads []Blob // uploaded in this transaction
-	writes  int    // estimated number of pages that this transaction changes
 	urgent  bool   // commit at once, since the batch has an entry that isn't a push
 
-	// The batch writes these once, at its end.
-	repos   map[repoID]*openRepo
-	senders map[NodeID]*sender
-
-	used  []repoID    // by the current command
-	rules cachedRules // see policyOf
-	// policies is false if there are no policies, so pushes needn't look for them.
-	policies bool
-	err      error
-	leaveOut func(error) // see Config
+	repos    map[repoID]*openRepo // written once, at the end of the batch
+	used     []repoID             // by the current command
+	rules    cachedRules          // see policyOf
+	leaveOut func(error)          // see Config
 }
 
 // Counts says how much the registry contains. Each command updates it.
@@ -36,13 +35,48 @@ type Counts struct {
 }
 
 func newChange(tx *bolt.Tx) *change {
+	w := &writer{tx: tx}
 	c := &change{
-		tx: tx, now: readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
-		senders: make(map[NodeID]*sender), policies: hasPrefix(tx, bucketPolicies, nil),
+		writer: w, answers: answerLog{w, make(map[NodeID]*sender)}, quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
+		now: readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
 	}
 	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
 	return c
+}
+
+// applyEntry applies one log entry and returns its encoded answer, also for a refused command. After an error the
+// state has to stop.
+func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
+	c.index, c.by = l.Index, ""
+	if l.Type == raft.LogConfiguration {
+		c.urgent = true
+		return nil, c.tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(l.Index), l.Data...))
+	}
+	if l.Type != raft.LogCommand {
+		return nil, nil
+	}
+	id, cmd, err := Decode(l.Data)
+	if unknown := new(UnknownCommandError); errors.As(err, &unknown) {
+		return nil, err
+	}
+	if err != nil {
+		return encodeAnswer(nil, err), nil
+	}
+	if !l.AppendedAt.IsZero() { // the clocks of leaders differ, but the state's time never goes back
+		c.now = max(c.now, uint64(max(l.AppendedAt.UnixMilli(), 0)))
+	}
+	known, err := c.answers.find(id)
+	if err != nil {
+		return encodeAnswer(nil, err), nil
+	}
+	if known != nil {
+		return known, nil
+	}
+	c.urgent = c.urgent || !IsPush(cmd)
+	answer := encodeAnswer(cmd.apply(c))
+	c.closeRepos()
+	return answer, errors.Join(c.err, c.answers.remember(id, answer))
 }
 
 func (c *change) store() error {
@@ -54,9 +88,7 @@ func (c *change) store() error {
 			c.putRecord(bucketRepos, r.key(), &open.now)
 		}
 	}
-	for id, p := range c.senders {
-		c.putRecord(bucketSenders, []byte(id), p)
-	}
+	c.answers.store()
 	return c.err
 }
 
@@ -101,7 +133,7 @@ func (c *change) closeRepos() {
 		if open.now == open.was {
 			continue
 		}
-		c.countUsage(open.was, open.now)
+		c.quotas.countUsage(open.was, open.now)
 		open.was, open.changed = open.now, true
 		if open.now.isEmpty() {
 			c.removeRepo(r, open.now)
@@ -109,56 +141,4 @@ func (c *change) closeRepos() {
 		}
 	}
 	c.used = c.used[:0]
-}
-
-func (c *change) get(bucket, k []byte) []byte { return valueOf(c.tx, bucket, k) }
-
-func (c *change) has(bucket, k []byte) bool { return c.tx.Bucket(bucket).Get(k) != nil }
-
-func (c *change) put(bucket, k, v []byte) {
-	if v == nil {
-		v = []byte{} // until the commit, bbolt would return nil for it, as for a key that isn't there
-	}
-	c.writes += 1 + len(v)/pageSize
-	c.keep(c.tx.Bucket(bucket).Put(k, v))
-}
-
-// putLarge stores a value that may be large. The key must not exist yet.
-func (c *change) putLarge(bucket, k, v []byte) {
-	c.writes += 1 + len(v)/pageSize
-	c.keep(putLarge(c.tx, bucket, k, v))
-}
-
-// keep records err unless an earlier error was recorded.
-func (c *change) keep(err error) {
-	if err != nil && c.err == nil {
-		c.err = err
-	}
-}
-
-func (c *change) putRecord(bucket, k []byte, v any) {
-	data, err := encode(v)
-	c.keep(err)
-	c.put(bucket, k, data)
-}
-
-// putLargeRecord stores a record that may be large. The key must not exist yet.
-func (c *change) putLargeRecord(bucket, k []byte, v any) {
-	data, err := encode(v)
-	c.keep(err)
-	c.putLarge(bucket, k, data)
-}
-
-func (c *change) record(bucket, k []byte, v any) bool {
-	data := c.get(bucket, k)
-	if data == nil {
-		return false
-	}
-	c.keep(decode(data, v))
-	return true
-}
-
-func (c *change) del(bucket, k []byte) {
-	c.writes++
-	c.keep(deleteValue(c.tx, bucket, k))
 }

@@ -5,18 +5,30 @@ import (
 	"slices"
 )
 
+// answerLog recognizes repeated commands, and has their first answers.
+type answerLog struct {
+	*writer
+	senders map[NodeID]*sender // written once, at the end of the batch
+}
+
+func (a answerLog) store() {
+	for id, p := range a.senders {
+		a.putRecord(bucketSenders, []byte(id), p)
+	}
+}
+
 // sender is what the state remembers about a node that proposes commands: its boot epoch, and the last command number
 // up to which the node needs no more answers. This is the scheme of RIFL (SOSP 2015).
 type sender struct {
 	Epoch, Done uint64
 }
 
-func (c *change) sender(id NodeID) *sender {
-	p := c.senders[id]
+func (a answerLog) sender(id NodeID) *sender {
+	p := a.senders[id]
 	if p == nil {
 		p = &sender{}
-		c.record(bucketSenders, []byte(id), p)
-		c.senders[id] = p
+		a.record(bucketSenders, []byte(id), p)
+		a.senders[id] = p
 	}
 	return p
 }
@@ -25,20 +37,20 @@ func answerKey(id CommandID) []byte {
 	return append(prefix(string(id.Node)), append(number(id.Epoch), number(id.Seq)...)...)
 }
 
-// rememberedAnswer returns the answer of a repeated command, or nil for a new one. It refuses a command from an earlier
+// find returns the answer of a repeated command, or nil for a new one. It refuses a command from an earlier
 // boot of the node, and a command that the node no longer waits for: applying it now could undo a newer change.
-func (c *change) rememberedAnswer(id CommandID) ([]byte, error) {
+func (a answerLog) find(id CommandID) ([]byte, error) {
 	if id.Node == "" {
 		return nil, nil
 	}
 	if err := checkID(string(id.Node)); err != nil {
 		return nil, err
 	}
-	p := c.sender(id.Node)
+	p := a.sender(id.Node)
 	if id.Epoch < p.Epoch {
 		return nil, ErrStale
 	}
-	if known := c.get(bucketAnswers, answerKey(id)); known != nil {
+	if known := a.get(bucketAnswers, answerKey(id)); known != nil {
 		return bytes.Clone(known), nil
 	}
 	if id.Epoch == p.Epoch && id.Seq <= p.Done {
@@ -47,34 +59,34 @@ func (c *change) rememberedAnswer(id CommandID) ([]byte, error) {
 	return nil, nil
 }
 
-// rememberAnswer stores the answer until the node no longer needs it.
-func (c *change) rememberAnswer(id CommandID, answer []byte) error {
+// remember stores the answer until the node no longer needs it.
+func (a answerLog) remember(id CommandID, answer []byte) error {
 	if id.Node == "" {
 		return nil
 	}
-	p := c.sender(id.Node)
+	p := a.sender(id.Node)
 	if id.Epoch > p.Epoch {
-		c.forgetAnswers(id.Node, append(number(id.Epoch), number(0)...))
+		a.forget(id.Node, append(number(id.Epoch), number(0)...))
 		*p = sender{Epoch: id.Epoch}
 	}
 	if id.Done > p.Done {
-		c.forgetAnswers(id.Node, append(number(id.Epoch), number(id.Done+1)...))
+		a.forget(id.Node, append(number(id.Epoch), number(id.Done+1)...))
 		p.Done = id.Done
 	}
-	c.put(bucketAnswers, answerKey(id), answer)
-	return c.err
+	a.put(bucketAnswers, answerKey(id), answer)
+	return a.err
 }
 
-// forgetAnswers removes a node's answers before an epoch and sequence number.
-func (c *change) forgetAnswers(node NodeID, before []byte) {
+// forget removes a node's answers before an epoch and sequence number.
+func (a answerLog) forget(node NodeID, before []byte) {
 	p := prefix(string(node))
 	end := slices.Concat(p, before)
 	var old [][]byte
-	cur := c.tx.Bucket(bucketAnswers).Cursor()
+	cur := a.tx.Bucket(bucketAnswers).Cursor()
 	for k, _ := cur.Seek(p); k != nil && bytes.Compare(k, end) < 0; k, _ = cur.Next() {
 		old = append(old, k)
 	}
 	for _, k := range old {
-		c.del(bucketAnswers, k)
+		a.del(bucketAnswers, k)
 	}
 }

@@ -108,7 +108,7 @@ func (p PutManifest) apply(c *change) (Answer, error) {
 	if err := c.checkMoves(r, h, p.Tags); err != nil {
 		return nil, err
 	}
-	if err := c.checkNewTags(p.Repo, r, p.Tags); err != nil {
+	if err := c.quotas.checkNewTags(p.Repo, r, p.Tags); err != nil {
 		return nil, err
 	}
 	var old manifestRecord

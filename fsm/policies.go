@@ -156,7 +156,7 @@ func (p PutPolicy) apply(c *change) (Answer, error) {
 	rec.Policy = p.Policy
 	rec.Generation = c.index
 	c.putRecord(bucketPolicies, k, &rec)
-	c.policies = true
+	c.quotas.hasPolicies = true
 	return Done{}, nil
 }
 

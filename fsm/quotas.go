@@ -16,54 +16,49 @@ func (r repoRecord) used() int64 {
 	return r.Bytes + entrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
 }
 
+// quotas checks the quotas of policies, and counts the bytes that they use.
+type quotas struct {
+	*writer
+	hasPolicies bool // if there are none, pushes needn't look for them
+}
+
 // checkNewTags refuses new tags that would exceed a quota. A tag in the repository's trash isn't new.
-func (c *change) checkNewTags(name Repo, r repoID, tags []Tag) error {
-	if !c.policies {
+func (q quotas) checkNewTags(name Repo, r repoID, tags []Tag) error {
+	if !q.hasPolicies {
 		return nil
 	}
 	var size int64
 	for _, t := range tags {
-		if !c.has(bucketTags, r.key(string(t))) && !c.has(bucketTags, r.trash().key(string(t))) {
+		if !q.has(bucketTags, r.key(string(t))) && !q.has(bucketTags, r.trash().key(string(t))) {
 			size += entrySize
 		}
 	}
 	if size == 0 {
 		return nil
 	}
-	return checkQuotas(c.tx, name, size)
+	return checkQuotas(q.tx, name, size)
 }
 
-// checkQuota refuses a blob that is new to a repository and would exceed a quota.
-func (c *change) checkQuota(name Repo, h hash, size int64) error {
-	if !c.policies {
+// checkNewBlob refuses a blob that is new to a repository and would exceed a quota.
+func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
+	if !q.hasPolicies {
 		return nil
 	}
-	r := findRepo(c.tx, name)
-	if c.has(bucketLinks, r.key(string(h))) || c.has(bucketLinks, r.trash().key(string(h))) {
+	r := findRepo(q.tx, name)
+	if q.has(bucketLinks, r.key(string(h))) || q.has(bucketLinks, r.trash().key(string(h))) {
 		return nil
 	}
-	return checkQuotas(c.tx, name, size+entrySize)
+	return checkQuotas(q.tx, name, size+entrySize)
 }
 
-func (c *change) hasQuota(name Repo) bool {
-	return c.policies && slices.ContainsFunc(policiesOf(c.tx, name), func(p PolicyUse) bool { return p.Quota > 0 })
+// limit reports whether a quota applies to a repository.
+func (q quotas) limit(name Repo) bool {
+	return q.hasPolicies && slices.ContainsFunc(policiesOf(q.tx, name), func(p PolicyUse) bool { return p.Quota > 0 })
 }
 
 func checkQuotas(tx *bolt.Tx, name Repo, size int64) error {
 	for _, p := range policiesOf(tx, name) {
 		if p.Quota > 0 && p.Used+size > p.Quota {
-			return ErrQuota
-		}
-	}
-	return nil
-}
-
-// checkMove refuses a new name for a repository if a quota for that name would be exceeded. Quotas that include the
-// repository already don't matter.
-func (c *change) checkMove(r repoID, to Repo) error {
-	rec := c.repo(r)
-	for _, p := range policiesOf(c.tx, to) {
-		if p.Quota > 0 && p.Used+rec.used() > p.Quota && !p.matches(rec.Name) {
 			return ErrQuota
 		}
 	}
@@ -84,22 +79,34 @@ func (s *State) CheckQuota(r Repo, uploads func(to func(Repo) bool) int64) error
 }
 
 // countUsage updates the used bytes in the policies that match a repository's old or new name.
-func (c *change) countUsage(was, now repoRecord) {
+func (q quotas) countUsage(was, now repoRecord) {
 	if was.Name == now.Name && was.used() == now.used() {
 		return
 	}
-	c.addUsage(was.Name, -was.used())
-	c.addUsage(now.Name, now.used())
+	q.addUsage(was.Name, -was.used())
+	q.addUsage(now.Name, now.used())
 }
 
-func (c *change) addUsage(r Repo, bytes int64) {
-	if bytes == 0 || !c.policies {
+func (q quotas) addUsage(r Repo, bytes int64) {
+	if bytes == 0 || !q.hasPolicies {
 		return
 	}
-	for _, p := range policiesOf(c.tx, r) {
+	for _, p := range policiesOf(q.tx, r) {
 		p.Used += bytes
-		c.putRecord(bucketPolicies, []byte(p.Pattern), &p)
+		q.putRecord(bucketPolicies, []byte(p.Pattern), &p)
 	}
+}
+
+// checkMove refuses a new name for a repository if a quota for that name would be exceeded. Quotas that include the
+// repository already don't matter.
+func (c *change) checkMove(r repoID, to Repo) error {
+	rec := c.repo(r)
+	for _, p := range policiesOf(c.tx, to) {
+		if p.Quota > 0 && p.Used+rec.used() > p.Quota && !p.matches(rec.Name) {
+			return ErrQuota
+		}
+	}
+	return nil
 }
 
 // usage adds up the bytes of the repositories that match a pattern.

@@ -90,7 +90,7 @@ func (m RestoreManifest) apply(c *change) (Answer, error) {
 	if err := c.checkMoves(r, h, m.Tags); err != nil {
 		return nil, err
 	}
-	if err := c.checkNewTags(m.Repo, r, m.Tags); err != nil {
+	if err := c.quotas.checkNewTags(m.Repo, r, m.Tags); err != nil {
 		return nil, err
 	}
 	if !c.has(bucketManifests, r.key(string(h))) {

@@ -31,8 +31,8 @@ const (
 
 // Snapshot returns a snapshot that is on disk already. A stopped state returns an error: after a snapshot, Raft would
 // delete log entries that aren't applied.
-func (s *State) Snapshot() (raft.FSMSnapshot, error) {
-	if err := s.Commit(); err != nil {
+func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
+	if err := a.Commit(); err != nil {
 		return nil, err
 	}
 	return ownFile{}, nil
@@ -44,9 +44,9 @@ func (ownFile) Persist(sink raft.SnapshotSink) error { return sink.Close() }
 func (ownFile) Release()                             {}
 
 // Snapshots is the state file as Raft's snapshot store.
-func (s *State) Snapshots() raft.SnapshotStore { return snapshots{s} }
+func (a *applier) Snapshots() raft.SnapshotStore { return snapshots{a} }
 
-type snapshots struct{ s *State }
+type snapshots struct{ a *applier }
 
 // Create returns a sink for a snapshot. The sink makes its file with the first byte, so this node's own snapshot needs
 // no disk space. That matters on a full disk, since Raft shortens its log after a snapshot.
@@ -57,12 +57,16 @@ func (v snapshots) Create(
 		Version: version, ID: uuid.NewString(), Index: index, Term: term, Configuration: cfg,
 		ConfigurationIndex: cfgIndex,
 	}
-	return &sink{s: v.s, meta: meta}, nil
+	return &sink{a: v.a, meta: meta}, nil
 }
 
 // List returns this node's own snapshot, if there is one.
 func (v snapshots) List() ([]*raft.SnapshotMeta, error) {
-	own, err := query(v.s, ownMeta)
+	var own *raft.SnapshotMeta
+	err := v.a.view(func(tx *bolt.Tx) (err error) {
+		own, err = ownMeta(tx)
+		return err
+	})
 	if err != nil || own == nil {
 		return nil, err
 	}
@@ -87,20 +91,20 @@ func ownMeta(tx *bolt.Tx) (*raft.SnapshotMeta, error) {
 // Open opens a snapshot for reading.
 func (v snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == ownSnapshot {
-		return v.s.openOwn()
+		return v.a.openOwn()
 	}
-	meta := v.s.received.Load()
+	meta := v.a.received.Load()
 	if meta == nil || meta.ID != id {
 		return nil, nil, fmt.Errorf("no snapshot %s", id)
 	}
-	f, err := os.Open(v.s.cfg.Path + nextSuffix)
+	f, err := os.Open(v.a.cfg.Path + nextSuffix)
 	return meta, f, err
 }
 
 // openOwn copies the state to an unlinked file. Without the copy, the read transaction would stay open while a slow
 // follower reads, and bbolt couldn't reuse freed pages.
-func (s *State) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
-	path := s.cfg.Path + sentSuffix + uuid.NewString()
+func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
+	path := a.cfg.Path + sentSuffix + uuid.NewString()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, nil, fmt.Errorf("copy the state for a follower: %w", err)
@@ -108,7 +112,7 @@ func (s *State) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	_ = os.Remove(path) // the open file stays readable
 	var meta *raft.SnapshotMeta
 	sum := sha256.New()
-	err = s.view(func(tx *bolt.Tx) error {
+	err = a.view(func(tx *bolt.Tx) error {
 		if meta, err = ownMeta(tx); err != nil {
 			return err
 		}
@@ -129,16 +133,16 @@ func (s *State) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 	if err != nil {
 		_ = f.Close()
-		return nil, nil, fmt.Errorf("copy the state for a follower: %w", s.makeRoom(err))
+		return nil, nil, fmt.Errorf("copy the state for a follower: %w", a.makeRoom(err))
 	}
 	return meta, f, nil
 }
 
 // makeRoom calls Config.MakeRoom if err says that the disk is full. It returns err. Raft copies a snapshot again after
 // a failure.
-func (s *State) makeRoom(err error) error {
+func (a *applier) makeRoom(err error) error {
 	if boltfile.IsFull(err) {
-		s.cfg.MakeRoom(false)
+		a.cfg.MakeRoom(false)
 	}
 	return err
 }
@@ -146,7 +150,7 @@ func (s *State) makeRoom(err error) error {
 // sink writes a received snapshot to a file, which Restore renames to the state file. If Raft writes no bytes, the
 // snapshot is this node's own, and sink makes no file.
 type sink struct {
-	s    *State
+	a    *applier
 	f    *os.File // nil before the first byte
 	sum  []byte   // the checksum in front of the snapshot
 	meta raft.SnapshotMeta
@@ -156,7 +160,7 @@ func (k *sink) ID() string { return k.meta.ID }
 
 func (k *sink) Write(p []byte) (int, error) {
 	if k.f == nil {
-		f, err := disk.Create(k.s.cfg.Path + nextSuffix)
+		f, err := disk.Create(k.a.cfg.Path + nextSuffix)
 		if err != nil {
 			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
 		}
@@ -166,7 +170,7 @@ func (k *sink) Write(p []byte) (int, error) {
 	k.sum = append(k.sum, p[:n]...)
 	written, err := k.f.Write(p[n:])
 	k.meta.Size += int64(written)
-	return n + written, k.s.makeRoom(err)
+	return n + written, k.a.makeRoom(err)
 }
 
 func (k *sink) Cancel() error {
@@ -184,7 +188,7 @@ func (k *sink) Close() error {
 	if err := k.check(); err != nil {
 		return errors.Join(err, k.Cancel())
 	}
-	k.s.received.Store(&k.meta)
+	k.a.received.Store(&k.meta)
 	return k.f.Close()
 }
 
@@ -201,46 +205,36 @@ func (k *sink) check() error {
 
 // Restore replaces the state file by the snapshot that the last sink has received. It renames the file, since the disk
 // may have no space for a copy. Running queries finish on the old file.
-func (s *State) Restore(io.ReadCloser) error {
-	if err := s.Commit(); err != nil {
+func (a *applier) Restore(io.ReadCloser) error {
+	if err := a.Commit(); err != nil {
 		return err
 	}
-	next := s.cfg.Path + nextSuffix
+	next := a.cfg.Path + nextSuffix
 	db, index, access, err := openFile(next)
 	if err == nil {
-		if applied := s.AppliedIndex(); index < applied {
+		if applied := a.AppliedIndex(); index < applied {
 			err = fmt.Errorf("the snapshot ends at entry %d, but %d is applied: %w", index, applied, ErrOverwritten)
 		} else {
-			err = os.Rename(next, s.cfg.Path)
+			err = os.Rename(next, a.cfg.Path)
 		}
 		if err != nil {
 			_ = db.Close()
 		}
 	}
 	if errors.Is(err, ErrNewerState) || errors.Is(err, ErrOverwritten) {
-		s.stop(err) // otherwise Raft sends the same snapshot again and again
+		a.stop(err) // otherwise Raft sends the same snapshot again and again
 	}
 	if err != nil {
-		return fmt.Errorf("install the snapshot: %w", errors.Join(s.makeRoom(err), os.Remove(next)))
+		return fmt.Errorf("install the snapshot: %w", errors.Join(a.makeRoom(err), os.Remove(next)))
 	}
-	if err := disk.SyncDir(filepath.Dir(s.cfg.Path)); err != nil {
-		s.stop(err) // after a restart, either file may be there
+	if err := disk.SyncDir(filepath.Dir(a.cfg.Path)); err != nil {
+		a.stop(err) // after a restart, either file may be there
 		return errors.Join(err, db.Close())
 	}
-	s.access.Store(access) // before queries read the new file: see AccessVersion
-	old := s.replaceFile(db)
-	s.install(index)
+	a.access.Store(access) // before queries read the new file: see AccessVersion
+	old := a.replaceFile(db)
+	a.install(index)
 	return old.Close()
-}
-
-// replaceFile makes db the state file, and returns the old one. Closing the old one waits for the queries that still
-// read it.
-func (s *State) replaceFile(db *bolt.DB) *bolt.DB {
-	s.swap.Lock()
-	defer s.swap.Unlock()
-	old := s.db
-	s.db = db
-	return old
 }
 
 // removeLeftovers removes files of snapshots that a crash interrupted.

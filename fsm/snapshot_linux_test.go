@@ -26,7 +26,7 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := &sink{s: follower, f: full}
+	first := &sink{a: &follower.applier, f: full}
 	if _, err := first.Write(snapshot); err == nil || rooms != 1 {
 		t.Errorf("made room %d times, %v", rooms, err)
 	}

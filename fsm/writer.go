@@ -1,0 +1,63 @@
+package fsm
+
+import bolt "go.etcd.io/bbolt"
+
+// writer reads and writes the values of a transaction. It keeps the first error, which ends the batch. Commands write
+// through its methods, so that no error is lost.
+type writer struct {
+	tx     *bolt.Tx
+	writes int // estimated number of pages that the transaction changes
+	err    error
+}
+
+func (w *writer) get(bucket, k []byte) []byte { return valueOf(w.tx, bucket, k) }
+
+func (w *writer) has(bucket, k []byte) bool { return w.tx.Bucket(bucket).Get(k) != nil }
+
+func (w *writer) put(bucket, k, v []byte) {
+	if v == nil {
+		v = []byte{} // until the commit, bbolt would return nil for it, as for a key that isn't there
+	}
+	w.writes += 1 + len(v)/pageSize
+	w.keep(w.tx.Bucket(bucket).Put(k, v))
+}
+
+// putLarge stores a value that may be large. The key must not exist yet.
+func (w *writer) putLarge(bucket, k, v []byte) {
+	w.writes += 1 + len(v)/pageSize
+	w.keep(putLarge(w.tx, bucket, k, v))
+}
+
+// keep records err unless an earlier error was recorded.
+func (w *writer) keep(err error) {
+	if err != nil && w.err == nil {
+		w.err = err
+	}
+}
+
+func (w *writer) putRecord(bucket, k []byte, v any) {
+	data, err := encode(v)
+	w.keep(err)
+	w.put(bucket, k, data)
+}
+
+// putLargeRecord stores a record that may be large. The key must not exist yet.
+func (w *writer) putLargeRecord(bucket, k []byte, v any) {
+	data, err := encode(v)
+	w.keep(err)
+	w.putLarge(bucket, k, data)
+}
+
+func (w *writer) record(bucket, k []byte, v any) bool {
+	data := w.get(bucket, k)
+	if data == nil {
+		return false
+	}
+	w.keep(decode(data, v))
+	return true
+}
+
+func (w *writer) del(bucket, k []byte) {
+	w.writes++
+	w.keep(deleteValue(w.tx, bucket, k))
+}
