@@ -81,7 +81,7 @@ func (c *collector) discardDamaged(ctx context.Context) error {
 }
 
 // needsDamaged reports whether a blob's damaged file has to stay: a repository has the blob, and no other copy was
-// found. The disk may return the right bytes later, see missingBlobs.recover.
+// found. The disk may return the right bytes later, see missingBlobs.reread.
 func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	b, err := c.index.Blob(d)
 	if err != nil {

@@ -272,23 +272,23 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	}
 }
 
-// sources lists the peers to try: first those that are up and didn't fail lately. Only the nodes before this one in the
-// chain are asked to download the blob if they lack it, so no two nodes wait for each other.
-func (f *fetcher) sources(b Blob) []source {
+// suppliers lists the peers to try: first those that are up and didn't fail lately. Only the nodes before this one in
+// the chain are asked to download the blob if they lack it, so no two nodes wait for each other.
+func (f *fetcher) suppliers(b Blob) []supplier {
 	nodes := f.peers.Nodes()
 	order := chain(b, nodes)
 	me := slices.Index(order, f.peers.ID())
-	var all, last []source
+	var all, last []supplier
 	for i := me - 1; i >= 0; i-- {
-		all = append(all, source{id: order[i], join: true})
+		all = append(all, supplier{id: order[i], join: true})
 	}
 	for _, id := range order[me+1:] {
-		all = append(all, source{id: id})
+		all = append(all, supplier{id: id})
 	}
 	if f.usesSource(b.Digest) {
-		all = append(all, source{id: sourceID})
+		all = append(all, supplier{id: sourceID})
 	}
-	all = slices.DeleteFunc(all, func(src source) bool {
+	all = slices.DeleteFunc(all, func(src supplier) bool {
 		until, failed := f.failed.Load(src.id)
 		failed = failed && time.Now().Before(until.(time.Time))
 		isUp := func(n Node) bool { return n.ID == src.id && n.Up }
@@ -310,16 +310,16 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 		return nil, err
 	}
 	var failed []error
-	sources := f.sources(d.blob)
+	suppliers := f.suppliers(d.blob)
 	// Each node of a chain downloads from the node before it, so a slow node delays all nodes after it. If the rest
 	// would take longer than slowRest, this node tries the origin, which received the upload.
-	origin := source{id: d.blob.Origin, join: true}
+	origin := supplier{id: d.blob.Origin, join: true}
 	least := 0.0
-	if slices.Index(sources, origin) > 0 {
+	if slices.Index(suppliers, origin) > 0 {
 		least = float64(d.blob.Size-d.partial.Size()) / slowRest.Seconds()
 	}
-	for i := 0; i < len(sources); i++ {
-		src, before := sources[i], d.partial.Size()
+	for i := 0; i < len(suppliers); i++ {
+		src, before := suppliers[i], d.partial.Size()
 		speed, err := f.receiveFrom(ctx, d, src, least)
 		least = 0
 		if d.partial.Size() > before {
@@ -330,7 +330,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 		}
 		if errors.Is(err, errSlow) {
 			if src != origin {
-				sources, least = slices.Insert(sources, i+1, origin, src), 2*speed
+				suppliers, least = slices.Insert(suppliers, i+1, origin, src), 2*speed
 			}
 			continue
 		}
@@ -347,7 +347,9 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err 
 
 // receiveFrom downloads the rest of a blob from one peer or from the source. After speedTime, if the speed is below
 // least bytes per second, it returns the speed and errSlow.
-func (f *fetcher) receiveFrom(ctx context.Context, d *download, src source, least float64) (speed float64, err error) {
+func (f *fetcher) receiveFrom(
+	ctx context.Context, d *download, src supplier, least float64,
+) (speed float64, err error) {
 	if src.id == sourceID {
 		return 0, f.receiveFromSource(ctx, d)
 	}

@@ -112,7 +112,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	current, err := m.index.Blob(p.blob.Digest)
 	done := errors.Is(err, ErrUnwanted) || err == nil && !m.holdsHere(current.Digest, m.peers.Nodes())
 	if !done && err == nil {
-		if err = m.fetches.fetch(ctx, current, func() {}); err != nil && ctx.Err() == nil && m.recover(p) {
+		if err = m.fetches.fetch(ctx, current, func() {}); err != nil && ctx.Err() == nil && m.reread(p) {
 			err = nil
 		}
 	}
@@ -142,9 +142,9 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	return false
 }
 
-// recover puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
+// reread puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
 // minutes, so the pause between tries doubles each time, without a limit.
-func (m *missingBlobs) recover(p *pending) bool {
+func (m *missingBlobs) reread(p *pending) bool {
 	if time.Now().Before(p.reread) {
 		return false
 	}

@@ -42,15 +42,16 @@ type peerReader struct {
 	progress int           // bytes since the idle timeout began
 }
 
-// source is a peer to read from. If join is set, a peer that lacks the blob may begin to download it itself.
-type source struct {
+// supplier is a peer to read from, or the Source. If join is set, a peer that lacks the blob may begin to download it
+// itself.
+type supplier struct {
 	id   NodeID
 	join bool
 	own  bool // the request gets its own connection
 }
 
 // read requests the bytes of a blob from an offset to an end.
-func (c *cluster) read(ctx context.Context, src source, b Blob, offset, end int64) (*peerReader, error) {
+func (c *cluster) read(ctx context.Context, src supplier, b Blob, offset, end int64) (*peerReader, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	r := &peerReader{ctx: ctx, cancel: cancel, idle: c.cfg.IdleTimeout, left: c.cfg.IdleTimeout}
 	r.timer = time.AfterFunc(r.idle, func() { cancel(errIdle) })

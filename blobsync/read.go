@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// maxReopens is how often a reader may switch to another source.
+	// maxReopens is how often a reader may switch to other content.
 	maxReopens = 5
 )
 
-// content is a source of a blob's bytes. Part returns a reader of 1 to n bytes starting at offset at, and their number.
-// The reader must be read to its end before the next call.
+// content has the bytes of a blob: a file, a download or a peer. Part returns a reader of 1 to n bytes starting at
+// offset at, and their number. The reader must be read to its end before the next call.
 type content interface {
 	Part(at, n int64) (io.Reader, int64, error)
 	io.Closer
@@ -27,7 +27,7 @@ type content interface {
 var errReopen = errors.New("open the blob again")
 
 // Reader reads a blob from this disk, from its download, or from another node. If the file on this disk is damaged it
-// continues with another source. Only Close may be called while another method runs.
+// continues elsewhere. Only Close may be called while another method runs.
 type Reader struct {
 	s    *Sync
 	ctx  context.Context // of the request that reads
@@ -36,7 +36,7 @@ type Reader struct {
 	mu      sync.Mutex
 	at      int64
 	from    content
-	reopens int // how often it may still switch to another source
+	reopens int // how often it may still switch to other content
 	closed  bool
 }
 
@@ -116,7 +116,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 	return k, err
 }
 
-// fileRemoved makes the reader continue from another source after the store has removed the file to free its space.
+// fileRemoved makes the reader continue elsewhere after the store has removed the file to free its space.
 // missing is the number of bytes at the end of the last part that were not read.
 func (r *Reader) fileRemoved(missing int64) {
 	r.mu.Lock()
@@ -216,7 +216,7 @@ func (r *remoteReader) Part(at, n int64) (io.Reader, int64, error) {
 }
 
 func (r *remoteReader) read(at, n int64) (int, error) {
-	from, err := r.fetches.read(r.ctx, source{id: r.holder}, r.blob, at, at+n)
+	from, err := r.fetches.read(r.ctx, supplier{id: r.holder}, r.blob, at, at+n)
 	if err != nil {
 		return 0, err
 	}

@@ -48,7 +48,7 @@ func (rd *Renderer) functions(language string) template.FuncMap {
 			return strings.ToUpper(text[:size]) + text[size:]
 		},
 		"shares":   shares,
-		"position": func(i int) int { return 30 + 60*i }, // of a node in the drawing
+		"position": func(i int) int { return 30 + 60*i }, // the x coordinate of node i in the picture of the cluster
 		"clip":     clip,
 		"initial":  func(name string) string { return string([]rune(name)[:1]) },
 		"keyword": func(command string) []string {

@@ -81,7 +81,8 @@ func (rd *Renderer) Render(f Frame, b Body) (Page, error) {
 	return Page{Body: page.body.Bytes(), mediaType: "text/html; charset=utf-8"}, err
 }
 
-// maxPage bounds a page, in bytes. Configurations may have long texts, and some characters take five bytes in HTML.
+// maxPage bounds a page, in bytes. A page shows an image's config, which may have long texts, and escaping makes some
+// characters five times as long.
 const maxPage = 6 << 20
 
 type pageBuffer struct{ body bytes.Buffer }

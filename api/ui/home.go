@@ -17,7 +17,7 @@ import (
 
 const (
 	maxFound   = 20     // tags that a search shows
-	maxListing = 10_000 // repositories that paging can reach
+	maxListing = 10_000 // the list of repositories ends after this many, on whatever page
 )
 
 // homePage lists and searches the repositories.

@@ -39,7 +39,7 @@ func (d *Doctor) checkRotation() client.Finding {
 	r, _, err := d.Cluster.Rotator().State()
 	if err := cmp.Or(err, d.Cluster.Rotator().Fault()); err != nil {
 		return client.Problem(check, "the node can't take part in the secret rotation: "+err.Error(),
-			"fix that; the rotation waits for this node")
+			"check that the node can write the file of the cluster secret and reach the others; the rotation waits for it")
 	}
 	if r.Step == "" {
 		return client.Finding{}
