@@ -5,13 +5,16 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"pier/cluster/transport"
+	"pier/test/ports"
 )
 
 // BenchmarkPropose measures commands a second through all three nodes with fsynced logs and the given number in flight.
 func BenchmarkPropose(b *testing.B) {
 	for _, inFlight := range []int{1, 64, 256} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
-			nodes := newTestCluster(b).startNodes(3)
+			nodes := startOnLoopback(b)
 			leader(b, nodes)
 			runInFlight(b, inFlight, func(i int64) error { return nodes[i%3].put(fmt.Sprint(i%1000), "x") })
 		})
@@ -22,11 +25,25 @@ func BenchmarkPropose(b *testing.B) {
 func BenchmarkReadIndex(b *testing.B) {
 	for _, inFlight := range []int{1, 64} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
-			nodes := newTestCluster(b).startNodes(3)
+			nodes := startOnLoopback(b)
 			follower := others(nodes, leader(b, nodes))[0]
 			runInFlight(b, inFlight, func(int64) error { return follower.cluster.ReadIndex(b.Context()) })
 		})
 	}
+}
+
+// startOnLoopback starts three nodes on the machine's own network.
+func startOnLoopback(b *testing.B) []*testNode {
+	h := newTestCluster(b)
+	h.cfg = func(c *Config) { c.Network = transport.System() }
+	var addresses []string
+	for range 3 {
+		m := h.newNode(func(c *Config) { c.Join, c.BootstrapExpect = addresses, 3 })
+		m.address = ports.Address(b)
+		addresses = append(addresses, m.address)
+	}
+	startAll(h.nodes...)
+	return h.nodes
 }
 
 func runInFlight(b *testing.B, n int, do func(i int64) error) {

@@ -13,44 +13,47 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
 )
 
 func TestSingleNodeFormsACluster(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.newNode(nil)
-	startAll(m)
-	m.mustPut("a", "1")
-	m.mustGet("a", "1")
-	m.kill()
-	startAll(m)
-	m.mustGet("a", "1")
-	m.stop()
-	startAll(m)
-	m.mustGet("a", "1")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.newNode(nil)
+		startAll(m)
+		m.mustPut("a", "1")
+		m.mustGet("a", "1")
+		m.kill()
+		startAll(m)
+		m.mustGet("a", "1")
+		m.stop()
+		startAll(m)
+		m.mustGet("a", "1")
+	})
 }
 
 // Raft stores the first term before the first configuration. A process may die in between.
 func TestKilledWhileItFormsACluster(t *testing.T) {
-	t.Parallel()
-	m := newTestCluster(t).newNode(nil)
-	log, err := openLog(filepath.Join(m.dir, logFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(log.SetUint64([]byte("CurrentTerm"), 1), log.Close()); err != nil {
-		t.Fatal(err)
-	}
-	m.start()
-	m.waitReady()
-	m.mustPut("a", "1")
+	bubble.Test(t, func(t *testing.T) {
+		m := newTestCluster(t).newNode(nil)
+		log, err := openLog(filepath.Join(m.dir, logFile))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(log.SetUint64([]byte("CurrentTerm"), 1), log.Close()); err != nil {
+			t.Fatal(err)
+		}
+		m.start()
+		m.waitReady()
+		m.mustPut("a", "1")
+	})
 }
 
 func TestThreeNodesFormInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][]int{{0, 1, 2}, {2, 1, 0}, {1, 2, 0}} {
-		t.Run(fmt.Sprint(order), func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, fmt.Sprint(order), func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.newNodes(3)
 			for _, i := range order {
@@ -79,95 +82,97 @@ func TestThreeNodesFormInAnyOrder(t *testing.T) {
 }
 
 func TestTwoOfThreeNodesWait(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.newNodes(3)
-	nodes[0].start()
-	nodes[1].start()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if _, err := propose(ctx, nodes[0].cluster, command{Op: "put", Key: "a"}); err == nil {
-		t.Fatal("two of three took a write before the cluster was formed")
-	}
-	for _, m := range nodes[:2] {
-		select {
-		case <-m.cluster.Ready():
-			t.Fatalf("%s is ready without the third", m.name)
-		default:
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.newNodes(3)
+		nodes[0].start()
+		nodes[1].start()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := propose(ctx, nodes[0].cluster, command{Op: "put", Key: "a"}); err == nil {
+			t.Fatal("two of three took a write before the cluster was formed")
 		}
-	}
-	nodes[2].start()
-	for _, m := range nodes {
-		m.waitReady()
-	}
-	nodes[2].mustPut("a", "1")
+		for _, m := range nodes[:2] {
+			select {
+			case <-m.cluster.Ready():
+				t.Fatalf("%s is ready without the third", m.name)
+			default:
+			}
+		}
+		nodes[2].start()
+		for _, m := range nodes {
+			m.waitReady()
+		}
+		nodes[2].mustPut("a", "1")
+	})
 }
 
 func TestAllNodesRestartAtOnce(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	for i := range 50 {
-		nodes[i%3].mustPut(fmt.Sprint(i), fmt.Sprint(i))
-	}
-	for round := range 2 {
-		for _, m := range nodes {
-			if round == 0 {
-				m.kill()
-			} else {
-				m.stop()
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		for i := range 50 {
+			nodes[i%3].mustPut(fmt.Sprint(i), fmt.Sprint(i))
+		}
+		for round := range 2 {
+			for _, m := range nodes {
+				if round == 0 {
+					m.kill()
+				} else {
+					m.stop()
+				}
+			}
+			for _, m := range nodes {
+				m.start()
+			}
+			for _, m := range nodes {
+				m.waitReady()
+				for i := range 50 {
+					m.mustGet(fmt.Sprint(i), fmt.Sprint(i))
+				}
 			}
 		}
-		for _, m := range nodes {
-			m.start()
-		}
-		for _, m := range nodes {
-			m.waitReady()
-			for i := range 50 {
-				m.mustGet(fmt.Sprint(i), fmt.Sprint(i))
-			}
-		}
-	}
+	})
 }
 
 func TestWipedNodeJoinsAsANewOne(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	nodes[0].mustPut("a", "1")
-	old := nodes[2].cluster.ID()
-	nodes[2].kill()
-	nodes[2].wipe()
-	nodes[2].start()
-	nodes[2].waitReady()
-	if nodes[2].cluster.ID() == old {
-		t.Fatal("an empty disk kept its ID")
-	}
-	nodes[2].mustGet("a", "1")
-	// The dead voter is removed once the new one votes. Then the cluster can lose a node again.
-	eventually(t, func() error {
-		s := status(t, nodes[0])
-		if len(s.Nodes) != 3 || !s.Healthy {
-			return fmt.Errorf("status: %+v", s)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		nodes[0].mustPut("a", "1")
+		old := nodes[2].cluster.ID()
+		nodes[2].kill()
+		nodes[2].wipe()
+		nodes[2].start()
+		nodes[2].waitReady()
+		if nodes[2].cluster.ID() == old {
+			t.Fatal("an empty disk kept its ID")
 		}
-		for _, n := range s.Nodes {
-			if n.ID == old || n.Role == "nonvoter" {
+		nodes[2].mustGet("a", "1")
+		// The dead voter is removed once the new one votes. Then the cluster can lose a node again.
+		eventually(t, func() error {
+			s := status(t, nodes[0])
+			if len(s.Nodes) != 3 || !s.Healthy {
 				return fmt.Errorf("status: %+v", s)
 			}
-		}
-		return nil
+			for _, n := range s.Nodes {
+				if n.ID == old || n.Role == "nonvoter" {
+					return fmt.Errorf("status: %+v", s)
+				}
+			}
+			return nil
+		})
+		nodes[1].kill()
+		nodes[0].mustPut("b", "2")
+		nodes[2].mustGet("b", "2")
 	})
-	nodes[1].kill()
-	nodes[0].mustPut("b", "2")
-	nodes[2].mustGet("b", "2")
 }
 
 // Fewer nodes than join lists form no cluster, even if all run: the others could form a second one.
 func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 	t.Parallel()
 	for expect := range 3 {
-		t.Run(fmt.Sprint(expect), func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, fmt.Sprint(expect), func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.newNodes(3)
 			for _, m := range nodes {
@@ -198,157 +203,163 @@ func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 
 // A node that was reset doesn't form a cluster of its own, which would have no users and so be open to everyone.
 func TestForgottenNodeWaits(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
-	m.start()
-	m.waitReady()
-	m.stop()
-	m.state = newMapState()
-	if err := errors.Join(Forget(m.dir), m.open()); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		m.cluster.Close()
-		m.cluster = nil
-	}()
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := m.cluster.bootstrap.formOrJoin(ended); err == nil {
-		t.Errorf("it formed a cluster of %v", m.cluster.raft.Servers())
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
+		m.start()
+		m.waitReady()
+		m.stop()
+		m.state = newMapState()
+		if err := errors.Join(Forget(m.dir), m.open()); err != nil {
+			t.Fatal(err)
+		}
+		defer func() {
+			m.cluster.Close()
+			m.cluster = nil
+		}()
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := m.cluster.bootstrap.formOrJoin(ended); err == nil {
+			t.Errorf("it formed a cluster of %v", m.cluster.raft.Servers())
+		}
+	})
 }
 
 // Nodes that were reset form no cluster together either, while the one that they belong to is down.
 func TestForgottenNodesFormNoCluster(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	member := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
-	startAll(member)
-	member.mustPut("a", "1")
-	member.stop()
-	join := []string{member.address}
-	var reset []*testNode
-	for range 2 {
-		m := h.newNode(func(c *Config) { c.Join, c.BootstrapExpect = join, 2 })
-		if err := Forget(m.dir); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		member := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
+		startAll(member)
+		member.mustPut("a", "1")
+		member.stop()
+		join := []string{member.address}
+		var reset []*testNode
+		for range 2 {
+			m := h.newNode(func(c *Config) { c.Join, c.BootstrapExpect = join, 2 })
+			if err := Forget(m.dir); err != nil {
+				t.Fatal(err)
+			}
+			join, reset = append(join, m.address), append(reset, m)
 		}
-		join, reset = append(join, m.address), append(reset, m)
-	}
-	for _, m := range reset {
-		m.start()
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if _, err := propose(ctx, reset[0].cluster, command{Op: "put", Key: "b"}); err == nil {
-		t.Fatal("they formed a cluster")
-	}
-	member.start()
-	for _, m := range reset {
-		m.waitReady()
-		m.mustGet("a", "1")
-	}
+		for _, m := range reset {
+			m.start()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := propose(ctx, reset[0].cluster, command{Op: "put", Key: "b"}); err == nil {
+			t.Fatal("they formed a cluster")
+		}
+		member.start()
+		for _, m := range reset {
+			m.waitReady()
+			m.mustGet("a", "1")
+		}
+	})
 }
 
 // A member without a log and a state refuses to start.
 func TestLostLogAndStateAreRefused(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	m := nodes[0]
-	eventually(t, func() error {
-		if !m.cluster.memberInfo().Member {
-			return errors.New("it doesn't know yet that it is a member")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		m := nodes[0]
+		eventually(t, func() error {
+			if !m.cluster.memberInfo().Member {
+				return errors.New("it doesn't know yet that it is a member")
+			}
+			return nil
+		})
+		m.kill()
+		if err := os.Remove(filepath.Join(m.dir, logFile)); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		m.state = newMapState()
+		if err := m.open(); err == nil || !strings.Contains(err.Error(), StartAnew) {
+			if err == nil {
+				m.cluster.Close()
+				m.cluster = nil
+			}
+			t.Fatalf("a node without its log and its state: %v", err)
+		}
 	})
-	m.kill()
-	if err := os.Remove(filepath.Join(m.dir, logFile)); err != nil {
-		t.Fatal(err)
-	}
-	m.state = newMapState()
-	if err := m.open(); err == nil || !strings.Contains(err.Error(), StartAnew) {
-		if err == nil {
-			m.cluster.Close()
-			m.cluster = nil
-		}
-		t.Fatalf("a node without its log and its state: %v", err)
-	}
 }
 
 // A hanging disk under the log hangs Raft too. The process must end all the same.
 func TestNodeEndsWithAHungLog(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.newNode(nil)
-	startAll(m)
-	eventually(t, func() error {
-		if status(t, m).ClusterID == "" {
-			return errors.New("the cluster has no ID yet")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.newNode(nil)
+		startAll(m)
+		eventually(t, func() error {
+			if status(t, m).ClusterID == "" {
+				return errors.New("the cluster has no ID yet")
+			}
+			return nil
+		})
+		defer m.hangLog()()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := propose(ctx, m.cluster, command{Op: "put", Key: "a"}); err == nil {
+			t.Fatal("a write went through a disk that hangs")
 		}
-		return nil
+		m.kill()
 	})
-	defer hangLog(t, m.cluster)()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if _, err := propose(ctx, m.cluster, command{Op: "put", Key: "a"}); err == nil {
-		t.Fatal("a write went through a disk that hangs")
-	}
-	m.kill()
 }
 
 // Commands that are queued when Raft ends return an error.
 func TestQueuedCommandsEndWithRaft(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.newNode(nil)
-	startAll(m)
-	defer hangLog(t, m.cluster)()
-	c := m.cluster
-	const queued = 5
-	answers := make(chan error, queued)
-	for range queued {
-		future := c.raft.Apply([]byte("{}"), time.Second)
-		go func() { answers <- c.raft.Await(context.Background(), future) }()
-	}
-	m.kill()
-	for range queued {
-		select {
-		case err := <-answers:
-			if err == nil {
-				t.Error("a command went through a disk that hangs")
-			}
-		case <-time.After(patience):
-			t.Fatal("a command waits for ever")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.newNode(nil)
+		startAll(m)
+		defer m.hangLog()()
+		c := m.cluster
+		const queued = 5
+		answers := make(chan error, queued)
+		for range queued {
+			future := c.raft.Apply([]byte("{}"), time.Second)
+			go func() { answers <- c.raft.Await(context.Background(), future) }()
 		}
-	}
+		m.kill()
+		for range queued {
+			select {
+			case err := <-answers:
+				if err == nil {
+					t.Error("a command went through a disk that hangs")
+				}
+			case <-time.After(patience):
+				t.Fatal("a command waits for ever")
+			}
+		}
+	})
 }
 
 // A node loses its disk while the cluster forms, and comes back with the lowest ID. It follows the node that the others
 // have voted for, since they can't vote again.
 func TestNodeWipedDuringBootstrap(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.newNodes(3)
-	ids := []NodeID{"00000000", "10000000", "20000000"}
-	for i, m := range nodes {
-		id := identity{ID: ids[i], Seen: map[NodeID]boot{}}
-		if i > 0 {
-			id.BootstrapVote = ids[1]
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.newNodes(3)
+		ids := []NodeID{"00000000", "10000000", "20000000"}
+		for i, m := range nodes {
+			id := identity{ID: ids[i], Seen: map[NodeID]boot{}}
+			if i > 0 {
+				id.BootstrapVote = ids[1]
+			}
+			if err := writeIdentity(m.dir, id); err != nil {
+				t.Fatal(err)
+			}
+			m.start()
 		}
-		if err := writeIdentity(m.dir, id); err != nil {
-			t.Fatal(err)
+		for _, m := range nodes {
+			m.waitReady()
 		}
-		m.start()
-	}
-	for _, m := range nodes {
-		m.waitReady()
-	}
-	nodes[0].mustPut("a", "1")
-	if s := status(t, nodes[2]); len(s.Nodes) != 3 {
-		t.Fatalf("status: %+v", s)
-	}
+		nodes[0].mustPut("a", "1")
+		if s := status(t, nodes[2]); len(s.Nodes) != 3 {
+			t.Fatalf("status: %+v", s)
+		}
+	})
 }
 
 // An unspecified address is advertised with the machine's name.
@@ -372,8 +383,7 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 	t.Parallel()
 	ids := []NodeID{"00000000", "10000000", "20000000"}
 	for name, votes := range map[string][]NodeID{"lost": {"", "30000000", "30000000"}, "split": {ids[0], ids[1], ""}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.newNodes(3)
 			for i, m := range nodes {
@@ -419,33 +429,34 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 
 // A node that restarts between its bootstrap vote and the first election keeps its vote, and the cluster forms.
 func TestRestartAfterBootstrapVote(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.newNodes(3)
-	for _, m := range nodes {
-		m.start()
-	}
-	eventually(t, func() error {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.newNodes(3)
 		for _, m := range nodes {
-			id, err := loadIdentity(m.dir)
-			if err != nil || id.BootstrapVote == "" {
-				return fmt.Errorf("%s has not voted, %v", m.name, err)
-			}
+			m.start()
 		}
-		return nil
+		eventually(t, func() error {
+			for _, m := range nodes {
+				id, err := loadIdentity(m.dir)
+				if err != nil || id.BootstrapVote == "" {
+					return fmt.Errorf("%s has not voted, %v", m.name, err)
+				}
+			}
+			return nil
+		})
+		for _, m := range nodes {
+			m.kill()
+			m.start()
+		}
+		for _, m := range nodes {
+			m.waitReady()
+		}
+		nodes[2].mustPut("a", "1")
+		nodes[0].mustGet("a", "1")
+		if s := status(t, nodes[1]); len(s.Nodes) != 3 {
+			t.Fatalf("status: %+v", s)
+		}
 	})
-	for _, m := range nodes {
-		m.kill()
-		m.start()
-	}
-	for _, m := range nodes {
-		m.waitReady()
-	}
-	nodes[2].mustPut("a", "1")
-	nodes[0].mustGet("a", "1")
-	if s := status(t, nodes[1]); len(s.Nodes) != 3 {
-		t.Fatalf("status: %+v", s)
-	}
 }
 
 // A repeated failure is logged once, also when two failures alternate and the ports in the errors differ.

@@ -69,10 +69,11 @@ func (n *node) open() error {
 	n.id = id.ID
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
 	n.raft, err = raftnet.Open(raftnet.Config{
-		Log:   raftlog.Config{Path: logPath, Fatal: n.cfg.Fatal, MakeRoom: n.cfg.MakeRoom},
+		Log: raftlog.Config{
+			Path: logPath, Fatal: n.cfg.Fatal, MakeRoom: n.cfg.MakeRoom, BeforeWrite: n.cfg.beforeLogWrite,
+		},
 		State: n.state, Timeout: n.cfg.RaftTimeout,
 		TrailingLogs: n.cfg.TrailingLogs, TrailingBytes: n.cfg.TrailingBytes,
-		SnapshotInterval: n.cfg.SnapshotInterval, SnapshotThreshold: n.cfg.SnapshotThreshold,
 		Address: n.addressOf, Answers: n.answers, Logger: n.cfg.Logger,
 	})
 	if err != nil {

@@ -16,6 +16,14 @@ import (
 	"pier/internal/model"
 )
 
+const (
+	// secretGrace is the minimum time that a replaced secret stays valid. Access tokens expire before it ends.
+	secretGrace = 6 * time.Minute
+	// voterDelay is how long a node must be alive to become a voter. With fewer than three voters, or an even number, a
+	// new node needn't wait. A dead voter is replaced after the same time.
+	voterDelay = 10 * time.Second
+)
+
 // State is what commands are applied to.
 type State interface {
 	raftnet.State
@@ -75,23 +83,17 @@ type Config struct {
 	// Join set, this node only joins a cluster that exists.
 	BootstrapExpect int
 	// Secrets are the cluster's secrets, as SecretFile has them. OnSecrets is called when a rotation has changed them.
-	Secrets     transport.Secrets
-	SecretFile  string // default: cluster.secret in DataDir
-	OnSecrets   func(transport.Secrets) error
-	SecretGrace time.Duration // minimum time that a replaced secret stays valid; default 6 min
-	Network     transport.Network
+	Secrets    transport.Secrets
+	SecretFile string // default: cluster.secret in DataDir
+	OnSecrets  func(transport.Secrets) error
+	Network    transport.Network
 
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7
-	// VoterDelay is how long a node must be alive to become a voter; default 10 s. With fewer than three voters, or an
-	// even number, a new node needn't wait. A dead voter is replaced after the same time.
-	VoterDelay  time.Duration
 	RepairDelay time.Duration // how long a node must be down before others copy its blobs; default 15 min
 
-	TrailingLogs      uint64        // log entries kept after a snapshot; default 100,000
-	TrailingBytes     int64         // maximum size of these entries; default 64 MiB
-	SnapshotInterval  time.Duration // default 30 s
-	SnapshotThreshold uint64        // default 8,192 entries
+	TrailingLogs  uint64 // log entries kept after a snapshot; default 100,000
+	TrailingBytes int64  // maximum size of these entries; default 64 MiB
 
 	Version string
 	// PeerHandler answers other members' requests, except those below /cluster/.
@@ -102,19 +104,17 @@ type Config struct {
 	// MakeRoom is called when a write finds the disk full, see raftlog.Config.
 	MakeRoom func(wait bool) bool
 	Logger   *slog.Logger
+
+	beforeLogWrite func() // see raftlog.Config.BeforeWrite
 }
 
 func (c Config) withDefaults() Config {
 	c.Network = cmp.Or(c.Network, transport.System())
 	c.SecretFile = cmp.Or(c.SecretFile, filepath.Join(c.DataDir, secretFile))
-	c.SecretGrace = cmp.Or(c.SecretGrace, 6*time.Minute)
 	c.RaftTimeout = cmp.Or(c.RaftTimeout, time.Second)
 	c.MaxVoters = cmp.Or(c.MaxVoters, 7)
-	c.VoterDelay = cmp.Or(c.VoterDelay, 10*time.Second)
 	c.RepairDelay = cmp.Or(c.RepairDelay, 15*time.Minute)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 100_000)
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 64<<20)
-	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, 30*time.Second)
-	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 8192)
 	return c
 }

@@ -10,21 +10,17 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/opencontainers/go-digest"
-	bolt "go.etcd.io/bbolt"
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
-	faultnet "pier/test/faultnet/loopback"
-	"pier/test/ports"
+	"pier/test/faultnet"
 	"pier/test/wait"
 )
 
@@ -53,7 +49,7 @@ func newTestCluster(t testing.TB) *testCluster {
 		secrets:     transport.Secrets{transport.NewSecret()},
 		net:         faultnet.New(),
 		copies:      &fakeCopies{only: map[NodeID][]digest.Digest{}},
-		raftTimeout: 300 * time.Millisecond,
+		raftTimeout: time.Second,
 	}
 	return h
 }
@@ -68,6 +64,7 @@ type testNode struct {
 	cfg         func(*Config)
 	secrets     transport.Secrets
 	state       *mapState
+	logReleased atomic.Pointer[chan struct{}] // see hangLog
 
 	cluster *Cluster
 	cancel  context.CancelFunc
@@ -79,7 +76,7 @@ type testNode struct {
 func (h *testCluster) newNode(edit func(*Config)) *testNode {
 	h.t.Helper()
 	m := &testNode{
-		testCluster: h, t: h.t, name: fmt.Sprintf("n%d", len(h.nodes)+1), dir: h.t.TempDir(), address: ports.Address(h.t),
+		testCluster: h, t: h.t, name: fmt.Sprintf("n%d", len(h.nodes)+1), dir: h.t.TempDir(), address: h.net.Address(),
 		cfg: edit, state: newMapState(), secrets: h.secrets,
 	}
 	h.nodes = append(h.nodes, m)
@@ -108,7 +105,7 @@ func (h *testCluster) startNodes(n int) []*testNode {
 	return out
 }
 
-// startWithoutTimeouts starts n nodes and elects a leader. A machine that is busy or paused causes no other election.
+// startWithoutTimeouts starts n nodes and elects a leader. No timeout causes another election.
 func (h *testCluster) startWithoutTimeouts(n int) []*testNode {
 	h.t.Helper()
 	h.raftTimeout = 10 * patience
@@ -150,8 +147,7 @@ func (m *testNode) config() Config {
 	}
 	cfg := Config{
 		DataDir: m.dir, Name: m.name, Listen: m.address, API: "api-" + m.name, Secrets: m.secrets,
-		Network:     m.testCluster.net.Of(m.name),
-		RaftTimeout: m.testCluster.raftTimeout, VoterDelay: 300 * time.Millisecond, SnapshotInterval: 200 * time.Millisecond,
+		Network: m.testCluster.net.Of(m.name), RaftTimeout: m.testCluster.raftTimeout, beforeLogWrite: m.waitForLog,
 		PeerHandler: http.NotFoundHandler(), Figures: func() Figures { return Figures{} }, MakeRoom: func(bool) bool {
 			return false
 		},
@@ -257,18 +253,17 @@ func (m *testNode) saveDisk() (dir string, state *mapState) {
 	return filepath.Join(dir, "copy"), m.state.clone()
 }
 
-// hangLog lets every write to a node's log hang until release is called.
-func hangLog(t *testing.T, c *Cluster) (release func()) {
-	t.Helper()
-	log := reflect.ValueOf(c.raft.Log).Elem()
-	journal := (*sync.Mutex)(unsafe.Pointer(log.FieldByName("writing").UnsafeAddr()))
-	file := (*bolt.DB)(log.FieldByName("db").Elem().FieldByName("conn").UnsafePointer())
-	journal.Lock()
-	tx, err := file.Begin(true)
-	if err != nil {
-		t.Fatal(err)
+// hangLog lets every write to the node's log hang until release is called.
+func (m *testNode) hangLog() (release func()) {
+	released := make(chan struct{})
+	m.logReleased.Store(&released)
+	return sync.OnceFunc(func() { close(released) })
+}
+
+func (m *testNode) waitForLog() {
+	if released := m.logReleased.Load(); released != nil {
+		<-*released
 	}
-	return sync.OnceFunc(func() { _ = tx.Rollback(); journal.Unlock() })
 }
 
 func (m *testNode) put(key, value string) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,11 +15,11 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/transport"
-	"pier/test/ports"
+	"pier/test/bubble"
 )
 
-// load writes through the nodes until stop is called. Every failed write fails the test.
-func load(t *testing.T, nodes ...*testNode) (stop func()) {
+// load writes through the nodes until stop is called, with a pause after each write. Every failed write fails the test.
+func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 	t.Helper()
 	quit := make(chan struct{})
 	var writers sync.WaitGroup
@@ -29,11 +28,6 @@ func load(t *testing.T, nodes ...*testNode) (stop func()) {
 		c := m.cluster
 		writers.Go(func() {
 			for i := 0; ; i++ {
-				select {
-				case <-quit:
-					return
-				default:
-				}
 				ctx, cancel := context.WithTimeout(context.Background(), patience)
 				_, err := propose(ctx, c, command{Op: "put", Key: fmt.Sprintf("load-%d-%d", w, i), Value: "x"})
 				cancel()
@@ -42,6 +36,11 @@ func load(t *testing.T, nodes ...*testNode) (stop func()) {
 					return
 				}
 				count.Add(1)
+				select {
+				case <-quit:
+					return
+				case <-time.After(pause):
+				}
 			}
 		})
 	}
@@ -96,105 +95,108 @@ func roles(s Status) map[string]int {
 }
 
 func TestJoinByInviteUnderLoad(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	stop := load(t, nodes...)
-	for range 2 {
-		m := h.newNode(nil)
-		m.secrets = transport.Secrets{transport.NewSecret()}
-		m.start() // a cluster of one
-		m.waitReady()
-		m.mustPut("mine", "gone")
-		m.stop()
-		if err := m.join(nodes[1]); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		stop := load(t, 20*time.Millisecond, nodes...)
+		for range 2 {
+			m := h.newNode(nil)
+			m.secrets = transport.Secrets{transport.NewSecret()}
+			m.start() // a cluster of one
+			m.waitReady()
+			m.mustPut("mine", "gone")
+			m.stop()
+			if err := m.join(nodes[1]); err != nil {
+				t.Fatal(err)
+			}
+			startAll(m)
+			m.mustGet("mine", "")
+			nodes = append(nodes, m)
 		}
-		startAll(m)
-		m.mustGet("mine", "")
-		nodes = append(nodes, m)
-	}
-	stop()
-	eventually(t, func() error {
-		s := status(t, nodes[4])
-		if r := roles(s); r["leader"] != 1 || r["voter"] != 4 || !s.Healthy {
-			return fmt.Errorf("status: %+v", s)
+		stop()
+		eventually(t, func() error {
+			s := status(t, nodes[4])
+			if r := roles(s); r["leader"] != 1 || r["voter"] != 4 || !s.Healthy {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
+		leader(t, nodes).kill()
+		for i, m := range nodes {
+			if m.cluster != nil {
+				m.mustPut(fmt.Sprintf("after-%d", i), "x")
+			}
 		}
-		return nil
 	})
-	leader(t, nodes).kill()
-	for i, m := range nodes {
-		if m.cluster != nil {
-			m.mustPut(fmt.Sprintf("after-%d", i), "x")
-		}
-	}
 }
 
 func TestInvitesWorkOnce(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	first := h.newNode(nil)
-	startAll(first)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	token, _, err := first.cluster.Invite(ctx, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, b := h.newNode(nil), h.newNode(nil)
-	if err := a.use(token); err != nil {
-		t.Fatal(err)
-	}
-	startAll(a)
-	if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
-		t.Fatalf("a second use: %v", err)
-	}
-	stale, _, err := first.cluster.Invite(ctx, -time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := b.use(stale); !errors.Is(err, ErrTokenExpired) {
-		t.Fatalf("an expired invite: %v", err)
-	}
-	before := first.state.tries()
-	guess := newToken(
-		[]string{first.address},
-		transport.Fingerprint(h.secrets[0]),
-		time.Now().Add(time.Minute),
-	).String()
-	if err := b.use(guess); !errors.Is(err, ErrTokenUsed) {
-		t.Fatalf("a guess: %v", err)
-	}
-	if after := first.state.tries(); after != before {
-		t.Fatal("a stranger's guess went through the log")
-	}
-	if err := b.use("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
-		t.Fatalf("nonsense: %v", err)
-	}
-	if _, err := os.Stat(filepath.Join(b.dir, secretFile)); !errors.Is(err, os.ErrNotExist) {
-		t.Fatal("a refused node got the secret")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		first := h.newNode(nil)
+		startAll(first)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		token, _, err := first.cluster.Invite(ctx, time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, b := h.newNode(nil), h.newNode(nil)
+		if err := a.use(token); err != nil {
+			t.Fatal(err)
+		}
+		startAll(a)
+		if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
+			t.Fatalf("a second use: %v", err)
+		}
+		stale, _, err := first.cluster.Invite(ctx, -time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := b.use(stale); !errors.Is(err, ErrTokenExpired) {
+			t.Fatalf("an expired invite: %v", err)
+		}
+		before := first.state.tries()
+		guess := newToken(
+			[]string{first.address},
+			transport.Fingerprint(h.secrets[0]),
+			time.Now().Add(time.Minute),
+		).String()
+		if err := b.use(guess); !errors.Is(err, ErrTokenUsed) {
+			t.Fatalf("a guess: %v", err)
+		}
+		if after := first.state.tries(); after != before {
+			t.Fatal("a stranger's guess went through the log")
+		}
+		if err := b.use("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
+			t.Fatalf("nonsense: %v", err)
+		}
+		if _, err := os.Stat(filepath.Join(b.dir, secretFile)); !errors.Is(err, os.ErrNotExist) {
+			t.Fatal("a refused node got the secret")
+		}
+	})
 }
 
 // An invited node that the others can't reach is no member yet. It joins when it starts with the right address.
 func TestInvitedNodeWithAWrongAddress(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	first := h.newNode(nil)
-	startAll(first)
-	wrong := ports.Address(t)
-	guest := h.newNode(func(c *Config) { c.Advertise = wrong })
-	if err := guest.join(first); err != nil {
-		t.Fatal(err)
-	}
-	guest.start()
-	err := first.cluster.addOrMoveMember(t.Context(), guest.cluster.memberInfo())
-	if !strings.Contains(fmt.Sprint(err), "doesn't answer at "+wrong) || len(first.cluster.Members()) != 1 {
-		t.Errorf("a node with a wrong address: %v, %+v", err, first.cluster.Members())
-	}
-	guest.stop()
-	guest.cfg = nil
-	startAll(guest)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		first := h.newNode(nil)
+		startAll(first)
+		wrong := h.net.Address()
+		guest := h.newNode(func(c *Config) { c.Advertise = wrong })
+		if err := guest.join(first); err != nil {
+			t.Fatal(err)
+		}
+		guest.start()
+		err := first.cluster.addOrMoveMember(t.Context(), guest.cluster.memberInfo())
+		if !strings.Contains(fmt.Sprint(err), "doesn't answer at "+wrong) || len(first.cluster.Members()) != 1 {
+			t.Errorf("a node with a wrong address: %v, %+v", err, first.cluster.Members())
+		}
+		guest.stop()
+		guest.cfg = nil
+		startAll(guest)
+	})
 }
 
 // After a crash at any step of joining, the node is the old one or the new one, and the next start finishes the join.
@@ -246,155 +248,162 @@ func TestCrashDuringJoin(t *testing.T) {
 
 // An acknowledged change survives the loss of any minority, so all nodes of the largest usual cluster vote.
 func TestThreeOfSevenNodesCanFail(t *testing.T) {
-	t.Parallel()
-	nodes := newTestCluster(t).startNodes(7)
-	eventually(t, func() error {
-		if s := status(t, nodes[0]); s.CanFail != 3 {
-			return fmt.Errorf("status: %+v", s)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(7)
+		eventually(t, func() error {
+			if s := status(t, nodes[0]); s.CanFail != 3 {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
 	})
 }
 
 // Without a majority a node can't change the membership, and says why.
 func TestMembershipChangesNeedAMajority(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	last, gone := nodes[0], nodes[1].cluster.ID()
-	nodes[1].kill()
-	nodes[2].kill()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
-	defer cancel()
-	_, _, invited := last.cluster.Invite(ctx, time.Hour)
-	for what, err := range map[string]error{
-		"invite": invited, "remove": last.cluster.Remove(ctx, gone, false), "by force": last.cluster.Remove(ctx, gone, true),
-		"leave": last.cluster.Leave(ctx, func() {}),
-	} {
-		if !errors.Is(err, ErrNoQuorum) {
-			t.Errorf("%s: %v", what, err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		last, gone := nodes[0], nodes[1].cluster.ID()
+		nodes[1].kill()
+		nodes[2].kill()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+		defer cancel()
+		_, _, invited := last.cluster.Invite(ctx, time.Hour)
+		for what, err := range map[string]error{
+			"invite": invited, "remove": last.cluster.Remove(ctx, gone, false), "by force": last.cluster.Remove(ctx, gone, true),
+			"leave": last.cluster.Leave(ctx, func() {}),
+		} {
+			if !errors.Is(err, ErrNoQuorum) {
+				t.Errorf("%s: %v", what, err)
+			}
 		}
-	}
+	})
 }
 
 func TestNodeComesBackAtAnotherAddress(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	moved := nodes[1]
-	moved.stop()
-	moved.address = ports.Address(t)
-	startAll(moved)
-	moved.mustPut("a", "1")
-	eventually(t, func() error {
-		for _, m := range nodes {
-			s, ok := m.cluster.raft.Server(moved.cluster.ID())
-			if !ok || string(s.Address) != moved.address {
-				return fmt.Errorf("%s has it at %s", m.name, s.Address)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		moved := nodes[1]
+		moved.stop()
+		moved.address = h.net.Address()
+		startAll(moved)
+		moved.mustPut("a", "1")
+		eventually(t, func() error {
+			for _, m := range nodes {
+				s, ok := m.cluster.raft.Server(moved.cluster.ID())
+				if !ok || string(s.Address) != moved.address {
+					return fmt.Errorf("%s has it at %s", m.name, s.Address)
+				}
 			}
-		}
-		return nil
+			return nil
+		})
 	})
 }
 
 // After a power cut, a member may get the address of another one, which comes back later.
 func TestMemberTakesAnotherAddress(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	moved, late := nodes[0], nodes[1]
-	moved.stop()
-	late.stop()
-	moved.address, late.address = late.address, ports.Address(t)
-	startAll(moved)
-	eventually(t, func() error {
-		if s, ok := nodes[2].cluster.raft.Server(moved.cluster.ID()); !ok || string(s.Address) != moved.address {
-			return fmt.Errorf("it is at %s", s.Address)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		moved, late := nodes[0], nodes[1]
+		moved.stop()
+		late.stop()
+		moved.address, late.address = late.address, h.net.Address()
+		startAll(moved)
+		eventually(t, func() error {
+			if s, ok := nodes[2].cluster.raft.Server(moved.cluster.ID()); !ok || string(s.Address) != moved.address {
+				return fmt.Errorf("it is at %s", s.Address)
+			}
+			return nil
+		})
+		startAll(late)
+		late.mustPut("a", "1")
 	})
-	startAll(late)
-	late.mustPut("a", "1")
 }
 
 // Two halves with two nodes each find each other again in gossip.
 func TestGossipHalvesMeetAgain(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	for _, m := range nodes {
-		m.kill()
-	}
-	h.cut(nodes[:2], nodes[2:])
-	for _, m := range nodes {
-		m.start()
-	}
-	eventually(t, func() error {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
 		for _, m := range nodes {
-			if m.cluster.gossip.Alone() {
-				return fmt.Errorf("%s is alone", m.name)
-			}
+			m.kill()
 		}
-		return nil
-	})
-	h.net.Heal()
-	for _, m := range nodes {
-		m.waitReady()
-	}
-	eventually(t, func() error {
+		h.cut(nodes[:2], nodes[2:])
 		for _, m := range nodes {
-			for _, o := range nodes {
-				if hint, _ := m.cluster.gossip.Hint(o.cluster.ID()); hint.State != gossip.Alive {
-					return fmt.Errorf("for %s %s is %q", m.name, o.name, hint.State)
+			m.start()
+		}
+		eventually(t, func() error {
+			for _, m := range nodes {
+				if m.cluster.gossip.Alone() {
+					return fmt.Errorf("%s is alone", m.name)
 				}
 			}
+			return nil
+		})
+		h.net.Heal()
+		for _, m := range nodes {
+			m.waitReady()
 		}
-		return nil
+		eventually(t, func() error {
+			for _, m := range nodes {
+				for _, o := range nodes {
+					if hint, _ := m.cluster.gossip.Hint(o.cluster.ID()); hint.State != gossip.Alive {
+						return fmt.Errorf("for %s %s is %q", m.name, o.name, hint.State)
+					}
+				}
+			}
+			return nil
+		})
 	})
 }
 
 // Everything works without UDP between the nodes.
 func TestUDPIsNotNeeded(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.net.DropPackets(true)
-	nodes := h.startNodes(3)
-	nodes[0].mustPut("a", "1")
-	nodes[1].mustGet("a", "1")
-	eventually(t, func() error {
-		if s := status(t, nodes[2]); !s.Healthy || len(s.Nodes) != 3 {
-			return fmt.Errorf("status: %+v", s)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.net.DropPackets(true)
+		nodes := h.startNodes(3)
+		nodes[0].mustPut("a", "1")
+		nodes[1].mustGet("a", "1")
+		eventually(t, func() error {
+			if s := status(t, nodes[2]); !s.Healthy || len(s.Nodes) != 3 {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
+		leader(t, nodes).kill()
+		for _, m := range nodes {
+			if m.cluster != nil {
+				m.mustPut("by "+m.name, "x")
+			}
 		}
-		return nil
 	})
-	leader(t, nodes).kill()
-	for _, m := range nodes {
-		if m.cluster != nil {
-			m.mustPut("by "+m.name, "x")
-		}
-	}
 }
 
 func TestNonMembersAreRefused(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	stranger := h.newNode(func(c *Config) { c.Join = []string{nodes[0].address} })
-	stranger.secrets = transport.Secrets{transport.NewSecret()}
-	stranger.start()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if err := stranger.cluster.ReadIndex(ctx); err == nil {
-		t.Fatal("a stranger reads")
-	}
-	if s := status(t, nodes[0]); len(s.Nodes) != 3 {
-		t.Fatalf("a stranger got in: %+v", s)
-	}
-	conn, err := net.Dial("tcp", nodes[0].address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
-	nodes[1].mustPut("a", "1")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		stranger := h.newNode(func(c *Config) { c.Join = []string{nodes[0].address} })
+		stranger.secrets = transport.Secrets{transport.NewSecret()}
+		stranger.start()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := stranger.cluster.ReadIndex(ctx); err == nil {
+			t.Fatal("a stranger reads")
+		}
+		if s := status(t, nodes[0]); len(s.Nodes) != 3 {
+			t.Fatalf("a stranger got in: %+v", s)
+		}
+		conn, err := h.net.Of("stranger").Dial(t.Context(), nodes[0].address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = conn.Close() }()
+		_, _ = conn.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
+		nodes[1].mustPut("a", "1")
+	})
 }

@@ -18,65 +18,67 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/test/bubble"
 )
 
 // Writes through a follower survive the death of the leader. None fails, and none is applied twice.
 func TestProposeSurvivesLeaderDeath(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	ldr := leader(t, nodes)
-	through := others(nodes, ldr)
-	var writers sync.WaitGroup
-	var count atomic.Int64
-	half, stop := make(chan struct{}), make(chan struct{})
-	for w := range 8 {
-		writers.Go(func() {
-			m := through[w%2]
-			for i := 0; ; i++ {
-				select {
-				case <-stop:
-					return
-				default:
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		ldr := leader(t, nodes)
+		through := others(nodes, ldr)
+		var writers sync.WaitGroup
+		var count atomic.Int64
+		half, stop := make(chan struct{}), make(chan struct{})
+		for w := range 8 {
+			writers.Go(func() {
+				m := through[w%2]
+				for i := 0; ; i++ {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), patience)
+					_, err := propose(ctx, m.cluster, command{Op: "add", Key: fmt.Sprint(w), Value: fmt.Sprintf("%d,", i)})
+					cancel()
+					if err != nil {
+						t.Errorf("write %d of writer %d: %v", i, w, err)
+						return
+					}
+					if count.Add(1) == 100 {
+						close(half)
+					}
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
-				_, err := propose(ctx, m.cluster, command{Op: "add", Key: fmt.Sprint(w), Value: fmt.Sprintf("%d,", i)})
-				cancel()
-				if err != nil {
-					t.Errorf("write %d of writer %d: %v", i, w, err)
-					return
-				}
-				if count.Add(1) == 100 {
-					close(half)
-				}
+			})
+		}
+		<-half
+		ldr.kill()
+		eventually(t, func() error {
+			if through[0].cluster.Role() != "leader" && through[1].cluster.Role() != "leader" {
+				return errors.New("no new leader")
 			}
+			return through[0].put("after", "1")
 		})
-	}
-	<-half
-	ldr.kill()
-	eventually(t, func() error {
-		if through[0].cluster.Role() != "leader" && through[1].cluster.Role() != "leader" {
-			return errors.New("no new leader")
+		close(stop)
+		writers.Wait()
+		for w := range 8 {
+			got, err := through[0].get(fmt.Sprint(w))
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := ""
+			for i := range strings.Count(got, ",") {
+				want += fmt.Sprintf("%d,", i)
+			}
+			if got != want {
+				t.Fatalf("writer %d: %s", w, got)
+			}
 		}
-		return through[0].put("after", "1")
+		startAll(ldr)
+		ldr.mustGet("after", "1")
 	})
-	close(stop)
-	writers.Wait()
-	for w := range 8 {
-		got, err := through[0].get(fmt.Sprint(w))
-		if err != nil {
-			t.Fatal(err)
-		}
-		want := ""
-		for i := range strings.Count(got, ",") {
-			want += fmt.Sprintf("%d,", i)
-		}
-		if got != want {
-			t.Fatalf("writer %d: %s", w, got)
-		}
-	}
-	startAll(ldr)
-	ldr.mustGet("after", "1")
 }
 
 // silentNetwork opens no connection while it is silent: Dial waits until its context ends.
@@ -100,188 +102,193 @@ func (n *silentNetwork) Dial(ctx context.Context, address string) (net.Conn, err
 
 // A command that waits for a connection that never opens tries another one.
 func TestProposeDialsAgain(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	networks := map[string]*silentNetwork{}
-	h.cfg = func(c *Config) {
-		networks[c.Name] = &silentNetwork{Network: c.Network, dialed: make(chan struct{}, 1)}
-		c.Network = networks[c.Name]
-	}
-	nodes := h.startNodes(3)
-	ldr := leader(t, nodes)
-	m := others(nodes, ldr)[0]
-	m.cluster.gossip.Kill() // it would dial first
-	n := networks[m.name]
-	for _, key := range []string{"a", "b"} { // the first dial may be for another call
-		n.silent.Store(true)
-		h.cutOneWay([]*testNode{m}, []*testNode{ldr})
-		h.net.Heal()
-		put := make(chan error, 1)
-		go func() { put <- m.put(key, "1") }()
-		var err error
-		select {
-		case <-n.dialed:
-			n.silent.Store(false)
-			err = <-put
-		case err = <-put: // over a connection that was being opened
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		networks := map[string]*silentNetwork{}
+		h.cfg = func(c *Config) {
+			networks[c.Name] = &silentNetwork{Network: c.Network, dialed: make(chan struct{}, 1)}
+			c.Network = networks[c.Name]
 		}
-		if err != nil {
-			t.Fatal(err)
+		nodes := h.startNodes(3)
+		ldr := leader(t, nodes)
+		m := others(nodes, ldr)[0]
+		m.cluster.gossip.Kill() // it would dial first
+		n := networks[m.name]
+		for _, key := range []string{"a", "b"} { // the first dial may be for another call
+			n.silent.Store(true)
+			h.cutOneWay([]*testNode{m}, []*testNode{ldr})
+			h.net.Heal()
+			put := make(chan error, 1)
+			go func() { put <- m.put(key, "1") }()
+			var err error
+			select {
+			case <-n.dialed:
+				n.silent.Store(false)
+				err = <-put
+			case err = <-put: // over a connection that was being opened
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
+	})
 }
 
 // A repeated command gets the first answer.
 func TestRepeatedCommandAppliesOnce(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.newNode(nil)
-	startAll(m)
-	data, err := json.Marshal(command{ID: uuid.NewString(), Op: "add", Key: "a", Value: "x"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 2 {
-		if _, _, err := m.cluster.Propose(t.Context(), data); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.newNode(nil)
+		startAll(m)
+		data, err := json.Marshal(command{ID: uuid.NewString(), Op: "add", Key: "a", Value: "x"})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	m.mustGet("a", "x")
+		for range 2 {
+			if _, _, err := m.cluster.Propose(t.Context(), data); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.mustGet("a", "x")
+	})
 }
 
 // Every read sees the writes that were answered before it, on any node, while the leader changes.
 func TestReadsAreLinearizable(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	var acked atomic.Int64
-	stop := make(chan struct{})
-	var all sync.WaitGroup
-	all.Go(func() {
-		for i := int64(1); ; i++ {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			if err := nodes[i%3].put("n", fmt.Sprint(i)); err != nil {
-				t.Errorf("write: %v", err)
-				return
-			}
-			acked.Store(i)
-		}
-	})
-	var reads atomic.Int64
-	enough := make(chan struct{})
-	for _, m := range nodes {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		var acked atomic.Int64
+		stop := make(chan struct{})
+		var all sync.WaitGroup
 		all.Go(func() {
-			for {
+			for i := int64(1); ; i++ {
 				select {
 				case <-stop:
 					return
 				default:
 				}
-				floor := acked.Load()
-				v, err := m.get("n")
-				if err != nil {
-					continue // during an election; only successful reads count
-				}
-				var got int64
-				_, _ = fmt.Sscan(v, &got)
-				if got < floor {
-					t.Errorf("%s read %d after %d was acknowledged", m.name, got, floor)
+				if err := nodes[i%3].put("n", fmt.Sprint(i)); err != nil {
+					t.Errorf("write: %v", err)
 					return
 				}
-				if reads.Add(1) == 600 {
-					close(enough)
-				}
+				acked.Store(i)
 			}
 		})
-	}
-	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
-			t.Logf("transfer: %v", err)
+		var reads atomic.Int64
+		enough := make(chan struct{})
+		for _, m := range nodes {
+			all.Go(func() {
+				for {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					floor := acked.Load()
+					v, err := m.get("n")
+					if err != nil {
+						continue // during an election; only successful reads count
+					}
+					var got int64
+					_, _ = fmt.Sscan(v, &got)
+					if got < floor {
+						t.Errorf("%s read %d after %d was acknowledged", m.name, got, floor)
+						return
+					}
+					if reads.Add(1) == 600 {
+						close(enough)
+					}
+				}
+			})
 		}
-		cancel()
-	}
-	select {
-	case <-enough:
-	case <-time.After(patience):
-	}
-	close(stop)
-	all.Wait()
-	if reads.Load() < 100 {
-		t.Fatalf("only %d reads", reads.Load())
-	}
+		for range 3 {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
+				t.Logf("transfer: %v", err)
+			}
+			cancel()
+		}
+		select {
+		case <-enough:
+		case <-time.After(patience):
+		}
+		close(stop)
+		all.Wait()
+		if reads.Load() < 100 {
+			t.Fatalf("only %d reads", reads.Load())
+		}
+	})
 }
 
 // In a cluster of three, the leader asks no other node for a voter that is in its term. For all others it does.
 func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	alone, cancel := context.WithCancel(t.Context())
-	cancel() // the leader can't ask with it
-	eventually(t, func() error {
-		ldr := leader(t, nodes)
-		if err := ldr.cluster.ReadIndex(t.Context()); err != nil {
-			return err
-		}
-		asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
-		if index, err := ldr.cluster.serveIndex(alone, asks.ID(), asks.votingTerm()); err != nil || index == 0 {
-			return fmt.Errorf("a voter in term %d reads %d: %w", term, index, err)
-		}
-		for _, other := range []uint64{0, term - 1, term + 1} {
-			if _, err := ldr.cluster.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
-				t.Errorf("the leader of term %d answered a voter in term %d without asking others: %v", term, other, err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		alone, cancel := context.WithCancel(t.Context())
+		cancel() // the leader can't ask with it
+		eventually(t, func() error {
+			ldr := leader(t, nodes)
+			if err := ldr.cluster.ReadIndex(t.Context()); err != nil {
+				return err
 			}
-		}
-		return nil
+			asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
+			if index, err := ldr.cluster.serveIndex(alone, asks.ID(), asks.votingTerm()); err != nil || index == 0 {
+				return fmt.Errorf("a voter in term %d reads %d: %w", term, index, err)
+			}
+			for _, other := range []uint64{0, term - 1, term + 1} {
+				if _, err := ldr.cluster.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
+					t.Errorf("the leader of term %d answered a voter in term %d without asking others: %v", term, other, err)
+				}
+			}
+			return nil
+		})
 	})
 }
 
 // A leader that is cut off refuses reads and writes, and follows the new one later.
 func TestMinorityRefuses(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	nodes[0].mustPut("a", "1")
-	alone := leader(t, nodes)
-	rest := others(nodes, alone)
-	h.cut([]*testNode{alone}, rest)
-	fresh := leader(t, rest)
-	fresh.mustPut("a", "2")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
-		t.Fatalf("the minority's read: %v", err)
-	}
-	short, stop := context.WithTimeout(t.Context(), time.Second)
-	defer stop()
-	if _, err := propose(short, alone.cluster, command{Op: "put", Key: "a", Value: "3"}); err == nil {
-		t.Fatal("the minority took a write")
-	}
-	s := status(t, alone)
-	if s.Quorum || s.Healthy {
-		t.Fatalf("the minority's status: %+v", s)
-	}
-	h.net.Heal()
-	eventually(t, func() error {
-		v, err := alone.get("a")
-		if err != nil || v != "2" {
-			return fmt.Errorf("healed: a = %q, %v", v, err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		nodes[0].mustPut("a", "1")
+		alone := leader(t, nodes)
+		rest := others(nodes, alone)
+		h.cut([]*testNode{alone}, rest)
+		fresh := leader(t, rest)
+		fresh.mustPut("a", "2")
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
+			t.Fatalf("the minority's read: %v", err)
 		}
-		return nil
+		short, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		if _, err := propose(short, alone.cluster, command{Op: "put", Key: "a", Value: "3"}); err == nil {
+			t.Fatal("the minority took a write")
+		}
+		s := status(t, alone)
+		if s.Quorum || s.Healthy {
+			t.Fatalf("the minority's status: %+v", s)
+		}
+		h.net.Heal()
+		eventually(t, func() error {
+			v, err := alone.get("a")
+			if err != nil || v != "2" {
+				return fmt.Errorf("healed: a = %q, %v", v, err)
+			}
+			return nil
+		})
+		alone.mustPut("b", "1")
 	})
-	alone.mustPut("b", "1")
 }
 
 // startBehindLog forms a cluster of three. One node is away, and the log no longer reaches back to it. The others have
 // the keys 0 to 199.
 func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 	h.t.Helper()
-	h.cfg = func(c *Config) { c.TrailingLogs, c.SnapshotThreshold = 10, 20 }
+	h.cfg = func(c *Config) { c.TrailingLogs = 10 }
 	nodes := h.startNodes(3)
 	away = others(nodes, leader(h.t, nodes))[0]
 	away.kill()
@@ -289,6 +296,7 @@ func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 	for i := range 200 {
 		rest[i%2].mustPut(fmt.Sprint(i), "x")
 	}
+	time.Sleep(time.Minute) // Raft takes a snapshot within twice its interval
 	eventually(h.t, func() error {
 		for _, m := range rest {
 			first, err := m.cluster.raft.Log.FirstIndex()
@@ -304,107 +312,112 @@ func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 
 // A node that the log no longer reaches gets the state.
 func TestNodeBehindTheLogGetsTheState(t *testing.T) {
-	t.Parallel()
-	away, _ := newTestCluster(t).startBehindLog()
-	startAll(away)
-	away.mustGet("199", "x")
-	for i := range 20 {
-		away.mustPut(fmt.Sprintf("after%d", i), "x")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		away, _ := newTestCluster(t).startBehindLog()
+		startAll(away)
+		away.mustGet("199", "x")
+		for i := range 20 {
+			away.mustPut(fmt.Sprintf("after%d", i), "x")
+		}
+	})
 }
 
 // A state that was lost or is an old copy can't be completed from a log that was cut. The error says what to do.
 func TestLostStateIsRefused(t *testing.T) {
-	t.Parallel()
-	_, rest := newTestCluster(t).startBehindLog()
-	m := rest[0]
-	m.mustPut("large", strings.Repeat("x", 1<<20)) // empties the journal, from which a restart would take cut entries
-	m.stop()
-	m.state = newMapState()
-	err := m.open()
-	if err == nil {
-		m.cluster.Close()
-	}
-	if m.cluster = nil; err == nil || !strings.Contains(err.Error(), StartAnew) {
-		t.Errorf("a node without its state: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		_, rest := newTestCluster(t).startBehindLog()
+		m := rest[0]
+		m.mustPut("large", strings.Repeat("x", 1<<20)) // empties the journal, from which a restart would take cut entries
+		m.stop()
+		m.state = newMapState()
+		err := m.open()
+		if err == nil {
+			m.cluster.Close()
+		}
+		if m.cluster = nil; err == nil || !strings.Contains(err.Error(), StartAnew) {
+			t.Errorf("a node without its state: %v", err)
+		}
+	})
 }
 
 // The state isn't copied again and again for a node that is gone.
 func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	away, rest := h.startBehindLog()
-	var copies atomic.Int64
-	for _, m := range rest {
-		m.state.mu.Lock()
-		m.state.opening = func() {
-			if copies.Add(1) == 1 {
-				h.cut([]*testNode{away}, rest)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		away, rest := h.startBehindLog()
+		var copies atomic.Int64
+		for _, m := range rest {
+			m.state.mu.Lock()
+			m.state.opening = func() {
+				if copies.Add(1) == 1 {
+					h.cut([]*testNode{away}, rest)
+				}
 			}
+			m.state.mu.Unlock()
 		}
-		m.state.mu.Unlock()
-	}
-	term := rest[0].cluster.Term()
-	away.start()
-	eventually(t, func() error {
-		if copies.Load() == 0 {
-			return errors.New("no node sends the state")
+		term := rest[0].cluster.Term()
+		away.start()
+		eventually(t, func() error {
+			if copies.Load() == 0 {
+				return errors.New("no node sends the state")
+			}
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 4*h.raftTimeout)
+		defer cancel()
+		for ctx.Err() == nil {
+			rest[0].mustPut("meanwhile", "x")
+			time.Sleep(100 * time.Millisecond)
 		}
-		return nil
+		n := uint64(copies.Load())
+		if terms := max(rest[0].cluster.Term(), rest[1].cluster.Term()) - term + 1; n > terms { // each leader tries once
+			t.Errorf("the state was copied %d times in %d terms for a node that is away", n, terms)
+		}
+		h.net.Heal()
+		away.waitReady()
+		away.mustGet("meanwhile", "x")
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	for ctx.Err() == nil {
-		rest[0].mustPut("meanwhile", "x")
-	}
-	n := uint64(copies.Load())
-	if terms := max(rest[0].cluster.Term(), rest[1].cluster.Term()) - term + 1; n > terms { // each leader tries once
-		t.Errorf("the state was copied %d times in %d terms for a node that is away", n, terms)
-	}
-	h.net.Heal()
-	away.waitReady()
-	away.mustGet("meanwhile", "x")
 }
 
 // A leader that hangs while it sends its state to a follower doesn't hold up the others.
 func TestLeaderHangsWhileItSendsItsState(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	hung := leader(t, nodes)
-	id := hung.cluster.ID()
-	hung.kill()
-	rest := others(nodes, hung)
-	follower := others(rest, leader(t, rest))[0]
-	port, err := transport.New(transport.Config{
-		ID: id, Listen: "127.0.0.1:0", Secrets: h.secrets, Network: transport.System(),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer port.Close()
-	sender := raft.NewNetworkTransport(dialer{port.Listener(transport.ProtoRaft), func() (net.Conn, error) {
-		return port.Dial(t.Context(), transport.ProtoRaft, follower.cluster.ID(), follower.address)
-	}}, 1, time.Hour, io.Discard)
-	defer func() { _ = sender.Close() }()
-	const size = 64 << 20 // more than the buffers of a connection hold
-	// The follower refuses the state if an election comes first.
-	eventually(t, func() error {
-		data, state := io.Pipe()
-		t.Cleanup(func() { _ = state.Close() })
-		request := &raft.InstallSnapshotRequest{
-			RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id)},
-			SnapshotVersion: raft.SnapshotVersionMax, Term: follower.cluster.Term(), Size: size + 1,
-			Configuration: raft.EncodeConfiguration(raft.Configuration{}),
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		hung := leader(t, nodes)
+		id := hung.cluster.ID()
+		hung.kill()
+		rest := others(nodes, hung)
+		follower := others(rest, leader(t, rest))[0]
+		port, err := transport.New(transport.Config{
+			ID: id, Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger"),
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		go func() {
-			_ = data.CloseWithError(sender.InstallSnapshot("", "", request, new(raft.InstallSnapshotResponse), data))
-		}()
-		_, err := state.Write(make([]byte, size))
-		return err
+		defer port.Close()
+		sender := raft.NewNetworkTransport(dialer{port.Listener(transport.ProtoRaft), func() (net.Conn, error) {
+			return port.Dial(t.Context(), transport.ProtoRaft, follower.cluster.ID(), follower.address)
+		}}, 1, time.Hour, io.Discard)
+		defer func() { _ = sender.Close() }()
+		const size = 64 << 20 // more than the buffers of a connection hold
+		// The follower refuses the state if an election comes first.
+		eventually(t, func() error {
+			data, state := io.Pipe()
+			t.Cleanup(func() { _ = state.Close() })
+			request := &raft.InstallSnapshotRequest{
+				RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id)},
+				SnapshotVersion: raft.SnapshotVersionMax, Term: follower.cluster.Term(), Size: size + 1,
+				Configuration: raft.EncodeConfiguration(raft.Configuration{}),
+			}
+			go func() {
+				_ = data.CloseWithError(sender.InstallSnapshot("", "", request, new(raft.InstallSnapshotResponse), data))
+			}()
+			_, err := state.Write(make([]byte, size))
+			return err
+		})
+		eventually(t, func() error { return follower.put("a", "1") })
 	})
-	eventually(t, func() error { return follower.put("a", "1") })
 }
 
 // dialer opens hashicorp/raft's connections.
@@ -417,158 +430,164 @@ func (d dialer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { retu
 
 // A follower that the leader can't reach falls behind, and forces no election.
 func TestUnreachableFollowerForcesNoElection(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithoutTimeouts(3)
-	ldr := leader(t, nodes)
-	deaf, follower := others(nodes, ldr)[0], others(nodes, ldr)[1]
-	term := ldr.cluster.Term()
-	var campaigns atomic.Int64
-	follower.cluster.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
-		switch o.Data.(type) {
-		case raft.RequestPreVoteRequest, raft.RequestVoteRequest:
-			campaigns.Add(1)
-		}
-		return false
-	}))
-	h.cutOneWay([]*testNode{ldr}, []*testNode{deaf})
-	deaf.stop()
-	h.raftTimeout = 300 * time.Millisecond
-	deaf.start()
-	eventually(t, func() error {
-		if campaigns.Load() < 2 {
-			return errors.New("the deaf node hasn't tried twice to become the leader")
-		}
-		return nil
-	})
-	follower.mustPut("a", "1")
-	h.net.Heal()
-	eventually(t, func() error {
-		if now := ldr.cluster.Term(); now != term {
-			t.Fatalf("the unreachable node forced an election: term %d, was %d", now, term)
-		}
-		if v := deaf.state.value("a"); v != "1" {
-			return fmt.Errorf("the deaf node has %q", v)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startWithoutTimeouts(3)
+		ldr := leader(t, nodes)
+		deaf, follower := others(nodes, ldr)[0], others(nodes, ldr)[1]
+		term := ldr.cluster.Term()
+		var campaigns atomic.Int64
+		follower.cluster.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+			switch o.Data.(type) {
+			case raft.RequestPreVoteRequest, raft.RequestVoteRequest:
+				campaigns.Add(1)
+			}
+			return false
+		}))
+		h.cutOneWay([]*testNode{ldr}, []*testNode{deaf})
+		deaf.stop()
+		h.raftTimeout = time.Second
+		deaf.start()
+		eventually(t, func() error {
+			if campaigns.Load() < 2 {
+				return errors.New("the deaf node hasn't tried twice to become the leader")
+			}
+			return nil
+		})
+		follower.mustPut("a", "1")
+		h.net.Heal()
+		eventually(t, func() error {
+			if now := ldr.cluster.Term(); now != term {
+				t.Fatalf("the unreachable node forced an election: term %d, was %d", now, term)
+			}
+			if v := deaf.state.value("a"); v != "1" {
+				return fmt.Errorf("the deaf node has %q", v)
+			}
+			return nil
+		})
 	})
 }
 
 // A follower that the leader reaches keeps following, though it can't reach the leader.
 func TestFollowerThatCantReachTheLeader(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithoutTimeouts(3)
-	ldr := leader(t, nodes)
-	mute := others(nodes, ldr)[0]
-	term := ldr.cluster.Term()
-	h.cutOneWay([]*testNode{mute}, []*testNode{ldr})
-	for i := range 100 {
-		ldr.mustPut(fmt.Sprint(i), "x")
-	}
-	eventually(t, func() error {
-		if v := mute.state.value("99"); v != "x" {
-			return fmt.Errorf("the mute one has %q", v)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startWithoutTimeouts(3)
+		ldr := leader(t, nodes)
+		mute := others(nodes, ldr)[0]
+		term := ldr.cluster.Term()
+		h.cutOneWay([]*testNode{mute}, []*testNode{ldr})
+		for i := range 100 {
+			ldr.mustPut(fmt.Sprint(i), "x")
 		}
-		return nil
+		eventually(t, func() error {
+			if v := mute.state.value("99"); v != "x" {
+				return fmt.Errorf("the mute one has %q", v)
+			}
+			return nil
+		})
+		if mute.cluster.watch.hasMajority(t.Context(), ldr.cluster.ID()) {
+			t.Error("the mute node would replace a leader that the other follower reaches")
+		}
+		others(nodes, mute)[1].mustPut("more", "x")
+		if now := ldr.cluster.Term(); now != term {
+			t.Fatalf("the mute node forced an election: term %d, was %d", now, term)
+		}
+		h.net.Heal()
+		eventually(t, func() error { return mute.put("healed", "x") }) // a dial from before may take longer than one put
 	})
-	if mute.cluster.watch.hasMajority(t.Context(), ldr.cluster.ID()) {
-		t.Error("the mute node would replace a leader that the other follower reaches")
-	}
-	others(nodes, mute)[1].mustPut("more", "x")
-	if now := ldr.cluster.Term(); now != term {
-		t.Fatalf("the mute node forced an election: term %d, was %d", now, term)
-	}
-	h.net.Heal()
-	eventually(t, func() error { return mute.put("healed", "x") }) // a dial from before may take longer than one put
 }
 
 // A node that accepts no connections doesn't replace a leader that has the same fault: they would take turns for ever.
 func TestBlockedNodeReplacesNoLeader(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	blocked, candidate, voter := nodes[0], nodes[1], nodes[2]
-	h.net.BlockTCP(blocked.name)
-	supports := func() bool {
-		return voter.cluster.watch.supports(t.Context(), candidate.cluster.ID(), blocked.cluster.ID())
-	}
-	eventually(t, func() error {
-		if !supports() {
-			return errors.New("a candidate that accepts connections gets no support")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		blocked, candidate, voter := nodes[0], nodes[1], nodes[2]
+		h.net.BlockTCP(blocked.name)
+		supports := func() bool {
+			return voter.cluster.watch.supports(t.Context(), candidate.cluster.ID(), blocked.cluster.ID())
 		}
-		return nil
+		eventually(t, func() error {
+			if !supports() {
+				return errors.New("a candidate that accepts connections gets no support")
+			}
+			return nil
+		})
+		h.net.BlockTCP(candidate.name)
+		if supports() {
+			t.Error("a candidate that accepts no connections gets support")
+		}
 	})
-	h.net.BlockTCP(candidate.name)
-	if supports() {
-		t.Error("a candidate that accepts no connections gets support")
-	}
 }
 
 // A leader that can't reach the others is replaced, though they reach it.
 func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	ldr := leader(t, nodes)
-	rest := others(nodes, ldr)
-	ldr.mustPut("a", "1")
-	h.cutOneWay([]*testNode{ldr}, rest)
-	leader(t, rest)
-	rest[0].mustPut("a", "2")
-	rest[1].mustGet("a", "2")
-	eventually(t, func() error { // the new leader still reaches it
-		if v := ldr.state.value("a"); v != "2" {
-			return fmt.Errorf("the former leader has %q", v)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		ldr := leader(t, nodes)
+		rest := others(nodes, ldr)
+		ldr.mustPut("a", "1")
+		h.cutOneWay([]*testNode{ldr}, rest)
+		leader(t, rest)
+		rest[0].mustPut("a", "2")
+		rest[1].mustGet("a", "2")
+		eventually(t, func() error { // the new leader still reaches it
+			if v := ldr.state.value("a"); v != "2" {
+				return fmt.Errorf("the former leader has %q", v)
+			}
+			return nil
+		})
+		h.net.Heal()
+		ldr.mustGet("a", "2")
 	})
-	h.net.Heal()
-	ldr.mustGet("a", "2")
 }
 
 func TestLogIsBoundedByBytes(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	const limit = 1 << 20
-	m := h.newNode(func(c *Config) { c.TrailingBytes = limit })
-	startAll(m)
-	large := strings.Repeat("x", 100<<10)
-	eventually(t, func() error {
-		for i := range 20 {
-			m.mustPut(fmt.Sprint(i), large)
-		}
-		first, err := m.cluster.raft.Log.FirstIndex()
-		last, err2 := m.cluster.raft.Log.LastIndex()
-		if err := errors.Join(err, err2); err != nil {
-			return err
-		}
-		if last < 60 || last-first > 40 {
-			return fmt.Errorf("the log holds %d to %d", first, last)
-		}
-		return nil
-	})
-	// Entries from before a restart count too.
-	for range 3 {
-		m.kill()
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		const limit = 1 << 20
+		m := h.newNode(func(c *Config) { c.TrailingBytes = limit })
 		startAll(m)
-		for i := range 8 {
-			m.mustPut(fmt.Sprint(i), large)
+		large := strings.Repeat("x", 100<<10)
+		eventually(t, func() error {
+			for i := range 20 {
+				m.mustPut(fmt.Sprint(i), large)
+			}
+			time.Sleep(5 * time.Second) // the node checks the size every 3 s
+			first, err := m.cluster.raft.Log.FirstIndex()
+			last, err2 := m.cluster.raft.Log.LastIndex()
+			if err := errors.Join(err, err2); err != nil {
+				return err
+			}
+			if last < 60 || last-first > 40 {
+				return fmt.Errorf("the log holds %d to %d", first, last)
+			}
+			return nil
+		})
+		// Entries from before a restart count too.
+		for range 3 {
+			m.kill()
+			startAll(m)
+			for i := range 8 {
+				m.mustPut(fmt.Sprint(i), large)
+			}
 		}
-	}
-	eventually(t, func() error {
-		first, err := m.cluster.raft.Log.FirstIndex()
-		last, err2 := m.cluster.raft.Log.LastIndex()
-		size := 0
-		for i := first; i <= last && err == nil; i++ {
-			var entry raft.Log
-			err = m.cluster.raft.Log.GetLog(i, &entry)
-			size += len(entry.Data)
-		}
-		if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
-			return fmt.Errorf("after restarts the log holds %d bytes", size)
-		}
-		return errors.Join(err, err2)
+		eventually(t, func() error {
+			first, err := m.cluster.raft.Log.FirstIndex()
+			last, err2 := m.cluster.raft.Log.LastIndex()
+			size := 0
+			for i := first; i <= last && err == nil; i++ {
+				var entry raft.Log
+				err = m.cluster.raft.Log.GetLog(i, &entry)
+				size += len(entry.Data)
+			}
+			if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
+				return fmt.Errorf("after restarts the log holds %d bytes", size)
+			}
+			return errors.Join(err, err2)
+		})
+		m.mustGet("19", large)
 	})
-	m.mustGet("19", large)
 }

@@ -54,7 +54,7 @@ func (r *reconciler) step(ctx context.Context) {
 		return
 	}
 	members, configuration := r.observeMembers(ctx)
-	next, ok := decide(members, r.cfg.MaxVoters, r.cfg.VoterDelay, r.cfg.RepairDelay)
+	next, ok := decide(members, r.cfg.MaxVoters, voterDelay, r.cfg.RepairDelay)
 	if !ok {
 		return
 	}

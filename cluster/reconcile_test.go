@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
 )
 
 func up(id NodeID, voter bool) memberHealth {
@@ -86,28 +88,29 @@ func TestDecide(t *testing.T) {
 
 // With more nodes than votes, another node takes the vote of one that is down, which is still a member when it is back.
 func TestAnotherNodeTakesTheVote(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.cfg = func(c *Config) { c.MaxVoters = 3 }
-	nodes := h.startNodes(4)
-	ldr := leader(t, nodes)
-	voters := votersOf(ldr.cluster.raft.Servers())
-	i := slices.IndexFunc(nodes, func(m *testNode) bool { return m != ldr && slices.Contains(voters, m.cluster.ID()) })
-	down := nodes[i]
-	id := down.cluster.ID()
-	down.kill()
-	eventually(t, func() error {
-		if now := votersOf(ldr.cluster.raft.Servers()); len(now) != 3 || slices.Contains(now, id) {
-			return fmt.Errorf("%v vote", now)
-		}
-		return nil
-	})
-	down.start()
-	down.waitReady()
-	eventually(t, func() error {
-		if s := status(t, down); len(s.Nodes) != 4 || !s.Healthy {
-			return fmt.Errorf("status: %+v", s)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) { c.MaxVoters = 3 }
+		nodes := h.startNodes(4)
+		ldr := leader(t, nodes)
+		voters := votersOf(ldr.cluster.raft.Servers())
+		i := slices.IndexFunc(nodes, func(m *testNode) bool { return m != ldr && slices.Contains(voters, m.cluster.ID()) })
+		down := nodes[i]
+		id := down.cluster.ID()
+		down.kill()
+		eventually(t, func() error {
+			if now := votersOf(ldr.cluster.raft.Servers()); len(now) != 3 || slices.Contains(now, id) {
+				return fmt.Errorf("%v vote", now)
+			}
+			return nil
+		})
+		down.start()
+		down.waitReady()
+		eventually(t, func() error {
+			if s := status(t, down); len(s.Nodes) != 4 || !s.Healthy {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
 	})
 }

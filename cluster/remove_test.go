@@ -14,386 +14,398 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cluster/transport"
-	"pier/test/ports"
+	"pier/test/bubble"
 )
 
 func TestRemoveTheLeaderUnderLoad(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	ldr := leader(t, nodes)
-	rest := others(nodes, ldr)
-	stop := load(t, rest...)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	gone := ldr.cluster.ID()
-	if err := rest[0].cluster.Remove(ctx, gone, false); err != nil {
-		t.Fatal(err)
-	}
-	stop()
-	eventually(t, func() error {
-		for _, m := range rest {
-			s := status(t, m)
-			if len(s.Nodes) != 3 || !s.Healthy {
-				return fmt.Errorf("%s: %+v", m.name, s)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
+		ldr := leader(t, nodes)
+		rest := others(nodes, ldr)
+		stop := load(t, 5*time.Millisecond, rest...)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		gone := ldr.cluster.ID()
+		if err := rest[0].cluster.Remove(ctx, gone, false); err != nil {
+			t.Fatal(err)
+		}
+		stop()
+		eventually(t, func() error {
+			for _, m := range rest {
+				s := status(t, m)
+				if len(s.Nodes) != 3 || !s.Healthy {
+					return fmt.Errorf("%s: %+v", m.name, s)
+				}
 			}
-		}
-		return nil
-	})
-	// The removed node is refused, and reports it.
-	eventually(t, func() error {
-		if err := ldr.cluster.ReadIndex(ctx); err == nil {
-			return errors.New("a removed node reads as if it were a member")
-		}
-		short, stop := context.WithTimeout(ctx, 500*time.Millisecond)
-		defer stop()
-		if _, err := propose(short, ldr.cluster, command{Op: "put", Key: "a"}); !errors.Is(err, ErrNotMember) {
-			return fmt.Errorf("a removed node's write: %v", err)
-		}
-		return nil
-	})
-	if err := ldr.cluster.MembershipError(); !errors.Is(err, ErrNotMember) {
-		t.Fatalf("a removed node's standing: %v", err)
-	}
-	if ldr.cluster.Voting() {
-		t.Fatal("a removed node takes part in elections")
-	}
-	ldr.stop()
-	if err := ldr.open(); !errors.Is(err, ErrLeft) {
-		t.Fatalf("a removed node starts again: %v", err)
-	}
-	eventually(t, func() error { // each node looks for removals from time to time
-		for _, m := range rest {
-			if err := m.cluster.admit(transport.ProtoRaft, gone); !errors.Is(err, ErrNotMember) {
-				return fmt.Errorf("%s hears a removed node: %v", m.name, err)
+			return nil
+		})
+		// The removed node is refused, and reports it.
+		eventually(t, func() error {
+			if err := ldr.cluster.ReadIndex(ctx); err == nil {
+				return errors.New("a removed node reads as if it were a member")
 			}
+			short, stop := context.WithTimeout(ctx, 500*time.Millisecond)
+			defer stop()
+			if _, err := propose(short, ldr.cluster, command{Op: "put", Key: "a"}); !errors.Is(err, ErrNotMember) {
+				return fmt.Errorf("a removed node's write: %v", err)
+			}
+			return nil
+		})
+		if err := ldr.cluster.MembershipError(); !errors.Is(err, ErrNotMember) {
+			t.Fatalf("a removed node's standing: %v", err)
 		}
-		return nil
+		if ldr.cluster.Voting() {
+			t.Fatal("a removed node takes part in elections")
+		}
+		ldr.stop()
+		if err := ldr.open(); !errors.Is(err, ErrLeft) {
+			t.Fatalf("a removed node starts again: %v", err)
+		}
+		eventually(t, func() error { // each node looks for removals from time to time
+			for _, m := range rest {
+				if err := m.cluster.admit(transport.ProtoRaft, gone); !errors.Is(err, ErrNotMember) {
+					return fmt.Errorf("%s hears a removed node: %v", m.name, err)
+				}
+			}
+			return nil
+		})
 	})
 }
 
 func TestRemoveRefuses(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
-	defer cancel()
-	if err := nodes[0].cluster.Remove(ctx, "unknown", false); !errors.Is(err, ErrNodeUnknown) {
-		t.Fatalf("remove an unknown node: %v", err)
-	}
-	victim := others(nodes, leader(t, nodes))[0]
-	id := victim.cluster.ID()
-	h.copies.mu.Lock()
-	h.copies.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
-	h.copies.mu.Unlock()
-	err := nodes[0].cluster.Remove(ctx, id, false)
-	if !errors.Is(err, ErrLastCopy) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
-		t.Fatalf("last copies: %v", err)
-	}
-	h.copies.mu.Lock()
-	clear(h.copies.only)
-	h.copies.mu.Unlock()
-	dead := others(nodes, leader(t, nodes), victim)[0]
-	dead.kill()
-	rest := others(nodes, dead)
-	eventually(t, func() error {
-		if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, ErrWouldLoseQuorum) {
-			return fmt.Errorf("a majority would be lost: %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+		defer cancel()
+		if err := nodes[0].cluster.Remove(ctx, "unknown", false); !errors.Is(err, ErrNodeUnknown) {
+			t.Fatalf("remove an unknown node: %v", err)
 		}
-		return nil
-	})
-	h.copies.mu.Lock()
-	h.copies.only[id] = []digest.Digest{"sha256:1"}
-	h.copies.mu.Unlock()
-	if err := victim.cluster.Leave(ctx, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
-		t.Fatalf("a node leaves, and a majority would be lost: %v", err)
-	}
-	h.copies.mu.Lock()
-	clear(h.copies.only)
-	h.copies.mu.Unlock()
-	// The dead node can be removed.
-	for _, m := range status(t, rest[0]).Nodes {
-		if m.Name == dead.name {
-			if err := rest[0].cluster.Remove(ctx, m.ID, false); err != nil {
-				t.Fatal(err)
+		victim := others(nodes, leader(t, nodes))[0]
+		id := victim.cluster.ID()
+		h.copies.mu.Lock()
+		h.copies.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
+		h.copies.mu.Unlock()
+		err := nodes[0].cluster.Remove(ctx, id, false)
+		if !errors.Is(err, ErrLastCopy) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
+			t.Fatalf("last copies: %v", err)
+		}
+		h.copies.mu.Lock()
+		clear(h.copies.only)
+		h.copies.mu.Unlock()
+		dead := others(nodes, leader(t, nodes), victim)[0]
+		dead.kill()
+		rest := others(nodes, dead)
+		eventually(t, func() error {
+			if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, ErrWouldLoseQuorum) {
+				return fmt.Errorf("a majority would be lost: %v", err)
+			}
+			return nil
+		})
+		h.copies.mu.Lock()
+		h.copies.only[id] = []digest.Digest{"sha256:1"}
+		h.copies.mu.Unlock()
+		if err := victim.cluster.Leave(ctx, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
+			t.Fatalf("a node leaves, and a majority would be lost: %v", err)
+		}
+		h.copies.mu.Lock()
+		clear(h.copies.only)
+		h.copies.mu.Unlock()
+		// The dead node can be removed.
+		for _, m := range status(t, rest[0]).Nodes {
+			if m.Name == dead.name {
+				if err := rest[0].cluster.Remove(ctx, m.ID, false); err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
-	}
-	rest[1].mustPut("a", "1")
-	if s := status(t, rest[1]); len(s.Nodes) != 2 {
-		t.Fatalf("status: %+v", s)
-	}
+		rest[1].mustPut("a", "1")
+		if s := status(t, rest[1]); len(s.Nodes) != 2 {
+			t.Fatalf("status: %+v", s)
+		}
+	})
 }
 
 // A removed node that doesn't know of its removal learns of it when it reads.
 func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	gone := others(nodes, leader(t, nodes))[0]
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	if err := others(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
-		t.Fatal(err)
-	}
-	if err := gone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNotMember) {
-		t.Fatalf("a removed node reads: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		gone := others(nodes, leader(t, nodes))[0]
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		if err := others(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
+			t.Fatal(err)
+		}
+		if err := gone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNotMember) {
+			t.Fatalf("a removed node reads: %v", err)
+		}
+	})
 }
 
 // Of two removals that are each safe, both may be one too many. A removed node no longer counts as a holder of blobs,
 // also if its removal was interrupted.
 func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	ldr := leader(t, nodes)
-	rest := others(nodes, ldr)
-	rest[2].kill()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	var both sync.WaitGroup
-	errs := make([]error, 2)
-	ids := []NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
-	for i := range 2 { // each removes the other
-		both.Go(func() { errs[i] = rest[i].cluster.Remove(ctx, ids[1-i], false) })
-	}
-	both.Wait()
-	eventually(t, func() error { // a busy machine may be electing a leader
-		if s := status(t, ldr); len(s.Nodes) != 3 || !s.Quorum {
-			return fmt.Errorf("after two removals (%v): %+v", errs, s)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
+		ldr := leader(t, nodes)
+		rest := others(nodes, ldr)
+		rest[2].kill()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		var both sync.WaitGroup
+		errs := make([]error, 2)
+		ids := []NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
+		for i := range 2 { // each removes the other
+			both.Go(func() { errs[i] = rest[i].cluster.Remove(ctx, ids[1-i], false) })
 		}
-		return nil
-	})
-	records := &mapRecords{state: ldr.state, cluster: ldr.cluster}
-	ghost := Record{ID: "ghost", Name: "ghost", Epoch: 1, Nonce: "x"}
-	if err := records.Boot(ctx, ghost); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, func() error {
-		known, err := records.Nodes()
-		if err != nil || slices.ContainsFunc(known, func(r Record) bool { return r.ID == ghost.ID }) {
-			return fmt.Errorf("a node that is no member is still on record, %v", err)
+		both.Wait()
+		eventually(t, func() error {
+			if s := status(t, ldr); len(s.Nodes) != 3 || !s.Quorum {
+				return fmt.Errorf("after two removals (%v): %+v", errs, s)
+			}
+			return nil
+		})
+		records := &mapRecords{state: ldr.state, cluster: ldr.cluster}
+		ghost := Record{ID: "ghost", Name: "ghost", Epoch: 1, Nonce: "x"}
+		if err := records.Boot(ctx, ghost); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		eventually(t, func() error {
+			known, err := records.Nodes()
+			if err != nil || slices.ContainsFunc(known, func(r Record) bool { return r.ID == ghost.ID }) {
+				return fmt.Errorf("a node that is no member is still on record, %v", err)
+			}
+			return nil
+		})
 	})
 }
 
 func TestLeaveUnderLoad(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	goes := leader(t, nodes)
-	rest := others(nodes, goes)
-	stop := load(t, rest...)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	h.copies.late = 2
-	if err := goes.cluster.Leave(ctx, func() {}); err != nil {
-		t.Fatal(err)
-	}
-	stop()
-	if h.copies.mu.Lock(); !h.copies.leaving {
-		t.Error("pushes went on counting copies on a node that has left")
-	}
-	h.copies.mu.Unlock()
-	select {
-	case err := <-goes.done:
-		if !errors.Is(err, ErrLeft) {
-			t.Fatalf("a node that left ends with %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
+		goes := leader(t, nodes)
+		rest := others(nodes, goes)
+		stop := load(t, 5*time.Millisecond, rest...)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		h.copies.late = 2
+		if err := goes.cluster.Leave(ctx, func() {}); err != nil {
+			t.Fatal(err)
 		}
-		goes.done <- err
-	case <-ctx.Done():
-		t.Fatal("a node that left goes on")
-	}
-	goes.stop()
-	if err := goes.open(); !errors.Is(err, ErrLeft) {
-		t.Fatalf("a node that left starts again: %v", err)
-	}
-	eventually(t, func() error {
-		if s := status(t, rest[0]); len(s.Nodes) != 3 || !s.Healthy {
-			return fmt.Errorf("status: %+v", s)
+		stop()
+		if h.copies.mu.Lock(); !h.copies.leaving {
+			t.Error("pushes went on counting copies on a node that has left")
 		}
-		return nil
+		h.copies.mu.Unlock()
+		select {
+		case err := <-goes.done:
+			if !errors.Is(err, ErrLeft) {
+				t.Fatalf("a node that left ends with %v", err)
+			}
+			goes.done <- err
+		case <-ctx.Done():
+			t.Fatal("a node that left goes on")
+		}
+		goes.stop()
+		if err := goes.open(); !errors.Is(err, ErrLeft) {
+			t.Fatalf("a node that left starts again: %v", err)
+		}
+		eventually(t, func() error {
+			if s := status(t, rest[0]); len(s.Nodes) != 3 || !s.Healthy {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
+		for _, m := range rest {
+			m.mustPut("by "+m.name, "x")
+		}
 	})
-	for _, m := range rest {
-		m.mustPut("by "+m.name, "x")
-	}
 }
 
 // A node is killed while it leaves gossip.
 func TestLeaveGossipAfterKill(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.startNodes(1)[0]
-	m.cluster.gossip.Kill()
-	m.cluster.gossip.Leave()
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.startNodes(1)[0]
+		m.cluster.gossip.Kill()
+		m.cluster.gossip.Leave()
+	})
 }
 
 // A removed node can't join again, also if the leader doesn't remember the removal.
 func TestRemovedNodeCantJoinAgain(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	ldr := leader(t, nodes)
-	gone := others(nodes, ldr)[0]
-	id := gone.cluster.ID()
-	gone.kill()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	if err := ldr.cluster.Remove(ctx, id, false); err != nil {
-		t.Fatal(err)
-	}
-	rest := others(nodes, gone)
-	for _, m := range rest { // they forget the removal
-		m.kill()
-		edit, err := loadIdentity(m.dir)
-		if err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
+		ldr := leader(t, nodes)
+		gone := others(nodes, ldr)[0]
+		id := gone.cluster.ID()
+		gone.kill()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		if err := ldr.cluster.Remove(ctx, id, false); err != nil {
 			t.Fatal(err)
 		}
-		edit.Removed = nil
-		if err := writeIdentity(m.dir, edit); err != nil {
-			t.Fatal(err)
+		rest := others(nodes, gone)
+		for _, m := range rest { // they forget the removal
+			m.kill()
+			edit, err := loadIdentity(m.dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			edit.Removed = nil
+			if err := writeIdentity(m.dir, edit); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	startAll(rest...)
-	gone.address = ports.Address(t)
-	gone.start()
-	eventually(t, func() error {
-		if !gone.cluster.identity.isRemoved() {
-			return errors.New("a removed node doesn't know it")
+		startAll(rest...)
+		gone.address = h.net.Address()
+		gone.start()
+		eventually(t, func() error {
+			if !gone.cluster.identity.isRemoved() {
+				return errors.New("a removed node doesn't know it")
+			}
+			return nil
+		})
+		if s := status(t, rest[0]); len(s.Nodes) != 3 {
+			t.Fatalf("a removed node is back: %+v", s)
 		}
-		return nil
 	})
-	if s := status(t, rest[0]); len(s.Nodes) != 3 {
-		t.Fatalf("a removed node is back: %+v", s)
-	}
 }
 
 // A node that was away during a removal learns of it.
 func TestRemovalDuringAbsence(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(4)
-	ldr := leader(t, nodes)
-	gone, away := others(nodes, ldr)[0], others(nodes, ldr)[1]
-	id := gone.cluster.ID()
-	eventually(t, func() error { // only a member that it has seen can be missed later
-		if !away.cluster.identity.get().Members[id] {
-			return errors.New("a member doesn't know another one")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(4)
+		ldr := leader(t, nodes)
+		gone, away := others(nodes, ldr)[0], others(nodes, ldr)[1]
+		id := gone.cluster.ID()
+		eventually(t, func() error { // only a member that it has seen can be missed later
+			if !away.cluster.identity.get().Members[id] {
+				return errors.New("a member doesn't know another one")
+			}
+			return nil
+		})
+		away.kill()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		if err := ldr.cluster.Remove(ctx, id, true); err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
-	away.kill()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	if err := ldr.cluster.Remove(ctx, id, true); err != nil {
-		t.Fatal(err)
-	}
-	away.start()
-	eventually(t, func() error {
-		if !away.cluster.identity.wasRemoved(id) {
-			return errors.New("a removed node passes for a stranger")
-		}
-		return nil
+		away.start()
+		eventually(t, func() error {
+			if !away.cluster.identity.wasRemoved(id) {
+				return errors.New("a removed node passes for a stranger")
+			}
+			return nil
+		})
 	})
 }
 
 // A leader that was paused or cut off doesn't know the nodes that joined meanwhile. It must not tell one that it was
 // removed: that node would never start again.
 func TestDeposedLeaderRemovesNoNode(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	old := leader(t, nodes)
-	h.cut([]*testNode{old}, others(nodes, old))
-	joined := memberInfo{ID: "joined-meanwhile", Address: ports.Address(t), Member: true}
-	if err := old.cluster.addOrMoveMember(t.Context(), joined); err == nil || errors.Is(err, ErrNotMember) {
-		t.Errorf("a leader without a majority says: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		old := leader(t, nodes)
+		h.cut([]*testNode{old}, others(nodes, old))
+		joined := memberInfo{ID: "joined-meanwhile", Address: h.net.Address(), Member: true}
+		if err := old.cluster.addOrMoveMember(t.Context(), joined); err == nil || errors.Is(err, ErrNotMember) {
+			t.Errorf("a leader without a majority says: %v", err)
+		}
+	})
 }
 
 // A removal that isn't committed is undone when another node leads. The node must be let in again.
 func TestUndoneRemoval(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	var old, kept *testNode
-	eventually(t, func() error {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		var old, kept *testNode
+		eventually(t, func() error {
+			h.net.Heal()
+			old = leader(t, nodes)
+			kept = others(nodes, old)[0]
+			h.cut([]*testNode{old}, others(nodes, old))
+			if old.cluster.raft.RemoveServer(raft.ServerID(kept.cluster.ID()), 0, 0).Error() == nil {
+				t.Fatal("a leader removed a node without a majority")
+			}
+			if _, member := old.cluster.raft.Server(kept.cluster.ID()); member {
+				return errors.New("the old leader has stepped down before it could remove a node")
+			}
+			return nil
+		})
+		if err := old.cluster.node.trackRemovals(); err != nil {
+			t.Fatal(err)
+		}
+		if old.cluster.identity.wasRemoved(kept.cluster.ID()) {
+			t.Error("a node counts as removed, and its removal isn't committed")
+		}
+		kept.mustPut("another", "leader")
 		h.net.Heal()
-		old = leader(t, nodes)
-		kept = others(nodes, old)[0]
-		h.cut([]*testNode{old}, others(nodes, old))
-		if old.cluster.raft.RemoveServer(raft.ServerID(kept.cluster.ID()), 0, 0).Error() == nil {
-			t.Fatal("a leader removed a node without a majority")
-		}
-		if _, member := old.cluster.raft.Server(kept.cluster.ID()); member {
-			return errors.New("the old leader has stepped down before it could remove a node")
-		}
-		return nil
+		old.mustPut("still", "a member")
+		kept.mustGet("still", "a member")
 	})
-	if err := old.cluster.node.trackRemovals(); err != nil {
-		t.Fatal(err)
-	}
-	if old.cluster.identity.wasRemoved(kept.cluster.ID()) {
-		t.Error("a node counts as removed, and its removal isn't committed")
-	}
-	kept.mustPut("another", "leader")
-	h.net.Heal()
-	old.mustPut("still", "a member")
-	kept.mustGet("still", "a member")
 }
 
 // A state that was restored from an older copy doesn't know the nodes that joined later. They weren't removed.
 func TestOldStateRemovesNoNode(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	old := h.newNode(nil)
-	startAll(old)
-	state := old.state.clone()
-	late := []*testNode{h.newNode(nil), h.newNode(nil)}
-	for _, m := range late {
-		if err := m.join(old); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		old := h.newNode(nil)
+		startAll(old)
+		state := old.state.clone()
+		late := []*testNode{h.newNode(nil), h.newNode(nil)}
+		for _, m := range late {
+			if err := m.join(old); err != nil {
+				t.Fatal(err)
+			}
+			startAll(m)
+		}
+		eventually(t, func() error {
+			if known := old.cluster.identity.get().Members; len(known) != 3 {
+				return fmt.Errorf("the first node has stored %v", known)
+			}
+			return nil
+		})
+		for _, m := range h.nodes {
+			m.stop()
+		}
+		old.state = state
+		old.start()
+		if err := old.cluster.trackRemovals(); err != nil {
 			t.Fatal(err)
 		}
-		startAll(m)
-	}
-	eventually(t, func() error {
-		if known := old.cluster.identity.get().Members; len(known) != 3 {
-			return fmt.Errorf("the first node has stored %v", known)
+		startAll(late...)
+		old.waitReady()
+		old.mustPut("a", "1")
+		for _, m := range late {
+			m.mustGet("a", "1")
 		}
-		return nil
 	})
-	for _, m := range h.nodes {
-		m.stop()
-	}
-	old.state = state
-	old.start()
-	if err := old.cluster.trackRemovals(); err != nil {
-		t.Fatal(err)
-	}
-	startAll(late...)
-	old.waitReady()
-	old.mustPut("a", "1")
-	for _, m := range late {
-		m.mustGet("a", "1")
-	}
 }
 
 // A node that was away follows a leader that joined meanwhile.
 func TestLeaderThatJoinedDuringAbsence(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	away := others(nodes, leader(t, nodes))[0]
-	away.kill()
-	rest := others(nodes, away)
-	late := h.newNode(func(c *Config) { c.Join = []string{rest[0].address} })
-	startAll(late)
-	eventually(t, func() error { return rest[0].cluster.Transfer(t.Context(), late.cluster.ID()) })
-	for range 200 { // until the leader before it no longer tries to reach the absent node
-		late.mustPut("new", "leader")
-	}
-	startAll(away)
-	away.mustGet("new", "leader")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		away := others(nodes, leader(t, nodes))[0]
+		away.kill()
+		rest := others(nodes, away)
+		late := h.newNode(func(c *Config) { c.Join = []string{rest[0].address} })
+		startAll(late)
+		eventually(t, func() error { return rest[0].cluster.Transfer(t.Context(), late.cluster.ID()) })
+		for range 200 { // until the leader before it no longer tries to reach the absent node
+			late.mustPut("new", "leader")
+		}
+		startAll(away)
+		away.mustGet("new", "leader")
+	})
 }

@@ -17,7 +17,7 @@ type rotationAdapter struct{ *Cluster }
 
 func newRotator(c *Cluster) *rotation.Rotator {
 	return rotation.New(rotation.Config{
-		Secrets: c.cfg.Secrets, File: c.cfg.SecretFile, Grace: c.cfg.SecretGrace,
+		Secrets: c.cfg.Secrets, File: c.cfg.SecretFile, Grace: secretGrace,
 		Interval: max(c.cfg.RaftTimeout/2, 50*time.Millisecond), Logger: c.cfg.Logger,
 		LogFault: func(message string, err error) { c.log.info(message, "", err) },
 	}, c.records, rotationAdapter{c})

@@ -17,15 +17,13 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/test/bubble"
+	"pier/test/wait"
 )
 
-// shortGrace is the SecretGrace of the tests.
-const shortGrace = 300 * time.Millisecond
-
-// startWithShortGrace starts n nodes whose rotations end soon.
-func (h *testCluster) startWithShortGrace(n int) []*testNode {
+// startConnected starts n nodes that can begin a rotation.
+func (h *testCluster) startConnected(n int) []*testNode {
 	h.t.Helper()
-	h.cfg = func(c *Config) { c.SecretGrace = shortGrace }
 	out := h.startNodes(n)
 	h.waitConnected(out)
 	return out
@@ -60,7 +58,11 @@ func (m *testNode) rotate(keep time.Duration) error {
 func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	t.Helper()
 	var r rotation.State
-	eventually(t, func() error {
+	limit := patience
+	if step == rotation.StepDone {
+		limit += secretGrace
+	}
+	wait.Until(t, limit, "the step "+step, func() error {
 		for _, m := range nodes {
 			if m.cluster == nil {
 				continue
@@ -89,7 +91,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 			ID:      nodes[0].cluster.ID(),
 			Listen:  "127.0.0.1:0",
 			Secrets: transport.Secrets{before},
-			Network: transport.System(),
+			Network: h.net.Of("stranger"),
 		},
 	)
 	if err != nil {
@@ -113,7 +115,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 		) {
 			h.t.Errorf("%s: a stranger with the old secret: %v, %v", m.name, c, err)
 		}
-		if _, err := transport.DialJoin(h.t.Context(), transport.System(), m.address,
+		if _, err := transport.DialJoin(h.t.Context(), h.net.Of("stranger"), m.address,
 			transport.Fingerprint(before)); err == nil {
 			h.t.Errorf("%s shows the old authority", m.name)
 		}
@@ -130,80 +132,85 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 }
 
 func TestRotationUnderLoad(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	stop := load(t, nodes...)
-	var told sync.Map
-	for _, by := range []int{0, 2} { // the second time from another node
-		before := nodes[0].cluster.rotator.Secrets()[0]
-		told.Store(by, before)
-		if err := nodes[by].rotate(0); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		for _, by := range []int{0, 2} { // the second time from another node
+			before := nodes[0].cluster.rotator.Secrets()[0]
+			stop := load(t, 20*time.Millisecond, nodes...)
+			if err := nodes[by].rotate(0); err != nil {
+				t.Fatal(err)
+			}
+			kept := waitStep(t, rotation.StepKeep, nodes...)
+			time.Sleep(time.Second)
+			stop() // nothing changes during the grace period
+			time.Sleep(time.Until(time.UnixMilli(kept.Secrets[1].Until)) - time.Second)
+			stop = load(t, 20*time.Millisecond, nodes...)
+			h.checkReplaced(nodes, before)
+			stop()
 		}
-		h.checkReplaced(nodes, before)
-	}
-	stop()
-	for _, m := range nodes {
-		m.stop()
-	}
-	startAll(nodes...)
-	nodes[1].mustPut("after", "all")
+		for _, m := range nodes {
+			m.stop()
+		}
+		startAll(nodes...)
+		nodes[1].mustPut("after", "all")
+	})
 }
 
 // The old secret is accepted until it expires or is dropped, also during another rotation.
 func TestOldSecretsAreKept(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	ctx := t.Context()
-	if err := nodes[0].cluster.rotator.Drop(ctx); !errors.Is(err, rotation.ErrSecretAlone) {
-		t.Fatalf("there is nothing to drop: %v", err)
-	}
-	if err := nodes[0].rotate(time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	first := waitStep(t, rotation.StepKeep, nodes...)
-	if left := time.Until(time.UnixMilli(first.Secrets[1].Until)); left < 59*time.Minute || left > time.Hour {
-		t.Errorf("the old secret ends in %s", left)
-	}
-	eventually(t, func() error { // connections move to the new secret long before the old one expires
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		ctx := t.Context()
+		if err := nodes[0].cluster.rotator.Drop(ctx); !errors.Is(err, rotation.ErrSecretAlone) {
+			t.Fatalf("there is nothing to drop: %v", err)
+		}
+		if err := nodes[0].rotate(time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		first := waitStep(t, rotation.StepKeep, nodes...)
+		if left := time.Until(time.UnixMilli(first.Secrets[1].Until)); left < 59*time.Minute || left > time.Hour {
+			t.Errorf("the old secret ends in %s", left)
+		}
+		eventually(t, func() error { // connections move to the new secret long before the old one expires
+			for _, m := range nodes {
+				if n := m.cluster.port.Under(transport.Fingerprint(h.secrets[0])); n > 0 {
+					return fmt.Errorf("%s: %d connections are still under the old secret", m.name, n)
+				}
+			}
+			return nil
+		})
 		for _, m := range nodes {
-			if n := m.cluster.port.Under(transport.Fingerprint(h.secrets[0])); n > 0 {
-				return fmt.Errorf("%s: %d connections are still under the old secret", m.name, n)
+			if got := m.cluster.rotator.Secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
+				t.Errorf("%s accepts %v", m.name, got.Fingerprints())
+			}
+			if s, err := m.cluster.rotator.Status(ctx); err != nil || s.Step != rotation.StepKeep || len(s.Nodes) != 3 ||
+				!s.Nodes[2].Done {
+				t.Errorf("status: %+v, %v", s, err)
 			}
 		}
-		return nil
+		if err := nodes[1].rotate(time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, func() error {
+			if r := waitStep(t, rotation.StepKeep, nodes...); len(r.Secrets) != 3 {
+				return fmt.Errorf("kept: %+v", r)
+			}
+			return nil
+		})
+		said := h.pingWithOldKey(nodes[0])
+		if err := said(); err != nil {
+			t.Errorf("gossip under the old key, while it is accepted: %v", err)
+		}
+		if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
+			t.Fatal(err)
+		}
+		h.checkReplaced(nodes, h.secrets[0])
+		if err := said(); err == nil {
+			t.Error("gossip under the old key is heard after its end")
+		}
 	})
-	for _, m := range nodes {
-		if got := m.cluster.rotator.Secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
-			t.Errorf("%s accepts %v", m.name, got.Fingerprints())
-		}
-		if s, err := m.cluster.rotator.Status(ctx); err != nil || s.Step != rotation.StepKeep || len(s.Nodes) != 3 ||
-			!s.Nodes[2].Done {
-			t.Errorf("status: %+v, %v", s, err)
-		}
-	}
-	if err := nodes[1].rotate(time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, func() error {
-		if r := waitStep(t, rotation.StepKeep, nodes...); len(r.Secrets) != 3 {
-			return fmt.Errorf("kept: %+v", r)
-		}
-		return nil
-	})
-	said := h.pingWithOldKey(nodes[0])
-	if err := said(); err != nil {
-		t.Errorf("gossip under the old key, while it is accepted: %v", err)
-	}
-	if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	h.checkReplaced(nodes, h.secrets[0])
-	if err := said(); err == nil {
-		t.Error("gossip under the old key is heard after its end")
-	}
 }
 
 // pingWithOldKey returns a function that pings a node by UDP under the first secret's key. It accepts an answer under
@@ -211,7 +218,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 	h.t.Helper()
 	p, err := transport.New(
-		transport.Config{ID: "whisperer", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: transport.System()},
+		transport.Config{ID: "whisperer", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger")},
 	)
 	if err != nil {
 		h.t.Fatal(err)
@@ -237,10 +244,9 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 func TestRotationWaitsForAbsentMember(t *testing.T) {
 	t.Parallel()
 	for i, step := range []string{rotation.StepRoll, rotation.StepKeep} {
-		t.Run(step, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, step, func(t *testing.T) {
 			h := newTestCluster(t)
-			nodes := h.startWithShortGrace(3)
+			nodes := h.startConnected(3)
 			ldr := leader(t, nodes)
 			away := others(nodes, ldr)[0]
 			rest := others(nodes, away)
@@ -282,42 +288,43 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 
 // A node that replays its log finds older rotations there. It must not drop the secrets that came later.
 func TestReplayOfOldRotations(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	behind := nodes[0]
-	follows := func(secrets int) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		behind := nodes[0]
+		follows := func(secrets int) {
+			eventually(t, func() error {
+				if r := waitStep(t, rotation.StepKeep, behind); len(r.Secrets) != secrets {
+					return fmt.Errorf("it follows %+v", r)
+				}
+				return nil
+			})
+		}
+		var old *mapState
+		for secrets := 2; secrets <= 3; secrets++ {
+			if err := nodes[1].rotate(time.Hour); err != nil {
+				t.Fatal(err)
+			}
+			follows(secrets)
+			if old == nil {
+				old = behind.state.clone()
+			}
+		}
+		for _, m := range nodes {
+			m.stop()
+		}
+		behind.state = old
+		behind.start()
 		eventually(t, func() error {
-			if r := waitStep(t, rotation.StepKeep, behind); len(r.Secrets) != secrets {
-				return fmt.Errorf("it follows %+v", r)
+			if !behind.cluster.Alone() {
+				return errors.New("it still hopes for a leader")
 			}
 			return nil
 		})
-	}
-	var old *mapState
-	for secrets := 2; secrets <= 3; secrets++ {
-		if err := nodes[1].rotate(time.Hour); err != nil {
-			t.Fatal(err)
-		}
-		follows(secrets)
-		if old == nil {
-			old = behind.state.clone()
-		}
-	}
-	for _, m := range nodes {
-		m.stop()
-	}
-	behind.state = old
-	behind.start()
-	eventually(t, func() error {
-		if !behind.cluster.Alone() {
-			return errors.New("it still hopes for a leader")
-		}
-		return nil
+		startAll(others(nodes, behind)...)
+		behind.waitReady()
+		follows(3)
 	})
-	startAll(others(nodes, behind)...)
-	behind.waitReady()
-	follows(3)
 }
 
 // rotateWithout lets a rotation begin, and kills a node before that knows of it.
@@ -342,36 +349,36 @@ func (h *testCluster) rotateWithout(away *testNode, nodes []*testNode) {
 
 // A rotation goes on when the absent member is removed.
 func TestRotationGoesOnAfterRemoval(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(4)
-	gone := others(nodes, leader(t, nodes))[0]
-	rest := others(nodes, gone)
-	id := gone.cluster.ID()
-	h.rotateWithout(gone, nodes)
-	if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": it doesn't answer") {
-		t.Errorf("another rotation without one of the members: %v", err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	if err := rest[0].cluster.Remove(ctx, id, false); err != nil {
-		t.Fatal(err)
-	}
-	waitStep(t, rotation.StepKeep, rest...)
-	if err := rest[0].cluster.rotator.Drop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	h.checkReplaced(rest, h.secrets[0])
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(4)
+		gone := others(nodes, leader(t, nodes))[0]
+		rest := others(nodes, gone)
+		id := gone.cluster.ID()
+		h.rotateWithout(gone, nodes)
+		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": it doesn't answer") {
+			t.Errorf("another rotation without one of the members: %v", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		if err := rest[0].cluster.Remove(ctx, id, false); err != nil {
+			t.Fatal(err)
+		}
+		waitStep(t, rotation.StepKeep, rest...)
+		if err := rest[0].cluster.rotator.Drop(ctx); err != nil {
+			t.Fatal(err)
+		}
+		h.checkReplaced(rest, h.secrets[0])
+	})
 }
 
 // A rotation survives the death of the leader in each step.
 func TestRotationSurvivesLeaderDeath(t *testing.T) {
 	t.Parallel()
 	for _, step := range []string{rotation.StepRoll, rotation.StepKeep, rotation.StepDone} {
-		t.Run(step, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, step, func(t *testing.T) {
 			h := newTestCluster(t)
-			nodes := h.startWithShortGrace(3)
+			nodes := h.startConnected(3)
 			by := others(nodes, leader(t, nodes))[0]
 			died := make(chan *testNode, 1)
 			var once sync.Once
@@ -401,126 +408,132 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 
 // Two rotations that begin at once don't mix their secrets. The second may be refused.
 func TestConcurrentRotations(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	second := make(chan error, 1)
-	var once sync.Once
-	proposing := func(rotation.State) error {
-		once.Do(func() { go func() { second <- nodes[2].rotate(0) }() })
-		return nil
-	}
-	h.proposing.Store(&proposing)
-	if err := nodes[0].rotate(0); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-second; err != nil && !errors.Is(err, rotation.ErrRotating) && !errors.Is(err, rotation.ErrNotReady) {
-		t.Errorf("the second of two: %v", err)
-	}
-	h.checkReplaced(nodes, h.secrets[0])
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		second := make(chan error, 1)
+		var once sync.Once
+		proposing := func(rotation.State) error {
+			once.Do(func() { go func() { second <- nodes[2].rotate(0) }() })
+			return nil
+		}
+		h.proposing.Store(&proposing)
+		if err := nodes[0].rotate(0); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-second; err != nil && !errors.Is(err, rotation.ErrRotating) && !errors.Is(err, rotation.ErrNotReady) {
+			t.Errorf("the second of two: %v", err)
+		}
+		h.checkReplaced(nodes, h.secrets[0])
+	})
 }
 
 // If the leader dies before its proposal, all nodes accept a secret that none uses. It does no harm, and the next
 // rotation drops it.
 func TestRotationThatNeverBegan(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	by := leader(t, nodes)
-	crash := fmt.Errorf("%w: the power went", rotation.ErrNotReady)
-	proposing := func(rotation.State) error { return crash }
-	h.proposing.Store(&proposing)
-	// Another node may lead by now, and its errors come as text.
-	if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
-		t.Fatal(err)
-	}
-	h.proposing.Store(nil)
-	by.kill()
-	startAll(by)
-	unused := by.cluster.rotator.Secrets()
-	if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // one for each try, and a new leader tries again
-		t.Fatalf("the file has %v", unused.Fingerprints())
-	}
-	by.mustPut("still", "a member")
-	h.waitConnected(nodes)
-	if err := nodes[0].rotate(0); err != nil {
-		t.Fatal(err)
-	}
-	h.checkReplaced(nodes, h.secrets[0])
-	if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.rotator.Secrets()[0]) }) {
-		t.Error("a secret that may have leaked from a crash is used")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		by := leader(t, nodes)
+		crash := fmt.Errorf("%w: the power went", rotation.ErrNotReady)
+		proposing := func(rotation.State) error { return crash }
+		h.proposing.Store(&proposing)
+		// Another node may lead by now, and its errors come as text.
+		if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
+			t.Fatal(err)
+		}
+		h.proposing.Store(nil)
+		by.kill()
+		startAll(by)
+		unused := by.cluster.rotator.Secrets()
+		if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // one for each try, and a new leader tries again
+			t.Fatalf("the file has %v", unused.Fingerprints())
+		}
+		by.mustPut("still", "a member")
+		h.waitConnected(nodes)
+		if err := nodes[0].rotate(0); err != nil {
+			t.Fatal(err)
+		}
+		h.checkReplaced(nodes, h.secrets[0])
+		if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.rotator.Secrets()[0]) }) {
+			t.Error("a secret that may have leaked from a crash is used")
+		}
+	})
 }
 
 // A single node that has lost its secret goes on with a new one.
 func TestSingleNodeWithANewSecret(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	m := h.startWithShortGrace(1)[0]
-	if err := m.rotate(0); err != nil {
-		t.Fatal(err)
-	}
-	waitStep(t, rotation.StepDone, m)
-	m.stop()
-	m.secrets = transport.Secrets{transport.NewSecret()}
-	startAll(m)
-	eventually(t, func() error { return m.rotate(0) })
-	waitStep(t, rotation.StepDone, m)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		m := h.startConnected(1)[0]
+		if err := m.rotate(0); err != nil {
+			t.Fatal(err)
+		}
+		waitStep(t, rotation.StepDone, m)
+		m.stop()
+		m.secrets = transport.Secrets{transport.NewSecret()}
+		startAll(m)
+		eventually(t, func() error { return m.rotate(0) })
+		waitStep(t, rotation.StepDone, m)
+	})
 }
 
 // A rotation doesn't begin without a member, and changes nothing.
 func TestRotationNeedsAllMembers(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	away := others(nodes, leader(t, nodes))[0]
-	rest := others(nodes, away)
-	away.kill()
-	err := rest[0].rotate(0)
-	if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": it doesn't answer") {
-		t.Errorf("without %s: %v", away.name, err)
-	}
-	for _, m := range rest {
-		if r, _, err := m.cluster.rotator.State(); err != nil || r.Step != "" || len(m.cluster.rotator.Secrets()) != 1 {
-			t.Errorf("%s: something was changed: %+v, %v", m.name, r, err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		away := others(nodes, leader(t, nodes))[0]
+		rest := others(nodes, away)
+		away.kill()
+		err := rest[0].rotate(0)
+		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": it doesn't answer") {
+			t.Errorf("without %s: %v", away.name, err)
 		}
-	}
+		for _, m := range rest {
+			if r, _, err := m.cluster.rotator.State(); err != nil || r.Step != "" || len(m.cluster.rotator.Secrets()) != 1 {
+				t.Errorf("%s: something was changed: %+v, %v", m.name, r, err)
+			}
+		}
+	})
 }
 
 // A rotation is refused if a secret file can't be replaced.
 func TestRotationNeedsReplaceableFiles(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.cfg = func(c *Config) {
-		if c.Name == "n2" {
-			c.SecretFile = filepath.Join(c.DataDir, "nowhere", "secret")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) {
+			if c.Name == "n2" {
+				c.SecretFile = filepath.Join(c.DataDir, "nowhere", "secret")
+			}
 		}
-	}
-	nodes := h.startNodes(3)
-	h.waitConnected(nodes)
-	err := nodes[0].rotate(0)
-	if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": its secret file") {
-		t.Fatalf("the rotation began: %v", err)
-	}
-	rotator := nodes[0].cluster.rotator
-	if _, at, _ := rotator.State(); at != 0 || !bytes.Equal(rotator.Secrets()[0], h.secrets[0]) {
-		t.Error("the rotation began")
-	}
+		nodes := h.startNodes(3)
+		h.waitConnected(nodes)
+		err := nodes[0].rotate(0)
+		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": its secret file") {
+			t.Fatalf("the rotation began: %v", err)
+		}
+		rotator := nodes[0].cluster.rotator
+		if _, at, _ := rotator.State(); at != 0 || !bytes.Equal(rotator.Secrets()[0], h.secrets[0]) {
+			t.Error("the rotation began")
+		}
+	})
 }
 
 // Nodes that share a secret file can rotate.
 func TestRotationWithASharedFile(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	file := filepath.Join(t.TempDir(), "secret")
-	if err := transport.SaveSecrets(file, h.secrets); err != nil {
-		t.Fatal(err)
-	}
-	h.cfg = func(c *Config) { c.SecretGrace, c.SecretFile = shortGrace, file }
-	nodes := h.startNodes(3)
-	h.waitConnected(nodes)
-	if err := nodes[2].rotate(0); err != nil {
-		t.Fatal(err)
-	}
-	h.checkReplaced(nodes, h.secrets[0])
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		file := filepath.Join(t.TempDir(), "secret")
+		if err := transport.SaveSecrets(file, h.secrets); err != nil {
+			t.Fatal(err)
+		}
+		h.cfg = func(c *Config) { c.SecretFile = file }
+		nodes := h.startNodes(3)
+		h.waitConnected(nodes)
+		if err := nodes[2].rotate(0); err != nil {
+			t.Fatal(err)
+		}
+		h.checkReplaced(nodes, h.secrets[0])
+	})
 }

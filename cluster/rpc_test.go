@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+
+	"pier/test/bubble"
 )
 
 // largestRead is an empty body that records the size of the buffer that it is read into.
@@ -17,49 +19,51 @@ func (n *largestRead) Read(p []byte) (int, error) {
 
 // A node can relay a thousand slow uploads, and each takes a buffer.
 func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.cfg = func(c *Config) {
-		c.PeerHandler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
-	}
-	nodes := h.startNodes(2)
-	var buffer largestRead
-	for range 2 { // the first answer brings the server's settings
-		url := "http://" + string(nodes[1].cluster.ID()) + "/upload"
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPatch, url, &buffer)
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) {
+			c.PeerHandler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 		}
-		resp, err := nodes[0].cluster.Transport().RoundTrip(req)
-		if err != nil {
-			t.Fatal(err)
+		nodes := h.startNodes(2)
+		var buffer largestRead
+		for range 2 { // the first answer brings the server's settings
+			url := "http://" + string(nodes[1].cluster.ID()) + "/upload"
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodPatch, url, &buffer)
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp, err := nodes[0].cluster.Transport().RoundTrip(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := resp.Body.Close(); err != nil {
+				t.Error(err)
+			}
 		}
-		if err := resp.Body.Close(); err != nil {
-			t.Error(err)
+		if n := buffer.Load(); n == 0 || n > 128<<10 {
+			t.Errorf("a relayed upload takes a buffer of %d bytes", n)
 		}
-	}
-	if n := buffer.Load(); n == 0 || n > 128<<10 {
-		t.Errorf("a relayed upload takes a buffer of %d bytes", n)
-	}
+	})
 }
 
 func TestRequestGetsItsOwnConnection(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.cfg = func(c *Config) { c.PeerHandler = http.NotFoundHandler() }
-	nodes := h.startNodes(2)
-	for own, protocol := range map[bool]string{true: "HTTP/1.1", false: "HTTP/2.0"} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+string(nodes[1].cluster.ID()), nil)
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) { c.PeerHandler = http.NotFoundHandler() }
+		nodes := h.startNodes(2)
+		for own, protocol := range map[bool]string{true: "HTTP/1.1", false: "HTTP/2.0"} {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+string(nodes[1].cluster.ID()), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			req.Close = own
+			resp, err := nodes[0].cluster.Transport().RoundTrip(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := resp.Body.Close(); err != nil || resp.Proto != protocol {
+				t.Errorf("got %s, want %s: %v", resp.Proto, protocol, err)
+			}
 		}
-		req.Close = own
-		resp, err := nodes[0].cluster.Transport().RoundTrip(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := resp.Body.Close(); err != nil || resp.Proto != protocol {
-			t.Errorf("got %s, want %s: %v", resp.Proto, protocol, err)
-		}
-	}
+	})
 }

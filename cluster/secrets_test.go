@@ -10,107 +10,110 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/test/bubble"
 )
 
 // Only members can give the others a new secret.
 func TestOnlyMembersGiveSecrets(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(2)
-	stranger, err := transport.New(
-		transport.Config{ID: "stranger", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: transport.System()},
-	)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stranger.Close()
-	caller := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return stranger.Dial(ctx, transport.ProtoPeer, "", nodes[1].address)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(2)
+		stranger, err := transport.New(
+			transport.Config{ID: "stranger", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger")},
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stranger.Close()
+		caller := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return stranger.Dial(ctx, transport.ProtoPeer, "", nodes[1].address)
+		})
+		defer caller.CloseIdleConnections()
+		_, err = post(t.Context(), caller, "http://peer/cluster/secret", transport.NewSecret())
+		if !errors.Is(err, ErrNotMember) {
+			t.Errorf("a node that is no member: %v", err)
+		}
+		if _, err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil); err == nil {
+			t.Error("an empty secret was accepted")
+		}
+		if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {
+			t.Errorf("it accepts %v", got.Fingerprints())
+		}
 	})
-	defer caller.CloseIdleConnections()
-	_, err = post(t.Context(), caller, "http://peer/cluster/secret", transport.NewSecret())
-	if !errors.Is(err, ErrNotMember) {
-		t.Errorf("a node that is no member: %v", err)
-	}
-	if _, err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil); err == nil {
-		t.Error("an empty secret was accepted")
-	}
-	if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {
-		t.Errorf("it accepts %v", got.Fingerprints())
-	}
 }
 
 // An older invite or secret lets no node in during and after a rotation.
 func TestInvitesEndWithTheSecret(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithShortGrace(3)
-	ldr := leader(t, nodes)
-	away := others(nodes, ldr)[0]
-	rest := others(nodes, away)
-	ctx := t.Context()
-	token, _, err := ldr.cluster.Invite(ctx, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.rotateWithout(away, nodes)
-	guest := h.newNode(nil)
-	if err := guest.use(token); err == nil {
-		t.Fatal("an invite from before is good while the secret is replaced")
-	}
-	if _, _, err := rest[1].cluster.Invite(ctx, time.Hour); !errors.Is(err, rotation.ErrRotating) {
-		t.Fatalf("an invite while the secret is replaced: %v", err)
-	}
-	// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
-	late := h.newNode(func(c *Config) { c.Join = []string{ldr.address} })
-	late.start()
-	eventually(t, func() error {
-		err := leader(t, rest).cluster.addOrMoveMember(ctx, late.cluster.memberInfo())
-		if errors.Is(err, rotation.ErrRotating) {
-			return nil
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startConnected(3)
+		ldr := leader(t, nodes)
+		away := others(nodes, ldr)[0]
+		rest := others(nodes, away)
+		ctx := t.Context()
+		token, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return fmt.Errorf("a node with only the old secret, during the rotation: %v", err)
+		h.rotateWithout(away, nodes)
+		guest := h.newNode(nil)
+		if err := guest.use(token); err == nil {
+			t.Fatal("an invite from before is good while the secret is replaced")
+		}
+		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour); !errors.Is(err, rotation.ErrRotating) {
+			t.Fatalf("an invite while the secret is replaced: %v", err)
+		}
+		// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
+		late := h.newNode(func(c *Config) { c.Join = []string{ldr.address} })
+		late.start()
+		eventually(t, func() error {
+			err := leader(t, rest).cluster.addOrMoveMember(ctx, late.cluster.memberInfo())
+			if errors.Is(err, rotation.ErrRotating) {
+				return nil
+			}
+			return fmt.Errorf("a node with only the old secret, during the rotation: %v", err)
+		})
+		late.stop()
+		late.secrets = ldr.cluster.rotator.Secrets()
+		startAll(late)
+		startAll(away)
+		nodes = append(nodes, late)
+		waitStep(t, rotation.StepKeep, nodes...)
+		if err := guest.use(token); err == nil {
+			t.Fatal("an invite from before the rotation is good after it")
+		}
+		// Also not if the new node doesn't check the fingerprint.
+		forged, err := parseToken(token, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		forged.Fingerprint = transport.Fingerprint(ldr.cluster.rotator.Secrets()[0])
+		if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
+			t.Fatalf("an invite from before, with the new authority's name: %v", err)
+		}
+		fresh, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := guest.use(fresh); err != nil {
+			t.Fatal(err)
+		}
+		startAll(guest)
+		waitStep(t, rotation.StepKeep, append(nodes, guest)...)
+		if got := guest.cluster.rotator.Secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
+			t.Errorf("the newcomer has %v", got.Fingerprints())
+		}
+		// A thief of the old secret can make an invite until the secret is dropped.
+		stolen, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := ldr.cluster.rotator.Drop(ctx); err != nil {
+			t.Fatal(err)
+		}
+		h.checkReplaced(append(nodes, guest), h.secrets[0])
+		if err := h.newNode(nil).use(stolen); !errors.Is(err, ErrTokenUsed) {
+			t.Errorf("an invite from before the old secret was dropped: %v", err)
+		}
 	})
-	late.stop()
-	late.secrets = ldr.cluster.rotator.Secrets()
-	startAll(late)
-	startAll(away)
-	nodes = append(nodes, late)
-	waitStep(t, rotation.StepKeep, nodes...)
-	if err := guest.use(token); err == nil {
-		t.Fatal("an invite from before the rotation is good after it")
-	}
-	// Also not if the new node doesn't check the fingerprint.
-	forged, err := parseToken(token, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	forged.Fingerprint = transport.Fingerprint(ldr.cluster.rotator.Secrets()[0])
-	if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
-		t.Fatalf("an invite from before, with the new authority's name: %v", err)
-	}
-	fresh, _, err := ldr.cluster.Invite(ctx, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := guest.use(fresh); err != nil {
-		t.Fatal(err)
-	}
-	startAll(guest)
-	waitStep(t, rotation.StepKeep, append(nodes, guest)...)
-	if got := guest.cluster.rotator.Secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
-		t.Errorf("the newcomer has %v", got.Fingerprints())
-	}
-	// A thief of the old secret can make an invite until the secret is dropped.
-	stolen, _, err := ldr.cluster.Invite(ctx, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := ldr.cluster.rotator.Drop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	h.checkReplaced(append(nodes, guest), h.secrets[0])
-	if err := h.newNode(nil).use(stolen); !errors.Is(err, ErrTokenUsed) {
-		t.Errorf("an invite from before the old secret was dropped: %v", err)
-	}
 }

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
 )
 
 // warnings receives each log line about a slow disk.
@@ -23,13 +25,12 @@ func (w warnings) Write(line []byte) (int, error) {
 func TestSlowDisk(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 2, 3} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
 			h := newTestCluster(t)
 			slow := make(warnings, 100)
 			h.cfg = func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(slow, nil)) }
 			m := leader(t, h.startNodes(size))
-			release := hangLog(t, m.cluster)
+			release := m.hangLog()
 			defer release()
 			m.cluster.raft.Apply([]byte("{}"), 0)
 			select {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pier/cluster/raftlog"
+	"pier/test/bubble"
 )
 
 // waitVoting waits until a node takes part in elections without conditions.
@@ -74,8 +75,7 @@ func TestStaleDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			m.state = state
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.startNodes(3)
 			ldr := leader(t, nodes)
@@ -118,144 +118,148 @@ func TestStaleDiskVotesAfterAllOthersAnswer(t *testing.T) {
 
 // An old disk continues with epochs that were used, and lacks the nonce of a later boot that the others know.
 func TestDiskFromAnEarlierBoot(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	old := others(nodes, leader(t, nodes))[0]
-	old.stop()
-	dir, state := old.saveDisk()
-	for range 3 {
-		startAll(old)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		old := others(nodes, leader(t, nodes))[0]
 		old.stop()
-	}
-	old.dir, old.state = dir, state
-	identity, err := loadIdentity(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if identity.Log, err = fileID(filepath.Join(dir, logFile)); err != nil { // as after a snapshot of the whole disk
-		t.Fatal(err)
-	}
-	if err := writeIdentity(dir, identity); err != nil {
-		t.Fatal(err)
-	}
-	absent := others(nodes, leader(t, others(nodes, old)), old)[0]
-	h.cut([]*testNode{old}, []*testNode{absent}) // and the leader keeps its majority
-	startAll(old)
-	old.mustPut("a", "1")
-	eventually(t, func() error {
-		if !old.cluster.identity.get().StaleDisk || old.cluster.Voting() {
-			return errors.New("it has not been told yet")
+		dir, state := old.saveDisk()
+		for range 3 {
+			startAll(old)
+			old.stop()
 		}
-		return nil
-	})
-	h.net.Heal()
-	old.waitVoting()
-	eventually(t, func() error {
-		if s := status(t, old); !s.Healthy {
-			return fmt.Errorf("status: %+v", s)
+		old.dir, old.state = dir, state
+		identity, err := loadIdentity(dir)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		if identity.Log, err = fileID(filepath.Join(dir, logFile)); err != nil { // as after a snapshot of the whole disk
+			t.Fatal(err)
+		}
+		if err := writeIdentity(dir, identity); err != nil {
+			t.Fatal(err)
+		}
+		absent := others(nodes, leader(t, others(nodes, old)), old)[0]
+		h.cut([]*testNode{old}, []*testNode{absent}) // and the leader keeps its majority
+		startAll(old)
+		old.mustPut("a", "1")
+		eventually(t, func() error {
+			if !old.cluster.identity.get().StaleDisk || old.cluster.Voting() {
+				return errors.New("it has not been told yet")
+			}
+			return nil
+		})
+		h.net.Heal()
+		old.waitVoting()
+		eventually(t, func() error {
+			if s := status(t, old); !s.Healthy {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		})
 	})
 }
 
 // Starts that fail, for example because of a wrong setting, don't make a disk look outdated, however many there are.
 func TestFailedStarts(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	m := others(nodes, leader(t, nodes))[0]
-	m.stop()
-	for range maxFormerBoots + 1 {
-		if err := m.open(); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		m := others(nodes, leader(t, nodes))[0]
+		m.stop()
+		for range maxFormerBoots + 1 {
+			if err := m.open(); err != nil {
+				t.Fatal(err)
+			}
+			m.cluster.Close()
 		}
-		m.cluster.Close()
-	}
-	startAll(m)
-	if m.cluster.identity.get().StaleDisk {
-		t.Error("the disk counts as outdated")
-	}
+		startAll(m)
+		if m.cluster.identity.get().StaleDisk {
+			t.Error("the disk counts as outdated")
+		}
+	})
 }
 
 // All nodes are moved to copies of their disks. One copy is older.
 func TestCopiedCluster(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	nodes[0].mustPut("a", "1")
-	behind := others(nodes, leader(t, nodes))[0]
-	behind.kill()
-	others(nodes, behind)[0].mustPut("a", "2")
-	for _, m := range nodes {
-		m.kill()
-		m.dir, m.state = m.saveDisk()
-	}
-	startAll(nodes...)
-	for _, m := range nodes {
-		m.waitVoting()
-		m.mustGet("a", "2")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		nodes[0].mustPut("a", "1")
+		behind := others(nodes, leader(t, nodes))[0]
+		behind.kill()
+		others(nodes, behind)[0].mustPut("a", "2")
+		for _, m := range nodes {
+			m.kill()
+			m.dir, m.state = m.saveDisk()
+		}
+		startAll(nodes...)
+		for _, m := range nodes {
+			m.waitVoting()
+			m.mustGet("a", "2")
+		}
+	})
 }
 
 // A copy of a data directory is refused while the original runs: the two would vote twice.
 func TestCopyRunsBesideOriginal(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	second := h.newNode(nil)
-	second.dir, second.state = nodes[0].saveDisk()
-	second.start()
-	select {
-	case err := <-second.done:
-		second.done <- err
-		if !errors.Is(err, ErrCopied) {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		second := h.newNode(nil)
+		second.dir, second.state = nodes[0].saveDisk()
+		second.start()
+		select {
+		case err := <-second.done:
+			second.done <- err
+			if !errors.Is(err, ErrCopied) {
+				t.Error(err)
+			}
+		case <-time.After(patience):
+			t.Error("two nodes run with one identity")
 		}
-	case <-time.After(patience):
-		t.Error("two nodes run with one identity")
-	}
+	})
 }
 
 // A node was moved to a copy of its disk. Its old machine comes back, with a disk that looks like the node's own.
 func TestOriginalRunsBesideItsCopy(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	original := others(nodes, leader(t, nodes))[0]
-	original.kill()
-	moved := h.newNode(nil)
-	moved.dir, moved.state = original.saveDisk()
-	startAll(moved)
-	moved.waitVoting()
-	moved.mustPut("a", "1")
-	eventually(t, func() error { // until then the original has the member's address, and the copy would end
-		for _, m := range others(h.nodes, original) {
-			if s, _ := m.cluster.raft.Server(moved.cluster.ID()); string(s.Address) != moved.address {
-				return fmt.Errorf("%s has the old address", m.name)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		original := others(nodes, leader(t, nodes))[0]
+		original.kill()
+		moved := h.newNode(nil)
+		moved.dir, moved.state = original.saveDisk()
+		startAll(moved)
+		moved.waitVoting()
+		moved.mustPut("a", "1")
+		eventually(t, func() error { // until then the original has the member's address, and the copy would end
+			for _, m := range others(h.nodes, original) {
+				if s, _ := m.cluster.raft.Server(moved.cluster.ID()); string(s.Address) != moved.address {
+					return fmt.Errorf("%s has the old address", m.name)
+				}
 			}
+			return nil
+		})
+		original.start()
+		select {
+		case err := <-original.done:
+			original.done <- err
+			if !errors.Is(err, ErrCopied) {
+				t.Error(err)
+			}
+		case <-time.After(patience):
+			t.Error("two nodes run with one identity")
 		}
-		return nil
+		moved.mustPut("a", "2")
 	})
-	original.start()
-	select {
-	case err := <-original.done:
-		original.done <- err
-		if !errors.Is(err, ErrCopied) {
-			t.Error(err)
-		}
-	case <-time.After(patience):
-		t.Error("two nodes run with one identity")
-	}
-	moved.mustPut("a", "2")
 }
 
 // A node was moved to a copy of its disk and got another name. Its old address still leads to it.
 func TestCopiedNodeWithAnotherName(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.startNodes(size)
 			m := nodes[0]
@@ -263,7 +267,7 @@ func TestCopiedNodeWithAnotherName(t *testing.T) {
 			m.stop()
 			m.dir, m.state = m.saveDisk()
 			_, port, _ := net.SplitHostPort(m.address)
-			m.cfg = func(c *Config) { c.Advertise = net.JoinHostPort("localhost", port) }
+			m.cfg = func(c *Config) { c.Advertise = net.JoinHostPort("::ffff:127.0.0.1", port) } // a name that needs no DNS
 			startAll(m)
 			m.waitVoting()
 			m.mustGet("a", "1")

@@ -9,149 +9,157 @@ import (
 	"time"
 
 	"pier/internal/model"
+	"pier/test/bubble"
 )
 
 // Leadership can be transferred while entries are written: the new leader gets the last ones in time.
 func TestTransferUnderLoad(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	stop := load(t, nodes...)
-	failed := 0
-	for i := range 30 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
-			t.Logf("transfer %d: %v", i, err)
-			failed++
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		stop := load(t, 0, nodes...)
+		failed := 0
+		for i := range 30 {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
+				t.Logf("transfer %d: %v", i, err)
+				failed++
+			}
+			cancel()
 		}
-		cancel()
-	}
-	stop()
-	if failed > 0 {
-		t.Errorf("%d of 30 transfers failed", failed)
-	}
+		stop()
+		if failed > 0 {
+			t.Errorf("%d of 30 transfers failed", failed)
+		}
+	})
 }
 
 // A transfer to a node that is down fails, and the leader goes on.
 func TestTransferToADeadNode(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	first := leader(t, nodes)
-	dead := others(nodes, first)[0]
-	id := dead.cluster.ID()
-	dead.kill()
-	first.mustPut("a", "1")
-	if err := first.cluster.Transfer(t.Context(), id); !errors.Is(err, ErrCantLead) {
-		t.Errorf("transfer: %v", err)
-	}
-	first.mustPut("a", "2")
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		first := leader(t, nodes)
+		dead := others(nodes, first)[0]
+		id := dead.cluster.ID()
+		dead.kill()
+		first.mustPut("a", "1")
+		if err := first.cluster.Transfer(t.Context(), id); !errors.Is(err, ErrCantLead) {
+			t.Errorf("transfer: %v", err)
+		}
+		first.mustPut("a", "2")
+	})
 }
 
 // When the leader's process has ended, the others don't wait until its silence is long enough.
 func TestKilledLeader(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	h.raftTimeout = 2 * time.Second // limits how long they look at a dying process
-	nodes := h.startNodes(3)
-	first := leader(t, nodes)
-	left := others(nodes, first)
-	for _, m := range left {
-		cfg := m.cluster.raft.ReloadableConfig()
-		cfg.HeartbeatTimeout, cfg.ElectionTimeout = time.Hour, time.Hour
-		if err := m.cluster.raft.ReloadConfig(cfg); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.raftTimeout = 2 * time.Second // limits how long they look at a dying process
+		nodes := h.startNodes(3)
+		first := leader(t, nodes)
+		left := others(nodes, first)
+		for _, m := range left {
+			cfg := m.cluster.raft.ReloadableConfig()
+			cfg.HeartbeatTimeout, cfg.ElectionTimeout = time.Hour, time.Hour
+			if err := m.cluster.raft.ReloadConfig(cfg); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	first.kill()
-	left[0].mustPut("a", "1")
+		first.kill()
+		left[0].mustPut("a", "1")
+	})
 }
 
 // If the leader's disk is full, a node with disk space becomes the leader.
 func TestLeaderWithoutRoom(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	first := leader(t, nodes)
-	room := make(chan struct{})
-	first.state.room.Store(&room)
-	defer close(room)
-	for range 500 { // more than fit in Raft's queue to the state
-		go func() { _ = first.put("a", "0") }()
-	}
-	eventually(t, func() error { return others(nodes, first)[0].put("a", "1") })
-	// a majority runs, but this node has old tags
-	if err := first.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) {
-		t.Errorf("a read on the node without room: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		first := leader(t, nodes)
+		room := make(chan struct{})
+		first.state.room.Store(&room)
+		defer close(room)
+		for range 500 { // more than fit in Raft's queue to the state
+			go func() { _ = first.put("a", "0") }()
+		}
+		eventually(t, func() error { return others(nodes, first)[0].put("a", "1") })
+		// a majority runs, but this node has old tags
+		if err := first.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) {
+			t.Errorf("a read on the node without room: %v", err)
+		}
+	})
 }
 
 // A node whose state waits for disk space goes on voting and storing entries, however many come.
 func TestFollowerWithoutRoom(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	first := leader(t, nodes)
-	rest := others(nodes, first)
-	room := make(chan struct{})
-	rest[0].state.room.Store(&room)
-	for i := range 500 {
-		first.mustPut("a", fmt.Sprint(i))
-	}
-	first.kill()
-	rest[1].mustPut("a", "last")
-	close(room)
-	rest[0].state.room.Store(nil)
-	eventually(t, func() error {
-		if v := rest[0].state.value("a"); v != "last" {
-			return fmt.Errorf("it has %q", v)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		first := leader(t, nodes)
+		rest := others(nodes, first)
+		room := make(chan struct{})
+		rest[0].state.room.Store(&room)
+		for i := range 500 {
+			first.mustPut("a", fmt.Sprint(i))
 		}
-		return nil
+		first.kill()
+		rest[1].mustPut("a", "last")
+		close(room)
+		rest[0].state.room.Store(nil)
+		eventually(t, func() error {
+			if v := rest[0].state.value("a"); v != "last" {
+				return fmt.Errorf("it has %q", v)
+			}
+			return nil
+		})
 	})
 }
 
 // A change that waits for a leader goes to the next one after an election, though nothing says that the first is dead.
 func TestSilentLeader(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startNodes(3)
-	first := leader(t, nodes)
-	from := others(nodes, first)[0]
-	peers := from.cluster.peers
-	peers.control.create = func() *http.Transport {
-		transport := newHTTPTransport(peers.dial)
-		transport.HTTP2.SendPingTimeout = time.Hour
-		return transport
-	}
-	peers.control.rotate()
-	from.mustPut("a", "1")
-	h.net.Freeze(first.name)
-	from.mustPut("a", "2")
-	h.net.Thaw(first.name)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		first := leader(t, nodes)
+		from := others(nodes, first)[0]
+		peers := from.cluster.peers
+		peers.control.create = func() *http.Transport {
+			transport := newHTTPTransport(peers.dial)
+			transport.HTTP2.SendPingTimeout = time.Hour
+			return transport
+		}
+		peers.control.rotate()
+		from.mustPut("a", "1")
+		h.net.Freeze(first.name)
+		from.mustPut("a", "2")
+		h.net.Thaw(first.name)
+	})
 }
 
 // A leader sends fewer heartbeats than Raft would. After that it waits for the next leader as long as the others do.
 func TestHeartbeatsOfTheLeader(t *testing.T) {
-	t.Parallel()
-	h := newTestCluster(t)
-	nodes := h.startWithoutTimeouts(3)
-	wait := func(m *testNode, want time.Duration) {
-		t.Helper()
-		eventually(t, func() error {
-			if cfg := m.cluster.raft.ReloadableConfig(); cfg.HeartbeatTimeout != want || cfg.ElectionTimeout != want {
-				return fmt.Errorf("%s has %+v, want %s", m.name, cfg, want)
-			}
-			return nil
-		})
-	}
-	old := leader(t, nodes)
-	wait(old, 2*h.raftTimeout)
-	next := others(nodes, old)[0]
-	if err := old.cluster.Transfer(t.Context(), next.cluster.ID()); err != nil {
-		t.Fatal(err)
-	}
-	wait(next, 2*h.raftTimeout)
-	wait(old, h.raftTimeout)
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startWithoutTimeouts(3)
+		wait := func(m *testNode, want time.Duration) {
+			t.Helper()
+			eventually(t, func() error {
+				if cfg := m.cluster.raft.ReloadableConfig(); cfg.HeartbeatTimeout != want || cfg.ElectionTimeout != want {
+					return fmt.Errorf("%s has %+v, want %s", m.name, cfg, want)
+				}
+				return nil
+			})
+		}
+		old := leader(t, nodes)
+		wait(old, 2*h.raftTimeout)
+		next := others(nodes, old)[0]
+		if err := old.cluster.Transfer(t.Context(), next.cluster.ID()); err != nil {
+			t.Fatal(err)
+		}
+		wait(next, 2*h.raftTimeout)
+		wait(old, h.raftTimeout)
+	})
 }
 
 // blockedTransfer is a cluster of three after a transfer of leadership has timed out. The target answers calls, but
@@ -164,13 +172,13 @@ type blockedTransfer struct {
 func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 	t.Helper()
 	nodes := newTestCluster(t).startNodes(3)
-	eventually(t, func() error { // on a busy machine, an election may end the transfer
+	eventually(t, func() error { // an election may end the transfer
 		b.leader = leader(t, nodes)
 		rest := others(nodes, b.leader)
 		b.target, b.third = rest[0], rest[1]
 		c, id := b.leader.cluster, b.target.cluster.ID()
 		term := c.raft.CurrentTerm()
-		b.releaseLog = hangLog(t, b.target.cluster)
+		b.releaseLog = b.target.hangLog()
 		t.Cleanup(b.releaseLog)
 		b.leader.mustPut("a", "1")
 		c.port.Drop(id) // ends the pipeline: the next append is repeated until it succeeds
@@ -186,29 +194,31 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 
 // After a transfer to a node that takes no entries, the leader accepts changes without that node.
 func TestChangeAfterBlockedTransfer(t *testing.T) {
-	t.Parallel()
-	b := newBlockedTransfer(t)
-	b.leader.mustPut("a", "2")
+	bubble.Test(t, func(t *testing.T) {
+		b := newBlockedTransfer(t)
+		b.leader.mustPut("a", "2")
+	})
 }
 
 // A leader that steps down after a blocked transfer accepts changes when it leads again.
 func TestLeadAgainAfterBlockedTransfer(t *testing.T) {
-	t.Parallel()
-	b := newBlockedTransfer(t)
-	elect := func(m *testNode) {
-		eventually(t, func() error {
-			if m.cluster.raft.Leading() {
-				return nil
-			}
-			if _, known := m.cluster.raft.Leader(); known {
-				m.cluster.raft.Transport.ElectNow()
-			}
-			return fmt.Errorf("%s doesn't lead", m.name)
-		})
-	}
-	elect(b.third)
-	b.releaseLog()
-	b.third.mustPut("a", "2")
-	elect(b.leader)
-	b.leader.mustPut("a", "3")
+	bubble.Test(t, func(t *testing.T) {
+		b := newBlockedTransfer(t)
+		elect := func(m *testNode) {
+			eventually(t, func() error {
+				if m.cluster.raft.Leading() {
+					return nil
+				}
+				if _, known := m.cluster.raft.Leader(); known {
+					m.cluster.raft.Transport.ElectNow()
+				}
+				return fmt.Errorf("%s doesn't lead", m.name)
+			})
+		}
+		elect(b.third)
+		b.releaseLog()
+		b.third.mustPut("a", "2")
+		elect(b.leader)
+		b.leader.mustPut("a", "3")
+	})
 }

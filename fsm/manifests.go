@@ -408,6 +408,9 @@ func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
 	if d.Algorithm().FromBytes(body) != d {
 		return ErrDigestInvalid
 	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.commit() // bbolt allows one transaction that writes
 	s.swap.RLock()
 	defer s.swap.RUnlock()
 	return boltfile.Guard(s.cfg.Path, func() error {

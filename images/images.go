@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -34,8 +33,6 @@ type Config struct {
 	// FetchManifest returns another node's copy of a manifest. Images checks its digest.
 	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
 	Logger        *slog.Logger
-	// Hour is how long an hour of leases takes; zero means an hour.
-	Hour time.Duration
 }
 
 // Images is the cluster's images, as one node serves them. It is safe for concurrent use.
@@ -75,7 +72,7 @@ func New(cfg Config) *Images {
 		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},
 		Leases:    s.leases, Log: s.log, Parsing: parsing,
 		collector: collector{
-			state: cfg.State, log: cfg.Log, leases: s.leases, logger: cfg.Logger, hour: cmp.Or(cfg.Hour, time.Hour),
+			state: cfg.State, log: cfg.Log, leases: s.leases, logger: cfg.Logger,
 		},
 	}
 }

@@ -17,7 +17,6 @@ type collector struct {
 	log    Log
 	leases *Leases
 	logger *slog.Logger
-	hour   time.Duration
 }
 
 // run works once a minute until ctx ends.
@@ -25,7 +24,7 @@ func (c *collector) run(ctx context.Context) {
 	var hour uint32
 	began := time.Now() // when this node saw the hour begin
 	minute := 0
-	wait.Every(ctx, c.hour/60, func() {
+	wait.Every(ctx, time.Minute, func() {
 		// A leader that can't report its pulls doesn't sweep: the sweep could remove what was pulled.
 		if minute++; minute%10 == 0 && c.failed(ctx, "can't record which images were pulled", c.leases.ReportPulls(ctx)) {
 			return
@@ -37,7 +36,7 @@ func (c *collector) run(ctx context.Context) {
 		if !c.log.Leading() {
 			return
 		}
-		next := time.Since(began) >= c.hour
+		next := time.Since(began) >= time.Hour
 		if err == nil {
 			err = c.sweep(ctx, hour, next)
 		}

@@ -101,7 +101,7 @@ var arrows = map[string][]string{
 
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
-	"test/bubble", "test/certs", "test/faultnet", "test/faultnet/loopback", "test/oidc", "test/ports",
+	"test/bubble", "test/certs", "test/faultnet", "test/oidc", "test/ports",
 	"test/stranger", "test/wait",
 }
 

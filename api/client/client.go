@@ -49,7 +49,7 @@ func New(o Options) *Client {
 		}
 		c := &Client{base: base, at: base, http: &http.Client{Transport: transport, CheckRedirect: stay}}
 		if o.Login.Token != "" {
-			c.login = &bearer{login: o.Login, tokens: make(map[string]accessToken)}
+			c.login = &bearer{login: o.Login, busy: make(chan struct{}, 1), tokens: make(map[string]accessToken)}
 		}
 		return c
 	}

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -27,7 +26,7 @@ type Login struct {
 type bearer struct {
 	login Login
 
-	mu     sync.Mutex
+	busy   chan struct{}          // holds a value while tokens is used, which may include a request
 	tokens map[string]accessToken // by scope
 }
 
@@ -88,8 +87,12 @@ func (c *Client) authorize(req *http.Request, scope string) error {
 	if c.login == nil || scope == "" {
 		return nil
 	}
-	c.login.mu.Lock()
-	defer c.login.mu.Unlock()
+	select {
+	case c.login.busy <- struct{}{}:
+		defer func() { <-c.login.busy }()
+	case <-req.Context().Done():
+		return req.Context().Err()
+	}
 	token := c.login.tokens[scope]
 	if time.Now().After(token.ends) {
 		answer, err := c.token(req.Context(), c.login.login.form(), scope)

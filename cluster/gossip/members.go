@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -58,7 +59,7 @@ type Members struct {
 	once   sync.Once
 	killed chan struct{}
 
-	ending sync.Mutex // Leave after Shutdown panics (memberlist v0.6.0)
+	ending chan struct{} // holds a token during Leave and Shutdown: Leave after Shutdown panics (memberlist v0.6.0)
 	ended  bool
 
 	mu    sync.Mutex
@@ -71,7 +72,7 @@ func New(cfg Config) (*Members, error) {
 	if err != nil || len(meta) > memberlist.MetaMaxSize {
 		return nil, fmt.Errorf("the node's name and addresses are too long for gossip: %d bytes", len(meta))
 	}
-	m := &Members{id: cfg.ID, hints: make(map[NodeID]Hint), killed: make(chan struct{})}
+	m := &Members{id: cfg.ID, hints: make(map[NodeID]Hint), killed: make(chan struct{}), ending: make(chan struct{}, 1)}
 	if m.keys, err = memberlist.NewKeyring(cfg.Keys, cfg.Keys[0]); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
@@ -129,8 +130,8 @@ func (m *Members) Run(ctx context.Context) error {
 
 // Leave tells the others that this node leaves. It takes at most a second. Call Kill afterwards.
 func (m *Members) Leave() {
-	m.ending.Lock()
-	defer m.ending.Unlock()
+	m.ending <- struct{}{}
+	defer func() { <-m.ending }()
 	if !m.ended {
 		_ = m.list.Leave(time.Second)
 	}
@@ -141,15 +142,17 @@ func (m *Members) Kill() {
 	m.once.Do(func() {
 		close(m.killed)
 		m.wire.close()
-		m.ending.Lock()
-		defer m.ending.Unlock()
-		m.ended = true
-		_ = m.list.Shutdown()
 	})
+	m.ending <- struct{}{}
+	defer func() { <-m.ending }()
+	m.ended = true
+	_ = m.list.Shutdown()
 }
 
-// Join contacts nodes at cluster addresses.
+// Join contacts nodes at cluster addresses. It skips placeholders, which have port 0, so that no DNS server is asked
+// for their names.
 func (m *Members) Join(addresses []string) {
+	addresses = slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return strings.HasSuffix(a, ":0") })
 	if len(addresses) > 0 {
 		_, _ = m.list.Join(addresses)
 	}

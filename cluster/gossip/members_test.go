@@ -45,6 +45,7 @@ func start(t *testing.T, id NodeID, secrets transport.Secrets, ip, advertise str
 }
 
 // After a power cut, a node may start before the DNS server that knows its name.
+// The test runs on the real clock, because it asks the machine's resolver.
 func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
 	secrets := transport.Secrets{transport.NewSecret()}
 	a, _ := start(t, "a", secrets, "127.0.0.1", "127.0.0.1")
@@ -56,7 +57,10 @@ func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
 		}
 		return nil
 	})
-	if silent := a.UDPUnreachable(); len(silent) > 0 {
-		t.Errorf("%v gets no packets", silent)
-	}
+	wait.Until(t, time.Minute, "an answer to a ping", func() error {
+		if silent := a.UDPUnreachable(); len(silent) > 0 {
+			return fmt.Errorf("%v gets no packets", silent)
+		}
+		return nil
+	})
 }

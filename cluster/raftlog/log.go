@@ -41,6 +41,8 @@ type Config struct {
 	// MakeRoom is called when a write finds the disk full. It reports whether to try again. If wait is set, it blocks
 	// until there may be room, and returns false only when the process ends.
 	MakeRoom func(wait bool) bool
+	// BeforeWrite is called before each write, and may be nil. Tests block in it to imitate a disk that hangs.
+	BeforeWrite func()
 }
 
 // Store is Raft's log store and stable store. Safe for concurrent use.
@@ -195,6 +197,9 @@ func (s *Store) write(what string, wait bool, write func() error) error {
 func (s *Store) watched(what string, write func() error) error {
 	var ended atomic.Bool
 	watch := s.watch(what, hangTicks, &ended)
+	if s.cfg.BeforeWrite != nil {
+		s.cfg.BeforeWrite()
+	}
 	err := boltfile.Guard(s.cfg.Path, write)
 	ended.Store(true)
 	watch.Stop()

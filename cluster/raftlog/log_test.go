@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"pier/internal/boltfile"
+	"pier/test/bubble"
 )
 
 func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {
@@ -56,19 +56,20 @@ func TestFailedWriteIsFatalOnce(t *testing.T) {
 }
 
 func TestHungWriteIsFatal(t *testing.T) {
-	fatal := make(chan error, 1)
-	s := open(t, 0, 0, func(err error) { fatal <- err })
-	s.cfg.HangLimit = 20 * time.Millisecond
-	hung := make(chan struct{})
-	done := make(chan error, 1)
-	go func() { done <- s.watched("write", func() error { <-hung; return nil }) }()
-	if err := <-fatal; err == nil {
-		t.Error("Fatal was called without an error")
-	}
-	close(hung)
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		fatal := make(chan error, 1)
+		s := open(t, 0, 0, func(err error) { fatal <- err })
+		hung := make(chan struct{})
+		done := make(chan error, 1)
+		go func() { done <- s.watched("write", func() error { <-hung; return nil }) }()
+		if err := <-fatal; err == nil {
+			t.Error("Fatal was called without an error")
+		}
+		close(hung)
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestSnapshotIndexHasATerm(t *testing.T) {

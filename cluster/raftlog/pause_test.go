@@ -13,7 +13,8 @@ import (
 
 const pauseEnv = "PIER_RAFTLOG_PAUSED"
 
-// TestPauseIsNoHang stops a process for longer than HangLimit, as the migration of a machine does.
+// TestPauseIsNoHang stops a process for longer than HangLimit, as the migration of a machine does. It runs on
+// the real clock, because a fake one would stop with the process.
 func TestPauseIsNoHang(t *testing.T) {
 	if os.Getenv(pauseEnv) != "" {
 		writeWhilePaused(t)

@@ -86,8 +86,7 @@ func startTrio(t *testing.T) (*trio, func()) {
 			k.Connect(other.LocalAddr(), other.InmemTransport)
 		}
 		settings := &Raft{cfg: Config{
-			Timeout: interval, TrailingLogs: 1000, SnapshotInterval: time.Hour, SnapshotThreshold: 1000,
-			Logger: slog.New(slog.DiscardHandler),
+			Timeout: interval, TrailingLogs: 1000, Logger: slog.New(slog.DiscardHandler),
 		}}
 		log := notifyingLog{raft.NewInmemStore(), k.pipelines.log}
 		r, err := raft.NewRaft(

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sort"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -68,7 +67,7 @@ func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, a
 // by a quarter of TrailingBytes.
 func (r *Raft) watchLogSize(ctx context.Context) error {
 	trailing, snapshotAt := r.cfg.TrailingLogs, int64(0)
-	wait.Every(ctx, max(r.cfg.SnapshotInterval/10, 50*time.Millisecond), func() {
+	wait.Every(ctx, snapshotInterval/10, func() {
 		keep, all := r.size.entriesFor(r.cfg.TrailingBytes, r.LastIndex())
 		if keep = min(keep, r.cfg.TrailingLogs); all {
 			keep = r.cfg.TrailingLogs

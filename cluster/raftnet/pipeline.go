@@ -56,7 +56,14 @@ type boundedPipeline struct {
 
 	sent   appendSummary
 	sentAt time.Time
+	// skipped counts the appends that weren't sent, since the last one that was.
+	skipped int
 }
+
+// maxSkips is the number of skipped appends in a row after which each further one takes a millisecond. During a
+// transfer of leadership, Raft asks for appends without a pause until the follower has answered. That would keep a
+// processor busy (hashicorp/raft v1.7.3, leadershipTransfer).
+const maxSkips = 100
 
 // appendSummary is what a follower knows of the leader's log after an append.
 type appendSummary struct{ term, index, indexTerm, commit uint64 }
@@ -99,10 +106,13 @@ func (p *boundedPipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	if p.redundant(args, time.Now()) && !p.waitForNews(args) {
+		if p.skipped++; p.skipped > maxSkips {
+			time.Sleep(time.Millisecond)
+		}
 		return nil, nil
 	}
 	limitSize(args)
-	p.sent, p.sentAt = summaryOf(args), time.Now()
+	p.sent, p.sentAt, p.skipped = summaryOf(args), time.Now(), 0
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 

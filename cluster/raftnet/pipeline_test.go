@@ -1,22 +1,38 @@
 package raftnet
 
 import (
+	"context"
 	"errors"
 	"io"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
-// loopback starts a transport of Raft that answers every append with yes or no. It calls seen, if it isn't nil, before.
-func loopback(t *testing.T, yes bool, seen func(*raft.AppendEntriesRequest)) *raft.NetworkTransport {
+// plainStream is a raft.StreamLayer without TLS.
+type plainStream struct {
+	net.Listener
+	network *faultnet.View
+}
+
+func (s plainStream) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+	return s.network.Dial(context.Background(), string(address))
+}
+
+// startPeer starts a transport of Raft that answers every append with yes or no. It first calls seen, which may be nil.
+func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEntriesRequest)) *raft.NetworkTransport {
 	t.Helper()
-	tr, err := raft.NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
+	lis, err := n.Of("peer").Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	tr := raft.NewNetworkTransport(plainStream{lis, n.Of("peer")}, 3, time.Minute, io.Discard)
 	stop := make(chan struct{})
 	done := make(chan struct{})
 	go func() {
@@ -47,9 +63,10 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 		name string
 		says bool
 	}{{"no", false}, {"stop", true}} {
-		t.Run(c.name, func(t *testing.T) {
-			tr := newTransport(loopback(t, c.says, nil), newPipelines(new(lastIndex), time.Hour))
-			p, err := tr.AppendEntriesPipeline("x", loopback(t, c.says, nil).LocalAddr())
+		bubble.Run(t, c.name, func(t *testing.T) {
+			n := faultnet.New()
+			tr := newTransport(startPeer(t, n, c.says, nil), newPipelines(new(lastIndex), time.Hour))
+			p, err := tr.AppendEntriesPipeline("x", startPeer(t, n, c.says, nil).LocalAddr())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -67,7 +84,7 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 			if c.says {
 				<-sent
 				tr.cancelRetries()
-				_, err := tr.AppendEntriesPipeline("x", loopback(t, true, nil).LocalAddr())
+				_, err := tr.AppendEntriesPipeline("x", startPeer(t, n, true, nil).LocalAddr())
 				if !errors.Is(err, raft.ErrPipelineShutdown) {
 					t.Errorf("a pipeline is opened while the node stops: %v", err)
 				}

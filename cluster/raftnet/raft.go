@@ -27,6 +27,9 @@ const (
 	// commitPause is the longest time after a commit until the leader tells the followers.
 	commitPause = 2 * time.Millisecond
 	poolPerPeer = 3
+	// Raft checks once in each snapshotInterval whether the log has grown by snapshotThreshold entries.
+	snapshotInterval  = 30 * time.Second
+	snapshotThreshold = 8192
 	// patience bounds the wait for a disk or a call of Raft that may hang.
 	patience = 5 * time.Second
 )
@@ -51,10 +54,8 @@ type Config struct {
 	State   State
 	Timeout time.Duration // heartbeat and election
 
-	TrailingLogs      uint64 // entries kept behind a snapshot
-	TrailingBytes     int64
-	SnapshotInterval  time.Duration
-	SnapshotThreshold uint64
+	TrailingLogs  uint64 // entries kept behind a snapshot
+	TrailingBytes int64
 
 	// Address returns where a member is now.
 	Address func(id NodeID) (string, error)
@@ -171,8 +172,8 @@ func (r *Raft) raftConfig(id NodeID) *raft.Config {
 	cfg.MaxAppendEntries = MaxAppend
 	cfg.BatchApplyCh = true
 	cfg.TrailingLogs = r.cfg.TrailingLogs
-	cfg.SnapshotInterval = r.cfg.SnapshotInterval
-	cfg.SnapshotThreshold = r.cfg.SnapshotThreshold
+	cfg.SnapshotInterval = snapshotInterval
+	cfg.SnapshotThreshold = min(snapshotThreshold, r.cfg.TrailingLogs)
 	cfg.NoSnapshotRestoreOnStart = true // the state file is never older than its own snapshot
 	cfg.ShutdownOnRemove = false        // a removed node must be able to report its removal
 	cfg.NoLegacyTelemetry = true

@@ -6,78 +6,87 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 // Wait returns only when heartbeats are answered: their handler may have to write to the log, which is closed after
 // that.
 func TestWaitForHeartbeats(t *testing.T) {
-	r := openRaft(t)
-	server, client := loopback(t, true, nil), loopback(t, true, nil)
-	tr := newTransport(server, newPipelines(&r.written, time.Hour))
-	tr.tasks = &r.Tasks
-	asked, answer := make(chan struct{}), make(chan struct{})
-	tr.SetHeartbeatHandler(func(rpc raft.RPC) {
-		close(asked)
-		<-answer
-		rpc.Respond(&raft.AppendEntriesResponse{}, nil)
+	bubble.Test(t, func(t *testing.T) {
+		r := openRaft(t)
+		n := faultnet.New()
+		server, client := startPeer(t, n, true, nil), startPeer(t, n, true, nil)
+		tr := newTransport(server, newPipelines(&r.written, time.Hour))
+		tr.tasks = &r.Tasks
+		asked, answer := make(chan struct{}), make(chan struct{})
+		tr.SetHeartbeatHandler(func(rpc raft.RPC) {
+			close(asked)
+			<-answer
+			rpc.Respond(&raft.AppendEntriesResponse{}, nil)
+		})
+		go func() {
+			header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte("x")}
+			_ = client.AppendEntries(
+				"x",
+				server.LocalAddr(),
+				&raft.AppendEntriesRequest{RPCHeader: header, Term: 1},
+				new(raft.AppendEntriesResponse),
+			)
+		}()
+		<-asked
+		ended := r.Tasks.Close()
+		select {
+		case <-ended:
+			t.Error("the tasks ended before a heartbeat was answered")
+		case <-time.After(time.Second):
+		}
+		close(answer)
+		<-ended
 	})
-	go func() {
-		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte("x")}
-		_ = client.AppendEntries(
-			"x",
-			server.LocalAddr(),
-			&raft.AppendEntriesRequest{RPCHeader: header, Term: 1},
-			new(raft.AppendEntriesResponse),
-		)
-	}()
-	<-asked
-	ended := r.Tasks.Close()
-	select {
-	case <-ended:
-		t.Error("the tasks ended before a heartbeat was answered")
-	case <-time.After(time.Second):
-	}
-	close(answer)
-	<-ended
 }
 
 // Large entries go to a follower in several appends. Raft learns from the request which were sent.
 func TestAppendsAreBoundedByBytes(t *testing.T) {
-	var got []int
-	peer := loopback(t, true, func(a *raft.AppendEntriesRequest) { got = append(got, len(a.Entries)) })
-	tr := newTransport(loopback(t, true, nil), newPipelines(new(lastIndex), time.Hour))
-	defer tr.cancelRetries()
-	entries := func(size ...int) *raft.AppendEntriesRequest {
-		out := &raft.AppendEntriesRequest{Term: 1}
-		for i, n := range size {
-			out.Entries = append(out.Entries, &raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, n)})
+	bubble.Test(t, func(t *testing.T) {
+		var got []int
+		n := faultnet.New()
+		peer := startPeer(t, n, true, func(a *raft.AppendEntriesRequest) { got = append(got, len(a.Entries)) })
+		tr := newTransport(startPeer(t, n, true, nil), newPipelines(new(lastIndex), time.Hour))
+		defer tr.cancelRetries()
+		entries := func(size ...int) *raft.AppendEntriesRequest {
+			out := &raft.AppendEntriesRequest{Term: 1}
+			for i, bytes := range size {
+				out.Entries = append(out.Entries, &raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, bytes)})
+			}
+			return out
 		}
-		return out
-	}
-	const half = maxAppendBytes / 2
-	for _, c := range []struct {
-		request *raft.AppendEntriesRequest
-		want    int
-	}{
-		{entries(1, 2, 3), 3}, {entries(half, half, 1, half), 2}, {entries(2*half + 1), 1}, {entries(2*half+1, 1), 1},
-	} {
-		got = nil
-		piped := *c.request
-		piped.Entries = slices.Clone(piped.Entries)
-		if err := tr.AppendEntries("x", peer.LocalAddr(), c.request, new(raft.AppendEntriesResponse)); err != nil {
-			t.Fatal(err)
+		const half = maxAppendBytes / 2
+		for _, c := range []struct {
+			request *raft.AppendEntriesRequest
+			want    int
+		}{
+			{entries(1, 2, 3), 3}, {entries(half, half, 1, half), 2}, {entries(2*half + 1), 1}, {entries(2*half+1, 1), 1},
+		} {
+			got = nil
+			piped := *c.request
+			piped.Entries = slices.Clone(piped.Entries)
+			if err := tr.AppendEntries("x", peer.LocalAddr(), c.request, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+			p, err := tr.AppendEntriesPipeline("x", peer.LocalAddr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := p.AppendEntries(&piped, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+			<-p.Consumer()
+			if !slices.Equal(got, []int{c.want, c.want}) || len(c.request.Entries) != c.want || len(piped.Entries) != c.want {
+				t.Errorf("the peer got %d entries, and Raft counts %d and %d; want %d",
+					got, len(c.request.Entries), len(piped.Entries), c.want)
+			}
 		}
-		p, err := tr.AppendEntriesPipeline("x", peer.LocalAddr())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := p.AppendEntries(&piped, new(raft.AppendEntriesResponse)); err != nil {
-			t.Fatal(err)
-		}
-		<-p.Consumer()
-		if !slices.Equal(got, []int{c.want, c.want}) || len(c.request.Entries) != c.want || len(piped.Entries) != c.want {
-			t.Errorf("the peer got %d entries, and Raft counts %d and %d; want %d",
-				got, len(c.request.Entries), len(piped.Entries), c.want)
-		}
-	}
+	})
 }

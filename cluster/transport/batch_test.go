@@ -6,6 +6,9 @@ import (
 	"io"
 	"net"
 	"testing"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 // countingConn counts its writes.
@@ -20,37 +23,40 @@ func (c *countingConn) Write(p []byte) (int, error) {
 }
 
 func TestRecordsAreWrittenTogether(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	out, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	raw := out.(*tracked).NetConn().(*batchConn)
-	counted := &countingConn{Conn: raw.Conn}
-	raw.Conn = counted
-	in, err := b.Listener(ProtoPeer).Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	received := make(chan []byte)
-	go func() {
-		data, _ := io.ReadAll(in)
-		received <- data
-	}()
-	data := make([]byte, 256<<10)
-	_, _ = rand.Read(data)
-	if _, err := out.Write(data); err != nil || counted.writes != 1 {
-		t.Errorf("%d writes: %v", counted.writes, err)
-	}
-	if err := out.Close(); err != nil {
-		t.Error(err)
-	}
-	if got := <-received; !bytes.Equal(got, data) {
-		t.Errorf("received %d other bytes", len(got))
-	}
-	if _, err := out.Write(data); err == nil {
-		t.Error("a write to a closed connection succeeded")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		out, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		raw := out.(*tracked).NetConn().(*batchConn)
+		counted := &countingConn{Conn: raw.Conn}
+		raw.Conn = counted
+		in, err := b.Listener(ProtoPeer).Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		received := make(chan []byte)
+		go func() {
+			data, _ := io.ReadAll(in)
+			received <- data
+		}()
+		data := make([]byte, 256<<10)
+		_, _ = rand.Read(data)
+		if _, err := out.Write(data); err != nil || counted.writes != 1 {
+			t.Errorf("%d writes: %v", counted.writes, err)
+		}
+		if err := out.Close(); err != nil {
+			t.Error(err)
+		}
+		if got := <-received; !bytes.Equal(got, data) {
+			t.Errorf("received %d other bytes", len(got))
+		}
+		if _, err := out.Write(data); err == nil {
+			t.Error("a write to a closed connection succeeded")
+		}
+	})
 }

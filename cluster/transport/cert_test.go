@@ -9,61 +9,63 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 // An invited node accepts only a server with the CA's key. The CA's certificate is public.
 func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
-	secret := NewSecret()
-	member, err := issue("a", secret)
-	if err != nil {
-		t.Fatal(err)
-	}
-	other, err := issue("a", NewSecret())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, x := range map[string]struct {
-		chain [][]byte
-		good  bool
-	}{
-		"its own": {member.Certificate, true}, "another's leaf": {[][]byte{other.Certificate[0], member.Certificate[1]},
-			false}, "another's": {other.Certificate, false},
-		"no CA":    {member.Certificate[:1], false},
-		"too many": {append(member.Certificate[:2:2], member.Certificate[1]), false},
-	} {
-		key := other.PrivateKey
-		if string(x.chain[0]) == string(member.Certificate[0]) {
-			key = member.PrivateKey
-		}
-		lis, err := tls.Listen(
-			"tcp",
-			"127.0.0.1:0",
-			&tls.Config{
-				Certificates: []tls.Certificate{{Certificate: x.chain, PrivateKey: key}},
-				NextProtos:   []string{ProtoJoin},
-			},
-		)
+	bubble.Test(t, func(t *testing.T) {
+		secret := NewSecret()
+		member, err := issue("a", secret)
 		if err != nil {
 			t.Fatal(err)
 		}
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			if c, err := lis.Accept(); err == nil {
-				_ = c.(*tls.Conn).Handshake()
+		other, err := issue("a", NewSecret())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, x := range map[string]struct {
+			chain [][]byte
+			good  bool
+		}{
+			"its own": {member.Certificate, true}, "another's leaf": {[][]byte{other.Certificate[0], member.Certificate[1]},
+				false}, "another's": {other.Certificate, false},
+			"no CA":    {member.Certificate[:1], false},
+			"too many": {append(member.Certificate[:2:2], member.Certificate[1]), false},
+		} {
+			key := other.PrivateKey
+			if string(x.chain[0]) == string(member.Certificate[0]) {
+				key = member.PrivateKey
+			}
+			network := faultnet.New().Of("a")
+			lis, err := network.Listen("127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			lis = tls.NewListener(lis, &tls.Config{
+				Certificates: []tls.Certificate{{Certificate: x.chain, PrivateKey: key}}, NextProtos: []string{ProtoJoin},
+			})
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				if c, err := lis.Accept(); err == nil {
+					_ = c.(*tls.Conn).Handshake()
+					_ = c.Close()
+				}
+			}()
+			c, err := DialJoin(t.Context(), network, lis.Addr().String(), Fingerprint(secret))
+			if (err == nil) != x.good {
+				t.Errorf("%s: %v", name, err)
+			}
+			if err == nil {
 				_ = c.Close()
 			}
-		}()
-		c, err := DialJoin(t.Context(), System(), lis.Addr().String(), Fingerprint(secret))
-		if (err == nil) != x.good {
-			t.Errorf("%s: %v", name, err)
+			<-done
+			_ = lis.Close()
 		}
-		if err == nil {
-			_ = c.Close()
-		}
-		<-done
-		_ = lis.Close()
-	}
+	})
 }
 
 // noTickets is a client's session cache. It must stay empty.
@@ -79,164 +81,186 @@ func (n noTickets) Put(_ string, s *tls.ClientSessionState) {
 
 // Only TLS 1.3 is accepted, and no session is resumed.
 func TestNoSessionIsResumed(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	b, _ := start(t, "b", secrets, nil)
-	member, err := issue("a", secrets[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := &tls.Config{
-		InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{member},
-		ClientSessionCache: noTickets{t}, ServerName: "b",
-	}
-	c, err := tls.Dial("tcp", b.Addr(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	in, err := b.Listener(ProtoPeer).Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := in.Write([]byte("x")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // a ticket would come before
-		t.Fatal(err)
-	}
-	old := cfg.Clone()
-	old.MaxVersion = tls.VersionTLS12
-	if c, err := tls.Dial("tcp", b.Addr(), old); err == nil {
-		t.Errorf("it speaks %x", c.ConnectionState().Version)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		b, _ := start(t, network, "b", secrets, nil)
+		member, err := issue("a", secrets[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg := &tls.Config{
+			InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{member},
+			ClientSessionCache: noTickets{t}, ServerName: "b",
+		}
+		raw, err := network.Dial(t.Context(), b.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := tls.Client(raw, cfg)
+		if err := c.Handshake(); err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = c.Close() }()
+		in, err := b.Listener(ProtoPeer).Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := in.Write([]byte("x")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // a ticket would come before
+			t.Fatal(err)
+		}
+		old := cfg.Clone()
+		old.MaxVersion = tls.VersionTLS12
+		if raw, err = network.Dial(t.Context(), b.Addr()); err != nil {
+			t.Fatal(err)
+		}
+		if c := tls.Client(raw, old); c.Handshake() == nil {
+			t.Errorf("it speaks %x", c.ConnectionState().Version)
+		}
+	})
 }
 
 // A connection uses the secrets of both sides. It ends when either is dropped.
 func TestConnectionEndsWithEitherSecret(t *testing.T) {
-	one, two := NewSecret(), NewSecret()
-	a, _ := start(t, "a", Secrets{one, two}, nil)
-	for _, x := range []struct {
-		drop Secrets
-		ends bool
-	}{{Secrets{one}, true}, {Secrets{two}, true}, {Secrets{two, one}, false}} {
-		b, _ := start(t, "b", Secrets{two, one}, nil)
-		var in net.Conn
-		for range 20 { // map order must not matter
-			if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		one, two := NewSecret(), NewSecret()
+		a, _ := start(t, network, "a", Secrets{one, two}, nil)
+		for _, x := range []struct {
+			drop Secrets
+			ends bool
+		}{{Secrets{one}, true}, {Secrets{two}, true}, {Secrets{two, one}, false}} {
+			b, _ := start(t, network, "b", Secrets{two, one}, nil)
+			var in net.Conn
+			for range 20 { // map order must not matter
+				if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
+					t.Fatal(err)
+				}
+				var err error
+				if in, err = b.Listener(ProtoPeer).Accept(); err != nil {
+					t.Fatal(err)
+				}
+				if under := in.(*tracked).under; under != [2]string{Fingerprint(two), Fingerprint(one)} {
+					t.Fatalf("it is under %q", under)
+				}
+			}
+			if b.Under(Fingerprint(one)) != 20 || b.Under(Fingerprint(two)) != 20 || b.Under("another") != 0 {
+				t.Errorf(
+					"under the one %d, the other %d, none %d",
+					b.Under(Fingerprint(one)),
+					b.Under(Fingerprint(two)),
+					b.Under("another"),
+				)
+			}
+			if err := b.Swap(x.drop); err != nil {
 				t.Fatal(err)
 			}
-			var err error
-			if in, err = b.Listener(ProtoPeer).Accept(); err != nil {
-				t.Fatal(err)
+			if n := b.Under(Fingerprint(two)); (n == 0) != x.ends {
+				t.Errorf("%d of 20 go on", n)
 			}
-			if under := in.(*tracked).under; under != [2]string{Fingerprint(two), Fingerprint(one)} {
-				t.Fatalf("it is under %q", under)
+			_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+			if _, err := in.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) == x.ends {
+				t.Errorf("it is read with %v", err)
 			}
 		}
-		if b.Under(Fingerprint(one)) != 20 || b.Under(Fingerprint(two)) != 20 || b.Under("another") != 0 {
-			t.Errorf(
-				"under the one %d, the other %d, none %d",
-				b.Under(Fingerprint(one)),
-				b.Under(Fingerprint(two)),
-				b.Under("another"),
-			)
-		}
-		if err := b.Swap(x.drop); err != nil {
-			t.Fatal(err)
-		}
-		if n := b.Under(Fingerprint(two)); (n == 0) != x.ends {
-			t.Errorf("%d of 20 go on", n)
-		}
-		_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-		if _, err := in.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) == x.ends {
-			t.Errorf("it is read with %v", err)
-		}
-	}
+	})
 }
 
 // Connections under a secret that is kept stay open.
 func TestSwapKeepsConnections(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	if _, err := DialJoin(t.Context(), System(), b.Addr(), Fingerprint(secrets[0])); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.Listener(ProtoJoin).Accept(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr()); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.Listener(ProtoRaft).Accept(); err != nil {
-		t.Fatal(err)
-	}
-	if b.Under(Fingerprint(secrets[0])) != 2 {
-		t.Errorf("a guest and a member under the only secret: %d", b.Under(Fingerprint(secrets[0])))
-	}
-	if err := b.Swap(append(Secrets{NewSecret()}, secrets...)); err != nil {
-		t.Fatal(err)
-	}
-	if n := b.Under(Fingerprint(secrets[0])); n != 2 {
-		t.Errorf("%d are left", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		if _, err := DialJoin(t.Context(), network, b.Addr(), Fingerprint(secrets[0])); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.Listener(ProtoJoin).Accept(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.Listener(ProtoRaft).Accept(); err != nil {
+			t.Fatal(err)
+		}
+		if b.Under(Fingerprint(secrets[0])) != 2 {
+			t.Errorf("a guest and a member under the only secret: %d", b.Under(Fingerprint(secrets[0])))
+		}
+		if err := b.Swap(append(Secrets{NewSecret()}, secrets...)); err != nil {
+			t.Fatal(err)
+		}
+		if n := b.Under(Fingerprint(secrets[0])); n != 2 {
+			t.Errorf("%d are left", n)
+		}
+	})
 }
 
 // Drop closes connections in both directions, also those that were dialed without an ID.
 func TestDropEndsBothSides(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	own := Fingerprint(secrets[0])
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	for _, id := range []NodeID{"b", ""} {
-		if _, err := a.Dial(t.Context(), ProtoPeer, id, b.Addr()); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		own := Fingerprint(secrets[0])
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		for _, id := range []NodeID{"b", ""} {
+			if _, err := a.Dial(t.Context(), ProtoPeer, id, b.Addr()); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := b.Listener(ProtoPeer).Accept(); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if _, err := b.Listener(ProtoPeer).Accept(); err != nil {
-			t.Fatal(err)
+		a.Drop("a")
+		if a.Under(own) != 2 || b.Under(own) != 2 {
+			t.Errorf("%d and %d connections", a.Under(own), b.Under(own))
 		}
-	}
-	a.Drop("a")
-	if a.Under(own) != 2 || b.Under(own) != 2 {
-		t.Errorf("%d and %d connections", a.Under(own), b.Under(own))
-	}
-	a.Drop("b")
-	b.Drop("a")
-	if a.Under(own) != 0 || b.Under(own) != 0 {
-		t.Errorf("%d and %d connections are left", a.Under(own), b.Under(own))
-	}
+		a.Drop("b")
+		b.Drop("a")
+		if a.Under(own) != 0 || b.Under(own) != 0 {
+			t.Errorf("%d and %d connections are left", a.Under(own), b.Under(own))
+		}
+	})
 }
 
 // A handshake fails if its secret was dropped or the port closed meanwhile.
 func TestHandshakesThatEndTooLate(t *testing.T) {
-	before, after := NewSecret(), NewSecret()
-	drop := func(a running) { _ = a.Swap(Secrets{after}) }
-	for name, x := range map[string]struct {
-		own, others Secrets
-		late        func(a running)
-	}{
-		"its own secret":     {Secrets{before, after}, Secrets{after, before}, drop},
-		"the other's secret": {Secrets{after, before}, Secrets{before, after}, drop},
-		"the port":           {Secrets{after}, Secrets{after}, func(a running) { a.Close() }},
-		"nothing":            {Secrets{after, before}, Secrets{after, before}, drop},
-	} {
-		a, _ := start(t, "a", x.own, nil)
-		b, _ := start(t, "b", x.others, nil)
-		shook := a.trusted()
-		raw, err := System().Dial(t.Context(), b.Addr())
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		before, after := NewSecret(), NewSecret()
+		drop := func(a running) { _ = a.Swap(Secrets{after}) }
+		for name, x := range map[string]struct {
+			own, others Secrets
+			late        func(a running)
+		}{
+			"its own secret":     {Secrets{before, after}, Secrets{after, before}, drop},
+			"the other's secret": {Secrets{after, before}, Secrets{before, after}, drop},
+			"the port":           {Secrets{after}, Secrets{after}, func(a running) { a.Close() }},
+			"nothing":            {Secrets{after, before}, Secrets{after, before}, drop},
+		} {
+			a, _ := start(t, network, "a", x.own, nil)
+			b, _ := start(t, network, "b", x.others, nil)
+			shook := a.trusted()
+			raw, err := network.Dial(t.Context(), b.Addr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := tls.Client(raw, shook.client(ProtoPeer, "b"))
+			ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
+			if err := c.HandshakeContext(ctx); err != nil {
+				t.Fatal(err)
+			}
+			cancel()
+			x.late(a)
+			k := a.track(c, "b", shook)
+			if _, err := k.Write([]byte("x")); (err == nil) != (name == "nothing") {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
-		c := tls.Client(raw, shook.client(ProtoPeer, "b"))
-		ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
-		if err := c.HandshakeContext(ctx); err != nil {
-			t.Fatal(err)
-		}
-		cancel()
-		x.late(a)
-		k := a.track(c, "b", shook)
-		if _, err := k.Write([]byte("x")); (err == nil) != (name == "nothing") {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
+	})
 }

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"pier/internal/limits"
+	"pier/test/bubble"
+	"pier/test/faultnet"
 	"pier/test/wait"
 )
 
@@ -44,7 +46,9 @@ type running struct {
 	close func() error
 }
 
-func start(t *testing.T, id NodeID, secrets Secrets, admit func(string, NodeID) error) (running, *log) {
+func start(
+	t *testing.T, network Network, id NodeID, secrets Secrets, admit func(string, NodeID) error,
+) (running, *log) {
 	t.Helper()
 	out := &log{}
 	p, err := New(
@@ -52,7 +56,7 @@ func start(t *testing.T, id NodeID, secrets Secrets, admit func(string, NodeID) 
 			ID:      id,
 			Listen:  "127.0.0.1:0",
 			Secrets: secrets,
-			Network: System(),
+			Network: network,
 			Logger:  slog.New(slog.NewTextHandler(out, nil)),
 			Admit:   admit,
 		},
@@ -76,227 +80,253 @@ func start(t *testing.T, id NodeID, secrets Secrets, admit func(string, NodeID) 
 }
 
 func TestMembersReachEachOtherByProtocol(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	for _, proto := range []string{ProtoRaft, ProtoPeer, ProtoGossip} {
-		c, err := a.Dial(t.Context(), proto, "b", b.Addr())
-		if err != nil {
-			t.Fatal(proto, err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		for _, proto := range []string{ProtoRaft, ProtoPeer, ProtoGossip} {
+			c, err := a.Dial(t.Context(), proto, "b", b.Addr())
+			if err != nil {
+				t.Fatal(proto, err)
+			}
+			if _, err := c.Write([]byte("hello")); err != nil {
+				t.Fatal(err)
+			}
+			in, err := b.Listener(proto).Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if id, ok := PeerID(in); !ok || id != "a" {
+				t.Errorf("%s: the peer is %q", proto, id)
+			}
+			buf := make([]byte, 5)
+			if _, err := io.ReadFull(in, buf); err != nil || string(buf) != "hello" {
+				t.Errorf("%s: %q %v", proto, buf, err)
+			}
+			b.Drop("a")
+			if _, err := c.Read(buf); err == nil {
+				t.Error("a dropped connection lives")
+			}
 		}
-		if _, err := c.Write([]byte("hello")); err != nil {
-			t.Fatal(err)
+		if _, err := a.Dial(t.Context(), ProtoPeer, "c", b.Addr()); !errors.Is(err, errOtherNode) {
+			t.Errorf("b answered for c: %v", err)
 		}
-		in, err := b.Listener(proto).Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if id, ok := PeerID(in); !ok || id != "a" {
-			t.Errorf("%s: the peer is %q", proto, id)
-		}
-		buf := make([]byte, 5)
-		if _, err := io.ReadFull(in, buf); err != nil || string(buf) != "hello" {
-			t.Errorf("%s: %q %v", proto, buf, err)
-		}
-		b.Drop("a")
-		if _, err := c.Read(buf); err == nil {
-			t.Error("a dropped connection lives")
-		}
-	}
-	if _, err := a.Dial(t.Context(), ProtoPeer, "c", b.Addr()); !errors.Is(err, errOtherNode) {
-		t.Errorf("b answered for c: %v", err)
-	}
+	})
 }
 
 func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
-	p, out := start(t, "a", Secrets{NewSecret()}, nil)
-	other, _ := start(t, "x", Secrets{NewSecret()}, nil)
-	for range 3 {
-		if c, err := other.Dial(t.Context(), ProtoPeer, "a", p.Addr()); err == nil {
-			t.Error("a wrong secret got in")
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
+		other, _ := start(t, network, "x", Secrets{NewSecret()}, nil)
+		for range 3 {
+			if c, err := other.Dial(t.Context(), ProtoPeer, "a", p.Addr()); err == nil {
+				t.Error("a wrong secret got in")
+				_ = c.Close()
+			}
+			raw, err := network.Dial(t.Context(), p.Addr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}})
+			if err := c.Handshake(); err == nil {
+				if _, err = c.Read(make([]byte, 1)); err == nil {
+					t.Error("a stranger without a certificate got in")
+				}
+			}
 			_ = c.Close()
 		}
-		raw, err := net.Dial("tcp", p.Addr())
-		if err != nil {
+		if err := p.close(); err != nil { // every handshake has ended
 			t.Fatal(err)
 		}
-		c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}})
-		if err := c.Handshake(); err == nil {
-			if _, err = c.Read(make([]byte, 1)); err == nil {
-				t.Error("a stranger without a certificate got in")
-			}
+		if n := strings.Count(out.String(), "refused a connection"); n != 1 {
+			t.Errorf("logged %d times: %s", n, out)
 		}
-		_ = c.Close()
-	}
-	if err := p.close(); err != nil { // every handshake has ended
-		t.Fatal(err)
-	}
-	if n := strings.Count(out.String(), "refused a connection"); n != 1 {
-		t.Errorf("logged %d times: %s", n, out)
-	}
+	})
 }
 
 // A stranger's certificates are refused before they are parsed, which takes much memory if they are large.
 func TestLargeCertificatesAreNotParsed(t *testing.T) {
-	p, out := start(t, "a", Secrets{NewSecret()}, nil)
-	large, err := issue("x", NewSecret())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 8 {
-		large.Certificate = append(large.Certificate, large.Certificate...)
-	}
-	c, err := tls.Dial("tcp", p.Addr(), &tls.Config{
-		InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{large},
-	})
-	if err == nil {
-		defer func() { _ = c.Close() }()
-	}
-	wait.Until(t, 20*time.Second, "the refusal", func() error {
-		if said := out.String(); !strings.Contains(said, limits.ErrHandshake.Error()) {
-			return fmt.Errorf("the log says %q", said)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
+		large, err := issue("x", NewSecret())
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		for range 8 {
+			large.Certificate = append(large.Certificate, large.Certificate...)
+		}
+		raw, err := network.Dial(t.Context(), p.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = raw.Close() }()
+		_ = tls.Client(raw, &tls.Config{
+			InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{large},
+		}).Handshake()
+		wait.Until(t, 20*time.Second, "the refusal", func() error {
+			if said := out.String(); !strings.Contains(said, limits.ErrHandshake.Error()) {
+				return fmt.Errorf("the log says %q", said)
+			}
+			return nil
+		})
 	})
 }
 
 func TestJoinIsPinned(t *testing.T) {
-	secrets := Secrets{NewSecret(), NewSecret()}
-	p, _ := start(t, "a", secrets, nil)
-	c, err := DialJoin(t.Context(), System(), p.Addr(), Fingerprint(secrets[0]))
-	if err != nil {
-		t.Fatal(err)
-	}
-	in, err := p.Listener(ProtoJoin).Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, ok := PeerID(in); ok {
-		t.Error("a guest has an ID")
-	}
-	_ = c.Close()
-	if _, err := DialJoin(t.Context(), System(), p.Addr(), Fingerprint(NewSecret())); err == nil {
-		t.Error("another cluster was taken for ours")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret(), NewSecret()}
+		p, _ := start(t, network, "a", secrets, nil)
+		c, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(secrets[0]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		in, err := p.Listener(ProtoJoin).Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := PeerID(in); ok {
+			t.Error("a guest has an ID")
+		}
+		_ = c.Close()
+		if _, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(NewSecret())); err == nil {
+			t.Error("another cluster was taken for ours")
+		}
+	})
 }
 
 func TestSecretRotates(t *testing.T) {
-	before, after := NewSecret(), NewSecret()
-	a, _ := start(t, "a", Secrets{before, after}, nil)
-	b, _ := start(t, "b", Secrets{after, before}, nil)
-	for _, pair := range [][2]running{{a, b}, {b, a}} {
-		if _, err := pair[0].Dial(t.Context(), ProtoPeer, "", pair[1].Addr()); err != nil {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		before, after := NewSecret(), NewSecret()
+		a, _ := start(t, network, "a", Secrets{before, after}, nil)
+		b, _ := start(t, network, "b", Secrets{after, before}, nil)
+		for _, pair := range [][2]running{{a, b}, {b, a}} {
+			if _, err := pair[0].Dial(t.Context(), ProtoPeer, "", pair[1].Addr()); err != nil {
+				t.Error(err)
+			}
 		}
-	}
+	})
 }
 
 // Secrets change while the port runs. Connections under a dropped secret are closed on both sides, and no new ones
 // open.
 func TestSecretsAreSwapped(t *testing.T) {
-	before, after := NewSecret(), NewSecret()
-	a, _ := start(t, "a", Secrets{before}, nil)
-	b, _ := start(t, "b", Secrets{before}, nil)
-	late, _ := start(t, "late", Secrets{before}, nil)
-	meet := func(proto string) (out, in net.Conn) {
-		t.Helper()
-		out, err := a.Dial(t.Context(), proto, "b", b.Addr())
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		before, after := NewSecret(), NewSecret()
+		a, _ := start(t, network, "a", Secrets{before}, nil)
+		b, _ := start(t, network, "b", Secrets{before}, nil)
+		late, _ := start(t, network, "late", Secrets{before}, nil)
+		meet := func(proto string) (out, in net.Conn) {
+			t.Helper()
+			out, err := a.Dial(t.Context(), proto, "b", b.Addr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if in, err = b.Listener(proto).Accept(); err != nil {
+				t.Fatal(err)
+			}
+			return out, in
 		}
-		if in, err = b.Listener(proto).Accept(); err != nil {
-			t.Fatal(err)
+		lives := func(out, in net.Conn) bool {
+			t.Helper()
+			if _, err := out.Write([]byte("x")); err != nil {
+				return false
+			}
+			_, err := io.ReadFull(in, make([]byte, 1))
+			return err == nil
 		}
-		return out, in
-	}
-	lives := func(out, in net.Conn) bool {
-		t.Helper()
-		if _, err := out.Write([]byte("x")); err != nil {
-			return false
+		swap := func(p running, s Secrets) {
+			t.Helper()
+			if err := p.Swap(s); err != nil {
+				t.Fatal(err)
+			}
 		}
-		_, err := io.ReadFull(in, make([]byte, 1))
-		return err == nil
-	}
-	swap := func(p running, s Secrets) {
-		t.Helper()
-		if err := p.Swap(s); err != nil {
-			t.Fatal(err)
+		out, in := meet(ProtoPeer)
+		raftOut, raftIn := meet(ProtoRaft)
+		for _, s := range []Secrets{{before, after}, {after, before}} {
+			swap(a, s)
+			swap(b, s)
+			if !lives(out, in) || !lives(raftOut, raftIn) {
+				t.Fatal("a connection ended before its secret")
+			}
 		}
-	}
-	out, in := meet(ProtoPeer)
-	raftOut, raftIn := meet(ProtoRaft)
-	for _, s := range []Secrets{{before, after}, {after, before}} {
-		swap(a, s)
-		swap(b, s)
-		if !lives(out, in) || !lives(raftOut, raftIn) {
-			t.Fatal("a connection ended before its secret")
+		a.Renew(ProtoRaft)
+		if lives(raftOut, raftIn) || !lives(out, in) {
+			t.Error("Renew must close the connections of one protocol and no others")
 		}
-	}
-	a.Renew(ProtoRaft)
-	if lives(raftOut, raftIn) || !lives(out, in) {
-		t.Error("Renew must close the connections of one protocol and no others")
-	}
-	old := Fingerprint(before)
-	if a.Under(old) != 1 {
-		t.Errorf("%d connections are under the old secret", a.Under(old))
-	}
-	swap(a, Secrets{after})
-	if lives(out, in) || a.Under(old) != 0 {
-		t.Error("a connection outlives its secret")
-	}
-	fresh, freshIn := meet(ProtoPeer) // b still knows both
-	swap(b, Secrets{after})
-	if !lives(fresh, freshIn) {
-		t.Error("a connection under the new secret ended with the old one")
-	}
-	if c, err := late.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err == nil {
-		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Error("the old secret still opens the port")
+		old := Fingerprint(before)
+		if a.Under(old) != 1 {
+			t.Errorf("%d connections are under the old secret", a.Under(old))
 		}
-	}
-	if _, err := b.Dial(t.Context(), ProtoPeer, "late", late.Addr()); !errors.Is(err, ErrOtherSecret) {
-		t.Errorf("b accepts a node with only the old secret: %v", err)
-	}
-	if err := a.Swap(nil); err == nil {
-		t.Error("a port without a secret")
-	}
+		swap(a, Secrets{after})
+		if lives(out, in) || a.Under(old) != 0 {
+			t.Error("a connection outlives its secret")
+		}
+		fresh, freshIn := meet(ProtoPeer) // b still knows both
+		swap(b, Secrets{after})
+		if !lives(fresh, freshIn) {
+			t.Error("a connection under the new secret ended with the old one")
+		}
+		if c, err := late.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err == nil {
+			if _, err := c.Read(make([]byte, 1)); err == nil {
+				t.Error("the old secret still opens the port")
+			}
+		}
+		if _, err := b.Dial(t.Context(), ProtoPeer, "late", late.Addr()); !errors.Is(err, ErrOtherSecret) {
+			t.Errorf("b accepts a node with only the old secret: %v", err)
+		}
+		if err := a.Swap(nil); err == nil {
+			t.Error("a port without a secret")
+		}
+	})
 }
 
 func TestAdmitDecides(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, func(proto string, id NodeID) error {
-		if proto == ProtoRaft {
-			return errors.New("not in the configuration")
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, func(proto string, id NodeID) error {
+			if proto == ProtoRaft {
+				return errors.New("not in the configuration")
+			}
+			return nil
+		})
+		c, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr())
+		if err == nil {
+			if _, err = c.Read(make([]byte, 1)); err == nil {
+				t.Error("it was admitted")
+			}
 		}
-		return nil
+		if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
+			t.Error(err)
+		}
 	})
-	c, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr())
-	if err == nil {
-		if _, err = c.Read(make([]byte, 1)); err == nil {
-			t.Error("it was admitted")
-		}
-	}
-	if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
-		t.Error(err)
-	}
 }
 
 // A connection that sends nothing doesn't block others.
 func TestSilentHandshakeBlocksNoOther(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	for range 2 * maxHandshakes {
-		c, err := net.Dial("tcp", b.Addr())
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		for range 2 * maxHandshakes {
+			c, err := network.Dial(t.Context(), b.Addr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = c.Close() })
 		}
-		t.Cleanup(func() { _ = c.Close() })
-	}
-	if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
-		t.Error(err)
-	}
+		if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestSecretsFile(t *testing.T) {
@@ -373,19 +403,22 @@ func (c fromIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip
 
 // One machine can use any address of its IPv6 network. Its handshakes must not displace those of other machines.
 func TestHandshakesAreCountedByNetwork(t *testing.T) {
-	p, _ := start(t, "a", Secrets{NewSecret()}, nil)
-	admit := func(ip string) net.Conn {
-		conn, _ := net.Pipe()
-		if lease, err := p.admitHandshake(fromIP{conn, ip}); err == nil {
-			t.Cleanup(lease.Release)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		p, _ := start(t, network, "a", Secrets{NewSecret()}, nil)
+		admit := func(ip string) net.Conn {
+			conn, _ := net.Pipe()
+			if lease, err := p.admitHandshake(fromIP{conn, ip}); err == nil {
+				t.Cleanup(lease.Release)
+			}
+			return conn
 		}
-		return conn
-	}
-	member := admit("2001:db8:1::1")
-	for i := range 2 * maxHandshakes {
-		admit(fmt.Sprintf("2001:db8:2::%x", i))
-	}
-	if err := member.SetDeadline(time.Time{}); err != nil {
-		t.Errorf("the member's handshake was displaced: %v", err)
-	}
+		member := admit("2001:db8:1::1")
+		for i := range 2 * maxHandshakes {
+			admit(fmt.Sprintf("2001:db8:2::%x", i))
+		}
+		if err := member.SetDeadline(time.Time{}); err != nil {
+			t.Errorf("the member's handshake was displaced: %v", err)
+		}
+	})
 }

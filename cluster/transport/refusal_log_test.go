@@ -6,20 +6,21 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"pier/test/bubble"
+	"pier/test/faultnet"
 	"pier/test/wait"
 )
 
 // tryHandshake does a handshake with a certificate for some protocols, and returns its result.
-func tryHandshake(t *testing.T, address string, cert *tls.Certificate, protos []string) error {
+func tryHandshake(t *testing.T, network Network, address string, cert *tls.Certificate, protos []string) error {
 	t.Helper()
-	raw, err := net.Dial("tcp", address)
+	raw, err := network.Dial(t.Context(), address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,91 +40,97 @@ func tryHandshake(t *testing.T, address string, cert *tls.Certificate, protos []
 
 // A node without the secret gets no connection on any protocol. A member gets none on unknown protocols.
 func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	var admitted atomic.Int64
-	b, _ := start(t, "b", secrets, func(string, NodeID) error { admitted.Add(1); return nil })
-	issued := func(secrets Secrets) *tls.Certificate {
-		t.Helper()
-		trust, err := newTrust("a", secrets)
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		var admitted atomic.Int64
+		b, _ := start(t, network, "b", secrets, func(string, NodeID) error { admitted.Add(1); return nil })
+		issued := func(secrets Secrets) *tls.Certificate {
+			t.Helper()
+			trust, err := newTrust("a", secrets)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return &trust.cert
 		}
-		return &trust.cert
-	}
-	member, other := issued(secrets), issued(Secrets{NewSecret()})
-	posing := &tls.Certificate{
-		Certificate: append(append([][]byte{}, other.Certificate[0]), member.Certificate[1]),
-		PrivateKey:  other.PrivateKey,
-	} // our CA behind it
-	for name, cert := range map[string]*tls.Certificate{
-		"nothing": nil, "another cluster's certificate": other, "another's with our CA": posing,
-	} {
-		for _, protos := range [][]string{{ProtoRaft}, {ProtoPeer}, {ProtoGossip}, nil, {"none"}, {"h2"}, {ProtoJoin,
-			ProtoPeer}, {ProtoPeer, ProtoJoin}, {ProtoJoin, "none"}} {
-			if err := tryHandshake(t, b.Addr(), cert, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("with %s for %v: %v", name, protos, err)
+		member, other := issued(secrets), issued(Secrets{NewSecret()})
+		posing := &tls.Certificate{
+			Certificate: append(append([][]byte{}, other.Certificate[0]), member.Certificate[1]),
+			PrivateKey:  other.PrivateKey,
+		} // our CA behind it
+		for name, cert := range map[string]*tls.Certificate{
+			"nothing": nil, "another cluster's certificate": other, "another's with our CA": posing,
+		} {
+			for _, protos := range [][]string{{ProtoRaft}, {ProtoPeer}, {ProtoGossip}, nil, {"none"}, {"h2"}, {ProtoJoin,
+				ProtoPeer}, {ProtoPeer, ProtoJoin}, {ProtoJoin, "none"}} {
+				if err := tryHandshake(t, network, b.Addr(), cert, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Errorf("with %s for %v: %v", name, protos, err)
+				}
 			}
 		}
-	}
-	for _, protos := range [][]string{nil, {"none"}, {"h2", "http/1.1"}} {
-		if err := tryHandshake(t, b.Addr(), member, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("a member for %v: %v", protos, err)
+		for _, protos := range [][]string{nil, {"none"}, {"h2", "http/1.1"}} {
+			if err := tryHandshake(t, network, b.Addr(), member, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("a member for %v: %v", protos, err)
+			}
 		}
-	}
-	if n := admitted.Load(); n != 0 {
-		t.Errorf("%d came to be decided on", n)
-	}
-	for proto, l := range b.listeners {
-		if n := len(l.conns); n != 0 {
-			t.Errorf("%d connections wait for %q", n, proto)
+		if n := admitted.Load(); n != 0 {
+			t.Errorf("%d came to be decided on", n)
 		}
-	}
-	_ = b.close()
-	if n := len(b.conns); n != 0 {
-		t.Errorf("%d connections are kept", n)
-	}
+		for proto, l := range b.listeners {
+			if n := len(l.conns); n != 0 {
+				t.Errorf("%d connections wait for %q", n, proto)
+			}
+		}
+		_ = b.close()
+		if n := len(b.conns); n != 0 {
+			t.Errorf("%d connections are kept", n)
+		}
+	})
 }
 
 // Thousands of incomplete handshakes use a bounded number of goroutines, and members still connect.
 func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
-	secrets := Secrets{NewSecret()}
-	a, _ := start(t, "a", secrets, nil)
-	b, _ := start(t, "b", secrets, nil)
-	go func() {
-		for in, err := b.Listener(ProtoPeer).Accept(); err == nil; in, err = b.Listener(ProtoPeer).Accept() {
-			_ = in.Close()
-		}
-	}()
-	before := runtime.NumGoroutine()
-	slowest, most := time.Duration(0), 0
-	for i := range 5000 {
-		c, err := net.Dial("tcp", b.Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = c.Close() })
-		_, _ = io.WriteString(c, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half") // the oldest are closed by now
-		if i%250 != 0 {
-			continue
-		}
-		begun := time.Now()
-		wait.Until(t, time.Minute, "a member connects", func() error { // on a busy machine it may lose its place to others
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			defer cancel()
-			c, err := a.Dial(ctx, ProtoPeer, "b", b.Addr())
+	bubble.Serial(t, func(t *testing.T) {
+		network := faultnet.New().Of("a")
+		secrets := Secrets{NewSecret()}
+		a, _ := start(t, network, "a", secrets, nil)
+		b, _ := start(t, network, "b", secrets, nil)
+		go func() {
+			for in, err := b.Listener(ProtoPeer).Accept(); err == nil; in, err = b.Listener(ProtoPeer).Accept() {
+				_ = in.Close()
+			}
+		}()
+		before := runtime.NumGoroutine()
+		slowest, most := time.Duration(0), 0
+		for i := range 5000 {
+			c, err := network.Dial(t.Context(), b.Addr())
 			if err != nil {
-				return err
+				t.Fatal(err)
 			}
-			defer func() { _ = c.Close() }()
-			if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) { // it was closed before it was accepted
-				return fmt.Errorf("the connection broke: %w", err)
+			t.Cleanup(func() { _ = c.Close() })
+			_, _ = io.WriteString(c, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half") // the oldest are closed by now
+			if i%250 != 0 {
+				continue
 			}
-			return nil
-		})
-		slowest, most = max(slowest, time.Since(begun)), max(most, runtime.NumGoroutine()-before)
-	}
-	t.Logf("%d goroutines more; the slowest member took %v", most, slowest)
-	if most > 4*maxHandshakes {
-		t.Errorf("%d goroutines more", most)
-	}
+			begun := time.Now()
+			wait.Until(t, time.Minute, "a member connects", func() error { // it may lose its place to others
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				c, err := a.Dial(ctx, ProtoPeer, "b", b.Addr())
+				if err != nil {
+					return err
+				}
+				defer func() { _ = c.Close() }()
+				if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) { // it was closed before it was accepted
+					return fmt.Errorf("the connection broke: %w", err)
+				}
+				return nil
+			})
+			slowest, most = max(slowest, time.Since(begun)), max(most, runtime.NumGoroutine()-before)
+		}
+		t.Logf("%d goroutines more; the slowest member took %v", most, slowest)
+		if most > 4*maxHandshakes {
+			t.Errorf("%d goroutines more", most)
+		}
+	})
 }

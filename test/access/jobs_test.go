@@ -8,7 +8,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
+	"pier/test/bubble"
 	"pier/test/harness"
 	"pier/test/oidc"
 )
@@ -17,7 +17,9 @@ import (
 // makes the issuer unreachable.
 func (g *securedCluster) jobs() (job func(robot, granted string) *testUser, stop func()) {
 	g.T.Helper()
-	issuer := oidc.New(g.T, nil)
+	lis, err := g.Net.Of("issuer").Listen("127.0.0.1:0")
+	g.Must(err)
+	issuer := oidc.Serve(g.T, lis, nil)
 	return func(robot, granted string) *testUser {
 		g.T.Helper()
 		admin := g.Nodes[0].Control()
@@ -36,44 +38,45 @@ func (g *securedCluster) jobs() (job func(robot, granted string) *testUser, stop
 // A CI job can log in at every node with its ID token. A node that has the issuer's keys accepts it even without the
 // issuer and the other nodes. When the trust rule is removed, all nodes refuse the job.
 func TestCIJobsLogInAtEveryNode(t *testing.T) {
-	t.Parallel()
-	g := startSecured(t, node.Tuning{})
-	robot, stop := g.jobs()
-	job := robot("ci", "push:team/**").basic()
-	img := harness.NewImage("team/app", "job", 100<<10)
-	for _, x := range g.Nodes {
-		g.Eventually(x.Name+" knows the rule", func() bool {
-			resp, _, err := x.Do("GET", "/v2/", nil, "Authorization", job)
-			return err == nil && resp.StatusCode == http.StatusOK
-		})
-	}
-	g.Must(g.Nodes[0].As(job).Push(img))
-	for _, x := range g.Nodes {
-		g.Must(x.As(job).Pull(img))
-	}
-	last := g.Nodes[2]
-	g.Eventually("the last node has it all", func() bool {
-		for d := range img.Blobs {
-			if !last.Holds(d) {
-				return false
-			}
+	bubble.Test(t, func(t *testing.T) {
+		g := startSecured(t)
+		robot, stop := g.jobs()
+		job := robot("ci", "push:team/**").basic()
+		img := harness.NewImage("team/app", "job", 100<<10)
+		for _, x := range g.Nodes {
+			g.Eventually(x.Name+" knows the rule", func() bool {
+				resp, _, err := x.Do("GET", "/v2/", nil, "Authorization", job)
+				return err == nil && resp.StatusCode == http.StatusOK
+			})
 		}
-		return true
-	})
-	stop()
-	g.Nodes[1].Stop()
-	g.Must(g.Nodes[2].As(job).Pull(img))
-	g.Must(g.Nodes[0].As(job).Push(harness.NewImage("team/app", "more", 1000)))
-	g.Nodes[0].Stop()
-	g.Must(last.As(job).PullDigests(img))
-	g.Nodes[0].Start()
-	g.Nodes[1].Start()
-	g.WaitReady()
-	g.Must(client.RemoveTrustRule.Run(t.Context(), g.Nodes[1].Control(), client.NameRequest{Name: "ci"}))
-	for _, x := range g.Nodes {
-		g.Eventually(x.Name+" refuses the job", func() bool {
-			resp, _, err := x.Do("GET", "/v2/", nil, "Authorization", job)
-			return err == nil && resp.StatusCode == http.StatusUnauthorized
+		g.Must(g.Nodes[0].As(job).Push(img))
+		for _, x := range g.Nodes {
+			g.Must(x.As(job).Pull(img))
+		}
+		last := g.Nodes[2]
+		g.Eventually("the last node has it all", func() bool {
+			for d := range img.Blobs {
+				if !last.Holds(d) {
+					return false
+				}
+			}
+			return true
 		})
-	}
+		stop()
+		g.Nodes[1].Stop()
+		g.Must(g.Nodes[2].As(job).Pull(img))
+		g.Must(g.Nodes[0].As(job).Push(harness.NewImage("team/app", "more", 1000)))
+		g.Nodes[0].Stop()
+		g.Must(last.As(job).PullDigests(img))
+		g.Nodes[0].Start()
+		g.Nodes[1].Start()
+		g.WaitReady()
+		g.Must(client.RemoveTrustRule.Run(t.Context(), g.Nodes[1].Control(), client.NameRequest{Name: "ci"}))
+		for _, x := range g.Nodes {
+			g.Eventually(x.Name+" refuses the job", func() bool {
+				resp, _, err := x.Do("GET", "/v2/", nil, "Authorization", job)
+				return err == nil && resp.StatusCode == http.StatusUnauthorized
+			})
+		}
+	})
 }

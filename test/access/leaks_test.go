@@ -43,6 +43,7 @@ type leakTest struct {
 
 // No secret that a cluster uses gets into logs, the audit log, metrics, errors, the output of commands, or files that
 // aren't meant for it. If you add a way to log in, use it here and give its secrets to keep.
+// The test runs on the real clock, because it reads the output of real processes.
 func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)

@@ -4,47 +4,48 @@ import (
 	"sync"
 	"testing"
 
-	"pier/cmd/pier/node"
 	"pier/fsm"
+	"pier/test/bubble"
 )
 
 // A node with an empty disk joins a cluster with users. While it starts, it never behaves like an open registry:
 // it refuses to push or delete without a login.
 func TestNewNodeIsClosed(t *testing.T) {
-	t.Parallel()
-	g := startSecured(t, node.Tuning{})
-	fresh := g.Follower()
-	fresh.Kill()
-	fresh.Wipe()
-	fresh.Start()
-	index := []byte(`{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`)
-	requests := []struct {
-		method, path string
-		body         []byte
-	}{
-		{"DELETE", "/v2/team/app/manifests/1", nil}, {"DELETE", "/v2/team/app/manifests/" + g.img.Digest.String(), nil},
-		{"PUT", "/v2/strange/app/manifests/1", index}, {"POST", "/v2/strange/app/blobs/uploads/", nil},
-	}
-	var strangers sync.WaitGroup
-	for _, r := range requests {
-		strangers.Go(func() {
-			for joined := false; !joined; {
-				select {
-				case <-fresh.Ready():
-					joined = true // after one more request
-				default:
+	bubble.Test(t, func(t *testing.T) {
+		g := startSecured(t)
+		fresh := g.Follower()
+		fresh.Kill()
+		fresh.Wipe()
+		fresh.Start()
+		index := []byte(`{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`)
+		requests := []struct {
+			method, path string
+			body         []byte
+		}{
+			{"DELETE", "/v2/team/app/manifests/1", nil}, {"DELETE", "/v2/team/app/manifests/" + g.img.Digest.String(), nil},
+			{"PUT", "/v2/strange/app/manifests/1", index}, {"POST", "/v2/strange/app/blobs/uploads/", nil},
+		}
+		var strangers sync.WaitGroup
+		for _, r := range requests {
+			strangers.Go(func() {
+				for joined := false; !joined; {
+					select {
+					case <-fresh.Ready():
+						joined = true // after one more request
+					default:
+					}
+					resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", fsm.TypeOCIIndex)
+					if err == nil && resp.StatusCode < 400 {
+						t.Errorf("%s %s by a stranger: %s %s", r.method, r.path, resp.Status, body)
+						return
+					}
 				}
-				resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", fsm.TypeOCIIndex)
-				if err == nil && resp.StatusCode < 400 {
-					t.Errorf("%s %s by a stranger: %s %s", r.method, r.path, resp.Status, body)
-					return
-				}
-			}
-		})
-	}
-	strangers.Wait()
-	g.Must(g.Nodes[0].As(g.root.basic()).PullPatiently(g.img))
-	if known, _, err := g.Leader().State().Repositories("", "", 10); err != nil || len(known) != 1 {
-		t.Errorf("the repositories are %v, %v", known, err)
-	}
+			})
+		}
+		strangers.Wait()
+		g.Must(g.Nodes[0].As(g.root.basic()).PullPatiently(g.img))
+		if known, _, err := g.Leader().State().Repositories("", "", 10); err != nil || len(known) != 1 {
+			t.Errorf("the repositories are %v, %v", known, err)
+		}
+	})
 }

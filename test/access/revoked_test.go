@@ -10,21 +10,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
-
-// clock is the nodes' time for tokens and certificates. A test can advance it.
-type clock struct{ ahead atomic.Int64 }
-
-func (c *clock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
-
-func (c *clock) pass(d time.Duration) { c.ahead.Add(int64(d)) }
 
 // testUser is a user or a robot, with all its credentials.
 type testUser struct {
@@ -39,9 +31,9 @@ type securedCluster struct {
 	root *testUser
 }
 
-func startSecured(t testing.TB, tune node.Tuning) *securedCluster {
+func startSecured(t testing.TB) *securedCluster {
 	t.Helper()
-	return enableAccessControl(t, harness.StartTuned(t, 3, tune), nil)
+	return enableAccessControl(t, harness.Start(t, 3), nil)
 }
 
 // enableAccessControl creates the first user, root, which turns on access control, and pushes an image. ca is the CA of
@@ -162,15 +154,17 @@ func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Cl
 // revocations are all changes that end a login, each with the callers that it affects.
 func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*testUser, func() error) {
 	ctx, yes := g.T.Context(), true
+	count := 0
+	unique := func(kind string) string { count++; return fmt.Sprint(kind, count) }
 	user := func(do func(ctl *client.Client, name string) error) func(ctl *client.Client) (*testUser, func() error) {
 		return func(ctl *client.Client) (*testUser, func() error) {
-			s := g.user(fmt.Sprintf("user%d", time.Now().UnixNano()), "pull:team/*")
+			s := g.user(unique("user"), "pull:team/*")
 			return s, func() error { return do(ctl, s.name) }
 		}
 	}
 	robot := func(do func(ctl *client.Client, name string) error) func(ctl *client.Client) (*testUser, func() error) {
 		return func(ctl *client.Client) (*testUser, func() error) {
-			s := g.robot(fmt.Sprintf("robot%d", time.Now().UnixNano()), "pull:team/app")
+			s := g.robot(unique("robot"), "pull:team/app")
 			return s, func() error { return do(ctl, s.name) }
 		}
 	}
@@ -208,28 +202,29 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 
 // Each change at one node ends all kinds of logins of the affected callers on every other node.
 func TestRevocationReachesAllNodes(t *testing.T) {
-	t.Parallel()
-	g := startSecured(t, node.Tuning{})
-	var all []time.Duration
-	for what, prepare := range g.revocations() {
-		s, change := prepare(g.Nodes[0].Control())
-		g.logIn(g.Nodes[0], s)
-		watch := g.watch(s, g.Nodes[1:])
-		g.Must(change())
-		took := watch(time.Now())
-		t.Logf("%s was accepted for another %s", what, slices.Max(took))
-		all = append(all, took...)
-		for way, try := range g.loginMethods(s) {
-			// its password may be new by now
-			if err := try(g.Nodes[1].Client); way != "password" && !errors.Is(err, errRefused) {
-				t.Errorf("%s was refused, but then accepted by %s: %v", what, way, err)
+	bubble.Test(t, func(t *testing.T) {
+		g := startSecured(t)
+		var all []time.Duration
+		for what, prepare := range g.revocations() {
+			s, change := prepare(g.Nodes[0].Control())
+			g.logIn(g.Nodes[0], s)
+			watch := g.watch(s, g.Nodes[1:])
+			g.Must(change())
+			took := watch(time.Now())
+			t.Logf("%s was accepted for another %s", what, slices.Max(took))
+			all = append(all, took...)
+			for way, try := range g.loginMethods(s) {
+				// its password may be new by now
+				if err := try(g.Nodes[1].Client); way != "password" && !errors.Is(err, errRefused) {
+					t.Errorf("%s was refused, but then accepted by %s: %v", what, way, err)
+				}
 			}
 		}
-	}
-	g.reenableUser()
-	slices.Sort(all)
-	t.Logf("accepted after the answer to the change: for %s (median), at most %s, of %d",
-		all[len(all)/2], all[len(all)-1], len(all))
+		g.reenableUser()
+		slices.Sort(all)
+		t.Logf("accepted after the answer to the change: for %s (median), at most %s, of %d",
+			all[len(all)/2], all[len(all)-1], len(all))
+	})
 }
 
 // reenableUser disables and enables a user. Earlier tokens remain invalid, so this ends a stolen login if the password
@@ -255,8 +250,7 @@ func (g *securedCluster) reenableUser() {
 }
 
 // watch uses each credential of s at each node repeatedly, and returns when all were accepted once. The returned
-// function waits until all are refused. It returns how long after the given time each of them was still accepted. That
-// doesn't include the time that the refusal itself takes, which is long because of bcrypt.
+// function waits until all are refused. It returns how long after the given time each of them was still accepted.
 func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since time.Time) []time.Duration {
 	g.T.Helper()
 	ctx, cancel := context.WithTimeout(g.T.Context(), time.Minute)
@@ -311,48 +305,49 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 // A node that is cut off from the majority keeps the old permissions. There a token works until it expires, and a
 // password or refresh token gets new ones until the node is back.
 func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
-	t.Parallel()
-	var at clock
-	g := startSecured(t, node.Tuning{Clock: at.now})
-	s := g.user("alice", "pull:team/*")
-	g.logIn(g.Nodes[0], s)
-	lone := g.Nodes[2]
-	ways := g.loginMethods(s)
-	for way, try := range ways {
-		g.Eventually("alice is accepted by "+way, func() bool { return try(lone.Client) == nil })
-	}
-	for _, x := range g.Others(lone) {
-		g.Net.Cut(lone.Name, x.Name)
-	}
-	yes := true
-	g.Eventually("the majority disables her", func() bool {
-		return client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
-			client.PrincipalChange{Name: s.name, Disabled: &yes}) == nil
-	})
-	g.Eventually("the majority refuses her", func() bool {
-		return errors.Is(ways["token"](g.Nodes[1].Client), errRefused)
-	})
-	for way, try := range ways {
-		if err := try(lone.Client); err != nil {
-			t.Errorf("the node that is cut off, by %s: %v", way, err)
+	bubble.Test(t, func(t *testing.T) {
+		g := startSecured(t)
+		s := g.user("alice", "pull:team/*")
+		g.logIn(g.Nodes[0], s)
+		lone := g.Nodes[2]
+		ways := g.loginMethods(s)
+		for way, try := range ways {
+			g.Eventually("alice is accepted by "+way, func() bool { return try(lone.Client) == nil })
 		}
-	}
-	later, _, err := tokens(lone.Client, "pull", url.Values{"grant_type": {"refresh_token"}, "refresh_token": {s.refresh}})
-	g.Must(err)
-	at.pass(5 * time.Minute)
-	if err := ways["token"](lone.Client); !errors.Is(err, errRefused) {
-		t.Errorf("an expired token isn't refused: %v", err)
-	}
-	for _, way := range []string{"password", "refresh"} {
-		if err := ways[way](lone.Client); err != nil {
-			t.Errorf("a node that is cut off should still accept her %s, as documented: %v", way, err)
+		for _, x := range g.Others(lone) {
+			g.Net.Cut(lone.Name, x.Name)
 		}
-	}
-	g.Net.Heal()
-	s.token = later
-	for way, try := range g.loginMethods(s) {
-		g.Eventually("the node is back and refuses alice by "+way, func() bool {
-			return errors.Is(try(lone.Client), errRefused)
+		yes := true
+		g.Eventually("the majority disables her", func() bool {
+			return client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
+				client.PrincipalChange{Name: s.name, Disabled: &yes}) == nil
 		})
-	}
+		g.Eventually("the majority refuses her", func() bool {
+			return errors.Is(ways["token"](g.Nodes[1].Client), errRefused)
+		})
+		for way, try := range ways {
+			if err := try(lone.Client); err != nil {
+				t.Errorf("the node that is cut off, by %s: %v", way, err)
+			}
+		}
+		later, _, err := tokens(lone.Client, "pull",
+			url.Values{"grant_type": {"refresh_token"}, "refresh_token": {s.refresh}})
+		g.Must(err)
+		time.Sleep(5 * time.Minute)
+		if err := ways["token"](lone.Client); !errors.Is(err, errRefused) {
+			t.Errorf("an expired token isn't refused: %v", err)
+		}
+		for _, way := range []string{"password", "refresh"} {
+			if err := ways[way](lone.Client); err != nil {
+				t.Errorf("a node that is cut off should still accept her %s, as documented: %v", way, err)
+			}
+		}
+		g.Net.Heal()
+		s.token = later
+		for way, try := range g.loginMethods(s) {
+			g.Eventually("the node is back and refuses alice by "+way, func() bool {
+				return errors.Is(try(lone.Client), errRefused)
+			})
+		}
+	})
 }

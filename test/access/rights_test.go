@@ -8,8 +8,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -17,55 +17,56 @@ import (
 // a permission was revoked, and accepts a push that needs it. The push reaches the log and changes nothing. When the
 // node receives messages again, it refuses the push.
 func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
-	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
-		cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
-	})
-	admin := c.Nodes[0].Control()
-	for _, name := range []string{"root", "alice"} {
-		_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: name, Password: name + "'s password"})
-		c.Must(err)
-	}
-	grant := client.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}
-	c.Must(client.AddGrant.Run(t.Context(), admin, grant))
-	basic := func(name string) string {
-		return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+name+"'s password"))
-	}
-	index := []byte(`{"schemaVersion":2,"manifests":[]}`)
-	put := func(x *harness.Node, tag, name string) (int, string) {
-		resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", fsm.TypeOCIIndex,
-			"Authorization", basic(name))
-		if err != nil {
-			t.Error(err)
-			return 0, ""
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
+			cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
+		})
+		admin := c.Nodes[0].Control()
+		for _, name := range []string{"root", "alice"} {
+			_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: name, Password: name + "'s password"})
+			c.Must(err)
 		}
-		return resp.StatusCode, string(body)
-	}
-	leader, deaf := c.Leader(), c.Follower()
-	c.Eventually("the follower accepts alice's pushes", func() bool {
-		status, _ := put(deaf, "before", "alice")
-		return status == http.StatusCreated
+		grant := client.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}
+		c.Must(client.AddGrant.Run(t.Context(), admin, grant))
+		basic := func(name string) string {
+			return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+name+"'s password"))
+		}
+		index := []byte(`{"schemaVersion":2,"manifests":[]}`)
+		put := func(x *harness.Node, tag, name string) (int, string) {
+			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", fsm.TypeOCIIndex,
+				"Authorization", basic(name))
+			if err != nil {
+				t.Error(err)
+				return 0, ""
+			}
+			return resp.StatusCode, string(body)
+		}
+		leader, deaf := c.Leader(), c.Follower()
+		c.Eventually("the follower accepts alice's pushes", func() bool {
+			status, _ := put(deaf, "before", "alice")
+			return status == http.StatusCreated
+		})
+		c.Net.CutOneWay(leader.Name, deaf.Name)
+		c.Must(client.RevokeGrant.Run(t.Context(), leader.Control(), grant))
+		revoked := leader.State().AppliedIndex()
+		done := make(chan int, 1)
+		go func() {
+			status, body := put(deaf, "after", "alice")
+			t.Logf("the deaf node answers %d %s", status, body)
+			done <- status
+		}()
+		c.Eventually("the push through the deaf node reaches the log", func() bool {
+			return leader.State().AppliedIndex() > revoked
+		})
+		if status, body := put(leader, "other", "root"); status != http.StatusCreated {
+			t.Errorf("a push through the leader: %d %s", status, body)
+		}
+		c.Net.Heal()
+		if status := <-done; status != http.StatusUnauthorized && status != http.StatusForbidden {
+			t.Errorf("a push with a revoked permission got the answer %d", status)
+		}
+		if tags, _, err := leader.State().Tags("team/app", "", 10); err != nil || len(tags) != 2 {
+			t.Errorf("the tags are %v, %v: a revoked permission was used", tags, err)
+		}
 	})
-	c.Net.CutOneWay(leader.Name, deaf.Name)
-	c.Must(client.RevokeGrant.Run(t.Context(), leader.Control(), grant))
-	revoked := leader.State().AppliedIndex()
-	done := make(chan int, 1)
-	go func() {
-		status, body := put(deaf, "after", "alice")
-		t.Logf("the deaf node answers %d %s", status, body)
-		done <- status
-	}()
-	c.Eventually("the push through the deaf node reaches the log", func() bool {
-		return leader.State().AppliedIndex() > revoked
-	})
-	if status, body := put(leader, "other", "root"); status != http.StatusCreated {
-		t.Errorf("a push through the leader: %d %s", status, body)
-	}
-	c.Net.Heal()
-	if status := <-done; status != http.StatusUnauthorized && status != http.StatusForbidden {
-		t.Errorf("a push with a revoked permission got the answer %d", status)
-	}
-	if tags, _, err := leader.State().Tags("team/app", "", 10); err != nil || len(tags) != 2 {
-		t.Errorf("the tags are %v, %v: a revoked permission was used", tags, err)
-	}
 }

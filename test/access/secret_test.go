@@ -14,7 +14,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,8 +23,8 @@ import (
 	"pier/api/client"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -37,11 +36,11 @@ type rotating struct {
 	ops    atomic.Int64
 }
 
-func startRotating(t *testing.T, tune node.Tuning) *rotating {
+func startRotating(t *testing.T) *rotating {
 	t.Helper()
 	r := &rotating{}
 	var once sync.Once
-	c := harness.StartConfigured(t, 3, tune, func(x *harness.Node, cfg *config.Config) {
+	c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
 		shared, err := transport.LoadSecrets(cfg.ClusterSecretFile)
 		if err != nil {
 			return // this node forms its own cluster
@@ -84,6 +83,7 @@ func (r *rotating) client(fickle bool) *http.Client {
 		InsecureSkipVerify: true, // VerifyConnection checks it, with the current roots
 		VerifyConnection:   func(s tls.ConnectionState) error { return trusts(r.roots.Load(), s) },
 	}}
+	transport.DialContext = r.DialContext
 	r.T.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
@@ -136,6 +136,7 @@ func (r *rotating) work(workers int) (stop func()) {
 					return
 				}
 				r.ops.Add(1)
+				time.Sleep(rand.N(100 * time.Millisecond))
 			}
 		})
 	}
@@ -145,6 +146,13 @@ func (r *rotating) work(workers int) (stop func()) {
 	})
 	r.T.Cleanup(stop)
 	return stop
+}
+
+// goOn waits for twenty more pushes and pulls.
+func (r *rotating) goOn() {
+	r.T.Helper()
+	before := r.ops.Load()
+	r.Eventually("work goes on", func() bool { return r.ops.Load() > before+20 || r.T.Failed() })
 }
 
 func (r *rotating) status(x *harness.Node) client.SecretStatus {
@@ -188,75 +196,76 @@ func (r *rotating) forged(secrets transport.Secrets) string {
 // nodes refuse everything that was made with the old secret: tokens, logins and invites. They also no longer use
 // certificates of the old CA.
 func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
-	t.Parallel()
-	r := startRotating(t, node.Tuning{TokenLife: 10 * time.Second, SecretGrace: 12 * time.Second})
-	ctx := t.Context()
-	old := r.roots.Load()
-	fickle := r.client(true)
-	_, refresh, err := r.token(r.over(r.Nodes[0], fickle), r.password())
-	r.Must(err)
-	again := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refresh}}
-	invite, err := client.CreateInvite.Do(ctx, r.Nodes[1].Control(), client.InviteRequest{})
-	r.Must(err)
-	forged := r.forged(r.before)
-	pull := "/v2/team/app/manifests/" + r.img.Digest.String()
+	bubble.Test(t, func(t *testing.T) {
+		r := startRotating(t)
+		ctx := t.Context()
+		old := r.roots.Load()
+		fickle := r.client(true)
+		_, refresh, err := r.token(r.over(r.Nodes[0], fickle), r.password())
+		r.Must(err)
+		again := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refresh}}
+		invite, err := client.CreateInvite.Do(ctx, r.Nodes[1].Control(), client.InviteRequest{})
+		r.Must(err)
+		forged := r.forged(r.before)
+		pull := "/v2/team/app/manifests/" + r.img.Digest.String()
 
-	stop := r.work(4)
-	begun := time.Now()
-	_, err = client.RotateSecret.Do(ctx, r.Nodes[2].Control(), client.RotateSecretRequest{Grace: "0"})
-	r.Must(err)
-	r.reached("keep")
-	t.Logf("all use the new secret after %s", time.Since(begun))
-	for _, x := range r.Nodes[:3] {
-		if _, _, err := r.token(r.over(x, fickle), again); err != nil {
-			t.Errorf("%s: an old login: %v", x.Name, err)
+		stop := r.work(4)
+		begun := time.Now()
+		_, err = client.RotateSecret.Do(ctx, r.Nodes[2].Control(), client.RotateSecretRequest{Grace: "0"})
+		r.Must(err)
+		r.reached("keep")
+		t.Logf("all use the new secret after %s", time.Since(begun))
+		for _, x := range r.Nodes[:3] {
+			if _, _, err := r.token(r.over(x, fickle), again); err != nil {
+				t.Errorf("%s: an old login: %v", x.Name, err)
+			}
+			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(200, "GET", pull, nil); err != nil {
+				t.Error(err)
+			}
 		}
-		if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(200, "GET", pull, nil); err != nil {
-			t.Error(err)
+		fresh := r.ca(r.Nodes[0])
+		if fresh.Equal(old) {
+			t.Error("the CA is still the old one")
 		}
-	}
-	fresh := r.ca(r.Nodes[0])
-	if fresh.Equal(old) {
-		t.Error("the CA is still the old one")
-	}
-	r.roots.Store(fresh) // from now on, clients trust only the new CA
-	r.reached("done")
-	t.Logf("the old secret is gone after %s", time.Since(begun))
-	during := r.ops.Load()
-	r.Eventually("work goes on after it", func() bool { return r.ops.Load() > during+20 || t.Failed() })
-	stop()
-	t.Logf("%d times an image was pushed and pulled, and no request failed", r.ops.Load())
+		r.roots.Store(fresh) // from now on, clients trust only the new CA
+		r.goOn()
+		stop() // nothing changes during the grace period
+		time.Sleep(time.Until(begun.Add(6*time.Minute - time.Second)))
+		stop = r.work(4)
+		r.reached("done")
+		t.Logf("the old secret is gone after %s", time.Since(begun))
+		r.goOn()
+		stop()
+		t.Logf("%d times an image was pushed and pulled, and no request failed", r.ops.Load())
 
-	for _, x := range r.Nodes[:3] {
-		if _, _, err := r.token(r.over(x, fickle), again); !errors.Is(err, errRefused) {
-			t.Errorf("%s: a login under the old secret: %v", x.Name, err)
+		for _, x := range r.Nodes[:3] {
+			if _, _, err := r.token(r.over(x, fickle), again); !errors.Is(err, errRefused) {
+				t.Errorf("%s: a login under the old secret: %v", x.Name, err)
+			}
+			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(401, "GET", pull, nil); err != nil {
+				t.Error(err)
+			}
+			if tls.Client(r.Dial(x.Address()), &tls.Config{RootCAs: old, ServerName: "registry.lan"}).Handshake() == nil {
+				t.Errorf("%s: a client that trusts only the old CA still accepts the certificate", x.Name)
+			}
 		}
-		if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(401, "GET", pull, nil); err != nil {
-			t.Error(err)
+		r.checkNoSecretsLeak()
+		alone := r.StartAlone()
+		if alone.Join(client.JoinRequest{Token: invite.Token}) == nil {
+			t.Error("an invite from before the rotation was accepted")
 		}
-		conn, err := tls.Dial("tcp", strings.TrimPrefix(x.URL(), "https://"),
-			&tls.Config{RootCAs: old, ServerName: "registry.lan"})
-		if err == nil {
-			_ = conn.Close()
-			t.Errorf("%s: a client that trusts only the old CA still accepts the certificate", x.Name)
+		alone.Kill()
+		for _, x := range r.Nodes[:3] {
+			x.Kill()
 		}
-	}
-	r.checkNoSecretsLeak()
-	alone := r.StartAlone()
-	if alone.Join(client.JoinRequest{Token: invite.Token}) == nil {
-		t.Error("an invite from before the rotation was accepted")
-	}
-	alone.Kill()
-	for _, x := range r.Nodes[:3] {
-		x.Kill()
-	}
-	for _, x := range r.Nodes[:3] {
-		x.Start()
-	}
-	r.WaitReady()
-	for _, x := range r.Nodes[:3] {
-		r.Must(r.Patiently(func() error { return r.over(x, r.client(true)).As(r.root.basic()).Pull(r.img) }))
-	}
+		for _, x := range r.Nodes[:3] {
+			x.Start()
+		}
+		r.WaitReady()
+		for _, x := range r.Nodes[:3] {
+			r.Must(r.Patiently(func() error { return r.over(x, r.client(true)).As(r.root.basic()).Pull(r.img) }))
+		}
+	})
 }
 
 // checkNoSecretsLeak checks that the cluster's secrets aren't in the Raft log, the state, the audit log and the nodes'

@@ -18,7 +18,6 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
 
@@ -29,19 +28,20 @@ const pullers = 4
 type benchNode struct {
 	*harness.Node
 	clients [pullers]*http.Client
+	robots  []*testUser     // one for each client, or none
 	tokens  [pullers]string // empty: the registry is open
 }
 
-// startBenchNode starts a single node. If grants isn't zero, it turns on access control, creates that many grants, and
-// logs the clients in.
+// startBenchNode starts a single node. If grants isn't zero, it turns on access control, and creates that many
+// grants.
 func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 	b.Helper()
-	c := harness.StartConfigured(b, 1, node.Tuning{TokenLife: 24 * time.Hour}, func(_ *harness.Node, cfg *config.Config) {
+	c := harness.StartWith(b, 1, harness.Options{Loopback: true, Configure: func(_ *harness.Node, cfg *config.Config) {
 		cfg.AccessLog = false
 		if secure {
 			cfg.Access.TLS = "auto"
 		}
-	})
+	}})
 	s := &benchNode{Node: c.Nodes[0]}
 	ca, err := client.GetCA.Do(b.Context(), s.Control(), client.None{})
 	c.Must(err)
@@ -56,15 +56,24 @@ func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 	if grants > 0 {
 		g := enableAccessControl(b, c, []byte(ca.PEM))
 		g.addRobots(grants/50, 50)
-		for i := range s.tokens {
-			who := g.robot(fmt.Sprintf("puller%d", i), "pull:team/*")
-			s.tokens[i], _, err = tokens(s.Client, "pull",
-				url.Values{"grant_type": {"password"}, "username": {who.name}, "password": {who.secret}})
-			c.Must(err)
+		for i := range pullers {
+			s.robots = append(s.robots, g.robot(fmt.Sprintf("puller%d", i), "pull:team/*"))
 		}
 		s.Client = s.As(g.root.basic())
 	}
 	return s
+}
+
+// logIn gets tokens for the clients. They are valid for five minutes.
+func (s *benchNode) logIn(b *testing.B) {
+	for i, who := range s.robots {
+		var err error
+		s.tokens[i], _, err = tokens(s.Client, "pull",
+			url.Values{"grant_type": {"password"}, "username": {who.name}, "password": {who.secret}})
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
 }
 
 // addRobots creates robots, each with grants for its own repositories.
@@ -156,6 +165,7 @@ func BenchmarkPull(b *testing.B) {
 				}
 			}
 			for _, s := range shops {
+				s.logIn(b)
 				s.pull(b, blobs, kind.distinct) // so that all blobs are verified and cached
 			}
 			turns := make([][]pullRate, len(shops))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -24,56 +25,52 @@ const refusedMessage = "refused a connection to the cluster port"
 // and without a certificate, and a client without TLS. All are refused, each node logs that once, and the cluster still
 // works.
 func TestNonMembersAreRefused(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	img := harness.NewImage("team/app", "1", 10)
-	c.Must(c.Nodes[0].Push(img))
-	stranger := c.AddStranger()
-	stranger.Start()
-	c.Eventually("the stranger waits for other nodes", func() bool {
-		return stranger.Logged("waiting for the other nodes") > 0
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		img := harness.NewImage("team/app", "1", 10)
+		c.Must(c.Nodes[0].Push(img))
+		stranger := c.AddStranger()
+		stranger.Start()
+		c.Eventually("the stranger waits for other nodes", func() bool {
+			return stranger.Logged("waiting for the other nodes") > 0
+		})
+		for _, x := range c.Nodes[:3] {
+			for range 5 {
+				for _, proto := range []string{"raft", "peer", "gossip", "none", ""} {
+					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, nil)
+					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, []tls.Certificate{ownCertificate(t, x.ID())})
+				}
+				conn := c.Dial(x.ClusterAddress())
+				_, _ = io.WriteString(conn, "GET /cluster/status HTTP/1.1\r\nHost: x\r\n\r\n")
+				if got, _ := io.ReadAll(conn); strings.Contains(string(got), "Applied") {
+					t.Errorf("%s answers a stranger: %q", x.Name, got)
+				}
+				_ = conn.Close()
+			}
+		}
+		select {
+		case <-stranger.Ready():
+			t.Error("a node with another secret is ready")
+		default:
+		}
+		for _, x := range c.Nodes[:3] {
+			c.Eventually(x.Name+" logs the refusals", func() bool { return x.Logged(refusedMessage) > 0 })
+			if n := x.Logged(refusedMessage); n != 1 {
+				t.Errorf("%s logged %d refusals, want 1", x.Name, n)
+			}
+			c.Eventually(x.Name+" counts three members", func() bool { return x.LiveMembers() == 3 })
+		}
+		after := harness.NewImage("team/app", "2", 10)
+		c.Must(c.Nodes[1].PushPatiently(after))
+		stranger.Kill()
+		c.Whole(img, after)
 	})
-	for _, x := range c.Nodes[:3] {
-		for range 5 {
-			for _, proto := range []string{"raft", "peer", "gossip", "none", ""} {
-				wantTLSRefused(t, x, proto, nil)
-				wantTLSRefused(t, x, proto, []tls.Certificate{ownCertificate(t, x.ID())})
-			}
-			conn, err := net.Dial("tcp", x.ClusterAddress())
-			c.Must(err)
-			_, _ = io.WriteString(conn, "GET /cluster/status HTTP/1.1\r\nHost: x\r\n\r\n")
-			if got, _ := io.ReadAll(conn); strings.Contains(string(got), "Applied") {
-				t.Errorf("%s answers a stranger: %q", x.Name, got)
-			}
-			_ = conn.Close()
-		}
-	}
-	select {
-	case <-stranger.Ready():
-		t.Error("a node with another secret is ready")
-	default:
-	}
-	for _, x := range c.Nodes[:3] {
-		c.Eventually(x.Name+" logs the refusals", func() bool { return x.Logged(refusedMessage) > 0 })
-		if n := x.Logged(refusedMessage); n != 1 {
-			t.Errorf("%s logged %d refusals, want 1", x.Name, n)
-		}
-		c.Eventually(x.Name+" counts three members", func() bool { return x.LiveMembers() == 3 })
-	}
-	after := harness.NewImage("team/app", "2", 10)
-	c.Must(c.Nodes[1].PushPatiently(after))
-	stranger.Kill()
-	c.Whole(img, after)
 }
 
 // wantTLSRefused tries to read a byte from the cluster port. With TLS 1.3, the client learns only then that it was
 // refused.
-func wantTLSRefused(t *testing.T, x *harness.Node, proto string, certs []tls.Certificate) {
+func wantTLSRefused(t *testing.T, raw net.Conn, proto string, certs []tls.Certificate) {
 	t.Helper()
-	raw, err := net.Dial("tcp", x.ClusterAddress())
-	if err != nil {
-		t.Fatal(err)
-	}
 	defer func() { _ = raw.Close() }()
 	conf := &tls.Config{InsecureSkipVerify: true, Certificates: certs}
 	if proto != "" {
@@ -86,7 +83,7 @@ func wantTLSRefused(t *testing.T, x *harness.Node, proto string, certs []tls.Cer
 	if err := conn.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err = conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a stranger got in as %q: %v", proto, err)
 	}
 }
@@ -111,47 +108,48 @@ func ownCertificate(t *testing.T, name string) tls.Certificate {
 // A member is removed while it is down, and starts again with its old disk. The others refuse it. It logs once that it
 // was removed, and accepts no writes. The cluster works without it, also after a change of the leader.
 func TestRemovedMemberIsRefused(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 4)
-	img := harness.NewImage("team/app", "1", 10)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
-	removed := c.Follower()
-	rest := c.Others(removed)
-	removed.Stop()
-	c.Eventually("the member can be removed", func() bool {
-		return client.RemoveNode.Run(t.Context(), rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
-	})
-	removed.Start()
-	c.Eventually("the removed member says so", func() bool { return removed.Logged("was removed from its cluster") > 0 })
-	resp, body, err := removed.Do("PUT", "/v2/team/app/manifests/x", img.Manifest, "Content-Type",
-		"application/vnd.oci.image.manifest.v1+json")
-	c.Must(err)
-	if resp.StatusCode != 503 {
-		t.Errorf("a removed member answers a push with %s %s", resp.Status, body)
-	}
-	_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
-	if err == nil || !strings.Contains(err.Error(), "pier cluster rejoin") {
-		t.Errorf("the status of a removed member doesn't say what to do: %v", err)
-	}
-	if removed.Cluster().Role() == "leader" {
-		t.Error("a removed member is the leader")
-	}
-	leader := c.Leader()
-	leader.Kill()
-	leader.Start()
-	after := harness.NewImage("team/app", "2", 10)
-	c.Must(c.Others(removed)[0].PushPatiently(after))
-	removed.Kill()
-	c.WaitReady()
-	c.Whole(img, after)
-	if n := removed.Logged("was removed from its cluster"); n != 1 {
-		t.Errorf("the removed member said %d times that it was removed", n)
-	}
-	for _, x := range rest {
-		if n, lives := x.Logged(refusedMessage), x.Logged("msg=ready"); n > lives {
-			t.Errorf("%s logged %d refusals in %d runs", x.Name, n, lives)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 4)
+		img := harness.NewImage("team/app", "1", 10)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		removed := c.Follower()
+		rest := c.Others(removed)
+		removed.Stop()
+		c.Eventually("the member can be removed", func() bool {
+			return client.RemoveNode.Run(t.Context(), rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
+		})
+		removed.Start()
+		c.Eventually("the removed member says so", func() bool { return removed.Logged("was removed from its cluster") > 0 })
+		resp, body, err := removed.Do("PUT", "/v2/team/app/manifests/x", img.Manifest, "Content-Type",
+			"application/vnd.oci.image.manifest.v1+json")
+		c.Must(err)
+		if resp.StatusCode != 503 {
+			t.Errorf("a removed member answers a push with %s %s", resp.Status, body)
 		}
-		c.Eventually("status shows three", func() bool { return x.LiveMembers() == 3 })
-	}
+		_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
+		if err == nil || !strings.Contains(err.Error(), "pier cluster rejoin") {
+			t.Errorf("the status of a removed member doesn't say what to do: %v", err)
+		}
+		if removed.Cluster().Role() == "leader" {
+			t.Error("a removed member is the leader")
+		}
+		leader := c.Leader()
+		leader.Kill()
+		leader.Start()
+		after := harness.NewImage("team/app", "2", 10)
+		c.Must(c.Others(removed)[0].PushPatiently(after))
+		removed.Kill()
+		c.WaitReady()
+		c.Whole(img, after)
+		if n := removed.Logged("was removed from its cluster"); n != 1 {
+			t.Errorf("the removed member said %d times that it was removed", n)
+		}
+		for _, x := range rest {
+			if n, lives := x.Logged(refusedMessage), x.Logged("msg=ready"); n > lives {
+				t.Errorf("%s logged %d refusals in %d runs", x.Name, n, lives)
+			}
+			c.Eventually("status shows three", func() bool { return x.LiveMembers() == 3 })
+		}
+	})
 }

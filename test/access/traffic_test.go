@@ -6,30 +6,29 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
-	"regexp"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"pier/test/harness"
 )
 
-// traffic is clients that push to one node and pull from the next, over TLS and without pauses, until they are stopped.
-// They don't retry: every request must succeed at once. Only elections are an exception. They can happen on a busy
-// machine, and have nothing to do with what these tests change.
+// traffic is clients that push to one node and pull from the next, over TLS, until they are stopped.
+// They don't retry: every request must succeed at once.
 type traffic struct {
-	t       *testing.T
-	nodes   []*harness.Node
-	who     *testUser
+	t       testing.TB
+	cluster *securedCluster
 	now     func() time.Time
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 	rounds  [trafficClients]atomic.Int64
-
-	elections atomic.Int64 // retries because there was no leader
+	busy    *semaphore.Weighted // each client holds one unit during a round
 
 	mu    sync.Mutex
 	roots *x509.CertPool // what clients trust when they connect
@@ -44,9 +43,10 @@ var tableOfClients = [trafficClients]struct{ fresh, two, password bool }{
 const trafficClients = 6
 
 // startTraffic starts clients that trust the CA (PEM). now is their clock.
-func startTraffic(t *testing.T, nodes []*harness.Node, who *testUser, ca []byte, now func() time.Time) *traffic {
+func startTraffic(g *securedCluster, ca []byte, now func() time.Time) *traffic {
+	t := g.T
 	t.Helper()
-	tr := &traffic{t: t, nodes: nodes, who: who, now: now}
+	tr := &traffic{t: t, cluster: g, now: now, busy: semaphore.NewWeighted(trafficClients)}
 	tr.trust(ca)
 	var ctx context.Context
 	ctx, tr.stop = context.WithCancel(context.WithoutCancel(t.Context()))
@@ -95,51 +95,50 @@ func (tr *traffic) run(ctx context.Context, i int) {
 	kind := tableOfClients[i]
 	transport := &http.Transport{
 		TLSClientConfig: tr.settings(), DisableKeepAlives: kind.fresh, ForceAttemptHTTP2: kind.two,
+		DialContext: tr.cluster.DialContext,
 	}
 	defer transport.CloseIdleConnections()
 	h := &http.Client{Transport: transport, Timeout: time.Minute}
 	repo := fmt.Sprintf("team/client%d", i)
 	var token string
 	var until time.Time
-	for n := i; ctx.Err() == nil; n++ {
-		at, then := tr.nodes[n%len(tr.nodes)].Over(h), tr.nodes[(n+1)%len(tr.nodes)].Over(h)
-		credentials := tr.who.basic()
+	nodes, who := tr.cluster.Nodes, tr.cluster.root
+	round := func(n int) error {
+		at, then := nodes[n%len(nodes)].Over(h), nodes[(n+1)%len(nodes)].Over(h)
+		credentials := who.basic()
 		if !kind.password {
 			if !tr.now().Before(until) || n%5 == 0 {
-				fresh, life, err := pushToken(at, tr.who, repo)
+				fresh, life, err := pushToken(at, who, repo)
 				if err != nil {
-					tr.t.Errorf("client %d: %v", i, err)
-					return
+					return err
 				}
 				token, until = fresh, tr.now().Add(life/2)
 			}
 			credentials = "Bearer " + token
 		}
 		img := harness.NewImage(repo, fmt.Sprint(n), 2000)
-		if err := tr.retryWithoutLeader(func() error { return at.As(credentials).Push(img) }); err != nil {
-			tr.t.Errorf("client %d: %v", i, err)
-			return
+		if err := at.As(credentials).Push(img); err != nil {
+			return err
 		}
-		if err := tr.retryWithoutLeader(func() error { return then.As(credentials).Pull(img) }); err != nil {
+		return then.As(credentials).Pull(img)
+	}
+	for n := i; tr.busy.Acquire(ctx, 1) == nil; n++ {
+		err := round(n)
+		tr.busy.Release(1)
+		if err != nil {
 			tr.t.Errorf("client %d: %v", i, err)
 			return
 		}
 		tr.rounds[i].Add(1)
+		<-time.After(rand.N(500 * time.Millisecond))
 	}
 }
 
-var leaderless = regexp.MustCompile("no (majority|quorum|leader)")
-
-// retryWithoutLeader repeats an action while there is no leader.
-func (tr *traffic) retryWithoutLeader(do func() error) error {
-	deadline := time.Now().Add(time.Minute)
-	for {
-		err := do()
-		if err == nil || time.Now().After(deadline) || !leaderless.MatchString(err.Error()) {
-			return err
-		}
-		tr.elections.Add(1)
-	}
+// betweenRounds calls do while no client is in the middle of a push or a pull.
+func (tr *traffic) betweenRounds(do func()) {
+	tr.cluster.Must(tr.busy.Acquire(tr.t.Context(), trafficClients))
+	defer tr.busy.Release(trafficClients)
+	do()
 }
 
 func pushToken(x *harness.Client, who *testUser, repo string) (string, time.Duration, error) {
@@ -187,5 +186,5 @@ func (tr *traffic) done() string {
 	for i := range tr.rounds {
 		n += tr.rounds[i].Load()
 	}
-	return fmt.Sprintf("%d images pushed and pulled; %d retries without a leader", n, tr.elections.Load())
+	return fmt.Sprintf("%d images pushed and pulled", n)
 }

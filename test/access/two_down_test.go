@@ -10,46 +10,47 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
 	"pier/internal/model"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and
 // secrets, issues tokens, and refuses what it refused before, also after a restart.
 func TestLastNodeAuthenticates(t *testing.T) {
-	t.Parallel()
-	g := startSecured(t, node.Tuning{})
-	alice, ci := g.user("alice", "pull:team/*"), g.robot("ci", "pull:team/app")
-	gone := g.user("gone", "pull:team/*")
-	other := harness.NewImage("secret/plans", "1", 10)
-	g.Must(g.Nodes[0].As(g.root.basic()).Push(other))
-	for _, s := range []*testUser{alice, ci, gone} {
-		g.logIn(g.Nodes[0], s)
-	}
-	yes := true
-	g.Must(client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
-		client.PrincipalChange{Name: gone.name, Disabled: &yes}))
-	last := g.Nodes[2]
-	g.Eventually("the last node has all of it", func() bool {
-		return last.As(alice.basic()).Pull(g.img) == nil && last.As(g.root.basic()).Pull(other) == nil &&
-			g.refuses(last.Client, gone)
+	bubble.Test(t, func(t *testing.T) {
+		g := startSecured(t)
+		alice, ci := g.user("alice", "pull:team/*"), g.robot("ci", "pull:team/app")
+		gone := g.user("gone", "pull:team/*")
+		other := harness.NewImage("secret/plans", "1", 10)
+		g.Must(g.Nodes[0].As(g.root.basic()).Push(other))
+		for _, s := range []*testUser{alice, ci, gone} {
+			g.logIn(g.Nodes[0], s)
+		}
+		yes := true
+		g.Must(client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
+			client.PrincipalChange{Name: gone.name, Disabled: &yes}))
+		last := g.Nodes[2]
+		g.Eventually("the last node has all of it", func() bool {
+			return last.As(alice.basic()).Pull(g.img) == nil && last.As(g.root.basic()).Pull(other) == nil &&
+				g.refuses(last.Client, gone)
+		})
+		for _, x := range g.Others(last) {
+			x.Kill()
+		}
+		g.checkLastNode(last, alice, ci, gone, other)
+		last.Kill()
+		last.Start()
+		g.Eventually("it answers", func() bool { _, _, err := last.Do("GET", "/healthz", nil); return err == nil })
+		g.checkLastNode(last, alice, ci, gone, other)
+		g.changesNothing(last.As(g.root.basic()))
+		g.checkMembershipErrors(last.Control())
+		for _, x := range g.Others(last) {
+			x.Start()
+		}
+		g.WaitReady()
+		g.Must(last.As(g.root.basic()).PushPatiently(harness.NewImage("team/app", "2", 10)))
 	})
-	for _, x := range g.Others(last) {
-		x.Kill()
-	}
-	g.checkLastNode(last, alice, ci, gone, other)
-	last.Kill()
-	last.Start()
-	g.Eventually("it answers", func() bool { _, _, err := last.Do("GET", "/healthz", nil); return err == nil })
-	g.checkLastNode(last, alice, ci, gone, other)
-	g.changesNothing(last.As(g.root.basic()))
-	g.checkMembershipErrors(last.Control())
-	for _, x := range g.Others(last) {
-		x.Start()
-	}
-	g.WaitReady()
-	g.Must(last.As(g.root.basic()).PushPatiently(harness.NewImage("team/app", "2", 10)))
 }
 
 // refuses reports whether all credentials of a caller are refused.

@@ -24,7 +24,7 @@ import (
 // start starts three nodes with two users: root, an administrator, and alice, who may push to team/**.
 func start(t *testing.T) *harness.Cluster {
 	t.Helper()
-	c := harness.Start(t, 3)
+	c := harness.StartWith(t, 3, harness.Options{Loopback: true})
 	ctl := c.Nodes[0].Control()
 	for _, name := range []string{"root", "alice"} {
 		_, err := client.AddUser.Do(t.Context(), ctl, client.UserRequest{Name: name, Password: passwordOf(name)})

@@ -198,6 +198,11 @@ func (c *Conn) SetReadBuffer(bytes int) error {
 	return c.change("set", func() { c.in.capacity = max(bytes, 4<<10) })
 }
 
+// SetWriteBuffer sets how many unread bytes the other end takes. The minimum is 4 KiB.
+func (c *Conn) SetWriteBuffer(bytes int) error {
+	return c.change("set", func() { c.out.capacity = max(bytes, 4<<10) })
+}
+
 // SetDeadline sets the deadlines of reads and writes.
 func (c *Conn) SetDeadline(t time.Time) error {
 	return c.change("set", func() { c.in.readDeadline, c.out.writeDeadline = t, t })

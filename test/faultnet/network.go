@@ -10,6 +10,9 @@ import (
 // Latency is the time that data takes to cross a link.
 const Latency = time.Millisecond
 
+// client is the name of the View that Client returns.
+const client = "a client"
+
 // link is one direction between two nodes.
 type link struct{ from, to string }
 
@@ -47,7 +50,9 @@ func noFaults() faults {
 	}
 }
 
-func (f faults) isFrozen(l link) bool { return f.frozen[l.from] || f.frozen[l.to] }
+func (f faults) isFrozen(l link) bool {
+	return l.from != client && l.to != client && (f.frozen[l.from] || f.frozen[l.to])
+}
 
 // Packet is a UDP packet that a node sent.
 type Packet struct {
@@ -65,6 +70,9 @@ func New() *Net {
 
 // Of returns the network as a node or a client sees it. Its connections come from 127.0.0.1.
 func (n *Net) Of(node string) *View { return &View{net: n, node: node, ip: loopback()} }
+
+// Client returns a view that still reaches a frozen or blocked node, so that a test can ask what the node answers.
+func (n *Net) Client() *View { return n.Of(client) }
 
 // Address returns a new address of 127.0.0.1. Nothing listens there yet.
 func (n *Net) Address() string {
@@ -104,7 +112,7 @@ func (n *Net) Refuse(from, to string) {
 func (n *Net) BlockTCP(node string) {
 	n.change(func() {
 		n.faults.blocked[node] = true
-		n.reset(func(l link) bool { return l.to == node })
+		n.reset(func(l link) bool { return l.to == node && l.from != client })
 	})
 }
 

@@ -110,7 +110,7 @@ func (n *Net) cross(ctx context.Context, l link) error {
 	for ctx.Err() == nil && n.faults.isFrozen(l) {
 		n.wait(&n.changed, ctx.Done())
 	}
-	if n.faults.refused[l] || n.faults.blocked[l.to] {
+	if n.faults.refused[l] || n.faults.blocked[l.to] && l.from != client {
 		return errRefused
 	}
 	return ctx.Err()

@@ -10,11 +10,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
-	"testing"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -269,17 +267,5 @@ func (c *Cluster) Whole(images ...Image) {
 		for _, img := range images {
 			c.Must(x.PullPatiently(img))
 		}
-	}
-}
-
-// HoldConnections opens n connections to an address, and keeps them open and silent until the test ends.
-func HoldConnections(t testing.TB, address string, n int) {
-	t.Helper()
-	for range n {
-		c, err := net.Dial("tcp", address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = c.Close() })
 	}
 }

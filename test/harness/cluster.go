@@ -2,9 +2,11 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -19,7 +21,7 @@ import (
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
-	faultnet "pier/test/faultnet/loopback"
+	"pier/test/faultnet"
 	"pier/test/ports"
 	"pier/test/wait"
 )
@@ -27,16 +29,27 @@ import (
 // patience is how long the harness waits for a condition.
 const patience = 60 * time.Second
 
+// Options change how a cluster is started.
+type Options struct {
+	// Configure changes a node's settings before each start. It may be nil.
+	Configure func(x *Node, cfg *config.Config)
+	// Loopback puts the nodes on the machine's network, for tests outside a bubble that use other programs.
+	Loopback bool
+	// Net is the network to use if the test has started a server on it. By default the cluster gets a new one.
+	Net *faultnet.Net
+	// Clock and TrailingLogs are those of node.Options.
+	Clock        func() time.Time
+	TrailingLogs uint64
+}
+
 // Cluster is the nodes of a test, named n1, n2 …
 type Cluster struct {
 	T     testing.TB
-	Net   *faultnet.Net
+	Net   *faultnet.Net // nil on the machine's network
 	Nodes []*Node
 	dir   string
 	http  *http.Client
-	tune  node.Tuning
-	// configure changes a node's settings before each start; it may be nil.
-	configure func(x *Node, cfg *config.Config)
+	opts  Options
 }
 
 // Node is a node of a Cluster, running or not.
@@ -56,10 +69,10 @@ type Node struct {
 	done    chan error
 }
 
-// Start starts a cluster of n nodes, and waits until all of them accept pushes.
+// Start starts a cluster of n nodes, and waits until all of them accept pushes. Call it in a bubble.
 func Start(t testing.TB, n int) *Cluster {
 	t.Helper()
-	return StartTuned(t, n, node.Tuning{})
+	return StartWith(t, n, Options{})
 }
 
 // StartWithImage is like Start, but all nodes hold an image.
@@ -72,31 +85,26 @@ func StartWithImage(t testing.TB, n int) (*Cluster, Image) {
 	return c, img
 }
 
-// StartTuned is like Start, but with other times and limits. For zero fields the harness uses its own short values.
-func StartTuned(t testing.TB, n int, tune node.Tuning) *Cluster {
+// StartConfigured is like Start, but configure can change the settings of each node.
+func StartConfigured(t testing.TB, n int, configure func(x *Node, cfg *config.Config)) *Cluster {
 	t.Helper()
-	return StartConfigured(t, n, tune, nil)
+	return StartWith(t, n, Options{Configure: configure})
 }
 
-// StartConfigured is like StartTuned, but configure can change the settings of each node.
-func StartConfigured(t testing.TB, n int, tune node.Tuning, configure func(x *Node, cfg *config.Config)) *Cluster {
+// StartWith is like Start, but with options.
+func StartWith(t testing.TB, n int, opts Options) *Cluster {
 	t.Helper()
-	c := newCluster(t, n, tune)
-	c.configure = configure
-	return c.start()
+	return newCluster(t, n, opts).start()
 }
 
 // newCluster creates n nodes, and starts none.
-func newCluster(t testing.TB, n int, tune node.Tuning) *Cluster {
+func newCluster(t testing.TB, n int, opts Options) *Cluster {
 	t.Helper()
-	set(&tune.VoterDelay, 500*time.Millisecond)
-	set(&tune.CompareInterval, 500*time.Millisecond)
-	set(&tune.ReserveBytes, 1)
-	set(&tune.Grace, 2*time.Second)
-	set(&tune.AwayWait, 2*time.Second)
-	c := &Cluster{
-		T: t, Net: faultnet.New(), dir: t.TempDir(), http: &http.Client{Transport: &http.Transport{}}, tune: tune,
+	c := &Cluster{T: t, dir: t.TempDir(), opts: opts}
+	if !opts.Loopback {
+		c.Net = cmp.Or(opts.Net, faultnet.New())
 	}
+	c.http = &http.Client{Transport: &http.Transport{DialContext: c.DialContext}}
 	t.Cleanup(c.http.CloseIdleConnections)
 	secret := filepath.Join(c.dir, "secret")
 	if err := transport.SaveSecrets(secret, transport.Secrets{transport.NewSecret()}); err != nil {
@@ -118,16 +126,41 @@ func (c *Cluster) start() *Cluster {
 	return c
 }
 
-func set[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
+// network returns the network of a node, or nil for the machine's.
+func (c *Cluster) network(name string) transport.Network {
+	if c.Net == nil {
+		return nil
 	}
+	return c.Net.Of(name)
+}
+
+func (c *Cluster) newAddress() string {
+	if c.Net == nil {
+		return ports.Address(c.T)
+	}
+	return c.Net.Address()
+}
+
+// DialContext opens a connection as a client. Faults between nodes don't affect it.
+func (c *Cluster) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if c.Net == nil {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	return c.Net.Client().Dial(ctx, address)
+}
+
+// Dial opens a connection as a client, and closes it when the test ends.
+func (c *Cluster) Dial(address string) net.Conn {
+	c.T.Helper()
+	conn, err := c.DialContext(c.T.Context(), "tcp", address)
+	c.Must(err)
+	c.T.Cleanup(func() { _ = conn.Close() })
+	return conn
 }
 
 func (c *Cluster) add(name string) *Node {
 	x := &Node{
-		Name: name, Dir: filepath.Join(c.dir, name), cluster: c, address: ports.Address(c.T), listen: ports.Address(c.T),
+		Name: name, Dir: filepath.Join(c.dir, name), cluster: c, address: c.newAddress(), listen: c.newAddress(),
 		secret: filepath.Join(c.dir, "secret"), log: newLogRecorder(c.T),
 	}
 	x.Client = &Client{name: name, url: x.URL, http: c.http}
@@ -158,7 +191,7 @@ func (x *Node) SecretFile() string { return x.secret }
 
 // Control returns a client for the node's control socket.
 func (x *Node) Control() *client.Client {
-	return client.New(client.Options{Socket: filepath.Join(x.Dir, node.SocketName)})
+	return client.New(client.Options{Socket: filepath.Join(x.Dir, node.SocketName), Dial: x.cluster.DialContext})
 }
 
 func (c *Cluster) peers(but string) []string {
@@ -177,13 +210,13 @@ func (x *Node) Start() {
 	t.Helper()
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Name, x.Dir, x.listen, x.address
-	cfg.RaftTimeout = 300 * time.Millisecond
+	cfg.DiskReserve = config.Reserve{Bytes: 1} // the machine's disk may be nearly full
 	cfg.ClusterSecretFile = x.secret
 	if len(x.cluster.Nodes) > 1 && x.secret != "" {
 		cfg.Join, cfg.BootstrapExpect = x.cluster.peers(x.Name), len(x.cluster.Nodes)
 	}
-	if x.cluster.configure != nil {
-		x.cluster.configure(x, &cfg)
+	if x.cluster.opts.Configure != nil {
+		x.cluster.opts.Configure(x, &cfg)
 	}
 	x.partial = cfg.Replicas > 0
 	scheme := "http://"
@@ -194,8 +227,8 @@ func (x *Node) Start() {
 		x.scheme = scheme
 	}
 	n, err := node.New(cfg, node.Options{
-		Network: x.cluster.Net.Of(x.Name), Logger: x.log.logger(x.Name), Version: "test",
-		Tuning: x.cluster.tune,
+		Network: x.cluster.network(x.Name), Logger: x.log.logger(x.Name), Version: "test",
+		Clock: x.cluster.opts.Clock, TrailingLogs: x.cluster.opts.TrailingLogs,
 	})
 	if err != nil {
 		t.Fatalf("%s: %v", x.Name, err)
@@ -245,6 +278,7 @@ func (x *Node) wait(what string) {
 	case <-time.After(patience):
 		x.cluster.T.Errorf("%s does not %s", x.Name, what)
 	}
+	<-time.After(2 * faultnet.Latency) // until clients know that their connections are closed
 	x.stop = nil
 }
 
@@ -265,7 +299,7 @@ func (x *Node) Ended() bool {
 
 // Move gives the node new addresses, as a new DHCP lease or a new container would. The node must not be running.
 func (x *Node) Move() {
-	x.address, x.listen = ports.Address(x.cluster.T), ports.Address(x.cluster.T)
+	x.address, x.listen = x.cluster.newAddress(), x.cluster.newAddress()
 }
 
 // Wipe deletes the node's data. The node must not be running.
@@ -277,7 +311,7 @@ func (x *Node) Wipe() {
 
 // SaveDisk copies the data of a stopped node, and returns the path of the copy for RestoreDisk.
 func (x *Node) SaveDisk() string {
-	to := filepath.Join(x.cluster.dir, fmt.Sprintf("%s-%d", x.Name, time.Now().UnixNano()))
+	to := filepath.Join(x.cluster.T.TempDir(), x.Name)
 	if err := os.CopyFS(to, os.DirFS(x.Dir)); err != nil {
 		x.cluster.T.Fatal(err)
 	}
@@ -394,7 +428,13 @@ func (x *Node) LiveMembers() int {
 // Eventually waits until ok returns true, and fails the test after a minute. what describes the condition.
 func (c *Cluster) Eventually(what string, ok func() bool) {
 	c.T.Helper()
-	wait.Until(c.T, patience, what, func() error {
+	c.Within(0, what, ok)
+}
+
+// Within is like Eventually, but for a condition that takes up to d longer.
+func (c *Cluster) Within(d time.Duration, what string, ok func() bool) {
+	c.T.Helper()
+	wait.Until(c.T, d+patience, what, func() error {
 		if !ok() {
 			return errors.New("it is still not true")
 		}

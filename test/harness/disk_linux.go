@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/config"
 )
 
 // SmallDisk mounts a file system of the given size at dir until the test ends. The test fails if it doesn't run as
@@ -28,10 +28,17 @@ func SmallDisk(t testing.TB, dir string, bytes int64) {
 	})
 }
 
-// StartOnDisks is like StartTuned, but each node has its own file system of the given size in bytes.
-func StartOnDisks(t testing.TB, n int, bytes int64, tune node.Tuning) *Cluster {
+// StartOnDisks is like StartWith, but each node has its own file system of the given size in bytes, and keeps
+// reserve bytes of it free.
+func StartOnDisks(t testing.TB, n int, bytes, reserve int64, opts Options) *Cluster {
 	t.Helper()
-	c := newCluster(t, n, tune)
+	configure := opts.Configure
+	opts.Configure = func(x *Node, cfg *config.Config) {
+		if cfg.DiskReserve.Bytes = reserve; configure != nil {
+			configure(x, cfg)
+		}
+	}
+	c := newCluster(t, n, opts)
 	for _, x := range c.Nodes {
 		SmallDisk(t, x.Dir, bytes)
 	}

@@ -19,7 +19,9 @@ import (
 // end runs when the test ends. It heals the network, checks the invariants unless the test has failed, and kills the
 // nodes.
 func (c *Cluster) end() {
-	c.Net.Heal()
+	if c.Net != nil {
+		c.Net.Heal()
+	}
 	if !c.T.Failed() {
 		c.check()
 	}

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
 	"pier/test/harness"
 )
 
@@ -44,7 +43,7 @@ func startRegistry(t testing.TB) *registry {
 	alice, dora := g.dir.Person("alice", secretOf("alice")), g.dir.Person("dora", secretOf("dora"))
 	g.dir.Person("carol", secretOf("carol"))
 	g.devs = g.dir.Group("devs", alice, dora)
-	g.Cluster = harness.StartTuned(t, 3, node.Tuning{Clock: func() time.Time {
+	g.Cluster = harness.StartWith(t, 3, harness.Options{Loopback: true, Clock: func() time.Time {
 		return time.Now().Add(time.Duration(g.ahead.Load()))
 	}})
 	ctl := g.Nodes[0].Control()

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, server *Server, n int, names ...string) *harness.Cluster {
 	t.Helper()
 	httpListen := map[string]string{}
-	return harness.StartConfigured(t, n, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
+	return harness.StartWith(t, n, harness.Options{Loopback: true, Configure: func(x *harness.Node, cfg *config.Config) {
 		if httpListen[x.Name] == "" {
 			httpListen[x.Name] = ports.Address(t)
 			server.TLS.AddTarget(cfg.Listen)
@@ -53,7 +53,7 @@ func start(t *testing.T, server *Server, n int, names ...string) *harness.Cluste
 		cfg.Access.TLS, cfg.Access.Hostnames, cfg.Access.HTTPListen = "acme", names, httpListen[x.Name]
 		cfg.Access.ACMEDirectory, cfg.Access.ACMECAFile = server.Directory, server.CAFile
 		cfg.Access.ACMEEmail = "ops@example.org"
-	})
+	}})
 }
 
 // served returns the certificate that a node serves, if it is valid for a client that trusts the ACME server.

@@ -8,48 +8,50 @@ import (
 
 	"pier/blobsync"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // A leader that accepts no connections is replaced, though its heartbeats arrive.
 func TestLeaderWithABlockedPort(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	c.Eventually("all nodes vote", func() bool {
-		return !slices.ContainsFunc(c.Nodes, func(x *harness.Node) bool { return !x.Cluster().Voting() })
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		c.Eventually("all nodes vote", func() bool {
+			return !slices.ContainsFunc(c.Nodes, func(x *harness.Node) bool { return !x.Cluster().Voting() })
+		})
+		blocked := c.Leader()
+		c.Net.BlockTCP(blocked.Name)
+		for _, x := range c.Others(blocked) {
+			c.Must(x.PushPatiently(harness.NewImage("team/app", x.Name, 1000)))
+		}
+		c.Eventually("the blocked node no longer leads", func() bool { return blocked.Cluster().Role() != "leader" })
 	})
-	blocked := c.Leader()
-	c.Net.BlockTCP(blocked.Name)
-	for _, x := range c.Others(blocked) {
-		c.Must(x.PushPatiently(harness.NewImage("team/app", x.Name, 1000)))
-	}
-	c.Eventually("the blocked node no longer leads", func() bool { return blocked.Cluster().Role() != "leader" })
 }
 
 // A node that gossip calls alive accepts no connections. Other nodes hold its blobs until it has them.
 func TestHolderWithABlockedPort(t *testing.T) {
-	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
-	blocked := c.Follower()
-	img := harness.NewImage("team/app", "1")
-	for !slices.Contains(holdersOf(c, img.AnyBlob()), blobsync.NodeID(blocked.ID())) {
-		img = harness.NewImage("team/app", "1")
-	}
-	blob := img.AnyBlob()
-	others := c.Others(blocked)
-	if !slices.Contains(holdersOf(c, blob), blobsync.NodeID(others[0].ID())) {
-		slices.Reverse(others)
-	}
-	holder, substitute := others[0], others[1]
-	c.Net.BlockTCP(blocked.Name)
-	c.Must(holder.PushPatiently(img))
-	if !substitute.Holds(blob) {
-		t.Error("the push returned with one copy")
-	}
-	c.Net.Heal()
-	c.Eventually("only the holders have the blob", func() bool {
-		return blocked.Holds(blob) && holder.Holds(blob) && !substitute.Holds(blob)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
+		blocked := c.Follower()
+		img := harness.NewImage("team/app", "1")
+		for !slices.Contains(holdersOf(c, img.AnyBlob()), blobsync.NodeID(blocked.ID())) {
+			img = harness.NewImage("team/app", "1")
+		}
+		blob := img.AnyBlob()
+		others := c.Others(blocked)
+		if !slices.Contains(holdersOf(c, blob), blobsync.NodeID(others[0].ID())) {
+			slices.Reverse(others)
+		}
+		holder, substitute := others[0], others[1]
+		c.Net.BlockTCP(blocked.Name)
+		c.Must(holder.PushPatiently(img))
+		if !substitute.Holds(blob) {
+			t.Error("the push returned with one copy")
+		}
+		c.Net.Heal()
+		c.Eventually("only the holders have the blob", func() bool {
+			return blocked.Holds(blob) && holder.Holds(blob) && !substitute.Holds(blob)
+		})
 	})
 }
 

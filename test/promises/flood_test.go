@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"runtime"
 	"strings"
@@ -17,6 +18,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/bubble"
+	"pier/test/faultnet"
 	"pier/test/harness"
 )
 
@@ -24,52 +27,69 @@ import (
 // fails, and other clients don't wait. The test measures the heap of the whole process, so no other test runs beside
 // it.
 func TestFlood(t *testing.T) {
-	c := harness.Start(t, 1)
-	x := c.Nodes[0]
-	first := harness.NewImage("team/app", "first", 100<<10)
-	c.Must(x.Push(first))
-	manyTags(c, x, first)
-	harness.HoldConnections(t, x.Address(), 2000)
-
-	const pushes, size = 500, 1 << 20
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	heap := watchHeap(ctx)
-	var served atomic.Int64
-	var bystanders sync.WaitGroup
-	bystanders.Go(func() {
-		for ctx.Err() == nil {
-			if err := readAsOtherClient(x, first); err != nil {
-				t.Errorf("another client couldn't read: %v", err)
-				return
-			}
-			served.Add(1)
+	bubble.Serial(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		x.Client = x.Over(smallBuffers(c))
+		first := harness.NewImage("team/app", "first", 100<<10)
+		c.Must(x.Push(first))
+		manyTags(c, x, first)
+		for range 2000 {
+			c.Dial(x.Address())
 		}
-	})
-	shared := bytes.Repeat([]byte("layer of all "), size/13)
-	start := make(chan struct{})
-	var flood sync.WaitGroup
-	for i := range pushes {
-		flood.Go(func() {
-			<-start
-			if err := c.Patiently(func() error { return pushShared(x, fmt.Sprintf("flood/%d", i), shared) }); err != nil {
-				t.Errorf("push %d: %v", i, err)
+
+		const pushes, size = 500, 1 << 20
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		heap := watchHeap(ctx)
+		var served atomic.Int64
+		var bystanders sync.WaitGroup
+		bystanders.Go(func() {
+			for ctx.Err() == nil {
+				if err := readAsOtherClient(x, first); err != nil {
+					t.Errorf("another client couldn't read: %v", err)
+					return
+				}
+				served.Add(1)
 			}
 		})
+		shared := bytes.Repeat([]byte("layer of all "), size/13)
+		start := make(chan struct{})
+		var flood sync.WaitGroup
+		for i := range pushes {
+			flood.Go(func() {
+				<-start
+				if err := c.Patiently(func() error { return pushShared(x, fmt.Sprintf("flood/%d", i), shared) }); err != nil {
+					t.Errorf("push %d: %v", i, err)
+				}
+			})
+		}
+		close(start)
+		flood.Wait()
+		stop()
+		bystanders.Wait()
+		if served.Load() == 0 {
+			t.Errorf("no other client was served during %d pushes", pushes)
+		}
+		const bound = 256 << 20 // all bodies together have 500 MiB, and the clients' memory counts too
+		if peak := heap(); peak > bound {
+			t.Errorf("the heap grew to %d MiB, more than %d", peak>>20, bound>>20)
+		} else {
+			t.Logf("heap: %d MiB at most; another client was served %d times", peak>>20, served.Load())
+		}
+	})
+}
+
+// smallBuffers returns a client whose connections buffer little, because the test's network keeps the data on the heap.
+func smallBuffers(c *harness.Cluster) *http.Client {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := c.DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return conn, conn.(*faultnet.Conn).SetWriteBuffer(32 << 10)
 	}
-	close(start)
-	flood.Wait()
-	stop()
-	bystanders.Wait()
-	if served.Load() == 0 {
-		t.Errorf("no other client was served during %d pushes", pushes)
-	}
-	const bound = 256 << 20 // all bodies together have 500 MiB, and the clients' memory counts too
-	if peak := heap(); peak > bound {
-		t.Errorf("the heap grew to %d MiB, more than %d", peak>>20, bound>>20)
-	} else {
-		t.Logf("heap: %d MiB at most; another client was served %d times", peak>>20, served.Load())
-	}
+	return &http.Client{Transport: &http.Transport{DialContext: dial}}
 }
 
 // manyTags gives the image 10,000 more tags.
@@ -143,12 +163,16 @@ func watchHeap(ctx context.Context) func() uint64 {
 	peak := make(chan uint64, 1)
 	go func() {
 		var most uint64
-		tick := time.NewTicker(50 * time.Millisecond)
+		tick := time.NewTicker(time.Millisecond)
 		defer tick.Stop()
 		for {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)
-			most = max(most, now.HeapAlloc)
+			if now.HeapAlloc > most+most/4 { // it may be garbage
+				runtime.GC()
+				runtime.ReadMemStats(&now)
+				most = max(most, now.HeapAlloc)
+			}
 			select {
 			case <-ctx.Done():
 				peak <- most - min(most, before.HeapAlloc)

@@ -5,59 +5,59 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // A push that ends while its node joins another cluster either fails or isn't lost: joining without --discard keeps
 // everything that was acknowledged.
 func TestPushThatEndsDuringAJoin(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x := c.StartAlone()
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	index := `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`
-	body, rest := io.Pipe()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, x.URL()+"/v2/first/app/manifests/1", body)
-	c.Must(err)
-	r.ContentLength = int64(len(index))
-	r.Header.Set("Content-Type", fsm.TypeOCIIndex)
-	r.Header.Set("Expect", "100-continue") // the body begins when the node reads it
-	pushed := make(chan int, 1)
-	go func() {
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			pushed <- 0
-			return
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.StartAlone()
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		index := `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`
+		body, rest := io.Pipe()
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, x.URL()+"/v2/first/app/manifests/1", body)
+		c.Must(err)
+		r.ContentLength = int64(len(index))
+		r.Header.Set("Content-Type", fsm.TypeOCIIndex)
+		r.Header.Set("Expect", "100-continue") // the body begins when the node reads it
+		transport := &http.Transport{DialContext: c.DialContext, ExpectContinueTimeout: time.Minute}
+		pushed := make(chan int, 1)
+		go func() {
+			resp, err := transport.RoundTrip(r)
+			if err != nil {
+				pushed <- 0
+				return
+			}
+			_ = resp.Body.Close()
+			pushed <- resp.StatusCode
+		}()
+		_, err = io.WriteString(rest, index[:10])
+		c.Must(err)
+		joined := make(chan error, 1)
+		go func() { joined <- x.Join(client.JoinRequest{Token: invite.Token}) }()
+		c.Eventually("the node joins", func() bool {
+			resp, _, err := x.Do("GET", "/readyz", nil)
+			return err != nil || resp.StatusCode == http.StatusServiceUnavailable
+		})
+		_, _ = io.Copy(rest, strings.NewReader(index[10:]))
+		_ = rest.Close()
+		status := <-pushed
+		transport.CloseIdleConnections()
+		if err := <-joined; err != nil {
+			t.Logf("the node didn't join: %v", err)
 		}
-		_ = resp.Body.Close()
-		pushed <- resp.StatusCode
-	}()
-	_, err = io.WriteString(rest, index[:10])
-	c.Must(err)
-	joined := make(chan error, 1)
-	go func() { joined <- x.Join(client.JoinRequest{Token: invite.Token}) }()
-	c.Eventually("the node joins", func() bool {
-		resp, err := http.Get(x.URL() + "/readyz")
-		if err != nil {
-			return true
+		c.WaitReady()
+		_, _, err = x.Want(http.StatusOK, "GET", "/v2/first/app/manifests/1", nil)
+		if status == http.StatusCreated && err != nil {
+			t.Errorf("the push was acknowledged, but its image is gone: %v", err)
 		}
-		_ = resp.Body.Close()
-		return resp.StatusCode == http.StatusServiceUnavailable
 	})
-	_, _ = io.Copy(rest, strings.NewReader(index[10:]))
-	_ = rest.Close()
-	status := <-pushed
-	http.DefaultClient.CloseIdleConnections()
-	if err := <-joined; err != nil {
-		t.Logf("the node didn't join: %v", err)
-	}
-	c.WaitReady()
-	_, _, err = x.Want(http.StatusOK, "GET", "/v2/first/app/manifests/1", nil)
-	if status == http.StatusCreated && err != nil {
-		t.Errorf("the push was acknowledged, but its image is gone: %v", err)
-	}
 }

@@ -7,14 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/cmd/pier/node"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -34,24 +34,28 @@ var moments = []string{afterPost, midPatch, afterPatch, afterPut, beforeManifest
 type killer struct {
 	moment string
 	victim *harness.Node
-	mu     sync.Mutex // a request may fail before Kill returns
-	done   bool
+	begun  atomic.Bool
+	done   chan struct{} // closed when Kill has returned
+}
+
+func newKiller(moment string, victim *harness.Node) *killer {
+	return &killer{moment: moment, victim: victim, done: make(chan struct{})}
 }
 
 func (k *killer) at(moment string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if moment == k.moment && !k.done {
+	if moment == k.moment && !k.begun.Swap(true) {
 		k.victim.Kill()
-		k.done = true
+		close(k.done)
 	}
 }
 
-// hasKilled reports whether the node was killed.
+// hasKilled reports whether the node was killed. It waits for Kill, since a request may fail before Kill returns.
 func (k *killer) hasKilled() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.done
+	if !k.begun.Load() {
+		return false
+	}
+	<-k.done
+	return true
 }
 
 // docker pushes as docker does: POST, PATCH and PUT for each blob.
@@ -108,7 +112,10 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	d.at(afterPost)
 	location := resp.Header.Get("Location")
 	half := len(data) / 2
-	body := io.MultiReader(bytes.NewReader(data[:half]), pause{func() { d.at(midPatch) }}, bytes.NewReader(data[half:]))
+	body := io.MultiReader(bytes.NewReader(data[:half]), pause{func() {
+		time.Sleep(10 * time.Millisecond) // until the first half has arrived
+		d.at(midPatch)
+	}}, bytes.NewReader(data[half:]))
 	resp, answer, err := d.through.Send(context.Background(), "PATCH", location, body)
 	d.hasKilled()
 	if err != nil {
@@ -153,14 +160,13 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 			return owner, owner, c.Others(owner)[i%2]
 		},
 	} {
-		t.Run(role, func(t *testing.T) {
-			t.Parallel()
-			c := harness.StartTuned(t, 3, node.Tuning{EnsureTimeout: 2 * time.Second})
+		bubble.Run(t, role, func(t *testing.T) {
+			c := harness.Start(t, 3)
 			var images []harness.Image
 			for i, moment := range moments {
 				victim, begin, through := cast(c, i)
 				img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
-				k := &killer{moment: moment, victim: victim}
+				k := newKiller(moment, victim)
 				if err := (docker{k, begin, through, c.Patiently}).push(img); err != nil || !k.hasKilled() {
 					t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
 				}
@@ -177,29 +183,30 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 // The node that receives a push is killed at each step. The same push to another node succeeds, and an acknowledged
 // image isn't lost.
 func TestKillTheNodeThatIsPushedTo(t *testing.T) {
-	t.Parallel()
-	c := harness.StartTuned(t, 3, node.Tuning{EnsureTimeout: 2 * time.Second})
-	var images []harness.Image
-	for i, moment := range moments {
-		victim := c.Nodes[i%3]
-		if i >= 3 {
-			victim = c.Leader()
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		var images []harness.Image
+		for i, moment := range moments {
+			victim := c.Nodes[i%3]
+			if i >= 3 {
+				victim = c.Leader()
+			}
+			img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
+			k := newKiller(moment, victim)
+			err := docker{k, victim, victim, once}.push(img)
+			if !k.hasKilled() || (err == nil) != (moment == afterManifest) {
+				t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
+			}
+			images = append(images, img)
+			other := c.Others(victim)[i%2]
+			if err == nil {
+				c.Must(other.PullPatiently(img))
+			}
+			c.Must(other.PushPatiently(img))
+			c.Whole(images...)
+			victim.Start()
+			c.WaitReady()
+			c.Whole(images...)
 		}
-		img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
-		k := &killer{moment: moment, victim: victim}
-		err := docker{k, victim, victim, once}.push(img)
-		if !k.hasKilled() || (err == nil) != (moment == afterManifest) {
-			t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
-		}
-		images = append(images, img)
-		other := c.Others(victim)[i%2]
-		if err == nil {
-			c.Must(other.PullPatiently(img))
-		}
-		c.Must(other.PushPatiently(img))
-		c.Whole(images...)
-		victim.Start()
-		c.WaitReady()
-		c.Whole(images...)
-	}
+	})
 }

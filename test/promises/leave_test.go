@@ -10,12 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/cmd/pier/node"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -24,9 +23,8 @@ import (
 func TestLeaveFinishesRequests(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]bool{"leave": false, "interrupted": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := harness.StartTuned(t, 3, node.Tuning{Grace: time.Minute})
+		bubble.Run(t, name, func(t *testing.T) {
+			c := harness.Start(t, 3)
 			leaver := c.Leader()
 			layer := bytes.Repeat([]byte("layer"), 200_000)
 			half := len(layer) / 2

@@ -15,6 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -131,48 +132,49 @@ func (tc *tagClients) pick() *harness.Node { return tc.nodes[rand.IntN(len(tc.no
 
 // Tags are linearizable: pushes and reads through all nodes, while leaders are killed, cut off and hung.
 func TestTagsAreLinearizable(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	tc := newTagClients(c, 8)
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	var clients sync.WaitGroup
-	for id := range 3 {
-		clients.Go(func() { tc.write(ctx, id) })
-		clients.Go(func() { tc.read(ctx, 10+id) })
-		clients.Go(func() { tc.read(ctx, 20+id) })
-	}
-	progress := func() {
-		before := tc.rec.answered()
-		c.Eventually("clients are answered", func() bool { return tc.rec.answered() >= before+30 })
-	}
-	for _, fault := range []func(leader *harness.Node) (mend func()){
-		func(x *harness.Node) func() { x.Kill(); return x.Start },
-		func(x *harness.Node) func() {
-			for _, y := range c.Others(x) {
-				c.Net.Cut(x.Name, y.Name)
-			}
-			return c.Net.Heal
-		},
-		func(x *harness.Node) func() { c.Net.Freeze(x.Name); return func() { c.Net.Thaw(x.Name) } },
-		func(x *harness.Node) func() { c.Net.CutOneWay(x.Name, c.Others(x)[0].Name); return c.Net.Heal },
-		func(x *harness.Node) func() { x.Stop(); return x.Start },
-	} {
-		progress()
-		mend := fault(c.Leader())
-		progress()
-		mend()
-		progress()
-	}
-	stop()
-	clients.Wait()
-	c.WaitReady()
-	switch porcupine.CheckOperationsTimeout(register(), tc.rec.ops, 30*time.Second) {
-	case porcupine.Illegal:
-		t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
-	case porcupine.Unknown:
-		t.Errorf("the check of %d operations took too long", len(tc.rec.ops))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		tc := newTagClients(c, 8)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var clients sync.WaitGroup
+		for id := range 3 {
+			clients.Go(func() { tc.write(ctx, id) })
+			clients.Go(func() { tc.read(ctx, 10+id) })
+			clients.Go(func() { tc.read(ctx, 20+id) })
+		}
+		progress := func() {
+			before := tc.rec.answered()
+			c.Eventually("clients are answered", func() bool { return tc.rec.answered() >= before+30 })
+		}
+		for _, fault := range []func(leader *harness.Node) (mend func()){
+			func(x *harness.Node) func() { x.Kill(); return x.Start },
+			func(x *harness.Node) func() {
+				for _, y := range c.Others(x) {
+					c.Net.Cut(x.Name, y.Name)
+				}
+				return c.Net.Heal
+			},
+			func(x *harness.Node) func() { c.Net.Freeze(x.Name); return func() { c.Net.Thaw(x.Name) } },
+			func(x *harness.Node) func() { c.Net.CutOneWay(x.Name, c.Others(x)[0].Name); return c.Net.Heal },
+			func(x *harness.Node) func() { x.Stop(); return x.Start },
+		} {
+			progress()
+			mend := fault(c.Leader())
+			progress()
+			mend()
+			progress()
+		}
+		stop()
+		clients.Wait()
+		c.WaitReady()
+		switch porcupine.CheckOperationsTimeout(register(), tc.rec.ops, 30*time.Second) {
+		case porcupine.Illegal:
+			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
+		case porcupine.Unknown:
+			t.Errorf("the check of %d operations took too long", len(tc.rec.ops))
+		}
+	})
 }
 
 // The checker finds a read that is too old, so that the test above can fail.

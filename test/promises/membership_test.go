@@ -10,98 +10,102 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. No push fails, no blob is
 // missing, and the status is right after each step.
 func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	ctx := t.Context()
-	pushes := startPushes(t, c.Nodes[:3])
-	for range 2 {
-		x := c.StartAlone()
-		invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
-		c.Must(err)
-		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
-		if x.Join(client.JoinRequest{Token: invite.Token}) == nil {
-			t.Error("an invite was accepted twice")
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		ctx := t.Context()
+		pushes := startPushes(t, c.Nodes[:3])
+		for range 2 {
+			x := c.StartAlone()
+			invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
+			c.Must(err)
+			c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+			if x.Join(client.JoinRequest{Token: invite.Token}) == nil {
+				t.Error("an invite was accepted twice")
+			}
+			c.Eventually("the new node is a member", func() bool { return x.LiveMembers() == len(c.Nodes) })
 		}
-		c.Eventually("the new node is a member", func() bool { return x.LiveMembers() == len(c.Nodes) })
-	}
-	leader := c.Leader()
-	var other, leaver *harness.Node
-	for _, x := range c.Nodes {
-		switch {
-		case x == leader:
-		case other == nil:
-			other = x
-		default:
-			leaver = x
+		leader := c.Leader()
+		var other, leaver *harness.Node
+		for _, x := range c.Nodes {
+			switch {
+			case x == leader:
+			case other == nil:
+				other = x
+			default:
+				leaver = x
+			}
 		}
-	}
-	pushes.stopOn(leader)
-	c.Eventually("the leader can be removed", func() bool {
-		err := client.RemoveNode.Run(ctx, other.Control(), client.RemoveRequest{Node: leader.Name})
-		if err != nil {
-			t.Log(err)
+		pushes.stopOn(leader)
+		c.Eventually("the leader can be removed", func() bool {
+			err := client.RemoveNode.Run(ctx, other.Control(), client.RemoveRequest{Node: leader.Name})
+			if err != nil {
+				t.Log(err)
+			}
+			return err == nil
+		})
+		c.Eventually("status shows four", func() bool { return other.LiveMembers() == 4 })
+		if resp, body, err := leader.Do("PUT", "/v2/a/manifests/x", []byte(`{}`), "Content-Type",
+			"application/json"); err == nil && resp.StatusCode < 400 {
+			t.Errorf("a removed node accepts writes: %s %s", resp.Status, body)
 		}
-		return err == nil
+		leader.Kill()
+		pushes.stopOn(leaver)
+		c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.None{}))
+		c.Eventually("status shows three", func() bool { return other.LiveMembers() == 3 })
+		leaver.Kill()
+		c.Whole(pushes.stop()...)
 	})
-	c.Eventually("status shows four", func() bool { return other.LiveMembers() == 4 })
-	if resp, body, err := leader.Do("PUT", "/v2/a/manifests/x", []byte(`{}`), "Content-Type",
-		"application/json"); err == nil && resp.StatusCode < 400 {
-		t.Errorf("a removed node accepts writes: %s %s", resp.Status, body)
-	}
-	leader.Kill()
-	pushes.stopOn(leaver)
-	c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.None{}))
-	c.Eventually("status shows three", func() bool { return other.LiveMembers() == 3 })
-	leaver.Kill()
-	c.Whole(pushes.stop()...)
 }
 
 // An invite that is used at the wrong node must not delete users.
 func TestJoinKeepsUsers(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x := c.StartAlone()
-	_, err := client.AddUser.Do(t.Context(), x.Control(), client.UserRequest{Name: "root", Password: "a long password"})
-	c.Must(err)
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "users") {
-		t.Fatalf("it joins: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.StartAlone()
+		_, err := client.AddUser.Do(t.Context(), x.Control(), client.UserRequest{Name: "root", Password: "a long password"})
+		c.Must(err)
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "users") {
+			t.Fatalf("it joins: %v", err)
+		}
+	})
 }
 
 // A node that joins with --discard forgets its images, and moves their blobs to the trash, which frees space.
 func TestJoinDiscards(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	ctx := t.Context()
-	before, after := harness.NewImage("old/app", "1", 20<<10), harness.NewImage("new/app", "1", 20<<10)
-	c.Must(c.Nodes[0].Push(after))
-	x := c.StartAlone()
-	c.Must(x.Push(before))
-	invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "--discard") {
-		t.Fatalf("joining without --discard was not refused: %v", err)
-	}
-	c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
-	c.Eventually("it has the cluster's image, and nothing else", func() bool {
-		s, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
-		return err == nil && len(s.Nodes) == 2 && s.Healthy && s.Nodes[0].Blobs == s.Nodes[1].Blobs && x.Pull(after) == nil
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		ctx := t.Context()
+		before, after := harness.NewImage("old/app", "1", 20<<10), harness.NewImage("new/app", "1", 20<<10)
+		c.Must(c.Nodes[0].Push(after))
+		x := c.StartAlone()
+		c.Must(x.Push(before))
+		invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "--discard") {
+			t.Fatalf("joining without --discard was not refused: %v", err)
+		}
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
+		c.Eventually("it has the cluster's image, and nothing else", func() bool {
+			s, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
+			return err == nil && len(s.Nodes) == 2 && s.Healthy && s.Nodes[0].Blobs == s.Nodes[1].Blobs && x.Pull(after) == nil
+		})
+		if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/old/app/manifests/1", nil); err != nil {
+			t.Error(err)
+		}
+		if left, err := filepath.Glob(filepath.Join(x.Dir, "state.db.*")); err != nil || len(left) > 0 {
+			t.Errorf("left over: %v, %v", left, err)
+		}
+		c.Whole(after)
 	})
-	if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/old/app/manifests/1", nil); err != nil {
-		t.Error(err)
-	}
-	if left, err := filepath.Glob(filepath.Join(x.Dir, "state.db.*")); err != nil || len(left) > 0 {
-		t.Errorf("left over: %v, %v", left, err)
-	}
-	c.Whole(after)
 }
 
 // pusher pushes through nodes until it is stopped.

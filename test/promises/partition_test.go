@@ -13,16 +13,21 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // The minority of a partition serves digests, marks tags that may be old, and refuses writes with a Retry-After header.
 // When the network works again, it catches up by itself.
-func TestLeaderInTheMinority(t *testing.T)   { testMinority(t, (*harness.Cluster).Leader) }
-func TestFollowerInTheMinority(t *testing.T) { testMinority(t, (*harness.Cluster).Follower) }
+func TestLeaderInTheMinority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Leader) })
+}
+
+func TestFollowerInTheMinority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Follower) })
+}
 
 func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
-	t.Parallel()
 	c := harness.Start(t, 3)
 	before := harness.NewImage("team/app", "latest", 100<<10)
 	c.Must(c.Nodes[0].Push(before))
@@ -93,76 +98,78 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 
 // A network link that loses all packets in one direction doesn't stop the majority, whichever link it is.
 func TestOneWayCuts(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	var images []harness.Image
-	for _, from := range c.Nodes {
-		for _, to := range c.Others(from) {
-			c.Net.CutOneWay(from.Name, to.Name)
-			// One end may be cut off from the majority while the other leads, and the leader can change any time.
-			apart := func(x *harness.Node) bool {
-				leader := c.Leader()
-				return x != leader && (x == from || x == to) && (leader == from || leader == to)
-			}
-			for _, x := range c.Nodes {
-				img, skipped := harness.NewImage("team/"+from.Name+to.Name, x.Name, 10), apart(x)
-				err := c.Patiently(func() error {
-					if skipped = skipped || apart(x); skipped {
-						return nil
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		var images []harness.Image
+		for _, from := range c.Nodes {
+			for _, to := range c.Others(from) {
+				c.Net.CutOneWay(from.Name, to.Name)
+				// One end may be cut off from the majority while the other leads, and the leader can change any time.
+				apart := func(x *harness.Node) bool {
+					leader := c.Leader()
+					return x != leader && (x == from || x == to) && (leader == from || leader == to)
+				}
+				for _, x := range c.Nodes {
+					img, skipped := harness.NewImage("team/"+from.Name+to.Name, x.Name, 10), apart(x)
+					err := c.Patiently(func() error {
+						if skipped = skipped || apart(x); skipped {
+							return nil
+						}
+						return x.Push(img)
+					})
+					if err != nil {
+						t.Fatalf("%s is deaf to %s, %s leads, push to %s: %v", to.Name, from.Name, c.Leader().Name, x.Name, err)
 					}
-					return x.Push(img)
+					if !skipped {
+						images = append(images, img)
+					}
+				}
+				c.Net.Heal()
+				c.Eventually("the ends of the link catch up", func() bool {
+					last := images[len(images)-1]
+					return from.Pull(last) == nil && to.Pull(last) == nil
 				})
-				if err != nil {
-					t.Fatalf("%s is deaf to %s, %s leads, push to %s: %v", to.Name, from.Name, c.Leader().Name, x.Name, err)
-				}
-				if !skipped {
-					images = append(images, img)
-				}
 			}
-			c.Net.Heal()
-			c.Eventually("the ends of the link catch up", func() bool {
-				last := images[len(images)-1]
-				return from.Pull(last) == nil && to.Pull(last) == nil
-			})
 		}
-	}
-	c.Whole(images...)
+		c.Whole(images...)
+	})
 }
 
 // Two halves of a cluster can't reach each other, but both can reach one more node, the bridge. The half with the
 // leader continues with the help of the bridge. The other half serves what it has, without disturbing the first.
 // Afterwards all nodes have the same data.
 func TestBridge(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 5)
-	before := harness.NewImage("team/app", "latest", 10)
-	c.Must(c.Nodes[0].Push(before))
-	c.Whole(before)
-	leader := c.Leader()
-	rest := c.Others(leader)
-	mine, bridge, theirs := rest[0], rest[1], rest[2:]
-	for _, a := range []*harness.Node{leader, mine} {
-		for _, b := range theirs {
-			c.Net.Cut(a.Name, b.Name)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 5)
+		before := harness.NewImage("team/app", "latest", 10)
+		c.Must(c.Nodes[0].Push(before))
+		c.Whole(before)
+		leader := c.Leader()
+		rest := c.Others(leader)
+		mine, bridge, theirs := rest[0], rest[1], rest[2:]
+		for _, a := range []*harness.Node{leader, mine} {
+			for _, b := range theirs {
+				c.Net.Cut(a.Name, b.Name)
+			}
 		}
-	}
-	after := harness.NewImage("team/app", "latest", 10)
-	for _, x := range []*harness.Node{bridge, leader, mine} {
-		c.Must(x.PushPatiently(after))
-		c.Must(x.PullPatiently(after))
-	}
-	for _, x := range theirs {
-		c.Must(x.PullDigests(before))
-		resp, _, err := x.Do("GET", "/v2/team/app/manifests/latest", nil)
-		c.Must(err)
-		if resp.Header.Get("Docker-Content-Digest") != after.Digest.String() && resp.Header.Get("Warning") == "" &&
-			resp.StatusCode == 200 {
-			t.Errorf("%s serves an old tag as a fresh one", x.Name)
+		after := harness.NewImage("team/app", "latest", 10)
+		for _, x := range []*harness.Node{bridge, leader, mine} {
+			c.Must(x.PushPatiently(after))
+			c.Must(x.PullPatiently(after))
 		}
-	}
-	c.Net.Heal()
-	for _, x := range theirs {
-		c.Eventually("the far half catches up", func() bool { return x.Pull(after) == nil })
-	}
-	c.Whole(after)
+		for _, x := range theirs {
+			c.Must(x.PullDigests(before))
+			resp, _, err := x.Do("GET", "/v2/team/app/manifests/latest", nil)
+			c.Must(err)
+			if resp.Header.Get("Docker-Content-Digest") != after.Digest.String() && resp.Header.Get("Warning") == "" &&
+				resp.StatusCode == 200 {
+				t.Errorf("%s serves an old tag as a fresh one", x.Name)
+			}
+		}
+		c.Net.Heal()
+		for _, x := range theirs {
+			c.Eventually("the far half catches up", func() bool { return x.Pull(after) == nil })
+		}
+		c.Whole(after)
+	})
 }

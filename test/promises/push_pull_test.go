@@ -8,134 +8,139 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // A push to any node can be pulled from every node as soon as it returns.
 func TestPushToAnyPullFromAny(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	for i, x := range c.Nodes {
-		img := harness.NewImage("team/app", fmt.Sprintf("v%d", i), 100, 300<<10, 0)
-		c.Must(x.Push(img))
-		for _, y := range c.Nodes {
-			c.Must(y.Pull(img))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		for i, x := range c.Nodes {
+			img := harness.NewImage("team/app", fmt.Sprintf("v%d", i), 100, 300<<10, 0)
+			c.Must(x.Push(img))
+			for _, y := range c.Nodes {
+				c.Must(y.Pull(img))
+			}
 		}
-	}
+	})
 }
 
 // An upload that begins on one node can continue and end through others.
 func TestUploadThroughEveryNode(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	img := harness.NewImage("team/app", "1", 90)
-	for d, data := range img.Blobs {
-		resp, body, err := c.Nodes[0].Do("POST", "/v2/team/app/blobs/uploads/", nil)
-		c.Must(err)
-		location := resp.Header.Get("Location")
-		if resp.StatusCode != 202 || location == "" {
-			t.Fatalf("%s %s", resp.Status, body)
-		}
-		half := len(data) / 2
-		resp, body, err = c.Nodes[1].Do("PATCH", location, data[:half], "Content-Range", fmt.Sprintf("0-%d", half-1))
-		c.Must(err)
-		if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", half-1) {
-			t.Fatalf("%s %v %s", resp.Status, resp.Header, body)
-		}
-		resp, body, err = c.Nodes[2].Do("PUT", resp.Header.Get("Location")+"?digest="+d.String(), data[half:])
-		c.Must(err)
-		if resp.StatusCode != 201 {
-			t.Fatalf("%s %s", resp.Status, body)
-		}
-		for range 2 { // and the last request may be repeated
-			resp, body, err = c.Nodes[1].Do("PUT", location+"?digest="+d.String(), nil)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		img := harness.NewImage("team/app", "1", 90)
+		for d, data := range img.Blobs {
+			resp, body, err := c.Nodes[0].Do("POST", "/v2/team/app/blobs/uploads/", nil)
+			c.Must(err)
+			location := resp.Header.Get("Location")
+			if resp.StatusCode != 202 || location == "" {
+				t.Fatalf("%s %s", resp.Status, body)
+			}
+			half := len(data) / 2
+			resp, body, err = c.Nodes[1].Do("PATCH", location, data[:half], "Content-Range", fmt.Sprintf("0-%d", half-1))
+			c.Must(err)
+			if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", half-1) {
+				t.Fatalf("%s %v %s", resp.Status, resp.Header, body)
+			}
+			resp, body, err = c.Nodes[2].Do("PUT", resp.Header.Get("Location")+"?digest="+d.String(), data[half:])
 			c.Must(err)
 			if resp.StatusCode != 201 {
 				t.Fatalf("%s %s", resp.Status, body)
 			}
+			for range 2 { // and the last request may be repeated
+				resp, body, err = c.Nodes[1].Do("PUT", location+"?digest="+d.String(), nil)
+				c.Must(err)
+				if resp.StatusCode != 201 {
+					t.Fatalf("%s %s", resp.Status, body)
+				}
+			}
 		}
-	}
-	c.Must(c.Nodes[1].Push(img))
-	c.Whole(img)
+		c.Must(c.Nodes[1].Push(img))
+		c.Whole(img)
+	})
 }
 
 // A push waits for copies of everything that the manifest names and the repository has: also of foreign layers, and of
 // what a manifest of an unknown type names.
 func TestOptionalLayersHaveCopies(t *testing.T) {
-	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
-		cfg.ReplicationRate = 1 << 20
-	})
-	x := c.Nodes[0]
-	config := []byte("{}")
-	c.Must(x.PushBlob("team/app", digest.FromBytes(config), config))
-	for i, manifest := range []string{
-		`{"mediaType":%q,"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":2},"layers":[{"mediaType":` +
-			`"application/vnd.docker.image.rootfs.foreign.diff.tar.gzip","digest":%q,"size":%d,"urls":["https://example.org/layer"]}]}`,
-		`{"mediaType":%q,"config":%q,"blobs":[{"mediaType":"x","digest":%q,"size":%d}]}`,
-	} {
-		layer := bytes.Repeat([]byte{byte(i)}, 3<<20)
-		d, mediaType := digest.FromBytes(layer),
-			[]string{fsm.TypeDockerManifest, "application/vnd.example.unknown.v1+json"}[i]
-		c.Must(x.PushBlob("team/app", d, layer))
-		body := fmt.Appendf(nil, manifest, mediaType, digest.FromBytes(config), d, len(layer))
-		_, _, err := x.Want(201, "PUT", fmt.Sprintf("/v2/team/app/manifests/%d", i), body, "Content-Type", mediaType)
-		c.Must(err)
-		copies := 0
-		for _, y := range c.Nodes {
-			if y.Holds(d) {
-				copies++
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
+			cfg.ReplicationRate = 1 << 20
+		})
+		x := c.Nodes[0]
+		config := []byte("{}")
+		c.Must(x.PushBlob("team/app", digest.FromBytes(config), config))
+		for i, manifest := range []string{
+			`{"mediaType":%q,"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":2},"layers":[{"mediaType":` +
+				`"application/vnd.docker.image.rootfs.foreign.diff.tar.gzip","digest":%q,"size":%d,"urls":["https://example.org/layer"]}]}`,
+			`{"mediaType":%q,"config":%q,"blobs":[{"mediaType":"x","digest":%q,"size":%d}]}`,
+		} {
+			layer := bytes.Repeat([]byte{byte(i)}, 3<<20)
+			d, mediaType := digest.FromBytes(layer),
+				[]string{fsm.TypeDockerManifest, "application/vnd.example.unknown.v1+json"}[i]
+			c.Must(x.PushBlob("team/app", d, layer))
+			body := fmt.Appendf(nil, manifest, mediaType, digest.FromBytes(config), d, len(layer))
+			_, _, err := x.Want(201, "PUT", fmt.Sprintf("/v2/team/app/manifests/%d", i), body, "Content-Type", mediaType)
+			c.Must(err)
+			copies := 0
+			for _, y := range c.Nodes {
+				if y.Holds(d) {
+					copies++
+				}
+			}
+			if copies < 2 {
+				t.Errorf("%s: %d copies after the push", mediaType, copies)
 			}
 		}
-		if copies < 2 {
-			t.Errorf("%s: %d copies after the push", mediaType, copies)
-		}
-	}
+	})
 }
 
 // A push counts all members of the cluster, also those without a record in the state. Otherwise one copy would be
 // enough for the first pushes to a new cluster.
 func TestMembersWithoutRecordCount(t *testing.T) {
-	t.Parallel()
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
-		cfg.ReplicationRate = 1 << 20
-	})
-	x := c.Nodes[0]
-	for _, y := range c.Nodes[1:] {
-		forget, err := fsm.Encode(fsm.CommandID{}, fsm.ForgetNode{ID: fsm.NodeID(y.ID())})
-		c.Must(err)
-		_, _, err = x.Cluster().Propose(t.Context(), forget)
-		c.Must(err)
-	}
-	img := harness.NewImage("team/app", "1", 3<<20)
-	c.Must(x.Push(img))
-	for d := range img.Blobs {
-		if !c.Nodes[1].Holds(d) && !c.Nodes[2].Holds(d) {
-			t.Errorf("only one node has %s after the push", d)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
+			cfg.ReplicationRate = 1 << 20
+		})
+		x := c.Nodes[0]
+		for _, y := range c.Nodes[1:] {
+			forget, err := fsm.Encode(fsm.CommandID{}, fsm.ForgetNode{ID: fsm.NodeID(y.ID())})
+			c.Must(err)
+			_, _, err = x.Cluster().Propose(t.Context(), forget)
+			c.Must(err)
 		}
-	}
+		img := harness.NewImage("team/app", "1", 3<<20)
+		c.Must(x.Push(img))
+		for d := range img.Blobs {
+			if !c.Nodes[1].Holds(d) && !c.Nodes[2].Holds(d) {
+				t.Errorf("only one node has %s after the push", d)
+			}
+		}
+	})
 }
 
 // When a delete returns, the image is gone from every node.
 func TestDeleteIsImmediateEverywhere(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	img := harness.NewImage("team/app", "1", 10)
-	c.Must(c.Nodes[0].Push(img))
-	resp, body, err := c.Nodes[1].Do("DELETE", "/v2/team/app/manifests/"+img.Digest.String(), nil)
-	c.Must(err)
-	if resp.StatusCode != 202 {
-		t.Fatalf("%s %s", resp.Status, body)
-	}
-	for _, x := range c.Nodes {
-		for _, ref := range []string{"1", img.Digest.String()} {
-			resp, _, err := x.Do("GET", "/v2/team/app/manifests/"+ref, nil)
-			c.Must(err)
-			if resp.StatusCode != 404 {
-				t.Errorf("%s still answers %s for %s", x.Name, resp.Status, ref)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		img := harness.NewImage("team/app", "1", 10)
+		c.Must(c.Nodes[0].Push(img))
+		resp, body, err := c.Nodes[1].Do("DELETE", "/v2/team/app/manifests/"+img.Digest.String(), nil)
+		c.Must(err)
+		if resp.StatusCode != 202 {
+			t.Fatalf("%s %s", resp.Status, body)
+		}
+		for _, x := range c.Nodes {
+			for _, ref := range []string{"1", img.Digest.String()} {
+				resp, _, err := x.Do("GET", "/v2/team/app/manifests/"+ref, nil)
+				c.Must(err)
+				if resp.StatusCode != 404 {
+					t.Errorf("%s still answers %s for %s", x.Name, resp.Status, ref)
+				}
 			}
 		}
-	}
+	})
 }

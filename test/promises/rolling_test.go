@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
+	"pier/test/bubble"
 	"pier/test/harness"
 
 	"pier/api/client"
@@ -13,88 +15,90 @@ import (
 // The nodes are restarted one after the other, during pushes and pulls through all of them. After the usual retries of
 // clients no request fails, and nothing is lost.
 func TestRollingRestart(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	first := harness.NewImage("team/app", "1", 50<<10)
-	c.Must(c.Nodes[0].Push(first))
-	c.Whole(first)
-	pushes := startPushes(t, c.Nodes)
-	stop := make(chan struct{})
-	var pulls sync.WaitGroup
-	for _, x := range c.Nodes {
-		pulls.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				default:
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		first := harness.NewImage("team/app", "1", 50<<10)
+		c.Must(c.Nodes[0].Push(first))
+		c.Whole(first)
+		pushes := startPushes(t, c.Nodes)
+		stop := make(chan struct{})
+		var pulls sync.WaitGroup
+		for _, x := range c.Nodes {
+			pulls.Go(func() {
+				for {
+					select {
+					case <-stop:
+						return
+					case <-time.After(20 * time.Millisecond):
+					}
+					if err := x.PullPatiently(first); err != nil {
+						t.Errorf("a pull failed: %v", err)
+						return
+					}
 				}
-				if err := x.PullPatiently(first); err != nil {
-					t.Errorf("a pull failed: %v", err)
-					return
-				}
-			}
-		})
-	}
-	for _, x := range c.Nodes {
-		x.Stop()
-		x.Start()
-		c.WaitReady()
-	}
-	images := pushes.stop()
-	close(stop)
-	pulls.Wait()
-	if len(images) < 3 {
-		t.Errorf("only %d pushes went through", len(images))
-	}
-	c.Whole(append(images, first)...)
+			})
+		}
+		for _, x := range c.Nodes {
+			x.Stop()
+			x.Start()
+			c.WaitReady()
+		}
+		images := pushes.stop()
+		close(stop)
+		pulls.Wait()
+		if len(images) < 3 {
+			t.Errorf("only %d pushes went through", len(images))
+		}
+		c.Whole(append(images, first)...)
+	})
 }
 
 // All nodes get new addresses, as after docker compose down and up. They find each other, and no image is lost.
 func TestAddressesChange(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	img := harness.NewImage("team/app", "1", 50<<10)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		img := harness.NewImage("team/app", "1", 50<<10)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
 
-	one := c.Leader() // at first only one, while the others run
-	one.Stop()
-	one.Move()
-	one.Start()
-	c.WaitReady()
-	second := harness.NewImage("team/app", "2", 10)
-	c.Must(one.PushPatiently(second))
-	c.Whole(img, second)
+		one := c.Leader() // at first only one, while the others run
+		one.Stop()
+		one.Move()
+		one.Start()
+		c.WaitReady()
+		second := harness.NewImage("team/app", "2", 10)
+		c.Must(one.PushPatiently(second))
+		c.Whole(img, second)
 
-	for _, x := range c.Nodes {
-		x.Stop()
-		x.Move()
-	}
-	for _, x := range c.Nodes {
-		x.Start()
-	}
-	c.WaitReady()
-	images := []harness.Image{img, second}
-	for i, x := range c.Nodes {
-		more := harness.NewImage("team/app", fmt.Sprintf("m%d", i), 10)
-		c.Must(x.PushPatiently(more))
-		images = append(images, more)
-	}
-	c.Whole(images...)
-	c.Eventually("status knows the new addresses", func() bool {
 		for _, x := range c.Nodes {
-			s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
-			if err != nil || !s.Healthy {
-				return false
-			}
-			for _, n := range s.Nodes {
-				if !atNewAddress(c, n.Cluster, n.API) {
+			x.Stop()
+			x.Move()
+		}
+		for _, x := range c.Nodes {
+			x.Start()
+		}
+		c.WaitReady()
+		images := []harness.Image{img, second}
+		for i, x := range c.Nodes {
+			more := harness.NewImage("team/app", fmt.Sprintf("m%d", i), 10)
+			c.Must(x.PushPatiently(more))
+			images = append(images, more)
+		}
+		c.Whole(images...)
+		c.Eventually("status knows the new addresses", func() bool {
+			for _, x := range c.Nodes {
+				s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
+				if err != nil || !s.Healthy {
 					return false
 				}
+				for _, n := range s.Nodes {
+					if !atNewAddress(c, n.Cluster, n.API) {
+						return false
+					}
+				}
 			}
-		}
-		return true
+			return true
+		})
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -25,8 +26,7 @@ func TestAPI(t *testing.T) {
 		nodes  int
 		random bool
 	}{{"one node", 1, false}, {"three nodes", 3, false}, {"a random node per request", 3, true}} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, c.name, func(t *testing.T) {
 			s := &suite{T: t, cluster: harness.Start(t, c.nodes), random: c.random}
 			for range 2 {
 				s.round++

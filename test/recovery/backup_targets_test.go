@@ -28,6 +28,8 @@ import (
 	"pier/blobsync/store"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
+	"pier/test/bubble"
+	"pier/test/faultnet"
 	"pier/test/harness"
 )
 
@@ -47,83 +49,96 @@ func newKey(t testing.TB) (recipient, file string) {
 
 // An encrypted backup can be restored with each of its keys, and with no other. No run mixes in files for other keys.
 func TestEncryptedBackup(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	img := harness.NewImage("team/app", "1", 0, 1, 64<<10, 200_000)
-	c.Must(c.Nodes[0].Push(img))
-	alice, aliceKey := newKey(t)
-	bob, bobKey := newKey(t)
-	eve, eveKey := newKey(t)
-	path := filepath.Join(t.TempDir(), "saved")
-	for i, want := range []int{len(img.Blobs), 0} {
-		p, err := open(c, path, backup.Options{EncryptTo: []string{alice, bob}}).Run(t.Context(), c.Nodes[0].Control(),
-			noProgress)
-		c.Must(err)
-		if p.NewFiles != want {
-			t.Errorf("run %d copied %d files, want %d", i, p.NewFiles, want)
-		}
-	}
-	for _, to := range [][]string{nil, {alice}, {alice, bob, eve}} {
-		_, err := open(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
-		if err == nil || !strings.Contains(err.Error(), "is encrypted to") {
-			t.Errorf("a run for %q: %v", to, err)
-		}
-	}
-	points, err := open(c, path, backup.Options{}).Points(t.Context())
-	if err != nil || len(points) != 2 {
-		t.Fatalf("the backups without a key: %v, %v", points, err)
-	}
-	for _, key := range []string{aliceKey, bobKey} {
-		from := open(c, path, backup.Options{Identity: key})
-		if found, err := from.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
-			t.Errorf("it read %d files: %q, %v", found.Files, found.Faults, err)
-		}
-		dir := t.TempDir()
-		lost, err := from.Restore(t.Context(), points[1], filepath.Join(dir, "state.db"), func(d digest.Digest) string {
-			return store.Path(dir, d)
-		}, noProgress)
-		if err != nil || len(lost) > 0 {
-			t.Errorf("the restore lacks %v: %v", lost, err)
-		}
-		for d, want := range img.Blobs {
-			var got bytes.Buffer
-			if err := from.ReadBlob(t.Context(), d, &got); err != nil || !bytes.Equal(got.Bytes(), want) {
-				t.Errorf("read %s: %d bytes, %v", d, got.Len(), err)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img := harness.NewImage("team/app", "1", 0, 1, 64<<10, 200_000)
+		c.Must(c.Nodes[0].Push(img))
+		alice, aliceKey := newKey(t)
+		bob, bobKey := newKey(t)
+		eve, eveKey := newKey(t)
+		path := filepath.Join(t.TempDir(), "saved")
+		for i, want := range []int{len(img.Blobs), 0} {
+			p, err := open(c, path, backup.Options{EncryptTo: []string{alice, bob}}).Run(t.Context(), c.Nodes[0].Control(),
+				noProgress)
+			c.Must(err)
+			if p.NewFiles != want {
+				t.Errorf("run %d copied %d files, want %d", i, p.NewFiles, want)
 			}
 		}
-		if err := from.ReadBlob(t.Context(), digest.FromString("absent"), nil); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("read an absent blob: %v", err)
-		}
-	}
-	wrongKeys := func(keys ...string) {
-		for _, key := range keys {
-			_, err := open(c, path, backup.Options{Identity: key}).Verify(t.Context())
-			if err == nil || !strings.Contains(err.Error(), "add --identity") {
-				t.Errorf("with the key %q: %v", key, err)
+		for _, to := range [][]string{nil, {alice}, {alice, bob, eve}} {
+			_, err := open(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			if err == nil || !strings.Contains(err.Error(), "is encrypted to") {
+				t.Errorf("a run for %q: %v", to, err)
 			}
 		}
-	}
-	wrongKeys("", eveKey)
-	for _, damaged := range []string{"", eve} { // the key is enough to read the backups
-		c.Must(os.WriteFile(filepath.Join(path, "recipients"), []byte(damaged), 0o600))
-		found, err := open(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
-		if err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
-			t.Errorf("with the recipients %q, it read %d files: %q, %v", damaged, found.Files, found.Faults, err)
+		points, err := open(c, path, backup.Options{}).Points(t.Context())
+		if err != nil || len(points) != 2 {
+			t.Fatalf("the backups without a key: %v, %v", points, err)
 		}
+		for _, key := range []string{aliceKey, bobKey} {
+			from := open(c, path, backup.Options{Identity: key})
+			if found, err := from.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
+				t.Errorf("it read %d files: %q, %v", found.Files, found.Faults, err)
+			}
+			dir := t.TempDir()
+			lost, err := from.Restore(t.Context(), points[1], filepath.Join(dir, "state.db"), func(d digest.Digest) string {
+				return store.Path(dir, d)
+			}, noProgress)
+			if err != nil || len(lost) > 0 {
+				t.Errorf("the restore lacks %v: %v", lost, err)
+			}
+			for d, want := range img.Blobs {
+				var got bytes.Buffer
+				if err := from.ReadBlob(t.Context(), d, &got); err != nil || !bytes.Equal(got.Bytes(), want) {
+					t.Errorf("read %s: %d bytes, %v", d, got.Len(), err)
+				}
+			}
+			if err := from.ReadBlob(t.Context(), digest.FromString("absent"), nil); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("read an absent blob: %v", err)
+			}
+		}
+		wrongKeys := func(keys ...string) {
+			for _, key := range keys {
+				_, err := open(c, path, backup.Options{Identity: key}).Verify(t.Context())
+				if err == nil || !strings.Contains(err.Error(), "add --identity") {
+					t.Errorf("with the key %q: %v", key, err)
+				}
+			}
+		}
+		wrongKeys("", eveKey)
+		for _, damaged := range []string{"", eve} { // the key is enough to read the backups
+			c.Must(os.WriteFile(filepath.Join(path, "recipients"), []byte(damaged), 0o600))
+			found, err := open(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
+			if err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
+				t.Errorf("with the recipients %q, it read %d files: %q, %v", damaged, found.Files, found.Faults, err)
+			}
+		}
+		c.Must(os.Remove(filepath.Join(path, "recipients")))
+		wrongKeys(eveKey)
+	})
+}
+
+// serveS3 runs a server, and makes it the one for S3 in the environment. It returns the server's address.
+func serveS3(t *testing.T, n *faultnet.Net, h http.Handler) string {
+	t.Helper()
+	lis, err := n.Of("s3").Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
-	c.Must(os.Remove(filepath.Join(path, "recipients")))
-	wrongKeys(eveKey)
+	server := &httptest.Server{Listener: lis, Config: &http.Server{Handler: h}}
+	server.Start()
+	t.Cleanup(server.Close)
+	t.Setenv("AWS_ENDPOINT_URL", server.URL)
+	return lis.Addr().String()
 }
 
 // startS3 runs an S3 server with the bucket "backups", and returns a client of it.
-func startS3(t *testing.T) *minio.Client {
+func startS3(t *testing.T, n *faultnet.Net) *minio.Client {
 	t.Helper()
-	server := httptest.NewServer(gofakes3.New(s3mem.New()).Server())
-	t.Cleanup(server.Close)
-	t.Setenv("AWS_ENDPOINT_URL", server.URL)
+	address := serveS3(t, n, gofakes3.New(s3mem.New()).Server())
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	s3, err := minio.New(server.Listener.Addr().String(), &minio.Options{Creds: credentials.NewEnvAWS()})
+	s3, err := minio.New(address, &minio.Options{Creds: credentials.NewEnvAWS(), Transport: n.Of("test").Transport()})
 	if err == nil {
 		err = s3.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{})
 	}
@@ -136,36 +151,37 @@ func startS3(t *testing.T) *minio.Client {
 // A bucket that is over its quota refuses all writes, even of the lock's empty file. Without the lock no old backup is
 // removed, and the error says what to do, also if the bucket gets full after the backup has begun.
 func TestBackupToABucketOverItsQuota(t *testing.T) {
-	s3 := startS3(t)
-	c := harness.Start(t, 1)
-	for range 2 {
-		_, err := open(c, "s3://backups", backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+	bubble.Serial(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		s3 := startS3(t, c.Net)
+		for range 2 {
+			_, err := open(c, "s3://backups", backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			c.Must(err)
+		}
+		before := objects(c, s3, "")
+		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
-	}
-	before := objects(c, s3, "")
-	keep, err := backup.ParseKeep("1d")
-	c.Must(err)
-	proxy := httputil.NewSingleHostReverseProxy(s3.EndpointURL())
-	for room := range 2 {
-		var writes atomic.Int32
-		full := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method != http.MethodPut || int(writes.Add(1)) <= room {
-				proxy.ServeHTTP(w, r)
-				return
+		proxy := httputil.NewSingleHostReverseProxy(s3.EndpointURL())
+		proxy.Transport = c.Net.Of("proxy").Transport()
+		for room := range 2 {
+			var writes atomic.Int32
+			serveS3(t, c.Net, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Method != http.MethodPut || int(writes.Add(1)) <= room {
+					proxy.ServeHTTP(w, r)
+					return
+				}
+				w.WriteHeader(http.StatusBadRequest)
+				_, _ = io.WriteString(w, "<Error><Code>XMinioAdminBucketQuotaExceeded</Code></Error>")
+			}))
+			_, err := open(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(), keep, noProgress)
+			if err == nil || !strings.Contains(err.Error(), "raise the bucket's quota") {
+				t.Errorf("with room for %d files: %v", room, err)
 			}
-			w.WriteHeader(http.StatusBadRequest)
-			_, _ = io.WriteString(w, "<Error><Code>XMinioAdminBucketQuotaExceeded</Code></Error>")
-		}))
-		t.Cleanup(full.Close)
-		t.Setenv("AWS_ENDPOINT_URL", full.URL)
-		_, err := open(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(), keep, noProgress)
-		if err == nil || !strings.Contains(err.Error(), "raise the bucket's quota") {
-			t.Errorf("with room for %d files: %v", room, err)
+			if after := objects(c, s3, ""); !maps.EqualFunc(before, after, bytes.Equal) {
+				t.Errorf("with room for %d files, %d objects became %d", room, len(before), len(after))
+			}
 		}
-		if after := objects(c, s3, ""); !maps.EqualFunc(before, after, bytes.Equal) {
-			t.Errorf("with room for %d files, %d objects became %d", room, len(before), len(after))
-		}
-	}
+	})
 }
 
 // objects returns the content of all objects below a prefix.
@@ -185,10 +201,11 @@ func objects(c *harness.Cluster, s3 *minio.Client, prefix string) map[string][]b
 // A backup to S3 that was interrupted goes on where it was. The next one repairs a flipped bit and a missing object.
 // Then a new cluster can be made from it.
 func TestBackupToS3(t *testing.T) {
-	s3 := startS3(t)
 	for _, encrypted := range []bool{false, true} {
-		t.Run(fmt.Sprintf("encrypted %v", encrypted), func(t *testing.T) {
+		bubble.Serial(t, func(t *testing.T) {
+			t.Log("encrypted:", encrypted)
 			c := harness.Start(t, 1)
+			s3 := startS3(t, c.Net)
 			x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000, 3000, 4000, 5000, 20<<20)
 			c.Must(x.Push(img))
 			var keys backup.Options

@@ -14,12 +14,14 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 func noProgress(int64, int64) {}
 
 func open(c *harness.Cluster, target string, o backup.Options) *backup.Target {
+	o.Dial = c.DialContext
 	t, err := backup.Open(target, o)
 	c.Must(err)
 	return t
@@ -28,194 +30,199 @@ func open(c *harness.Cluster, target string, o backup.Options) *backup.Target {
 // A cluster is backed up twice while clients push, then all of its nodes are destroyed. A new cluster of any size has
 // all that was pushed before the second backup.
 func TestBackupAndRestore(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	first, second := harness.NewImage("team/app", "1", 100_000, 2000), harness.NewImage("other", "1", 50_000)
-	c.Must(c.Nodes[0].Push(first))
-	pushed := make(chan struct{})
-	stop := sync.OnceFunc(func() { close(pushed) })
-	var pushing sync.WaitGroup
-	pushing.Go(func() {
-		for {
-			select {
-			case <-pushed:
-				return
-			default:
-				_ = c.Nodes[1].Push(harness.NewImage("busy", "latest", 1000))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		first, second := harness.NewImage("team/app", "1", 100_000, 2000), harness.NewImage("other", "1", 50_000)
+		c.Must(c.Nodes[0].Push(first))
+		pushed := make(chan struct{})
+		stop := sync.OnceFunc(func() { close(pushed) })
+		var pushing sync.WaitGroup
+		pushing.Go(func() {
+			for {
+				select {
+				case <-pushed:
+					return
+				default:
+					_ = c.Nodes[1].Push(harness.NewImage("busy", "latest", 1000))
+				}
 			}
+		})
+		defer pushing.Wait()
+		defer stop()
+		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		_, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
+		c.Must(err)
+		c.Must(c.Nodes[0].Push(second))
+		p, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
+		c.Must(err)
+		if p.NewBytes < 50_000 || p.NewBytes > 100_000 {
+			t.Errorf("the second backup copied %d bytes", p.NewBytes)
 		}
-	})
-	defer pushing.Wait()
-	defer stop()
-	dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
-	_, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
-	c.Must(err)
-	c.Must(c.Nodes[0].Push(second))
-	p, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
-	c.Must(err)
-	if p.NewBytes < 50_000 || p.NewBytes > 100_000 {
-		t.Errorf("the second backup copied %d bytes", p.NewBytes)
-	}
-	stop()
-	pushing.Wait()
-	found, err := dir.Verify(t.Context())
-	c.Must(err)
-	if len(found.Faults) > 0 {
-		t.Errorf("faults: %v", found.Faults)
-	}
+		stop()
+		pushing.Wait()
+		found, err := dir.Verify(t.Context())
+		c.Must(err)
+		if len(found.Faults) > 0 {
+			t.Errorf("faults: %v", found.Faults)
+		}
 
-	for _, x := range c.Nodes {
-		x.Kill()
-		x.Wipe()
-	}
-	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return err
-	}))
-	for _, x := range c.Nodes {
-		x.Start()
-		c.WaitReady()
-	}
-	c.Whole(first, second)
+		for _, x := range c.Nodes {
+			x.Kill()
+			x.Wipe()
+		}
+		c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return err
+		}))
+		for _, x := range c.Nodes {
+			x.Start()
+			c.WaitReady()
+		}
+		c.Whole(first, second)
+	})
 }
 
 // Verify finds a flipped bit and a missing file. A restore leaves these layers out and reports them. The next backup
 // repairs them from the cluster. Old backups go, and the last one stays whole, also if its blobs are on another disk.
 func TestBackupDamage(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	img := harness.NewImage("team/app", "1", 1000, 2000)
-	c.Must(c.Nodes[0].Push(img))
-	path := t.TempDir()
-	c.Must(os.Symlink(t.TempDir(), filepath.Join(path, "blobs")))
-	dir := open(c, path, backup.Options{})
-	p, err := dir.Run(t.Context(), c.Nodes[0].Control(), func(int64, int64) {
-		if found, err := filepath.Glob(filepath.Join(path, "*/state.db")); err != nil || len(found) > 0 {
-			t.Errorf("whoever can write to the backup can replace %v by a link: %v", found, err)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img := harness.NewImage("team/app", "1", 1000, 2000)
+		c.Must(c.Nodes[0].Push(img))
+		path := t.TempDir()
+		c.Must(os.Symlink(t.TempDir(), filepath.Join(path, "blobs")))
+		dir := open(c, path, backup.Options{})
+		p, err := dir.Run(t.Context(), c.Nodes[0].Control(), func(int64, int64) {
+			if found, err := filepath.Glob(filepath.Join(path, "*/state.db")); err != nil || len(found) > 0 {
+				t.Errorf("whoever can write to the backup can replace %v by a link: %v", found, err)
+			}
+		})
+		c.Must(err)
+		var files []string
+		for d := range img.Blobs {
+			files = append(files, filepath.Join(path, "blobs/sha256", d.Encoded()))
 		}
+		data, err := os.ReadFile(files[0])
+		c.Must(err)
+		data[len(data)/2] ^= 1
+		c.Must(os.WriteFile(files[0], data, 0o600))
+		c.Must(os.Remove(files[1]))
+		restored := t.TempDir()
+		lost, err := dir.Restore(t.Context(), p, filepath.Join(restored, "state.db"), func(d digest.Digest) string {
+			return store.Path(restored, d)
+		}, noProgress)
+		if err != nil || len(lost) != 2 {
+			t.Errorf("the restore lacks %v: %v", lost, err)
+		}
+		if left, err := filepath.Glob(filepath.Join(restored, "blobs/*/*/*")); err != nil || len(left) != len(img.Blobs)-2 {
+			t.Errorf("it restored %v: %v", left, err)
+		}
+		found, err := dir.Verify(t.Context())
+		c.Must(err)
+		if len(found.Faults) != 2 || found.Files != 4 {
+			t.Errorf("it read %d files and found %q", found.Files, found.Faults)
+		}
+		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+		c.Must(err)
+		if p.NewFiles != 2 {
+			t.Errorf("the next backup copied %d files", p.NewFiles)
+		}
+		keep, err := backup.ParseKeep("1m")
+		c.Must(err)
+		c.Must(dir.Expire(t.Context(), keep, p.Cluster))
+		if found, err = dir.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != 4 {
+			t.Errorf("after the next backup: %v, %d files, %q", err, found.Files, found.Faults)
+		}
+		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+		c.Must(err)
+		folder := "points/" + p.Time.Format("2006-01-02T150405Z")
+		c.Must(os.WriteFile(filepath.Join(path, folder, "blobs.zst"), []byte("damaged"), 0o600))
+		if err := dir.Expire(t.Context(), keep, p.Cluster); err == nil || !strings.Contains(err.Error(), "delete "+folder) {
+			t.Errorf("with a damaged list: %v", err)
+		}
+		c.Must(os.RemoveAll(filepath.Join(path, folder)))
+		c.Must(dir.Expire(t.Context(), keep, p.Cluster))
 	})
-	c.Must(err)
-	var files []string
-	for d := range img.Blobs {
-		files = append(files, filepath.Join(path, "blobs/sha256", d.Encoded()))
-	}
-	data, err := os.ReadFile(files[0])
-	c.Must(err)
-	data[len(data)/2] ^= 1
-	c.Must(os.WriteFile(files[0], data, 0o600))
-	c.Must(os.Remove(files[1]))
-	restored := t.TempDir()
-	lost, err := dir.Restore(t.Context(), p, filepath.Join(restored, "state.db"), func(d digest.Digest) string {
-		return store.Path(restored, d)
-	}, noProgress)
-	if err != nil || len(lost) != 2 {
-		t.Errorf("the restore lacks %v: %v", lost, err)
-	}
-	if left, err := filepath.Glob(filepath.Join(restored, "blobs/*/*/*")); err != nil || len(left) != len(img.Blobs)-2 {
-		t.Errorf("it restored %v: %v", left, err)
-	}
-	found, err := dir.Verify(t.Context())
-	c.Must(err)
-	if len(found.Faults) != 2 || found.Files != 4 {
-		t.Errorf("it read %d files and found %q", found.Files, found.Faults)
-	}
-	p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
-	c.Must(err)
-	if p.NewFiles != 2 {
-		t.Errorf("the next backup copied %d files", p.NewFiles)
-	}
-	keep, err := backup.ParseKeep("1m")
-	c.Must(err)
-	c.Must(dir.Expire(t.Context(), keep, p.Cluster))
-	if found, err = dir.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != 4 {
-		t.Errorf("after the next backup: %v, %d files, %q", err, found.Files, found.Faults)
-	}
-	p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
-	c.Must(err)
-	folder := "points/" + p.Time.Format("2006-01-02T150405Z")
-	c.Must(os.WriteFile(filepath.Join(path, folder, "blobs.zst"), []byte("damaged"), 0o600))
-	if err := dir.Expire(t.Context(), keep, p.Cluster); err == nil || !strings.Contains(err.Error(), "delete "+folder) {
-		t.Errorf("with a damaged list: %v", err)
-	}
-	c.Must(os.RemoveAll(filepath.Join(path, folder)))
-	c.Must(dir.Expire(t.Context(), keep, p.Cluster))
 }
 
 // A backup from a day when the clock was wrong doesn't spoil the dates of all later ones.
 func TestBackupFromTheFuture(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	path := t.TempDir()
-	dir := open(c, path, backup.Options{})
-	_, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
-	c.Must(err)
-	points, err := filepath.Glob(filepath.Join(path, "points/*"))
-	c.Must(err)
-	future := filepath.Join(path, "points", "2999"+filepath.Base(points[0])[4:])
-	c.Must(os.Rename(points[0], future))
-	c.Must(os.WriteFile(filepath.Join(future, "summary.json"), nil, 0o600)) // so its time is that of its name
-	if _, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress); err == nil ||
-		!strings.Contains(err.Error(), filepath.Base(future)) {
-		t.Fatalf("after a backup from the future: %v", err)
-	}
-	c.Must(os.RemoveAll(future))
-	_, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
-	c.Must(err)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		path := t.TempDir()
+		dir := open(c, path, backup.Options{})
+		_, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+		c.Must(err)
+		points, err := filepath.Glob(filepath.Join(path, "points/*"))
+		c.Must(err)
+		future := filepath.Join(path, "points", "2999"+filepath.Base(points[0])[4:])
+		c.Must(os.Rename(points[0], future))
+		c.Must(os.WriteFile(filepath.Join(future, "summary.json"), nil, 0o600)) // so its time is that of its name
+		if _, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress); err == nil ||
+			!strings.Contains(err.Error(), filepath.Base(future)) {
+			t.Fatalf("after a backup from the future: %v", err)
+		}
+		c.Must(os.RemoveAll(future))
+		_, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+		c.Must(err)
+	})
 }
 
 // Two clusters that use one target by mistake don't remove each other's backups. Each has its own rule.
 func TestBackupsOfTwoClusters(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	c.StartAlone()
-	for _, x := range c.Nodes {
-		c.Eventually("the cluster has an ID", func() bool {
-			id, err := x.State().Setting(fsm.SettingClusterID)
-			return err == nil && id != ""
-		})
-	}
-	target := open(c, t.TempDir(), backup.Options{})
-	keep, err := backup.ParseKeep("1d")
-	c.Must(err)
-	for range 2 {
-		for i, x := range c.Nodes {
-			c.Must(x.Push(harness.NewImage("team/"+x.Name, "1", 1000)))
-			_, err := target.RunAndExpire(t.Context(), x.Control(), []backup.Keep{{}, keep}[i], noProgress)
-			c.Must(err)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		c.StartAlone()
+		for _, x := range c.Nodes {
+			c.Eventually("the cluster has an ID", func() bool {
+				id, err := x.State().Setting(fsm.SettingClusterID)
+				return err == nil && id != ""
+			})
 		}
-	}
-	points, err := target.Points(t.Context())
-	c.Must(err)
-	if len(points) != 3 || points[0].Cluster != points[1].Cluster || points[1].Cluster == points[2].Cluster {
-		t.Errorf("the target has %+v", points)
-	}
-	if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
-		t.Errorf("they have %q, %v", found.Faults, err)
-	}
+		target := open(c, t.TempDir(), backup.Options{})
+		keep, err := backup.ParseKeep("1d")
+		c.Must(err)
+		for range 2 {
+			for i, x := range c.Nodes {
+				c.Must(x.Push(harness.NewImage("team/"+x.Name, "1", 1000)))
+				_, err := target.RunAndExpire(t.Context(), x.Control(), []backup.Keep{{}, keep}[i], noProgress)
+				c.Must(err)
+			}
+		}
+		points, err := target.Points(t.Context())
+		c.Must(err)
+		if len(points) != 3 || points[0].Cluster != points[1].Cluster || points[1].Cluster == points[2].Cluster {
+			t.Errorf("the target has %+v", points)
+		}
+		if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
+			t.Errorf("they have %q, %v", found.Faults, err)
+		}
+	})
 }
 
 // A layer that no node has doesn't keep the others out of the backup. It is reported if an image needs it.
 func TestBackupWithoutALayer(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000)
-	c.Must(x.Push(img))
-	unfinished := []byte("of a push that has not ended")
-	c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
-	var lost digest.Digest
-	for lost = range img.Blobs {
-		break
-	}
-	c.Must(errors.Join(os.Remove(x.BlobPath(lost)), os.Remove(x.BlobPath(digest.FromBytes(unfinished)))))
-	dir := open(c, t.TempDir(), backup.Options{})
-	p, err := dir.Run(t.Context(), x.Control(), noProgress)
-	c.Must(err)
-	if len(p.Missing) != 1 || p.Missing[0] != lost {
-		t.Errorf("it lacks %v, not %v", p.Missing, lost)
-	}
-	if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) > 0 {
-		t.Errorf("the backup has %+v, %v", found, err)
-	}
-	c.Must(x.Push(img)) // else the test waits at its end until the node drops what is lost
-	c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000)
+		c.Must(x.Push(img))
+		unfinished := []byte("of a push that has not ended")
+		c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
+		var lost digest.Digest
+		for lost = range img.Blobs {
+			break
+		}
+		c.Must(errors.Join(os.Remove(x.BlobPath(lost)), os.Remove(x.BlobPath(digest.FromBytes(unfinished)))))
+		dir := open(c, t.TempDir(), backup.Options{})
+		p, err := dir.Run(t.Context(), x.Control(), noProgress)
+		c.Must(err)
+		if len(p.Missing) != 1 || p.Missing[0] != lost {
+			t.Errorf("it lacks %v, not %v", p.Missing, lost)
+		}
+		if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) > 0 {
+			t.Errorf("the backup has %+v, %v", found, err)
+		}
+		c.Must(x.Push(img)) // else the test waits at its end until the node drops what is lost
+		c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
+	})
 }

@@ -7,8 +7,9 @@ import (
 
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
+	"pier/test/bubble"
+	"pier/test/faultnet"
 	"pier/test/harness"
 )
 
@@ -22,66 +23,70 @@ func save(c *harness.Cluster, path string) (saved *backup.Target, p backup.Point
 }
 
 // startWithSource starts a cluster whose nodes fetch blobs from a backup.
-func startWithSource(t *testing.T, target, identity string) *harness.Cluster {
+func startWithSource(t *testing.T, n *faultnet.Net, target, identity string) *harness.Cluster {
 	t.Helper()
-	return harness.StartConfigured(t, 3, node.Tuning{}, func(_ *harness.Node, cfg *config.Config) {
+	return harness.StartWith(t, 3, harness.Options{Net: n, Configure: func(_ *harness.Node, cfg *config.Config) {
 		cfg.BlobSource, cfg.BlobSourceKey = target, identity
-	})
+	}})
 }
 
 // Every copy of an image's layers is lost. The image can be pulled from each node again, and each has its copies again.
 func TestBlobSourceHeals(t *testing.T) {
-	startS3(t)
-	recipient, identity := newKey(t)
-	const target = "s3://backups/pier"
-	c := startWithSource(t, target, identity)
-	img := harness.NewImage("team/app", "1", 1000, 300_000)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
-	_, err := open(c, target, backup.Options{EncryptTo: []string{recipient}}).Run(t.Context(), c.Nodes[0].Control(),
-		noProgress)
-	c.Must(err)
-	for _, x := range c.Nodes {
-		for d := range img.Blobs {
-			c.Must(os.Remove(x.BlobPath(d)))
+	bubble.Serial(t, func(t *testing.T) {
+		n := faultnet.New()
+		startS3(t, n)
+		recipient, identity := newKey(t)
+		const target = "s3://backups/pier"
+		c := startWithSource(t, n, target, identity)
+		img := harness.NewImage("team/app", "1", 1000, 300_000)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		_, err := open(c, target, backup.Options{EncryptTo: []string{recipient}}).Run(t.Context(), c.Nodes[0].Control(),
+			noProgress)
+		c.Must(err)
+		for _, x := range c.Nodes {
+			for d := range img.Blobs {
+				c.Must(os.Remove(x.BlobPath(d)))
+			}
 		}
-	}
-	for _, x := range c.Nodes {
-		c.Must(x.Pull(img))
-	}
-	c.Whole(img)
+		for _, x := range c.Nodes {
+			c.Must(x.Pull(img))
+		}
+		c.Whole(img)
+	})
 }
 
 // A cluster is restored without layers. Images can be pulled at once, and the layers arrive without a pull.
 func TestRestoreWithoutLayers(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "saved")
-	c := startWithSource(t, path, "")
-	pulled, idle := harness.NewImage("team/app", "1", 300_000), harness.NewImage("other", "1", 1000, 2000)
-	c.Must(c.Nodes[0].Push(pulled))
-	c.Must(c.Nodes[0].Push(idle))
-	saved, p := save(c, path)
-	for _, x := range c.Nodes {
-		x.Kill()
-		x.Wipe()
-	}
-	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, _ backup.Paths) error {
-		_, err := saved.Restore(t.Context(), p, state, nil, noProgress)
-		return err
-	}))
-	for _, x := range c.Nodes {
-		x.Start()
-		c.WaitReady()
-		c.Must(x.PullPatiently(pulled))
-	}
-	c.Eventually("every node has all layers", func() bool {
+	bubble.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "saved")
+		c := startWithSource(t, faultnet.New(), path, "")
+		pulled, idle := harness.NewImage("team/app", "1", 300_000), harness.NewImage("other", "1", 1000, 2000)
+		c.Must(c.Nodes[0].Push(pulled))
+		c.Must(c.Nodes[0].Push(idle))
+		saved, p := save(c, path)
 		for _, x := range c.Nodes {
-			for d := range idle.Blobs {
-				if !x.Holds(d) {
-					return false
+			x.Kill()
+			x.Wipe()
+		}
+		c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, _ backup.Paths) error {
+			_, err := saved.Restore(t.Context(), p, state, nil, noProgress)
+			return err
+		}))
+		for _, x := range c.Nodes {
+			x.Start()
+			c.WaitReady()
+			c.Must(x.PullPatiently(pulled))
+		}
+		c.Eventually("every node has all layers", func() bool {
+			for _, x := range c.Nodes {
+				for d := range idle.Blobs {
+					if !x.Holds(d) {
+						return false
+					}
 				}
 			}
-		}
-		return true
+			return true
+		})
 	})
 }

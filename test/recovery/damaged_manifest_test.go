@@ -11,131 +11,137 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // The only node of a registry gets a damaged manifest back from a new push and from a backup.
 func TestAPushReplacesADamagedManifest(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
-	c.Must(x.Push(img))
-	saved, p := save(c, t.TempDir())
-	for name, push := range map[string]func() error{
-		"push": func() error { return x.Push(img) },
-		"restore": func() error {
-			_, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", x.Control(), noProgress)
-			return err
-		},
-	} {
-		x.DamageManifest(img)
-		if err := x.Pull(img); err == nil {
-			t.Fatalf("%s: the manifest isn't damaged", name)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
+		c.Must(x.Push(img))
+		saved, p := save(c, t.TempDir())
+		for name, push := range map[string]func() error{
+			"push": func() error { return x.Push(img) },
+			"restore": func() error {
+				_, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", x.Control(), noProgress)
+				return err
+			},
+		} {
+			x.DamageManifest(img)
+			if err := x.Pull(img); err == nil {
+				t.Fatalf("%s: the manifest isn't damaged", name)
+			}
+			c.Must(push())
+			if err := x.Pull(img); err != nil {
+				t.Errorf("after a %s: %v", name, err)
+			}
 		}
-		c.Must(push())
-		if err := x.Pull(img); err != nil {
-			t.Errorf("after a %s: %v", name, err)
-		}
-	}
+	})
 }
 
 // A node finds a damaged manifest that nobody pulls, and gets it from another node.
 func TestScrubReplacesADamagedManifest(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 2)
-	img := harness.NewImage("team/app", "1", 1000)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
-	x := c.Nodes[1]
-	x.DamageManifest(img)
-	if _, err := x.State().Manifest("team/app", img.Digest); err == nil {
-		t.Fatal("the manifest isn't damaged")
-	}
-	_, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
-	c.Must(err)
-	c.Eventually("the manifest is whole again", func() bool {
-		_, err := x.State().Manifest("team/app", img.Digest)
-		return err == nil
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 2)
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		x := c.Nodes[1]
+		x.DamageManifest(img)
+		if _, err := x.State().Manifest("team/app", img.Digest); err == nil {
+			t.Fatal("the manifest isn't damaged")
+		}
+		_, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+		c.Must(err)
+		c.Eventually("the manifest is whole again", func() bool {
+			_, err := x.State().Manifest("team/app", img.Digest)
+			return err == nil
+		})
 	})
 }
 
 // A backup gets a damaged manifest from another node. If no node has it, the backup and its restores report the image,
 // and have all others.
 func TestBackupWithADamagedManifest(t *testing.T) {
-	t.Parallel()
-	for _, nodes := range []int{1, 2} {
-		c := harness.Start(t, nodes)
-		x, bad, good := c.Nodes[0], harness.NewImage("team/a", "1", 1000), harness.NewImage("team/b", "1", 1000)
-		c.Must(x.Push(bad))
-		c.Must(x.Push(good))
-		c.Whole(bad, good)
-		x.DamageManifest(bad)
-		var missing []digest.Digest
-		if nodes == 1 {
-			missing = []digest.Digest{bad.Digest}
+	bubble.Test(t, func(t *testing.T) {
+		for _, nodes := range []int{1, 2} {
+			c := harness.Start(t, nodes)
+			x, bad, good := c.Nodes[0], harness.NewImage("team/a", "1", 1000), harness.NewImage("team/b", "1", 1000)
+			c.Must(x.Push(bad))
+			c.Must(x.Push(good))
+			c.Whole(bad, good)
+			x.DamageManifest(bad)
+			var missing []digest.Digest
+			if nodes == 1 {
+				missing = []digest.Digest{bad.Digest}
+			}
+			saved, p := save(c, t.TempDir())
+			if !slices.Equal(p.Missing, missing) {
+				t.Errorf("%d nodes: the backup lacks %v, want %v", nodes, p.Missing, missing)
+			}
+			dir := t.TempDir()
+			lost, err := saved.Restore(t.Context(), p, filepath.Join(dir, "state.db"), func(d digest.Digest) string {
+				return filepath.Join(dir, d.Encoded())
+			}, noProgress)
+			if err != nil || !slices.Equal(lost, missing) {
+				t.Errorf("%d nodes: a new cluster lacks %v, want %v; %v", nodes, lost, missing, err)
+			}
+			for _, img := range []harness.Image{bad, good} {
+				c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
+			}
+			r, err := saved.RestoreRepositories(t.Context(), p, "team/**", "", x.Control(), noProgress)
+			if err != nil || len(r.Lost) != len(missing) || r.Repositories != 2 {
+				t.Errorf("%d nodes: restored %+v, %v", nodes, r, err)
+			}
+			c.Must(x.Pull(good))
 		}
-		saved, p := save(c, t.TempDir())
-		if !slices.Equal(p.Missing, missing) {
-			t.Errorf("%d nodes: the backup lacks %v, want %v", nodes, p.Missing, missing)
-		}
-		dir := t.TempDir()
-		lost, err := saved.Restore(t.Context(), p, filepath.Join(dir, "state.db"), func(d digest.Digest) string {
-			return filepath.Join(dir, d.Encoded())
-		}, noProgress)
-		if err != nil || !slices.Equal(lost, missing) {
-			t.Errorf("%d nodes: a new cluster lacks %v, want %v; %v", nodes, lost, missing, err)
-		}
-		for _, img := range []harness.Image{bad, good} {
-			c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
-		}
-		r, err := saved.RestoreRepositories(t.Context(), p, "team/**", "", x.Control(), noProgress)
-		if err != nil || len(r.Lost) != len(missing) || r.Repositories != 2 {
-			t.Errorf("%d nodes: restored %+v, %v", nodes, r, err)
-		}
-		c.Must(x.Pull(good))
-	}
+	})
 }
 
 // If no node has a manifest any more, an earlier backup in the same directory does.
 func TestBackupWithAManifestOfAnEarlierOne(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	img, dir := harness.NewImage("team/a", "1", 1000), t.TempDir()
-	c.Must(c.Nodes[0].Push(img))
-	save(c, dir)
-	c.Nodes[0].DamageManifest(img)
-	if _, p := save(c, dir); len(p.Missing) > 0 {
-		t.Errorf("the backup lacks %v", p.Missing)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img, dir := harness.NewImage("team/a", "1", 1000), t.TempDir()
+		c.Must(c.Nodes[0].Push(img))
+		save(c, dir)
+		c.Nodes[0].DamageManifest(img)
+		if _, p := save(c, dir); len(p.Missing) > 0 {
+			t.Errorf("the backup lacks %v", p.Missing)
+		}
+	})
 }
 
 // A node with a damaged manifest in its trash refuses to restore it. Another node restores it for both.
 func TestRestoreOfADamagedManifest(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 2)
-	img := harness.NewImage("team/app", "1", 1000)
-	good, bad := c.Nodes[0], c.Nodes[1]
-	c.Must(good.PushPatiently(img))
-	c.Whole(img)
-	_, err := client.DeleteImages.Do(t.Context(), bad.Control(),
-		client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
-	c.Must(err)
-	c.Eventually("the manifest is in the trash", func() bool {
-		_, err := bad.State().StatManifest("team/app", img.Digest)
-		return errors.Is(err, fsm.ErrManifestUnknown)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 2)
+		img := harness.NewImage("team/app", "1", 1000)
+		good, bad := c.Nodes[0], c.Nodes[1]
+		c.Must(good.PushPatiently(img))
+		c.Whole(img)
+		_, err := client.DeleteImages.Do(t.Context(), bad.Control(),
+			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
+		c.Must(err)
+		c.Eventually("the manifest is in the trash", func() bool {
+			_, err := bad.State().StatManifest("team/app", img.Digest)
+			return errors.Is(err, fsm.ErrManifestUnknown)
+		})
+		bad.DamageManifest(img)
+		restore := func(x *harness.Node) error {
+			request := client.SetTagsRequest{Repository: img.Repo, Digest: string(img.Digest), Tags: []string{img.Tag}}
+			return client.SetTags.Run(t.Context(), x.Control(), request)
+		}
+		if err := restore(bad); err == nil || !strings.Contains(err.Error(), "through another node") {
+			t.Fatalf("through the node with the damaged copy: %v", err)
+		}
+		c.Eventually("the other node restores the image", func() bool { return restore(good) == nil })
+		c.Eventually("the damaged copy is replaced", func() bool {
+			_, err := bad.State().Manifest("team/app", img.Digest)
+			return err == nil
+		})
+		c.Must(bad.PullPatiently(img))
 	})
-	bad.DamageManifest(img)
-	restore := func(x *harness.Node) error {
-		request := client.SetTagsRequest{Repository: img.Repo, Digest: string(img.Digest), Tags: []string{img.Tag}}
-		return client.SetTags.Run(t.Context(), x.Control(), request)
-	}
-	if err := restore(bad); err == nil || !strings.Contains(err.Error(), "through another node") {
-		t.Fatalf("through the node with the damaged copy: %v", err)
-	}
-	c.Eventually("the other node restores the image", func() bool { return restore(good) == nil })
-	c.Eventually("the damaged copy is replaced", func() bool {
-		_, err := bad.State().Manifest("team/app", img.Digest)
-		return err == nil
-	})
-	c.Must(bad.PullPatiently(img))
 }

@@ -12,88 +12,89 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/doctor"
-	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // fsck reports each kind of damage to a stopped node's files, and nothing about a healthy node. If it advises to
 // recover the node, that repairs the damage.
 func TestFsck(t *testing.T) {
-	t.Parallel()
-	c := harness.StartConfigured(t, 1, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
-		cfg.ClusterSecretFile = ""
-	})
-	img := harness.NewImage("team/app", "1", 100_000)
-	c.Must(c.Nodes[0].Push(img))
-	x := c.Nodes[0]
-	x.Stop()
-	state := func(change func(tx *bolt.Tx) error) func(dir string) error {
-		return func(dir string) error {
-			db, err := bolt.Open(filepath.Join(dir, "state.db"), 0o600, nil)
-			c.Must(err)
-			defer func() { c.Must(db.Close()) }()
-			return db.Update(change)
-		}
-	}
-	first := func(tx *bolt.Tx, bucket string) (b *bolt.Bucket, k, v []byte) {
-		b = tx.Bucket([]byte(bucket))
-		k, v = b.Cursor().First()
-		return b, k, append([]byte(nil), v...)
-	}
-	remove := func(bucket string) func(dir string) error {
-		return state(func(tx *bolt.Tx) error {
-			b, k, _ := first(tx, bucket)
-			return b.Delete(k)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 1, func(x *harness.Node, cfg *config.Config) {
+			cfg.ClusterSecretFile = ""
 		})
-	}
-	layer, err := filepath.Rel(x.Dir, x.BlobPath(img.AnyBlob()))
-	c.Must(err)
-	for _, test := range []struct {
-		name, check, level string
-		damage             func(dir string) error
-	}{
-		{"nothing", "", "", func(string) error { return nil }},
-		{"lost manifest", "state", client.LevelProblem, remove("manifests")},
-		{"lost layer in the state", "state", client.LevelProblem, remove("blobs")},
-		{"lost order of tags", "state", client.LevelProblem, remove("moves")},
-		{"damaged manifest", "state", client.LevelProblem, state(func(tx *bolt.Tx) error {
-			b, k, v := first(tx, "bodies")
-			v[len(v)/2] ^= 1
-			return b.Put(k, v)
-		})},
-		{"lost state", "state", client.LevelProblem, lose("state.db")},
-		{"short state", "state", client.LevelProblem, cut("state.db", 5000)},
-		{"damaged layer", "layers", client.LevelProblem, flip(layer, 0.5)},
-		{"short layer", "layers", client.LevelProblem, cut(layer, 7)},
-		{"lost layer", "layers", client.LevelWarning, lose(layer)},
-		{"damaged identity", "cluster", client.LevelProblem, flip("node.json", 0)},
-		{"lost identity", "cluster", client.LevelProblem, lose("node.json")},
-		{"damaged log", "cluster", client.LevelProblem, cut("raft.db", 9000)},
-		{"lost log", "cluster", client.LevelProblem, lose("raft.db")},
-		{"damaged journal", "cluster", client.LevelProblem, flip("raft.db-journal", 0)},
-		{"lost journal", "cluster", client.LevelProblem, lose("raft.db-journal")},
-	} {
-		dir := filepath.Join(t.TempDir(), "copy")
-		c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))
-		c.Must(test.damage(dir))
-		found := check(t, test.name, dir)
-		reported := false
-		for _, f := range found {
-			if f.Level != client.LevelOK && (f.Check != test.check || f.Level != test.level) {
-				t.Errorf("%s: %+v", test.name, f)
+		img := harness.NewImage("team/app", "1", 100_000)
+		c.Must(c.Nodes[0].Push(img))
+		x := c.Nodes[0]
+		x.Stop()
+		state := func(change func(tx *bolt.Tx) error) func(dir string) error {
+			return func(dir string) error {
+				db, err := bolt.Open(filepath.Join(dir, "state.db"), 0o600, nil)
+				c.Must(err)
+				defer func() { c.Must(db.Close()) }()
+				return db.Update(change)
 			}
-			reported = reported || f.Level != client.LevelOK
 		}
-		if reported != (test.check != "") {
-			t.Errorf("%s: %+v", test.name, found)
+		first := func(tx *bolt.Tx, bucket string) (b *bolt.Bucket, k, v []byte) {
+			b = tx.Bucket([]byte(bucket))
+			k, v = b.Cursor().First()
+			return b, k, append([]byte(nil), v...)
 		}
-		if slices.ContainsFunc(found, func(f client.Finding) bool { return strings.Contains(f.Remedy, "cluster recover") }) {
-			wantRepaired(t, test.name, dir)
+		remove := func(bucket string) func(dir string) error {
+			return state(func(tx *bolt.Tx) error {
+				b, k, _ := first(tx, bucket)
+				return b.Delete(k)
+			})
 		}
-	}
-	x.Start()
-	c.WaitReady()
+		layer, err := filepath.Rel(x.Dir, x.BlobPath(img.AnyBlob()))
+		c.Must(err)
+		for _, test := range []struct {
+			name, check, level string
+			damage             func(dir string) error
+		}{
+			{"nothing", "", "", func(string) error { return nil }},
+			{"lost manifest", "state", client.LevelProblem, remove("manifests")},
+			{"lost layer in the state", "state", client.LevelProblem, remove("blobs")},
+			{"lost order of tags", "state", client.LevelProblem, remove("moves")},
+			{"damaged manifest", "state", client.LevelProblem, state(func(tx *bolt.Tx) error {
+				b, k, v := first(tx, "bodies")
+				v[len(v)/2] ^= 1
+				return b.Put(k, v)
+			})},
+			{"lost state", "state", client.LevelProblem, lose("state.db")},
+			{"short state", "state", client.LevelProblem, cut("state.db", 5000)},
+			{"damaged layer", "layers", client.LevelProblem, flip(layer, 0.5)},
+			{"short layer", "layers", client.LevelProblem, cut(layer, 7)},
+			{"lost layer", "layers", client.LevelWarning, lose(layer)},
+			{"damaged identity", "cluster", client.LevelProblem, flip("node.json", 0)},
+			{"lost identity", "cluster", client.LevelProblem, lose("node.json")},
+			{"damaged log", "cluster", client.LevelProblem, cut("raft.db", 9000)},
+			{"lost log", "cluster", client.LevelProblem, lose("raft.db")},
+			{"damaged journal", "cluster", client.LevelProblem, flip("raft.db-journal", 0)},
+			{"lost journal", "cluster", client.LevelProblem, lose("raft.db-journal")},
+		} {
+			dir := filepath.Join(t.TempDir(), "copy")
+			c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))
+			c.Must(test.damage(dir))
+			found := check(t, test.name, dir)
+			reported := false
+			for _, f := range found {
+				if f.Level != client.LevelOK && (f.Check != test.check || f.Level != test.level) {
+					t.Errorf("%s: %+v", test.name, f)
+				}
+				reported = reported || f.Level != client.LevelOK
+			}
+			if reported != (test.check != "") {
+				t.Errorf("%s: %+v", test.name, found)
+			}
+			if slices.ContainsFunc(found, func(f client.Finding) bool { return strings.Contains(f.Remedy, "cluster recover") }) {
+				wantRepaired(t, test.name, dir)
+			}
+		}
+		x.Start()
+		c.WaitReady()
+	})
 }
 
 // lose, cut and flip return functions that damage a file of a data directory.

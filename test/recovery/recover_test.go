@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"bytes"
 	"errors"
 	"net/http"
 	"os"
@@ -11,18 +10,16 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
-	bolt "go.etcd.io/bbolt"
 
 	"pier/api/client"
 	"pier/cluster"
-	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -36,146 +33,150 @@ func recoverNode(c *harness.Cluster, x *harness.Node) {
 // Most nodes are lost for good. A survivor goes on as a new cluster, another one joins it without copying its layers,
 // and new nodes replace the lost ones. The lost nodes come back by mistake, and can't do harm.
 func TestRecoverALostMajority(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 5)
-	img := harness.NewImage("team/app", "1", 100_000, 2000)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
-	var all sync.WaitGroup
-	for _, x := range c.Nodes {
-		all.Go(x.Kill)
-	}
-	all.Wait()
-	first, second := c.Nodes[0], c.Nodes[1]
-	before, err := repair.Examine(first.Dir)
-	c.Must(err)
-	if before.Tags != 1 {
-		t.Errorf("it has %+v", before)
-	}
-	recoverNode(c, first)
-	c.Must(repair.Rejoin(second.Dir))
-	first.Start()
-	c.WaitReady()
-	c.Must(first.Pull(img))
-	status, err := first.Cluster().Status(t.Context())
-	c.Must(err)
-	if got := status.Nodes[0].Cluster; got != first.Cluster().Advertised() {
-		t.Errorf("the status says that the recovered node is at %s", got)
-	}
-	second.Start()
-	c.WaitReady()
-	after := harness.NewImage("team/app", "2", 3000)
-	c.Must(second.PushPatiently(after))
-	c.Whole(img, after)
-	metrics, _, err := second.Want(http.StatusOK, "GET", "/metrics", nil)
-	c.Must(err)
-	if got := regexp.MustCompile(`(?m)^pier_replication_fetched_bytes_total (\S+)$`).FindSubmatch(metrics); got == nil ||
-		len(got[1]) > 4 {
-		t.Errorf("the node that joined again copied its layers: %q bytes", got)
-	}
-
-	lost := c.Nodes[2:]
-	for _, x := range lost { // they are a majority of the old cluster
-		x.Start()
-	}
-	c.Eventually("the lost nodes have a leader", func() bool {
-		for _, x := range lost {
-			if x.Cluster().Role() == "leader" {
-				return true
-			}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 5)
+		img := harness.NewImage("team/app", "1", 100_000, 2000)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		var all sync.WaitGroup
+		for _, x := range c.Nodes {
+			all.Go(x.Kill)
 		}
-		return false
+		all.Wait()
+		first, second := c.Nodes[0], c.Nodes[1]
+		before, err := repair.Examine(first.Dir)
+		c.Must(err)
+		if before.Tags != 1 {
+			t.Errorf("it has %+v", before)
+		}
+		recoverNode(c, first)
+		c.Must(repair.Rejoin(second.Dir))
+		first.Start()
+		c.WaitReady()
+		c.Must(first.Pull(img))
+		status, err := first.Cluster().Status(t.Context())
+		c.Must(err)
+		if got := status.Nodes[0].Cluster; got != first.Cluster().Advertised() {
+			t.Errorf("the status says that the recovered node is at %s", got)
+		}
+		second.Start()
+		c.WaitReady()
+		after := harness.NewImage("team/app", "2", 3000)
+		c.Must(second.PushPatiently(after))
+		c.Whole(img, after)
+		metrics, _, err := second.Want(http.StatusOK, "GET", "/metrics", nil)
+		c.Must(err)
+		if got := regexp.MustCompile(`(?m)^pier_replication_fetched_bytes_total (\S+)$`).FindSubmatch(metrics); got == nil ||
+			len(got[1]) > 4 {
+			t.Errorf("the node that joined again copied its layers: %q bytes", got)
+		}
+
+		lost := c.Nodes[2:]
+		for _, x := range lost { // they are a majority of the old cluster
+			x.Start()
+		}
+		c.Eventually("the lost nodes have a leader", func() bool {
+			for _, x := range lost {
+				if x.Cluster().Role() == "leader" {
+					return true
+				}
+			}
+			return false
+		})
+		last := harness.NewImage("team/app", "3", 3000)
+		c.Must(first.PushPatiently(last))
+		c.Must(second.Pull(last))
+		for _, x := range lost {
+			x.Stop()
+			x.Wipe()
+			x.Start()
+		}
+		c.WaitReady()
+		c.Whole(img, after, last)
 	})
-	last := harness.NewImage("team/app", "3", 3000)
-	c.Must(first.PushPatiently(last))
-	c.Must(second.Pull(last))
-	for _, x := range lost {
-		x.Stop()
-		x.Wipe()
-		x.Start()
-	}
-	c.WaitReady()
-	c.Whole(img, after, last)
 }
 
 // A node that was recovered or restored while its cluster runs would be a second cluster, with other images behind the
 // same names. So it doesn't start. Of several that start at once, only one goes on.
 func TestRecoverASecondCluster(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 3)
-	early := c.Nodes[0]
-	early.Kill()
-	recoverNode(c, early)
-	c.Leader()
-	early.Start()
-	c.Eventually("the recovered node ends", early.Ended)
-	c.Must(repair.Rejoin(early.Dir))
-	early.Start()
-	c.WaitReady()
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		early := c.Nodes[0]
+		early.Kill()
+		recoverNode(c, early)
+		c.Leader()
+		early.Start()
+		c.Eventually("the recovered node ends", early.Ended)
+		c.Must(repair.Rejoin(early.Dir))
+		early.Start()
+		c.WaitReady()
 
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	for _, x := range c.Nodes {
-		recoverNode(c, x)
-	}
-	for _, x := range c.Nodes {
-		x.Start()
-	}
-	c.Eventually("all but one end", func() bool { return len(ended(c)) == 2 })
-	for _, x := range ended(c) {
-		c.Must(repair.Rejoin(x.Dir))
-		x.Start()
-	}
-	c.WaitReady()
-	c.Whole(img)
+		for _, x := range c.Nodes {
+			x.Kill()
+		}
+		for _, x := range c.Nodes {
+			recoverNode(c, x)
+		}
+		for _, x := range c.Nodes {
+			x.Start()
+		}
+		c.Eventually("all but one end", func() bool { return len(ended(c)) == 2 })
+		for _, x := range ended(c) {
+			c.Must(repair.Rejoin(x.Dir))
+			x.Start()
+		}
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // The operator recovers a node, finds one with a newer state, and recovers that instead. When the first one starts
 // again, it would be a second cluster.
 func TestRecoverAnotherNodeInstead(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 3)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	first, second := c.Nodes[0], c.Nodes[1]
-	for _, x := range []*harness.Node{first, second} {
-		recoverNode(c, x)
-		x.Start()
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		for _, x := range c.Nodes {
+			x.Kill()
+		}
+		first, second := c.Nodes[0], c.Nodes[1]
+		for _, x := range []*harness.Node{first, second} {
+			recoverNode(c, x)
+			x.Start()
+			c.WaitReady()
+			x.Stop()
+		}
+		second.Start()
 		c.WaitReady()
-		x.Stop()
-	}
-	second.Start()
-	c.WaitReady()
-	first.Start()
-	c.Eventually("the node that was recovered first ends", first.Ended)
-	c.Must(repair.Rejoin(first.Dir))
-	first.Start()
-	c.WaitReady()
-	c.Whole(img)
-	second.Stop()
-	second.Start() // it is a member of a larger cluster now
-	c.WaitReady()
+		first.Start()
+		c.Eventually("the node that was recovered first ends", first.Ended)
+		c.Must(repair.Rejoin(first.Dir))
+		first.Start()
+		c.WaitReady()
+		c.Whole(img)
+		second.Stop()
+		second.Start() // it is a member of a larger cluster now
+		c.WaitReady()
+	})
 }
 
 // Most nodes were only cut off when the operator recovered another one. When they are back, two clusters run.
 func TestDoctorFindsASecondCluster(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	recoverNode(c, c.Nodes[0])
-	for _, x := range c.Nodes {
-		x.Start()
-		if x != c.Nodes[1] { // the third is needed for a majority
-			c.WaitReady()
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		for _, x := range c.Nodes {
+			x.Kill()
 		}
-	}
-	for _, x := range c.Nodes {
-		wantOtherClusterFinding(c, x)
-	}
+		recoverNode(c, c.Nodes[0])
+		for _, x := range c.Nodes {
+			x.Start()
+			if x != c.Nodes[1] { // the third is needed for a majority
+				c.WaitReady()
+			}
+		}
+		for _, x := range c.Nodes {
+			wantOtherClusterFinding(c, x)
+		}
+	})
 }
 
 func wantOtherClusterFinding(c *harness.Cluster, x *harness.Node) {
@@ -189,151 +190,157 @@ func wantOtherClusterFinding(c *harness.Cluster, x *harness.Node) {
 
 // The operator first runs `pier cluster recover` on a new machine that waits to replace a lost one.
 func TestRecoverTheWrongNode(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 3)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	for _, x := range c.Nodes[1:] {
-		x.Wipe()
-		x.Start()
-	}
-	fresh := c.Nodes[1]
-	fresh.Stop()
-	if _, err := repair.Recover(fresh.Dir); err == nil {
-		t.Error("a new node was recovered")
-	}
-	fresh.Start()
-	recoverNode(c, c.Nodes[0])
-	c.Nodes[0].Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		for _, x := range c.Nodes {
+			x.Kill()
+		}
+		for _, x := range c.Nodes[1:] {
+			x.Wipe()
+			x.Start()
+		}
+		fresh := c.Nodes[1]
+		fresh.Stop()
+		if _, err := repair.Recover(fresh.Dir); err == nil {
+			t.Error("a new node was recovered")
+		}
+		fresh.Start()
+		recoverNode(c, c.Nodes[0])
+		c.Nodes[0].Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // A node that joined by an invite has no --join, but it remembers where its cluster was.
 func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 2)
-	x := c.StartAlone()
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
-	c.WaitReady()
-	img := harness.NewImage("team/app", "1", 1000)
-	c.Must(x.Push(img))
-	x.Kill()
-	recoverNode(c, x)
-	c.Leader()
-	x.Start()
-	c.Eventually("the recovered node ends", x.Ended)
-	for _, other := range c.Nodes[:2] {
-		other.Stop()
-	}
-	cfg := config.Default() // a service manager starts it again while the cluster is down
-	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-	n, err := node.New(cfg, node.Options{})
-	if err == nil {
-		n.Close()
-	}
-	if !errors.Is(err, node.ErrLeft) {
-		t.Errorf("the recovered node starts after all: %v", err)
-	}
-	for _, other := range c.Nodes[:2] {
-		other.Start()
-	}
-	c.Must(repair.Rejoin(x.Dir))
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 2)
+		x := c.StartAlone()
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+		c.WaitReady()
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(x.Push(img))
+		x.Kill()
+		recoverNode(c, x)
+		c.Leader()
+		x.Start()
+		c.Eventually("the recovered node ends", x.Ended)
+		for _, other := range c.Nodes[:2] {
+			other.Stop()
+		}
+		cfg := config.Default() // a service manager starts it again while the cluster is down
+		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
+		n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)})
+		if err == nil {
+			n.Close()
+		}
+		if !errors.Is(err, node.ErrLeft) {
+			t.Errorf("the recovered node starts after all: %v", err)
+		}
+		for _, other := range c.Nodes[:2] {
+			other.Start()
+		}
+		c.Must(repair.Rejoin(x.Dir))
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // A new machine that will replace a lost one is no other cluster, though it has another secret.
 func TestRecoverBesideANewMachine(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 2)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	first, fresh := c.Nodes[0], c.AddStranger()
-	fresh.Start()
-	recoverNode(c, first)
-	first.Start()
-	c.Eventually("the recovered node serves", func() bool { return first.Pull(img) == nil })
-	wantOtherClusterFinding(c, first)
-	wantOtherClusterFinding(c, fresh)
-	fresh.Stop()
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 2)
+		for _, x := range c.Nodes {
+			x.Kill()
+		}
+		first, fresh := c.Nodes[0], c.AddStranger()
+		fresh.Start()
+		recoverNode(c, first)
+		first.Start()
+		c.Eventually("the recovered node serves", func() bool { return first.Pull(img) == nil })
+		wantOtherClusterFinding(c, first)
+		wantOtherClusterFinding(c, fresh)
+		fresh.Stop()
+	})
 }
 
 // The only node of a registry loses nothing when its log is damaged.
 func TestRecoverFromADamagedLog(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	x.Kill()
-	c.Must(os.Truncate(filepath.Join(x.Dir, "raft.db"), 9000))
-	before, err := repair.Examine(x.Dir)
-	c.Must(err)
-	if before.Tags != 1 {
-		t.Errorf("it has %+v", before)
-	}
-	recoverNode(c, x)
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		x.Kill()
+		c.Must(os.Truncate(filepath.Join(x.Dir, "raft.db"), 9000))
+		before, err := repair.Examine(x.Dir)
+		c.Must(err)
+		if before.Tags != 1 {
+			t.Errorf("it has %+v", before)
+		}
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // The power fails right after a recovery, and the state doesn't have its name yet. Without users, a new cluster would
 // be open to everyone, so the node waits until the recovery is repeated.
 func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	x.Kill()
-	c.Must(repair.Rejoin(x.Dir))
-	recoverNode(c, x)
-	c.Must(os.Rename(filepath.Join(x.Dir, "state.db"), filepath.Join(x.Dir, "state.former")))
-	x.Start()
-	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
-	x.Stop()
-	recoverNode(c, x)
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		x.Kill()
+		c.Must(repair.Rejoin(x.Dir))
+		recoverNode(c, x)
+		c.Must(os.Rename(filepath.Join(x.Dir, "state.db"), filepath.Join(x.Dir, "state.former")))
+		x.Start()
+		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		x.Stop()
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // To examine a stopped node changes nothing, so it can go on in its cluster. A deposed leader has entries that only it
 // knows. Its state is older than that of the others, which have a newer leader.
 func TestExamineADeposedLeader(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 3)
-	old := c.Leader()
-	rest := c.Others(old)
-	for _, x := range rest {
-		x.Kill()
-	}
-	if old.Push(harness.NewImage("team/app", "lost", 1000)) == nil {
-		t.Error("a push succeeded without a majority")
-	}
-	old.Kill()
-	alone, err := repair.Examine(old.Dir)
-	c.Must(err)
-	for _, x := range rest {
-		x.Start()
-	}
-	c.WaitReady()
-	after := harness.NewImage("team/app", "2", 1000)
-	c.Must(rest[0].PushPatiently(after))
-	c.Whole(img, after)
-	for _, x := range rest {
-		x.Kill()
-		if s, err := repair.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
-			t.Errorf("%s has %+v, %v; the deposed leader has %+v", x.Name, s, err, alone)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		old := c.Leader()
+		rest := c.Others(old)
+		for _, x := range rest {
+			x.Kill()
 		}
-		x.Start()
-	}
-	old.Start()
-	c.WaitReady()
-	c.Whole(img, after)
+		if old.Push(harness.NewImage("team/app", "lost", 1000)) == nil {
+			t.Error("a push succeeded without a majority")
+		}
+		old.Kill()
+		alone, err := repair.Examine(old.Dir)
+		c.Must(err)
+		for _, x := range rest {
+			x.Start()
+		}
+		c.WaitReady()
+		after := harness.NewImage("team/app", "2", 1000)
+		c.Must(rest[0].PushPatiently(after))
+		c.Whole(img, after)
+		for _, x := range rest {
+			x.Kill()
+			if s, err := repair.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
+				t.Errorf("%s has %+v, %v; the deposed leader has %+v", x.Name, s, err, alone)
+			}
+			x.Start()
+		}
+		old.Start()
+		c.WaitReady()
+		c.Whole(img, after)
+	})
 }
 
 // ended returns the nodes that don't run.
@@ -358,225 +365,85 @@ func (s detachThenDie) Detach(server raft.Server) (uint64, error) {
 
 // A recovery is interrupted. The node doesn't start half recovered: it would tell the others that they were removed.
 func TestInterruptedRecover(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 3)
-	x := c.Follower()
-	x.Kill()
-	state, err := fsm.Open(fsm.Config{Path: filepath.Join(x.Dir, "state.db")})
-	c.Must(err)
-	if err := cluster.Recover(x.Dir, detachThenDie{state}); !errors.Is(err, errKilled) {
-		t.Fatal(err)
-	}
-	c.Must(state.Close())
-	cfg := config.Default()
-	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-	if _, err := node.New(cfg, node.Options{}); !errors.Is(err, node.ErrLeft) {
-		t.Fatalf("it starts: %v", err)
-	}
-	c.Must(repair.Rejoin(x.Dir)) // as the error advises
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		x := c.Follower()
+		x.Kill()
+		state, err := fsm.Open(fsm.Config{Path: filepath.Join(x.Dir, "state.db")})
+		c.Must(err)
+		if err := cluster.Recover(x.Dir, detachThenDie{state}); !errors.Is(err, errKilled) {
+			t.Fatal(err)
+		}
+		c.Must(state.Close())
+		cfg := config.Default()
+		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
+		if _, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrLeft) {
+			t.Fatalf("it starts: %v", err)
+		}
+		c.Must(repair.Rejoin(x.Dir)) // as the error advises
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // The last image before a crash may be in the log only. A reset keeps it for `pier cluster recover`.
 func TestResetAfterACrash(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	last := img
-	last.Tag = "last"
-	file, before := crashAfterPush(c, x, last)
-	c.Must(os.WriteFile(file, before, 0o600)) // as if the state had not been written yet
-	c.Must(repair.Rejoin(x.Dir))
-	recoverNode(c, x)
-	x.Start()
-	c.WaitReady()
-	c.Must(x.Pull(last))
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		last := img
+		last.Tag = "last"
+		file, before := crashAfterPush(c, x, last)
+		c.Must(os.WriteFile(file, before, 0o600)) // as if the state had not been written yet
+		c.Must(repair.Rejoin(x.Dir))
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Must(x.Pull(last))
+	})
 }
 
 // A node that was reset by mistake doesn't give its images up for those of another registry.
 func TestResetNodeKeepsItsImages(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x := c.StartAlone()
-	img := harness.NewImage("team/app", "1", 1000)
-	c.Must(x.Push(img))
-	x.Stop()
-	c.Must(repair.Rejoin(x.Dir))
-	x.Start()
-	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "recover") {
-		t.Fatalf("it joins: %v", err)
-	}
-	x.Stop()
-	recoverNode(c, x)
-	x.Start()
-	c.WaitReady()
-	c.Must(x.Pull(img))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.StartAlone()
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(x.Push(img))
+		x.Stop()
+		c.Must(repair.Rejoin(x.Dir))
+		x.Start()
+		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "recover") {
+			t.Fatalf("it joins: %v", err)
+		}
+		x.Stop()
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Must(x.Pull(img))
+	})
 }
 
 // Once its operator gives up the images, such a node joins another registry for good.
 func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x := c.StartAlone()
-	c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
-	x.Stop()
-	c.Must(repair.Rejoin(x.Dir))
-	x.Start()
-	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
-	c.Eventually("it is a member", func() bool {
-		s, err := client.GetStatus.Do(t.Context(), c.Nodes[0].Control(), client.None{})
-		return err == nil && len(s.Nodes) == 2 && s.Healthy
-	})
-}
-
-// startRotated starts two nodes that have replaced the cluster's secret and still accept the old one, and kills them.
-// Each node has a secret file of its own.
-func startRotated(t *testing.T) (c *harness.Cluster, secretFile func(x *harness.Node) string) {
-	t.Helper()
-	secretFile = func(x *harness.Node) string { return filepath.Join(x.Dir, "cluster.secret") }
-	tune := node.Tuning{SecretGrace: 300 * time.Millisecond}
-	c = harness.StartConfigured(t, 2, tune, func(x *harness.Node, cfg *config.Config) {
-		if _, err := os.Stat(x.Dir); err != nil {
-			secret, err := os.ReadFile(x.SecretFile())
-			if err = errors.Join(err, os.Mkdir(x.Dir, 0o700), os.WriteFile(secretFile(x), secret, 0o600)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		cfg.ClusterSecretFile = ""
-	})
-	c.Eventually("the rotation begins", func() bool {
-		_, err := client.RotateSecret.Do(t.Context(), c.Nodes[0].Control(), client.RotateSecretRequest{Grace: "24h"})
-		return err == nil
-	})
-	waitRotation(c, "keep", 2)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	return c, secretFile
-}
-
-// waitRotation waits until all members have finished a step of the rotation and accept as many secrets as given.
-func waitRotation(c *harness.Cluster, step string, secrets int) {
-	c.T.Helper()
-	c.Eventually("the rotation is at the step "+step, func() bool {
-		s, err := client.GetSecretStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
-		return err == nil && s.Step == step && !slices.ContainsFunc(s.Nodes, func(n client.SecretNode) bool {
-			return !n.Done || len(n.Secrets) != secrets
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.StartAlone()
+		c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
+		x.Stop()
+		c.Must(repair.Rejoin(x.Dir))
+		x.Start()
+		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
+		c.Eventually("it is a member", func() bool {
+			s, err := client.GetStatus.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+			return err == nil && len(s.Nodes) == 2 && s.Healthy
 		})
 	})
-}
-
-// A recovered cluster finishes the rotation of its secret, so that a leaked secret isn't accepted for ever.
-func TestRecoverDuringARotation(t *testing.T) {
-	t.Parallel()
-	c, _ := startRotated(t)
-	recoverNode(c, c.Nodes[0])
-	c.Must(repair.Rejoin(c.Nodes[1].Dir))
-	for _, x := range c.Nodes {
-		x.Start()
-		c.WaitReady()
-	}
-	waitRotation(c, "keep", 2)
-	_, err := client.DropSecret.Do(t.Context(), c.Nodes[1].Control(), client.None{})
-	c.Must(err)
-	waitRotation(c, "done", 1)
-}
-
-// All nodes have lost the secrets that the state names. The recovered node makes a new one, and others join with it.
-func TestRecoverWithoutTheSecret(t *testing.T) {
-	t.Parallel()
-	c, secretFile := startRotated(t)
-	first, second := c.Nodes[0], c.Nodes[1]
-	c.Must(errors.Join(os.Remove(secretFile(first)), os.Remove(secretFile(second))))
-	recoverNode(c, first)
-	first.Start()
-	c.WaitReady()
-	c.Must(repair.Rejoin(second.Dir))
-	secret, err := os.ReadFile(secretFile(first))
-	c.Must(err)
-	c.Must(os.WriteFile(secretFile(second), secret, 0o600))
-	second.Start()
-	c.WaitReady()
-	waitRotation(c, "done", 1)
-}
-
-// The secret was replaced after the copies of the data directories were made, but the secret files are current. The
-// recovered cluster uses the new secret, and the old ones can be dropped.
-func TestRecoverOlderCopiesThanTheSecret(t *testing.T) {
-	t.Parallel()
-	c, secretFile := startRotated(t)
-	first, second := c.Nodes[0], c.Nodes[1]
-	old, err := transport.LoadSecrets(secretFile(first))
-	c.Must(err)
-	now := append(transport.Secrets{transport.NewSecret()}, old...)
-	for _, x := range c.Nodes {
-		c.Must(transport.SaveSecrets(secretFile(x), now))
-	}
-	recoverNode(c, first)
-	c.Must(repair.Rejoin(second.Dir))
-	for _, x := range c.Nodes {
-		x.Start()
-		c.WaitReady()
-	}
-	waitRotation(c, "keep", 3)
-	_, err = client.DropSecret.Do(t.Context(), first.Control(), client.None{})
-	c.Must(err)
-	waitRotation(c, "done", 1)
-	if now, err = transport.LoadSecrets(secretFile(second)); err != nil || now.Fingerprints()[0] == old.Fingerprints()[0] {
-		t.Errorf("the cluster returned to the old secret: %v", err)
-	}
-}
-
-// A command in the log needs a manifest that is damaged in the state. A recovery leaves out this command, and keeps the
-// pushes after it.
-func TestRecoverFromADamagedState(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	_, err := client.DeleteImages.Do(t.Context(), x.Control(),
-		client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
-	c.Must(err)
-	x.Stop()
-	state := filepath.Join(x.Dir, "state.db")
-	before, err := os.ReadFile(state)
-	c.Must(err)
-	x.Start()
-	c.WaitReady()
-	withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: fsm.Repo(img.Repo), Digest: img.Digest})
-	c.Must(err)
-	_, _, err = x.Cluster().Propose(t.Context(), withoutBody)
-	c.Must(err)
-	last := harness.NewImage("team/app", "last", 1000)
-	c.Must(x.Push(last))
-	x.Stop()
-	c.Must(os.WriteFile(state, before, 0o600))
-	db, err := bolt.Open(state, 0o600, nil)
-	c.Must(err)
-	c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
-		return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
-			at := b.Cursor()
-			for k, v := at.First(); k != nil; k, v = at.Next() {
-				if bytes.Equal(v, img.Manifest) {
-					return b.Put(bytes.Clone(k), []byte("{}"))
-				}
-			}
-			return nil
-		})
-	}), db.Close()))
-	s, err := repair.Recover(x.Dir)
-	c.Must(err)
-	if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
-		t.Errorf("it left out %q", s.LeftOut)
-	}
-	x.Start()
-	c.WaitReady()
-	c.Whole(last)
 }

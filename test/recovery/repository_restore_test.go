@@ -16,6 +16,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -64,175 +65,184 @@ func images(c *harness.Cluster, repo string) map[string]string {
 // A repository comes back into the running cluster with all tags, indexes and signatures. Only what the cluster lacks
 // is sent.
 func TestRestoreOneRepository(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 3)
-	first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)
-	c.Must(c.Nodes[0].Push(first))
-	c.Must(c.Nodes[0].Push(second))
-	manifest := fsm.Descriptor{MediaType: fsm.TypeOCIManifest, Digest: first.Digest, Size: int64(len(first.Manifest))}
-	index := putManifest(c, "team/app", "multi", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{manifest}})
-	nested := putManifest(c, "team/app", "", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{index}})
-	config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
-	config.Size = int64(len(first.Blobs[config.Digest]))
-	putManifest(c, "team/app", "", fsm.TypeOCIManifest, map[string]any{
-		"config": config, "layers": []fsm.Descriptor{}, "subject": nested, "artifactType": "application/signature",
-	})
-	want := images(c, "team/app")
-	saved, p := save(c, t.TempDir())
-	admin := c.Nodes[1].Control()
-	restore := func(pattern, as string) backup.Restored {
-		t.Helper()
-		out, err := saved.RestoreRepositories(t.Context(), p, pattern, as, admin, noProgress)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)
+		c.Must(c.Nodes[0].Push(first))
+		c.Must(c.Nodes[0].Push(second))
+		manifest := fsm.Descriptor{MediaType: fsm.TypeOCIManifest, Digest: first.Digest, Size: int64(len(first.Manifest))}
+		index := putManifest(c, "team/app", "multi", fsm.TypeOCIIndex,
+			map[string]any{"manifests": []fsm.Descriptor{manifest}})
+		nested := putManifest(c, "team/app", "", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{index}})
+		config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
+		config.Size = int64(len(first.Blobs[config.Digest]))
+		putManifest(c, "team/app", "", fsm.TypeOCIManifest, map[string]any{
+			"config": config, "layers": []fsm.Descriptor{}, "subject": nested, "artifactType": "application/signature",
+		})
+		want := images(c, "team/app")
+		saved, p := save(c, t.TempDir())
+		admin := c.Nodes[1].Control()
+		restore := func(pattern, as string) backup.Restored {
+			t.Helper()
+			out, err := saved.RestoreRepositories(t.Context(), p, pattern, as, admin, noProgress)
+			c.Must(err)
+			return out
+		}
+
+		if r := restore("team/app", "team/app-old"); r.SentBlobs != 0 || r.Tags != 3 {
+			t.Errorf("the cluster has all layers, but the answer is %+v", r)
+		}
+		if got := images(c, "team/app-old"); !maps.Equal(got, want) {
+			t.Errorf("restored %v\nwant %v", got, want)
+		}
+
+		_, err := client.DeleteImages.Do(t.Context(), admin, client.DeleteRequest{
+			Repository: "team/app", Tags: []client.TagAt{{Tag: "z"}},
+		})
 		c.Must(err)
-		return out
-	}
+		restore("team/app", "")
+		if got := images(c, "team/app"); !maps.Equal(got, want) {
+			t.Errorf("restored the oldest tag: %v\nwant %v", got, want)
+		}
 
-	if r := restore("team/app", "team/app-old"); r.SentBlobs != 0 || r.Tags != 3 {
-		t.Errorf("the cluster has all layers, but the answer is %+v", r)
-	}
-	if got := images(c, "team/app-old"); !maps.Equal(got, want) {
-		t.Errorf("restored %v\nwant %v", got, want)
-	}
-
-	_, err := client.DeleteImages.Do(t.Context(), admin, client.DeleteRequest{
-		Repository: "team/app", Tags: []client.TagAt{{Tag: "z"}},
+		for _, name := range []string{"team/app", "team/app-old"} {
+			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
+		}
+		if r := restore("team/**", ""); r.SentBlobs != int64(len(first.Blobs)+len(second.Blobs)) || r.Repositories != 1 {
+			t.Errorf("the repository was deleted, but the answer is %+v", r)
+		}
+		if got := images(c, "team/app"); !maps.Equal(got, want) {
+			t.Errorf("restored %v\nwant %v", got, want)
+		}
+		if r := restore("team/app", ""); r.SentBlobs != 0 || r.Tags != 3 {
+			t.Errorf("restored again: %+v", r)
+		}
+		c.Whole(first, second)
 	})
-	c.Must(err)
-	restore("team/app", "")
-	if got := images(c, "team/app"); !maps.Equal(got, want) {
-		t.Errorf("restored the oldest tag: %v\nwant %v", got, want)
-	}
-
-	for _, name := range []string{"team/app", "team/app-old"} {
-		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
-	}
-	if r := restore("team/**", ""); r.SentBlobs != int64(len(first.Blobs)+len(second.Blobs)) || r.Repositories != 1 {
-		t.Errorf("the repository was deleted, but the answer is %+v", r)
-	}
-	if got := images(c, "team/app"); !maps.Equal(got, want) {
-		t.Errorf("restored %v\nwant %v", got, want)
-	}
-	if r := restore("team/app", ""); r.SentBlobs != 0 || r.Tags != 3 {
-		t.Errorf("restored again: %+v", r)
-	}
-	c.Whole(first, second)
 }
 
 // A restore moves no tag, and adds nothing if it would have to.
 func TestRestoreMovesNoTag(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	old, moved := harness.NewImage("team/app", "latest", 1000), harness.NewImage("team/app", "latest", 1000)
-	other := harness.NewImage("team/app", "other", 1000)
-	c.Must(c.Nodes[0].Push(old))
-	c.Must(c.Nodes[0].Push(other))
-	saved, p := save(c, t.TempDir())
-	admin := c.Nodes[0].Control()
-	c.Must(c.Nodes[0].Push(moved))
-	_, err := client.DeleteImages.Do(t.Context(), admin,
-		client.DeleteRequest{Repository: "team/app", Tags: []client.TagAt{{Tag: "other"}}})
-	c.Must(err)
-	_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "", admin, noProgress)
-	if err == nil || !strings.Contains(err.Error(), "team/app:latest") {
-		t.Errorf("a tag that has moved: %v", err)
-	}
-	c.Must(c.Nodes[0].Pull(moved))
-	if _, _, err := c.Nodes[0].Want(http.StatusNotFound, "GET", "/v2/team/app/manifests/other", nil); err != nil {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		old, moved := harness.NewImage("team/app", "latest", 1000), harness.NewImage("team/app", "latest", 1000)
+		other := harness.NewImage("team/app", "other", 1000)
+		c.Must(c.Nodes[0].Push(old))
+		c.Must(c.Nodes[0].Push(other))
+		saved, p := save(c, t.TempDir())
+		admin := c.Nodes[0].Control()
+		c.Must(c.Nodes[0].Push(moved))
+		_, err := client.DeleteImages.Do(t.Context(), admin,
+			client.DeleteRequest{Repository: "team/app", Tags: []client.TagAt{{Tag: "other"}}})
+		c.Must(err)
+		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "", admin, noProgress)
+		if err == nil || !strings.Contains(err.Error(), "team/app:latest") {
+			t.Errorf("a tag that has moved: %v", err)
+		}
+		c.Must(c.Nodes[0].Pull(moved))
+		if _, _, err := c.Nodes[0].Want(http.StatusNotFound, "GET", "/v2/team/app/manifests/other", nil); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Images with a damaged or missing layer are left out and reported. The others arrive.
 func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	whole, missing := harness.NewImage("app", "whole", 1000), harness.NewImage("app", "missing", 1000)
-	damaged := harness.NewImage("app", "damaged", 100_000)
-	for _, img := range []harness.Image{whole, missing, damaged} {
-		c.Must(c.Nodes[0].Push(img))
-	}
-	path := t.TempDir()
-	saved, p := save(c, path)
-	admin := c.Nodes[0].Control()
-	c.Must(os.Remove(filepath.Join(path, "blobs/sha256", missing.AnyBlob().Encoded())))
-	d := damaged.AnyBlob()
-	bytes := append([]byte("x"), damaged.Blobs[d][1:]...)
-	c.Must(os.WriteFile(filepath.Join(path, "blobs/sha256", d.Encoded()), bytes, 0o600))
-	c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: "app"}))
-	r, err := saved.RestoreRepositories(t.Context(), p, "app", "", admin, noProgress)
-	if err != nil || r.Tags != 1 || len(r.Lost) != 2 {
-		t.Errorf("%+v, %v", r, err)
-	}
-	c.Must(c.Nodes[0].Pull(whole))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		whole, missing := harness.NewImage("app", "whole", 1000), harness.NewImage("app", "missing", 1000)
+		damaged := harness.NewImage("app", "damaged", 100_000)
+		for _, img := range []harness.Image{whole, missing, damaged} {
+			c.Must(c.Nodes[0].Push(img))
+		}
+		path := t.TempDir()
+		saved, p := save(c, path)
+		admin := c.Nodes[0].Control()
+		c.Must(os.Remove(filepath.Join(path, "blobs/sha256", missing.AnyBlob().Encoded())))
+		d := damaged.AnyBlob()
+		bytes := append([]byte("x"), damaged.Blobs[d][1:]...)
+		c.Must(os.WriteFile(filepath.Join(path, "blobs/sha256", d.Encoded()), bytes, 0o600))
+		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: "app"}))
+		r, err := saved.RestoreRepositories(t.Context(), p, "app", "", admin, noProgress)
+		if err != nil || r.Tags != 1 || len(r.Lost) != 2 {
+			t.Errorf("%+v, %v", r, err)
+		}
+		c.Must(c.Nodes[0].Pull(whole))
+	})
 }
 
 // An index stays when a signature that it lists is deleted, but can't be pushed again. The other images arrive.
 func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	first, last := harness.NewImage("a", "1", 1000), harness.NewImage("b", "1", 1000)
-	c.Must(c.Nodes[0].Push(first))
-	c.Must(c.Nodes[0].Push(last))
-	config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
-	config.Size = int64(len(first.Blobs[config.Digest]))
-	signature := putManifest(c, "a", "", fsm.TypeOCIManifest, map[string]any{"config": config, "subject": config})
-	putManifest(c, "a", "index", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{signature}})
-	_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/a/manifests/"+signature.Digest.String(), nil)
-	c.Must(err)
-	saved, p := save(c, t.TempDir())
-	admin := c.Nodes[0].Control()
-	for _, name := range []string{"a", "b"} {
-		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
-	}
-	r, err := saved.RestoreRepositories(t.Context(), p, "**", "", admin, noProgress)
-	if err != nil || r.Tags != 2 || !slices.Equal(r.Lost, []string{"a:index"}) {
-		t.Errorf("%+v, %v", r, err)
-	}
-	c.Whole(first, last)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		first, last := harness.NewImage("a", "1", 1000), harness.NewImage("b", "1", 1000)
+		c.Must(c.Nodes[0].Push(first))
+		c.Must(c.Nodes[0].Push(last))
+		config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
+		config.Size = int64(len(first.Blobs[config.Digest]))
+		signature := putManifest(c, "a", "", fsm.TypeOCIManifest, map[string]any{"config": config, "subject": config})
+		putManifest(c, "a", "index", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{signature}})
+		_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/a/manifests/"+signature.Digest.String(), nil)
+		c.Must(err)
+		saved, p := save(c, t.TempDir())
+		admin := c.Nodes[0].Control()
+		for _, name := range []string{"a", "b"} {
+			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
+		}
+		r, err := saved.RestoreRepositories(t.Context(), p, "**", "", admin, noProgress)
+		if err != nil || r.Tags != 2 || !slices.Equal(r.Lost, []string{"a:index"}) {
+			t.Errorf("%+v, %v", r, err)
+		}
+		c.Whole(first, last)
+	})
 }
 
 // No node has the layers of an image any more. Restoring its repository mends it.
 func TestRestoreMendsAnImage(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	img := harness.NewImage("team/app", "1", 1000, 2000)
-	c.Must(c.Nodes[0].Push(img))
-	saved, p := save(c, t.TempDir())
-	for d := range img.Blobs {
-		c.Must(os.Remove(c.Nodes[0].BlobPath(d)))
-	}
-	r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", c.Nodes[0].Control(), noProgress)
-	if err != nil || r.SentBlobs != 3 {
-		t.Errorf("%+v, %v", r, err)
-	}
-	c.Must(c.Nodes[0].Pull(img))
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img := harness.NewImage("team/app", "1", 1000, 2000)
+		c.Must(c.Nodes[0].Push(img))
+		saved, p := save(c, t.TempDir())
+		for d := range img.Blobs {
+			c.Must(os.Remove(c.Nodes[0].BlobPath(d)))
+		}
+		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", c.Nodes[0].Control(), noProgress)
+		if err != nil || r.SentBlobs != 3 {
+			t.Errorf("%+v, %v", r, err)
+		}
+		c.Must(c.Nodes[0].Pull(img))
+	})
 }
 
 // Rights and quotas of the cluster hold. A login without rights on other repositories is enough.
 func TestRestoreRepositoryNeedsRights(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	img := harness.NewImage("team/app", "1", 50_000)
-	c.Must(c.Nodes[0].Push(img))
-	admin := c.Nodes[0].Control()
-	_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: "root", Password: "root's password"})
-	c.Must(err)
-	robot, err := client.AddRobot.Do(t.Context(), admin, client.RobotRequest{
-		Name: "ci", Grants: []client.Grant{{Right: "push", Pattern: "restored/**"}},
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img := harness.NewImage("team/app", "1", 50_000)
+		c.Must(c.Nodes[0].Push(img))
+		admin := c.Nodes[0].Control()
+		_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: "root", Password: "root's password"})
+		c.Must(err)
+		robot, err := client.AddRobot.Do(t.Context(), admin, client.RobotRequest{
+			Name: "ci", Grants: []client.Grant{{Right: "push", Pattern: "restored/**"}},
+		})
+		c.Must(err)
+		saved, p := save(c, t.TempDir())
+		ci := client.New(client.Options{
+			Server: c.Nodes[0].URL(), Login: client.Login{Robot: "ci", Token: robot.Secret}, Dial: c.DialContext,
+		})
+		if _, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", ci, noProgress); err == nil {
+			t.Error("restored without the right to push")
+		}
+		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "restored/app", ci, noProgress)
+		if err != nil || r.SentBlobs != 2 {
+			t.Errorf("%+v, %v", r, err)
+		}
+		c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "small/**", Quota: 1000}))
+		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "small/app", admin, noProgress)
+		if err == nil || !strings.Contains(err.Error(), "quota") {
+			t.Errorf("a restore into a full quota: %v", err)
+		}
 	})
-	c.Must(err)
-	saved, p := save(c, t.TempDir())
-	ci := client.New(client.Options{Server: c.Nodes[0].URL(), Login: client.Login{Robot: "ci", Token: robot.Secret}})
-	if _, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", ci, noProgress); err == nil {
-		t.Error("restored without the right to push")
-	}
-	r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "restored/app", ci, noProgress)
-	if err != nil || r.SentBlobs != 2 {
-		t.Errorf("%+v, %v", r, err)
-	}
-	c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "small/**", Quota: 1000}))
-	_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "small/app", admin, noProgress)
-	if err == nil || !strings.Contains(err.Error(), "quota") {
-		t.Errorf("a restore into a full quota: %v", err)
-	}
 }

@@ -18,81 +18,85 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
 // A node that can't start can be reset with `pier cluster rejoin`, as the error messages advise. It finds its cluster
 // again, also if it once joined by an invite, and keeps its layers.
 func TestStartingAnew(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 2)
-	x := c.StartAlone()
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
-	c.Whole(img)
-	x.Kill()
-	c.Must(os.Remove(filepath.Join(x.Dir, "state.db")))
-	c.Must(repair.Rejoin(x.Dir))
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
-	c.Eventually("the cluster is healthy with three nodes", func() bool {
-		s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
-		return err == nil && s.Healthy && len(s.Nodes) == 3 && s.CanFail == 1
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 2)
+		x := c.StartAlone()
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+		c.Whole(img)
+		x.Kill()
+		c.Must(os.Remove(filepath.Join(x.Dir, "state.db")))
+		c.Must(repair.Rejoin(x.Dir))
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+		c.Eventually("the cluster is healthy with three nodes", func() bool {
+			s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
+			return err == nil && s.Healthy && len(s.Nodes) == 3 && s.CanFail == 1
+		})
 	})
 }
 
 // A node that was reset and finds no cluster is not a new registry that is open to all. It waits, also for an invite.
 func TestResetNodeServesNoClient(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.StartAlone()
-	x.Stop()
-	c.Must(repair.Rejoin(x.Dir))
-	before := x.Logged("msg=ready")
-	x.Start()
-	c.Eventually("it waits", func() bool { return x.Logged("knows no cluster")+x.Logged("msg=ready") > before })
-	if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/v2/", nil); err != nil {
-		t.Error(err)
-	}
-	invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
-	c.Must(err)
-	c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.StartAlone()
+		x.Stop()
+		c.Must(repair.Rejoin(x.Dir))
+		before := x.Logged("msg=ready")
+		x.Start()
+		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster")+x.Logged("msg=ready") > before })
+		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/v2/", nil); err != nil {
+			t.Error(err)
+		}
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // A reset that was a mistake can be undone: the only node of a registry, or all nodes of a cluster, have what no other
 // node could give them.
 func TestUndoAReset(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 2)
-	for _, x := range c.Nodes {
-		x.Stop()
-		c.Must(repair.Rejoin(x.Dir))
-	}
-	first := c.Nodes[0]
-	first.Start()
-	c.Eventually("it waits", func() bool { return first.Logged("waiting for the other nodes") > 0 })
-	first.Stop()
-	c.Must(repair.Rejoin(first.Dir)) // another try
-	before, err := repair.Examine(first.Dir)
-	c.Must(err)
-	if before.Tags != 1 {
-		t.Errorf("it has %+v", before)
-	}
-	recoverNode(c, first)
-	for _, x := range c.Nodes {
-		x.Start()
-	}
-	c.WaitReady()
-	for _, x := range c.Nodes { // before any request: a later Recover would go back to the old state
-		if old, err := filepath.Glob(filepath.Join(x.Dir, "*.former")); len(old) > 0 || err != nil {
-			t.Errorf("%s still has %v, %v", x.Name, old, err)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 2)
+		for _, x := range c.Nodes {
+			x.Stop()
+			c.Must(repair.Rejoin(x.Dir))
 		}
-	}
-	c.Whole(img)
+		first := c.Nodes[0]
+		first.Start()
+		c.Eventually("it waits", func() bool { return first.Logged("waiting for the other nodes") > 0 })
+		first.Stop()
+		c.Must(repair.Rejoin(first.Dir)) // another try
+		before, err := repair.Examine(first.Dir)
+		c.Must(err)
+		if before.Tags != 1 {
+			t.Errorf("it has %+v", before)
+		}
+		recoverNode(c, first)
+		for _, x := range c.Nodes {
+			x.Start()
+		}
+		c.WaitReady()
+		for _, x := range c.Nodes { // before any request: a later Recover would go back to the old state
+			if old, err := filepath.Glob(filepath.Join(x.Dir, "*.former")); len(old) > 0 || err != nil {
+				t.Errorf("%s still has %v, %v", x.Name, old, err)
+			}
+		}
+		c.Whole(img)
+	})
 }
 
 // The only node of a registry has a damaged state, or none. Its log still has all changes, so recovering the node
@@ -104,8 +108,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 		"rejoin":  repair.Rejoin,
 		"lost":    func(dir string) error { return os.Remove(filepath.Join(dir, "state.db")) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			c, img := harness.StartWithImage(t, 1)
 			x := c.Nodes[0]
 			x.Kill()
@@ -147,95 +150,98 @@ func emptyJournal(c *harness.Cluster, x *harness.Node) {
 // An entry in the log of a stopped node is damaged. The node has none of the changes from there on, also if its state
 // has to be rebuilt, so another survivor may be newer.
 func TestDamagedEntryEndsTheLog(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	file, before := crashAfterPush(c, x, harness.NewImage("team/app", "last", 1000))
-	emptyJournal(c, x)
-	db, err := bolt.Open(filepath.Join(x.Dir, "raft.db"), 0o600, nil)
-	c.Must(err)
-	var damaged uint64
-	c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
-		entries := tx.Bucket([]byte("logs")).Cursor()
-		entries.Last()
-		k, _ := entries.Prev()
-		damaged = binary.BigEndian.Uint64(k)
-		return entries.Bucket().Put(bytes.Clone(k), []byte("damaged"))
-	}), db.Close()))
-	for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
-		c.Must(os.WriteFile(file, state, 0o600))
-		if s, err := repair.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
-			t.Errorf("%s: entry %d is damaged, but the node has %+v, %v", name, damaged, s, err)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		file, before := crashAfterPush(c, x, harness.NewImage("team/app", "last", 1000))
+		emptyJournal(c, x)
+		db, err := bolt.Open(filepath.Join(x.Dir, "raft.db"), 0o600, nil)
+		c.Must(err)
+		var damaged uint64
+		c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
+			entries := tx.Bucket([]byte("logs")).Cursor()
+			entries.Last()
+			k, _ := entries.Prev()
+			damaged = binary.BigEndian.Uint64(k)
+			return entries.Bucket().Put(bytes.Clone(k), []byte("damaged"))
+		}), db.Close()))
+		for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
+			c.Must(os.WriteFile(file, state, 0o600))
+			if s, err := repair.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
+				t.Errorf("%s: entry %d is damaged, but the node has %+v, %v", name, damaged, s, err)
+			}
+			_ = os.Remove(filepath.Join(x.Dir, "state.former"))
 		}
-		_ = os.Remove(filepath.Join(x.Dir, "state.former"))
-	}
-	recoverNode(c, x)
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // New machines replace most nodes, and form an empty registry while the others are stopped. A node that is reset then
 // doesn't give up its images for that.
 func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
-	t.Parallel()
-	replaced := false
-	c := harness.StartConfigured(t, 3, node.Tuning{}, func(x *harness.Node, cfg *config.Config) {
-		if replaced && x.Name != "n1" {
-			cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2 // without n1
+	bubble.Test(t, func(t *testing.T) {
+		replaced := false
+		c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
+			if replaced && x.Name != "n1" {
+				cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2 // without n1
+			}
+		})
+		img := harness.NewImage("team/app", "1", 10)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		for _, x := range c.Nodes {
+			x.Kill()
 		}
+		first, fresh := c.Nodes[0], c.Nodes[1:]
+		c.Must(repair.Rejoin(first.Dir))
+		replaced = true
+		for _, x := range fresh {
+			x.Wipe()
+			x.Start()
+		}
+		c.WaitReady()
+		_, err := client.AddUser.Do(t.Context(), fresh[0].Control(),
+			client.UserRequest{Name: "root", Password: "a long password"})
+		c.Must(err)
+		first.Start()
+		c.Eventually("the reset node ends", first.Ended)
+		for _, x := range fresh {
+			x.Kill()
+			x.Wipe()
+		}
+		replaced = false
+		recoverNode(c, first)
+		first.Start()
+		c.WaitReady()
+		for _, x := range fresh {
+			x.Start()
+		}
+		c.WaitReady()
+		c.Whole(img)
 	})
-	img := harness.NewImage("team/app", "1", 10)
-	c.Must(c.Nodes[0].Push(img))
-	c.Whole(img)
-	for _, x := range c.Nodes {
-		x.Kill()
-	}
-	first, fresh := c.Nodes[0], c.Nodes[1:]
-	c.Must(repair.Rejoin(first.Dir))
-	replaced = true
-	for _, x := range fresh {
-		x.Wipe()
-		x.Start()
-	}
-	c.WaitReady()
-	_, err := client.AddUser.Do(t.Context(), fresh[0].Control(),
-		client.UserRequest{Name: "root", Password: "a long password"})
-	c.Must(err)
-	first.Start()
-	c.Eventually("the reset node ends", first.Ended)
-	for _, x := range fresh {
-		x.Kill()
-		x.Wipe()
-	}
-	replaced = false
-	recoverNode(c, first)
-	first.Start()
-	c.WaitReady()
-	for _, x := range fresh {
-		x.Start()
-	}
-	c.WaitReady()
-	c.Whole(img)
 }
 
 // A data directory was copied without the cluster's secret. With a new secret the node would reach no other one, and
 // `pier doctor` would advise to recover it, which makes a second cluster.
 func TestLostSecret(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 2)
-	x := c.Nodes[0]
-	c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
-	x.Stop()
-	cfg := config.Default()
-	cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-	n, err := node.New(cfg, node.Options{})
-	if err == nil {
-		n.Close()
-	}
-	if err == nil || !strings.Contains(err.Error(), "copy it from another node") {
-		t.Errorf("without a secret it starts, or doesn't say why not: %v", err)
-	}
-	x.Start()
-	c.WaitReady()
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 2)
+		x := c.Nodes[0]
+		c.Must(x.Push(harness.NewImage("team/app", "1", 1000)))
+		x.Stop()
+		cfg := config.Default()
+		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
+		n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)})
+		if err == nil {
+			n.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), "copy it from another node") {
+			t.Errorf("without a secret it starts, or doesn't say why not: %v", err)
+		}
+		x.Start()
+		c.WaitReady()
+	})
 }

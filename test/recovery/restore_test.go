@@ -16,6 +16,7 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/test/bubble"
 	"pier/test/harness"
 )
 
@@ -36,6 +37,12 @@ func content(c *harness.Cluster, x *harness.Node) map[string]string {
 // policies as the first one, byte for byte. Passwords and secrets work as before.
 func TestRestoreIsComplete(t *testing.T) {
 	t.Parallel()
+	for _, size := range []int{1, 3, 7} {
+		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) { testRestoreIsComplete(t, size) })
+	}
+}
+
+func testRestoreIsComplete(t *testing.T, size int) {
 	c := harness.Start(t, 3)
 	admin := c.Nodes[0].Control()
 	_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: "root", Password: "root's password"})
@@ -65,188 +72,189 @@ func TestRestoreIsComplete(t *testing.T) {
 	c.Must(err)
 	want := content(c, c.Nodes[0])
 
-	for _, size := range []int{1, 3, 7} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			c := harness.Start(t, size)
-			for _, x := range c.Nodes {
-				x.Kill()
-				x.Wipe()
-			}
-			c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
-				_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-				return err
-			}))
-			for _, x := range c.Nodes {
-				x.Start()
-				c.WaitReady()
-			}
-			for _, x := range c.Nodes {
-				got := content(c, x)
-				for k := range want {
-					if got[k] != want[k] {
-						t.Errorf("%s has another value for %q", x.Name, k)
-					}
-				}
-				if len(got) != len(want) {
-					t.Errorf("%s has %d keys, want %d", x.Name, len(got), len(want))
-				}
-			}
-			last := c.Nodes[size-1]
-			root, ci := last.As(harness.Basic("root", "root's password")), last.As(harness.Basic("ci", robot.Secret))
-			c.Must(ci.PullPatiently(now))
-			admin := last.Control()
-			c.Must(client.RestoreRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: dropped.Repo}))
-			c.Must(client.SetTags.Run(t.Context(), admin, client.SetTagsRequest{
-				Repository: gone.Repo, Digest: string(gone.Digest), Tags: []string{gone.Tag},
-			}))
-			c.Must(client.SetTags.Run(t.Context(), admin, client.SetTagsRequest{
-				Repository: old.Repo, Digest: string(old.Digest), Tags: []string{old.Tag}, Replace: true,
-			}))
-			for _, img := range []harness.Image{old, gone, dropped} {
-				c.Must(root.PullPatiently(img))
-			}
-			_, _, err := ci.Want(http.StatusForbidden, "PUT", "/v2/team/app/manifests/x", now.Manifest, "Content-Type",
-				fsm.TypeOCIManifest)
-			c.Must(err)
-		})
+	c = harness.Start(t, size)
+	for _, x := range c.Nodes {
+		x.Kill()
+		x.Wipe()
 	}
+	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+		return err
+	}))
+	for _, x := range c.Nodes {
+		x.Start()
+		c.WaitReady()
+	}
+	for _, x := range c.Nodes {
+		got := content(c, x)
+		for k := range want {
+			if got[k] != want[k] {
+				t.Errorf("%s has another value for %q", x.Name, k)
+			}
+		}
+		if len(got) != len(want) {
+			t.Errorf("%s has %d keys, want %d", x.Name, len(got), len(want))
+		}
+	}
+	last := c.Nodes[size-1]
+	root, ci := last.As(harness.Basic("root", "root's password")), last.As(harness.Basic("ci", robot.Secret))
+	c.Must(ci.PullPatiently(now))
+	admin = last.Control()
+	c.Must(client.RestoreRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: dropped.Repo}))
+	c.Must(client.SetTags.Run(t.Context(), admin, client.SetTagsRequest{
+		Repository: gone.Repo, Digest: string(gone.Digest), Tags: []string{gone.Tag},
+	}))
+	c.Must(client.SetTags.Run(t.Context(), admin, client.SetTagsRequest{
+		Repository: old.Repo, Digest: string(old.Digest), Tags: []string{old.Tag}, Replace: true,
+	}))
+	for _, img := range []harness.Image{old, gone, dropped} {
+		c.Must(root.PullPatiently(img))
+	}
+	_, _, err = ci.Want(http.StatusForbidden, "PUT", "/v2/team/app/manifests/x", now.Manifest, "Content-Type",
+		fsm.TypeOCIManifest)
+	c.Must(err)
 }
 
 // A restore that was interrupted at its end can be repeated.
 func TestRestoreAgain(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
-	p, err := dir.Run(t.Context(), x.Control(), noProgress)
-	c.Must(err)
-	x.Kill()
-	x.Wipe()
-	obstacle := filepath.Join(x.Dir, "raft.db", "folder")
-	err = repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return errors.Join(err, os.MkdirAll(obstacle, 0o700))
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		p, err := dir.Run(t.Context(), x.Control(), noProgress)
+		c.Must(err)
+		x.Kill()
+		x.Wipe()
+		obstacle := filepath.Join(x.Dir, "raft.db", "folder")
+		err = repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return errors.Join(err, os.MkdirAll(obstacle, 0o700))
+		})
+		if err == nil {
+			t.Error("a restore succeeded without a log")
+		}
+		c.Must(os.Remove(obstacle))
+		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return err
+		}))
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
 	})
-	if err == nil {
-		t.Error("a restore succeeded without a log")
-	}
-	c.Must(os.Remove(obstacle))
-	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return err
-	}))
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
 }
 
 // Expiry removes no backup if it can't read which layers the others need.
 func TestExpireWithADamagedList(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	path := filepath.Join(t.TempDir(), "saved")
-	dir := open(c, path, backup.Options{})
-	var p backup.Point
-	for range 2 {
-		var err error
-		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		path := filepath.Join(t.TempDir(), "saved")
+		dir := open(c, path, backup.Options{})
+		var p backup.Point
+		for range 2 {
+			var err error
+			p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			c.Must(err)
+		}
+		lists, err := filepath.Glob(filepath.Join(path, "points/*/blobs.zst"))
 		c.Must(err)
-	}
-	lists, err := filepath.Glob(filepath.Join(path, "points/*/blobs.zst"))
-	c.Must(err)
-	keep, err := backup.ParseKeep("1d")
-	c.Must(err)
-	for _, content := range []string{"damaged", ""} {
-		c.Must(os.WriteFile(lists[1], []byte(content), 0o600))
-		if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 1 {
-			t.Errorf("the faults of the list %q are %q, %v", content, found.Faults, err)
+		keep, err := backup.ParseKeep("1d")
+		c.Must(err)
+		for _, content := range []string{"damaged", ""} {
+			c.Must(os.WriteFile(lists[1], []byte(content), 0o600))
+			if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 1 {
+				t.Errorf("the faults of the list %q are %q, %v", content, found.Faults, err)
+			}
+			if dir.Expire(t.Context(), keep, p.Cluster) == nil {
+				t.Errorf("the list %q isn't reported", content)
+			}
 		}
-		if dir.Expire(t.Context(), keep, p.Cluster) == nil {
-			t.Errorf("the list %q isn't reported", content)
+		if points, err := dir.Points(t.Context()); err != nil || len(points) != 2 {
+			t.Errorf("the backups are %v, %v", points, err)
 		}
-	}
-	if points, err := dir.Points(t.Context()); err != nil || len(points) != 2 {
-		t.Errorf("the backups are %v, %v", points, err)
-	}
+	})
 }
 
 // New machines that will replace the lost ones have the cluster's old secret. A restored node has a new one, so it
 // can't know whether they are another cluster. With their secret it can, and they join it.
 func TestRestoreBesideANewMachine(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x := c.Nodes[0]
-	dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
-	p, err := dir.Run(t.Context(), x.Control(), noProgress)
-	c.Must(err)
-	x.Kill()
-	x.Wipe()
-	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return err
-	}))
-	fresh := c.AddStranger()
-	fresh.Start()
-	x.Start()
-	c.Eventually("the restored node ends", x.Ended)
-	secret, err := os.ReadFile(fresh.SecretFile())
-	c.Must(err)
-	c.Must(os.WriteFile(x.SecretFile(), secret, 0o600))
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		p, err := dir.Run(t.Context(), x.Control(), noProgress)
+		c.Must(err)
+		x.Kill()
+		x.Wipe()
+		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return err
+		}))
+		fresh := c.AddStranger()
+		fresh.Start()
+		x.Start()
+		c.Eventually("the restored node ends", x.Ended)
+		secret, err := os.ReadFile(fresh.SecretFile())
+		c.Must(err)
+		c.Must(os.WriteFile(x.SecretFile(), secret, 0o600))
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }
 
 // The cluster's secret may have been replaced since the backup. A restored node doesn't go back to the older one.
 func TestRestoreForgetsTheRotation(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, 1)
-	x := c.Nodes[0]
-	_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{})
-	c.Must(err)
-	dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
-	p, err := dir.Run(t.Context(), x.Control(), noProgress)
-	c.Must(err)
-	x.Kill()
-	x.Wipe()
-	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return err
-	}))
-	x.Start()
-	c.WaitReady()
-	if s, err := client.GetSecretStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Step != "" {
-		t.Errorf("the restored node follows %+v, %v", s, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{})
+		c.Must(err)
+		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		p, err := dir.Run(t.Context(), x.Control(), noProgress)
+		c.Must(err)
+		x.Kill()
+		x.Wipe()
+		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return err
+		}))
+		x.Start()
+		c.WaitReady()
+		if s, err := client.GetSecretStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Step != "" {
+			t.Errorf("the restored node follows %+v, %v", s, err)
+		}
+	})
 }
 
 // A backup with a damaged summary can still be restored. It blocks no other backup, and never expires.
 func TestDamagedSummary(t *testing.T) {
-	t.Parallel()
-	c, img := harness.StartWithImage(t, 1)
-	x, path := c.Nodes[0], filepath.Join(t.TempDir(), "saved")
-	dir := open(c, path, backup.Options{})
-	keep, err := backup.ParseKeep("1d")
-	c.Must(err)
-	for range 2 {
-		_, err := dir.RunAndExpire(t.Context(), x.Control(), keep, noProgress)
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x, path := c.Nodes[0], filepath.Join(t.TempDir(), "saved")
+		dir := open(c, path, backup.Options{})
+		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
-		summaries, err := filepath.Glob(filepath.Join(path, "points/*/summary.json"))
+		for range 2 {
+			_, err := dir.RunAndExpire(t.Context(), x.Control(), keep, noProgress)
+			c.Must(err)
+			summaries, err := filepath.Glob(filepath.Join(path, "points/*/summary.json"))
+			c.Must(err)
+			c.Must(os.WriteFile(summaries[len(summaries)-1], []byte("damaged"), 0o600))
+		}
+		if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 2 {
+			t.Errorf("the faults are %q, %v", found.Faults, err)
+		}
+		p, err := dir.Find(t.Context(), time.Time{})
 		c.Must(err)
-		c.Must(os.WriteFile(summaries[len(summaries)-1], []byte("damaged"), 0o600))
-	}
-	if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 2 {
-		t.Errorf("the faults are %q, %v", found.Faults, err)
-	}
-	p, err := dir.Find(t.Context(), time.Time{})
-	c.Must(err)
-	x.Kill()
-	x.Wipe()
-	c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
-		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-		return err
-	}))
-	x.Start()
-	c.WaitReady()
-	c.Whole(img)
+		x.Kill()
+		x.Wipe()
+		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
+			return err
+		}))
+		x.Start()
+		c.WaitReady()
+		c.Whole(img)
+	})
 }

@@ -5,16 +5,13 @@ import (
 	"time"
 )
 
-// longest is the longest pause between two checks. The first pauses are shorter.
-const longest = 50 * time.Millisecond
-
 // Until calls check repeatedly until it returns nil, and fails the test if that takes longer than limit. what describes
-// the condition.
+// the condition. The pauses between checks grow to 50 ms, and further if limit is longer than a minute.
 func Until(t testing.TB, limit time.Duration, what string, check func() error) {
 	t.Helper()
 	deadline := time.NewTimer(limit)
 	defer deadline.Stop()
-	pause := time.Millisecond
+	pause, longest := time.Millisecond, max(50*time.Millisecond, limit/1200)
 	for {
 		err := check()
 		if err == nil {

@@ -38,7 +38,7 @@ func newBucket(t *testing.T) (*bucket, gofakes3.TimeSourceAdvancer) {
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	b, err := openBucket("s3://backups/a/b")
+	b, err := Options{}.openBucket("s3://backups/a/b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +229,7 @@ func TestFullTargets(t *testing.T) {
 	t.Setenv("AWS_REGION", "us-east-1")
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	b, err := openBucket("s3://backups")
+	b, err := Options{}.openBucket("s3://backups")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ type bucket struct {
 	name, folder string
 }
 
-func openBucket(target string) (*bucket, error) {
+func (o Options) openBucket(target string) (*bucket, error) {
 	u, err := url.Parse(target)
 	if err != nil || u.Host == "" {
 		return nil, fmt.Errorf("%s: want s3://BUCKET/PATH", target)
@@ -39,12 +39,19 @@ func openBucket(target string) (*bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
 	}
+	secure := server.Scheme != "http"
+	transport, err := minio.DefaultTransport(secure)
+	if err != nil {
+		return nil, err
+	}
+	if o.Dial != nil {
+		transport.DialContext = o.Dial
+	}
 	client, err := minio.New(server.Host, &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
 		}),
-		Secure: server.Scheme != "http",
-		Region: os.Getenv("AWS_REGION"),
+		Secure: secure, Transport: transport, Region: os.Getenv("AWS_REGION"),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)

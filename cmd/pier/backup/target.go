@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"os"
 	"path"
 	"slices"
@@ -57,6 +58,8 @@ type Target struct {
 type Options struct {
 	EncryptTo []string // recipients such as age1…, for writing
 	Identity  string   // a file with age identities, for reading
+	// Dial connects to S3; nil uses the machine's network.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Open returns the target at s3://BUCKET/PATH, or in a directory, which need not exist yet. The server and credentials
@@ -70,7 +73,7 @@ func Open(target string, o Options) (*Target, error) {
 		return nil, err
 	}
 	if strings.HasPrefix(target, scheme) {
-		b, err := openBucket(target)
+		b, err := o.openBucket(target)
 		return &Target{files: b, keys: k, copies: copies, name: target}, err
 	}
 	return &Target{files: directory(target), keys: k, copies: copies, name: target}, nil

@@ -13,11 +13,11 @@ import (
 )
 
 // openBlobSource returns the backup of the setting blob-source, or nil. The backup needn't be reachable yet.
-func openBlobSource(cfg config.Config) (blobsync.Source, error) {
+func openBlobSource(cfg config.Config, opts Options) (blobsync.Source, error) {
 	if cfg.BlobSource == "" {
 		return nil, nil
 	}
-	saved, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey})
+	saved, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey, Dial: opts.dialer()})
 	return blobSource{saved}, err
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
+	"pier/test/bubble"
 	"pier/test/certs"
 	"pier/test/wait"
 )
@@ -51,12 +52,10 @@ func startCertified(t *testing.T) *certNode {
 	t.Helper()
 	c := &certNode{T: t, ca: newTestCA(t), bundle: filepath.Join(t.TempDir(), "clients.crt")}
 	c.write(c.bundle, c.ca.PEM())
-	var dir string
 	c.node = run(t, func(cfg *config.Config) {
-		dir = cfg.DataDir
 		cfg.Access = config.Access{TLS: "auto", TLSClientCA: c.bundle}
 	})
-	c.control = client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
+	c.control = controlOf(c.node)
 	ca, err := client.GetCA.Do(t.Context(), c.control, client.None{})
 	c.must(err)
 	c.roots = x509.NewCertPool()
@@ -91,9 +90,7 @@ func (c *certNode) as(cert *tls.Certificate) *http.Client {
 	if cert != nil {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 	}
-	transport := &http.Transport{TLSClientConfig: cfg, ForceAttemptHTTP2: true}
-	c.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport}
+	return clientOf(c.T, c.node, cfg)
 }
 
 type testResponse struct {
@@ -143,179 +140,192 @@ func password(name string) string {
 
 // A certificate has the rights of its user on every endpoint.
 func TestCertificateHasUsersRights(t *testing.T) {
-	c := startCertified(t)
-	anonymous, alice, root := c.as(nil), c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
-	c.want(c.ask(anonymous, "GET", "/v2/", ""), 401, "client certificate of a CA")
-	c.want(c.ask(anonymous, "GET", "/v2/public/x/tags/list", ""), 404)
-	c.want(c.ask(anonymous, "GET", "/v2/", "", password("eve")), 200)
-	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	c.want(c.ask(alice, "GET", "/v2/_catalog", ""), 200)
-	c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 202)
-	c.want(c.ask(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no right to push on other")
-	c.want(c.ask(alice, "GET", "/api/v1/access", ""), 403, "admin on **")
-	c.want(c.ask(root, "GET", "/api/v1/access", ""), 200, `"alice"`)
-	c.want(c.ask(root, "POST", "/api/v1/access/grant", `{"subject":"eve","right":"pull","pattern":"team/**"}`), 200)
-	robot, err := client.AddRobot.Do(t.Context(), c.control, client.RobotRequest{Name: "ci"})
-	c.must(err)
-	c.want(c.ask(c.as(issue(c.ca, robot.Name, nil)), "GET", "/v2/", ""), 200)
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		anonymous, alice, root := c.as(nil), c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
+		c.want(c.ask(anonymous, "GET", "/v2/", ""), 401, "client certificate of a CA")
+		c.want(c.ask(anonymous, "GET", "/v2/public/x/tags/list", ""), 404)
+		c.want(c.ask(anonymous, "GET", "/v2/", "", password("eve")), 200)
+		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		c.want(c.ask(alice, "GET", "/v2/_catalog", ""), 200)
+		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 202)
+		c.want(c.ask(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no right to push on other")
+		c.want(c.ask(alice, "GET", "/api/v1/access", ""), 403, "admin on **")
+		c.want(c.ask(root, "GET", "/api/v1/access", ""), 200, `"alice"`)
+		c.want(c.ask(root, "POST", "/api/v1/access/grant", `{"subject":"eve","right":"pull","pattern":"team/**"}`), 200)
+		robot, err := client.AddRobot.Do(t.Context(), c.control, client.RobotRequest{Name: "ci"})
+		c.must(err)
+		c.want(c.ask(c.as(issue(c.ca, robot.Name, nil)), "GET", "/v2/", ""), 200)
 
-	// Shared caches must not store answers for alice.
-	blob := digest.FromString("alice's own").String()
-	c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/?digest="+blob, "alice's own"), 201)
-	if got := c.ask(alice, "GET", "/v2/team/app/blobs/"+blob, ""); got.StatusCode != 200 ||
-		!strings.HasPrefix(got.Header.Get("Cache-Control"), "private") {
-		t.Errorf("%s, Cache-Control %q", got.Status, got.Header.Get("Cache-Control"))
-	}
+		// Shared caches must not store answers for alice.
+		blob := digest.FromString("alice's own").String()
+		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/?digest="+blob, "alice's own"), 201)
+		if got := c.ask(alice, "GET", "/v2/team/app/blobs/"+blob, ""); got.StatusCode != 200 ||
+			!strings.HasPrefix(got.Header.Get("Cache-Control"), "private") {
+			t.Errorf("%s, Cache-Control %q", got.Status, got.Header.Get("Cache-Control"))
+		}
 
-	// A token for a certificate has the user's rights, and can't be renewed.
-	got := c.ask(alice, "GET", "/token?service=pier&offline_token=true&scope=repository:team/app:push", "")
-	c.want(got, 200)
-	var token struct {
-		Token   string `json:"token"`
-		Refresh string `json:"refresh_token"`
-	}
-	c.must(json.Unmarshal([]byte(got.body), &token))
-	if token.Refresh != "" {
-		t.Error("a certificate was changed for a refresh token")
-	}
-	c.want(c.ask(anonymous, "POST", "/v2/team/app/blobs/uploads/", "", "Authorization: Bearer "+token.Token), 202)
+		// A token for a certificate has the user's rights, and can't be renewed.
+		got := c.ask(alice, "GET", "/token?service=pier&offline_token=true&scope=repository:team/app:push", "")
+		c.want(got, 200)
+		var token struct {
+			Token   string `json:"token"`
+			Refresh string `json:"refresh_token"`
+		}
+		c.must(json.Unmarshal([]byte(got.body), &token))
+		if token.Refresh != "" {
+			t.Error("a certificate was changed for a refresh token")
+		}
+		c.want(c.ask(anonymous, "POST", "/v2/team/app/blobs/uploads/", "", "Authorization: Bearer "+token.Token), 202)
+	})
 }
 
 // The answer says why a certificate is refused, even for anonymous pulls. The handshake succeeds.
 func TestInvalidClientCertificates(t *testing.T) {
-	c := startCertified(t)
-	hour := func(from, to int) func(*x509.Certificate) {
-		return func(x *x509.Certificate) {
-			x.NotBefore = time.Now().Add(time.Duration(from) * time.Hour)
-			x.NotAfter = time.Now().Add(time.Duration(to) * time.Hour)
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		hour := func(from, to int) func(*x509.Certificate) {
+			return func(x *x509.Certificate) {
+				x.NotBefore = time.Now().Add(time.Duration(from) * time.Hour)
+				x.NotAfter = time.Now().Add(time.Duration(to) * time.Hour)
+			}
 		}
-	}
-	usage := func(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
-		return func(x *x509.Certificate) { x.ExtKeyUsage = u }
-	}
-	c.must(client.ChangePrincipal.Run(t.Context(), c.control, client.PrincipalChange{Name: "eve", Disabled: new(true)}))
-	for text, cert := range map[string]*tls.Certificate{
-		"does not trust its CA": issue(newTestCA(t), "alice", nil),
-		"expired at":            issue(c.ca, "alice", hour(-2, -1)),
-		"is not valid before":   issue(c.ca, "alice", hour(1, 2)),
-		"is not for clients":    issue(c.ca, "alice", usage(x509.ExtKeyUsageServerAuth)),
-		"names mallory, which is not an active user or robot": issue(c.ca, "mallory", nil),
-		"names eve, which is not an active user or robot":     issue(c.ca, "eve", nil),
-		"0 common names": issue(c.ca, "", func(x *x509.Certificate) {
-			x.DNSNames = []string{"alice"}
-			x.EmailAddresses = []string{"alice"}
-		}),
-		"2 common names": issue(c.ca, "", func(x *x509.Certificate) {
-			x.Subject.ExtraNames = []pkix.AttributeTypeAndValue{{Type: []int{2, 5, 4, 3}, Value: "alice"},
-				{Type: []int{2, 5, 4, 3}, Value: "root"}}
-		}),
-		"not a valid user": issue(c.ca, "anonymous", nil),
-	} {
-		withCert := c.as(cert)
-		for _, path := range []string{"/v2/", "/v2/public/x/tags/list", "/token?service=pier",
-			"/api/v1/cluster/status"} {
-			c.want(c.ask(withCert, "GET", path, ""), 401, "UNAUTHORIZED", text)
+		usage := func(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
+			return func(x *x509.Certificate) { x.ExtKeyUsage = u }
 		}
-		c.want(c.ask(withCert, "GET", "/v2/", "", password("alice")), 200) // a password still works
-	}
-	c.want(c.ask(c.as(issue(c.ca, "alice", usage())), "GET", "/v2/", ""), 200) // without a list of uses, all are allowed
+		c.must(client.ChangePrincipal.Run(t.Context(), c.control, client.PrincipalChange{Name: "eve", Disabled: new(true)}))
+		for text, cert := range map[string]*tls.Certificate{
+			"does not trust its CA": issue(newTestCA(t), "alice", nil),
+			"expired at":            issue(c.ca, "alice", hour(-2, -1)),
+			"is not valid before":   issue(c.ca, "alice", hour(1, 2)),
+			"is not for clients":    issue(c.ca, "alice", usage(x509.ExtKeyUsageServerAuth)),
+			"names mallory, which is not an active user or robot": issue(c.ca, "mallory", nil),
+			"names eve, which is not an active user or robot":     issue(c.ca, "eve", nil),
+			"0 common names": issue(c.ca, "", func(x *x509.Certificate) {
+				x.DNSNames = []string{"alice"}
+				x.EmailAddresses = []string{"alice"}
+			}),
+			"2 common names": issue(c.ca, "", func(x *x509.Certificate) {
+				x.Subject.ExtraNames = []pkix.AttributeTypeAndValue{{Type: []int{2, 5, 4, 3}, Value: "alice"},
+					{Type: []int{2, 5, 4, 3}, Value: "root"}}
+			}),
+			"not a valid user": issue(c.ca, "anonymous", nil),
+		} {
+			withCert := c.as(cert)
+			for _, path := range []string{"/v2/", "/v2/public/x/tags/list", "/token?service=pier",
+				"/api/v1/cluster/status"} {
+				c.want(c.ask(withCert, "GET", path, ""), 401, "UNAUTHORIZED", text)
+			}
+			c.want(c.ask(withCert, "GET", "/v2/", "", password("alice")), 200) // a password still works
+		}
+		c.want(c.ask(c.as(issue(c.ca, "alice", usage())), "GET", "/v2/", ""), 200) // without a list of uses, all are allowed
+	})
 }
 
 // A connection keeps the client's certificates and what came with them. Strangers can't fill the memory with it.
 func TestLargeClientCertificates(t *testing.T) {
-	c := startCertified(t)
-	large := issue(c.ca, "alice", func(x *x509.Certificate) {
-		x.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 32<<10)}}
-	})
-	extended := issue(c.ca, "alice", nil)
-	extended.SignedCertificateTimestamps = [][]byte{make([]byte, 32<<10)}
-	// In memory, each of these lists takes hundreds of kilobytes.
-	uris := issue(c.ca, "alice", func(x *x509.Certificate) { x.URIs = slices.Repeat([]*url.URL{{}}, 5000) })
-	usages := issue(c.ca, "alice", func(x *x509.Certificate) {
-		x.UnknownExtKeyUsage = slices.Repeat([]asn1.ObjectIdentifier{{1, 2}}, 5000)
-	})
-	for name, cert := range map[string]*tls.Certificate{
-		"certificate": large, "extension": extended, "list of URIs": uris, "list of usages": usages,
-	} {
-		resp, err := c.as(cert).Get(c.node.URL() + "/healthz")
-		if err == nil {
-			_ = resp.Body.Close()
-			t.Errorf("a connection with a large %s is accepted", name)
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		large := issue(c.ca, "alice", func(x *x509.Certificate) {
+			x.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 32<<10)}}
+		})
+		extended := issue(c.ca, "alice", nil)
+		extended.SignedCertificateTimestamps = [][]byte{make([]byte, 32<<10)}
+		// In memory, each of these lists takes hundreds of kilobytes.
+		uris := issue(c.ca, "alice", func(x *x509.Certificate) { x.URIs = slices.Repeat([]*url.URL{{}}, 5000) })
+		usages := issue(c.ca, "alice", func(x *x509.Certificate) {
+			x.UnknownExtKeyUsage = slices.Repeat([]asn1.ObjectIdentifier{{1, 2}}, 5000)
+		})
+		for name, cert := range map[string]*tls.Certificate{
+			"certificate": large, "extension": extended, "list of URIs": uris, "list of usages": usages,
+		} {
+			resp, err := c.as(cert).Get(c.node.URL() + "/healthz")
+			if err == nil {
+				_ = resp.Body.Close()
+				t.Errorf("a connection with a large %s is accepted", name)
+			}
 		}
-	}
+	})
 }
 
 // A client with large certificates would fail at the next node with a ticket of this one, since it sends both.
 func TestNoTicketsForClientCertificates(t *testing.T) {
-	c := startCertified(t)
-	h := c.as(issue(c.ca, "alice", nil))
-	h.Transport.(*http.Transport).TLSClientConfig.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-	for range 2 {
-		resp, err := h.Get(c.node.URL() + "/healthz")
-		c.must(err)
-		_, err = io.Copy(io.Discard, resp.Body)
-		c.must(errors.Join(err, resp.Body.Close()))
-		if resp.TLS.DidResume {
-			t.Error("the session was resumed")
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		h := c.as(issue(c.ca, "alice", nil))
+		h.Transport.(*http.Transport).TLSClientConfig.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+		for range 2 {
+			resp, err := h.Get(c.node.URL() + "/healthz")
+			c.must(err)
+			_, err = io.Copy(io.Discard, resp.Body)
+			c.must(errors.Join(err, resp.Body.Close()))
+			if resp.TLS.DidResume {
+				t.Error("the session was resumed")
+			}
+			h.CloseIdleConnections()
 		}
-		h.CloseIdleConnections()
-	}
+	})
 }
 
 // With an Authorization header, the certificate is ignored.
 func TestAuthorizationOverridesCertificate(t *testing.T) {
-	c := startCertified(t)
-	alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
-	c.want(c.ask(alice, "GET", "/api/v1/access", "", password("root")), 200)
-	c.want(c.ask(root, "GET", "/api/v1/access", "", password("alice")), 403)
-	for _, header := range []string{"Authorization: Basic cm9vdDp3cm9uZw==", "Authorization: Bearer x.y.z",
-		"Authorization: Digest x", "Authorization: "} {
-		c.want(c.ask(root, "GET", "/v2/", "", header), 401)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
+		c.want(c.ask(alice, "GET", "/api/v1/access", "", password("root")), 200)
+		c.want(c.ask(root, "GET", "/api/v1/access", "", password("alice")), 403)
+		for _, header := range []string{"Authorization: Basic cm9vdDp3cm9uZw==", "Authorization: Bearer x.y.z",
+			"Authorization: Digest x", "Authorization: "} {
+			c.want(c.ask(root, "GET", "/v2/", "", header), 401)
+		}
+	})
 }
 
 // A disabled or removed user is refused at once, even on an open connection.
 func TestDisabledUserWithCertificate(t *testing.T) {
-	c := startCertified(t)
-	alice := c.as(issue(c.ca, "alice", nil))
-	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	change := func(disabled bool) {
-		t.Helper()
-		c.must(client.ChangePrincipal.Run(t.Context(), c.control,
-			client.PrincipalChange{Name: "alice", Disabled: &disabled}))
-	}
-	change(true)
-	c.want(c.ask(alice, "GET", "/v2/", ""), 401, "alice")
-	change(false)
-	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	c.must(client.RemovePrincipal.Run(t.Context(), c.control, client.RemovalRequest{Name: "alice"}))
-	c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 401, "alice")
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		alice := c.as(issue(c.ca, "alice", nil))
+		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		change := func(disabled bool) {
+			t.Helper()
+			c.must(client.ChangePrincipal.Run(t.Context(), c.control,
+				client.PrincipalChange{Name: "alice", Disabled: &disabled}))
+		}
+		change(true)
+		c.want(c.ask(alice, "GET", "/v2/", ""), 401, "alice")
+		change(false)
+		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		c.must(client.RemovePrincipal.Run(t.Context(), c.control, client.RemovalRequest{Name: "alice"}))
+		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 401, "alice")
+	})
 }
 
 // The CA file is reloaded when it changes. If it is broken, the old CAs stay valid.
 func TestClientCAsAreReloaded(t *testing.T) {
-	t.Parallel()
-	c := startCertified(t)
-	other := newTestCA(t)
-	alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(other, "root", nil))
-	until := func(withCert *http.Client, status int) {
-		t.Helper()
-		c.eventually(func() bool { return c.ask(withCert, "GET", "/v2/", "").StatusCode == status })
-	}
-	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	c.want(c.ask(root, "GET", "/v2/", ""), 401)
-	c.write(c.bundle, c.ca.PEM()+other.PEM())
-	until(root, 200)
-	c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	for _, broken := range []string{"", "broken", c.ca.PEM() + other.PEM()[:200]} {
-		c.write(c.bundle, broken)
-		c.eventually(func() bool { return c.node.parts.certs.Clients.Fault() != nil })
-		c.want(c.ask(root, "GET", "/v2/", ""), 200)
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		other := newTestCA(t)
+		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(other, "root", nil))
+		until := func(withCert *http.Client, status int) {
+			t.Helper()
+			c.eventually(func() bool { return c.ask(withCert, "GET", "/v2/", "").StatusCode == status })
+		}
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-	}
-	c.write(c.bundle, other.PEM())
-	until(alice, 401)
-	c.want(c.ask(root, "GET", "/v2/", ""), 200)
+		c.want(c.ask(root, "GET", "/v2/", ""), 401)
+		c.write(c.bundle, c.ca.PEM()+other.PEM())
+		until(root, 200)
+		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		for _, broken := range []string{"", "broken", c.ca.PEM() + other.PEM()[:200]} {
+			c.write(c.bundle, broken)
+			c.eventually(func() bool { return c.node.parts.certs.Clients.Fault() != nil })
+			c.want(c.ask(root, "GET", "/v2/", ""), 200)
+			c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		}
+		c.write(c.bundle, other.PEM())
+		until(alice, 401)
+		c.want(c.ask(root, "GET", "/v2/", ""), 200)
+	})
 }
 
 // eventually waits until ok returns true.
@@ -331,12 +341,14 @@ func (c *certNode) eventually(ok func() bool) {
 
 // Web pages of other sites can't use the browser's certificate to change something.
 func TestCrossSiteRequestsWithCertificate(t *testing.T) {
-	c := startCertified(t)
-	root := c.as(issue(c.ca, "root", nil))
-	body := `{"subject":"eve","right":"admin","pattern":"**"}`
-	for _, header := range []string{"Sec-Fetch-Site: cross-site", "Origin: https://evil.example"} {
-		c.want(c.ask(root, "POST", "/api/v1/access/grant", body, header), 403, "another site")
-		c.want(c.ask(root, "POST", "/v2/team/app/blobs/uploads/", "", header), 403, "another site")
-	}
-	c.want(c.ask(root, "POST", "/api/v1/access/grant", body, "Origin: "+c.node.URL()), 200)
+	bubble.Test(t, func(t *testing.T) {
+		c := startCertified(t)
+		root := c.as(issue(c.ca, "root", nil))
+		body := `{"subject":"eve","right":"admin","pattern":"**"}`
+		for _, header := range []string{"Sec-Fetch-Site: cross-site", "Origin: https://evil.example"} {
+			c.want(c.ask(root, "POST", "/api/v1/access/grant", body, header), 403, "another site")
+			c.want(c.ask(root, "POST", "/v2/team/app/blobs/uploads/", "", header), 403, "another site")
+		}
+		c.want(c.ask(root, "POST", "/api/v1/access/grant", body, "Origin: "+c.node.URL()), 200)
+	})
 }

@@ -26,7 +26,7 @@ func (n *Node) openSocket() error {
 	if !n.cfg.ControlSocket {
 		return nil
 	}
-	lis, err := listenSocket(path)
+	lis, err := n.opts.listen(path, listenSocket)
 	if err != nil {
 		return err
 	}

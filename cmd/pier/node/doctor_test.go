@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
+	"pier/test/bubble"
 	"pier/test/certs"
 	"pier/test/wait"
 )
@@ -44,8 +45,11 @@ func TestDoctorFindsProblems(t *testing.T) {
 	chmod := func(file string, mode os.FileMode) change {
 		return func(c *certNode, dir string) { c.must(os.Chmod(filepath.Join(dir, file), mode)) }
 	}
-	ca := newTestCA(t)
-	goodCert, goodCA, secret := cert("registry.lan", month), write("clients.crt", ca.PEM()), "data/"+datadir.SecretFile
+	goodCA := func(c *certNode, dir string) { c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()) }
+	endingCA := func(c *certNode, dir string) {
+		c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()+certs.NewCA("ending", time.Hour).PEM())
+	}
+	goodCert, secret := cert("registry.lan", month), "data/"+datadir.SecretFile
 	for _, step := range []struct {
 		check, level, says string
 		harm, mend         change
@@ -55,15 +59,13 @@ func TestDoctorFindsProblems(t *testing.T) {
 		{"certificate", client.LevelWarning, "expires at", cert("registry.lan", 48*time.Hour), goodCert},
 		{"hostnames", client.LevelWarning, "registry.lan", cert("other.lan", month), goodCert},
 		{"client-ca", client.LevelProblem, "previous CAs", write("clients.crt", ""), goodCA},
-		{"client-ca", client.LevelWarning, "expires at",
-			write("clients.crt", ca.PEM()+certs.NewCA("ending", time.Hour).PEM()), goodCA},
+		{"client-ca", client.LevelWarning, "expires at", endingCA, goodCA},
 		{"secret", client.LevelProblem, "mode 0604", chmod(secret, 0o604), chmod(secret, 0o600)},
 		{"data-directory", client.LevelWarning, "mode 0755", chmod("data", 0o755), chmod("data", 0o700)},
 		{"data-directory", client.LevelProblem, "mode 0777", chmod("data", 0o777), chmod("data", 0o700)},
 	} {
-		t.Run(step.check, func(t *testing.T) {
-			t.Parallel()
-			c, dir := &certNode{T: t, ca: ca}, t.TempDir()
+		bubble.Run(t, step.check, func(t *testing.T) {
+			c, dir := &certNode{T: t, ca: newTestCA(t)}, t.TempDir()
 			in := func(file string) string { return filepath.Join(dir, file) }
 			goodCert(c, dir)
 			goodCA(c, dir)
@@ -72,7 +74,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 				cfg.Access = config.Access{TLSCert: in("tls.crt"), TLSKey: in("tls.key"), TLSClientCA: in("clients.crt"),
 					Hostnames: []string{"registry.lan"}}
 			})
-			control := client.New(client.Options{Socket: filepath.Join(in("data"), SocketName)})
+			control := controlOf(n)
 			faults := func() []client.Finding {
 				all, err := client.Diagnose.Do(t.Context(), control, client.None{})
 				c.must(err)
@@ -95,34 +97,34 @@ func TestDoctorFindsProblems(t *testing.T) {
 
 // An open registry is a warning until it has a user.
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
-	var dir string
-	run(t, func(cfg *config.Config) {
-		cfg.Listen, cfg.Access.TLS = "0.0.0.0:0", "auto"
-		dir = cfg.DataDir
-	})
-	control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
-	exposure := func() client.Finding {
-		t.Helper()
-		all, err := client.Diagnose.Do(t.Context(), control, client.None{})
-		if err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(cfg *config.Config) {
+			cfg.Listen, cfg.Access.TLS = "0.0.0.0:0", "auto"
+		})
+		control := controlOf(n)
+		exposure := func() client.Finding {
+			t.Helper()
+			all, err := client.Diagnose.Do(t.Context(), control, client.None{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, f := range all {
+				if f.Check == "exposure" {
+					return f
+				}
+			}
+			return client.Finding{}
+		}
+		if f := exposure(); f.Level != client.LevelWarning || !strings.Contains(f.Message, "REGISTRY IS OPEN") ||
+			f.Remedy == "" {
+			t.Errorf("an open registry: %+v", f)
+		}
+		if _, err := client.AddUser.Do(t.Context(), control,
+			client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 			t.Fatal(err)
 		}
-		for _, f := range all {
-			if f.Check == "exposure" {
-				return f
-			}
+		if f := exposure(); f.Level != client.LevelOK {
+			t.Errorf("a closed one: %+v", f)
 		}
-		return client.Finding{}
-	}
-	if f := exposure(); f.Level != client.LevelWarning || !strings.Contains(f.Message, "REGISTRY IS OPEN") ||
-		f.Remedy == "" {
-		t.Errorf("an open registry: %+v", f)
-	}
-	if _, err := client.AddUser.Do(t.Context(), control,
-		client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
-		t.Fatal(err)
-	}
-	if f := exposure(); f.Level != client.LevelOK {
-		t.Errorf("a closed one: %+v", f)
-	}
+	})
 }

@@ -15,83 +15,89 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 // The exposure depends on the address, TLS, and whether the registry has users.
 func TestExposure(t *testing.T) {
-	inner := run(t, func(*config.Config) {})
-	node := func(listen, tls string, edit func(*config.Config)) config.Config {
-		cfg := inner.cfg
-		cfg.Listen, cfg.Access.TLS = listen, tls
-		if edit != nil {
-			edit(&cfg)
+	bubble.Test(t, func(t *testing.T) {
+		inner := run(t, func(*config.Config) {})
+		node := func(listen, tls string, edit func(*config.Config)) config.Config {
+			cfg := inner.cfg
+			cfg.Listen, cfg.Access.TLS = listen, tls
+			if edit != nil {
+				edit(&cfg)
+			}
+			return cfg
 		}
-		return cfg
-	}
-	promised := func(c *config.Config) { c.Access.AdminUser = "root" }
-	insecure := func(c *config.Config) { c.Access.InsecureHTTP = true }
-	proxied := func(c *config.Config) { c.Access.TrustedProxies = []string{"172.17.0.1/32"} }
-	const here, anywhere = "127.0.0.1:0", "0.0.0.0:0"
-	const open, readable = "THE REGISTRY IS OPEN", "PASSWORDS ARE SENT UNENCRYPTED"
-	const local = "only clients on this machine can log in"
-	type expected struct {
-		cfg     config.Config
-		exposed string
-	}
-	check := func(when string, all ...expected) {
-		t.Helper()
-		for i, x := range all {
-			said, remedy := doctor.Exposure(x.cfg, inner.parts.state)
-			if (said == "") != (x.exposed == "") || (remedy == "") != (said == "") ||
-				!strings.HasPrefix(said, x.exposed) {
-				t.Errorf("%s, %d: said %q (%s), want %q", when, i, said, remedy, x.exposed)
+		promised := func(c *config.Config) { c.Access.AdminUser = "root" }
+		insecure := func(c *config.Config) { c.Access.InsecureHTTP = true }
+		proxied := func(c *config.Config) { c.Access.TrustedProxies = []string{"172.17.0.1/32"} }
+		const here, anywhere = "127.0.0.1:0", "0.0.0.0:0"
+		const open, readable = "THE REGISTRY IS OPEN", "PASSWORDS ARE SENT UNENCRYPTED"
+		const local = "only clients on this machine can log in"
+		type expected struct {
+			cfg     config.Config
+			exposed string
+		}
+		check := func(when string, all ...expected) {
+			t.Helper()
+			for i, x := range all {
+				said, remedy := doctor.Exposure(x.cfg, inner.parts.state)
+				if (said == "") != (x.exposed == "") || (remedy == "") != (said == "") ||
+					!strings.HasPrefix(said, x.exposed) {
+					t.Errorf("%s, %d: said %q (%s), want %q", when, i, said, remedy, x.exposed)
+				}
 			}
 		}
-	}
-	check("new", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), open},
-		expected{node(anywhere, "auto", nil), open},
-		expected{node(anywhere, "", promised), local}, expected{node(anywhere, "auto", promised), ""},
-		expected{node(here, "", promised), ""})
-	put := func(cmd fsm.Command) {
-		t.Helper()
-		if _, err := inner.parts.log.Propose(t.Context(), cmd); err != nil {
-			t.Fatal(err)
+		check("new", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), open},
+			expected{node(anywhere, "auto", nil), open},
+			expected{node(anywhere, "", promised), local}, expected{node(anywhere, "auto", promised), ""},
+			expected{node(here, "", promised), ""})
+		put := func(cmd fsm.Command) {
+			t.Helper()
+			if _, err := inner.parts.log.Propose(t.Context(), cmd); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	put(fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}})
-	check("with users", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), local},
-		expected{node(anywhere, "", insecure), readable}, expected{node(anywhere, "", proxied), ""},
-		expected{node(anywhere, "auto", nil), ""})
-	put(fsm.SetSetting{Key: fsm.SettingAccess, Value: fsm.AccessOpen})
-	check("opened by an administrator", expected{node(anywhere, "", promised), open},
-		expected{node(anywhere, "auto", promised), open})
+		put(fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}})
+		check("with users", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), local},
+			expected{node(anywhere, "", insecure), readable}, expected{node(anywhere, "", proxied), ""},
+			expected{node(anywhere, "auto", nil), ""})
+		put(fsm.SetSetting{Key: fsm.SettingAccess, Value: fsm.AccessOpen})
+		check("opened by an administrator", expected{node(anywhere, "", promised), open},
+			expected{node(anywhere, "auto", promised), open})
+	})
 }
 
 // A node doesn't start with unusable files, and names them.
 func TestUnusableFiles(t *testing.T) {
-	dir := t.TempDir()
-	none, text := filepath.Join(dir, "none"), filepath.Join(dir, "text")
-	if err := os.WriteFile(text, []byte("no PEM"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	acme := config.Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: config.LetsEncrypt}
-	missing, bad := acme, acme
-	missing.ACMECAFile, bad.ACMECAFile = none, text
-	for want, access := range map[string]config.Access{
-		"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
-		"acme-ca-file: open": missing, "contains no PEM certificate": bad,
-	} {
-		cfg := config.Default()
-		cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access
-		cfg.Listen, cfg.ClusterListen = "127.0.0.1:0", "127.0.0.1:0"
-		n, err := New(cfg, Options{})
-		if err == nil {
-			n.Close()
+	bubble.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		none, text := filepath.Join(dir, "none"), filepath.Join(dir, "text")
+		if err := os.WriteFile(text, []byte("no PEM"), 0o600); err != nil {
+			t.Fatal(err)
 		}
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+		acme := config.Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: config.LetsEncrypt}
+		missing, bad := acme, acme
+		missing.ACMECAFile, bad.ACMECAFile = none, text
+		for want, access := range map[string]config.Access{
+			"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
+			"acme-ca-file: open": missing, "contains no PEM certificate": bad,
+		} {
+			cfg := config.Default()
+			cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access
+			cfg.Listen, cfg.ClusterListen = "127.0.0.1:0", "127.0.0.1:0"
+			n, err := New(cfg, Options{Network: faultnet.New().Of("node")})
+			if err == nil {
+				n.Close()
+			}
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v", want, err)
+			}
 		}
-	}
+	})
 }
 
 // loadSecrets keeps an existing file, and creates a missing one.
@@ -135,24 +141,25 @@ func TestLoadSecrets(t *testing.T) {
 // The first user becomes the administrator, so it can't be one from an imported file. The answer warns about a node
 // without TLS.
 func TestFirstUser(t *testing.T) {
-	var dir string
-	run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0"; dir = c.DataDir })
-	control := client.New(client.Options{Socket: filepath.Join(dir, SocketName)})
-	hash, err := auth.HashPassword("imported password")
-	if err != nil {
-		t.Fatal(err)
-	}
-	imported := client.UserRequest{Name: "intern", Hash: string(hash)}
-	if _, err := client.AddUser.Do(t.Context(), control, imported); err == nil ||
-		!strings.Contains(err.Error(), "administrator first") {
-		t.Errorf("an import into a new registry: %v", err)
-	}
-	added, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
-	if err != nil || !strings.Contains(added.Warning, "only clients on this machine can log in") {
-		t.Errorf("%+v, %v", added, err)
-	}
-	err = client.DisableAccess.Run(t.Context(), control, client.None{})
-	if _, importErr := client.AddUser.Do(t.Context(), control, imported); err != nil || importErr != nil {
-		t.Error("an import while access control is off:", err, importErr)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
+		control := controlOf(n)
+		hash, err := auth.HashPassword("imported password")
+		if err != nil {
+			t.Fatal(err)
+		}
+		imported := client.UserRequest{Name: "intern", Hash: string(hash)}
+		if _, err := client.AddUser.Do(t.Context(), control, imported); err == nil ||
+			!strings.Contains(err.Error(), "administrator first") {
+			t.Errorf("an import into a new registry: %v", err)
+		}
+		added, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
+		if err != nil || !strings.Contains(added.Warning, "only clients on this machine can log in") {
+			t.Errorf("%+v, %v", added, err)
+		}
+		err = client.DisableAccess.Run(t.Context(), control, client.None{})
+		if _, importErr := client.AddUser.Do(t.Context(), control, imported); err != nil || importErr != nil {
+			t.Error("an import while access control is off:", err, importErr)
+		}
+	})
 }

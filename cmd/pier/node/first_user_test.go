@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/test/bubble"
 )
 
 // failingLog is a log that refuses some commands before it accepts one.
@@ -31,67 +32,72 @@ func (h *failingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, 
 
 // The first user is added even if the cluster isn't available at first.
 func TestFirstUserRetries(t *testing.T) {
-	t.Parallel()
-	n := run(t, func(*config.Config) {})
-	u := newFirstUser(t, n)
-	u.Log = &failingLog{Log: u.Log, refusals: []error{&model.UnavailableError{Reason: "no leader"}}}
-	if err := u.Run(t.Context()); err != nil {
-		t.Errorf("the node would end: %v", err)
-	}
-	if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 || a.Mode != fsm.AccessOn {
-		t.Errorf("%+v, %v", a, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(*config.Config) {})
+		u := newFirstUser(t, n)
+		u.Log = &failingLog{Log: u.Log, refusals: []error{&model.UnavailableError{Reason: "no leader"}}}
+		if err := u.Run(t.Context()); err != nil {
+			t.Errorf("the node would end: %v", err)
+		}
+		if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 || a.Mode != fsm.AccessOn {
+			t.Errorf("%+v, %v", a, err)
+		}
+	})
 }
 
 // The first user is added once, by one node, and never after access control was turned on or off.
 func TestFirstUserIsAddedOnce(t *testing.T) {
-	n := run(t, func(*config.Config) {})
-	u := newFirstUser(t, n)
-	for _, err := range []error{fsm.ErrPrincipalExists, nil} {
-		log := &failingLog{Log: n.parts.log}
-		if err != nil {
-			log.refusals = []error{err} // another node was faster
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(*config.Config) {})
+		u := newFirstUser(t, n)
+		for _, err := range []error{fsm.ErrPrincipalExists, nil} {
+			log := &failingLog{Log: n.parts.log}
+			if err != nil {
+				log.refusals = []error{err} // another node was faster
+			}
+			u.Log = log
+			if err := u.Run(t.Context()); err != nil {
+				t.Error(err)
+			}
 		}
-		u.Log = log
-		if err := u.Run(t.Context()); err != nil {
-			t.Error(err)
+		for _, set := range []string{fsm.AccessOn, fsm.AccessOpen} {
+			if _, err := u.Log.Propose(t.Context(), fsm.SetSetting{Key: fsm.SettingAccess, Value: set}); err != nil {
+				t.Fatal(err)
+			}
+			u.Name = "late"
+			if err := u.Run(t.Context()); err != nil {
+				t.Error(err)
+			}
+			if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 {
+				t.Errorf("access is %s, and a user was added: %+v, %v", set, a.Principals, err)
+			}
 		}
-	}
-	for _, set := range []string{fsm.AccessOn, fsm.AccessOpen} {
-		if _, err := u.Log.Propose(t.Context(), fsm.SetSetting{Key: fsm.SettingAccess, Value: set}); err != nil {
-			t.Fatal(err)
-		}
-		u.Name = "late"
-		if err := u.Run(t.Context()); err != nil {
-			t.Error(err)
-		}
-		if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 {
-			t.Errorf("access is %s, and a user was added: %+v, %v", set, a.Principals, err)
-		}
-	}
+	})
 }
 
 // Invalid settings for the first user stop the node with an error.
 func TestInvalidFirstUser(t *testing.T) {
-	n := run(t, func(*config.Config) {})
-	for want, edit := range map[string]func(u *access.FirstUser){
-		"admin-password-file": func(u *access.FirstUser) { u.PasswordFile += ".none" },
-		"admin-user: name":    func(u *access.FirstUser) { u.Name = "a b" },
-		"admin-user: a passw": func(u *access.FirstUser) {
-			if err := os.WriteFile(u.PasswordFile, []byte("short\r\n"), 0o600); err != nil {
-				t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(*config.Config) {})
+		for want, edit := range map[string]func(u *access.FirstUser){
+			"admin-password-file": func(u *access.FirstUser) { u.PasswordFile += ".none" },
+			"admin-user: name":    func(u *access.FirstUser) { u.Name = "a b" },
+			"admin-user: a passw": func(u *access.FirstUser) {
+				if err := os.WriteFile(u.PasswordFile, []byte("short\r\n"), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			},
+		} {
+			u := newFirstUser(t, n)
+			edit(&u)
+			if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v", want, err)
 			}
-		},
-	} {
-		u := newFirstUser(t, n)
-		edit(&u)
-		if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
 		}
-	}
-	if a, err := n.State().Access(); err != nil || len(a.Principals) != 0 || a.Mode != fsm.AccessNew {
-		t.Errorf("a user was added: %+v, %v", a, err)
-	}
+		if a, err := n.State().Access(); err != nil || len(a.Principals) != 0 || a.Mode != fsm.AccessNew {
+			t.Errorf("a user was added: %+v, %v", a, err)
+		}
+	})
 }
 
 // newFirstUser returns the administrator root for a node.
@@ -117,11 +123,13 @@ func (p stoppingLog) Propose(context.Context, fsm.Command) (fsm.Answer, error) {
 
 // A node that stops while it adds the first user returns no error.
 func TestFirstUserWhileStopping(t *testing.T) {
-	n := run(t, func(*config.Config) {})
-	ctx, cancel := context.WithCancel(t.Context())
-	u := newFirstUser(t, n)
-	u.Log = stoppingLog{u.Log, cancel}
-	if err := u.Run(ctx); err != nil {
-		t.Errorf("a polite stop ends with %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(*config.Config) {})
+		ctx, cancel := context.WithCancel(t.Context())
+		u := newFirstUser(t, n)
+		u.Log = stoppingLog{u.Log, cancel}
+		if err := u.Run(ctx); err != nil {
+			t.Errorf("a polite stop ends with %v", err)
+		}
+	})
 }

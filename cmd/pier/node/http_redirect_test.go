@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"pier/cmd/pier/config"
+	"pier/test/bubble"
 )
 
 // rawRequest sends a request and returns everything that the server sends until it closes the connection.
-func rawRequest(t *testing.T, address, request string) string {
+func rawRequest(t *testing.T, n *Node, address, request string) string {
 	t.Helper()
-	conn, err := net.Dial("tcp", address)
+	conn, err := n.opts.Network.Dial(t.Context(), address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,37 +30,39 @@ func rawRequest(t *testing.T, address, request string) string {
 
 // The HTTP port redirects browsers to HTTPS, and the HTTPS port explains HTTP requests.
 func TestHTTPRedirect(t *testing.T) {
-	n := run(t, func(c *config.Config) {
-		c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, HTTPListen: "127.0.0.1:0"}
+	bubble.Test(t, func(t *testing.T) {
+		n := run(t, func(c *config.Config) {
+			c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, HTTPListen: "127.0.0.1:0"}
+		})
+		_, port, _ := net.SplitHostPort(n.Address())
+		get := func(path string) string {
+			return rawRequest(t, n, n.HTTPAddress(), "GET "+path+" HTTP/1.1\r\nHost: registry.lan\r\nConnection: close\r\n\r\n")
+		}
+		if got := get("/some/page"); !strings.HasPrefix(got, "HTTP/1.1 308 ") ||
+			!strings.Contains(got, "\r\nLocation: https://registry.lan:"+port+"/some/page\r\n") {
+			t.Errorf("a page: %s", got)
+		}
+		if got := get("/v2/"); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
+			!strings.Contains(got, "use https://registry.lan:"+port) {
+			t.Errorf("the registry: %s", got)
+		}
+		if got := get("/healthz"); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
+			t.Errorf("health: %s", got)
+		}
+		long := strings.Repeat("x", 30<<10)
+		if got := get("/?" + long + long + long); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
+			t.Errorf("a header of 90 KiB: %.100s", got)
+		}
+		// The body of a push isn't read.
+		push := "PATCH /v2/a/blobs/uploads/x HTTP/1.1\r\nHost: registry.lan\r\nContent-Length: 100000000\r\n" +
+			"Authorization: Basic YWxpY2U6cGFzc3dvcmQ=\r\n\r\n" + long
+		if got := rawRequest(t, n, n.HTTPAddress(), push); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
+			strings.Contains(strings.ToLower(got), "www-authenticate") {
+			t.Errorf("a push: %s", got)
+		}
+		if got := rawRequest(t, n, n.Address(), "GET /v2/ HTTP/1.1\r\nHost: registry.lan\r\n\r\n"); !strings.Contains(got,
+			"HTTP request to an HTTPS server") {
+			t.Errorf("HTTP at the port for HTTPS: %s", got)
+		}
 	})
-	_, port, _ := net.SplitHostPort(n.Address())
-	get := func(path string) string {
-		return rawRequest(t, n.HTTPAddress(), "GET "+path+" HTTP/1.1\r\nHost: registry.lan\r\nConnection: close\r\n\r\n")
-	}
-	if got := get("/some/page"); !strings.HasPrefix(got, "HTTP/1.1 308 ") ||
-		!strings.Contains(got, "\r\nLocation: https://registry.lan:"+port+"/some/page\r\n") {
-		t.Errorf("a page: %s", got)
-	}
-	if got := get("/v2/"); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
-		!strings.Contains(got, "use https://registry.lan:"+port) {
-		t.Errorf("the registry: %s", got)
-	}
-	if got := get("/healthz"); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
-		t.Errorf("health: %s", got)
-	}
-	long := strings.Repeat("x", 30<<10)
-	if got := get("/?" + long + long + long); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
-		t.Errorf("a header of 90 KiB: %.100s", got)
-	}
-	// The body of a push isn't read.
-	push := "PATCH /v2/a/blobs/uploads/x HTTP/1.1\r\nHost: registry.lan\r\nContent-Length: 100000000\r\n" +
-		"Authorization: Basic YWxpY2U6cGFzc3dvcmQ=\r\n\r\n" + long
-	if got := rawRequest(t, n.HTTPAddress(), push); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
-		strings.Contains(strings.ToLower(got), "www-authenticate") {
-		t.Errorf("a push: %s", got)
-	}
-	if got := rawRequest(t, n.Address(), "GET /v2/ HTTP/1.1\r\nHost: registry.lan\r\n\r\n"); !strings.Contains(got,
-		"HTTP request to an HTTPS server") {
-		t.Errorf("HTTP at the port for HTTPS: %s", got)
-	}
 }

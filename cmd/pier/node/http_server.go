@@ -81,7 +81,7 @@ func (n *Node) openRedirect() error {
 	if n.cfg.Access.HTTPListen == "" {
 		return nil
 	}
-	lis, err := listenTCP(n.cfg.Access.HTTPListen)
+	lis, err := n.opts.listen(n.cfg.Access.HTTPListen, listenTCP)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w%s", err, portInUseHint(err, "http-listen"))
 	}

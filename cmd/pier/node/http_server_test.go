@@ -14,12 +14,14 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
+	"pier/test/bubble"
+	"pier/test/wait"
 )
 
-// Only the owner of the data directory can use the control socket.
+// Only the owner of the data directory can use the control socket. The test needs a real socket, and so the real clock.
 func TestSocketPermissions(t *testing.T) {
 	var path string
-	run(t, func(c *config.Config) { path = filepath.Join(c.DataDir, SocketName) })
+	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, SocketName) })
 	info, err := os.Stat(path)
 	if err != nil || info.Mode() != os.ModeSocket|0o600 {
 		t.Errorf("%s is %v (%v)", path, info.Mode(), err)
@@ -31,46 +33,45 @@ func TestSocketPermissions(t *testing.T) {
 
 // Without a control socket, administrators use the network.
 func TestWithoutControlSocket(t *testing.T) {
-	password := filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var path string
-	n := run(t, func(c *config.Config) {
-		path = filepath.Join(c.DataDir, SocketName)
-		// A killed process has left its socket.
-		if err := errors.Join(datadir.Claim(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		password := filepath.Join(t.TempDir(), "password")
+		if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.ControlSocket = false
-		c.Access = config.Access{AdminUser: "root", AdminPasswordFile: password}
+		var path string
+		n := run(t, func(c *config.Config) {
+			path = filepath.Join(c.DataDir, SocketName)
+			// A killed process has left its socket.
+			if err := errors.Join(datadir.Claim(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
+				t.Fatal(err)
+			}
+			c.ControlSocket = false
+			c.Access = config.Access{AdminUser: "root", AdminPasswordFile: password}
+		})
+		if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the socket: %v", err)
+		}
+		as := func(login client.Login) *client.Client {
+			return client.New(client.Options{Server: n.URL(), Login: login, Dial: n.opts.dialer()})
+		}
+		var login client.Login
+		wait.Until(t, time.Minute, "the administrator is added", func() (err error) {
+			login, err = as(client.Login{}).LogIn(t.Context(), "root", "correct horse")
+			return err
+		})
+		if _, err := client.ListAccess.Do(t.Context(), as(login), client.None{}); err != nil {
+			t.Errorf("the administrator over the network: %v", err)
+		}
+		var refused *client.Error
+		if _, err := client.ListAccess.Do(t.Context(), as(client.Login{}),
+			client.None{}); !errors.As(err, &refused) || refused.Status != 401 {
+			t.Errorf("a stranger: %v", err)
+		}
 	})
-	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the socket: %v", err)
-	}
-	var login client.Login
-	for {
-		var err error
-		if login, err = client.New(client.Options{Server: n.URL()}).LogIn(t.Context(), "root",
-			"correct horse"); err == nil {
-			break // the administrator is added once the node is ready
-		}
-		if t.Context().Err() != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := client.ListAccess.Do(t.Context(), client.New(client.Options{Server: n.URL(), Login: login}),
-		client.None{}); err != nil {
-		t.Errorf("the administrator over the network: %v", err)
-	}
-	var refused *client.Error
-	if _, err := client.ListAccess.Do(t.Context(), client.New(client.Options{Server: n.URL()}),
-		client.None{}); !errors.As(err, &refused) || refused.Status != 401 {
-		t.Errorf("a stranger: %v", err)
-	}
 }
 
 // A client that doesn't read leaves little of its answers in the kernel's memory.
+// The test needs a real socket, and so the real clock.
 func TestUnreadBytesAreBounded(t *testing.T) {
 	lis, err := listenTCP("127.0.0.1:0")
 	if err != nil {

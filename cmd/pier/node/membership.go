@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/transport"
 	"pier/cmd/pier/repair"
 	"pier/internal/model"
 )
@@ -65,7 +67,8 @@ func (l lifecycle) join(ctx context.Context, r client.JoinRequest) (cluster.Join
 				"lacks them, stop this node and run `pier cluster recover`; if not, add --discard")
 	}
 	joined, err := cluster.Join(ctx, cluster.JoinConfig{
-		DataDir: l.cfg.DataDir, Token: r.Token, Advertise: l.parts.cluster.Advertised(), Network: l.opts.Network,
+		DataDir: l.cfg.DataDir, Token: r.Token, Advertise: l.parts.cluster.Advertised(),
+		Network: cmp.Or(l.opts.Network, transport.System()),
 	})
 	err = admin.ClusterError(err)
 	if _, refused := errors.AsType[*apierr.Error](err); err == nil || refused || errors.Is(err, model.ErrUnavailable) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"sync"
@@ -29,33 +30,33 @@ import (
 // Options has what a node needs besides its settings. The zero value uses the machine's network and writes no log
 // messages.
 type Options struct {
-	// Network is what the cluster port listens and dials on; nil is the machine's network.
+	// Network replaces the machine's network for all listeners, other nodes, OpenID issuers and S3. It may be nil.
 	Network transport.Network
 	// Logger receives the node's log; nil discards it.
 	Logger *slog.Logger
 	// Version is what status and metrics show.
 	Version string
-	Tuning  Tuning
+	// Clock is the time for logins, tokens and certificates; nil is the machine's clock. Tests advance it if they need
+	// real sockets, or if months must pass.
+	Clock func() time.Time
+	// TrailingLogs is the number of log entries that are kept after a snapshot; 0 selects the default.
+	TrailingLogs uint64
 }
 
-// Tuning has durations and limits without a setting. Tests shorten them. Zero fields mean defaults.
-type Tuning struct {
-	VoterDelay        time.Duration // how long a new node must be healthy before it votes
-	TrailingLogs      uint64        // log entries kept after a snapshot
-	SnapshotInterval  time.Duration
-	SnapshotThreshold uint64
-	EnsureTimeout     time.Duration // how long a manifest push waits for copies while none grows
-	CompareInterval   time.Duration // between comparisons of wanted and present blobs
-	ReserveBytes      int64         // free disk space to keep, instead of a percentage
-	Grace             time.Duration // how long requests may take to finish at shutdown
-	Hour              time.Duration // how long an hour of leases takes: see fsm.Sweep
-	ScrubInterval     time.Duration // within which a node reads all its blobs again
-	AwayWait          time.Duration // how long a request waits for the only node with its upload or blob
-	BusyWait          time.Duration // how long a request waits for another one to the same upload
-	SecretGrace       time.Duration // the shortest time for which an old cluster secret is accepted
-	TokenLife         time.Duration // lifetime of access tokens
-	// Clock is the time for tokens and certificates; nil is the machine's clock.
-	Clock func() time.Time
+// listen listens on Network, or with system if there is none.
+func (o Options) listen(address string, system func(string) (net.Listener, error)) (net.Listener, error) {
+	if o.Network == nil {
+		return system(address)
+	}
+	return o.Network.Listen(address)
+}
+
+// dialer returns the function that HTTP clients dial with, or nil for the machine's network.
+func (o Options) dialer() func(context.Context, string, string) (net.Conn, error) {
+	if o.Network == nil {
+		return nil
+	}
+	return func(ctx context.Context, _, address string) (net.Conn, error) { return o.Network.Dial(ctx, address) }
 }
 
 var (
@@ -88,13 +89,9 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if opts.Network == nil {
-		opts.Network = transport.System()
-	}
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
-	opts.Tuning.Grace = cmp.Or(opts.Tuning.Grace, 10*time.Second)
-	if opts.Tuning.Clock == nil {
-		opts.Tuning.Clock = time.Now
+	if opts.Clock == nil {
+		opts.Clock = time.Now
 	}
 	n := &Node{cfg: cfg, opts: opts}
 	n.ended, n.end = context.WithCancelCause(context.Background())
@@ -113,7 +110,7 @@ func (n *Node) open() error {
 	if n.lock, err = datadir.Lock(n.cfg.DataDir); err != nil {
 		return err
 	}
-	lis, err := listenTCP(n.cfg.Listen)
+	lis, err := n.opts.listen(n.cfg.Listen, listenTCP)
 	if err != nil {
 		return fmt.Errorf("listen for clients: %w%s", err, portInUseHint(err, "listen"))
 	}

@@ -15,7 +15,6 @@ import (
 	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/certs/acme"
-	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
 	"pier/cluster"
@@ -48,33 +47,29 @@ type parts struct {
 }
 
 func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Handler) cluster.Config {
-	tuning := p.opts.Tuning
 	return cluster.Config{
 		DataDir: p.cfg.DataDir, Name: p.cfg.Name, Listen: p.cfg.ClusterListen, Advertise: p.cfg.ClusterAdvertise,
 		API: cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise), Join: p.cfg.Join, BootstrapExpect: p.cfg.BootstrapExpect,
-		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets, SecretGrace: tuning.SecretGrace,
+		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets,
 		Network: p.opts.Network, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
-		RepairDelay: p.cfg.RepairDelay, VoterDelay: tuning.VoterDelay,
-		TrailingLogs: tuning.TrailingLogs, TrailingBytes: p.raftLogBytes(),
-		SnapshotInterval: tuning.SnapshotInterval, SnapshotThreshold: tuning.SnapshotThreshold,
+		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
 		Fatal: n.end, MakeRoom: p.space.MakeRoom, Logger: p.opts.Logger,
 	}
 }
 
 func (p *parts) apiConfig(n *Node) api.Config {
-	settings, tuning := p.cfg.Access, p.opts.Tuning
+	settings := p.cfg.Access
 	cfg := api.Config{
 		Node:    p.self(),
-		Limits:  registry.Limits{RelayWait: tuning.AwayWait},
 		Options: admin.Options{CA: p.certs.CA, Doctor: p.doctor().Examine, Audit: p.audit, Exposure: n.Exposure},
 		Access: access.Config{
 			Network: access.Network{
 				PublicURL: settings.PublicURL, Proxies: settings.Proxies(),
 				Names: p.cfg.CertificateNames, RequireHTTPS: !settings.InsecureHTTP,
 			},
-			Keys: p.keys.Load, ClientCerts: p.certs.Clients, TokenLife: tuning.TokenLife, Closed: settings.AdminUser != "",
-			Now: tuning.Clock,
+			Keys: p.keys.Load, ClientCerts: p.certs.Clients, Closed: settings.AdminUser != "",
+			Now: p.opts.Clock, Dial: p.opts.dialer(),
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
 		UI: p.cfg.UI, Version: p.opts.Version,
@@ -96,7 +91,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 	a := p.cfg.Access
 	return certs.Config{
 		Mode: a.TLS, CertFile: a.TLSCert, KeyFile: a.TLSKey, ClientCAFile: a.TLSClientCA, Seeds: secrets.AuthoritySeeds(),
-		Hostnames: p.cfg.CertificateNames, Now: p.opts.Tuning.Clock, Logger: p.opts.Logger,
+		Hostnames: p.cfg.CertificateNames, Now: p.opts.Clock, Logger: p.opts.Logger,
 		ACME: certs.ACMEConfig{
 			Config: acme.Config{
 				Names: a.Hostnames, Directory: a.ACMEDirectory, Email: a.ACMEEmail, HTTP01: a.HTTPListen != "",
@@ -111,7 +106,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
 		Config: p.cfg, Cluster: p.cluster, State: p.state, Space: p.space, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
-		Now: p.opts.Tuning.Clock,
+		Now: p.opts.Clock,
 	}
 }
 

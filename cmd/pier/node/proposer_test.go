@@ -10,6 +10,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
+	"pier/test/bubble"
 )
 
 // futureCommand is a command of the next release. This build can't encode it.
@@ -19,39 +20,41 @@ func (futureCommand) Level() int { return fsm.Level + 1 }
 
 // A command of a higher level waits until every member has recorded that level.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
-	a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
-	run(t, func(cfg *config.Config) {
-		cfg.Name, cfg.Join = "b", []string{a.cluster.Addr()}
-		cfg.ClusterSecretFile = filepath.Join(a.cfg.DataDir, datadir.SecretFile)
-	})
-	propose := func(cmd fsm.Command) {
-		t.Helper()
-		if _, err := a.log.Propose(t.Context(), cmd); err != nil {
-			t.Fatal(err)
-		}
-	}
-	wantError := func(text string) {
-		t.Helper()
-		for _, cmd := range []fsm.Command{futureCommand{}, fsm.Guarded{Command: futureCommand{}}} {
-			if _, err := a.log.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
-				t.Errorf("%T: %v, want %q", cmd, err, text)
+	bubble.Test(t, func(t *testing.T) {
+		a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
+		runOn(t, a.opts.Network, func(cfg *config.Config) {
+			cfg.Name, cfg.Join = "b", []string{a.cluster.Addr()}
+			cfg.ClusterSecretFile = filepath.Join(a.cfg.DataDir, datadir.SecretFile)
+		})
+		propose := func(cmd fsm.Command) {
+			t.Helper()
+			if _, err := a.log.Propose(t.Context(), cmd); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	upgrade := func(n fsm.Node) {
-		t.Helper()
-		propose(fsm.BootNode{ID: n.ID, Name: n.Name, Epoch: n.Epoch, Nonce: n.Nonce, Level: fsm.Level + 1})
-	}
-	wantError("on node a; upgrade")
-	nodes, err := a.state.Nodes()
-	if err != nil || len(nodes) != 2 || nodes[0].Level != fsm.Level || nodes[1].Level != fsm.Level {
-		t.Fatalf("the nodes have recorded %+v, %v", nodes, err)
-	}
-	slices.SortFunc(nodes, func(x, y fsm.Node) int { return strings.Compare(x.Name, y.Name) })
-	upgrade(nodes[0])
-	wantError("on node b; upgrade")
-	propose(fsm.ForgetNode{ID: nodes[1].ID}) // like a member that has only just joined
-	wantError("; upgrade")
-	upgrade(nodes[1])
-	wantError("encode the command") // it has passed the check
+		wantError := func(text string) {
+			t.Helper()
+			for _, cmd := range []fsm.Command{futureCommand{}, fsm.Guarded{Command: futureCommand{}}} {
+				if _, err := a.log.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
+					t.Errorf("%T: %v, want %q", cmd, err, text)
+				}
+			}
+		}
+		upgrade := func(n fsm.Node) {
+			t.Helper()
+			propose(fsm.BootNode{ID: n.ID, Name: n.Name, Epoch: n.Epoch, Nonce: n.Nonce, Level: fsm.Level + 1})
+		}
+		wantError("on node a; upgrade")
+		nodes, err := a.state.Nodes()
+		if err != nil || len(nodes) != 2 || nodes[0].Level != fsm.Level || nodes[1].Level != fsm.Level {
+			t.Fatalf("the nodes have recorded %+v, %v", nodes, err)
+		}
+		slices.SortFunc(nodes, func(x, y fsm.Node) int { return strings.Compare(x.Name, y.Name) })
+		upgrade(nodes[0])
+		wantError("on node b; upgrade")
+		propose(fsm.ForgetNode{ID: nodes[1].ID}) // like a member that has only just joined
+		wantError("; upgrade")
+		upgrade(nodes[1])
+		wantError("encode the command") // it has passed the check
+	})
 }

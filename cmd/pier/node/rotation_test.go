@@ -13,73 +13,76 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
+	"pier/test/bubble"
 )
 
 // The doctor reports a rotation that can't continue.
 func TestDoctorChecksRotation(t *testing.T) {
-	dir := t.TempDir()
-	n := run(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
-	<-n.Ready()
-	checkRotation := func() client.Finding {
-		for _, f := range n.parts.doctor().Examine(t.Context()) {
-			if f.Check == "secret-rotation" {
-				return f
+	bubble.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n := run(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
+		<-n.Ready()
+		checkRotation := func() client.Finding {
+			for _, f := range n.parts.doctor().Examine(t.Context()) {
+				if f.Check == "secret-rotation" {
+					return f
+				}
 			}
+			return client.Finding{}
 		}
-		return client.Finding{}
-	}
-	if f := checkRotation(); f.Check != "" {
-		t.Errorf("without a rotation: %+v", f)
-	}
-	stored, err := transport.LoadSecrets(filepath.Join(dir, datadir.SecretFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	day := 24 * time.Hour
-	put := func(r rotation.State) {
-		t.Helper()
-		body, err := json.Marshal(r)
-		if err == nil {
-			_, err = n.parts.log.Propose(t.Context(),
-				fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindRotation, Name: "secret", Body: body},
-					Overwrite: true})
+		if f := checkRotation(); f.Check != "" {
+			t.Errorf("without a rotation: %+v", f)
 		}
+		stored, err := transport.LoadSecrets(filepath.Join(dir, datadir.SecretFile))
 		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	own := rotation.WantedSecret{Fingerprint: transport.Fingerprint(stored[0])}
-	lost := rotation.WantedSecret{Fingerprint: "lost"}
-	ends := rotation.WantedSecret{Fingerprint: own.Fingerprint, Until: time.Now().Add(2 * day).UnixMilli()}
-	for _, c := range []struct {
-		name, level, says string
-		r                 rotation.State
-	}{
-		{"a single node has lost its secret", client.LevelOK, "has the current secrets",
-			rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{lost, own}}},
-		{"the old CA ends soon", client.LevelWarning, "can't connect after",
-			rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{own, ends},
-				Keep: (30 * day).Milliseconds()}},
-		{"over", client.LevelOK, "has the current secrets",
-			rotation.State{Step: rotation.StepDone, Secrets: []rotation.WantedSecret{own}}},
-	} {
-		put(c.r)
-		deadline := time.After(20 * time.Second)
-		for {
-			f := checkRotation()
-			if f.Level == c.level && strings.Contains(f.Message, c.says) {
-				break
+		day := 24 * time.Hour
+		put := func(r rotation.State) {
+			t.Helper()
+			body, err := json.Marshal(r)
+			if err == nil {
+				_, err = n.parts.log.Propose(t.Context(),
+					fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindRotation, Name: "secret", Body: body},
+						Overwrite: true})
 			}
-			select {
-			case <-deadline:
-				t.Fatalf("%s: %+v", c.name, f)
-			case <-time.After(20 * time.Millisecond):
+			if err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	s, err := client.RotateSecret.Do(t.Context(), client.New(client.Options{Socket: filepath.Join(dir, SocketName)}),
-		client.RotateSecretRequest{})
-	if err != nil || len(s.Secrets) != 2 {
-		t.Errorf("a rotation after that: %+v, %v", s, err)
-	}
+		own := rotation.WantedSecret{Fingerprint: transport.Fingerprint(stored[0])}
+		lost := rotation.WantedSecret{Fingerprint: "lost"}
+		ends := rotation.WantedSecret{Fingerprint: own.Fingerprint, Until: time.Now().Add(2 * day).UnixMilli()}
+		for _, c := range []struct {
+			name, level, says string
+			r                 rotation.State
+		}{
+			{"a single node has lost its secret", client.LevelOK, "has the current secrets",
+				rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{lost, own}}},
+			{"the old CA ends soon", client.LevelWarning, "can't connect after",
+				rotation.State{Step: rotation.StepKeep, Secrets: []rotation.WantedSecret{own, ends},
+					Keep: (30 * day).Milliseconds()}},
+			{"over", client.LevelOK, "has the current secrets",
+				rotation.State{Step: rotation.StepDone, Secrets: []rotation.WantedSecret{own}}},
+		} {
+			put(c.r)
+			deadline := time.After(20 * time.Second)
+			for {
+				f := checkRotation()
+				if f.Level == c.level && strings.Contains(f.Message, c.says) {
+					break
+				}
+				select {
+				case <-deadline:
+					t.Fatalf("%s: %+v", c.name, f)
+				case <-time.After(20 * time.Millisecond):
+				}
+			}
+		}
+		s, err := client.RotateSecret.Do(t.Context(), controlOf(n),
+			client.RotateSecretRequest{})
+		if err != nil || len(s.Secrets) != 2 {
+			t.Errorf("a rotation after that: %+v, %v", s, err)
+		}
+	})
 }

@@ -6,14 +6,18 @@ import (
 	"time"
 )
 
-// reportTime is how long a stopping node tries to report the latest pulls.
-const reportTime = 2 * time.Second
+const (
+	// gracePeriod is how long requests may take to finish when the node stops.
+	gracePeriod = 10 * time.Second
+	// reportTime is how long a stopping node tries to report the latest pulls.
+	reportTime = 2 * time.Second
+)
 
 // drain hands leadership over and lets servers finish their requests, within the grace period. The servers accept no
 // new ones.
 func (n *Node) drain(servers ...*httpServer) {
 	n.opts.Logger.Info("stopping: finishing the requests in progress")
-	ctx, cancel := context.WithTimeout(context.Background(), n.opts.Tuning.Grace)
+	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
 	report, stop := context.WithTimeout(ctx, reportTime)
 	if err := n.parts.images.Leases.ReportPulls(report); err != nil {
@@ -43,7 +47,7 @@ func (n *Node) abandon(end func()) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(n.opts.Tuning.Grace):
+	case <-time.After(gracePeriod):
 		n.opts.Logger.Error("the disk does not respond; stopping without closing all files")
 	}
 }

@@ -53,14 +53,12 @@ func (p *parts) open(n *Node) error {
 }
 
 func (p *parts) openImages() error {
-	source, err := openBlobSource(p.cfg)
+	source, err := openBlobSource(p.cfg, p.opts)
 	if err != nil {
 		return fmt.Errorf("open the blob source: %w", err)
 	}
 	p.blobs, err = blobsync.New(blobsync.Config{
 		Replicas: p.cfg.Replicas, WriteQuorum: p.cfg.WriteQuorum, Rate: int64(p.cfg.ReplicationRate),
-		EnsureTimeout: p.opts.Tuning.EnsureTimeout, CompareInterval: p.opts.Tuning.CompareInterval,
-		CollectInterval: p.opts.Tuning.Hour, ScrubInterval: p.opts.Tuning.ScrubInterval,
 		Source: source, Logger: p.opts.Logger,
 		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) }, // set below
 	}, p.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)
@@ -69,7 +67,7 @@ func (p *parts) openImages() error {
 	}
 	p.images = images.New(images.Config{
 		ID: p.cluster.ID(), State: p.state, Blobs: p.blobs, Log: p.log, FetchManifest: registry.ManifestFetcher(p.self()),
-		Logger: p.opts.Logger, Hour: p.opts.Tuning.Hour,
+		Logger: p.opts.Logger,
 	})
 	return nil
 }
@@ -97,9 +95,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 // openStorage opens the files of the data directory and returns the cluster's secrets.
 func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	dir, logger := p.cfg.DataDir, p.opts.Logger
-	reserve := disk.Reserve(p.cfg.DiskReserve)
-	reserve.Bytes = max(reserve.Bytes, p.opts.Tuning.ReserveBytes)
-	p.space = disk.NewSpace(dir, reserve, logger)
+	p.space = disk.NewSpace(dir, disk.Reserve(p.cfg.DiskReserve), logger)
 	usage, err := p.space.Usage()
 	if err != nil {
 		return nil, err

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"net/http"
+	"path/filepath"
+	"testing"
+
+	"pier/api/client"
+	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/test/faultnet"
+)
+
+// run starts a node on a new network in memory, and waits until it accepts pushes. The node stops with the test.
+func run(t *testing.T, edit func(*config.Config)) *Node {
+	t.Helper()
+	return runOn(t, faultnet.New().Of("node"), edit)
+}
+
+// runOn is like run, but uses the given network. nil is the machine's.
+func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
+	t.Helper()
+	cfg := config.Default()
+	cfg.DataDir, cfg.Listen, cfg.ClusterListen = filepath.Join(t.TempDir(), "data"), "127.0.0.1:0", "127.0.0.1:0"
+	edit(&cfg)
+	n, err := New(cfg, Options{Network: network})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- n.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	select {
+	case <-n.Ready():
+	case err := <-done:
+		done <- nil
+		t.Fatalf("the node has ended: %v", err)
+	}
+	return n
+}
+
+// controlOf returns a client of a node's control socket.
+func controlOf(n *Node) *client.Client {
+	return client.New(client.Options{Socket: filepath.Join(n.cfg.DataDir, SocketName), Dial: n.opts.dialer()})
+}
+
+// clientOf returns an HTTP client on a node's network. cfg may be nil.
+func clientOf(t *testing.T, n *Node, cfg *tls.Config) *http.Client {
+	transport := &http.Transport{DialContext: n.opts.dialer(), TLSClientConfig: cfg, ForceAttemptHTTP2: true}
+	t.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport}
+}

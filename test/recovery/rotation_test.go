@@ -1,0 +1,170 @@
+package recovery
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/api/client"
+	"pier/cluster/transport"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
+	"pier/fsm"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// startRotated starts two nodes that have replaced the cluster's secret and still accept the old one, and kills them.
+// Each node has a secret file of its own.
+func startRotated(t *testing.T) (c *harness.Cluster, secretFile func(x *harness.Node) string) {
+	t.Helper()
+	secretFile = func(x *harness.Node) string { return filepath.Join(x.Dir, "cluster.secret") }
+	c = harness.StartConfigured(t, 2, func(x *harness.Node, cfg *config.Config) {
+		if _, err := os.Stat(x.Dir); err != nil {
+			secret, err := os.ReadFile(x.SecretFile())
+			if err = errors.Join(err, os.Mkdir(x.Dir, 0o700), os.WriteFile(secretFile(x), secret, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cfg.ClusterSecretFile = ""
+	})
+	c.Eventually("the rotation begins", func() bool {
+		_, err := client.RotateSecret.Do(t.Context(), c.Nodes[0].Control(), client.RotateSecretRequest{Grace: "24h"})
+		return err == nil
+	})
+	waitRotation(c, "keep", 2)
+	for _, x := range c.Nodes {
+		x.Kill()
+	}
+	return c, secretFile
+}
+
+// waitRotation waits until all members have finished a step of the rotation and accept as many secrets as given.
+func waitRotation(c *harness.Cluster, step string, secrets int) {
+	c.T.Helper()
+	c.Within(6*time.Minute, "the rotation is at the step "+step, func() bool {
+		s, err := client.GetSecretStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+		return err == nil && s.Step == step && !slices.ContainsFunc(s.Nodes, func(n client.SecretNode) bool {
+			return !n.Done || len(n.Secrets) != secrets
+		})
+	})
+}
+
+// A recovered cluster finishes the rotation of its secret, so that a leaked secret isn't accepted for ever.
+func TestRecoverDuringARotation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := startRotated(t)
+		recoverNode(c, c.Nodes[0])
+		c.Must(repair.Rejoin(c.Nodes[1].Dir))
+		for _, x := range c.Nodes {
+			x.Start()
+			c.WaitReady()
+		}
+		waitRotation(c, "keep", 2)
+		_, err := client.DropSecret.Do(t.Context(), c.Nodes[1].Control(), client.None{})
+		c.Must(err)
+		waitRotation(c, "done", 1)
+	})
+}
+
+// All nodes have lost the secrets that the state names. The recovered node makes a new one, and others join with it.
+func TestRecoverWithoutTheSecret(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, secretFile := startRotated(t)
+		first, second := c.Nodes[0], c.Nodes[1]
+		c.Must(errors.Join(os.Remove(secretFile(first)), os.Remove(secretFile(second))))
+		recoverNode(c, first)
+		first.Start()
+		c.WaitReady()
+		c.Must(repair.Rejoin(second.Dir))
+		secret, err := os.ReadFile(secretFile(first))
+		c.Must(err)
+		c.Must(os.WriteFile(secretFile(second), secret, 0o600))
+		second.Start()
+		c.WaitReady()
+		waitRotation(c, "done", 1)
+	})
+}
+
+// The secret was replaced after the copies of the data directories were made, but the secret files are current. The
+// recovered cluster uses the new secret, and the old ones can be dropped.
+func TestRecoverOlderCopiesThanTheSecret(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, secretFile := startRotated(t)
+		first, second := c.Nodes[0], c.Nodes[1]
+		old, err := transport.LoadSecrets(secretFile(first))
+		c.Must(err)
+		now := append(transport.Secrets{transport.NewSecret()}, old...)
+		for _, x := range c.Nodes {
+			c.Must(transport.SaveSecrets(secretFile(x), now))
+		}
+		recoverNode(c, first)
+		c.Must(repair.Rejoin(second.Dir))
+		for _, x := range c.Nodes {
+			x.Start()
+			c.WaitReady()
+		}
+		waitRotation(c, "keep", 3)
+		_, err = client.DropSecret.Do(t.Context(), first.Control(), client.None{})
+		c.Must(err)
+		waitRotation(c, "done", 1)
+		now, err = transport.LoadSecrets(secretFile(second))
+		if err != nil || now.Fingerprints()[0] == old.Fingerprints()[0] {
+			t.Errorf("the cluster returned to the old secret: %v", err)
+		}
+	})
+}
+
+// A command in the log needs a manifest that is damaged in the state. A recovery leaves out this command, and keeps the
+// pushes after it.
+func TestRecoverFromADamagedState(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		_, err := client.DeleteImages.Do(t.Context(), x.Control(),
+			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
+		c.Must(err)
+		x.Stop()
+		state := filepath.Join(x.Dir, "state.db")
+		before, err := os.ReadFile(state)
+		c.Must(err)
+		x.Start()
+		c.WaitReady()
+		withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: fsm.Repo(img.Repo), Digest: img.Digest})
+		c.Must(err)
+		_, _, err = x.Cluster().Propose(t.Context(), withoutBody)
+		c.Must(err)
+		last := harness.NewImage("team/app", "last", 1000)
+		c.Must(x.Push(last))
+		x.Stop()
+		c.Must(os.WriteFile(state, before, 0o600))
+		db, err := bolt.Open(state, 0o600, nil)
+		c.Must(err)
+		c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
+			return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
+				at := b.Cursor()
+				for k, v := at.First(); k != nil; k, v = at.Next() {
+					if bytes.Equal(v, img.Manifest) {
+						return b.Put(bytes.Clone(k), []byte("{}"))
+					}
+				}
+				return nil
+			})
+		}), db.Close()))
+		s, err := repair.Recover(x.Dir)
+		c.Must(err)
+		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
+			t.Errorf("it left out %q", s.LeftOut)
+		}
+		x.Start()
+		c.WaitReady()
+		c.Whole(last)
+	})
+}
