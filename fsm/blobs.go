@@ -23,7 +23,8 @@ type blobRecord struct {
 var blobCommands = numbered{8: LinkBlob{}, 9: MountBlob{}, 10: DeleteBlob{}}
 
 // LinkBlob links a blob to a repository after an upload. The origin is the node that has the first copy. Every upload
-// changes the blob's Since.
+// changes the blob's Since. It is refused with ErrSizeMismatch if the blob is known with another size, and with
+// ErrQuota if it would exceed a quota.
 type LinkBlob struct {
 	Repo   Repo
 	Digest digest.Digest
@@ -56,7 +57,8 @@ func (l LinkBlob) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// MountBlob links a blob of the repository From, or of any repository if From is empty.
+// MountBlob links a blob of the repository From, or of any repository if From is empty. It is refused with
+// ErrBlobUnknown if there is no such blob, and with ErrQuota if it would exceed a quota.
 type MountBlob struct {
 	Repo   Repo
 	From   Repo
@@ -136,8 +138,9 @@ func (c *change) unlink(r repoID, h hash) {
 	c.counts.Bytes -= rec.Size
 }
 
-// DeleteBlob unlinks a blob from a repository. It is refused while a manifest there names the blob. If Since isn't 0,
-// it must equal the blob's Since. So a blob that was uploaded again in the meantime stays.
+// DeleteBlob unlinks a blob from a repository. It is refused with ErrBlobUnknown if the repository lacks the blob, and
+// with a *ReferencedError while a manifest there names it. If Since is neither 0 nor the blob's Since, it is refused
+// with ErrConditionFailed. So a blob that was uploaded again in the meantime stays.
 type DeleteBlob struct {
 	Repo   Repo
 	Digest digest.Digest
@@ -200,14 +203,14 @@ func checkNames(r Repo, t Tag, d digest.Digest) error {
 	return err
 }
 
-// Blob returns a blob that is linked in the repository.
+// Blob returns a blob that is linked in the repository, or ErrBlobUnknown.
 func (s *State) Blob(r Repo, d digest.Digest) (Blob, error) {
 	return s.blob(d, func(tx *bolt.Tx) bool {
 		return tx.Bucket(bucketLinks).Get(findRepo(tx, r).key(string(hashOf(d)))) != nil
 	})
 }
 
-// BlobByDigest returns a blob that is linked in any repository.
+// BlobByDigest returns a blob that is linked in any repository, or ErrBlobUnknown.
 func (s *State) BlobByDigest(d digest.Digest) (Blob, error) {
 	return s.blob(d, func(*bolt.Tx) bool { return true })
 }

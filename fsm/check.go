@@ -9,7 +9,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Check reads the whole state, and returns the first fault: a damaged record, or records that disagree.
+// Check reads the whole state, and returns the first fault: a damaged record, or records that disagree. A manifest that
+// doesn't match its digest is a *DamagedManifestError.
 func (s *State) Check() error {
 	return s.view(func(tx *bolt.Tx) error {
 		w := &checker{tx: tx, repos: map[repoID]*repoRecord{}, links: map[hash]uint64{}}

@@ -11,6 +11,10 @@ type CommandID struct {
 }
 
 // Command is one entry of the Raft log.
+//
+// Each command's comment names the errors with which the state refuses it. A command that would store a malformed name
+// is also refused, with ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid or ErrIDInvalid. Any command is refused with
+// ErrStale if its node no longer waits for it.
 type Command interface {
 	// apply checks the command, then changes the state. An error means that nothing was changed.
 	apply(*change) (Answer, error)

@@ -31,7 +31,8 @@ func changesAccess(kind string) bool { return kind == KindProvider || kind == Ki
 var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
 
 // PutDocument adds a document (Expected 0), or replaces the one with the generation Expected. With Overwrite, Expected
-// doesn't matter. Answer: DocumentAnswer.
+// doesn't matter. It is refused with ErrDocumentExists, ErrDocumentUnknown or ErrDocumentChanged if Expected doesn't
+// match (see IsDocumentConflict), and with ErrDocumentTooBig if the body is too large. Answer: DocumentAnswer.
 type PutDocument struct {
 	Document  Document
 	Expected  uint64
@@ -68,7 +69,8 @@ func (p PutDocument) apply(c *change) (Answer, error) {
 	return DocumentAnswer{Generation: d.Generation}, nil
 }
 
-// DeleteDocument removes a document. If Expected isn't 0 it must be the document's generation.
+// DeleteDocument removes a document. It is refused with ErrDocumentUnknown if there is none, and with
+// ErrDocumentChanged if Expected is neither 0 nor the document's generation.
 type DeleteDocument struct {
 	Kind, Name string
 	Expected   uint64

@@ -16,7 +16,7 @@ func hourTime(tx *bolt.Tx, hour uint32) time.Time {
 }
 
 // KeptUntil returns the earliest time at which an unreferenced manifest may be removed, or a zero time if the manifest
-// is referenced. The manifest may be in the trash.
+// is referenced. The manifest may be in the trash. It returns ErrManifestUnknown if there is no such manifest.
 func (s *State) KeptUntil(r Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		repo, h := findRepo(tx, r), string(hashOf(d))

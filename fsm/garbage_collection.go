@@ -140,7 +140,11 @@ var sweepCommands = numbered{12: Sweep{}}
 // next number begins the next hour.
 //
 // If Before isn't 0, the sweep ignores the hours, and ends all leases that were given before the log entry Before. Repo
-// limits this to one repository, and Trash to items in the trash. Answer: SweepAnswer.
+// limits this to one repository, and Trash to items in the trash.
+//
+// A Sweep is refused with ErrConditionFailed if Before is 0 and Hour is neither the current hour nor the next. It is
+// refused with ErrHeld if Before isn't 0 while a backup runs, and with ErrNameUnknown if Repo doesn't exist.
+// Answer: SweepAnswer.
 type Sweep struct {
 	Hour   uint32
 	Before uint64

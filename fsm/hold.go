@@ -27,7 +27,8 @@ type hold struct {
 var holdCommands = numbered{13: Hold{}}
 
 // Hold stops sweeps from removing anything while a backup runs, for at most Hours. Each backup has its own hold, and
-// renews it by repeating the command. The hold ends with a Hold of 0 hours, or ten minutes after the last renewal.
+// renews it by repeating the command. The hold ends with a Hold of 0 hours, or ten minutes after the last renewal. It
+// is refused with ErrCommandInvalid if Hours or Backup is too large, or if there are too many holds.
 type Hold struct {
 	Hours  uint32
 	Backup string // any ID

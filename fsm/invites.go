@@ -29,7 +29,7 @@ func (i CreateInvite) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// RedeemInvite removes an invite that was used.
+// RedeemInvite removes an invite that was used. It is refused with ErrInviteUnknown or ErrInviteExpired.
 type RedeemInvite struct {
 	Hash []byte
 }

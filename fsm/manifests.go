@@ -57,6 +57,15 @@ var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
 // manifests that it requires. The field If is a condition for the first tag. Counted is the last log index that the
 // pushing node had applied before it counted the copies of the blobs. The push is refused if one of the blobs was
 // deleted and uploaded again after that index, unless Counted is 0. Answer: PutManifestAnswer.
+//
+// It is refused with:
+//   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest refuses Body
+//   - ErrDigestInvalid if Body doesn't match Digest
+//   - a *MissingError if the repository lacks a required blob or manifest
+//   - ErrBlobReplaced if a blob is newer than Counted
+//   - ErrConditionFailed if the first tag doesn't meet the condition If
+//   - ErrTagImmutable or ErrQuota if a policy forbids the push
+//   - ErrMediaType if the repository has the manifest with another media type
 type PutManifest struct {
 	Repo      Repo
 	Digest    digest.Digest
@@ -278,8 +287,9 @@ func (c *change) removeManifest(r repoID, h hash, rec manifestRecord) {
 	}
 }
 
-// DeleteManifest moves a manifest and its tags to the trash. It is refused while an index lists the manifest, unless
-// the manifest has a subject.
+// DeleteManifest moves a manifest and its tags to the trash. It is refused with ErrManifestUnknown if the repository
+// lacks the manifest, and with ErrTooManyTags if it has more than 10,000 tags. It is refused with a *ReferencedError
+// while an index lists the manifest. If the manifest has a subject, only indexes that also list the subject count.
 type DeleteManifest struct {
 	Repo   Repo
 	Digest digest.Digest
@@ -358,7 +368,8 @@ func needKey(r repoID, need hash, created uint64, manifest hash) []byte {
 	return r.key(string(need), string(number(created)[8-createdBytes:]), string(manifest))
 }
 
-// Manifest returns a manifest with its body, or a *DamagedManifestError if the body no longer matches the digest.
+// Manifest returns a manifest with its body. It returns ErrManifestUnknown if the repository lacks the manifest, and a
+// *DamagedManifestError if the body no longer matches the digest.
 func (s *State) Manifest(r Repo, d digest.Digest) (Manifest, error) {
 	return query(s, func(tx *bolt.Tx) (Manifest, error) {
 		info, err := manifestInfo(tx, r, d)
@@ -403,7 +414,8 @@ func checkedBody(tx *bolt.Tx, part repoID, r Repo, d digest.Digest) ([]byte, err
 }
 
 // RepairManifest replaces a damaged manifest in this node's file. The bytes must match the digest, so the replicated
-// state stays the same.
+// state stays the same. It returns ErrDigestInvalid if they don't match, and ErrManifestUnknown if the repository lacks
+// the manifest.
 func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
 	if d.Algorithm().FromBytes(body) != d {
 		return ErrDigestInvalid
@@ -478,7 +490,7 @@ func (s *State) Manifests(r Repo, after digest.Digest, n int) (out []digest.Dige
 	return out, more, err
 }
 
-// StatManifest returns a manifest without its body.
+// StatManifest returns a manifest without its body, or ErrManifestUnknown.
 func (s *State) StatManifest(r Repo, d digest.Digest) (ManifestInfo, error) {
 	return query(s, func(tx *bolt.Tx) (ManifestInfo, error) { return manifestInfo(tx, r, d) })
 }

@@ -37,7 +37,8 @@ var (
 // The names that these functions return are copies. Otherwise a name in a cache would keep the whole header of its
 // request in memory.
 
-// ParseRepo checks a repository's name: at most 255 bytes of the spec's grammar.
+// ParseRepo checks a repository's name: at most 255 bytes of the spec's grammar. It returns ErrNameInvalid for any
+// other text.
 func ParseRepo(s string) (Repo, error) {
 	if len(s) > maxRepo || !repoGrammar.MatchString(s) {
 		return "", fmt.Errorf("%w: %.80q", ErrNameInvalid, s)
@@ -45,7 +46,7 @@ func ParseRepo(s string) (Repo, error) {
 	return Repo(strings.Clone(s)), nil
 }
 
-// ParseTag checks a tag: at most 128 bytes of the spec's grammar.
+// ParseTag checks a tag: at most 128 bytes of the spec's grammar. It returns ErrTagInvalid for any other text.
 func ParseTag(s string) (Tag, error) {
 	if !tagGrammar.MatchString(s) {
 		return "", fmt.Errorf("%w: %.80q", ErrTagInvalid, s)
@@ -62,7 +63,8 @@ func checkID(s string) error {
 	return nil
 }
 
-// ParseDigest checks a digest: sha256 or sha512, with the right number of lower-case hex digits.
+// ParseDigest checks a digest: sha256 or sha512, with the right number of lower-case hex digits. It returns
+// ErrDigestInvalid for any other text.
 func ParseDigest(s string) (digest.Digest, error) {
 	// Digest.Validate is slower: it matches two regular expressions.
 	if hashOf(digest.Digest(s)) == noHash || strings.ToLower(s) != s {

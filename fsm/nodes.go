@@ -13,7 +13,8 @@ type Node = model.Node
 
 var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
 
-// BootNode records the start of a node.
+// BootNode records the start of a node. It is refused with an *EpochError if the node has started before with a higher
+// Epoch, or with the same Epoch and another Nonce.
 type BootNode struct {
 	ID                          NodeID
 	Name, API, Cluster, Version string

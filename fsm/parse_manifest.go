@@ -96,8 +96,9 @@ var (
 	}
 )
 
-// ParseManifest reads a manifest. A manifest of an unknown type may be any JSON object, and requires nothing. The
-// result is replicated state, so it must not change with the version of Go: see TestParsingStaysTheSame.
+// ParseManifest reads a manifest. A manifest of an unknown type may be any JSON object, and requires nothing. It
+// returns ErrManifestTooBig for a body larger than MaxManifest, and a *ManifestError for an invalid one. The result is
+// replicated state, so it must not change with the version of Go: see TestParsingStaysTheSame.
 func ParseManifest(mediaType string, body []byte) (Parsed, error) {
 	if len(body) > MaxManifest {
 		return Parsed{}, ErrManifestTooBig

@@ -139,7 +139,8 @@ func matchesTag(patterns []string, t Tag) bool {
 
 var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
 
-// PutPolicy adds a policy, or replaces the one of the same pattern.
+// PutPolicy adds a policy, or replaces the one of the same pattern. It is refused with ErrPolicyInvalid if a pattern or
+// a rule is invalid.
 type PutPolicy struct {
 	Policy Policy
 }
@@ -160,7 +161,7 @@ func (p PutPolicy) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// DeletePolicy removes a policy.
+// DeletePolicy removes a policy. It is refused with ErrPolicyUnknown if there is none with this pattern.
 type DeletePolicy struct {
 	Pattern string
 }

@@ -101,7 +101,9 @@ func checkPrincipal(name string) error {
 var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}}
 
 // PutPrincipal adds a user or robot (Expected 0), or replaces the one with the generation Expected. It also adds
-// Grants. The first user becomes administrator and turns access control on. Answer: PrincipalAnswer.
+// Grants. The first user becomes administrator and turns access control on. It is refused with ErrPrincipalExists,
+// ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match, and with ErrPrincipalUnknown if a grant has
+// another subject. Answer: PrincipalAnswer.
 type PutPrincipal struct {
 	Principal Principal
 	Expected  uint64
@@ -143,7 +145,8 @@ func (p PutPrincipal) apply(c *change) (Answer, error) {
 	return PrincipalAnswer{Generation: next.Generation, First: first}, nil
 }
 
-// DeletePrincipal removes a user or robot and its grants.
+// DeletePrincipal removes a user or robot and its grants. It is refused with ErrPrincipalUnknown if there is none with
+// this name.
 type DeletePrincipal struct {
 	Name string
 }
@@ -174,7 +177,8 @@ func checkGrant(g Grant) error {
 	return nil
 }
 
-// PutGrant adds a grant. It succeeds if the grant exists.
+// PutGrant adds a grant. It succeeds if the grant exists. It is refused with ErrPrincipalUnknown if the subject is a
+// user or robot that doesn't exist.
 type PutGrant struct {
 	Grant Grant
 }
@@ -193,7 +197,7 @@ func (p PutGrant) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// DeleteGrant removes a grant.
+// DeleteGrant removes a grant. It is refused with ErrGrantUnknown if there is no such grant.
 type DeleteGrant struct {
 	Grant Grant
 }

@@ -64,7 +64,8 @@ type ReferrerQuery struct {
 const briefSize = 16 << 10
 
 // Referrers calls visit for the subject's referrers in the repository, ordered by digest, until visit returns false. A
-// manifest is a referrer if its subject field says so, or if the index under the subject's fallback tag lists it.
+// manifest is a referrer if its subject field says so, or if the index under the subject's fallback tag lists it. It
+// returns a *DamagedManifestError if that index is damaged.
 func (s *State) Referrers(r Repo, subject digest.Digest, q ReferrerQuery, visit func(Descriptor) bool) error {
 	artifactType, after := q.ArtifactType, q.After
 	return s.view(func(tx *bolt.Tx) error {

@@ -103,7 +103,8 @@ func (c *change) countTags(r repoID, n int) {
 
 var repositoryCommands = numbered{5: DeleteRepository{}, 7: RenameRepository{}}
 
-// DeleteRepository deletes a repository. It can be restored until its lease ends.
+// DeleteRepository deletes a repository. It can be restored until its lease ends. The command is refused with
+// ErrNameUnknown if the repository doesn't exist.
 type DeleteRepository struct {
 	Repo Repo
 }
@@ -138,7 +139,8 @@ func (c *change) wasRestored(r repoID) bool {
 	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(r)
 }
 
-// RenameRepository renames a repository. The new name must be free.
+// RenameRepository renames a repository. It is refused with ErrNameUnknown if Repo doesn't exist, with ErrRepoExists if
+// To exists, and with ErrQuota if a quota for the new name would be exceeded.
 type RenameRepository struct {
 	Repo, To Repo
 }
@@ -210,7 +212,7 @@ type RepoInfo struct {
 	Pushed, Pulled  time.Time // zero if never; to the minute and to the hour
 }
 
-// RepoInfo describes a repository.
+// RepoInfo describes a repository. It returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
 	return query(s, func(tx *bolt.Tx) (RepoInfo, error) {
 		rec, err := repoOf(tx, findRepo(tx, name))

@@ -10,8 +10,9 @@ import (
 
 var restoreCommands = numbered{4: RestoreManifest{}, 6: RestoreRepository{}}
 
-// RestoreRepository restores the deleted repository Repo under the name As, which must be free. If several repositories
-// named Repo were deleted, it restores the one that was deleted last.
+// RestoreRepository restores the deleted repository Repo under the name As. If several repositories named Repo were
+// deleted, it restores the one that was deleted last. It is refused with ErrNameUnknown if none can be restored, with
+// ErrRepoExists if As exists, and with ErrQuota if a quota for that name would be exceeded.
 type RestoreRepository struct {
 	Repo, As Repo
 }
@@ -60,10 +61,18 @@ func (s *State) DeletedBody(r Repo, d digest.Digest) ([]byte, error) {
 	})
 }
 
-// RestoreManifest points tags at a manifest, and takes the manifest out of the trash if the repository lacks it.
-// Without Replace it is refused if one of the tags points at another manifest. Pushed is the push time for tags that
-// don't point at this manifest yet, in ms since 1970, or 0 for now. TagsByTime sorts by the push time. Body is the
-// result of State.DeletedBody. Without it each node reads its own copy in the trash, and stops if that is damaged.
+// RestoreManifest points tags at a manifest, and takes the manifest out of the trash if the repository lacks it. Pushed
+// is the push time for tags that don't point at this manifest yet, in ms since 1970, or 0 for now. TagsByTime sorts by
+// the push time. Body is the result of State.DeletedBody. Without it each node reads its own copy in the trash, and
+// stops if that is damaged.
+//
+// It is refused with:
+//   - ErrManifestUnknown if the manifest is neither in the repository nor in its trash
+//   - ErrTagExists if a tag points at another manifest and Replace is false
+//   - ErrTagImmutable or ErrQuota if a policy forbids a tag
+//   - ErrTooManyTags if there are more than 10,000 tags
+//   - ErrDigestInvalid if Body doesn't match Digest
+//   - a *MissingError if the repository lacks a required blob or manifest
 type RestoreManifest struct {
 	Repo    Repo
 	Digest  digest.Digest

@@ -4,7 +4,8 @@ import bolt "go.etcd.io/bbolt"
 
 var settingCommands = numbered{21: SetSetting{}}
 
-// SetSetting changes a setting of the cluster. An empty value removes it.
+// SetSetting changes a setting of the cluster. An empty value removes it. It is refused with ErrIDInvalid if the value
+// for SettingAccess is neither AccessOn nor AccessOpen.
 type SetSetting struct {
 	Key, Value string
 }

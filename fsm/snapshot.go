@@ -29,7 +29,7 @@ const (
 	sentSuffix  = ".sent-"         // of a copy for a follower; a UUID follows
 )
 
-// Snapshot returns a snapshot that is on disk already. A stopped state returns an error: after a snapshot, Raft would
+// Snapshot returns a snapshot that is on disk already. A stopped state returns ErrHalted: after a snapshot, Raft would
 // delete log entries that aren't applied.
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if err := a.Commit(); err != nil {

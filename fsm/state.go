@@ -29,7 +29,8 @@ type State struct {
 	nodes atomic.Pointer[cachedNodes]
 }
 
-// Open opens the state file, or makes it. If another process holds the file, it returns an error after five seconds.
+// Open opens the state file, or makes it. If another process holds the file, it returns an error after five seconds. It
+// returns a *boltfile.DamagedError if the file is damaged, and ErrNewerState if a newer version has written it.
 func Open(cfg Config) (*State, error) {
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(error) {}

@@ -170,7 +170,8 @@ func (c *change) dropHistory(r repoID, t Tag, keep int) {
 
 var tagCommands = numbered{3: DeleteTags{}}
 
-// DeleteTags moves tags to the trash, at most 10,000 at a time. Answer: DeleteTagsAnswer.
+// DeleteTags moves tags to the trash, at most 10,000 at a time. It is refused with ErrManifestUnknown if no tag
+// matches. Answer: DeleteTagsAnswer.
 type DeleteTags struct {
 	Repo Repo
 	Tags []TagAt
@@ -200,7 +201,8 @@ func (d DeleteTags) apply(c *change) (Answer, error) {
 	return DeleteTagsAnswer{Deleted: deleted}, nil
 }
 
-// ResolveTag returns the digest that a tag points at.
+// ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository
+// doesn't exist.
 func (s *State) ResolveTag(r Repo, t Tag) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
 		_, h := readTag(tx, findRepo(tx, r), t)
@@ -211,7 +213,8 @@ func (s *State) ResolveTag(r Repo, t Tag) (digest.Digest, error) {
 	})
 }
 
-// Tags lists at most n tags after a name, in byte order, and reports whether there are more.
+// Tags lists at most n tags after a name, in byte order, and reports whether there are more. It returns ErrNameUnknown
+// if the repository doesn't exist.
 func (s *State) Tags(r Repo, after string, n int) ([]Tag, bool, error) {
 	var out []Tag
 	more := false
@@ -316,7 +319,7 @@ type TagInfo struct {
 const pullHours = 25
 
 // TagsByTime lists at most n tags, the most recently pushed first. Pass an empty after for the first page, and then the
-// returned next, which is empty on the last page.
+// returned next, which is empty on the last page. It returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, r)
