@@ -90,8 +90,8 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	return !c.store.HasCopy(d, b.Size) && c.findHolder(ctx, b, nil) == ""
 }
 
-// Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of
-// these files in bytes.
+// Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of these
+// files in bytes. It returns the error of Index.Current if this node can't get the latest state.
 func (s *Sync) Collect(ctx context.Context) (int64, error) {
 	if err := s.index.Current(ctx); err != nil { // else this node might not know the latest deletions yet
 		return 0, err

@@ -88,8 +88,9 @@ func (s *Sync) refreshFull(ctx context.Context, nodes []Node) {
 	}
 }
 
-// CheckPush returns an error if a push would fail now. Unlike EnsureSpace, it also counts nodes that can't be reached.
-// Such nodes don't make a push fail at once, since they may recover while it waits for copies.
+// CheckPush returns an error if a push would fail now, such as disk.ErrNoSpace or ErrNodesFull. Unlike EnsureSpace, it
+// also counts nodes that can't be reached. Such nodes don't make a push fail at once, since they may recover while it
+// waits for copies.
 func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.EnsureSpace(ctx, store.UploadSpace); err != nil {
 		return err

@@ -27,7 +27,8 @@ type content interface {
 var errReopen = errors.New("open the blob again")
 
 // Reader reads a blob from this disk, from its download, or from another node. If the file on this disk is damaged it
-// continues elsewhere. Only Close may be called while another method runs.
+// continues elsewhere. Only Close may be called while another method runs. A read returns ErrNoHolder if no reachable
+// node has the rest of the blob.
 type Reader struct {
 	s    *Sync
 	ctx  context.Context // of the request that reads

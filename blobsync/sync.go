@@ -45,7 +45,7 @@ var (
 // ShortError lists blobs that have too few copies yet. Copying continues.
 type ShortError struct {
 	Digests []digest.Digest
-	Need    int
+	Need    int // copies that each blob needs
 }
 
 func (e *ShortError) Error() string {
@@ -61,7 +61,8 @@ type Node = model.Node
 
 // Index is what blobsync needs from the replicated state.
 type Index interface {
-	Blob(d digest.Digest) (Blob, error) // ErrUnwanted
+	// Blob returns a blob, or ErrUnwanted if no repository has it.
+	Blob(d digest.Digest) (Blob, error)
 	// Blobs lists at most n blobs that follow the digest after, and reports whether there are more.
 	Blobs(after digest.Digest, n int) ([]Blob, bool, error)
 	// Needed returns those of the blobs that an image needs, also a deleted one that can be restored.
@@ -69,6 +70,7 @@ type Index interface {
 	// Uploads lists the blobs that were uploaded after one index of the state, up to the index last. complete is false
 	// if blobs may be missing from the list.
 	Uploads(after uint64) (blobs []Blob, last uint64, complete bool)
+	// Changed returns a channel that is closed after the next change of the state.
 	Changed() <-chan struct{}
 	// Current waits until this node has the latest state.
 	Current(ctx context.Context) error
@@ -79,8 +81,11 @@ type Index interface {
 
 // Peers lists the cluster's nodes and reaches them. In a URL for Transport the host is a node's ID.
 type Peers interface {
+	// ID returns this node's ID.
 	ID() NodeID
+	// Nodes lists the nodes, this one included. The list is empty if the state can't be read. The caller may change it.
 	Nodes() []Node
+	// Transport sends requests to the Handler of other nodes.
 	Transport() http.RoundTripper
 }
 
@@ -90,8 +95,8 @@ type Config struct {
 	WriteQuorum     int           // copies that a push waits for; 0: a majority of the nodes that should hold a blob
 	Rate            int64         // bytes per second that this node downloads; 0: no limit
 	EnsureTimeout   time.Duration // how long a push waits for copies while no bytes of its blobs arrive; default 30 s
-	IdleTimeout     time.Duration
-	CompareInterval time.Duration
+	IdleTimeout     time.Duration // how long a request waits for a node that sends too little; default 20 s
+	CompareInterval time.Duration // all blobs are compared with the disk after 60 of these; default a minute
 	CollectInterval time.Duration // between removals of the files of deleted blobs; default an hour
 	ScrubInterval   time.Duration // within which all files are verified again; default 30 days
 	Source          Source        // nil: none
@@ -214,9 +219,13 @@ func (s *Sync) Lost() []digest.Digest { return s.missing.lost() }
 
 // Stats are numbers for metrics and status.
 type Stats struct {
+	// Blobs and Bytes count the blobs on this disk, and Missing those that this node should hold and lacks. Wanted is
+	// Blobs plus Missing. FetchedBytes and ServedBytes count the bytes from and to other nodes since this node started.
 	Blobs, Bytes, Wanted, Missing, FetchedBytes, ServedBytes int64
-	OldestMissing                                            time.Duration
-	DiskFree, UploadsOpen, Damaged                           int64
+	// OldestMissing is how long the oldest missing blob has been missing.
+	OldestMissing time.Duration
+	// DiskFree is in bytes. Damaged counts the faults that the scrub has found since this node started.
+	DiskFree, UploadsOpen, Damaged int64
 }
 
 // Stats returns the current numbers.

@@ -34,7 +34,8 @@ func (g *growingFile) write(p []byte, at, need int64) (int, error) {
 }
 
 // Commit checks the digest and makes the upload a blob. After an ErrDigestMismatch, the client can continue the upload.
-// A repeated Commit with the same digest succeeds.
+// A repeated Commit with the same digest succeeds. It returns ErrUploadUnknown if the upload was removed, ErrLost if
+// the disk lost the bytes, and disk.ErrNoSpace if the disk is full.
 func (u *Upload) Commit(d digest.Digest) error {
 	if err := d.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrDigestMismatch, err)

@@ -36,7 +36,8 @@ type Partials struct {
 	hashes sync.Map // digest → hasher
 }
 
-// New begins a download, or continues an earlier one. Call Resume before the first Write.
+// New begins a download, or continues an earlier one. Call Resume before the first Write. It returns disk.ErrNoSpace if
+// the disk is full.
 func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
@@ -103,7 +104,8 @@ func (p *Partial) Size() int64 {
 	return p.hash.length
 }
 
-// Write appends to the blob. It refuses more bytes than the blob has.
+// Write appends to the blob. It returns a *DamagedError for more bytes than the blob has, and disk.ErrNoSpace if the
+// rest of the blob doesn't fit on the disk.
 func (p *Partial) Write(b []byte) (int, error) {
 	at := p.Size()
 	if at+int64(len(b)) > p.want {
@@ -135,8 +137,9 @@ func (p *Partial) WaitFor(ctx context.Context, offset int64) (size int64, done b
 	}
 }
 
-// Finish verifies the digest and makes the file a blob. If the bytes have another digest, it removes the
-// file and returns a *DamagedError.
+// Finish verifies the digest and makes the file a blob. If the bytes have another digest, it removes the file and
+// returns a *DamagedError. It returns io.ErrUnexpectedEOF if bytes are missing, ErrLost if the disk lost them, and
+// disk.ErrNoSpace if the disk is full.
 func (p *Partial) Finish() error {
 	if p.Size() != p.want {
 		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.want, io.ErrUnexpectedEOF)

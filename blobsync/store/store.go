@@ -120,7 +120,7 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Release moves a blob to removed/.
+// Release moves a blob to removed/. It returns ErrUnknown if the blob isn't on this disk.
 func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "removed") }
 
 // ReleaseAll moves every blob to removed/.

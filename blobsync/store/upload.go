@@ -56,7 +56,8 @@ func isUploadName(name string) bool {
 }
 
 // New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
-// as they arrive, or with sha256 if alg is empty.
+// as they arrive, or with sha256 if alg is empty. New returns disk.ErrNoSpace if the disk has no room for UploadSpace
+// bytes.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 	if err := us.s.Space.Ensure(UploadSpace); err != nil {
 		return nil, err
@@ -91,7 +92,8 @@ func (us *Uploads) add(u *Upload) {
 	us.all[u.name] = u
 }
 
-// Find returns an upload with that label that is open or was committed within committedTTL.
+// Find returns an upload with that label that is open or was committed within committedTTL. It returns ErrUploadUnknown
+// if there is none.
 func (us *Uploads) Find(label, id string) (*Upload, error) {
 	name := uploadName(label, id)
 	us.mu.Lock()
@@ -250,7 +252,8 @@ func (u *Upload) Lock(ctx context.Context, wait time.Duration) error {
 func (u *Upload) Unlock() { <-u.writer }
 
 // Append adds the bytes of r at the end of the upload, and returns their number. It returns ErrOffset if at is neither
-// -1 nor the upload's size, or if the upload was committed. If r fails, the bytes read before stay in the upload.
+// -1 nor the upload's size, or if the upload was committed. It returns ErrUploadUnknown if the upload was removed, and
+// disk.ErrNoSpace if the disk is full. If r fails, the bytes read before stay in the upload.
 func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if u.digest != "" || at >= 0 && at != u.size {
 		return 0, ErrOffset
@@ -306,7 +309,8 @@ func (u *Upload) Linked() {
 	}
 }
 
-// Cancel ends the upload and removes its bytes. A request that is writing to it gets an ErrUploadUnknown.
+// Cancel ends the upload and removes its bytes. A request that is writing to it gets an ErrUploadUnknown. Cancel itself
+// returns ErrUploadUnknown if the upload was already committed or removed.
 func (u *Upload) Cancel() error {
 	if !u.removeIf(u.isOpen) {
 		return ErrUploadUnknown

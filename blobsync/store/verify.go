@@ -39,7 +39,7 @@ func (s *verifier) Has(d digest.Digest, size int64) bool {
 }
 
 // Open opens a blob's file, and verifies it first if necessary. It moves a damaged file to quarantine and returns a
-// *DamagedError.
+// *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
 func (s *verifier) Open(d digest.Digest) (*File, error) {
 	if !s.valid(d) {
 		return nil, ErrUnknown
@@ -167,7 +167,7 @@ func (s *verifier) removeDamaged(d digest.Digest) error {
 }
 
 // Scrub reads a blob's file from the disk and verifies it. It moves a damaged file to quarantine and returns a
-// *DamagedError.
+// *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
 func (s *verifier) Scrub(d digest.Digest) error {
 	f, err := s.openFile(d)
 	if err != nil {

@@ -51,7 +51,8 @@ func IsFull(err error) bool {
 	return full && errors.As(err, &write) && write.Op != "sync"
 }
 
-// Open checks all pages of a file and opens it. It makes the file if it is missing.
+// Open checks all pages of a file and opens it. It makes the file if it is missing. It returns a *DamagedError if the
+// file is damaged.
 func Open(path string, options *bolt.Options) (db *bolt.DB, err error) {
 	if err := Check(path, options); err != nil {
 		return nil, err

@@ -97,7 +97,7 @@ func create(
 }
 
 // Free removes a name. If that was the file's last name, Free also truncates the file, which frees its space even while
-// it is open elsewhere.
+// it is open elsewhere. It returns fs.ErrNotExist if there is no such name.
 func Free(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {

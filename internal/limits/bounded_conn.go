@@ -35,6 +35,7 @@ func (c *BoundedConn) Allow(n int64) { c.left.Store(n) }
 // NetConn returns the connection without the limit.
 func (c *BoundedConn) NetConn() net.Conn { return c.Conn }
 
+// Read returns ErrHandshake once the other side has sent all the bytes that it may send.
 func (c *BoundedConn) Read(p []byte) (int, error) {
 	left := c.left.Load()
 	if left <= 0 {
@@ -45,8 +46,8 @@ func (c *BoundedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write fails at once after a write has failed. TLS can't continue then, but its Close sends an alert, and would wait
-// five more seconds for a client that doesn't read.
+// Write returns net.ErrClosed at once after a write has failed. TLS can't continue then, but its Close sends an alert,
+// and would wait five more seconds for a client that doesn't read.
 func (c *BoundedConn) Write(p []byte) (int, error) {
 	if c.broken.Load() {
 		return 0, net.ErrClosed
