@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -247,21 +248,27 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-// Only a Session may propose commands, because it checks them with the current permissions.
+// Handlers propose commands only through a Session, because it checks them with the current permissions. Those of /v2
+// propose none: they call package images.
 func TestOnlySessionsPropose(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*/*.go")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
+	allowed := []string{"access/log.go", "access/first_user.go", "certs/acme.go"} // the last two answer no request
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if name != "access/log.go" && !strings.HasSuffix(name, "_test.go") &&
-			strings.Contains(string(text), "log.Propose(") {
-			t.Errorf("%s proposes without a session", name)
+		call := "log.propose("
+		if strings.HasPrefix(name, "registry/") {
+			call = "propose("
+		}
+		if !slices.Contains(allowed, name) && !strings.HasSuffix(name, "_test.go") &&
+			strings.Contains(strings.ToLower(string(text)), call) {
+			t.Errorf("%s proposes a command by itself", name)
 		}
 	}
 }

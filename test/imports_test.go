@@ -1,0 +1,156 @@
+package test
+
+import (
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// floors are the top-level directories. A package imports only from its own floor and from those after it.
+var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsync", "internal"}
+
+// arrows lists the packages of this module that each package may import; "*" means all. A package that isn't listed
+// follows the rule of the nearest directory above it that is. Without such a directory it may import nothing.
+// All packages outside internal may also import those inside it.
+var arrows = map[string][]string{
+	"internal":          {"internal/wait"},
+	"fsm":               {},
+	"cluster/transport": {},
+	"cluster/raftlog":   {},
+	"cluster/raftnet":   {"cluster/transport", "cluster/raftlog"},
+	"cluster/gossip":    {"cluster/transport"},
+	"cluster/rotation":  {"cluster/transport"},
+	"blobsync/store":    {},
+	"api/client":        {},
+	"api/certs/acme":    {},
+	"api/auth":          {},
+	"api/identity":      {"api/auth", "api/client"},
+	"api/apierr":        {"blobsync", "cluster", "fsm", "images"},
+	"api/request":       {"api/apierr", "api/auth"},
+	"api/access":        {"api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images"},
+	"api/audit":         {"api/apierr", "api/client", "api/request"},
+	"api/registry":      {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images"},
+	"api/admin": {
+		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
+		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images",
+	},
+	"api/html": {},
+	"api/ui": {
+		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request", "fsm",
+		"images",
+	},
+	"cluster": {
+		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
+		"cluster/rotation",
+	},
+	"blobsync": {"blobsync/store"},
+	"api": {
+		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
+		"api/request", "api/ui", "blobsync", "fsm", "images",
+	},
+	"images":          {"blobsync", "cluster", "fsm"},
+	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
+	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
+	"cmd/pier/node": {
+		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
+		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
+		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"cmd/pier/repair", "fsm", "images",
+	},
+	"cmd/pier/backup":  {"api/client", "blobsync/store", "fsm"},
+	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
+	"cmd/pier/datadir": {"cluster"},
+	"cmd/pier/doctor": {
+		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
+		"cmd/pier/datadir", "fsm",
+	},
+	"cmd/pier/repair": {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
+	"cmd/pier": {
+		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/doctor", "cmd/pier/node", "cmd/pier/repair",
+	},
+	"test/bubble":   {},
+	"test/stranger": {},
+	"test/certs":    {},
+	"test/faultnet": {},
+	"test/oidc":     {},
+	"test/ports":    {},
+	"test/wait":     {},
+	"test":          {"*"},
+}
+
+// tools are the packages below test/ that every test may use. They import nothing of this module.
+var tools = []string{
+	"test/bubble", "test/certs", "test/faultnet", "test/oidc", "test/ports",
+	"test/stranger", "test/wait",
+}
+
+// The table itself points down, so that no new line in it can turn an import round.
+func TestArrowsPointDown(t *testing.T) {
+	floor := func(dir string) int {
+		top, _, _ := strings.Cut(dir, "/")
+		return slices.Index(floors, top)
+	}
+	for from, targets := range arrows {
+		for _, to := range targets {
+			if to != "*" && (floor(from) < 0 || floor(to) < floor(from)) {
+				t.Errorf("%s may import %s, which isn't below it", from, to)
+			}
+		}
+	}
+}
+
+func allowed(dir string) []string {
+	for d := dir; d != "."; d = path.Dir(d) {
+		if list, ok := arrows[d]; ok {
+			return list
+		}
+	}
+	return nil
+}
+
+// reachable adds all packages that the listed ones may import, directly or indirectly. A test may build its fixtures
+// with them.
+func reachable(list []string) []string {
+	out := slices.Clone(list)
+	for i := 0; i < len(out); i++ {
+		for _, next := range arrows[out[i]] {
+			if !slices.Contains(out, next) {
+				out = append(out, next)
+			}
+		}
+	}
+	return out
+}
+
+func importFaults(all []source) []string {
+	var faults []string
+	for _, s := range all {
+		dir := path.Dir(s.path)
+		for _, spec := range s.file.Imports {
+			name, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				faults = append(faults, s.line(spec.Pos())+": "+err.Error())
+				continue
+			}
+			target, ours := strings.CutPrefix(name, "pier/")
+			list := allowed(dir)
+			if s.test {
+				list = append(reachable(list), tools...)
+			}
+			if s.test && strings.HasPrefix(dir+"/", "api/") && strings.HasSuffix(s.file.Name.Name, "_test") {
+				list = append(reachable([]string{"api"}), append(tools, "test/apitest")...) // they test through the whole API
+			}
+			if s.test && dir == "images" && strings.HasSuffix(s.file.Name.Name, "_test") {
+				list = append(list, "test/apitest", "test/harness") // they need whole nodes
+			}
+			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
+			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {
+				continue
+			}
+			faults = append(faults, s.line(spec.Pos())+": "+dir+" may not import "+target)
+		}
+	}
+	return faults
+}
