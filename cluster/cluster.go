@@ -35,7 +35,8 @@ type Cluster struct {
 	kill       context.CancelFunc
 }
 
-// New opens the identity, the log and the port, so that Addr is known.
+// New opens the identity, the log and the port, so that Addr is known. It returns ErrLeft if this node has left its
+// cluster or was removed, and a *boltfile.DamagedError if the log is damaged.
 func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
@@ -172,6 +173,9 @@ func (n *node) storeBoot() error {
 
 // Run takes part in the cluster until ctx ends. Then it transfers leadership and stops. When it returns, its goroutines
 // have ended. Each Run is another boot of the node.
+//
+// Run returns ErrLeft after Leave. It stops with ErrCopied, ErrOtherCluster, ErrSecretDiffers or ErrNewCluster if this
+// node must not take part with its data directory.
 func (c *Cluster) Run(ctx context.Context) error {
 	if err := c.storeBoot(); err != nil {
 		return err

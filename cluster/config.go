@@ -31,21 +31,30 @@ type State interface {
 	WaitApplied(ctx context.Context, index uint64) error
 }
 
-// Metadata is what the cluster keeps about itself in the replicated state. Methods with a context propose commands, so
-// they need a leader and a majority. The others read the local state.
+// Metadata is what the cluster keeps about itself in the replicated state. Methods with a context propose commands, and
+// return model.ErrUnavailable if no leader decides in time. The others read the local state.
 type Metadata interface {
 	rotation.Store
 	// Boot records a start of a node. It returns ErrStaleDisk if the state knows a later start, or another start with
 	// the same epoch. It returns ErrNewCluster if, after Forget, this node has joined another cluster that lacks its
 	// old images or users.
 	Boot(ctx context.Context, r Record) error
+	// Forget removes the record of a node.
 	Forget(ctx context.Context, id NodeID) error
+	// Mark records whether a node is away or draining.
 	Mark(ctx context.Context, id NodeID, away, draining bool) error
+	// CreateInvite stores the hash of an invite's key.
 	CreateInvite(ctx context.Context, hash []byte, expires time.Time) error
+	// RedeemInvite uses an invite up. It returns ErrTokenExpired for an expired invite, and ErrTokenUsed for one that
+	// is unknown or was used.
 	RedeemInvite(ctx context.Context, hash []byte) error
+	// Invited reports whether there is an unused invite with this hash. It may have expired.
 	Invited(hash []byte) (bool, error)
+	// SetClusterID gives the cluster its ID, unless it has one.
 	SetClusterID(ctx context.Context, id string) error
+	// ClusterID returns the ID of the cluster, or "" if it has none yet.
 	ClusterID() (string, error)
+	// Nodes lists the nodes that have started in this cluster.
 	Nodes() ([]Record, error)
 }
 

@@ -10,7 +10,8 @@ import (
 )
 
 // Drain prepares a node for a stop: it gives up leadership, and others copy the blobs that only it has. It still votes.
-// Until Undrain, it gets new blobs only if too few other nodes can take them.
+// Until Undrain, it gets new blobs only if too few other nodes can take them. Drain returns ErrNodeUnknown if the node
+// isn't a member, and ErrCantLead if it leads and no other node can.
 func (m *membership) Drain(ctx context.Context, id NodeID) error {
 	if err := m.markDraining(ctx, id, true); err != nil {
 		return err
@@ -45,7 +46,8 @@ func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(conte
 	}
 }
 
-// Undrain lets the cluster place new blobs on a drained node again.
+// Undrain lets the cluster place new blobs on a drained node again. It returns ErrNodeUnknown if the node isn't a
+// member.
 func (m *membership) Undrain(ctx context.Context, id NodeID) error {
 	return m.markDraining(ctx, id, false)
 }

@@ -74,13 +74,15 @@ func parseToken(s string, now time.Time) (token, error) {
 	return t, nil
 }
 
-// CheckToken returns an error if an invite is damaged, or has expired by this node's clock.
+// CheckToken returns ErrTokenInvalid if an invite is damaged, and ErrTokenExpired if it has expired by this node's
+// clock.
 func CheckToken(s string, now time.Time) error {
 	_, err := parseToken(s, now)
 	return err
 }
 
-// Invite returns a token that lets one node join until it expires or the secret is replaced.
+// Invite returns a token that lets one node join until it expires or the secret is replaced. It returns
+// rotation.ErrRotating while the secret is being replaced, and the errors of ReadIndex.
 func (m *membership) Invite(ctx context.Context, ttl time.Duration) (string, time.Time, error) {
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return "", time.Time{}, err

@@ -42,6 +42,9 @@ type staged struct {
 
 // Join uses an invite and stores the node's new ID and secrets in DataDir. They take effect at the next start, when
 // FinishJoin replaces the old ones.
+//
+// Join returns ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed or ErrOwnInvite if it can't use the invite, and
+// rotation.ErrRotating while the cluster's secret is being replaced.
 func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 	t, err := parseToken(cfg.Token, time.Now())
 	if err != nil {

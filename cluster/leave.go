@@ -13,6 +13,9 @@ import (
 // Leave removes this node from the cluster. It first waits until the other nodes have as many copies of each blob as a
 // push needs, since one of them may fail next. Then it calls drain, which lets the requests of clients finish while
 // this node is still a member. After success, Run and any later New return ErrLeft.
+//
+// Leave returns ErrWouldLoseQuorum if the other nodes would have no quorum, and model.ErrDrained if they won't make
+// enough copies. It also returns the errors of ReadIndex and Remove.
 func (m *membership) Leave(ctx context.Context, drain func()) error {
 	if len(m.raft.Servers()) < 2 {
 		return fmt.Errorf("%w: it is the only one", ErrWouldLoseQuorum)

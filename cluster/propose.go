@@ -36,7 +36,8 @@ func (f *forwarder) register(mux *http.ServeMux) {
 // onlyHereKey marks the context of a proposal that must fail if this node doesn't lead, instead of going to the leader.
 type onlyHereKey struct{}
 
-// Propose calls Append, and then waits for at most five seconds until the state of this node holds the command.
+// Propose calls Append, and then waits for at most five seconds until the state of this node holds the command. It
+// returns the errors of Append.
 func (f *forwarder) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	answer, index, err := f.Append(ctx, cmd)
 	if err == nil {
@@ -48,8 +49,8 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, er
 }
 
 // Append puts a command into the log of a majority, and returns the state's answer and the command's index. If the
-// leader changes, it sends the same bytes to the new one, for at most ten seconds in all. After ErrNoQuorum or an
-// *model.UnavailableError the command may or may not be applied.
+// leader changes, it sends the same bytes to the new one, for at most ten seconds in all. After ErrNoQuorum or a
+// *model.UnavailableError the command may or may not be applied. Append returns ErrNotMember if this node was removed.
 func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()

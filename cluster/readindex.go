@@ -94,7 +94,7 @@ func (b *roundBatcher) runAll() {
 // ReadIndex returns nil once the local state holds every command that any node had acknowledged before the call. It
 // returns ErrNoQuorum after five seconds without a leader that a majority confirms, or at once if there has been no
 // leader for longer than an election takes. It returns ErrBehind if the leader answers, but the local state doesn't
-// catch up.
+// catch up. It returns ErrNotMember if this node was removed.
 func (r *reader) ReadIndex(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

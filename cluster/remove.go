@@ -19,8 +19,9 @@ type removeRequest struct {
 	Force bool
 }
 
-// Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum or the last copy of
-// a blob.
+// Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum (ErrWouldLoseQuorum)
+// or the last copy of a blob (ErrLastCopy). It never removes the last voter. It returns ErrNodeUnknown if the node
+// isn't a member, and ErrNoQuorum or a *model.UnavailableError if the cluster can't decide now.
 func (m *membership) Remove(ctx context.Context, id NodeID, force bool) error {
 	if _, ok := m.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)

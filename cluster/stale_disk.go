@@ -250,7 +250,8 @@ func (v *voteKeeper) skipUsedEpochs() {
 }
 
 // Epoch waits until the state has recorded this boot, and returns its epoch, which is part of command IDs. Before that,
-// an outdated disk could reuse an epoch, and a new command would get the answer of an old one.
+// an outdated disk could reuse an epoch, and a new command would get the answer of an old one. After ten seconds, Epoch
+// returns ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
 func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()

@@ -12,7 +12,8 @@ import (
 	"pier/internal/model"
 )
 
-// ResignLeadership transfers leadership to another node if this one leads. A node does so before it stops.
+// ResignLeadership transfers leadership to another node if this one leads. A node does so before it stops. It returns
+// ErrCantLead if no other node votes.
 func (m *membership) ResignLeadership(ctx context.Context) error {
 	if !m.raft.Leading() {
 		return nil
@@ -35,7 +36,9 @@ func (m *membership) yieldWithoutSpace(ctx context.Context) {
 	}
 }
 
-// Transfer transfers leadership to a node, or to the most suitable one if the ID is empty. Any member can call it.
+// Transfer transfers leadership to a node, or to the most suitable one if the ID is empty. Any member can call it. It
+// returns ErrNodeUnknown if the node isn't a member, ErrCantLead if it can't lead now, and a *model.UnavailableError
+// after any other failure.
 func (m *membership) Transfer(ctx context.Context, to NodeID) error {
 	err := atLeader(ctx, m.node, "transfer", to, m.transferHere)
 	if err == nil || errors.Is(err, ErrCantLead) || errors.Is(err, ErrNodeUnknown) {

@@ -251,7 +251,8 @@ func (j *journaled) LastIndex() (uint64, error) {
 	return last, err
 }
 
-// Damage returns what was wrong with the journal when the log was opened, or nil. The log ends before the damage.
+// Damage returns a *boltfile.DamagedError if the journal was damaged when the log was opened, or nil. The log ends
+// before the damage.
 func (j *journaled) Damage() error { return j.damage }
 
 // Close closes both files.

@@ -65,7 +65,8 @@ func Remove(path string) error {
 	return nil
 }
 
-// Open opens the log, or creates it.
+// Open opens the log, or creates it. It returns a *boltfile.DamagedError if the log is damaged. For a damaged journal,
+// see Damage.
 func Open(cfg Config) (*Store, error) {
 	if cfg.HangLimit == 0 {
 		cfg.HangLimit = 10 * time.Second
@@ -276,7 +277,7 @@ func (s *Store) reportNew(l []*raft.Log) {
 
 // DeleteRange deletes entries from the front after a snapshot, or from the end when a leader replaces them. From the
 // front, it deletes only entries that the state covers: Raft's snapshot index may be a few no-ops higher than the
-// state's. Replacing applied entries is fatal.
+// state's. Replacing applied entries is fatal, and returns ErrOverwritten.
 func (s *Store) DeleteRange(first, last uint64) error {
 	front, err := s.FirstIndex()
 	end, endErr := s.LastIndex()
@@ -304,10 +305,10 @@ func (s *Store) DeleteRange(first, last uint64) error {
 	})
 }
 
-// Get reads a vote.
+// Get reads a vote. It returns raftboltdb.ErrKeyNotFound if there is none.
 func (s *Store) Get(k []byte) ([]byte, error) { return s.db.Get(k) }
 
-// GetUint64 reads a term.
+// GetUint64 reads a term. It returns raftboltdb.ErrKeyNotFound if there is none.
 func (s *Store) GetUint64(k []byte) (uint64, error) { return s.db.GetUint64(k) }
 
 // Set writes a vote or a term, durably. Raft panics when that fails, so Set waits for room on a full disk.
@@ -349,7 +350,9 @@ func (s *Store) read(index uint64, l *raft.Log) error {
 }
 
 // GetLog reads an entry. If the entry at the snapshot's index is gone, GetLog returns a no-op of the snapshot's term: a
-// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.7.3, setPreviousLog).
+// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.7.3, setPreviousLog). It returns
+// raft.ErrLogNotFound for any other missing entry. If Config.Fatal is nil, it returns a *boltfile.DamagedError for a
+// damaged entry.
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
 	err := s.read(index, l)
 	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) && s.cfg.Fatal != nil {

@@ -20,8 +20,9 @@ const (
 	transferPause = 20 * time.Millisecond
 )
 
-// Change runs one membership change or transfer at a time, for at most ChangeTimeout. The next one starts when Raft
-// has finished this one, or when another node leads.
+// Change runs one membership change or transfer at a time, for at most ChangeTimeout. The next one starts when Raft has
+// finished this one, or when another node leads. Change returns the future's error, such as raft.ErrNotLeader, or
+// raft.ErrRaftShutdown after Raft has ended.
 func (r *Raft) Change(ctx context.Context, begin func() raft.Future) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()

@@ -56,7 +56,7 @@ func (t *Tasks) Close() <-chan struct{} {
 }
 
 // Append calls Apply and waits for its future. It refuses while the state waits for disk space: Raft can't transfer the
-// leadership when its queue of entries to apply is full.
+// leadership when its queue of entries to apply is full. Other errors are those of Await.
 func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (raft.ApplyFuture, error) {
 	if r.cfg.State.WaitsForSpace() {
 		return nil, errors.New("the leader's disk is full")
@@ -65,7 +65,8 @@ func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (r
 	return future, r.Await(ctx, future)
 }
 
-// Await waits for a future or for ctx. After a leader change, a future may hang until Raft ends (issue 498).
+// Await waits for a future or for ctx. After a leader change, a future may hang until Raft ends (issue 498). Await
+// returns the error of the future or of ctx, or raft.ErrRaftShutdown after Raft has ended.
 func (r *Raft) Await(ctx context.Context, f raft.Future) error {
 	done, ok := r.follow(f)
 	if !ok {

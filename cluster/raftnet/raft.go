@@ -93,7 +93,7 @@ type Raft struct {
 	settledTerm atomic.Uint64
 }
 
-// Open opens the log. Raft starts with Start.
+// Open opens the log. Raft starts with Start. It returns a *boltfile.DamagedError if the log is damaged.
 func Open(cfg Config) (*Raft, error) {
 	r := &Raft{
 		cfg: cfg, started: make(chan struct{}), ended: make(chan struct{}),
@@ -182,7 +182,8 @@ func (r *Raft) raftConfig(id NodeID) *raft.Config {
 }
 
 // Bootstrap stores the first configuration. A process that is killed meanwhile may leave a log with a term and no
-// configuration, which Raft would refuse for ever (hashicorp/raft v1.7.3, BootstrapCluster).
+// configuration, which Raft would refuse for ever (hashicorp/raft v1.7.3, BootstrapCluster). Bootstrap returns
+// raft.ErrCantBootstrap if this node is in a cluster already.
 func (r *Raft) Bootstrap(servers []raft.Server) error {
 	if r.LastIndex() == 0 && r.CurrentTerm() == 1 {
 		if err := r.Log.SetTerm(0); err != nil {
@@ -414,7 +415,7 @@ func (r *Raft) LastPosition() (Position, error) {
 }
 
 // SettleTerm waits, once per term, until an entry of the term is committed and applied. Until then a new leader doesn't
-// know what the leader before it has committed.
+// know what the leader before it has committed. SettleTerm returns raft.ErrLeadershipLost if the term has ended.
 func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	if r.settledTerm.Load() == term {
 		return nil

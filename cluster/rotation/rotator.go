@@ -32,16 +32,18 @@ type Cluster interface {
 	ReadIndex(ctx context.Context) error
 	// MembershipError returns an error if this node was removed.
 	MembershipError() error
+	// Leading reports whether this node leads.
 	Leading() bool
 	// Standalone reports whether this node is the only member, or was recovered.
 	Standalone() bool
-	// CallBegin calls Begin on the leader, again if the leader changes.
+	// CallBegin calls Begin on the leader, again if the leader changes. It passes on ErrRotating and ErrNotReady.
 	CallBegin(ctx context.Context, request Request) error
 	// CallAccept calls Accept on a member.
 	CallAccept(ctx context.Context, id transport.NodeID, secret []byte) error
 	// Reports asks all members for their secrets and faults. It doesn't set Done.
 	Reports(ctx context.Context) []Member
-	// PutAsLeader stores the result of decide, unless this node has stopped leading. The members don't change meanwhile.
+	// PutAsLeader stores the result of decide, unless this node has stopped leading. The members don't change
+	// meanwhile. It returns ErrNotReady if a change of members takes too long.
 	PutAsLeader(ctx context.Context, decide func(context.Context) (next State, was uint64, err error)) error
 	// UseSecrets gives secrets to all parts of the node that derive keys from them.
 	UseSecrets(transport.Secrets) error
@@ -99,8 +101,9 @@ type Request struct {
 	Begun int64 // in milliseconds since 1970
 }
 
-// Rotate makes a new secret and starts to use it. When all nodes use it, they still accept the older secrets for
-// the duration keep, and at least for Config.Grace.
+// Rotate makes a new secret and starts to use it. When all nodes use it, they still accept the older secrets for the
+// duration keep, and at least for Config.Grace. It returns ErrRotating while the nodes switch to the secret of another
+// rotation. It returns ErrNotReady if a member isn't ready, or if too many old secrets are still valid.
 func (r *Rotator) Rotate(ctx context.Context, keep time.Duration) error {
 	request := Request{Keep: keep, Begun: time.Now().UnixMilli()}
 	err := r.cluster.CallBegin(ctx, request)
@@ -113,7 +116,7 @@ func (r *Rotator) Rotate(ctx context.Context, keep time.Duration) error {
 	return err
 }
 
-// Begin starts a rotation on the leader.
+// Begin starts a rotation on the leader. It returns ErrRotating or ErrNotReady, as Rotate does.
 func (r *Rotator) Begin(ctx context.Context, request Request) error {
 	return r.advance(ctx, func(now State, members []Member) (State, error) {
 		if now.Step == StepRoll || now.Begun == request.Begun {
@@ -194,7 +197,8 @@ func (r *Rotator) Accept(secret []byte) error {
 	return r.use(append(slices.Clone(r.Secrets()), secret))
 }
 
-// Drop drops the old secrets after Config.Grace.
+// Drop drops the old secrets after Config.Grace. It returns ErrSecretAlone if there are none, and ErrRotating if the
+// rotation was changed at the same time.
 func (r *Rotator) Drop(ctx context.Context) error {
 	if err := r.cluster.ReadIndex(ctx); err != nil {
 		return err
@@ -323,8 +327,8 @@ func (r *Rotator) CheckJoin(self bool, fingerprints []string) error {
 	return err
 }
 
-// SecretsForInvite returns the secrets that an invited node gets. It refuses while some members don't use the newest
-// one, so that an invite from before the rotation can't give a node the new secret.
+// SecretsForInvite returns the secrets that an invited node gets. It returns ErrRotating while some members don't use
+// the newest one, so that an invite from before the rotation can't give a node the new secret.
 func (r *Rotator) SecretsForInvite() (transport.Secrets, error) {
 	now, _, err := r.State()
 	if err != nil {

@@ -179,7 +179,8 @@ func (p *Port) refuse(from net.Addr, id NodeID, err error) {
 	})
 }
 
-// Dial connects to a member. With an empty id it accepts any member at the address.
+// Dial connects to a member. With an empty id it accepts any member at the address. It returns ErrOtherSecret if the
+// node there has another cluster secret.
 func (p *Port) Dial(ctx context.Context, proto string, id NodeID, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()

@@ -32,7 +32,8 @@ func NewSecret() []byte {
 	return b
 }
 
-// LoadSecrets reads a file with one base64 secret a line, the newest first.
+// LoadSecrets reads a file with one base64 secret a line, the newest first. It returns fs.ErrNotExist if there is no
+// such file.
 func LoadSecrets(path string) (Secrets, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
