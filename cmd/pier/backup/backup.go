@@ -50,7 +50,8 @@ type run struct {
 }
 
 // Run backs up the cluster that the client talks to, and returns the new point. It copies only blobs that the target
-// lacks. While it runs, the cluster removes no images.
+// lacks. While it runs, the cluster removes no images. Run returns a *disk.ForeignError if the target has other files
+// and no mark, and a *client.Error if the node refuses a call.
 func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress) (p Point, err error) {
 	ctx, unlock, err := t.lock(ctx)
 	if err != nil {

@@ -73,7 +73,7 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 }
 
 // RunAndExpire makes a backup, and then removes the points that k doesn't keep. If the disk is full, it removes them
-// first.
+// first. It returns the errors of Run and Expire.
 func (t *Target) RunAndExpire(ctx context.Context, from *client.Client, k Keep, progress Progress) (Point, error) {
 	p, err := t.Run(ctx, from, progress)
 	if isFull(err) && k != (Keep{}) {
@@ -106,7 +106,7 @@ func isFull(err error) bool {
 }
 
 // Expire removes the points of a cluster that k doesn't keep, the parts of unfinished points, and blobs that no point
-// needs. The zero Keep keeps all.
+// needs. The zero Keep keeps all. Expire returns a *disk.ForeignError if the target has other files and no mark.
 func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error) {
 	if k == (Keep{}) {
 		return nil

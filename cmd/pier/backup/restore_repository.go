@@ -37,7 +37,7 @@ type Restored struct {
 // RestoreRepositories pushes the repositories that match a pattern (NAME, PREFIX/** or **) to a running cluster. If the
 // argument as isn't empty, it is the new name of the only matching repository. Only what the cluster lacks is added. If
 // a tag points at another image there, RestoreRepositories fails and changes nothing. After an interruption, call it
-// again.
+// again. If the node refuses a call, the error is a *client.Error.
 func (t *Target) RestoreRepositories(
 	ctx context.Context, p Point, pattern, as string, to *client.Client, progress Progress,
 ) (out Restored, err error) {

@@ -17,10 +17,10 @@ import (
 	"syscall"
 	"time"
 
-	"pier/internal/disk"
-
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 const (
@@ -176,7 +176,8 @@ func (t *Target) noBackup() error {
 }
 
 // ReadBlob writes a blob to w. The caller must check the digest. The error wraps fs.ErrNotExist if the target lacks the
-// blob, but not if the target has no backup at all: perhaps its disk isn't mounted.
+// blob, but not if the target has no backup at all: perhaps its disk isn't mounted. The error wraps ErrDamaged if the
+// file can't be decrypted or has an unreadable sector.
 func (t *Target) ReadBlob(ctx context.Context, b digest.Digest, w io.Writer) error {
 	from, err := t.decrypted(ctx)
 	if err != nil {

@@ -36,7 +36,7 @@ type Verification struct {
 	Faults []string `json:"faults"`
 }
 
-// Verify reads every file of all points.
+// Verify reads every file of all points. It reports damaged and missing files in Faults, not as an error.
 func (t *Target) Verify(ctx context.Context) (out Verification, err error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {

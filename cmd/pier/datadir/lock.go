@@ -27,8 +27,8 @@ func Lock(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// LockStopped locks the data directory of a stopped node for a command. It fails if no node has run there. It returns
-// a *disk.ForeignError if the directory has other files and no mark.
+// LockStopped locks the data directory of a stopped node for a command. It returns fs.ErrNotExist if no node has run
+// there. It returns a *disk.ForeignError if the directory has other files and no mark.
 func LockStopped(dir string) (unlock func() error, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil {
 		return nil, fmt.Errorf("no node has run with the data directory %s: %w", dir, err)

@@ -18,7 +18,7 @@ import (
 )
 
 // Fsck reads all files of a stopped node, and returns what is wrong with them. Damaged layers go to quarantine, so the
-// node replaces them when it starts.
+// node replaces them when it starts. Fsck returns the errors of datadir.LockStopped.
 func Fsck(ctx context.Context, dir string) (out []client.Finding, err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {

@@ -26,13 +26,14 @@ type Survivor struct {
 }
 
 // Examine describes the state on a stopped node's disk, to find the node with the newest state. The node can be started
-// in its cluster afterwards.
+// in its cluster afterwards. Examine returns the same errors as Recover.
 func Examine(dir string) (Survivor, error) {
 	return withState(dir, func(string, cluster.DetachedState) error { return nil })
 }
 
 // Recover makes a stopped node the only member of a new cluster, with all that its disk has. If the node hasn't joined
-// a cluster since Rejoin, Recover undoes Rejoin.
+// a cluster since Rejoin, Recover undoes Rejoin. It returns the errors of datadir.LockStopped, and a
+// *boltfile.DamagedError if the state is damaged and can't be rebuilt from the log.
 func Recover(dir string) (Survivor, error) {
 	return withState(dir, func(dir string, state cluster.DetachedState) error {
 		if !datadir.HasFormer(dir) {

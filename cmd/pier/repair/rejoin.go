@@ -11,7 +11,8 @@ import (
 	"pier/internal/disk"
 )
 
-// Rejoin resets a stopped node, so that it joins a cluster as a new node. It keeps its blobs.
+// Rejoin resets a stopped node, so that it joins a cluster as a new node. It keeps its blobs. It returns the errors of
+// datadir.LockStopped.
 func Rejoin(dir string) (err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {

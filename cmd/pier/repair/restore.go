@@ -17,7 +17,7 @@ import (
 
 // Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
 // write, which must write the state to the path state, and each blob to the path that blob returns. After an
-// interruption, call it again.
+// interruption, call it again. It returns a *disk.ForeignError if the directory has other files and no mark.
 func Restore(dir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
 	if err := datadir.Claim(dir); err != nil {
 		return err
