@@ -29,7 +29,8 @@ type Session struct {
 	version uint64 // of the permissions that authorized the request, here or at the relaying node
 }
 
-// Authorize returns a session if the caller has the permission. Call it before reading the request's body.
+// Authorize returns a session if the caller has the permission. Call it before reading the request's body. A refusal is
+// an *apierr.Error, such as ErrLogin. The error is model.ErrUnavailable if a provider or an issuer doesn't answer.
 func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (*Session, error) {
 	s, err := c.authorize(x, r, p, c.authenticate)
 	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Policy.On() && needsToken(r, s.caller, p.Need) {
@@ -120,7 +121,8 @@ func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 }
 
 // Also returns an error unless the caller's grants and its token's scopes allow need on another repository too. From
-// then on, the session's changes require both permissions.
+// then on, the session's changes require both permissions. The error is ErrLogin if another token or a login could give
+// the permission, and an *apierr.Error with the status 403 if the caller lacks the right.
 func (s *Session) Also(need Need, repo fsm.Repo) error {
 	p := Permission{Need: need, Repo: repo}
 	switch {
@@ -158,7 +160,8 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 // "operator". In an answer, it means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
-// FromPeer returns the session of a request that another node authorized and relays.
+// FromPeer returns the session of a request that another node authorized and relays. It returns an *apierr.Error if the
+// request has no valid HeaderVersion.
 func (c *Control) FromPeer(x *request.Info, r *http.Request) (*Session, error) {
 	s := &Session{Request: x, control: c, relayed: true}
 	given := r.Header.Get(HeaderVersion)

@@ -23,7 +23,8 @@ var errOtherSite error = apierr.New(403, apierr.Denied,
 	"a web page of another site sent this request without a login")
 
 // CheckHost protects endpoints that need no login. It refuses requests from web pages of other sites. It also refuses
-// host names that aren't the registry's own, if public DNS could resolve them to this machine (DNS rebinding).
+// host names that aren't the registry's own, if public DNS could resolve them to this machine (DNS rebinding). A
+// refusal is an *apierr.Error.
 func (n Network) CheckHost(r *http.Request) error {
 	if new(http.CrossOriginProtection).Check(r) != nil {
 		return errOtherSite

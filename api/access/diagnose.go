@@ -15,7 +15,8 @@ import (
 )
 
 // Lookup returns the caller for a name without checking credentials: a user or robot of the state, or a user of a
-// provider. It returns false if no login with the name is possible.
+// provider. It returns false if no login with the name is possible. The error is model.ErrUnavailable if a provider
+// doesn't answer.
 func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Caller, bool, error) {
 	if _, local := s.Policy.Find(name); local || auth.CheckName(name) != nil {
 		caller, ok := s.Policy.Active(name, c.Now())
@@ -32,7 +33,8 @@ func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Ca
 	return caller, ok, nil
 }
 
-// TryLogin tries a login at a provider.
+// TryLogin tries a login at a provider. It returns fsm.ErrDocumentUnknown if there is no such provider. A failed login
+// is in the report, and isn't an error.
 func (c *Control) TryLogin(ctx context.Context, t client.ProviderTest) (client.ProviderReport, error) {
 	if _, err := c.Snapshot(); err != nil {
 		return client.ProviderReport{}, err

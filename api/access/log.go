@@ -20,7 +20,7 @@ func (s *Session) Wait(ctx context.Context, f images.Freshness) error {
 	return err
 }
 
-// Snapshot waits as Wait does, and returns the permissions of that state.
+// Snapshot waits as Wait does, and returns the permissions of that state. It returns the errors of Wait.
 func (s *Session) Snapshot(ctx context.Context, f images.Freshness) (*Snapshot, error) {
 	if err := s.Wait(ctx, f); err != nil {
 		return nil, err

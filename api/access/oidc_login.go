@@ -121,7 +121,8 @@ func (s *Snapshot) openIDProvider(name string) (identity.Provider, error) {
 	return found[0], nil
 }
 
-// StartLogin returns how to begin a login in a browser.
+// StartLogin returns how to begin a login in a browser. It returns an *apierr.Error unless the request selects exactly
+// one OpenID provider, and model.ErrUnavailable if that provider can't be reached.
 func (c *Control) StartLogin(ctx context.Context, in client.LoginRequest) (out client.LoginStart, err error) {
 	s, err := c.Snapshot()
 	if err != nil {

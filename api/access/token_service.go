@@ -20,7 +20,8 @@ const (
 )
 
 // ServeToken answers a request to the token service. A GET has the password as Basic credentials, or none for an
-// anonymous token; a POST has an OAuth2 form.
+// anonymous token; a POST has an OAuth2 form. A refusal is an *apierr.Error. The error is model.ErrUnavailable if a
+// provider or an issuer doesn't answer.
 func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	// Get the keys first. If a rotation drops the key of a refresh token during the login, the new token must end too.
@@ -67,8 +68,8 @@ func (c *Control) tokenCaller(
 	return caller, params, params.Get("offline_token") == "true" && r.Header.Get("Authorization") != "", err
 }
 
-// ReadForm reads the form of a POST. It fails if reading takes longer than formTime, or if the form comes from a page
-// of another site.
+// ReadForm reads the form of a POST. It returns an *apierr.Error if reading takes longer than formTime, or if the form
+// comes from a page of another site.
 func ReadForm(w http.ResponseWriter, r *http.Request) error {
 	if err := rejectCrossSite(r); err != nil {
 		return err

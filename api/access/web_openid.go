@@ -37,7 +37,7 @@ func (c *Control) OpenIDProviders() (names []string) {
 }
 
 // SendToProvider sends a browser to an OpenID provider. A cookie keeps the secrets of this login, so that the browser
-// may come back to another node.
+// may come back to another node. It returns the errors of StartLogin.
 func (c *Control) SendToProvider(w http.ResponseWriter, r *http.Request) error {
 	if c.isExposed(r) {
 		return errPlaintext
@@ -70,7 +70,8 @@ func (n Network) loginCookie(r *http.Request) *http.Cookie {
 	return c
 }
 
-// LogInFromProvider logs in a browser that comes back from a provider. It returns the page that the visitor wanted.
+// LogInFromProvider logs in a browser that comes back from a provider. It returns the page that the visitor wanted. A
+// refusal is an *apierr.Error. The error is model.ErrUnavailable if the provider can't be reached.
 func (c *Control) LogInFromProvider(w http.ResponseWriter, r *http.Request) (to string, err error) {
 	x, query, cookie := request.Of(w), r.URL.Query(), c.loginCookie(r)
 	x.Login = true

@@ -10,7 +10,8 @@ import (
 	"pier/api/request"
 )
 
-// AuthorizePage is Authorize for a web page. Only the session cookie counts, and anonymous visitors need no token.
+// AuthorizePage is Authorize for a web page. Only the session cookie counts, and anonymous visitors need no token. It
+// returns ErrLogin if the session has ended.
 func (c *Control) AuthorizePage(x *request.Info, r *http.Request, p Permission) (*Session, error) {
 	return c.authorize(x, r, p, c.byCookie)
 }
@@ -45,7 +46,8 @@ func (n Network) newCookie(r *http.Request) *http.Cookie {
 // LogOut ends the session of a browser. The session's token stays valid until it expires or the user is changed.
 func (c *Control) LogOut(w http.ResponseWriter, r *http.Request) { http.SetCookie(w, c.newCookie(r)) }
 
-// LogIn checks the name and the password in a form that ReadForm has parsed, and logs the browser in at all nodes.
+// LogIn checks the name and the password in a form that ReadForm has parsed, and logs the browser in at all nodes. A
+// refusal is an *apierr.Error. The error is model.ErrUnavailable if the user's provider doesn't answer.
 func (c *Control) LogIn(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	x.Login = true

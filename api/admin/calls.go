@@ -117,6 +117,7 @@ func perform[In, Out any](
 }
 
 // CallFromPage makes a call for the visitor of a web page, with the permission and the audit line of the call itself.
+// It returns access.ErrLogin if the visitor must log in first, and otherwise the errors of the call.
 func CallFromPage[In, Out any](
 	a *Admin, x *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (out Out, err error) {

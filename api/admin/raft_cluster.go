@@ -17,7 +17,8 @@ import (
 	"pier/internal/model"
 )
 
-// RaftCluster implements Cluster with this node's part of the cluster.
+// RaftCluster implements Cluster with this node's part of the cluster. Its methods return the errors that the interface
+// describes, see ClusterError.
 type RaftCluster struct {
 	Cluster *cluster.Cluster
 	Certs   *certs.Set

@@ -58,7 +58,7 @@ func parse(r client.AuditRequest) (q query, known position, err error) {
 }
 
 // Read returns the lines of this node that a request selects. If the request follows the log but has no position for
-// this node, it gets only lines that are written after this call.
+// this node, it gets only lines that are written after this call. It returns an *apierr.Error for an invalid request.
 func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 	page := client.AuditPage{Lines: []client.AuditLine{}}
 	q, known, err := parse(r)
@@ -87,7 +87,7 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 }
 
 // Merge returns one page with the lines of several nodes, ordered by time. A node that didn't answer keeps its
-// position, so a later page has its lines.
+// position, so a later page has its lines. Merge returns an *apierr.Error for an invalid request.
 func Merge(r client.AuditRequest, pages []client.AuditPage) (client.AuditPage, error) {
 	q, known, err := parse(r)
 	all := client.AuditPage{Lines: []client.AuditLine{}}

@@ -110,7 +110,7 @@ type verified struct {
 	misses failure // kept here, because failures of other names could displace them from a loginBackoff
 }
 
-// NewAuthenticator returns an Authenticator. people checks the passwords of identity providers' users.
+// NewAuthenticator returns an Authenticator. external checks the passwords of identity providers' users.
 func NewAuthenticator(now func() time.Time, external ExternalUsers) *Authenticator {
 	return &Authenticator{
 		now: now, key: []byte(rand.Text()), dummy: []byte(dummyHash), compare: bcrypt.CompareHashAndPassword,

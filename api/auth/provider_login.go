@@ -15,7 +15,7 @@ type ExternalUsers interface {
 	// Check returns the user with this name and password. If provider is empty, it asks the first provider that knows
 	// the name. It rejects an empty password, which some directories accept.
 	Check(ctx context.Context, provider, name, password string) (Caller, error)
-	// Revalidate returns the user with its current groups, or an error if the provider no longer knows the user.
+	// Revalidate returns the user with its current groups, or ErrWrongLogin if the provider no longer knows the user.
 	Revalidate(ctx context.Context, c Caller) (Caller, error)
 }
 
@@ -54,7 +54,8 @@ func (l *Authenticator) loginAtProvider(
 }
 
 // LoginExternal runs check for a login without a password, such as one with an OpenID code. It applies the limits and
-// pauses of the source address. check reports a failed login as ErrWrongLogin.
+// pauses of the source address. check reports a failed login as ErrWrongLogin. The error is that of check, or a
+// *TooManyLoginsError.
 func (l *Authenticator) LoginExternal(
 	ctx context.Context, source string, check func() (Caller, error),
 ) (Caller, error) {
@@ -64,7 +65,8 @@ func (l *Authenticator) LoginExternal(
 }
 
 // Revalidate checks the user of a refresh token again. An LDAP directory must still know the user. An OpenID provider
-// can't be asked without the user's browser, so such a login stays valid until c.Until.
+// can't be asked without the user's browser, so such a login stays valid until c.Until. The error is ErrWrongLogin if
+// the user is gone or has changed, a *TooManyLoginsError, or ErrNoAnswer if the directory doesn't answer.
 func (l *Authenticator) Revalidate(ctx context.Context, d *Policy, c Caller, source string) (Caller, error) {
 	now, ok := d.Renew(c, l.now())
 	if !ok {

@@ -127,7 +127,7 @@ func (k *Keys) ThatSigned(text string) *Keys {
 
 // Verify returns the caller of a token as it was when the token was issued. The caller of an access token is limited to
 // the token's scopes. Verify checks the use and the times with each call. It caches the results of the other checks.
-// Nil Keys reject all tokens.
+// Nil Keys reject all tokens. The error is ErrTokenExpired or ErrTokenInvalid.
 func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 	if k == nil || len(text) > maxToken {
 		return Caller{}, ErrTokenInvalid

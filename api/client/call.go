@@ -73,7 +73,7 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 	return out, err
 }
 
-// Run makes the call and drops its answer.
+// Run makes the call and drops its answer. If the node refuses it, the error is an *Error.
 func (call Call[In, Out]) Run(ctx context.Context, c *Client, in In) error {
 	_, err := call.Do(ctx, c, in)
 	return err

@@ -26,7 +26,8 @@ type Options struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Client calls the API of one node. It is safe for concurrent use. Calls end with their context.
+// Client calls the API of one node. It is safe for concurrent use. Calls end with their context. If the node refuses a
+// call, the error is an *Error.
 type Client struct {
 	base   string
 	at     string // the node's address, for errors

@@ -39,7 +39,7 @@ type accessToken struct {
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
 // LogIn checks a user's password or a robot's secret. The returned Login has a refresh token for a user, and the secret
-// itself for a robot.
+// itself for a robot. A wrong name or password is an *Error with the status 401.
 func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error) {
 	form := Login{Robot: user, Token: password}.form()
 	form.Set("access_type", "offline")

@@ -41,7 +41,8 @@ func (c *Client) PushBlob(ctx context.Context, repo string, d digest.Digest, wri
 }
 
 // PushManifest pushes a manifest by its digest, unless it can already be pulled. A HEAD request wouldn't notice that
-// the stored manifest is damaged.
+// the stored manifest is damaged. If the repository lacks something that the manifest requires, the error is an *Error
+// with the status 400.
 func (c *Client) PushManifest(ctx context.Context, repo, mediaType string, d digest.Digest, body []byte) error {
 	if _, err := c.PullManifest(ctx, repo, d); err == nil {
 		return nil
@@ -53,7 +54,7 @@ func (c *Client) PushManifest(ctx context.Context, repo, mediaType string, d dig
 	return err
 }
 
-// PullManifest returns the bytes of a manifest.
+// PullManifest returns the bytes of a manifest. If the repository lacks it, the error is an *Error with the status 404.
 func (c *Client) PullManifest(ctx context.Context, repo string, d digest.Digest) ([]byte, error) {
 	resp, err := c.send(ctx, http.MethodGet, manifestPath(repo, d), pullScope(repo), "", nil)
 	if err != nil {

@@ -253,7 +253,8 @@ func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 	}
 }
 
-// Endpoint returns the issuer's URLs for logins, and how a node sends its client secret there.
+// Endpoint returns the issuer's URLs for logins, and how a node sends its client secret there. It returns an
+// *UnreachableError if the issuer gives no usable answer.
 func (s *Issuers) Endpoint(ctx context.Context, i Issuer) (oauth2.Endpoint, error) {
 	p := s.of(i)
 	if _, err := p.ready(ctx); err != nil {
@@ -276,7 +277,8 @@ func (s *Issuers) Endpoint(ctx context.Context, i Issuer) (oauth2.Endpoint, erro
 // Code is an authorization code with the redirect URL and the PKCE verifier of its login.
 type Code struct{ Code, Redirect, Verifier string }
 
-// Redeem exchanges an authorization code for an ID token. The client secret may be empty.
+// Redeem exchanges an authorization code for an ID token. The client secret may be empty. It returns a *RejectedError
+// if the issuer refuses the code or sends no ID token, and an *UnreachableError after any other failure of the issuer.
 func (s *Issuers) Redeem(ctx context.Context, i Issuer, clientID, secret string, c Code) (string, error) {
 	at, err := s.Endpoint(ctx, i)
 	if err != nil {
@@ -379,5 +381,5 @@ func (s *Issuers) of(i Issuer) *issuerCache {
 	return p
 }
 
-// Reach returns an error if the issuer can't be reached. Within askPause, it reuses the last result.
+// Reach returns an *UnreachableError if the issuer can't be reached. Within askPause, it reuses the last result.
 func (s *Issuers) Reach(ctx context.Context, i Issuer) error { return s.of(i).ask(ctx) }

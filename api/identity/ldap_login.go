@@ -9,17 +9,20 @@ import (
 )
 
 // Check returns the user with this name and password. If provider is empty, it uses the first one that knows the name.
-// If a provider doesn't answer, later ones aren't asked, because a failure must not decide which user a name means.
+// If a provider doesn't answer, later ones aren't asked, because a failure must not decide which user a name means. The
+// error is auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
+// answer.
 func (p *Providers) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
 	return p.first(ctx, provider, loginRequest{user: name, password: password})
 }
 
-// Find returns the user with this name without checking a password.
+// Find returns the user with this name without checking a password. It returns the same errors as Check.
 func (p *Providers) Find(ctx context.Context, name string) (auth.Caller, error) {
 	return p.first(ctx, "", loginRequest{user: name, lookUp: true})
 }
 
-// Revalidate returns the user with its current groups if the provider still knows it.
+// Revalidate returns the user with its current groups if the provider still knows it. The error is auth.ErrWrongLogin
+// if it doesn't, and auth.ErrNoAnswer if the provider doesn't answer.
 func (p *Providers) Revalidate(ctx context.Context, c auth.Caller) (auth.Caller, error) {
 	if c.Provider == "" {
 		return auth.Caller{}, auth.ErrWrongLogin

@@ -36,7 +36,8 @@ func (p Provider) Scopes() []string {
 	return out
 }
 
-// Person returns the caller for a verified token of the provider.
+// Person returns the caller for a verified token of the provider. It returns a *RejectedError if the token is for
+// another client, or has no usable user name.
 func (p Provider) Person(c Claims) (auth.Caller, error) {
 	party, several := c.values["azp"], len(c.texts("aud")) > 1
 	if !c.isFor(p.OIDC.ClientID) || party != nil && party != p.OIDC.ClientID || party == nil && several {

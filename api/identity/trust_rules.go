@@ -126,7 +126,7 @@ func (c claim) matches(value any) bool {
 	return false
 }
 
-// Admits returns nil if a verified token fulfils the rule, and otherwise the reason.
+// Admits returns nil if a verified token fulfils the rule, and otherwise a *RejectedError with the reason.
 func (r Rule) Admits(c Claims) error {
 	no := func(format string, args ...any) error {
 		return &RejectedError{Reason: fmt.Sprintf(format, args...), Private: true}

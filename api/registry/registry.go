@@ -67,7 +67,7 @@ func New(node access.Node, l Limits, state *fsm.State, all *images.Images, contr
 	return &Registry{base: b, table: b.endpoints()}
 }
 
-// Serve answers a client.
+// Serve answers a client. If it returns an error, the caller must send the answer, see apierr.From.
 func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	x.Route = "invalid"
@@ -119,7 +119,9 @@ func (g *Registry) find(w http.ResponseWriter, r *http.Request, rt route) (endpo
 var ErrMethod error = apierr.New(405, apierr.Unsupported,
 	"this endpoint doesn't support the method; the Allow header lists those that it does")
 
-// ServePeer answers a request that another node authorized and relays. It never relays the request again.
+// ServePeer answers a request that another node authorized and relays. It never relays the request again. It returns
+// fsm.ErrAccessChanged if the permissions have changed since, and blobsync.ErrUploadUnknown for an upload of another
+// node.
 func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	x.SetIdle(g.limits.BodyIdle)

@@ -91,7 +91,7 @@ func (x *Info) LimitBody(d time.Duration) {
 }
 
 // Hold reserves the memory of a whole request or answer until the lease is released. If size is small, it reserves
-// nothing and returns a nil lease.
+// nothing and returns a nil lease. It returns limits.ErrBusy or limits.ErrFlood if the node has no memory to spare.
 func (x *Info) Hold(size int) (*limits.Lease, error) {
 	if x.Memory == nil || size <= pieceSize {
 		return nil, nil
@@ -167,7 +167,8 @@ func EncodeJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
 
-// WriteJSON answers 200 with v.
+// WriteJSON answers 200 with v. For a large answer it may return the errors of Info.Hold, before it has written
+// anything.
 func WriteJSON(w http.ResponseWriter, v any) error {
 	body, err := EncodeJSON(v)
 	if err != nil {

@@ -19,7 +19,7 @@ type Store interface {
 	// Get returns a document as this node has it. Generation 0 means that it doesn't exist.
 	Get(name string) (body []byte, generation uint64, err error)
 	// Put replaces the given generation of a document, or creates the document if generation is 0. It returns the new
-	// generation once this node has it.
+	// generation once this node has it. It returns ErrChanged if the document has another generation.
 	Put(ctx context.Context, name string, body []byte, generation uint64) (uint64, error)
 	// WaitLatest waits until this node has all changes that were made before the call. It gives up early without a
 	// quorum.

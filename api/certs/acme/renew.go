@@ -18,8 +18,9 @@ var (
 )
 
 // Renew replaces the certificates of names before they are due. Without names, it replaces the ACME account and all
-// nodes' certificates. It waits until this node has its new certificates and returns their expiry times, or an error if
-// an order fails. After an error, and after ctx has ended, the nodes go on trying.
+// nodes' certificates. It waits until this node has its new certificates and returns their expiry times, or
+// ErrNotIssued if an order fails. It returns ErrUnknownName for a name that the manager doesn't cover. After an error,
+// and after ctx has ended, the nodes go on trying.
 func (m *Manager) Renew(ctx context.Context, names []string) (map[string]time.Time, error) {
 	for _, name := range names {
 		if !m.Covers(name) {
