@@ -24,7 +24,7 @@ import (
 // NodeID is an alias.
 type NodeID = model.NodeID
 
-// Types of the store that package api needs.
+// Types of the store that package images needs.
 type (
 	Upload       = store.Upload
 	DamagedError = store.DamagedError

@@ -228,7 +228,8 @@ func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
 	a.Apply(&raft.Log{Index: index, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(cfg)})
 }
 
-// WaitApplied waits until the command or configuration at index can be read.
+// WaitApplied waits until the command or configuration at index can be read. If ctx ends first, it returns the error of
+// ctx.
 func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 	if a.AppliedIndex() >= index {
 		return nil

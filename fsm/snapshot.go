@@ -204,7 +204,8 @@ func (k *sink) check() error {
 }
 
 // Restore replaces the state file by the snapshot that the last sink has received. It renames the file, since the disk
-// may have no space for a copy. Running queries finish on the old file.
+// may have no space for a copy. Running queries finish on the old file. The state stops if the snapshot is from a newer
+// version (ErrNewerState), or ends before the last applied entry (ErrOverwritten).
 func (a *applier) Restore(io.ReadCloser) error {
 	if err := a.Commit(); err != nil {
 		return err

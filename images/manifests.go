@@ -40,7 +40,7 @@ type Resolved struct {
 
 // Resolve finds a manifest, and counts that as a pull: clients that already have the image ask no more than this. A tag
 // is resolved by the latest state, or without a quorum by the local one. A digest needs a quorum only if the local
-// state lacks it. The errors are fsm.ErrNameUnknown and fsm.ErrManifestUnknown.
+// state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist.
 func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
 	if ref.Tag != "" {
 		out, err = m.resolveTag(ctx, who, ref)
@@ -86,8 +86,7 @@ func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error
 }
 
 // Read returns the bytes of a manifest that Resolve has found, as they were pushed. It repairs a damaged copy first.
-// The errors are fsm.ErrNameUnknown, fsm.ErrManifestUnknown, and an *fsm.DamagedManifestError if no node sent a good
-// copy.
+// The errors are fsm.ErrManifestUnknown, and an *fsm.DamagedManifestError if no node sent a good copy.
 func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
 	body, err := m.state.ManifestBody(repo, d)
 	if m.Repair(ctx, who, err) {
@@ -96,8 +95,8 @@ func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d diges
 	return body, err
 }
 
-// Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrNameUnknown,
-// fsm.ErrManifestUnknown, fsm.ErrTagImmutable, and an *fsm.ReferencedError while an index references the manifest.
+// Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrManifestUnknown,
+// fsm.ErrTooManyTags, and an *fsm.ReferencedError while an index references the manifest.
 func (m *Manifests) Delete(ctx context.Context, who Caller, ref Reference) error {
 	// Without a quorum, refuse at once. Otherwise each deletion would wait until the one before it has timed out.
 	if err := m.log.waitLatest(ctx, who); err != nil {

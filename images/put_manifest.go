@@ -42,8 +42,8 @@ type Push struct {
 //
 // A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, a *SizeError, or an
 // *fsm.MissingError if the repository lacks something that it references. Rules refuse with fsm.ErrConditionFailed,
-// fsm.ErrTagImmutable or fsm.ErrQuota. The caller can try again after ErrNoMajority, a *blobsync.ShortError,
-// disk.ErrNoSpace or blobsync.ErrNodesFull.
+// fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
+// *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
 	if err := m.checkMajority(who); err != nil {
 		return fsm.PutManifestAnswer{}, err

@@ -115,7 +115,8 @@ func (u Upload) append(c Chunk) error {
 
 // Commit adds the last chunk, makes the upload a blob, and links that to the repository. A caller that lost the answer
 // can repeat the call. Therefore Commit ignores the end of ctx once all bytes are here: otherwise the repeated bytes
-// would be appended again. The errors are those of Append, blobsync.ErrDigestMismatch and blobsync.ErrNodesFull.
+// would be appended again. The errors are those of Append, blobsync.ErrDigestMismatch, blobsync.ErrLost and
+// blobsync.ErrNodesFull.
 func (u Upload) Commit(ctx context.Context, who Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
