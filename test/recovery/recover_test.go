@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"bytes"
 	"errors"
 	"net/http"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	bolt "go.etcd.io/bbolt"
 
 	"pier/api/client"
 	"pier/cluster"
@@ -445,5 +447,52 @@ func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
 			s, err := client.GetStatus.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			return err == nil && len(s.Nodes) == 2 && s.Healthy
 		})
+	})
+}
+
+// A command in the log needs a manifest that is damaged in the state. A recovery leaves out this command, and keeps the
+// pushes after it.
+func TestRecoverFromADamagedState(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		_, err := client.DeleteImages.Do(t.Context(), x.Control(),
+			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
+		c.Must(err)
+		x.Stop()
+		state := filepath.Join(x.Dir, "state.db")
+		before, err := os.ReadFile(state)
+		c.Must(err)
+		x.Start()
+		c.WaitReady()
+		withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: fsm.Repo(img.Repo), Digest: img.Digest})
+		c.Must(err)
+		_, _, err = x.Cluster().Propose(t.Context(), withoutBody)
+		c.Must(err)
+		last := harness.NewImage("team/app", "last", 1000)
+		c.Must(x.Push(last))
+		x.Stop()
+		c.Must(os.WriteFile(state, before, 0o600))
+		db, err := bolt.Open(state, 0o600, nil)
+		c.Must(err)
+		c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
+			return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
+				at := b.Cursor()
+				for k, v := at.First(); k != nil; k, v = at.Next() {
+					if bytes.Equal(v, img.Manifest) {
+						return b.Put(bytes.Clone(k), []byte("{}"))
+					}
+				}
+				return nil
+			})
+		}), db.Close()))
+		s, err := repair.Recover(x.Dir)
+		c.Must(err)
+		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
+			t.Errorf("it left out %q", s.LeftOut)
+		}
+		x.Start()
+		c.WaitReady()
+		c.Whole(last)
 	})
 }
