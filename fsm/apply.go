@@ -3,7 +3,6 @@ package fsm
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +32,13 @@ const (
 	pageSize  = 4 << 10
 )
 
+// writeLock is a mutex that may be held during a wait for disk space. A goroutine that waits for a sync.Mutex would
+// stop the fake clock of tests.
+type writeLock chan struct{}
+
+func (l writeLock) Lock()   { l <- struct{}{} }
+func (l writeLock) Unlock() { <-l }
+
 // applier is the state as Raft sees it: it applies entries, commits them, and makes and installs snapshots.
 type applier struct {
 	stateFile
@@ -40,7 +46,7 @@ type applier struct {
 	access atomic.Uint64 // see AccessVersion
 	waits  atomic.Bool   // see WaitsForSpace
 
-	writing sync.Mutex
+	writing writeLock
 	open    *uncommitted // nil: all that was applied can be read
 	due     *time.Timer  // calls commitDue
 	queued  atomic.Bool  // a call of commitDue waits for the lock

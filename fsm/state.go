@@ -47,6 +47,7 @@ func Open(cfg Config) (*State, error) {
 	}
 	s := &State{applier: applier{
 		stateFile: stateFile{cfg: cfg, db: db},
+		writing:   make(writeLock, 1),
 		progress:  progress{applied: applied, from: applied, changed: make(chan struct{})},
 	}}
 	s.access.Store(access)

@@ -45,6 +45,16 @@ func skipHour(c *harness.Cluster) {
 	}
 }
 
+// passTwoDays waits until the leader has applied the policies, which it does when it begins an hour. Then it skips
+// hours until all leases have ended.
+func passTwoDays(c *harness.Cluster) {
+	c.T.Helper()
+	time.Sleep(time.Hour + 2*time.Minute)
+	for range 47 {
+		skipHour(c)
+	}
+}
+
 // holdsExactly waits until each node's disk has the blobs of the images and no other ones.
 func holdsExactly(c *harness.Cluster, images ...harness.Image) {
 	c.T.Helper()
@@ -128,10 +138,7 @@ func TestCollectionUnderPushes(t *testing.T) {
 		for _, images := range last {
 			kept = append(kept, images...)
 		}
-		time.Sleep(time.Hour + 2*time.Minute) // the leader applies the policy when it begins an hour
-		for range 48 {
-			skipHour(c)
-		}
+		passTwoDays(c)
 		holdsExactly(c, kept...)
 	})
 }

@@ -74,8 +74,8 @@ func TestFullDiskOfBackups(t *testing.T) {
 		}
 		points, err := filepath.Glob(filepath.Join(path, "points/*"))
 		c.Must(err)
-		if err := os.WriteFile(filepath.Join(points[0], "large"), make([]byte, 16<<20), 0o600); !errors.Is(err,
-			syscall.ENOSPC) {
+		err = os.WriteFile(filepath.Join(points[0], "state.zst"), make([]byte, 16<<20), 0o600)
+		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("the disk isn't full: %v", err)
 		}
 		c.Must(x.Push(harness.NewImage("team/app", "1", 8<<20)))
@@ -411,10 +411,10 @@ func TestPushesBeyondTheDisks(t *testing.T) {
 		var kept []harness.Image
 		total := int64(0)
 		for n := range *turnover * disk / layer {
-			c.Within(4*time.Hour, "leases end", func() bool { // the pushes of a few hours must fit
-				counts, err := c.Nodes[n%3].State().Counts()
-				return err == nil && counts.Bytes < disk/3
-			})
+			counts, err := c.Nodes[n%3].State().Counts()
+			if c.Must(err); counts.Bytes >= disk/3 { // a day's pushes must fit
+				passTwoDays(c)
+			}
 			img := harness.NewImage("ci/app", fmt.Sprint("t", n), layer)
 			if err := c.Nodes[n%3].Push(img); err != nil {
 				t.Fatalf("push %d: %v", n, err)
@@ -425,7 +425,7 @@ func TestPushesBeyondTheDisks(t *testing.T) {
 			kept = append(kept, img)
 			kept = kept[max(0, len(kept)-2):]
 		}
-		time.Sleep(4 * time.Hour) // for the policy, the undo time and the removal of files
+		passTwoDays(c)
 		holdsExactly(c, kept...)
 		for _, img := range kept {
 			for _, data := range img.Blobs {
