@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/test/bubble"
 	"pier/test/wait"
 )
 
@@ -57,186 +58,189 @@ func (f *folder) fail(err error) { f.fault.Store(&err) }
 
 // No node has a blob. Each can send it at once, and they copy it from each other instead of all reading the source.
 func TestBlobsComeFromTheSource(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	g := newTestCluster(t, 3, Config{Source: backup}, 0)
-	data := payload(3<<20, "saved")
-	d := digest.FromBytes(data)
-	backup.put(t, d, data)
-	b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
-	for _, x := range g.nodes {
-		if got, err := x.read(b); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%s reads %d bytes, %v", x.id, len(got), err)
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		g := newTestCluster(t, 3, Config{Source: backup}, 0)
+		data := payload(3<<20, "saved")
+		d := digest.FromBytes(data)
+		backup.put(t, d, data)
+		b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
+		for _, x := range g.nodes {
+			if got, err := x.read(b); err != nil || !bytes.Equal(got, data) {
+				t.Errorf("%s reads %d bytes, %v", x.id, len(got), err)
+			}
+			x.arrives(b)
 		}
-		x.arrives(b)
-	}
-	if n := backup.reads.Load(); n == 3 { // a node that waits too long for another one reads it, too
-		t.Errorf("the source was read %d times", n)
-	}
+		if n := backup.reads.Load(); n == 3 { // a node that waits too long for another one reads it, too
+			t.Errorf("the source was read %d times", n)
+		}
+	})
 }
 
 // Clients can ask for any number of blobs that only the source has, and hang up. Beyond maxStarted downloads they wait.
 func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	backup.silent.Store(true)
-	g := newTestCluster(t, 1, Config{Source: backup}, 0)
-	x := g.nodes[0]
-	saved := func(i int) Blob {
-		data := payload(1000, fmt.Sprint(i, ","))
-		return g.link(Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
-	}
-	downloads := func() int {
-		x.fetches.mu.Lock()
-		defer x.fetches.mu.Unlock()
-		return len(x.fetches.downloads)
-	}
-	for i := range maxStarted {
-		b := saved(i)
-		go func() { _, _ = x.Open(t.Context(), b, false) }()
-	}
-	wait.Until(t, 30*time.Second, "as many downloads as clients may start", func() error {
-		if n := downloads(); n < maxStarted {
-			return fmt.Errorf("%d are under way", n)
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		backup.silent.Store(true)
+		g := newTestCluster(t, 1, Config{Source: backup}, 0)
+		x := g.nodes[0]
+		saved := func(i int) Blob {
+			data := payload(1000, fmt.Sprint(i, ","))
+			return g.link(Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
 		}
-		return nil
-	})
-	ctx, hangUp := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer hangUp()
-	var clients sync.WaitGroup
-	for i := range 60 {
-		b := saved(maxStarted + i)
-		clients.Go(func() {
-			if i%3 == 0 {
-				x.Reachable(ctx, b)
-			} else if _, err := x.Open(ctx, b, i%3 == 1); err == nil {
-				t.Error("a client gets a blob from a silent source")
+		downloads := func() int {
+			x.fetches.mu.Lock()
+			defer x.fetches.mu.Unlock()
+			return len(x.fetches.downloads)
+		}
+		for i := range maxStarted {
+			b := saved(i)
+			go func() { _, _ = x.Open(t.Context(), b, false) }()
+		}
+		wait.Until(t, 30*time.Second, "as many downloads as clients may start", func() error {
+			if n := downloads(); n < maxStarted {
+				return fmt.Errorf("%d are under way", n)
 			}
+			return nil
 		})
-	}
-	clients.Wait()
-	if n := downloads(); n > maxStarted+workers {
-		t.Errorf("%d downloads are under way", n)
-	}
+		ctx, hangUp := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer hangUp()
+		var clients sync.WaitGroup
+		for i := range 60 {
+			b := saved(maxStarted + i)
+			clients.Go(func() {
+				if i%3 == 0 {
+					x.Reachable(ctx, b)
+				} else if _, err := x.Open(ctx, b, i%3 == 1); err == nil {
+					t.Error("a client gets a blob from a silent source")
+				}
+			})
+		}
+		clients.Wait()
+		if n := downloads(); n > maxStarted+workers {
+			t.Errorf("%d downloads are under way", n)
+		}
+	})
 }
 
 // Only one node can read the source. The others get the blob from it.
 func TestOneNodeHasASource(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	g := newTestCluster(t, 2, Config{CompareInterval: 50 * time.Millisecond}, 0)
-	data := payload(1000, "one")
-	d := digest.FromBytes(data)
-	backup.put(t, d, data)
-	g.newcomer("n3", Config{Source: backup, CompareInterval: 50 * time.Millisecond})
-	b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
-	for _, x := range g.members() {
-		x.arrives(b)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		g := newTestCluster(t, 2, Config{}, 0)
+		data := payload(1000, "one")
+		d := digest.FromBytes(data)
+		backup.put(t, d, data)
+		g.newcomer("n3", Config{Source: backup})
+		b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
+		for _, x := range g.members() {
+			x.arrives(b)
+		}
+	})
 }
 
 // A client that asks whether a blob exists hears so only after the blob was checked.
 func TestReachableThroughTheSource(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	g := newTestCluster(t, 1, Config{Source: backup, CompareInterval: time.Hour}, 0)
-	for _, good := range []bool{true, false} {
-		data := payload(100_000, "exists")
-		if !good {
-			data = payload(100_000, "damaged")
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		g := newTestCluster(t, 1, Config{Source: backup}, 0)
+		for _, good := range []bool{true, false} {
+			data := payload(100_000, "exists")
+			if !good {
+				data = payload(100_000, "damaged")
+			}
+			b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"}
+			if !good {
+				data[0]++
+			}
+			backup.put(t, b.Digest, data)
+			if got := g.nodes[0].Reachable(t.Context(), b); got != good || g.nodes[0].holds(b) != good {
+				t.Errorf("good %t: reachable %t", good, got)
+			}
 		}
-		b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"}
-		if !good {
-			data[0]++
-		}
-		backup.put(t, b.Digest, data)
-		if got := g.nodes[0].Reachable(t.Context(), b); got != good || g.nodes[0].holds(b) != good {
-			t.Errorf("good %t: reachable %t", good, got)
-		}
-	}
+	})
 }
 
 // Damaged and short files of the source reach no client and no disk, and aren't read again and again.
 func TestDamagedSource(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	g := newTestCluster(t, 1, Config{Source: backup, CompareInterval: 100 * time.Millisecond}, 0)
-	x := g.nodes[0]
-	flipped, short := payload(300_000, "flipped"), payload(300_000, "short")
-	var blobs []Blob
-	for _, data := range [][]byte{flipped, short} {
-		blobs = append(blobs, Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
-	}
-	flipped[1000] ^= 1
-	backup.put(t, blobs[0].Digest, flipped)
-	backup.put(t, blobs[1].Digest, short[:1000])
-	for _, b := range blobs {
-		b = g.link(b)
-		if got, err := x.read(b); err == nil || len(got) == int(b.Size) {
-			t.Errorf("a client got %d bytes, %v", len(got), err)
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		g := newTestCluster(t, 1, Config{Source: backup}, 0)
+		x := g.nodes[0]
+		flipped, short := payload(300_000, "flipped"), payload(300_000, "short")
+		var blobs []Blob
+		for _, data := range [][]byte{flipped, short} {
+			blobs = append(blobs, Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
 		}
-		wait.Until(t, time.Minute, "the blob counts as lost", func() error {
+		flipped[1000] ^= 1
+		backup.put(t, blobs[0].Digest, flipped)
+		backup.put(t, blobs[1].Digest, short[:1000])
+		for _, b := range blobs {
+			b = g.link(b)
+			if got, err := x.read(b); err == nil || len(got) == int(b.Size) {
+				t.Errorf("a client got %d bytes, %v", len(got), err)
+			}
+			wait.Until(t, 3*compareInterval, "the blob counts as lost", func() error {
+				if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
+					return errors.New("it is still wanted")
+				}
+				return nil
+			})
+			if x.holds(b) {
+				t.Error("wrong bytes became a blob")
+			}
+		}
+		if n := backup.reads.Load(); n != 2 {
+			t.Errorf("the source was read %d times for two blobs", n)
+		}
+	})
+}
+
+// A source that sends nothing ends a pull with an error.
+func TestSilentSource(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		backup.silent.Store(true)
+		g := newTestCluster(t, 1, Config{Source: backup}, 0)
+		b := Blob{Digest: digest.FromString("silent"), Size: 6, Origin: "gone"}
+		if got, err := g.nodes[0].read(b); !errors.Is(err, ErrNoHolder) || !errors.Is(err, errIdle) {
+			t.Errorf("%d bytes, %v", len(got), err)
+		}
+	})
+}
+
+// The state doesn't drop a blob while any node's source may have it.
+func TestBlobsOfTheSourceAreKept(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		backup := &folder{path: t.TempDir()}
+		backup.fail(errors.New("unreachable"))
+		g := newTestCluster(t, 1, Config{}, 0)
+		third := &testNode{id: "third", cluster: g} // it doesn't run, so it downloads nothing
+		third.build(Config{Source: backup})
+		g.join(third)
+		data := payload(1000, "kept")
+		b := g.link(Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
+		tries := func(n int64) {
+			t.Helper()
+			from := g.nodes[0].looks.Load()
+			time.Sleep(5 * compareInterval)
+			if _, err := g.Blob(b.Digest); err != nil {
+				t.Fatalf("dropped: %v", err)
+			}
+			if g.nodes[0].looks.Load() < from+n {
+				t.Fatal("the node doesn't try again often enough")
+			}
+		}
+		tries(20)
+		backup.put(t, b.Digest, data)
+		backup.fault.Store(nil)
+		tries(20)
+		backup.fail(fs.ErrNotExist)
+		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
 			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
 				return errors.New("it is still wanted")
 			}
 			return nil
 		})
-		if x.holds(b) {
-			t.Error("wrong bytes became a blob")
-		}
-	}
-	if n := backup.reads.Load(); n != 2 {
-		t.Errorf("the source was read %d times for two blobs", n)
-	}
-}
-
-// A source that sends nothing ends a pull with an error.
-func TestSilentSource(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	backup.silent.Store(true)
-	g := newTestCluster(t, 1, Config{Source: backup, IdleTimeout: 50 * time.Millisecond}, 0)
-	b := Blob{Digest: digest.FromString("silent"), Size: 6, Origin: "gone"}
-	if got, err := g.nodes[0].read(b); !errors.Is(err, ErrNoHolder) || !errors.Is(err, errIdle) {
-		t.Errorf("%d bytes, %v", len(got), err)
-	}
-}
-
-// The state doesn't drop a blob while any node's source may have it.
-func TestBlobsOfTheSourceAreKept(t *testing.T) {
-	t.Parallel()
-	backup := &folder{path: t.TempDir()}
-	backup.fail(errors.New("unreachable"))
-	const interval = 100 * time.Millisecond
-	g := newTestCluster(t, 1, Config{CompareInterval: interval}, 0)
-	third := &testNode{id: "third", cluster: g} // it doesn't run, so it downloads nothing
-	third.build(Config{Source: backup})
-	t.Cleanup(third.server.Close)
-	g.join(third)
-	data := payload(1000, "kept")
-	b := g.link(Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
-	tries := func(n int) {
-		t.Helper()
-		from := g.nodes[0].looks.Load()
-		wait.Until(t, time.Minute, "the node tries again", func() error {
-			if _, err := g.Blob(b.Digest); err != nil {
-				t.Fatalf("dropped: %v", err)
-			}
-			if g.nodes[0].looks.Load() < from+int64(n) {
-				return errors.New("not often enough")
-			}
-			return nil
-		})
-	}
-	tries(20)
-	backup.put(t, b.Digest, data)
-	backup.fault.Store(nil)
-	tries(20)
-	backup.fail(fs.ErrNotExist)
-	wait.Until(t, time.Minute, "the blob is dropped", func() error {
-		if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
-			return errors.New("it is still wanted")
-		}
-		return nil
 	})
 }

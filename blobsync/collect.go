@@ -3,7 +3,6 @@ package blobsync
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -17,7 +16,7 @@ const collectWait = 30 * time.Second
 // collector removes the files of blobs that no repository has any more.
 type collector struct {
 	*cluster
-	mu sync.Mutex // one collection at a time
+	turn chan struct{} // full during a collection
 }
 
 // run collects every CollectInterval until ctx ends, and sixty times as often while the disk is full. If a collection
@@ -57,8 +56,12 @@ func (c *collector) run(ctx context.Context) {
 // back the blobs that this state has. A push can't lose a copy that it has counted: it counts only blobs that are
 // already in the state, and never counts files that are set aside. Without a majority, collect removes nothing.
 func (c *collector) collect(ctx context.Context) (int64, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
 	unwanted := func(d digest.Digest) bool {
 		_, err := c.index.Blob(d)
 		return errors.Is(err, ErrUnwanted)

@@ -8,157 +8,163 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/test/bubble"
 	"pier/test/wait"
 )
 
 // Only files that the latest state doesn't want go.
 func TestFilesOfDeletedBlobsGo(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	kept, deleted, relinked := g.nodes[0].push(payload(1000, "kept")), g.nodes[0].push(payload(2000, "deleted")),
-		g.nodes[0].push(payload(3000, "linked again"))
-	late := g.nodes[0].push(payload(4000, "deleted lately"))
-	x := g.nodes[1]
-	for _, b := range []Blob{kept, deleted, relinked, late} {
-		x.arrives(b)
-	}
-	if err := errors.Join(g.Drop(t.Context(), deleted), g.Drop(t.Context(), relinked)); err != nil {
-		t.Fatal(err)
-	}
-
-	g.catchUp = func() error { return errors.New("no majority") }
-	if freed, err := x.Collect(t.Context()); err == nil || freed != 0 || !x.holds(deleted) {
-		t.Fatalf("without a majority: %d bytes, %v", freed, err)
-	}
-	calls := 0
-	g.catchUp = func() error {
-		calls++
-		if calls == 1 { // first it learns of a deletion, and then, with the files hidden, of a new link
-			return g.Drop(t.Context(), late)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		kept, deleted, relinked := g.nodes[0].push(payload(1000, "kept")), g.nodes[0].push(payload(2000, "deleted")),
+			g.nodes[0].push(payload(3000, "linked again"))
+		late := g.nodes[0].push(payload(4000, "deleted lately"))
+		x := g.nodes[1]
+		for _, b := range []Blob{kept, deleted, relinked, late} {
+			x.arrives(b)
 		}
-		if calls > 2 {
+		if err := errors.Join(g.Drop(t.Context(), deleted), g.Drop(t.Context(), relinked)); err != nil {
+			t.Fatal(err)
+		}
+
+		g.catchUp = func() error { return errors.New("no majority") }
+		if freed, err := x.Collect(t.Context()); err == nil || freed != 0 || !x.holds(deleted) {
+			t.Fatalf("without a majority: %d bytes, %v", freed, err)
+		}
+		calls := 0
+		g.catchUp = func() error {
+			calls++
+			if calls == 1 { // first it learns of a deletion, and then, with the files hidden, of a new link
+				return g.Drop(t.Context(), late)
+			}
+			if calls > 2 {
+				return nil
+			}
+			if x.holds(relinked) {
+				t.Error("a push could count a copy that is about to go")
+			}
+			if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []Blob{relinked}); err != nil || len(lacks) > 0 {
+				t.Errorf("a copy that will be put back counts as lost: %v", err)
+			}
+			g.link(relinked)
 			return nil
 		}
-		if x.holds(relinked) {
-			t.Error("a push could count a copy that is about to go")
+		if freed, err := x.Collect(t.Context()); err != nil || freed != deleted.Size+late.Size {
+			t.Errorf("%d bytes, %v", freed, err)
 		}
-		if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []Blob{relinked}); err != nil || len(lacks) > 0 {
-			t.Errorf("a copy that will be put back counts as lost: %v", err)
+		if !x.holds(kept) || !x.holds(relinked) || x.holds(deleted) {
+			t.Errorf("kept %t, linked again %t, deleted %t", x.holds(kept), x.holds(relinked), x.holds(deleted))
 		}
-		g.link(relinked)
-		return nil
-	}
-	if freed, err := x.Collect(t.Context()); err != nil || freed != deleted.Size+late.Size {
-		t.Errorf("%d bytes, %v", freed, err)
-	}
-	if !x.holds(kept) || !x.holds(relinked) || x.holds(deleted) {
-		t.Errorf("kept %t, linked again %t, deleted %t", x.holds(kept), x.holds(relinked), x.holds(deleted))
-	}
-	for _, folder := range []string{"aside", "removed"} {
-		if left, err := os.ReadDir(filepath.Join(x.dir, folder)); err != nil || len(left) != 0 {
-			t.Errorf("%s has %v, %v", folder, left, err)
+		for _, folder := range []string{"aside", "removed"} {
+			if left, err := os.ReadDir(filepath.Join(x.dir, folder)); err != nil || len(left) != 0 {
+				t.Errorf("%s has %v, %v", folder, left, err)
+			}
 		}
-	}
+	})
 }
 
 // The next collection may be an hour away, and until then a full disk takes no pushes.
 func TestFullDiskCollectsSooner(t *testing.T) {
-	g := newTestCluster(t, 1, Config{}, 0)
-	full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
-	full.build(Config{CollectInterval: time.Minute})
-	d := digest.FromString("deleted")
-	path := store.Path(full.dir, d)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700),
-		os.WriteFile(path, []byte("deleted"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	full.run()
-	wait.Until(t, 30*time.Second, "the file goes", func() error {
-		if full.store.Has(d, int64(len("deleted"))) {
-			return errors.New("it is there")
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(Config{})
+		d := digest.FromString("deleted")
+		path := store.Path(full.dir, d)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700),
+			os.WriteFile(path, []byte("deleted"), 0o600)); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		full.run()
+		wait.Until(t, collectInterval/30, "the file goes", func() error {
+			if full.store.Has(d, int64(len("deleted"))) {
+				return errors.New("it is there")
+			}
+			return nil
+		})
 	})
 }
 
 // The link of an upload that has just ended may be on its way.
 func TestFileOfAnUploadStays(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	x, data := g.nodes[0], payload(1000, "not linked yet")
-	u, err := x.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = u.Append(-1, bytes.NewReader(data))
-	d := digest.FromBytes(data)
-	if committed := u.Commit(d); err != nil || committed != nil {
-		t.Fatal(err, committed)
-	}
-	if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(Blob{Digest: d}) {
-		t.Errorf("%d bytes went, %v", freed, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		x, data := g.nodes[0], payload(1000, "not linked yet")
+		u, err := x.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = u.Append(-1, bytes.NewReader(data))
+		d := digest.FromBytes(data)
+		if committed := u.Commit(d); err != nil || committed != nil {
+			t.Fatal(err, committed)
+		}
+		if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(Blob{Digest: d}) {
+			t.Errorf("%d bytes went, %v", freed, err)
+		}
+	})
 }
 
 // A disk returns wrong bytes for some time. On a full disk, too, a damaged file stays if it may be the only copy, and
 // comes back when its bytes are right again.
 func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{CompareInterval: time.Hour}, 0)
-	full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
-	full.build(Config{CompareInterval: time.Hour})
-	g.join(full)
-	data := payload(1000, "only here")
-	only := Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: full.id}
-	copied, deleted := g.nodes[0].push(payload(1000, "copied")), Blob{Digest: digest.FromString("deleted")}
-	for _, b := range []Blob{only, copied, deleted} {
-		path := store.Path(full.dir, b.Digest)
-		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, payload(1000, "hurt"), 0o600))
-		if scrubbed := full.store.Scrub(b.Digest); err != nil || !isDamaged(scrubbed) {
-			t.Fatal(err, scrubbed)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(Config{})
+		g.join(full)
+		data := payload(1000, "only here")
+		only := Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: full.id}
+		copied, deleted := g.nodes[0].push(payload(1000, "copied")), Blob{Digest: digest.FromString("deleted")}
+		for _, b := range []Blob{only, copied, deleted} {
+			path := store.Path(full.dir, b.Digest)
+			err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, payload(1000, "hurt"), 0o600))
+			if scrubbed := full.store.Scrub(b.Digest); err != nil || !isDamaged(scrubbed) {
+				t.Fatal(err, scrubbed)
+			}
 		}
-	}
-	g.link(only)
-	full.run()
-	if _, err := full.Collect(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := full.store.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) {
-		t.Fatal(err)
-	}
-	left, err := filepath.Glob(filepath.Join(full.dir, "quarantine", "*"))
-	if err != nil || len(left) != 1 || !strings.HasSuffix(left[0], only.Digest.Encoded()) {
-		t.Fatalf("the quarantine has %v, %v", left, err)
-	}
-	if err := os.WriteFile(left[0], data, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	full.arrives(only)
+		g.link(only)
+		full.run()
+		if _, err := full.Collect(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := full.store.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) {
+			t.Fatal(err)
+		}
+		left, err := filepath.Glob(filepath.Join(full.dir, "quarantine", "*"))
+		if err != nil || len(left) != 1 || !strings.HasSuffix(left[0], only.Digest.Encoded()) {
+			t.Fatalf("the quarantine has %v, %v", left, err)
+		}
+		if err := os.WriteFile(left[0], data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		full.arrives(only)
+	})
 }
 
 // A link is answered before the state has it. So an upload can end after a collection has read the latest state.
 func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	x, d := g.nodes[0], digest.FromString("")
-	u, err := x.Uploads.New("r", "")
-	if err == nil {
-		err = u.Commit(d)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.catchUp = func() error {
-		u.Linked()
-		return nil
-	}
-	if _, err := x.collector.collect(t.Context()); err != nil || !x.store.Has(d, 0) {
-		t.Errorf("the file is gone: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		x, d := g.nodes[0], digest.FromString("")
+		u, err := x.Uploads.New("r", "")
+		if err == nil {
+			err = u.Commit(d)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.catchUp = func() error {
+			u.Linked()
+			return nil
+		}
+		if _, err := x.collector.collect(t.Context()); err != nil || !x.store.Has(d, 0) {
+			t.Errorf("the file is gone: %v", err)
+		}
+	})
 }

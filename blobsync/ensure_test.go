@@ -11,156 +11,169 @@ import (
 	"testing"
 	"time"
 
+	"pier/test/bubble"
 	"pier/test/wait"
 )
 
 func TestEnsureNeedsAMajorityAlive(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{EnsureTimeout: 2 * time.Second}, 0)
-	g.nodes[2].down.Store(true)
-	blobs := []Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
-	wait.Until(t, 30*time.Second, "two nodes are enough", func() error { return g.nodes[1].Ensure(t.Context(), blobs) })
-	for _, b := range blobs {
-		if !g.nodes[1].holds(b) {
-			t.Error("the copy was counted before it existed")
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		g.nodes[2].down.Store(true)
+		blobs := []Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
+		if err := g.nodes[1].Ensure(t.Context(), blobs); err != nil {
+			t.Fatalf("two nodes are not enough: %v", err)
 		}
-	}
-	for _, x := range g.nodes[:2] {
-		if files, err := os.ReadDir(x.dir + "/unsynced"); err != nil || len(files) > 0 {
-			t.Errorf("%s: copies were counted before their sync: %v, %v", x.id, files, err)
+		for _, b := range blobs {
+			if !g.nodes[1].holds(b) {
+				t.Error("the copy was counted before it existed")
+			}
 		}
-	}
-	g.nodes[1].down.Store(true)
-	b := g.nodes[0].push(payload(100, "c"))
-	var short *ShortError
-	if err := g.nodes[0].Ensure(context.Background(), []Blob{b}); !errors.As(err, &short) || len(short.Digests) != 1 ||
-		short.Need != 2 {
-		t.Errorf("one copy of three was enough: %v", err)
-	}
+		for _, x := range g.nodes[:2] {
+			if files, err := os.ReadDir(x.dir + "/unsynced"); err != nil || len(files) > 0 {
+				t.Errorf("%s: copies were counted before their sync: %v, %v", x.id, files, err)
+			}
+		}
+		g.nodes[1].down.Store(true)
+		b := g.nodes[0].push(payload(100, "c"))
+		var short *ShortError
+		if err := g.nodes[0].Ensure(context.Background(), []Blob{b}); !errors.As(err, &short) || len(short.Digests) != 1 ||
+			short.Need != 2 {
+			t.Errorf("one copy of three was enough: %v", err)
+		}
+	})
 }
 
 // A push waits for a large layer as long as its bytes arrive.
 func TestEnsureWaitsWhileBytesArrive(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{EnsureTimeout: 5 * time.Second}, 1<<20)
-	layer := 0
-	// no byte arrives while the machine is paused
-	wait.Until(t, time.Minute, "a layer that takes 7 seconds", func() error {
-		layer++
-		return g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(payload(8<<20, fmt.Sprint(layer)))})
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 128<<10)
+		began := time.Now()
+		err := g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(payload(8<<20, "large"))})
+		if took := time.Since(began); err != nil || took < ensureTimeout {
+			t.Errorf("after %s: %v", took, err)
+		}
 	})
 }
 
 // A push doesn't wait for ever for a copy that has stopped growing.
 func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{EnsureTimeout: 2 * time.Second}, 1<<20)
-	data := payload(1<<20, "stuck")
-	g.nodes[0].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method != http.MethodGet {
-			return false
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 1<<20)
+		data := payload(1<<20, "stuck")
+		g.nodes[0].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.Method != http.MethodGet {
+				return false
+			}
+			if strings.HasPrefix(r.Header.Get("Range"), "bytes=0-") {
+				_, _ = w.Write(data[:len(data)/2])
+				_ = http.NewResponseController(w).Flush()
+			}
+			<-r.Context().Done()
+			return true
+		})
+		var short *ShortError
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
+			t.Errorf("a copy got stuck in the middle: %v", err)
 		}
-		if strings.HasPrefix(r.Header.Get("Range"), "bytes=0-") {
-			_, _ = w.Write(data[:len(data)/2])
-			_ = http.NewResponseController(w).Flush()
-		}
-		<-r.Context().Done()
-		return true
 	})
-	var short *ShortError
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
-		t.Errorf("a copy got stuck in the middle: %v", err)
-	}
 }
 
 // A push doesn't ask again for layers that other nodes have just confirmed, unless the layers were uploaded again, or
 // the nodes are down or have started again since then: they may lack the files now.
 func TestEnsureRemembersConfirmations(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{EnsureTimeout: 2 * time.Second}, 0)
-	b := g.nodes[0].push(payload(100, "shared"))
-	wait.Until(t, 30*time.Second, "the others have the blob", func() error {
-		for _, x := range g.nodes[1:] {
-			if !x.holds(b) {
-				return errors.Join(g.nodes[0].Ensure(t.Context(), []Blob{b}), errors.New(string(x.id)+" lacks it"))
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		b := g.nodes[0].push(payload(100, "shared"))
+		wait.Until(t, 30*time.Second, "the others have the blob", func() error {
+			for _, x := range g.nodes[1:] {
+				if !x.holds(b) {
+					return errors.Join(g.nodes[0].Ensure(t.Context(), []Blob{b}), errors.New(string(x.id)+" lacks it"))
+				}
 			}
-		}
-		return g.nodes[0].Ensure(t.Context(), []Blob{b})
-	})
-	for _, x := range g.nodes[1:] {
-		x.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
-			http.Error(w, "it asks again", http.StatusInternalServerError)
-			return true
+			return g.nodes[0].Ensure(t.Context(), []Blob{b})
 		})
-	}
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
-		t.Errorf("it asked again: %v", err)
-	}
-	for _, x := range g.nodes[1:] {
-		x.silent.Store(true)
-	}
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err == nil {
-		t.Error("it trusted answers of nodes that are down now")
-	}
-	for _, x := range g.nodes[1:] {
-		x.silent.Store(false)
-	}
-	g.nodes[0].marks.Store(&map[NodeID]Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err == nil {
-		t.Error("it trusted answers from before the nodes started again")
-	}
-	g.nodes[0].marks.Store(nil)
-	b.Since++
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err == nil {
-		t.Error("it trusted an answer from before the last upload")
-	}
+		ensure := func() error { // all calls together must take less than confirmationAge
+			ctx, cancel := context.WithTimeout(t.Context(), confirmationAge/10)
+			defer cancel()
+			return g.nodes[0].Ensure(ctx, []Blob{b})
+		}
+		for _, x := range g.nodes[1:] {
+			x.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
+				http.Error(w, "it asks again", http.StatusInternalServerError)
+				return true
+			})
+		}
+		if err := ensure(); err != nil {
+			t.Errorf("it asked again: %v", err)
+		}
+		for _, x := range g.nodes[1:] {
+			x.silent.Store(true)
+		}
+		if err := ensure(); err == nil {
+			t.Error("it trusted answers of nodes that are down now")
+		}
+		for _, x := range g.nodes[1:] {
+			x.silent.Store(false)
+		}
+		g.nodes[0].marks.Store(&map[NodeID]Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
+		if err := ensure(); err == nil {
+			t.Error("it trusted answers from before the nodes started again")
+		}
+		g.nodes[0].marks.Store(nil)
+		b.Since++
+		if err := ensure(); err == nil {
+			t.Error("it trusted an answer from before the last upload")
+		}
+	})
 }
 
 // A node that stands in for a holder may release its copy at any time, so its answer isn't remembered.
 func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
-	x := g.nodes[0]
-	b := x.push(payload(100, "x"))
-	holders := Place(b.Digest, x.Nodes(), 2)
-	for _, y := range g.nodes[1:] {
-		y.down.Store(y.id == holders[0] || holders[0] == x.id && y.id == holders[1])
-	}
-	if err := x.Ensure(t.Context(), []Blob{b}); err != nil {
-		t.Fatal(err)
-	}
-	for _, y := range g.nodes {
-		if !slices.Contains(holders, y.id) && x.confirmed.Contains(confirmation{y.id, 0, b.Digest, b.Since}) {
-			t.Errorf("the answer of %s is remembered, though only %v should hold the blob", y.id, holders)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		x := g.nodes[0]
+		b := x.push(payload(100, "x"))
+		holders := Place(b.Digest, x.Nodes(), 2)
+		for _, y := range g.nodes[1:] {
+			y.down.Store(y.id == holders[0] || holders[0] == x.id && y.id == holders[1])
 		}
-	}
+		if err := x.Ensure(t.Context(), []Blob{b}); err != nil {
+			t.Fatal(err)
+		}
+		for _, y := range g.nodes {
+			if !slices.Contains(holders, y.id) && x.confirmed.Contains(confirmation{y.id, 0, b.Digest, b.Since}) {
+				t.Errorf("the answer of %s is remembered, though only %v should hold the blob", y.id, holders)
+			}
+		}
+	})
 }
 
 // A node that is about to leave has told the others which blobs they must copy. Those that arrive later don't count,
 // even if the pushing node doesn't know yet that it leaves.
 func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 2, EnsureTimeout: time.Second}, 0)
-	x := g.nodes[0]
-	var b Blob
-	for i := 0; ; i++ { // until x and another node should hold it
-		b = x.push(payload(100, fmt.Sprint(i)))
-		if holders := Place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
-			break
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		x := g.nodes[0]
+		var b Blob
+		for i := 0; ; i++ { // until x and another node should hold it
+			b = x.push(payload(100, fmt.Sprint(i)))
+			if holders := Place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
+				break
+			}
 		}
-	}
-	for _, y := range g.nodes[1:] {
-		y.marks.Store(&map[NodeID]Node{y.id: {Draining: true}})
-	}
-	if err := x.Ensure(t.Context(), []Blob{b}); err == nil {
-		t.Error("a push counts the copy of a node that leaves")
-	}
-	// With three of four nodes drained, pushes need their copies, until a node is about to leave.
-	for _, leaving := range []bool{false, true} {
-		x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
-		x.SetLeaving(leaving)
-		if here, _ := x.counted([]Blob{b}); len(here) > 0 == leaving {
-			t.Errorf("leaving: %t, and pushes count %v", leaving, here)
+		for _, y := range g.nodes[1:] {
+			y.marks.Store(&map[NodeID]Node{y.id: {Draining: true}})
 		}
-	}
+		if err := x.Ensure(t.Context(), []Blob{b}); err == nil {
+			t.Error("a push counts the copy of a node that leaves")
+		}
+		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
+		for _, leaving := range []bool{false, true} {
+			x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
+			x.SetLeaving(leaving)
+			if here, _ := x.counted([]Blob{b}); len(here) > 0 == leaving {
+				t.Errorf("leaving: %t, and pushes count %v", leaving, here)
+			}
+		}
+	})
 }

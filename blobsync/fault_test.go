@@ -18,6 +18,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/test/bubble"
 	"pier/test/wait"
 )
 
@@ -63,91 +64,96 @@ func (g *testCluster) newcomer(id NodeID, cfg Config) *testNode {
 
 // A peer that sent wrong bytes is tried last, although it is the first in the chain.
 func TestCorruptPeerIsTriedLast(t *testing.T) {
-	t.Parallel()
-	for _, size := range []int{1000, 1 << 20} {
-		g := newTestCluster(t, 2, Config{}, 0)
-		data := ordered(t, size, "n1", "n2", "late")
-		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
-		g.nodes[1].rotten.Store(true)
-		late := g.newcomer("late", Config{})
-		if size <= unverifiedTail { // verified before the client gets any of it
-			if got, err := late.read(b); err != nil || !bytes.Equal(got, data) {
-				t.Errorf("%d bytes, %v", len(got), err)
+	bubble.Test(t, func(t *testing.T) {
+		for _, size := range []int{1000, 1 << 20} {
+			g := newTestCluster(t, 2, Config{}, 0)
+			data := ordered(t, size, "n1", "n2", "late")
+			b := g.nodes[0].push(data)
+			g.nodes[1].arrives(b)
+			g.nodes[1].rotten.Store(true)
+			late := g.newcomer("late", Config{})
+			if size <= unverifiedTail { // verified before the client gets any of it
+				if got, err := late.read(b); err != nil || !bytes.Equal(got, data) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
 			}
+			late.arrives(b)
 		}
-		late.arrives(b)
-	}
+	})
 }
 
 func TestSlowPeerIsGivenUp(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
-	g.nodes[1].arrives(b)
-	g.nodes[1].drips.Store(true)
-	g.newcomer("late", Config{IdleTimeout: 500 * time.Millisecond}).arrives(b)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
+		g.nodes[1].arrives(b)
+		g.nodes[1].drips.Store(true)
+		g.newcomer("late", Config{}).arrivesWithin(2*idleTimeout, b)
+	})
 }
 
 // An answer that begins at another offset than requested is refused.
 func TestAnswerFromAnotherOffsetIsRefused(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
-	g.nodes[1].arrives(b)
-	g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		w.Header().Set("Content-Range", fmt.Sprintf("bytes 7-%d/%d", b.Size-1, b.Size))
-		w.WriteHeader(http.StatusPartialContent)
-		_, _ = w.Write(make([]byte, b.Size))
-		return true
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
+		g.nodes[1].arrives(b)
+		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			w.Header().Set("Content-Range", fmt.Sprintf("bytes 7-%d/%d", b.Size-1, b.Size))
+			w.WriteHeader(http.StatusPartialContent)
+			_, _ = w.Write(make([]byte, b.Size))
+			return true
+		})
+		late := g.newcomer("late", Config{})
+		late.arrives(b)
+		if n := late.Stats().FetchedBytes; n != b.Size {
+			t.Errorf("%d bytes were fetched for %d", n, b.Size)
+		}
 	})
-	late := g.newcomer("late", Config{})
-	late.arrives(b)
-	if n := late.Stats().FetchedBytes; n != b.Size {
-		t.Errorf("%d bytes were fetched for %d", n, b.Size)
-	}
 }
 
 // Two nodes start the same download, while the origin is gone and only the last node of the chain has the blob. Neither
 // may wait for the other.
 func TestNodesDontWaitForEachOther(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{IdleTimeout: time.Hour}, 0)
-	g.nodes[0].down.Store(true)
-	data := ordered(t, 1<<20, "n1", "n2", "n3", "n4")
-	b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
-	u, err := g.nodes[3].Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
-		t.Fatal(err)
-	}
-	if err := u.Commit(b.Digest); err != nil {
-		t.Fatal(err)
-	}
-	g.link(b)
-	g.nodes[1].arrives(b)
-	g.nodes[2].arrives(b)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{}, 0)
+		g.nodes[0].down.Store(true)
+		data := ordered(t, 1<<20, "n1", "n2", "n3", "n4")
+		b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
+		u, err := g.nodes[3].Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Commit(b.Digest); err != nil {
+			t.Fatal(err)
+		}
+		g.link(b)
+		g.nodes[1].arrives(b)
+		g.nodes[2].arrives(b)
+	})
 }
 
 // The previous node of the chain waits for an origin that it can't reach. This node can reach the origin, and doesn't
 // wait.
 func TestStuckPredecessorIsSkipped(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{IdleTimeout: time.Hour}, 0)
-	data := payload(1<<20, "past the one before")
-	first := g.nodes[0]
-	order := chain(Blob{Digest: digest.FromBytes(data), Origin: first.id}, first.Nodes())
-	stuck, last := g.named(order[1]), g.named(order[2])
-	stuck.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
-		if r.Method != http.MethodGet {
-			return false
-		}
-		<-r.Context().Done()
-		return true
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		data := payload(1<<20, "past the one before")
+		first := g.nodes[0]
+		order := chain(Blob{Digest: digest.FromBytes(data), Origin: first.id}, first.Nodes())
+		stuck, last := g.named(order[1]), g.named(order[2])
+		stuck.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
+			if r.Method != http.MethodGet {
+				return false
+			}
+			<-r.Context().Done()
+			return true
+		})
+		last.arrives(first.push(data))
 	})
-	last.arrives(first.push(data))
 }
 
 // stuck is a client that stops reading after the first bytes.
@@ -165,358 +171,355 @@ func (w *stuck) Write([]byte) (int, error) {
 // Two nodes share one connection, and unread data holds up everything on it. A client that reads a range slowly must
 // not leave a peer's answer unread: a few such clients would stop all copying between the two nodes.
 func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	holder := g.nodes[0]
-	b := holder.push(payload(64<<20, "slow"))
-	var sending atomic.Int64
-	holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		sending.Add(1)
-		defer sending.Add(-1)
-		holder.Handler().ServeHTTP(w, r)
-		return true
-	})
-	late := &testNode{id: "late", cluster: g} // its fetches don't run
-	late.build(Config{})
-	defer late.server.Close()
-	r, err := late.Open(t.Context(), b, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	client := &stuck{began: make(chan struct{}), end: make(chan struct{})}
-	var reading sync.WaitGroup
-	reading.Go(func() { _, _ = r.Send(client, b.Size) })
-	defer func() {
-		close(client.end)
-		reading.Wait()
-		if err := r.Close(); err != nil {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		holder := g.nodes[0]
+		b := holder.push(payload(64<<20, "slow"))
+		var sending atomic.Int64
+		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			sending.Add(1)
+			defer sending.Add(-1)
+			holder.Handler().ServeHTTP(w, r)
+			return true
+		})
+		late := &testNode{id: "late", cluster: g} // its fetches don't run
+		late.build(Config{})
+		r, err := late.Open(t.Context(), b, true)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}()
-	<-client.began
-	wait.Until(t, 5*time.Second, "the holder has sent what it was asked for", func() error {
-		if n := sending.Load(); n > 0 {
-			return fmt.Errorf("%d answers aren't read to their end", n)
-		}
-		return nil
+		client := &stuck{began: make(chan struct{}), end: make(chan struct{})}
+		var reading sync.WaitGroup
+		reading.Go(func() { _, _ = r.Send(client, b.Size) })
+		defer func() {
+			close(client.end)
+			reading.Wait()
+			if err := r.Close(); err != nil {
+				t.Error(err)
+			}
+		}()
+		<-client.began
+		wait.Until(t, 5*time.Second, "the holder has sent what it was asked for", func() error {
+			if n := sending.Load(); n > 0 {
+				return fmt.Errorf("%d answers aren't read to their end", n)
+			}
+			return nil
+		})
 	})
 }
 
 func TestEnsureAsksAgain(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{EnsureTimeout: 20 * time.Second}, 0)
-	g.nodes[2].down.Store(true)
-	refusals := 1
-	g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Path != "/blobs/ensure" || refusals == 0 {
-			return false
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		g.nodes[2].down.Store(true)
+		refusals := 1
+		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path != "/blobs/ensure" || refusals == 0 {
+				return false
+			}
+			refusals--
+			panic(http.ErrAbortHandler)
+		})
+		b := g.nodes[0].push(payload(1000, "again"))
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+			t.Error(err)
 		}
-		refusals--
-		panic(http.ErrAbortHandler)
 	})
-	b := g.nodes[0].push(payload(1000, "again"))
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
-		t.Error(err)
-	}
 }
 
 // A blob that can be downloaded only after a while still counts.
 func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{EnsureTimeout: 20 * time.Second}, 0)
-	g.nodes[2].down.Store(true)
-	g.nodes[0].down.Store(true)
-	b := g.nodes[0].push(payload(1000, "back"))
-	done := make(chan error, 1)
-	go func() { done <- g.nodes[1].Ensure(context.Background(), []Blob{b}) }()
-	for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(NodeID("n1")) {
-		select {
-		case err := <-done:
-			t.Fatal(err)
-		case <-time.After(time.Millisecond):
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		g.nodes[2].down.Store(true)
+		g.nodes[0].down.Store(true)
+		b := g.nodes[0].push(payload(1000, "back"))
+		done := make(chan error, 1)
+		go func() { done <- g.nodes[1].Ensure(context.Background(), []Blob{b}) }()
+		for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(NodeID("n1")) {
+			select {
+			case err := <-done:
+				t.Fatal(err)
+			case <-time.After(time.Millisecond):
+			}
 		}
-	}
-	g.nodes[0].down.Store(false)
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+		g.nodes[0].down.Store(false)
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestNodeCountsAsOneCopy(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{EnsureTimeout: 500 * time.Millisecond, WriteQuorum: 3}, 0)
-	g.nodes[2].down.Store(true)
-	data := payload(1000, "once")
-	g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Path == "/blobs/ensure" {
-			_, _ = fmt.Fprintf(w, "%[1]s\n%[1]s\n%[1]s\n", digest.FromBytes(data))
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{WriteQuorum: 3}, 0)
+		g.nodes[2].down.Store(true)
+		data := payload(1000, "once")
+		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == "/blobs/ensure" {
+				_, _ = fmt.Fprintf(w, "%[1]s\n%[1]s\n%[1]s\n", digest.FromBytes(data))
+			}
+			return r.URL.Path == "/blobs/ensure"
+		})
+		b := g.nodes[0].push(data)
+		var short *ShortError
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) {
+			t.Errorf("two nodes counted as three copies: %v", err)
 		}
-		return r.URL.Path == "/blobs/ensure"
 	})
-	b := g.nodes[0].push(data)
-	var short *ShortError
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) {
-		t.Errorf("two nodes counted as three copies: %v", err)
-	}
 }
 
 // While half of the nodes are down, the origin's file doesn't count as a copy if the origin should not hold the blob.
 func TestOnlyHoldersAreCopies(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 3, EnsureTimeout: 500 * time.Millisecond}, 0)
-	data := payload(1000, "holders")
-	for i := 0; Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 0)[3] != "n1"; i++ {
-		data = payload(1000, fmt.Sprint(i))
-	}
-	g.nodes[2].down.Store(true)
-	g.nodes[3].down.Store(true)
-	b := g.nodes[0].push(data)
-	var short *ShortError
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != 2 {
-		t.Errorf("one of three holders was enough: %v", err)
-	}
-	g.nodes[2].down.Store(false)
-	g.nodes[2].arrives(b)
-	wait.Until(t, 30*time.Second, "two holders are enough", func() error {
-		return g.nodes[0].Ensure(t.Context(), []Blob{b})
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
+		data := payload(1000, "holders")
+		for i := 0; Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 0)[3] != "n1"; i++ {
+			data = payload(1000, fmt.Sprint(i))
+		}
+		g.nodes[2].down.Store(true)
+		g.nodes[3].down.Store(true)
+		b := g.nodes[0].push(data)
+		var short *ShortError
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != 2 {
+			t.Errorf("one of three holders was enough: %v", err)
+		}
+		g.nodes[2].down.Store(false)
+		g.nodes[2].arrives(b)
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+			t.Errorf("two holders are not enough: %v", err)
+		}
 	})
 }
 
 // A push needs a majority of all nodes, also while most of them are away or draining. Otherwise the loss of a minority
 // could lose all copies.
 func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
-	t.Parallel()
-	for replicas, need := range map[int]int{0: 3, 3: 2} {
-		g := newTestCluster(t, 5, Config{Replicas: replicas, EnsureTimeout: 500 * time.Millisecond}, 0)
-		for _, x := range g.nodes {
-			x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
+	bubble.Test(t, func(t *testing.T) {
+		for replicas, need := range map[int]int{0: 3, 3: 2} {
+			g := newTestCluster(t, 5, Config{Replicas: replicas}, 0)
+			for _, x := range g.nodes {
+				x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
+			}
+			for _, x := range g.nodes[need-1:] {
+				x.down.Store(true)
+			}
+			b := g.nodes[0].push(payload(1000, "majority"))
+			var short *ShortError
+			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != need {
+				t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
+			}
+			g.nodes[need-1].down.Store(false)
+			g.nodes[need-1].arrives(b)
+			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+				t.Errorf("a push with %d copies: %v", need, err)
+			}
 		}
-		for _, x := range g.nodes[need-1:] {
-			x.down.Store(true)
-		}
-		b := g.nodes[0].push(payload(1000, "majority"))
-		var short *ShortError
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != need {
-			t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
-		}
-		g.nodes[need-1].down.Store(false)
-		g.nodes[need-1].arrives(b)
-		wait.Until(t, 30*time.Second, fmt.Sprintf("a push with %d copies succeeds", need), func() error {
-			return g.nodes[0].Ensure(t.Context(), []Blob{b}) // a busy disk may need longer than EnsureTimeout
-		})
-	}
+	})
 }
 
 // A lost blob is dropped once every node has answered that it lacks the blob. A node that doesn't answer may have it.
 func TestLostBlobIsDropped(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{CompareInterval: 300 * time.Millisecond}, 0)
-	var silent atomic.Bool
-	var asked atomic.Int64
-	silent.Store(true)
-	third := &testNode{id: "third", cluster: g} // it doesn't run, so it looks for nothing itself
-	third.build(Config{})
-	t.Cleanup(third.server.Close)
-	third.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Path == "/blobs/lacks" && silent.Load() {
-			asked.Add(1)
-			panic(http.ErrAbortHandler)
-		}
-		return false
-	})
-	g.join(third)
-	b := g.link(Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
-	wait.Until(t, time.Minute, "the silent node is asked", func() error {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		var silent atomic.Bool
+		var asked atomic.Int64
+		silent.Store(true)
+		third := &testNode{id: "third", cluster: g} // it doesn't run, so it looks for nothing itself
+		third.build(Config{})
+		third.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == "/blobs/lacks" && silent.Load() {
+				asked.Add(1)
+				panic(http.ErrAbortHandler)
+			}
+			return false
+		})
+		g.join(third)
+		b := g.link(Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
+		time.Sleep(5 * compareInterval)
 		if _, err := g.Blob(b.Digest); err != nil {
 			t.Fatalf("dropped though a node didn't answer: %v", err)
 		}
-		if asked.Load() < 6 { // by two nodes, until their pauses are longer than CompareInterval
-			return errors.New("not often enough")
+		if n := asked.Load(); n < 6 {
+			t.Errorf("the silent node was asked %d times", n)
 		}
-		return nil
-	})
-	silent.Store(false)
-	wait.Until(t, time.Minute, "the blob is dropped", func() error {
-		if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
-			return fmt.Errorf("still wanted: %v", err)
-		}
-		for _, x := range g.nodes {
-			if f := x.Stats(); f.Missing > 0 {
-				return fmt.Errorf("%s still misses it", x.id)
+		silent.Store(false)
+		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
+			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
+				return fmt.Errorf("still wanted: %v", err)
 			}
-		}
-		return nil
+			for _, x := range g.nodes {
+				if f := x.Stats(); f.Missing > 0 {
+					return fmt.Errorf("%s still misses it", x.id)
+				}
+			}
+			return nil
+		})
 	})
 }
 
 // Two nodes with different views of the members must not both release a blob because the other has it.
 func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{Replicas: 1, CompareInterval: time.Hour}, 0)
-	for _, x := range g.nodes {
-		x.marks.Store(&map[NodeID]Node{"n1": {Away: true}})
-	}
-	b := g.nodes[0].push(payload(1000, "views"))
-	g.nodes[1].arrives(b)
-	g.nodes[1].marks.Store(&map[NodeID]Node{"n2": {Away: true}})
-	for range 2 {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Replicas: 1}, 0)
 		for _, x := range g.nodes {
-			x.compareOne(b, x.Nodes())
-			x.surplus.release(t.Context())
+			x.marks.Store(&map[NodeID]Node{"n1": {Away: true}})
 		}
-	}
-	for _, x := range g.nodes {
-		if !x.holds(b) {
-			t.Errorf("%s released the blob, though it is the only holder in the view of the other", x.id)
+		b := g.nodes[0].push(payload(1000, "views"))
+		g.nodes[1].arrives(b)
+		g.nodes[1].marks.Store(&map[NodeID]Node{"n2": {Away: true}})
+		for range 2 {
+			for _, x := range g.nodes {
+				x.compareOne(b, x.Nodes())
+				x.surplus.release(t.Context())
+			}
 		}
-	}
-	// Once both have the same view, the node that is away releases its copy.
-	g.nodes[1].marks.Store(&map[NodeID]Node{"n1": {Away: true}})
-	g.nodes[0].surplus.release(t.Context())
-	if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
-		t.Error("n1 did not release its copy to n2")
-	}
+		for _, x := range g.nodes {
+			if !x.holds(b) {
+				t.Errorf("%s released the blob, though it is the only holder in the view of the other", x.id)
+			}
+		}
+		// Once both have the same view, the node that is away releases its copy.
+		g.nodes[1].marks.Store(&map[NodeID]Node{"n1": {Away: true}})
+		g.nodes[0].surplus.release(t.Context())
+		if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
+			t.Error("n1 did not release its copy to n2")
+		}
+	})
 }
 
 // While --replicas is raised node by node, a node with the old value must not release a copy that counts with the new
 // one.
 func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 0, Config{}, 0)
-	for i := range 2 {
-		x := &testNode{id: NodeID(fmt.Sprintf("n%d", i+1)), cluster: g}
-		x.build(Config{Replicas: i + 1, CompareInterval: time.Hour})
-		g.join(x)
-	}
-	before, after := g.nodes[0], g.nodes[1]
-	before.run()
-	after.run()
-	before.marks.Store(&map[NodeID]Node{before.id: {Away: true}})
-	b := before.push(payload(1000, "replicas"))
-	after.arrives(b)
-	before.compareOne(b, before.Nodes())
-	if before.surplus.release(t.Context()); !before.holds(b) {
-		t.Error("a node released its copy though the other one wants two")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 0, Config{}, 0)
+		for i := range 2 {
+			x := &testNode{id: NodeID(fmt.Sprintf("n%d", i+1)), cluster: g}
+			x.build(Config{Replicas: i + 1})
+			g.join(x)
+		}
+		before, after := g.nodes[0], g.nodes[1]
+		before.run()
+		after.run()
+		before.marks.Store(&map[NodeID]Node{before.id: {Away: true}})
+		b := before.push(payload(1000, "replicas"))
+		after.arrives(b)
+		before.compareOne(b, before.Nodes())
+		if before.surplus.release(t.Context()); !before.holds(b) {
+			t.Error("a node released its copy though the other one wants two")
+		}
+	})
 }
 
 func TestAwayNodeReleasesBlobs(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{Replicas: 1, CompareInterval: time.Second}, 0)
-	b := g.nodes[0].push(payload(1000, "mark"))
-	holder := Place(b.Digest, named("n1", "n2", "n3"), 0)
-	at := map[NodeID]*testNode{}
-	for _, x := range g.nodes {
-		at[x.id] = x
-	}
-	at[holder[0]].arrives(b)
-	for _, x := range g.nodes {
-		x.marks.Store(&map[NodeID]Node{holder[0]: {Away: true}})
-	}
-	at[holder[1]].arrives(b)
-	late := time.After(30 * time.Second)
-	for at[holder[0]].holds(b) {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-late:
-			t.Fatal("the blob was not released")
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
+		b := g.nodes[0].push(payload(1000, "mark"))
+		holder := Place(b.Digest, named("n1", "n2", "n3"), 0)
+		at := map[NodeID]*testNode{}
+		for _, x := range g.nodes {
+			at[x.id] = x
 		}
-	}
+		at[holder[0]].arrives(b)
+		for _, x := range g.nodes {
+			x.marks.Store(&map[NodeID]Node{holder[0]: {Away: true}})
+		}
+		at[holder[1]].arrivesWithin(2*compareInterval, b)
+		time.Sleep(2 * compareInterval)
+		if at[holder[0]].holds(b) {
+			t.Error("the blob was not released")
+		}
+	})
 }
 
 // A node with a full disk still answers every pull.
 func TestPullWithAFullDisk(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{}, 0)
-	data := ordered(t, 2<<20, "n1", "n2", "full")
-	b := g.nodes[0].push(data)
-	g.nodes[1].arrives(b)
-	full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
-	full.build(Config{})
-	g.join(full)
-	full.run()
-	g.nodes[1].breaks.Store(1 << 20)
-	if got, err := full.read(b); err != nil || !bytes.Equal(got, data) {
-		t.Fatalf("%d bytes, %v", len(got), err)
-	}
-	if full.holds(b) {
-		t.Error("the blob was written to a full disk")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		data := ordered(t, 2<<20, "n1", "n2", "full")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(Config{})
+		g.join(full)
+		full.run()
+		g.nodes[1].breaks.Store(1 << 20)
+		if got, err := full.read(b); err != nil || !bytes.Equal(got, data) {
+			t.Fatalf("%d bytes, %v", len(got), err)
+		}
+		if full.holds(b) {
+			t.Error("the blob was written to a full disk")
+		}
+	})
 }
 
 // Waiting for the rate limit doesn't count as the peer's idle time.
 func TestTheRateLimitIsNotIdleTime(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{Rate: 512 << 10, IdleTimeout: 200 * time.Millisecond}, 0)
-	g.nodes[1].down.Store(true) // until all is there to be fetched at once
-	var blobs []Blob
-	for i := range 4 {
-		blobs = append(blobs, g.nodes[0].push(payload(400<<10, fmt.Sprint(i))))
-	}
-	g.nodes[1].down.Store(false)
-	before := g.nodes[0].gets.Load()
-	g.nodes[1].fetches.fetchForPush(t.Context(), blobs, func(digest.Digest) {})
-	for _, b := range blobs {
-		g.nodes[1].arrives(b)
-	}
-	if n := g.nodes[0].gets.Load() - before; n > int64(len(blobs)) {
-		t.Errorf("%d requests for %d blobs", n, len(blobs))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Rate: 1 << 10}, 0)
+		g.nodes[1].down.Store(true) // until all is there to be fetched at once
+		var blobs []Blob
+		for i := range 4 {
+			blobs = append(blobs, g.nodes[0].push(payload(400<<10, fmt.Sprint(i))))
+		}
+		g.nodes[1].down.Store(false)
+		before := g.nodes[0].gets.Load()
+		g.nodes[1].fetches.fetchForPush(t.Context(), blobs, func(digest.Digest) {})
+		for _, b := range blobs {
+			g.nodes[1].arrivesWithin(time.Hour, b)
+		}
+		if n := g.nodes[0].gets.Load() - before; n > int64(len(blobs)) {
+			t.Errorf("%d requests for %d blobs", n, len(blobs))
+		}
+	})
 }
 
 // A tick reads only what changed.
 func TestTickReadsOnlyChanges(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{CompareInterval: time.Millisecond}, 0)
-	x := g.nodes[0]
-	b := x.push(payload(10, "tick"))
-	looked := func(n int64) {
-		late := time.After(30 * time.Second)
-		for target := x.looks.Load() + n; x.looks.Load() < target; {
-			select {
-			case <-time.After(time.Millisecond):
-			case <-late:
-				t.Fatal("compare does not run")
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		x := g.nodes[0]
+		b := x.push(payload(10, "tick"))
+		time.Sleep(10 * compareInterval)
+		before, looks := g.whole.Load(), x.looks.Load()
+		time.Sleep(compareAll / 2 * compareInterval)
+		if x.looks.Load() < looks+compareAll/2 {
+			t.Fatal("compare does not run")
+		}
+		if n := g.whole.Load() - before; n > 1 {
+			t.Errorf("everything was read %d times", n)
+		}
+		// A missing file is found after compareAll ticks.
+		if err := x.store.Release(b.Digest); err != nil {
+			t.Fatal(err)
+		}
+		wait.Until(t, compareAll*compareInterval, "the missing blob is found", func() error {
+			if n := x.Stats().Missing; n != 1 {
+				return fmt.Errorf("%d blobs are missing", n)
 			}
-		}
-	}
-	looked(10)
-	before := g.whole.Load()
-	looked(compareAll / 2)
-	if n := g.whole.Load() - before; n > 1 {
-		t.Errorf("everything was read %d times", n)
-	}
-	// A missing file is found after compareAll ticks.
-	if err := x.store.Release(b.Digest); err != nil {
-		t.Fatal(err)
-	}
-	late := time.After(30 * time.Second)
-	for x.Stats().Missing != 1 {
-		select {
-		case <-time.After(time.Millisecond):
-		case <-late:
-			t.Fatal("the missing blob was not found")
-		}
-	}
+			return nil
+		})
+	})
 }
 
 // Damage found by a peer's request is repaired without a client.
 func TestDamageFoundByAPeerIsRepaired(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	b := g.nodes[0].push(payload(1000, "peer"))
-	g.nodes[1].arrives(b)
-	x := g.nodes[1]
-	x.damage(b)
-	resp, err := g.nodes[0].RoundTrip(mustRequest(t, "http://n2/blobs/"+b.Digest.String()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.ReadAll(resp.Body); err == nil && resp.StatusCode == http.StatusOK {
-		t.Error("the damaged file was sent")
-	}
-	_ = resp.Body.Close()
-	x.arrives(b)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		b := g.nodes[0].push(payload(1000, "peer"))
+		g.nodes[1].arrives(b)
+		x := g.nodes[1]
+		x.damage(b)
+		resp, err := g.nodes[0].RoundTrip(mustRequest(t, "http://n2/blobs/"+b.Digest.String()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.ReadAll(resp.Body); err == nil && resp.StatusCode == http.StatusOK {
+			t.Error("the damaged file was sent")
+		}
+		_ = resp.Body.Close()
+		x.arrives(b)
+	})
 }
 
 func mustRequest(t *testing.T, url string) *http.Request {
@@ -530,59 +533,61 @@ func mustRequest(t *testing.T, url string) *http.Request {
 
 // The smallest blob is downloaded first. After a failure it is queued again.
 func TestQueueOrder(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	x := g.nodes[0].Sync
-	m := &missingBlobs{
-		cluster: x.cluster, fetches: x.fetches, added: make(chan struct{}, 1), all: make(map[digest.Digest]*pending),
-	}
-	for _, n := range []int64{30, 10, 20, 10} {
-		m.add(Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n})
-	}
-	var first *pending
-	for _, n := range []int64{10, 20, 30} {
-		p := m.next(t.Context())
-		if p.blob.Size != n {
-			t.Fatalf("%d in place of %d", p.blob.Size, n)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		x := g.nodes[0].Sync
+		m := &missingBlobs{
+			cluster: x.cluster, fetches: x.fetches, added: make(chan struct{}, 1), all: make(map[digest.Digest]*pending),
 		}
-		first = cmp.Or(first, p)
-	}
-	if len(m.queue) > 0 {
-		t.Fatal("a blob was queued twice")
-	}
-	g.link(first.blob)
-	m.fetch(t.Context(), first)
-	if again := m.next(t.Context()); again != first || again.pause != 2*firstPause {
-		t.Errorf("%v was not retried", first)
-	}
-	if n, _ := m.count(); n != 3 {
-		t.Errorf("%d are missing", n)
-	}
+		for _, n := range []int64{30, 10, 20, 10} {
+			m.add(Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n})
+		}
+		var first *pending
+		for _, n := range []int64{10, 20, 30} {
+			p := m.next(t.Context())
+			if p.blob.Size != n {
+				t.Fatalf("%d in place of %d", p.blob.Size, n)
+			}
+			first = cmp.Or(first, p)
+		}
+		if len(m.queue) > 0 {
+			t.Fatal("a blob was queued twice")
+		}
+		g.link(first.blob)
+		m.fetch(t.Context(), first)
+		if again := m.next(t.Context()); again != first || again.pause != 2*firstPause {
+			t.Errorf("%v was not retried", first)
+		}
+		if n, _ := m.count(); n != 3 {
+			t.Errorf("%d are missing", n)
+		}
+	})
 }
 
 // The beginning of an unfinished fetch is damaged, and the next fetch breaks off. A client that has got the beginning
 // never gets what looks like the whole blob.
 func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 1<<20)
-	data := payload(4<<20, "verify me")
-	d := digest.FromBytes(data)
-	if err := os.WriteFile(filepath.Join(g.nodes[1].dir, "fetches", "sha256-"+d.Encoded()), make([]byte, 512<<10),
-		0o600); err != nil {
-		t.Fatal(err)
-	}
-	g.nodes[0].breaks.Store(2500 << 10)
-	n := 0
-	g.nodes[0].answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
-		if r.Method == http.MethodGet {
-			if n++; n > 1 {
-				g.nodes[0].breaks.Store(0)
-			}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 1<<20)
+		data := payload(4<<20, "verify me")
+		d := digest.FromBytes(data)
+		if err := os.WriteFile(filepath.Join(g.nodes[1].dir, "fetches", "sha256-"+d.Encoded()), make([]byte, 512<<10),
+			0o600); err != nil {
+			t.Fatal(err)
 		}
-		return false
+		g.nodes[0].breaks.Store(2500 << 10)
+		n := 0
+		g.nodes[0].answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
+			if r.Method == http.MethodGet {
+				if n++; n > 1 {
+					g.nodes[0].breaks.Store(0)
+				}
+			}
+			return false
+		})
+		b := g.nodes[0].push(data)
+		if got, err := g.nodes[1].read(b); err == nil && !bytes.Equal(got, data) {
+			t.Errorf("a client got %d wrong bytes without an error", len(got))
+		}
 	})
-	b := g.nodes[0].push(data)
-	if got, err := g.nodes[1].read(b); err == nil && !bytes.Equal(got, data) {
-		t.Errorf("a client got %d wrong bytes without an error", len(got))
-	}
 }

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,19 +22,23 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/test/faultnet"
 	"pier/test/wait"
 )
 
-// testCluster is a cluster over loopback with one list of wanted blobs. Unlike with package harness, a test decides
+// testCluster is a cluster with one list of wanted blobs. Unlike with package harness, a test decides
 // which nodes each node believes to be up, and can make a node send wrong, slow or incomplete answers.
 type testCluster struct {
-	t     testing.TB
-	mu    sync.Mutex
-	blobs []Blob
-	moved chan struct{}
-	whole atomic.Int64 // how often the whole list was read
-	nodes []*testNode
-	bps   int // bytes per second that a node can send; 0: no limit
+	t         testing.TB
+	net       *faultnet.View
+	transport *http.Transport
+	mu        sync.Mutex
+	blobs     []Blob
+	links     uint64 // how many blobs were ever linked
+	moved     chan struct{}
+	whole     atomic.Int64 // how often the whole list was read
+	nodes     []*testNode
+	bps       int // bytes per second that a node can send; 0: no limit
 
 	needed  []digest.Digest // blobs that images need
 	catchUp func() error    // is called by Current
@@ -46,7 +50,7 @@ type testNode struct {
 	dir     string
 	cluster *testCluster
 	store   *store.Store
-	server  *httptest.Server
+	address string
 	sent    *rate.Limiter
 	down    atomic.Bool
 	silent  atomic.Bool  // it answers, but the others believe that it is down
@@ -68,7 +72,9 @@ func (x *testNode) answerWith(f answerFunc) { x.answer.Store(&f) }
 
 func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 	t.Helper()
-	g := &testCluster{t: t, moved: make(chan struct{}), bps: bps}
+	g := &testCluster{t: t, net: faultnet.New().Of("nodes"), moved: make(chan struct{}), bps: bps}
+	g.transport = g.net.Transport()
+	t.Cleanup(g.transport.CloseIdleConnections)
 	for i := range n {
 		g.nodes = append(g.nodes, &testNode{id: NodeID(fmt.Sprintf("n%d", i+1)), cluster: g})
 	}
@@ -95,7 +101,7 @@ func (x *testNode) build(cfg Config) {
 	if x.cluster.bps > 0 {
 		x.sent = rate.NewLimiter(rate.Limit(x.cluster.bps), 1<<20)
 	}
-	x.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	x.serve(func(w http.ResponseWriter, r *http.Request) {
 		if f := x.answer.Load(); f != nil && (*f)(w, r) {
 			return
 		}
@@ -104,7 +110,30 @@ func (x *testNode) build(cfg Config) {
 		}
 		link := &wire{ResponseWriter: w, node: x, blob: r.Method == http.MethodGet, gone: r.Context().Done()}
 		x.Handler().ServeHTTP(link, r)
-	}))
+	})
+}
+
+// serve answers other nodes until the test ends. Then it waits for the handlers.
+func (x *testNode) serve(handler http.HandlerFunc) {
+	t := x.cluster.t
+	lis, err := x.cluster.net.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	x.address = lis.Addr().String()
+	var conns sync.WaitGroup
+	server := &http.Server{Handler: handler, ConnState: func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			conns.Add(1)
+		} else if state == http.StateClosed {
+			conns.Done()
+		}
+	}}
+	conns.Go(func() { _ = server.Serve(lis) })
+	t.Cleanup(func() {
+		_ = server.Close()
+		conns.Wait()
+	})
 }
 
 func (x *testNode) run() {
@@ -125,8 +154,6 @@ func (x *testNode) run() {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		x.server.CloseClientConnections()
-		x.server.Close()
 	})
 }
 
@@ -204,8 +231,8 @@ func (x *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
 				return nil, errors.New("no route")
 			}
 			out := r.Clone(r.Context())
-			out.URL.Host = y.server.Listener.Addr().String()
-			return http.DefaultTransport.RoundTrip(out)
+			out.URL.Host = y.address
+			return x.cluster.transport.RoundTrip(out)
 		}
 	}
 	return nil, errors.New("no such node")
@@ -288,7 +315,8 @@ func (x *testNode) push(data []byte) Blob {
 func (g *testCluster) link(b Blob) Blob {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b.Since = uint64(len(g.blobs) + 1)
+	g.links++
+	b.Since = g.links
 	g.blobs = append(g.blobs, b)
 	close(g.moved)
 	g.moved = make(chan struct{})
@@ -318,11 +346,16 @@ func (x *testNode) damage(b Blob) {
 	}
 }
 
-// arrives waits until the node has the blob.
+// arrives waits until the node has the blob. That must not need a timeout or the next comparison.
 func (x *testNode) arrives(b Blob) {
+	x.cluster.t.Helper()
+	x.arrivesWithin(idleTimeout/2, b)
+}
+
+func (x *testNode) arrivesWithin(limit time.Duration, b Blob) {
 	t := x.cluster.t
 	t.Helper()
-	wait.Until(t, 30*time.Second, string(x.id)+" gets "+b.Digest.String(), func() error {
+	wait.Until(t, limit, string(x.id)+" gets "+b.Digest.String(), func() error {
 		if !x.holds(b) {
 			return errors.New("it lacks the blob")
 		}

@@ -16,55 +16,57 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/test/bubble"
 )
 
 // Ranges come from nodes that have the blob, whatever the state of this node's own download.
 func TestRangesComeFromHolders(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	data := payload(12<<20, "ranges")
-	b := g.nodes[0].push(data)
-	g.nodes[1].arrives(b)
-	late := &testNode{id: "late", cluster: g} // its fetches don't run
-	late.build(Config{})
-	g.nodes[0].breaks.Store(100 << 10)
-	r, err := late.Open(t.Context(), b, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, at := range []int64{11 << 20, 5, b.Size - 7, 1 << 20} {
-		got := make([]byte, min(9<<20, b.Size-at))
-		if _, err := r.Seek(at, io.SeekStart); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		data := payload(12<<20, "ranges")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		late := &testNode{id: "late", cluster: g} // its fetches don't run
+		late.build(Config{})
+		g.nodes[0].breaks.Store(100 << 10)
+		r, err := late.Open(t.Context(), b, true)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[at:at+int64(len(got))]) {
-			t.Errorf("other bytes from %d on, %v", at, err)
+		for _, at := range []int64{11 << 20, 5, b.Size - 7, 1 << 20} {
+			got := make([]byte, min(9<<20, b.Size-at))
+			if _, err := r.Seek(at, io.SeekStart); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[at:at+int64(len(got))]) {
+				t.Errorf("other bytes from %d on, %v", at, err)
+			}
 		}
-	}
-	if err := r.Close(); err != nil {
-		t.Error(err)
-	}
-	late.server.Close()
+		if err := r.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // The only holder seems to be down. It is asked anyway.
 func TestRangesComeFromAHolderThatSeemsDown(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	data := payload(4<<20, "down")
-	b := g.nodes[0].push(data)
-	g.nodes[0].silent.Store(true)
-	r, err := g.newcomer("late", Config{Rate: 1 << 20}).Open(t.Context(), b, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := make([]byte, 100)
-	if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[:100]) {
-		t.Errorf("other bytes, %v", err)
-	}
-	if err := r.Close(); err != nil {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		data := payload(4<<20, "down")
+		b := g.nodes[0].push(data)
+		g.nodes[0].silent.Store(true)
+		r, err := g.newcomer("late", Config{Rate: 1 << 20}).Open(t.Context(), b, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := make([]byte, 100)
+		if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[:100]) {
+			t.Errorf("other bytes, %v", err)
+		}
+		if err := r.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // hang answers a request for a blob, but sends none of its bytes.
@@ -78,175 +80,182 @@ func hang(w http.ResponseWriter, r *http.Request) {
 // Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond maxStarted of them,
 // a client gets its layer without a download.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{Replicas: 1, CompareInterval: time.Hour}, 0)
-	holder, reader := g.nodes[0], g.nodes[1]
-	const size = 100_000
-	holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		hangs := r.Header.Get("Range") == fmt.Sprintf("bytes=0-%d", size-1) // a download
-		if hangs {
-			hang(w, r)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Replicas: 1}, 0)
+		holder, reader := g.nodes[0], g.nodes[1]
+		const size = 100_000
+		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			hangs := r.Header.Get("Range") == fmt.Sprintf("bytes=0-%d", size-1) // a download
+			if hangs {
+				hang(w, r)
+			}
+			return hangs
+		})
+		hungUp, cancel := context.WithCancel(t.Context())
+		cancel()
+		var last []byte
+		for i, n := 0, 0; n < maxStarted+10; i++ {
+			data := payload(size, fmt.Sprint(i, ","))
+			if Place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
+				continue
+			}
+			if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
+				t.Fatal("a client that hung up gets a layer")
+			}
+			last = data
+			n++
 		}
-		return hangs
+		reader.fetches.mu.Lock()
+		if n := len(reader.fetches.downloads); n > maxStarted {
+			t.Errorf("%d downloads are under way", n)
+		}
+		reader.fetches.mu.Unlock()
+		b, err := g.Blob(digest.FromBytes(last))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := reader.read(b); err != nil || !bytes.Equal(got, last) {
+			t.Errorf("read %d bytes: %v", len(got), err)
+		}
 	})
-	hungUp, cancel := context.WithCancel(t.Context())
-	cancel()
-	var last []byte
-	for i, n := 0, 0; n < maxStarted+10; i++ {
-		data := payload(size, fmt.Sprint(i, ","))
-		if Place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
-			continue
-		}
-		if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
-			t.Fatal("a client that hung up gets a layer")
-		}
-		last = data
-		n++
-	}
-	reader.fetches.mu.Lock()
-	if n := len(reader.fetches.downloads); n > maxStarted {
-		t.Errorf("%d downloads are under way", n)
-	}
-	reader.fetches.mu.Unlock()
-	b, err := g.Blob(digest.FromBytes(last))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := reader.read(b); err != nil || !bytes.Equal(got, last) {
-		t.Errorf("read %d bytes: %v", len(got), err)
-	}
 }
 
 // Pushes can name any number of blobs that a node doesn't have yet, and give up.
 func TestDownloadsOfPushesAreBounded(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{CompareInterval: time.Hour}, 0)
-	small := g.nodes[0].push([]byte("small"))
-	g.nodes[0].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method != http.MethodGet || strings.Contains(r.URL.Path, small.Digest.String()) {
-			return false
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		small := g.nodes[0].push([]byte("small"))
+		g.nodes[0].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.Method != http.MethodGet || strings.Contains(r.URL.Path, small.Digest.String()) {
+				return false
+			}
+			hang(w, r)
+			return true
+		})
+		var blobs []Blob
+		for i := range 2 * maxForPushes {
+			blobs = append(blobs, g.link(Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1, Origin: "n1"}))
 		}
-		hang(w, r)
-		return true
+		fetches := g.nodes[1].fetches
+		for range 2 * maxForPushes / maxUrgent {
+			ctx, giveUp := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
+			giveUp()
+		}
+		fetches.fetchForPush(t.Context(), []Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
+		if !g.nodes[1].holds(small) {
+			t.Error("a small blob wasn't copied")
+		}
+		fetches.mu.Lock()
+		defer fetches.mu.Unlock()
+		if n := len(fetches.downloads); n > maxForPushes+maxUrgent {
+			t.Errorf("%d downloads are under way", n)
+		}
 	})
-	var blobs []Blob
-	for i := range 2 * maxForPushes {
-		blobs = append(blobs, g.link(Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1, Origin: "n1"}))
-	}
-	fetches := g.nodes[1].fetches
-	for range 2 * maxForPushes / maxUrgent {
-		ctx, giveUp := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
-		giveUp()
-	}
-	fetches.fetchForPush(t.Context(), []Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
-	if !g.nodes[1].holds(small) {
-		t.Error("a small blob wasn't copied")
-	}
-	fetches.mu.Lock()
-	defer fetches.mu.Unlock()
-	if n := len(fetches.downloads); n > maxForPushes+maxUrgent {
-		t.Errorf("%d downloads are under way", n)
-	}
 }
 
 // A file may be there, but the file system can't open it.
 func TestBlobWhoseFileCannotBeOpened(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{CompareInterval: time.Hour}, 0)
-	data := payload(100_000, "whole")
-	b := g.nodes[0].push(data)
-	g.nodes[1].arrives(b)
-	path := store.Path(g.nodes[1].dir, b.Digest)
-	if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil { // it leads to itself
-		t.Fatal(err)
-	}
-	if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("read %d bytes, %v", len(got), err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		data := payload(100_000, "whole")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		path := store.Path(g.nodes[1].dir, b.Digest)
+		if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil { // it leads to itself
+			t.Fatal(err)
+		}
+		if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("read %d bytes, %v", len(got), err)
+		}
+	})
 }
 
 // A node with a slow link passes a blob on as slowly as it gets it. The node behind it then asks the first one.
 func TestSlowNodeHoldsUpNoPush(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	g.newcomer("slow", Config{Rate: 1 << 20})
-	b := g.nodes[0].push(ordered(t, 64<<20, "n1", "slow", "n2"))
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	if err := g.nodes[0].Ensure(ctx, []Blob{b}); err != nil {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		g.newcomer("slow", Config{Rate: 1 << 20})
+		b := g.nodes[0].push(ordered(t, 64<<20, "n1", "slow", "n2"))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		if err := g.nodes[0].Ensure(ctx, []Blob{b}); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A node releases its copy and needs the space, while a client still reads it.
 func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{CompareInterval: time.Hour}, 0)
-	data := payload(8<<20, "long")
-	b := g.nodes[0].push(data)
-	g.nodes[1].arrives(b)
-	r, err := g.nodes[1].Open(t.Context(), b, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = r.Close() }()
-	first := make([]byte, 2<<20+100) // within a checked piece
-	if _, err := io.ReadFull(r, first); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(g.nodes[1].store.Release(b.Digest), g.nodes[1].store.Removed.Purge()); err != nil {
-		t.Fatal(err)
-	}
-	rest, err := io.ReadAll(r)
-	if err != nil || !bytes.Equal(append(first, rest...), data) {
-		t.Errorf("%d of %d bytes, %v", len(first)+len(rest), len(data), err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		data := payload(8<<20, "long")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		r, err := g.nodes[1].Open(t.Context(), b, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = r.Close() }()
+		first := make([]byte, 2<<20+100) // within a checked piece
+		if _, err := io.ReadFull(r, first); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(g.nodes[1].store.Release(b.Digest), g.nodes[1].store.Removed.Purge()); err != nil {
+			t.Fatal(err)
+		}
+		rest, err := io.ReadAll(r)
+		if err != nil || !bytes.Equal(append(first, rest...), data) {
+			t.Errorf("%d of %d bytes, %v", len(first)+len(rest), len(data), err)
+		}
+	})
 }
 
 // Only a client wanted a layer on a node that shouldn't hold it. The node doesn't keep the beginning for good.
 func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{Replicas: 1, Rate: 1}, 0)
-	n1, n2 := g.nodes[0], g.nodes[1]
-	push := func(mark string) (b Blob, path string) { // a layer that n1 should hold
-		data := payload(1<<20, mark)
-		for i := 0; Place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
-			data = payload(1<<20, fmt.Sprint(mark, i))
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Replicas: 1, Rate: 1}, 0)
+		n1, n2 := g.nodes[0], g.nodes[1]
+		push := func(mark string) (b Blob, path string) { // a layer that n1 should hold
+			data := payload(1<<20, mark)
+			for i := 0; Place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
+				data = payload(1<<20, fmt.Sprint(mark, i))
+			}
+			b = n1.push(data)
+			return b, filepath.Join(n2.dir, "fetches", "sha256-"+b.Digest.Encoded())
 		}
-		b = n1.push(data)
-		return b, filepath.Join(n2.dir, "fetches", "sha256-"+b.Digest.Encoded())
-	}
-	b, current := push("current")
-	d, err := n2.fetches.joinOrStart(b)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.leave()
-	_, old := push("old")
-	if err := os.WriteFile(old, make([]byte, 1000), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n2.dropUnwantedFetches()
-	if _, err := os.Stat(current); err != nil {
-		t.Errorf("a download under way: %v", err)
-	}
-	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the beginning of a layer is still there: %v", err)
-	}
+		b, current := push("current")
+		d, err := n2.fetches.joinOrStart(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.leave()
+		_, old := push("old")
+		if err := os.WriteFile(old, make([]byte, 1000), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n2.dropUnwantedFetches()
+		if _, err := os.Stat(current); err != nil {
+			t.Errorf("a download under way: %v", err)
+		}
+		if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the beginning of a layer is still there: %v", err)
+		}
+	})
 }
 
 // A download was interrupted, and then a client uploaded the blob to this node. No download would ever continue.
 func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
-	t.Parallel()
-	n := newTestCluster(t, 1, Config{}, 0).nodes[0]
-	b := n.push(payload(2000, "again"))
-	path := filepath.Join(n.dir, "fetches", "sha256-"+b.Digest.Encoded())
-	if err := os.WriteFile(path, make([]byte, 1000), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n.dropUnwantedFetches()
-	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the beginning of the blob is still there: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestCluster(t, 1, Config{}, 0).nodes[0]
+		b := n.push(payload(2000, "again"))
+		path := filepath.Join(n.dir, "fetches", "sha256-"+b.Digest.Encoded())
+		if err := os.WriteFile(path, make([]byte, 1000), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n.dropUnwantedFetches()
+		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the beginning of the blob is still there: %v", err)
+		}
+	})
 }

@@ -8,26 +8,30 @@ import (
 	"time"
 
 	"pier/blobsync/store"
+	"pier/test/bubble"
 )
 
 // A pass that was asked for takes longer than the pause between two folders. It stays complete during the next pause.
 func TestScrubStaysComplete(t *testing.T) {
-	disk, err := store.Open(store.Config{Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	synctest.Test(t, func(t *testing.T) {
-		const pause = time.Second / 100
-		x := &testNode{id: "n1", cluster: &testCluster{t: t, moved: make(chan struct{})}}
-		if x.Sync, err = New(Config{ScrubInterval: store.Folders * pause}, disk, x.cluster, x); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		disk, err := store.Open(store.Config{Dir: t.TempDir()})
+		if err != nil {
 			t.Fatal(err)
 		}
-		x.push(payload(scrubRate/100*3/2, "large")) // checked in 15 ms
+		const pause = scrubInterval / store.Folders
+		slowCheck := func(context.Context) (int64, error) {
+			time.Sleep(pause * 3 / 2)
+			return 0, nil
+		}
+		x := &testNode{id: "n1", cluster: &testCluster{t: t, moved: make(chan struct{})}}
+		if x.Sync, err = New(Config{CheckState: slowCheck}, disk, x.cluster, x); err != nil {
+			t.Fatal(err)
+		}
 		go x.scrubber.run(t.Context())
 		if before := x.Scrub(true); !before.Checked.IsZero() {
 			t.Errorf("before the pass: %+v", before)
 		}
-		<-time.After(2*pause + pause/4)
+		time.Sleep(2*pause + pause/4)
 		if after := x.Scrub(false); after.Done != 1 || after.Checked.IsZero() {
 			t.Errorf("after the pass: %+v", after)
 		}
@@ -37,11 +41,11 @@ func TestScrubStaysComplete(t *testing.T) {
 // After a check that left damage behind, the node doesn't report that it has checked everything. After the next, it
 // does.
 func TestScrubReportsOnlyCompletePasses(t *testing.T) {
-	disk, err := store.Open(store.Config{Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		disk, err := store.Open(store.Config{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
 		failure := errors.New("no other node answers")
 		x := &testNode{id: "n1", cluster: &testCluster{t: t, moved: make(chan struct{})}}
 		check := func(context.Context) (int64, error) { return 1, failure }

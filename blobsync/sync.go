@@ -124,6 +124,15 @@ type Sync struct {
 }
 
 const (
+	// ensureTimeout is how long a push waits for copies while no bytes of its blobs arrive.
+	ensureTimeout = 30 * time.Second
+	// idleTimeout is how long another node or the source may send nothing.
+	idleTimeout = 20 * time.Second
+	// compareInterval is the time between comparisons of the state's blobs with those on this disk.
+	compareInterval = time.Minute
+	// collectInterval is the time between removals of the files of deleted blobs.
+	collectInterval = time.Hour
+
 	pageSize   = 1000
 	firstPause = 250 * time.Millisecond
 	lastPause  = 30 * time.Second
@@ -136,10 +145,10 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	if cfg.Replicas < 0 || cfg.WriteQuorum < 0 || cfg.Rate < 0 {
 		return nil, errors.New("replicas, write quorum and the rate can't be negative")
 	}
-	cfg.EnsureTimeout = cmp.Or(cfg.EnsureTimeout, 30*time.Second)
-	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 20*time.Second)
-	cfg.CompareInterval = cmp.Or(cfg.CompareInterval, time.Minute)
-	cfg.CollectInterval = cmp.Or(cfg.CollectInterval, time.Hour)
+	cfg.EnsureTimeout = cmp.Or(cfg.EnsureTimeout, ensureTimeout)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, idleTimeout)
+	cfg.CompareInterval = cmp.Or(cfg.CompareInterval, compareInterval)
+	cfg.CollectInterval = cmp.Or(cfg.CollectInterval, collectInterval)
 	cfg.ScrubInterval = cmp.Or(cfg.ScrubInterval, scrubInterval)
 	if cfg.CheckState == nil {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
@@ -164,7 +173,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		all: make(map[digest.Digest]*pending), warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 	s.surplus = &surplusBlobs{cluster: c}
-	s.collector = &collector{cluster: c}
+	s.collector = &collector{cluster: c, turn: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
 	return s, nil
 }

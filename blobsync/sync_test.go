@@ -14,325 +14,338 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"go.uber.org/goleak"
 
+	"pier/test/bubble"
 	"pier/test/wait"
 )
 
-func TestMain(m *testing.M) {
-	wait.SetParallel(6)
-	wait.Main(m, goleak.IgnoreAnyFunction("net/http.(*persistConn).readLoop"),
-		goleak.IgnoreAnyFunction("net/http.(*persistConn).writeLoop"))
-}
-
 func TestEveryNodeGetsEveryBlob(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{}, 0)
-	for i, size := range []int{0, 1, 70 << 10, 3 << 20} {
-		b := g.nodes[i%3].push(payload(size, fmt.Sprint(i)))
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		for i, size := range []int{0, 1, 70 << 10, 3 << 20} {
+			b := g.nodes[i%3].push(payload(size, fmt.Sprint(i)))
+			for _, x := range g.nodes {
+				x.arrives(b)
+			}
+		}
 		for _, x := range g.nodes {
-			x.arrives(b)
+			if f := x.Stats(); f.Blobs != 4 {
+				t.Errorf("%s: %+v", x.id, f)
+			}
 		}
-	}
-	for _, x := range g.nodes {
-		if f := x.Stats(); f.Blobs != 4 {
-			t.Errorf("%s: %+v", x.id, f)
-		}
-	}
+	})
 }
 
 func TestReadThroughWhileItComes(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 20<<20)
-	data := payload(4<<20, "through")
-	b := g.nodes[0].push(data)
-	var readers sync.WaitGroup
-	for range 5 {
-		readers.Go(func() {
-			if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
-				t.Errorf("%d bytes, %v", len(got), err)
-			}
-		})
-	}
-	readers.Wait()
-	if n := g.nodes[1].Stats().FetchedBytes; n != int64(len(data)) {
-		t.Errorf("five readers and the feed fetched %d bytes, not %d", n, len(data))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 20<<20)
+		data := payload(4<<20, "through")
+		b := g.nodes[0].push(data)
+		var readers sync.WaitGroup
+		for range 5 {
+			readers.Go(func() {
+				if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+			})
+		}
+		readers.Wait()
+		if n := g.nodes[1].Stats().FetchedBytes; n != int64(len(data)) {
+			t.Errorf("five readers and the feed fetched %d bytes, not %d", n, len(data))
+		}
+	})
 }
 
 func TestBrokenTransferGoesOnElsewhere(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{}, 0)
-	data := payload(2<<20, "broken")
-	b := g.nodes[0].push(data)
-	g.nodes[1].arrives(b)
-	g.nodes[2].arrives(b)
-	late := &testNode{id: "late", cluster: g}
-	g.nodes[0].breaks.Store(600 << 10)
-	g.nodes[1].breaks.Store(600 << 10)
-	late.build(Config{})
-	g.join(late)
-	late.run()
-	late.arrives(b)
-	if n := late.Stats().FetchedBytes; n > int64(len(data)) {
-		t.Errorf("%d bytes were fetched for %d", n, len(data))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		data := payload(2<<20, "broken")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		g.nodes[2].arrives(b)
+		late := &testNode{id: "late", cluster: g}
+		g.nodes[0].breaks.Store(600 << 10)
+		g.nodes[1].breaks.Store(600 << 10)
+		late.build(Config{})
+		g.join(late)
+		late.run()
+		late.arrives(b)
+		if n := late.Stats().FetchedBytes; n > int64(len(data)) {
+			t.Errorf("%d bytes were fetched for %d", n, len(data))
+		}
+	})
 }
 
 func TestWrongBytesAreNoBlob(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	g.nodes[0].rotten.Store(true)
-	data := payload(1<<20, "true")
-	b := g.nodes[0].push(data)
-	if got, err := g.nodes[1].read(b); err == nil || bytes.Equal(got, data) || len(got) == len(data) {
-		t.Errorf("a whole body of %d bytes came, err %v", len(got), err)
-	}
-	if g.nodes[1].holds(b) {
-		t.Error("wrong bytes became a blob")
-	}
-	g.nodes[0].rotten.Store(false)
-	g.nodes[1].arrives(b)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		g.nodes[0].rotten.Store(true)
+		data := payload(1<<20, "true")
+		b := g.nodes[0].push(data)
+		if got, err := g.nodes[1].read(b); err == nil || bytes.Equal(got, data) || len(got) == len(data) {
+			t.Errorf("a whole body of %d bytes came, err %v", len(got), err)
+		}
+		if g.nodes[1].holds(b) {
+			t.Error("wrong bytes became a blob")
+		}
+		g.nodes[0].rotten.Store(false)
+		g.nodes[1].arrives(b)
+	})
 }
 
 // The disk damages a verified blob, also while a client reads it. The client gets the rest from a peer.
 func TestDamageIsRepairedFromAPeer(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	data := payload(1000, "heal")
-	b := g.nodes[0].push(data)
-	x := g.nodes[1]
-	x.arrives(b)
-	for _, before := range []int{0, 600} {
-		r, err := x.Open(t.Context(), b, false)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := make([]byte, b.Size)
-		if _, err := io.ReadFull(r, got[:before]); err != nil {
-			t.Fatal(err)
-		}
-		x.damage(b)
-		if _, err := io.ReadFull(r, got[before:]); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("damaged after %d bytes: other bytes, %v", before, err)
-		}
-		if err := r.Close(); err != nil {
-			t.Error(err)
-		}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		data := payload(1000, "heal")
+		b := g.nodes[0].push(data)
+		x := g.nodes[1]
 		x.arrives(b)
-	}
+		for _, before := range []int{0, 600} {
+			r, err := x.Open(t.Context(), b, false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := make([]byte, b.Size)
+			if _, err := io.ReadFull(r, got[:before]); err != nil {
+				t.Fatal(err)
+			}
+			x.damage(b)
+			if _, err := io.ReadFull(r, got[before:]); err != nil || !bytes.Equal(got, data) {
+				t.Errorf("damaged after %d bytes: other bytes, %v", before, err)
+			}
+			if err := r.Close(); err != nil {
+				t.Error(err)
+			}
+			x.arrives(b)
+		}
+	})
 }
 
 func TestNoHolder(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{}, 0)
-	b := Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
-	if _, err := g.nodes[1].Open(context.Background(), b, false); !errors.Is(err, ErrNoHolder) {
-		t.Error(err)
-	}
-	if g.nodes[1].Reachable(context.Background(), b) {
-		t.Error("it is reachable")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		b := Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
+		if _, err := g.nodes[1].Open(context.Background(), b, false); !errors.Is(err, ErrNoHolder) {
+			t.Error(err)
+		}
+		if g.nodes[1].Reachable(context.Background(), b) {
+			t.Error("it is reachable")
+		}
+	})
 }
 
 func TestOriginReleasesSurplusBlobs(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 2, CompareInterval: 50 * time.Millisecond}, 0)
-	for i := range 6 {
-		b := g.nodes[0].push(payload(1000, fmt.Sprint(i)))
-		holders := Place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
-		for _, x := range g.nodes {
-			if slices.Contains(holders, x.id) {
-				x.arrives(b)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		for i := range 6 {
+			b := g.nodes[0].push(payload(1000, fmt.Sprint(i)))
+			holders := Place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
+			for _, x := range g.nodes {
+				if slices.Contains(holders, x.id) {
+					x.arrives(b)
+				}
+			}
+			wait.Until(t, 2*compareInterval, "the origin releases the blob", func() error {
+				if !slices.Contains(holders, "n1") && g.nodes[0].holds(b) {
+					return errors.New("it has the blob")
+				}
+				return nil
+			})
+			for _, x := range g.nodes {
+				if data, err := x.read(b); err != nil || len(data) != 1000 {
+					t.Errorf("%s reads %d bytes, %v", x.id, len(data), err)
+				}
 			}
 		}
-		wait.Until(t, 30*time.Second, "the origin releases the blob", func() error {
-			if !slices.Contains(holders, "n1") && g.nodes[0].holds(b) {
-				return errors.New("it has the blob")
-			}
-			return nil
-		})
-		for _, x := range g.nodes {
-			if data, err := x.read(b); err != nil || len(data) != 1000 {
-				t.Errorf("%s reads %d bytes, %v", x.id, len(data), err)
-			}
-		}
-	}
+	})
 }
 
 // A new node downloads blobs that were linked before it joined.
 func TestNewNodeGetsOldBlobs(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{CompareInterval: time.Hour}, 0)
-	newcomer := &testNode{id: "n3", cluster: g}
-	newcomer.build(Config{CompareInterval: time.Hour})
-	newcomer.run()
-	before := g.nodes[0].push(payload(1000, "before"))
-	g.nodes[1].arrives(before)
-	if newcomer.holds(before) {
-		t.Fatal("a node outside the cluster downloaded a blob")
-	}
-	g.join(newcomer)
-	after := g.nodes[0].push(payload(1000, "after"))
-	newcomer.arrives(after)
-	newcomer.arrives(before)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		newcomer := &testNode{id: "n3", cluster: g}
+		newcomer.build(Config{})
+		newcomer.run()
+		before := g.nodes[0].push(payload(1000, "before"))
+		g.nodes[1].arrives(before)
+		if newcomer.holds(before) {
+			t.Fatal("a node outside the cluster downloaded a blob")
+		}
+		g.join(newcomer)
+		after := g.nodes[0].push(payload(1000, "after"))
+		newcomer.arrives(after)
+		newcomer.arrives(before)
+	})
 }
 
 func TestOnlyOn(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	shared := g.nodes[0].push(payload(10, "s"))
-	g.nodes[1].arrives(shared)
-	g.nodes[1].down.Store(true)
-	alone := g.nodes[0].push(payload(10, "a"))
-	g.nodes[1].down.Store(false)
-	if g.nodes[1].holds(alone) {
-		g.nodes[1].arrives(alone)
-	}
-	g.link(Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
-	found, total, err := g.nodes[1].OnlyOn(context.Background(), "n2", 10)
-	if err != nil || total != 0 || len(found) != 0 {
-		t.Errorf("n2 alone holds %v (%d), %v", found, total, err)
-	}
-	g.nodes[1].down.Store(true)
-	if _, total, err := g.nodes[0].OnlyOn(context.Background(), "n1", 10); err != nil || total != 2 {
-		t.Errorf("with n2 down n1 alone holds %d, %v", total, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		shared := g.nodes[0].push(payload(10, "s"))
+		g.nodes[1].arrives(shared)
+		g.nodes[1].down.Store(true)
+		alone := g.nodes[0].push(payload(10, "a"))
+		g.nodes[1].down.Store(false)
+		if g.nodes[1].holds(alone) {
+			g.nodes[1].arrives(alone)
+		}
+		g.link(Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
+		found, total, err := g.nodes[1].OnlyOn(context.Background(), "n2", 10)
+		if err != nil || total != 0 || len(found) != 0 {
+			t.Errorf("n2 alone holds %v (%d), %v", found, total, err)
+		}
+		g.nodes[1].down.Store(true)
+		if _, total, err := g.nodes[0].OnlyOn(context.Background(), "n1", 10); err != nil || total != 2 {
+			t.Errorf("with n2 down n1 alone holds %d, %v", total, err)
+		}
+	})
 }
 
 // A dead node can be removed although it took layers of an interrupted push with it, but not with layers of an image.
 func TestOnlyOnADeadNode(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	g.nodes[1].down.Store(true)
-	image := g.link(Blob{Digest: digest.FromString("of an image"), Size: 1})
-	g.link(Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
-	g.needed = []digest.Digest{image.Digest}
-	found, total, err := g.nodes[0].OnlyOn(t.Context(), "n2", 10)
-	if err != nil || total != 1 || !slices.Equal(found, g.needed) {
-		t.Errorf("the dead node alone has %v (%d), %v", found, total, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		g.nodes[1].down.Store(true)
+		image := g.link(Blob{Digest: digest.FromString("of an image"), Size: 1})
+		g.link(Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
+		g.needed = []digest.Digest{image.Digest}
+		found, total, err := g.nodes[0].OnlyOn(t.Context(), "n2", 10)
+		if err != nil || total != 1 || !slices.Equal(found, g.needed) {
+			t.Errorf("the dead node alone has %v (%d), %v", found, total, err)
+		}
+	})
 }
 
 // A node that leaves must not take one of two copies with it: the other one could be lost before it is copied.
 func TestShortWithoutSelf(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
-	data := payload(10, "b")
-	holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
-	leaver := g.named(holders[0])
-	b := leaver.push(data)
-	g.named(holders[1]).arrives(b)
-	_, only, err := leaver.OnlyOn(t.Context(), leaver.id, 1)
-	short, shortErr := leaver.ShortWithoutSelf(t.Context())
-	if only != 0 || short != 1 || err != nil || shortErr != nil {
-		t.Errorf("a blob has one other copy: %d have none, %d too few; %v, %v", only, short, err, shortErr)
-	}
-	for _, x := range g.nodes {
-		x.marks.Store(&map[NodeID]Node{leaver.id: {Draining: true}})
-	}
-	err = leaver.Ensure(t.Context(), []Blob{b})
-	g.link(Blob{Digest: digest.FromString("on its way between others"), Size: 1})
-	if short, shortErr = leaver.ShortWithoutSelf(t.Context()); short != 0 || err != nil || shortErr != nil {
-		t.Errorf("with two other copies, %d have too few; %v, %v", short, err, shortErr)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		data := payload(10, "b")
+		holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
+		leaver := g.named(holders[0])
+		b := leaver.push(data)
+		g.named(holders[1]).arrives(b)
+		_, only, err := leaver.OnlyOn(t.Context(), leaver.id, 1)
+		short, shortErr := leaver.ShortWithoutSelf(t.Context())
+		if only != 0 || short != 1 || err != nil || shortErr != nil {
+			t.Errorf("a blob has one other copy: %d have none, %d too few; %v, %v", only, short, err, shortErr)
+		}
+		for _, x := range g.nodes {
+			x.marks.Store(&map[NodeID]Node{leaver.id: {Draining: true}})
+		}
+		err = leaver.Ensure(t.Context(), []Blob{b})
+		g.link(Blob{Digest: digest.FromString("on its way between others"), Size: 1})
+		if short, shortErr = leaver.ShortWithoutSelf(t.Context()); short != 0 || err != nil || shortErr != nil {
+			t.Errorf("with two other copies, %d have too few; %v, %v", short, err, shortErr)
+		}
+	})
 }
 
 // With one node drained, another one may still fail.
 func TestPushWithADrainedAndADeadNode(t *testing.T) {
-	t.Parallel()
-	for size := 3; size <= 4; size++ {
-		g := newTestCluster(t, size, Config{EnsureTimeout: 9 * time.Second}, 0)
-		for _, x := range g.nodes {
-			x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}})
+	bubble.Test(t, func(t *testing.T) {
+		for size := 3; size <= 4; size++ {
+			g := newTestCluster(t, size, Config{}, 0)
+			for _, x := range g.nodes {
+				x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}})
+			}
+			b := g.nodes[0].push(payload(100, "b"))
+			g.nodes[1].down.Store(true)
+			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+				t.Errorf("%d nodes: %v", size, err)
+			}
 		}
-		b := g.nodes[0].push(payload(100, "b"))
-		g.nodes[1].down.Store(true)
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
-			t.Errorf("%d nodes: %v", size, err)
-		}
-	}
+	})
 }
 
 // A push must not wait until a node that fails counts as away. Another node keeps a copy meanwhile.
 func TestPushWithADeadHolder(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 4, Config{Replicas: 2, EnsureTimeout: 9 * time.Second, CompareInterval: 50 * time.Millisecond},
-		0)
-	data := payload(10, "b")
-	holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
-	origin, dead, next := g.named(holders[0]), g.named(holders[1]), g.named(holders[2])
-	dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // it fails during the push
-		_, _ = io.Copy(io.Discard, r.Body) // else the server doesn't notice that the client is gone
-		<-r.Context().Done()
-		dead.down.Store(true)
-		return true
-	})
-	b := origin.push(data)
-	if err := origin.Ensure(t.Context(), []Blob{b}); err != nil || !next.holds(b) {
-		t.Fatalf("with one of two holders down: %v", err)
-	}
-	dead.answer.Store(nil)
-	dead.down.Store(false)
-	dead.arrives(b)
-	wait.Until(t, 30*time.Second, "only the holders keep it", func() error {
-		if next.holds(b) {
-			return errors.New("it is still there")
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 2},
+			0)
+		data := payload(10, "b")
+		holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
+		origin, dead, next := g.named(holders[0]), g.named(holders[1]), g.named(holders[2])
+		dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // it fails during the push
+			_, _ = io.Copy(io.Discard, r.Body) // else the server doesn't notice that the client is gone
+			<-r.Context().Done()
+			dead.down.Store(true)
+			return true
+		})
+		b := origin.push(data)
+		if err := origin.Ensure(t.Context(), []Blob{b}); err != nil || !next.holds(b) {
+			t.Fatalf("with one of two holders down: %v", err)
 		}
-		return nil
+		dead.answer.Store(nil)
+		dead.down.Store(false)
+		dead.arrives(b)
+		wait.Until(t, 2*compareInterval, "only the holders keep it", func() error {
+			if next.holds(b) {
+				return errors.New("it is still there")
+			}
+			return nil
+		})
 	})
 }
 
 // A holder stops answering after this node last asked for its disk space, and gossip still calls it alive.
 func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 3, Config{Replicas: 2, EnsureTimeout: 3 * time.Second}, 0)
-	data := payload(10, "b")
-	order := Place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
-	origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
-	blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
-	b := origin.push(data)
-	wait.Until(t, 30*time.Second, "a substitute is enough", func() error { return origin.Ensure(t.Context(), []Blob{b}) })
-	if !next.holds(b) {
-		t.Error("the substitute has no copy")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replicas: 2}, 0)
+		data := payload(10, "b")
+		order := Place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
+		origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
+		blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
+		b := origin.push(data)
+		if err := origin.Ensure(t.Context(), []Blob{b}); err != nil {
+			t.Errorf("a substitute is not enough: %v", err)
+		}
+		if !next.holds(b) {
+			t.Error("the substitute has no copy")
+		}
+	})
 }
 
 // One full disk must not stop the pushes of all layers that its node should hold. Another node keeps a copy meanwhile,
 // also of a layer that has lost its other copy.
 func TestPushWithAFullHolder(t *testing.T) {
-	t.Parallel()
-	cfg := Config{Replicas: 2, EnsureTimeout: 9 * time.Second}
-	g := newTestCluster(t, 3, cfg, 0)
-	full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
-	full.build(cfg)
-	g.join(full)
-	full.run()
-	push := func(size int) Blob { // a layer that n1 and the full node should hold
-		data := payload(size, "x")
-		for i := 0; !slices.Equal(Place(digest.FromBytes(data), full.Nodes(), 3), []NodeID{"n1", "full", "n2"}); i++ {
-			data = payload(size, fmt.Sprint(i))
+	bubble.Test(t, func(t *testing.T) {
+		cfg := Config{Replicas: 2}
+		g := newTestCluster(t, 3, cfg, 0)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(cfg)
+		g.join(full)
+		full.run()
+		push := func(size int) Blob { // a layer that n1 and the full node should hold
+			data := payload(size, "x")
+			for i := 0; !slices.Equal(Place(digest.FromBytes(data), full.Nodes(), 3), []NodeID{"n1", "full", "n2"}); i++ {
+				data = payload(size, fmt.Sprint(i))
+			}
+			return g.nodes[0].push(data)
 		}
-		return g.nodes[0].push(data)
-	}
-	b := push(1000)
-	if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil || !g.nodes[1].holds(b) {
-		t.Fatalf("with one of two holders full: %v", err)
-	}
-	g.nodes[1].arrives(push(2000))
+		b := push(1000)
+		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil || !g.nodes[1].holds(b) {
+			t.Fatalf("with one of two holders full: %v", err)
+		}
+		g.nodes[1].arrives(push(2000))
+	})
 }
 
 // Two nodes that are drained at the same time don't count on each other's copies.
 func TestOnlyOnDrainingNodes(t *testing.T) {
-	g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
-	g.nodes[2].down.Store(true)
-	for _, x := range g.nodes[:2] {
-		x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}})
-		x.push(payload(10, "d"))
-	}
-	if _, total, err := g.nodes[0].OnlyOn(t.Context(), "n1", 10); err != nil || total == 0 {
-		t.Errorf("n1 can stop though only n2 has its blob: %d, %v", total, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
+		g.nodes[2].down.Store(true)
+		for _, x := range g.nodes[:2] {
+			x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}})
+			x.push(payload(10, "d"))
+		}
+		if _, total, err := g.nodes[0].OnlyOn(t.Context(), "n1", 10); err != nil || total == 0 {
+			t.Errorf("n1 can stop though only n2 has its blob: %d, %v", total, err)
+		}
+	})
 }
 
 func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
@@ -371,7 +384,7 @@ func BenchmarkFanout(b *testing.B) {
 				blob := g.nodes[0].push(data)
 				began := time.Now()
 				for _, x := range g.nodes {
-					x.arrives(blob)
+					x.arrivesWithin(5*time.Minute, blob)
 				}
 				took += time.Since(began)
 			}
@@ -383,81 +396,85 @@ func BenchmarkFanout(b *testing.B) {
 
 // A clock that is set back must not keep an old answer about full disks for as long.
 func TestFullNodesWithAWrongClock(t *testing.T) {
-	t.Parallel()
-	s := newTestCluster(t, 3, Config{}, 0).nodes[0]
-	s.full.all.Store(NodeID("n2"), true)
-	s.full.all.Store(NodeID("n3"), true)
-	s.full.asked.Store(time.Now().Add(time.Hour).UnixNano())
-	if err := s.EnsureSpace(t.Context(), 1); err != nil {
-		t.Errorf("no disk is full any more: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s := newTestCluster(t, 3, Config{}, 0).nodes[0]
+		s.full.all.Store(NodeID("n2"), true)
+		s.full.all.Store(NodeID("n3"), true)
+		s.full.asked.Store(time.Now().Add(time.Hour).UnixNano())
+		if err := s.EnsureSpace(t.Context(), 1); err != nil {
+			t.Errorf("no disk is full any more: %v", err)
+		}
+	})
 }
 
 // A client that hangs up doesn't make the other nodes' disks look free to the next ones.
 func TestFullNodesOfAClientThatHangsUp(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3, Config{}, 0)
-	for _, n := range c.nodes[1:] {
-		n.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-			if r.URL.Path != "/blobs/space" {
-				return false
-			}
-			_, _ = io.WriteString(w, fullAnswer)
-			return true
-		})
-	}
-	gone, hangUp := context.WithCancel(t.Context())
-	hangUp()
-	_ = c.nodes[0].EnsureSpace(gone, 1)
-	if err := c.nodes[0].EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
-		t.Errorf("two of three disks are full: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, Config{}, 0)
+		for _, n := range c.nodes[1:] {
+			n.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+				if r.URL.Path != "/blobs/space" {
+					return false
+				}
+				_, _ = io.WriteString(w, fullAnswer)
+				return true
+			})
+		}
+		gone, hangUp := context.WithCancel(t.Context())
+		hangUp()
+		_ = c.nodes[0].EnsureSpace(gone, 1)
+		if err := c.nodes[0].EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
+			t.Errorf("two of three disks are full: %v", err)
+		}
+	})
 }
 
 // With one of three nodes down or with a full disk, pushes work. With one down and another full, they wait for copies
 // in vain, and the node must say so.
 func TestCheckPush(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 2, Config{}, 0)
-	full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
-	full.build(Config{})
-	g.join(full)
-	full.run()
-	check := func(when string, works bool) {
-		t.Helper()
-		wait.Until(t, 30*time.Second, when, func() error {
-			g.nodes[0].full.asked.Store(0) // ask the others again
-			if err := g.nodes[0].CheckPush(t.Context()); (err == nil) != works {
-				return fmt.Errorf("pushes work: %v, CheckPush: %v", works, err)
-			}
-			return nil
-		})
-	}
-	check("one disk is full", true)
-	g.nodes[1].down.Store(true)
-	check("another node is down too", false)
-	g.nodes[1].down.Store(false)
-	full.down.Store(true)
-	check("only one node is down", true)
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(Config{})
+		g.join(full)
+		full.run()
+		check := func(when string, works bool) {
+			t.Helper()
+			wait.Until(t, 30*time.Second, when, func() error {
+				g.nodes[0].full.asked.Store(0) // ask the others again
+				if err := g.nodes[0].CheckPush(t.Context()); (err == nil) != works {
+					return fmt.Errorf("pushes work: %v, CheckPush: %v", works, err)
+				}
+				return nil
+			})
+		}
+		check("one disk is full", true)
+		g.nodes[1].down.Store(true)
+		check("another node is down too", false)
+		g.nodes[1].down.Store(false)
+		full.down.Store(true)
+		check("only one node is down", true)
+	})
 }
 
 // The blobs that a new node lacks aren't on their way as those of a push are. The cluster must not count as healthy.
 func TestNewNodeLacksOldBlobs(t *testing.T) {
-	t.Parallel()
-	g := newTestCluster(t, 1, Config{}, 0)
-	g.nodes[0].push(payload(1000, "old"))
-	g.nodes[0].answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
-		http.Error(w, "not now", http.StatusServiceUnavailable)
-		return true
-	})
-	x := &testNode{id: "n2", cluster: g}
-	x.build(Config{})
-	g.join(x)
-	x.run()
-	wait.Until(t, 30*time.Second, "it lacks an old blob", func() error {
-		if s := x.Stats(); s.Missing != 1 || s.OldestMissing < 20*time.Second {
-			return fmt.Errorf("%+v", s)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		g.nodes[0].push(payload(1000, "old"))
+		g.nodes[0].answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
+			http.Error(w, "not now", http.StatusServiceUnavailable)
+			return true
+		})
+		x := &testNode{id: "n2", cluster: g}
+		x.build(Config{})
+		g.join(x)
+		x.run()
+		wait.Until(t, 30*time.Second, "it lacks an old blob", func() error {
+			if s := x.Stats(); s.Missing != 1 || s.OldestMissing < 20*time.Second {
+				return fmt.Errorf("%+v", s)
+			}
+			return nil
+		})
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -69,7 +70,7 @@ func (u *Upload) setDigest(d digest.Digest) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.isOpen() { // a repeated Commit doesn't keep the upload from expiring
-		u.lastUsed = u.s.cfg.Now()
+		u.lastUsed = time.Now()
 	}
 	u.digest, u.linked = d, false
 	return !u.gone

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/test/bubble"
 )
 
 // An upload of the right bytes replaces a damaged file.
@@ -91,27 +92,28 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 
 // A released blob stays in removed/ for removedTTL, however old its file is.
 func TestRemovedFilesAreKept(t *testing.T) {
-	now := time.Now()
-	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := upload(t, s, []byte("hello"))
-	long := now.Add(-1000 * time.Hour)
-	if err := os.Chtimes(s.blobPath(d), long, long); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Release(d); err != nil {
-		t.Fatal(err)
-	}
-	now = now.Add(removedTTL - time.Minute)
-	if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
-		t.Fatal("removed too early")
-	}
-	now = now.Add(2 * time.Minute)
-	if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
-		t.Error("not removed")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s, err := Open(Config{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := upload(t, s, []byte("hello"))
+		long := time.Now().Add(-1000 * time.Hour)
+		if err := os.Chtimes(s.blobPath(d), long, long); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Release(d); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(removedTTL - time.Minute)
+		if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
+			t.Fatal("removed too early")
+		}
+		time.Sleep(2 * time.Minute)
+		if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
+			t.Error("not removed")
+		}
+	})
 }
 
 func TestFullDiskPurgesRemovedFiles(t *testing.T) {

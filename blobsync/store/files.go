@@ -150,7 +150,7 @@ func (s *files) move(d digest.Digest, size int64, to string) error {
 // movedPath returns a path for a blob in removed/ or in quarantine. A file keeps its modification time, so the name
 // begins with the time of the move, and the oldest come first.
 func (s *files) movedPath(folder string, d digest.Digest) string {
-	return s.path(folder, fmt.Sprintf("%s-%s-%s", timestamp(s.cfg.Now()), d.Algorithm(), d.Encoded()))
+	return s.path(folder, fmt.Sprintf("%s-%s-%s", timestamp(time.Now()), d.Algorithm(), d.Encoded()))
 }
 
 func timestamp(t time.Time) string { return fmt.Sprintf("%0*d", timestampLength, t.UnixNano()) }

@@ -19,7 +19,7 @@ func (r Removed) Purge() error { return r.trim(func(string) bool { return true }
 
 // expire removes files that have been in removed/ for removedTTL.
 func (r Removed) expire() {
-	limit := timestamp(r.s.cfg.Now().Add(-removedTTL))
+	limit := timestamp(time.Now().Add(-removedTTL))
 	_ = r.trim(func(name string) bool { return name < limit })
 }
 

@@ -36,7 +36,6 @@ type Config struct {
 	// Space decides whether blobs fit on the disk. Open sets its Reclaim. Without a Space, there is no reserve.
 	Space     *disk.Space
 	UploadTTL time.Duration // default 24 hours
-	Now       func() time.Time
 	Logger    *slog.Logger
 }
 
@@ -56,9 +55,6 @@ type Store struct {
 func Open(cfg Config) (*Store, error) {
 	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
 	verified, err := lru.New(maxVerified)
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/test/bubble"
 )
 
 func open(t testing.TB, dir string) *Store {
@@ -210,33 +211,35 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 }
 
 func TestOneWriterAtATime(t *testing.T) {
-	s := open(t, t.TempDir())
-	u, err := s.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := u.Lock(t.Context(), time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	r, w := io.Pipe()
-	done := make(chan error, 1)
-	go func() {
-		defer u.Unlock()
-		_, err := u.Append(-1, r)
-		done <- err
-	}()
-	if _, err := w.Write([]byte("x")); err != nil {
-		t.Fatal(err)
-	}
-	if err := u.Lock(t.Context(), time.Millisecond); !errors.Is(err, ErrUploadBusy) {
-		t.Errorf("a second writer: %v", err)
-	}
-	if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
-		t.Errorf("after cancelling: %v, %d files", err, leftovers(t, s, "uploads"))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s := open(t, t.TempDir())
+		u, err := s.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Lock(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		r, w := io.Pipe()
+		done := make(chan error, 1)
+		go func() {
+			defer u.Unlock()
+			_, err := u.Append(-1, r)
+			done <- err
+		}()
+		if _, err := w.Write([]byte("x")); err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Lock(t.Context(), time.Millisecond); !errors.Is(err, ErrUploadBusy) {
+			t.Errorf("a second writer: %v", err)
+		}
+		if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
+			t.Errorf("after cancelling: %v, %d files", err, leftovers(t, s, "uploads"))
+		}
+	})
 }
 
 func TestDamageIsFoundBeforeItIsServed(t *testing.T) {

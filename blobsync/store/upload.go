@@ -65,7 +65,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
 		name: uploadName(label, uuid.NewString()), label: label, hashes: hashers{alg: newHasher(alg)},
-		lastUsed: us.s.cfg.Now(),
+		lastUsed: time.Now(),
 	}
 	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
 		return nil, fmt.Errorf("begin an upload: %w", disk.WrapFull(err))
@@ -108,7 +108,7 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 // Bytes returns how many bytes were received for open uploads with a label that ok returns true for. It leaves out
 // uploads that Space.Ensure may remove: most clients never continue them.
 func (us *Uploads) Bytes(ok func(label string) bool) (sum int64) {
-	now := us.s.cfg.Now()
+	now := time.Now()
 	for u := range us.each {
 		if u.idle(now) <= idleWhenFull && ok(u.label) {
 			sum += u.size
@@ -149,7 +149,7 @@ func (us *Uploads) targets() map[digest.Digest]bool {
 
 // expire removes uploads that have been idle for longer than after, and committed ones after committedTTL.
 func (us *Uploads) expire(after time.Duration) {
-	now := us.s.cfg.Now()
+	now := time.Now()
 	for _, u := range slices.Collect(us.each) {
 		u.removeIf(func() bool {
 			idle := now.Sub(u.lastUsed)
@@ -289,7 +289,7 @@ func (u *Upload) write(file *growingFile, p []byte) error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.size, u.lastUsed = u.size+int64(n), u.s.cfg.Now()
+	u.size, u.lastUsed = u.size+int64(n), time.Now()
 	if u.gone {
 		return ErrUploadUnknown
 	}

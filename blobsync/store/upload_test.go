@@ -9,85 +9,88 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/test/bubble"
 )
 
 func TestIdleUploadsExpire(t *testing.T) {
-	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), UploadTTL: time.Hour,
-		Now: func() time.Time { return now }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	u, err := s.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	now = now.Add(59 * time.Minute)
-	s.Uploads.expire(s.cfg.UploadTTL)
-	if _, err := s.Uploads.Find("r", u.ID()); err != nil {
-		t.Fatal("removed too early")
-	}
-	now = now.Add(2 * time.Minute)
-	s.Uploads.expire(s.cfg.UploadTTL)
-	if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
-		t.Errorf("it stays: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s, err := Open(Config{Dir: t.TempDir(), UploadTTL: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		u, err := s.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(59 * time.Minute)
+		s.Uploads.expire(s.cfg.UploadTTL)
+		if _, err := s.Uploads.Find("r", u.ID()); err != nil {
+			t.Fatal("removed too early")
+		}
+		time.Sleep(2 * time.Minute)
+		s.Uploads.expire(s.cfg.UploadTTL)
+		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
+			t.Errorf("it stays: %v", err)
+		}
+	})
 }
 
 // Idle uploads are removed when the disk is full.
 func TestFullDiskRemovesIdleUploads(t *testing.T) {
-	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	idle, err := s.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	now = now.Add(idleWhenFull)
-	recent, err := s.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	now = now.Add(time.Second)
-	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
-		t.Fatal(err)
-	}
-	_, gone := s.Uploads.Find("r", idle.ID())
-	if _, err := s.Uploads.Find("r", recent.ID()); err != nil || !errors.Is(gone, ErrUploadUnknown) {
-		t.Errorf("the idle one: %v, the other: %v", gone, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s, err := Open(Config{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		idle, err := s.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(idleWhenFull)
+		recent, err := s.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
+			t.Fatal(err)
+		}
+		_, gone := s.Uploads.Find("r", idle.ID())
+		if _, err := s.Uploads.Find("r", recent.ID()); err != nil || !errors.Is(gone, ErrUploadUnknown) {
+			t.Errorf("the idle one: %v, the other: %v", gone, err)
+		}
+	})
 }
 
 // An interrupted upload must not use up a quota until it expires. It counts again when a client continues it.
 func TestIdleUploadsDontCount(t *testing.T) {
-	now := time.Unix(1e9, 0)
-	s, err := Open(Config{Dir: t.TempDir(), Now: func() time.Time { return now }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	u, err := s.Uploads.New("r", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := func(n int64, when string) {
-		t.Helper()
-		if got := s.Uploads.Bytes(func(label string) bool { return label == "r" }); got != n {
-			t.Errorf("%s, %d bytes count, not %d", when, got, n)
+	bubble.Test(t, func(t *testing.T) {
+		s, err := Open(Config{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := u.Append(-1, strings.NewReader("pier")); err != nil {
-		t.Fatal(err)
-	}
-	now = now.Add(idleWhenFull)
-	want(4, "soon after the last byte")
-	now = now.Add(time.Second)
-	want(0, "after a while")
-	if _, err := u.Append(-1, strings.NewReader("!")); err != nil {
-		t.Fatal(err)
-	}
-	want(5, "after a client has continued")
+		u, err := s.Uploads.New("r", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := func(n int64, when string) {
+			t.Helper()
+			if got := s.Uploads.Bytes(func(label string) bool { return label == "r" }); got != n {
+				t.Errorf("%s, %d bytes count, not %d", when, got, n)
+			}
+		}
+		if _, err := u.Append(-1, strings.NewReader("pier")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(idleWhenFull)
+		want(4, "soon after the last byte")
+		time.Sleep(time.Second)
+		want(0, "after a while")
+		if _, err := u.Append(-1, strings.NewReader("!")); err != nil {
+			t.Fatal(err)
+		}
+		want(5, "after a client has continued")
+	})
 }
 
 // After a body that broke off, some clients send the whole blob to the same upload.
