@@ -19,6 +19,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/internal/disk"
+	"pier/test/bubble"
 	"pier/test/stranger"
 )
 
@@ -49,49 +50,53 @@ func everything(t testing.TB, l *Log) []client.AuditLine {
 // Each caller has its own limit for refusals, and so have the failed logins of each user. Otherwise strangers could
 // hide that they guess passwords. The log remembers a bounded number of callers.
 func TestRefusalsAreLimited(t *testing.T) {
-	l := open(t.TempDir())
-	l.rate, l.burst = 0, 2
-	for i := range 2 * maxCallers {
-		l.allowRefusal(fmt.Sprint("u", i))
-	}
-	if n := len(l.refusals); n > maxCallers {
-		t.Errorf("%d callers are remembered", n)
-	}
-	refuse := func(name, claimed string) {
-		x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("PUT", "/", nil), time.Minute, false)
-		x.Caller, x.Claimed, x.Object.Action = auth.Caller{Name: name}, claimed, "manifest"
-		x.WriteHeader(http.StatusForbidden)
-		l.Record(x, r)
-	}
-	for range 5 {
-		refuse("eve", "eve")
-		refuse("", "")
-	}
-	refuse("alice", "alice")
-	refuse("", "eve")
-	if len(l.lines) != 6 || l.Dropped() != 6 {
-		t.Errorf("%d lines are written and %d dropped", len(l.lines), l.Dropped())
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		l.rate, l.burst = 0, 2
+		for i := range 2 * maxCallers {
+			l.allowRefusal(fmt.Sprint("u", i))
+		}
+		if n := len(l.refusals); n > maxCallers {
+			t.Errorf("%d callers are remembered", n)
+		}
+		refuse := func(name, claimed string) {
+			x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("PUT", "/", nil), time.Minute, false)
+			x.Caller, x.Claimed, x.Object.Action = auth.Caller{Name: name}, claimed, "manifest"
+			x.WriteHeader(http.StatusForbidden)
+			l.Record(x, r)
+		}
+		for range 5 {
+			refuse("eve", "eve")
+			refuse("", "")
+		}
+		refuse("alice", "alice")
+		refuse("", "eve")
+		if len(l.lines) != 6 || l.Dropped() != 6 {
+			t.Errorf("%d lines are written and %d dropped", len(l.lines), l.Dropped())
+		}
+	})
 }
 
 // While the disk is slow, a flood of pulls leaves room in the queue for changes.
 func TestPullsDisplaceNoChanges(t *testing.T) {
-	l := open(t.TempDir())
-	record := func(method string) {
-		x, r := request.New(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil), time.Minute, false)
-		x.Object.Action = "manifest"
-		l.Record(x, r)
-	}
-	for range 2 * queueSize {
-		record(http.MethodGet)
-	}
-	dropped := l.Dropped()
-	for range queueSize / 2 {
-		record(http.MethodPut)
-	}
-	if n := l.Dropped() - dropped; n > 0 {
-		t.Errorf("%d changes were dropped", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		record := func(method string) {
+			x, r := request.New(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil), time.Minute, false)
+			x.Object.Action = "manifest"
+			l.Record(x, r)
+		}
+		for range 2 * queueSize {
+			record(http.MethodGet)
+		}
+		dropped := l.Dropped()
+		for range queueSize / 2 {
+			record(http.MethodPut)
+		}
+		if n := l.Dropped() - dropped; n > 0 {
+			t.Errorf("%d changes were dropped", n)
+		}
+	})
 }
 
 // After a restart the log continues, even if a crash left an incomplete line.
@@ -178,59 +183,65 @@ func TestWritesWhileShortening(t *testing.T) {
 // A reader that follows the log gets each line once, also while the file is shortened. If a new log was begun, the
 // reader gets it from the beginning.
 func TestFollow(t *testing.T) {
-	l := open(t.TempDir())
-	l.file.max = 400_000
-	l.write(client.AuditLine{Time: time.Now().Add(-101 * time.Hour), Action: "PUT", Status: 200})
-	_, next := read(t, l, client.AuditRequest{})
-	var seen []int
-	for i := 1; i <= 100; i++ {
-		l.write(client.AuditLine{
-			Time: time.Now().Add(time.Duration(i-100) * time.Hour), Action: []string{"PUT", "GET"}[i%3%2],
-			Status: []int{200, 400}[i%2] + i%100, Repository: strings.Repeat("x", 30000)[:3000*(1+i%9)],
-		})
-		for i%10 == 0 {
-			var lines []client.AuditLine
-			lines, next = read(t, l, client.AuditRequest{After: next, Limit: 3})
-			for _, line := range lines {
-				seen = append(seen, line.Status%100)
-			}
-			if len(lines) < 3 {
-				break
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		l.file.max = 400_000
+		l.write(client.AuditLine{Time: time.Now().Add(-101 * time.Hour), Action: "PUT", Status: 200})
+		_, next := read(t, l, client.AuditRequest{})
+		var seen []int
+		for i := 1; i <= 100; i++ {
+			l.write(client.AuditLine{
+				Time: time.Now().Add(time.Duration(i-100) * time.Hour), Action: []string{"PUT", "GET"}[i%3%2],
+				Status: []int{200, 400}[i%2] + i%100, Repository: strings.Repeat("x", 30000)[:3000*(1+i%9)],
+			})
+			for i%10 == 0 {
+				var lines []client.AuditLine
+				lines, next = read(t, l, client.AuditRequest{After: next, Limit: 3})
+				for _, line := range lines {
+					seen = append(seen, line.Status%100)
+				}
+				if len(lines) < 3 {
+					break
+				}
 			}
 		}
-	}
-	for i, n := range seen {
-		if len(seen) != 100 || n != (i+1)%100 {
-			t.Fatalf("want 100 lines in order, got %v", seen)
+		for i, n := range seen {
+			if len(seen) != 100 || n != (i+1)%100 {
+				t.Fatalf("want 100 lines in order, got %v", seen)
+			}
 		}
-	}
-	if lines, _ := read(t, l, client.AuditRequest{After: `{"n":10000}`, Limit: 200}); len(lines) != len(everything(t, l)) {
-		t.Errorf("got %d lines of a new log", len(lines))
-	}
-	if lines, _ := read(t, l, client.AuditRequest{Since: time.Now().Add(-90 * time.Minute), Limit: 200}); len(lines) != 2 {
-		t.Errorf("got %d lines of the last 90 minutes", len(lines))
-	}
+		if lines, _ := read(t, l, client.AuditRequest{After: `{"n":10000}`, Limit: 200}); len(lines) != len(everything(t,
+			l)) {
+			t.Errorf("got %d lines of a new log", len(lines))
+		}
+		if lines, _ := read(t, l, client.AuditRequest{Since: time.Now().Add(-90 * time.Minute),
+			Limit: 200}); len(lines) != 2 {
+			t.Errorf("got %d lines of the last 90 minutes", len(lines))
+		}
+	})
 }
 
 // One call may name thousands of tags, and one client may make a thousand such calls.
 func TestLongLines(t *testing.T) {
-	l := open(t.TempDir())
-	_, next := read(t, l, client.AuditRequest{})
-	const lines = 500
-	for range lines {
-		l.write(client.AuditLine{Action: "PUT", Status: 200, Time: time.Now(), Target: strings.Repeat("x", 32<<10)})
-	}
-	if newest, _ := read(t, l, client.AuditRequest{Limit: 1000}); len(newest) != lines || len(newest[0].Target) > 2<<10 {
-		t.Errorf("got %d lines, the first with %d bytes", len(newest), len(newest[0].Target))
-	}
-	for seen := 0; seen < lines; {
-		var page []client.AuditLine
-		page, next = read(t, l, client.AuditRequest{After: next, Limit: 1000})
-		if len(page) == 0 || len(page) > 200 || len(page[0].Target) != 32<<10 {
-			t.Fatalf("after %d lines the log goes on with %d", seen, len(page))
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		_, next := read(t, l, client.AuditRequest{})
+		const lines = 500
+		for range lines {
+			l.write(client.AuditLine{Action: "PUT", Status: 200, Time: time.Now(), Target: strings.Repeat("x", 32<<10)})
 		}
-		seen += len(page)
-	}
+		if newest, _ := read(t, l, client.AuditRequest{Limit: 1000}); len(newest) != lines || len(newest[0].Target) > 2<<10 {
+			t.Errorf("got %d lines, the first with %d bytes", len(newest), len(newest[0].Target))
+		}
+		for seen := 0; seen < lines; {
+			var page []client.AuditLine
+			page, next = read(t, l, client.AuditRequest{After: next, Limit: 1000})
+			if len(page) == 0 || len(page) > 200 || len(page[0].Target) != 32<<10 {
+				t.Fatalf("after %d lines the log goes on with %d", seen, len(page))
+			}
+			seen += len(page)
+		}
+	})
 }
 
 // Readers can go back in the log, and choose one kind of line.
@@ -305,34 +316,38 @@ func TestDropsAreCounted(t *testing.T) {
 // On a full disk refusals and pulls are dropped, but changes are recorded: they may free space. The file stays below
 // its maximum.
 func TestFullDisk(t *testing.T) {
-	l := open(t.TempDir())
-	l.file.space = func(int64) error { return errors.New("full") }
-	l.file.max = 10_000
-	l.write(client.AuditLine{Time: time.Now(), Action: "GET blob", Status: 200})
-	l.write(client.AuditLine{Time: time.Now(), Action: "PUT manifest", Status: 403})
-	for range 1000 {
-		l.write(client.AuditLine{Time: time.Now(), Action: "DELETE manifest", Status: 202})
-	}
-	lines := everything(t, l)
-	if len(lines) == 0 || lines[0].Action != "DELETE manifest" || lines[len(lines)-1].Seq != 1000 || l.Dropped() != 2 {
-		t.Errorf("%+v, %d dropped", lines, l.Dropped())
-	}
-	if info, err := os.Stat(l.file.path); err != nil || info.Size() > l.file.max {
-		t.Errorf("%+v, %v", info, err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		l.file.space = func(int64) error { return errors.New("full") }
+		l.file.max = 10_000
+		l.write(client.AuditLine{Time: time.Now(), Action: "GET blob", Status: 200})
+		l.write(client.AuditLine{Time: time.Now(), Action: "PUT manifest", Status: 403})
+		for range 1000 {
+			l.write(client.AuditLine{Time: time.Now(), Action: "DELETE manifest", Status: 202})
+		}
+		lines := everything(t, l)
+		if len(lines) == 0 || lines[0].Action != "DELETE manifest" || lines[len(lines)-1].Seq != 1000 || l.Dropped() != 2 {
+			t.Errorf("%+v, %d dropped", lines, l.Dropped())
+		}
+		if info, err := os.Stat(l.file.path); err != nil || info.Size() > l.file.max {
+			t.Errorf("%+v, %v", info, err)
+		}
+	})
 }
 
 // Overlong and invalid lines don't hide the lines after them.
 func TestDamagedLines(t *testing.T) {
-	l := open(t.TempDir())
-	l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 201})
-	if _, err := io.WriteString(l.file.f, strings.Repeat("x", 3*maxLine)+"\nnonsense\n"); err != nil {
-		t.Fatal(err)
-	}
-	l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 202})
-	if lines := everything(t, l); len(lines) != 2 || lines[1].Status != 202 {
-		t.Errorf("%+v", lines)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l := open(t.TempDir())
+		l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 201})
+		if _, err := io.WriteString(l.file.f, strings.Repeat("x", 3*maxLine)+"\nnonsense\n"); err != nil {
+			t.Fatal(err)
+		}
+		l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 202})
+		if lines := everything(t, l); len(lines) != 2 || lines[1].Status != 202 {
+			t.Errorf("%+v", lines)
+		}
+	})
 }
 
 func TestShorteningKeepsLinkedFiles(t *testing.T) {

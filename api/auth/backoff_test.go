@@ -10,45 +10,49 @@ import (
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"pier/test/bubble"
 )
 
 // Each pause lets one guess through, however many arrive at its end.
 func TestOneGuessForEachPause(t *testing.T) {
-	l, c := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
-	guess := func(i int) error {
-		_, err := l.Login(t.Context(), d, "alice", "guess", "198.51.100."+strconv.Itoa(i))
-		return err
-	}
-	for i := range 20 {
-		_ = guess(i)
-		c.pass(10 * time.Second)
-	}
-	const guesses = 8
-	l.runs.Size = 2 * guesses
-	var checked atomic.Int64
-	var others sync.WaitGroup
-	others.Add(guesses - 1)
-	l.compare = func([]byte, []byte) error {
-		if checked.Add(1) == 1 {
-			others.Wait() // the other guesses arrive while this one is checked
+	bubble.Test(t, func(t *testing.T) {
+		l, c := logins(t)
+		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		guess := func(i int) error {
+			_, err := l.Login(t.Context(), d, "alice", "guess", "198.51.100."+strconv.Itoa(i))
+			return err
 		}
-		return bcrypt.ErrMismatchedHashAndPassword
-	}
-	var all sync.WaitGroup
-	var ended atomic.Int64
-	for i := range guesses {
-		all.Go(func() {
-			_ = guess(100 + i)
-			if ended.Add(1) < guesses {
-				others.Done()
+		for i := range 20 {
+			_ = guess(i)
+			c.pass(10 * time.Second)
+		}
+		const guesses = 8
+		l.runs.Size = 2 * guesses
+		var checked atomic.Int64
+		var others sync.WaitGroup
+		others.Add(guesses - 1)
+		l.compare = func([]byte, []byte) error {
+			if checked.Add(1) == 1 {
+				others.Wait() // the other guesses arrive while this one is checked
 			}
-		})
-	}
-	all.Wait()
-	if n := checked.Load(); n != 1 {
-		t.Errorf("%d guesses are checked after one pause", n)
-	}
+			return bcrypt.ErrMismatchedHashAndPassword
+		}
+		var all sync.WaitGroup
+		var ended atomic.Int64
+		for i := range guesses {
+			all.Go(func() {
+				_ = guess(100 + i)
+				if ended.Add(1) < guesses {
+					others.Done()
+				}
+			})
+		}
+		all.Wait()
+		if n := checked.Load(); n != 1 {
+			t.Errorf("%d guesses are checked after one pause", n)
+		}
+	})
 }
 
 // Failures that are old enough are forgotten, also when a login begins.

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,9 @@ import (
 	"time"
 
 	"pier/internal/limits"
+	"pier/test/bubble"
 	"pier/test/certs"
+	"pier/test/faultnet"
 )
 
 // signed returns a client's certificate that expires after life.
@@ -194,33 +195,35 @@ func TestBundleThatIsGood(t *testing.T) {
 // Strangers can send chains that take a tenth of a second each. Only some are checked at a time, and known ones don't
 // wait.
 func TestCertificateChecksAreLimited(t *testing.T) {
-	root := certs.NewCA("root", 2*time.Hour)
-	c, _ := clientsOf(t, root.PEM())
-	check := func(name string) error {
-		leaf := signed(root, pkix.Name{CommonName: name}, time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		_, _, err := c.Verify(ctx, []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now())
-		return err
-	}
-	var held []*limits.Lease
-	for i := range c.checks.Size {
-		lease, err := c.checks.Acquire(t.Context(), fmt.Sprint(i), 1, nil)
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		root := certs.NewCA("root", 2*time.Hour)
+		c, _ := clientsOf(t, root.PEM())
+		check := func(name string) error {
+			leaf := signed(root, pkix.Name{CommonName: name}, time.Hour)
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			defer cancel()
+			_, _, err := c.Verify(ctx, []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now())
+			return err
 		}
-		held = append(held, lease)
-	}
-	if err := check("alice"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a certificate is checked beyond the limit: %v", err)
-	}
-	for _, lease := range held {
-		lease.Release()
-	}
-	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
-	if _, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now()); err != nil {
-		t.Error(err)
-	}
+		var held []*limits.Lease
+		for i := range c.checks.Size {
+			lease, err := c.checks.Acquire(t.Context(), fmt.Sprint(i), 1, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			held = append(held, lease)
+		}
+		if err := check("alice"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a certificate is checked beyond the limit: %v", err)
+		}
+		for _, lease := range held {
+			lease.Release()
+		}
+		leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
+		if _, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Tiny extensions take ninety times their size once they are parsed.
@@ -251,39 +254,40 @@ func BenchmarkClientCertificate(b *testing.B) {
 
 // Clients can't make a node parse certificates that take much memory.
 func TestLargeChainsAreNotParsed(t *testing.T) {
-	ca := certs.NewCA("root", time.Hour)
-	c, _ := clientsOf(t, ca.PEM())
-	plain, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &tls.Config{Certificates: []tls.Certificate{*ca.TLS()}}
-	lis := tls.NewListener(limits.BoundedListener(plain, limits.UnusedBytes), c.TLSConfig(server))
-	defer func() { _ = lis.Close() }()
-	for copies, want := range map[int]error{1: nil, 400: limits.ErrHandshake} {
-		cert := signed(ca, pkix.Name{CommonName: "alice"}, time.Hour).TLS()
-		cert.Certificate = slices.Repeat(cert.Certificate, copies)
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			conn, err := tls.Dial("tcp", lis.Addr().String(), &tls.Config{
-				InsecureSkipVerify: true, Certificates: []tls.Certificate{*cert},
-			})
-			if err == nil {
-				_, _ = conn.Read(make([]byte, 1))
-				_ = conn.Close()
-			}
-		}()
-		conn, err := lis.Accept()
+	bubble.Test(t, func(t *testing.T) {
+		ca := certs.NewCA("root", time.Hour)
+		c, _ := clientsOf(t, ca.PEM())
+		lan := faultnet.New().Of("test")
+		plain, err := lan.Listen("127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := conn.(*tls.Conn).Handshake(); !errors.Is(err, want) {
-			t.Errorf("%d certificates: %v, want %v", copies, err, want)
+		server := &tls.Config{Certificates: []tls.Certificate{*ca.TLS()}}
+		lis := tls.NewListener(limits.BoundedListener(plain, limits.UnusedBytes), c.TLSConfig(server))
+		defer func() { _ = lis.Close() }()
+		for copies, want := range map[int]error{1: nil, 400: limits.ErrHandshake} {
+			cert := signed(ca, pkix.Name{CommonName: "alice"}, time.Hour).TLS()
+			cert.Certificate = slices.Repeat(cert.Certificate, copies)
+			ended := make(chan struct{})
+			go func() {
+				defer close(ended)
+				if raw, err := lan.Dial(t.Context(), lis.Addr().String()); err == nil {
+					conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*cert}})
+					_, _ = conn.Read(make([]byte, 1))
+					_ = conn.Close()
+				}
+			}()
+			conn, err := lis.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := conn.(*tls.Conn).Handshake(); !errors.Is(err, want) {
+				t.Errorf("%d certificates: %v, want %v", copies, err, want)
+			}
+			_ = conn.Close()
+			<-ended
 		}
-		_ = conn.Close()
-		<-ended
-	}
+	})
 }
 
 func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }

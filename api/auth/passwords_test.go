@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/internal/limits"
+	"pier/test/bubble"
 )
 
 // clock is a clock that the test controls.
@@ -303,129 +304,137 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 // A login that has to wait after failures is refused before it enters the queue. A login that is cancelled in the queue
 // fails.
 func TestQueueDoesNotBypassBackoff(t *testing.T) {
-	l, c, _ := withFakeProvider(t, "bob:right one")
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil, corp())
-	bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
-	fill(t, &l.runs)
-	fill(t, &l.asks)
-	fill(t, &l.rechecks)
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	for _, name := range []string{"alice", "bob"} {
-		if who, err := l.Login(gone, d, name, "right one", "x"); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s cancelled the login: %+v, %v", name, who, err)
+	bubble.Test(t, func(t *testing.T) {
+		l, c, _ := withFakeProvider(t, "bob:right one")
+		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil, corp())
+		bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
+		fill(t, &l.runs)
+		fill(t, &l.asks)
+		fill(t, &l.rechecks)
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, name := range []string{"alice", "bob"} {
+			if who, err := l.Login(gone, d, name, "right one", "x"); !errors.Is(err, context.Canceled) {
+				t.Errorf("%s cancelled the login: %+v, %v", name, who, err)
+			}
 		}
-	}
-	if who, err := l.Revalidate(gone, d, bob, "x"); !errors.Is(err, context.Canceled) {
-		t.Errorf("bob's token, after a cancelled request: %+v, %v", who, err)
-	}
-	for range 5 {
-		l.accounts.note("alice", c.now())
-		l.accounts.note("bob", c.now())
-	}
-	var slowed *TooManyLoginsError
-	for _, name := range []string{"alice", "bob"} {
-		if _, err := l.Login(gone, d, name, "right one", "x"); !errors.As(err, &slowed) {
-			t.Errorf("%s entered the queue in spite of the failures: %v", name, err)
+		if who, err := l.Revalidate(gone, d, bob, "x"); !errors.Is(err, context.Canceled) {
+			t.Errorf("bob's token, after a cancelled request: %+v, %v", who, err)
 		}
-	}
+		for range 5 {
+			l.accounts.note("alice", c.now())
+			l.accounts.note("bob", c.now())
+		}
+		var slowed *TooManyLoginsError
+		for _, name := range []string{"alice", "bob"} {
+			if _, err := l.Login(gone, d, name, "right one", "x"); !errors.As(err, &slowed) {
+				t.Errorf("%s entered the queue in spite of the failures: %v", name, err)
+			}
+		}
+	})
 }
 
 // A few logins may wait while others are checked. When the queue is full, the address with the most waiting logins
 // loses one.
 func TestLoginsAreBounded(t *testing.T) {
-	l, _ := logins(t)
-	fill(t, &l.runs)
-	ctx, cancel := context.WithCancel(t.Context())
-	d := NewPolicy(true, nil, nil)
-	answers := make(chan error, maxQueue+2)
-	login := func(source string) {
-		_, err := l.Login(ctx, d, "x", "y", source)
-		answers <- err
-	}
-	var slowed *TooManyLoginsError
-	for range maxQueue + 1 {
-		go login("the flood's")
-	}
-	if err := <-answers; !errors.As(err, &slowed) {
-		t.Errorf("one too many: %v", err)
-	}
-	go login("another")
-	if err := <-answers; !errors.As(err, &slowed) {
-		t.Errorf("one too many of the flood: %v", err)
-	}
-	cancel()
-	for range maxQueue {
-		if err := <-answers; !errors.Is(err, context.Canceled) {
-			t.Errorf("one that waits: %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		l, _ := logins(t)
+		fill(t, &l.runs)
+		ctx, cancel := context.WithCancel(t.Context())
+		d := NewPolicy(true, nil, nil)
+		answers := make(chan error, maxQueue+2)
+		login := func(source string) {
+			_, err := l.Login(ctx, d, "x", "y", source)
+			answers <- err
 		}
-	}
+		var slowed *TooManyLoginsError
+		for range maxQueue + 1 {
+			go login("the flood's")
+		}
+		if err := <-answers; !errors.As(err, &slowed) {
+			t.Errorf("one too many: %v", err)
+		}
+		go login("another")
+		if err := <-answers; !errors.As(err, &slowed) {
+			t.Errorf("one too many of the flood: %v", err)
+		}
+		cancel()
+		for range maxQueue {
+			if err := <-answers; !errors.Is(err, context.Canceled) {
+				t.Errorf("one that waits: %v", err)
+			}
+		}
+	})
 }
 
 // Simultaneous requests with the same login need only as many password checks as can run at a time.
 func TestSameLoginsAtOnce(t *testing.T) {
-	l, _ := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
-	var checks atomic.Int64
-	l.compare = func(hash, password []byte) error {
-		checks.Add(1)
-		return bcrypt.CompareHashAndPassword(hash, password)
-	}
-	release := fill(t, &l.runs)
-	ended := make(chan error, maxQueue+1)
-	for range cap(ended) {
-		go func() {
-			_, err := l.Login(t.Context(), d, "ci", "right one", "192.0.2.9")
-			ended <- err
-		}()
-	}
-	var slowed *TooManyLoginsError
-	if err := <-ended; !errors.As(err, &slowed) { // now the queue is full
-		t.Errorf("one too many: %v", err)
-	}
-	release()
-	for range maxQueue {
-		if err := <-ended; err != nil {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		l, _ := logins(t)
+		d := NewPolicy(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		var checks atomic.Int64
+		l.compare = func(hash, password []byte) error {
+			checks.Add(1)
+			return bcrypt.CompareHashAndPassword(hash, password)
 		}
-	}
-	if n := checks.Load(); n > l.runs.Size {
-		t.Errorf("%d logins cost %d checks, with %d at a time", maxQueue, n, l.runs.Size)
-	}
+		release := fill(t, &l.runs)
+		ended := make(chan error, maxQueue+1)
+		for range cap(ended) {
+			go func() {
+				_, err := l.Login(t.Context(), d, "ci", "right one", "192.0.2.9")
+				ended <- err
+			}()
+		}
+		var slowed *TooManyLoginsError
+		if err := <-ended; !errors.As(err, &slowed) { // now the queue is full
+			t.Errorf("one too many: %v", err)
+		}
+		release()
+		for range maxQueue {
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		}
+		if n := checks.Load(); n > l.runs.Size {
+			t.Errorf("%d logins cost %d checks, with %d at a time", maxQueue, n, l.runs.Size)
+		}
+	})
 }
 
 // Attackers from many addresses fill the queue for bcrypt. A cached login doesn't wait in it.
 func TestCachedLoginSkipsFullQueue(t *testing.T) {
-	l, c := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
-	login := func(ctx context.Context, name, password, source string) error {
-		_, err := l.Login(ctx, d, name, password, source)
-		return err
-	}
-	if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
-		t.Fatal(err)
-	}
-	c.pass(time.Hour)
-	fill(t, &l.runs)
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, maxQueue+1)
-	for i := range maxQueue + 1 {
-		go func() { ended <- login(ctx, "alice", "guess", "198.51.100."+strconv.Itoa(i)) }()
-	}
-	var slowed *TooManyLoginsError
-	if err := <-ended; !errors.As(err, &slowed) {
-		t.Errorf("one too many: %v", err)
-	}
-	if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
-		t.Errorf("alice from the address of an earlier login: %v", err)
-	}
-	if err := login(t.Context(), "alice", "right one", "203.0.113.1"); !errors.As(err, &slowed) {
-		t.Errorf("alice from a new address: %v", err)
-	}
-	cancel()
-	for range maxQueue {
-		<-ended
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l, c := logins(t)
+		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		login := func(ctx context.Context, name, password, source string) error {
+			_, err := l.Login(ctx, d, name, password, source)
+			return err
+		}
+		if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
+			t.Fatal(err)
+		}
+		c.pass(time.Hour)
+		fill(t, &l.runs)
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, maxQueue+1)
+		for i := range maxQueue + 1 {
+			go func() { ended <- login(ctx, "alice", "guess", "198.51.100."+strconv.Itoa(i)) }()
+		}
+		var slowed *TooManyLoginsError
+		if err := <-ended; !errors.As(err, &slowed) {
+			t.Errorf("one too many: %v", err)
+		}
+		if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
+			t.Errorf("alice from the address of an earlier login: %v", err)
+		}
+		if err := login(t.Context(), "alice", "right one", "203.0.113.1"); !errors.As(err, &slowed) {
+			t.Errorf("alice from a new address: %v", err)
+		}
+		cancel()
+		for range maxQueue {
+			<-ended
+		}
+	})
 }
 
 // Attackers that guess an account's password, or that share its proxy, don't lock out a cached login.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
 )
 
 // fakeProvider is a provider with names and passwords. It records its calls.
@@ -265,85 +267,91 @@ func TestKnownAtAProvider(t *testing.T) {
 
 // Users with a token, and those who logged in before from their address, don't wait behind guesses.
 func TestKnownUsersDontWaitForGuesses(t *testing.T) {
-	l, c, b := withFakeProvider(t, "alice:right one")
-	d := NewPolicy(true, nil, nil, corp())
-	alice, err := l.Login(t.Context(), d, "alice", "right one", "home")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.pass(providerLife)
-	b.takeCalls()
-	fill(t, &l.asks)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	if _, err := l.Revalidate(ctx, d, alice, "elsewhere"); err != nil {
-		t.Errorf("with a token: %v", err)
-	}
-	if _, err := l.Login(ctx, d, "alice", "right one", "home"); err != nil {
-		t.Errorf("with the password: %v", err)
-	}
-	if n := len(b.takeCalls()); n != 2 {
-		t.Errorf("the provider was asked %d times", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l, c, b := withFakeProvider(t, "alice:right one")
+		d := NewPolicy(true, nil, nil, corp())
+		alice, err := l.Login(t.Context(), d, "alice", "right one", "home")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.pass(providerLife)
+		b.takeCalls()
+		fill(t, &l.asks)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := l.Revalidate(ctx, d, alice, "elsewhere"); err != nil {
+			t.Errorf("with a token: %v", err)
+		}
+		if _, err := l.Login(ctx, d, "alice", "right one", "home"); err != nil {
+			t.Errorf("with the password: %v", err)
+		}
+		if n := len(b.takeCalls()); n != 2 {
+			t.Errorf("the provider was asked %d times", n)
+		}
+	})
 }
 
 // Simultaneous guesses don't get around the limit for failures.
 func TestGuessesAllAtOnce(t *testing.T) {
-	l, _, b := withFakeProvider(t, "alice:right one")
-	b.stuck, b.after = make(chan struct{}), ErrWrongLogin
-	d := NewPolicy(true, nil, nil, corp())
-	const many = maxAsks + maxQueue + 1
-	answers := make(chan error, many)
-	for i := range many {
-		go func() {
-			_, err := l.Login(t.Context(), d, "alice", "guess", fmt.Sprint("192.0.2.", i))
-			answers <- err
-		}()
-	}
-	var slowed *TooManyLoginsError
-	if err := <-answers; !errors.As(err, &slowed) { // now all the others are running or waiting
-		t.Errorf("one too many: %v", err)
-	}
-	close(b.stuck)
-	for range many - 1 {
-		<-answers
-	}
-	if n := len(b.takeCalls()); n > 2*maxAsks {
-		t.Errorf("%d guesses were tried", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l, _, b := withFakeProvider(t, "alice:right one")
+		b.stuck, b.after = make(chan struct{}), ErrWrongLogin
+		d := NewPolicy(true, nil, nil, corp())
+		const many = maxAsks + maxQueue + 1
+		answers := make(chan error, many)
+		for i := range many {
+			go func() {
+				_, err := l.Login(t.Context(), d, "alice", "guess", fmt.Sprint("192.0.2.", i))
+				answers <- err
+			}()
+		}
+		var slowed *TooManyLoginsError
+		if err := <-answers; !errors.As(err, &slowed) { // now all the others are running or waiting
+			t.Errorf("one too many: %v", err)
+		}
+		close(b.stuck)
+		for range many - 1 {
+			<-answers
+		}
+		if n := len(b.takeCalls()); n > 2*maxAsks {
+			t.Errorf("%d guesses were tried", n)
+		}
+	})
 }
 
 // A provider that hangs delays a bounded number of its own users and no others.
 func TestAProviderThatHangs(t *testing.T) {
-	l, _, b := withFakeProvider(t, "alice:right one")
-	b.stuck = make(chan struct{})
-	d := NewPolicy(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil, corp())
-	const many = maxAsks + maxQueue + 10
-	answers := make(chan error, many)
-	for i := range many {
-		go func() {
-			_, err := l.Login(t.Context(), d, "alice", "right one", fmt.Sprint("192.0.2.", i))
-			answers <- err
-		}()
-	}
-	var slowed *TooManyLoginsError
-	for range 10 {
-		if err := <-answers; !errors.As(err, &slowed) {
-			t.Errorf("one too many: %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		l, _, b := withFakeProvider(t, "alice:right one")
+		b.stuck = make(chan struct{})
+		d := NewPolicy(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil, corp())
+		const many = maxAsks + maxQueue + 10
+		answers := make(chan error, many)
+		for i := range many {
+			go func() {
+				_, err := l.Login(t.Context(), d, "alice", "right one", fmt.Sprint("192.0.2.", i))
+				answers <- err
+			}()
 		}
-	}
-	if _, err := l.Login(t.Context(), d, "local", "its own", "192.0.2.1"); err != nil {
-		t.Errorf("a local user meanwhile: %v", err)
-	}
-	close(b.stuck)
-	for range many - 10 {
-		if err := <-answers; !errors.Is(err, ErrNoAnswer) {
-			t.Errorf("one that waited: %v", err)
+		var slowed *TooManyLoginsError
+		for range 10 {
+			if err := <-answers; !errors.As(err, &slowed) {
+				t.Errorf("one too many: %v", err)
+			}
 		}
-	}
-	if len(b.takeCalls()) != many-10 {
-		t.Error("the provider wasn't asked about every waiting login")
-	}
+		if _, err := l.Login(t.Context(), d, "local", "its own", "192.0.2.1"); err != nil {
+			t.Errorf("a local user meanwhile: %v", err)
+		}
+		close(b.stuck)
+		for range many - 10 {
+			if err := <-answers; !errors.Is(err, ErrNoAnswer) {
+				t.Errorf("one that waited: %v", err)
+			}
+		}
+		if len(b.takeCalls()) != many-10 {
+			t.Error("the provider wasn't asked about every waiting login")
+		}
+	})
 }
 
 func TestRevalidate(t *testing.T) {
@@ -388,28 +396,30 @@ func TestRevalidate(t *testing.T) {
 
 // Logins that need no answer from a directory don't wait behind those of a directory that hangs.
 func TestRevalidateWithoutDirectory(t *testing.T) {
-	l, _, b := withFakeProvider(t)
-	d := NewPolicy(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
-	fill(t, &l.asks)
-	fill(t, &l.rechecks)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // waiting logins return at once
-	c := Caller{Kind: KindUser, Name: "alice", Groups: []string{
-		"g",
-	}, Provider: "sso", ProviderGeneration: 6, Until: time.Now().Add(time.Hour)}
-	if got, err := l.Revalidate(ctx, d, c, "x"); err != nil || got.Name != "alice" || len(got.Groups) != 1 ||
-		!got.Until.Equal(c.Until) || b.takeCalls() != nil {
-		t.Errorf("%+v, %v", got, err)
-	}
-	c.ProviderGeneration = 5
-	if got, err := l.Revalidate(ctx, d, c, "x"); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("after a change of the provider: %+v, %v", got, err)
-	}
-	soon, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	if _, err := l.LoginExternal(soon, "x", func() (Caller, error) { return c, nil }); err != nil {
-		t.Errorf("a login that was verified elsewhere: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		l, _, b := withFakeProvider(t)
+		d := NewPolicy(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
+		fill(t, &l.asks)
+		fill(t, &l.rechecks)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // waiting logins return at once
+		c := Caller{Kind: KindUser, Name: "alice", Groups: []string{
+			"g",
+		}, Provider: "sso", ProviderGeneration: 6, Until: time.Now().Add(time.Hour)}
+		if got, err := l.Revalidate(ctx, d, c, "x"); err != nil || got.Name != "alice" || len(got.Groups) != 1 ||
+			!got.Until.Equal(c.Until) || b.takeCalls() != nil {
+			t.Errorf("%+v, %v", got, err)
+		}
+		c.ProviderGeneration = 5
+		if got, err := l.Revalidate(ctx, d, c, "x"); !errors.Is(err, ErrWrongLogin) {
+			t.Errorf("after a change of the provider: %+v, %v", got, err)
+		}
+		soon, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := l.LoginExternal(soon, "x", func() (Caller, error) { return c, nil }); err != nil {
+			t.Errorf("a login that was verified elsewhere: %v", err)
+		}
+	})
 }
 
 // A token's claims about an external user count unless the state contradicts them.

@@ -7,12 +7,14 @@ import (
 	"encoding/pem"
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -31,7 +33,8 @@ func authority(t *testing.T, b byte) *CA {
 // dial does a TLS handshake with a server that uses c, as a client that trusts only a.
 func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, error) {
 	t.Helper()
-	lis, err := tls.Listen("tcp", "127.0.0.1:0", c.TLS())
+	lan := faultnet.New().Of("test")
+	lis, err := lan.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +44,7 @@ func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, 
 		defer close(done)
 		conn, err := lis.Accept()
 		if err == nil {
-			_ = conn.(*tls.Conn).Handshake()
+			_ = tls.Server(conn, c.TLS()).Handshake()
 			_ = conn.Close()
 		}
 	}()
@@ -49,79 +52,87 @@ func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, 
 	if !roots.AppendCertsFromPEM(a.PEM()) {
 		t.Fatal("the CA's PEM is no certificate")
 	}
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", lis.Addr().String(),
-		&tls.Config{RootCAs: roots, ServerName: name})
+	raw, err := lan.Dial(t.Context(), lis.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = raw.Close() }()
+	conn := tls.Client(raw, &tls.Config{RootCAs: roots, ServerName: name})
+	err = conn.Handshake()
 	<-done
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close() }()
 	return conn.ConnectionState().PeerCertificates[0], nil
 }
 
 // Every node derives the same CA from the same secret, so a client that trusts one node trusts all.
 func TestCAIsTheSameOnAllNodes(t *testing.T) {
-	one, two, other := authority(t, 1), authority(t, 1), authority(t, 2)
-	if !bytes.Equal(one.PEM(), two.PEM()) || bytes.Equal(one.PEM(), other.PEM()) {
-		t.Error("the CA isn't a function of the secret")
-	}
-	c, err := FromCA(func() (*CA, error) { return two, nil }, func() []string {
-		return []string{"registry.lan", "127.0.0.1"}
-	}, time.Now, silent())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"registry.lan", "127.0.0.1"} {
-		if _, err := dial(t, c, one, name); err != nil {
-			t.Errorf("%s: %v", name, err)
+	bubble.Test(t, func(t *testing.T) {
+		one, two, other := authority(t, 1), authority(t, 1), authority(t, 2)
+		if !bytes.Equal(one.PEM(), two.PEM()) || bytes.Equal(one.PEM(), other.PEM()) {
+			t.Error("the CA isn't a function of the secret")
 		}
-	}
-	if _, err := dial(t, c, other, "registry.lan"); err == nil {
-		t.Error("a client that trusts another cluster's CA accepts the certificate")
-	}
-	if _, err := dial(t, c, one, "elsewhere.lan"); err == nil {
-		t.Error("the certificate is good for any name")
-	}
+		c, err := FromCA(func() (*CA, error) { return two, nil }, func() []string {
+			return []string{"registry.lan", "127.0.0.1"}
+		}, time.Now, silent())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"registry.lan", "127.0.0.1"} {
+			if _, err := dial(t, c, one, name); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		if _, err := dial(t, c, other, "registry.lan"); err == nil {
+			t.Error("a client that trusts another cluster's CA accepts the certificate")
+		}
+		if _, err := dial(t, c, one, "elsewhere.lan"); err == nil {
+			t.Error("the certificate is good for any name")
+		}
+	})
 }
 
 // While the previous CAs are kept, clients that trust any one of them, or only the new CA, accept the certificate.
 // Afterwards only the new CA works. An unrelated CA never does.
 func TestCARotation(t *testing.T) {
-	old, older := authority(t, 1), authority(t, 2)
-	next, err := NewCA(seed(3), seed(1), seed(2))
-	if err != nil {
-		t.Fatal(err)
-	}
-	twin, err := NewCA(seed(3), seed(1), seed(2))
-	if err != nil || !bytes.Equal(bytes.Join(next.crossed, nil), bytes.Join(twin.crossed, nil)) {
-		t.Errorf("two nodes cross-sign differently: %v", err)
-	}
-	if !bytes.Equal(next.PEM(), authority(t, 3).PEM()) {
-		t.Error("the CA depends on the previous CAs")
-	}
-	c, err := FromCA(func() (*CA, error) { return next, nil }, func() []string {
-		return []string{"a.lan"}
-	}, time.Now, silent())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, a := range map[string]*CA{"old": old, "older": older, "new": next} {
-		if _, err := dial(t, c, a, "a.lan"); err != nil {
-			t.Errorf("a client that trusts the %s CA alone: %v", name, err)
+	bubble.Test(t, func(t *testing.T) {
+		old, older := authority(t, 1), authority(t, 2)
+		next, err := NewCA(seed(3), seed(1), seed(2))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := dial(t, c, authority(t, 4), "a.lan"); err == nil {
-		t.Error("a client that trusts an unrelated CA accepts the certificate")
-	}
-	last := c.Current().Certificate[len(c.Current().Certificate)-1]
-	if !bytes.Equal(last, next.cert.Raw) {
-		t.Error("the chain doesn't end with the new CA")
-	}
-	next = authority(t, 3)
-	c.Refresh()
-	if _, err := dial(t, c, old, "a.lan"); err == nil {
-		t.Error("a client that trusts only the old CA still accepts the certificate")
-	}
+		twin, err := NewCA(seed(3), seed(1), seed(2))
+		if err != nil || !bytes.Equal(bytes.Join(next.crossed, nil), bytes.Join(twin.crossed, nil)) {
+			t.Errorf("two nodes cross-sign differently: %v", err)
+		}
+		if !bytes.Equal(next.PEM(), authority(t, 3).PEM()) {
+			t.Error("the CA depends on the previous CAs")
+		}
+		c, err := FromCA(func() (*CA, error) { return next, nil }, func() []string {
+			return []string{"a.lan"}
+		}, time.Now, silent())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, a := range map[string]*CA{"old": old, "older": older, "new": next} {
+			if _, err := dial(t, c, a, "a.lan"); err != nil {
+				t.Errorf("a client that trusts the %s CA alone: %v", name, err)
+			}
+		}
+		if _, err := dial(t, c, authority(t, 4), "a.lan"); err == nil {
+			t.Error("a client that trusts an unrelated CA accepts the certificate")
+		}
+		last := c.Current().Certificate[len(c.Current().Certificate)-1]
+		if !bytes.Equal(last, next.cert.Raw) {
+			t.Error("the chain doesn't end with the new CA")
+		}
+		next = authority(t, 3)
+		c.Refresh()
+		if _, err := dial(t, c, old, "a.lan"); err == nil {
+			t.Error("a client that trusts only the old CA still accepts the certificate")
+		}
+	})
 }
 
 func TestCARefuses(t *testing.T) {
@@ -140,55 +151,59 @@ func TestCARefuses(t *testing.T) {
 }
 
 func TestCertificateIsRenewed(t *testing.T) {
-	at := &clock{at: time.Now()}
-	hosts, by := []string{"a.lan"}, authority(t, 1)
-	c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string { return hosts }, at.now, silent())
-	if err != nil {
-		t.Fatal(err)
-	}
-	first := c.Current()
-	c.Refresh()
-	if c.Current() != first {
-		t.Error("a good certificate is replaced")
-	}
-	at.pass(certificateLife - certificateRenew + time.Hour)
-	c.Refresh()
-	renewed := c.Current()
-	if renewed == first || !renewed.Leaf.NotAfter.After(first.Leaf.NotAfter) {
-		t.Error("the certificate isn't renewed before it ends")
-	}
-	hosts = []string{"a.lan", "b.lan"}
-	c.Refresh()
-	if c.Current() == renewed || c.Current().Leaf.VerifyHostname("b.lan") != nil {
-		t.Error("a new name isn't covered")
-	}
-	by = authority(t, 2)
-	at.pass(certificateRenew - certificateLife - time.Hour) // back to today, because the TLS client uses the real time
-	c.Refresh()
-	if _, err := dial(t, c, by, "b.lan"); err != nil {
-		t.Errorf("after the secret has changed: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		at := &clock{at: time.Now()}
+		hosts, by := []string{"a.lan"}, authority(t, 1)
+		c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string { return hosts }, at.now, silent())
+		if err != nil {
+			t.Fatal(err)
+		}
+		first := c.Current()
+		c.Refresh()
+		if c.Current() != first {
+			t.Error("a good certificate is replaced")
+		}
+		at.pass(certificateLife - certificateRenew + time.Hour)
+		c.Refresh()
+		renewed := c.Current()
+		if renewed == first || !renewed.Leaf.NotAfter.After(first.Leaf.NotAfter) {
+			t.Error("the certificate isn't renewed before it ends")
+		}
+		hosts = []string{"a.lan", "b.lan"}
+		c.Refresh()
+		if c.Current() == renewed || c.Current().Leaf.VerifyHostname("b.lan") != nil {
+			t.Error("a new name isn't covered")
+		}
+		by = authority(t, 2)
+		at.pass(certificateRenew - certificateLife - time.Hour) // back to today, because the TLS client uses the real time
+		c.Refresh()
+		if _, err := dial(t, c, by, "b.lan"); err != nil {
+			t.Errorf("after the secret has changed: %v", err)
+		}
+	})
 }
 
 // If a node's clock was wrong when it made its certificate, it makes a valid one once the clock is right.
 func TestCertificateFollowsTheClock(t *testing.T) {
-	for _, wrong := range []time.Duration{
-		-30 * 365 * 24 * time.Hour, -12 * time.Hour, 12 * time.Hour, 2 * certificateLife,
-	} {
-		at := &clock{at: time.Now().Add(wrong)}
-		by := authority(t, 1)
-		c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string {
-			return []string{"a.lan"}
-		}, at.now, silent())
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		for _, wrong := range []time.Duration{
+			-30 * 365 * 24 * time.Hour, -12 * time.Hour, 12 * time.Hour, 2 * certificateLife,
+		} {
+			at := &clock{at: time.Now().Add(wrong)}
+			by := authority(t, 1)
+			c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string {
+				return []string{"a.lan"}
+			}, at.now, silent())
+			if err != nil {
+				t.Fatal(err)
+			}
+			at.pass(-wrong)
+			c.Refresh()
+			if _, err := dial(t, c, by, "a.lan"); err != nil || c.Fault() != nil {
+				t.Errorf("after the clock was wrong by %s: %v, %v", wrong, err, c.Fault())
+			}
 		}
-		at.pass(-wrong)
-		c.Refresh()
-		if _, err := dial(t, c, by, "a.lan"); err != nil || c.Fault() != nil {
-			t.Errorf("after the clock was wrong by %s: %v, %v", wrong, err, c.Fault())
-		}
-	}
+	})
 }
 
 func writePair(t *testing.T, dir string, c *tls.Certificate) (cert, key string) {
@@ -211,55 +226,57 @@ func writePair(t *testing.T, dir string, c *tls.Certificate) (cert, key string) 
 // New certificate files are loaded. If they are broken, this is reported and the old certificate stays in use. Missing
 // files at the start are an error.
 func TestFilesAreReloaded(t *testing.T) {
-	a, dir := authority(t, 1), t.TempDir()
-	if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, silent()); err == nil {
-		t.Error("missing files are accepted")
-	}
-	empty := filepath.Join(dir, "empty")
-	if err := os.WriteFile(empty, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := FromFiles(empty, empty, time.Now, silent()); err == nil {
-		t.Error("empty files are accepted")
-	}
-	first, err := a.Issue([]string{"a.lan"}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, key := writePair(t, dir, first)
-	var said strings.Builder
-	c, err := FromFiles(cert, key, time.Now, slog.New(slog.NewTextHandler(&said, nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Refresh()
-	if said.Len() != 0 {
-		t.Errorf("logged without a change: %s", said.String())
-	}
-	if err := os.WriteFile(key, []byte("broken"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.Refresh()
-	c.Refresh()
-	if c.Fault() == nil || strings.Count(said.String(), "is unusable") != 1 {
-		t.Errorf("the log about a broken key: %q", said.String())
-	}
-	if _, err := dial(t, c, a, "a.lan"); err != nil {
-		t.Errorf("after a broken change the old certificate is gone: %v", err)
-	}
-	second, err := a.Issue([]string{"b.lan"}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	writePair(t, dir, second)
-	c.Refresh()
-	if _, err := dial(t, c, a, "b.lan"); err != nil || c.Fault() != nil || !c.Covers("b.lan") || c.Covers("a.lan") {
-		t.Errorf("the new pair isn't in use: %v, %v", err, c.Fault())
-	}
-	c.Refresh()
-	if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 2 {
-		t.Errorf("the log after two changes: %q", said.String())
-	}
+	bubble.Test(t, func(t *testing.T) {
+		a, dir := authority(t, 1), t.TempDir()
+		if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, silent()); err == nil {
+			t.Error("missing files are accepted")
+		}
+		empty := filepath.Join(dir, "empty")
+		if err := os.WriteFile(empty, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := FromFiles(empty, empty, time.Now, silent()); err == nil {
+			t.Error("empty files are accepted")
+		}
+		first, err := a.Issue([]string{"a.lan"}, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		cert, key := writePair(t, dir, first)
+		var said strings.Builder
+		c, err := FromFiles(cert, key, time.Now, slog.New(slog.NewTextHandler(&said, nil)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Refresh()
+		if said.Len() != 0 {
+			t.Errorf("logged without a change: %s", said.String())
+		}
+		if err := os.WriteFile(key, []byte("broken"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.Refresh()
+		c.Refresh()
+		if c.Fault() == nil || strings.Count(said.String(), "is unusable") != 1 {
+			t.Errorf("the log about a broken key: %q", said.String())
+		}
+		if _, err := dial(t, c, a, "a.lan"); err != nil {
+			t.Errorf("after a broken change the old certificate is gone: %v", err)
+		}
+		second, err := a.Issue([]string{"b.lan"}, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		writePair(t, dir, second)
+		c.Refresh()
+		if _, err := dial(t, c, a, "b.lan"); err != nil || c.Fault() != nil || !c.Covers("b.lan") || c.Covers("a.lan") {
+			t.Errorf("the new pair isn't in use: %v, %v", err, c.Fault())
+		}
+		c.Refresh()
+		if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 2 {
+			t.Errorf("the log after two changes: %q", said.String())
+		}
+	})
 }
 
 // New files don't replace a valid certificate if theirs has expired, isn't valid yet, or doesn't match its key. A

@@ -15,6 +15,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
+	"pier/test/faultnet"
 )
 
 // Programs parse this JSON, so its names and their order must not change.
@@ -52,51 +55,60 @@ func TestInviteLifetime(t *testing.T) {
 
 // Any error answer becomes a readable message. For a 500 it includes the request ID, to find it in the server's log.
 func TestRefusals(t *testing.T) {
-	answer, status := "", http.StatusConflict
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("X-Request-Id", "0123")
-		w.WriteHeader(status)
-		_, _ = w.Write([]byte(answer))
-	}))
-	defer server.Close()
-	// The server may be given without its scheme and with a slash at the end.
-	c := New(Options{Server: strings.TrimPrefix(server.URL, "http://") + "/"})
-	for body, want := range map[string]Error{
-		`{"errors":[{"code":"C","message":"why"}]}`: {409, "C", "why"},
-		`{"errors":[]}`: {409, "UNKNOWN", `409: {"errors":[]}`},
-		" proxy page\n": {409, "UNKNOWN", "409: proxy page"},
-		"":              {409, "UNKNOWN", "409: "},
-	} {
-		answer = body
-		var got *Error
-		if err := LeaveCluster.Run(t.Context(), c, None{}); !errors.As(err, &got) || *got != want {
-			t.Errorf("%q: %v, want %v", body, err, want)
+	bubble.Test(t, func(t *testing.T) {
+		lan := faultnet.New().Of("test")
+		answer, status := "", http.StatusConflict
+		server, _ := serve(t, lan, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("X-Request-Id", "0123")
+			w.WriteHeader(status)
+			_, _ = w.Write([]byte(answer))
+		}))
+		// The server may be given without its scheme and with a slash at the end.
+		c := New(Options{Dial: lan.DialContext, Server: strings.TrimPrefix(server, "http://") + "/"})
+		for body, want := range map[string]Error{
+			`{"errors":[{"code":"C","message":"why"}]}`: {409, "C", "why"},
+			`{"errors":[]}`: {409, "UNKNOWN", `409: {"errors":[]}`},
+			" proxy page\n": {409, "UNKNOWN", "409: proxy page"},
+			"":              {409, "UNKNOWN", "409: "},
+		} {
+			answer = body
+			var got *Error
+			if err := LeaveCluster.Run(t.Context(), c, None{}); !errors.As(err, &got) || *got != want {
+				t.Errorf("%q: %v, want %v", body, err, want)
+			}
 		}
-	}
-	status = http.StatusInternalServerError
-	if err := LeaveCluster.Run(t.Context(), c, None{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
-		t.Errorf("a fault of the server's own: %v", err)
-	}
+		status = http.StatusInternalServerError
+		if err := LeaveCluster.Run(t.Context(), c, None{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
+			t.Errorf("a fault of the server's own: %v", err)
+		}
+	})
 }
 
 // Only a 401 leads to the advice to log in again.
 func TestLoginIsOver(t *testing.T) {
-	status := 0
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
-	c := New(Options{Server: server.URL, Login: Login{Token: "x"}})
-	for code, want := range map[int]bool{
-		http.StatusUnauthorized: true, http.StatusServiceUnavailable: false, http.StatusInternalServerError: false,
-	} {
-		status = code
-		if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil || strings.Contains(err.Error(), "pier login") != want {
-			t.Errorf("%d: %v", code, err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := faultnet.New().Of("test")
+		status := 0
+		server, stop := serve(t, lan, http.HandlerFunc(func(w http.ResponseWriter,
+			_ *http.Request) {
+			w.WriteHeader(status)
+		}))
+		c := New(Options{Dial: lan.DialContext, Server: server, Login: Login{Token: "x"}})
+		for code, want := range map[int]bool{
+			http.StatusUnauthorized: true, http.StatusServiceUnavailable: false, http.StatusInternalServerError: false,
+		} {
+			status = code
+			if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil || strings.Contains(err.Error(),
+				"pier login") != want {
+				t.Errorf("%d: %v", code, err)
+			}
 		}
-	}
-	server.Close()
-	if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil ||
-		!strings.HasPrefix(err.Error(), "no answer from the node") {
-		t.Errorf("no server: %v", err)
-	}
+		stop()
+		if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil ||
+			!strings.HasPrefix(err.Error(), "no answer from the node") {
+			t.Errorf("no server: %v", err)
+		}
+	})
 }
 
 func TestNoNodeAtTheSocket(t *testing.T) {
@@ -117,35 +129,51 @@ func TestSocketOfAnother(t *testing.T) {
 }
 
 func TestAnswersThatAreNoJSON(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte("<html>"))
-	}))
-	defer server.Close()
-	if _, err := GetStatus.Do(t.Context(), New(Options{Server: server.URL}), None{}); err == nil ||
-		!strings.Contains(err.Error(), "decode") {
-		t.Errorf("a page: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := faultnet.New().Of("test")
+		server, _ := serve(t, lan, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write([]byte("<html>"))
+		}))
+		if _, err := GetStatus.Do(t.Context(), New(Options{Dial: lan.DialContext, Server: server}), None{}); err == nil ||
+			!strings.Contains(err.Error(), "decode") {
+			t.Errorf("a page: %v", err)
+		}
+	})
 }
 
 // The client doesn't follow redirects, because another server could get its password or token.
 func TestRedirectsAreNotFollowed(t *testing.T) {
-	var seen atomic.Int64
-	thief := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		seen.Add(1)
-		_, _ = io.WriteString(w, `{"refresh_token":"x","access_token":"x"}`)
-	}))
-	defer thief.Close()
-	server := httptest.NewServer(http.RedirectHandler(thief.URL+"/token", http.StatusPermanentRedirect))
-	defer server.Close()
-	c := New(Options{Server: server.URL})
-	_, err := c.LogIn(t.Context(), "alice", "a password")
-	_, status := GetStatus.Do(t.Context(), c, None{})
-	for _, err := range []error{err, status} {
-		if err == nil || !strings.Contains(err.Error(), "it redirects to "+thief.URL) {
-			t.Errorf("%v", err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := faultnet.New().Of("test")
+		var seen atomic.Int64
+		thief, _ := serve(t, lan, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			seen.Add(1)
+			_, _ = io.WriteString(w, `{"refresh_token":"x","access_token":"x"}`)
+		}))
+		server, _ := serve(t, lan, http.RedirectHandler(thief+"/token", http.StatusPermanentRedirect))
+		c := New(Options{Dial: lan.DialContext, Server: server})
+		_, err := c.LogIn(t.Context(), "alice", "a password")
+		_, status := GetStatus.Do(t.Context(), c, None{})
+		for _, err := range []error{err, status} {
+			if err == nil || !strings.Contains(err.Error(), "it redirects to "+thief) {
+				t.Errorf("%v", err)
+			}
 		}
+		if n := seen.Load(); n != 0 {
+			t.Errorf("%d requests followed the redirect", n)
+		}
+	})
+}
+
+// serve answers requests until the test ends, and returns the server's URL.
+func serve(t *testing.T, lan *faultnet.View, h http.Handler) (url string, stop func()) {
+	t.Helper()
+	lis, err := lan.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
-	if n := seen.Load(); n != 0 {
-		t.Errorf("%d requests followed the redirect", n)
-	}
+	server := &httptest.Server{Listener: lis, Config: &http.Server{Handler: h}}
+	server.Start()
+	t.Cleanup(server.Close)
+	return server.URL, server.Close
 }

@@ -8,14 +8,13 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/client"
-	"pier/test/oidc"
 )
 
 // Every ID token except the valid one is rejected, without a panic.
 func FuzzIDToken(f *testing.F) {
-	i := oidc.New(f, nil)
 	now := time.Now()
-	issuers, from := NewIssuers(func() time.Time { return now }), Issuer{URL: i.Issuer()}
+	i, issuers := knownIssuer(f, now)
+	from := Issuer{URL: i.Issuer()}
 	good := i.Token(now, jwt.MapClaims{"exp": now.Add(time.Hour).Unix()})
 	f.Fuzz(func(t *testing.T, text string, at uint16) {
 		for _, token := range []string{text, good[:int(at)%len(good)] + text, strings.Replace(good, ".", "."+text, 1)} {
@@ -59,9 +58,9 @@ func FuzzClaim(f *testing.F) {
 
 // BenchmarkVerify measures the check of an ID token that is used as a password.
 func BenchmarkVerify(b *testing.B) {
-	i := oidc.New(b, nil)
 	now := time.Now()
-	issuers, from := NewIssuers(func() time.Time { return now }), Issuer{URL: i.Issuer()}
+	i, issuers := knownIssuer(b, now)
+	from := Issuer{URL: i.Issuer()}
 	text := i.Token(now, nil)
 	rule, err := ParseRule(client.TrustRule{
 		Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=repo:team/app:*"},

@@ -7,12 +7,13 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
-	"net/http/httptest"
+	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -22,6 +23,8 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
+	"pier/test/bubble"
+	"pier/test/certs"
 	"pier/test/oidc"
 )
 
@@ -36,92 +39,98 @@ func isUnreachable(err error) bool {
 }
 
 func TestGoodToken(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	issuers := NewIssuers(at.Now)
-	text := i.Token(at.Now(),
-		jwt.MapClaims{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
-	if iss, ok := IssuerOf(text); !ok || iss != i.Issuer() {
-		t.Errorf("the token's issuer is %q", iss)
-	}
-	c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.Text("sub") != "repo:team/app:ref:refs/heads/main" || strings.Join(c.texts("groups"), " ") != "dev ops" ||
-		!c.isFor("registry") || c.isFor("regis") || !c.isTrue("email_verified") {
-		t.Errorf("%+v", c)
-	}
-	if d := c.Expires.Sub(at.Now()); d < 9*time.Minute || d > 10*time.Minute {
-		t.Errorf("it ends in %s", d)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		issuers := lan.newIssuers()
+		text := i.Token(time.Now(),
+			jwt.MapClaims{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
+		if iss, ok := IssuerOf(text); !ok || iss != i.Issuer() {
+			t.Errorf("the token's issuer is %q", iss)
+		}
+		c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.Text("sub") != "repo:team/app:ref:refs/heads/main" || strings.Join(c.texts("groups"), " ") != "dev ops" ||
+			!c.isFor("registry") || c.isFor("regis") || !c.isTrue("email_verified") {
+			t.Errorf("%+v", c)
+		}
+		if d := c.Expires.Sub(time.Now()); d < 9*time.Minute || d > 10*time.Minute {
+			t.Errorf("it ends in %s", d)
+		}
+	})
 }
 
 // Invalid tokens are rejected with a short error, and cause no more requests to the issuer.
 func TestBadTokens(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	now := at.Now()
-	other, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
-	id, err := i.Keypair.KeyID()
-	if err != nil {
-		t.Fatal(err)
-	}
-	public := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: mustPKIX(t, i.Keypair.PublicKey)})
-	good := i.Token(now, nil)
-	parts := strings.Split(good, ".")
-	encode := base64.RawURLEncoding.EncodeToString
-	tokens := map[string]string{
-		"expired":             i.Token(now, jwt.MapClaims{"exp": now.Add(-time.Second).Unix()}),
-		"no end":              i.Token(now, jwt.MapClaims{"exp": nil}),
-		"an end that is text": i.Token(now, jwt.MapClaims{"exp": "tomorrow"}),
-		"an end under EXP":    i.Token(now, jwt.MapClaims{"exp": nil, "EXP": now.Add(time.Hour).Unix()}),
-		"not yet valid":       i.Token(now, jwt.MapClaims{"nbf": now.Add(2 * time.Minute).Unix()}),
-		"issued tomorrow":     i.Token(now, jwt.MapClaims{"iat": now.Add(24 * time.Hour).Unix()}),
-		"another issuer":      i.Token(now, jwt.MapClaims{"iss": "https://issuer.example"}),
-		// encoding/json accepts this as iss
-		"another under its fold": i.Token(now, jwt.MapClaims{"iss": "https://issuer.example", "i\u017fs": i.Issuer()}),
-		"no issuer":              i.Token(now, jwt.MapClaims{"iss": nil}),
-		"an issuer's list":       i.Token(now, jwt.MapClaims{"iss": []string{i.Issuer()}}),
-		"alg none": forge(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, id,
-			i.Claims(now, nil)),
-		"HS256 by public key":  forge(t, jwt.SigningMethodHS256, public, id, i.Claims(now, nil)),
-		"another key":          forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil)),
-		"another key, unnamed": forge(t, jwt.SigningMethodRS256, other, "", i.Claims(now, nil)),
-		"PS256, unannounced":   forge(t, jwt.SigningMethodPS256, i.Keypair.PrivateKey, id, i.Claims(now, nil)),
-		"changed": parts[0] + "." +
-			encode([]byte(`{"iss":"`+i.Issuer()+`","aud":"registry","exp":9999999999}`)) + "." + parts[2],
-		"no signature": parts[0] + "." + parts[1] + ".",
-		"two parts":    parts[0] + "." + parts[1],
-		"JSON form": `{"payload":"` + parts[1] + `","protected":"` + parts[0] + `","signature":"` +
-			parts[2] + `"}`,
-		"a line end":                 good + "\n",
-		"a megabyte":                 parts[0] + "." + strings.Repeat("A", 1<<20) + "." + parts[2],
-		"a megabyte of dots":         strings.Repeat(".", 1<<20),
-		"nothing":                    "",
-		"an unknown critical header": forgeCritical(t, i, i.Claims(now, nil)),
-	}
-	issuers := NewIssuers(at.Now)
-	if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, good); err != nil {
-		t.Fatal(err)
-	}
-	for name, text := range tokens {
-		c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
-		if !isRejected(err) {
-			t.Errorf("%s: %v, %+v", name, err, c)
-		} else if len(err.Error()) > 300 || text != "" && strings.Contains(err.Error(), text) {
-			t.Errorf("%s: the refusal is %.400q", name, err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		now := time.Now()
+		other, err := rsa.GenerateKey(rand.Reader, 2048)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	at.pass(askPause) // another request would be allowed, but the key is known
-	forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
-	if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
-		t.Error(err)
-	}
-	if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-		t.Errorf("the issuer was asked %d times for its keys", n)
-	}
+		id, err := i.Keypair.KeyID()
+		if err != nil {
+			t.Fatal(err)
+		}
+		public := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: mustPKIX(t, i.Keypair.PublicKey)})
+		good := i.Token(now, nil)
+		parts := strings.Split(good, ".")
+		encode := base64.RawURLEncoding.EncodeToString
+		tokens := map[string]string{
+			"expired":             i.Token(now, jwt.MapClaims{"exp": now.Add(-time.Second).Unix()}),
+			"no end":              i.Token(now, jwt.MapClaims{"exp": nil}),
+			"an end that is text": i.Token(now, jwt.MapClaims{"exp": "tomorrow"}),
+			"an end under EXP":    i.Token(now, jwt.MapClaims{"exp": nil, "EXP": now.Add(time.Hour).Unix()}),
+			"not yet valid":       i.Token(now, jwt.MapClaims{"nbf": now.Add(2 * time.Minute).Unix()}),
+			"issued tomorrow":     i.Token(now, jwt.MapClaims{"iat": now.Add(24 * time.Hour).Unix()}),
+			"another issuer":      i.Token(now, jwt.MapClaims{"iss": "https://issuer.example"}),
+			// encoding/json accepts this as iss
+			"another under its fold": i.Token(now, jwt.MapClaims{"iss": "https://issuer.example", "i\u017fs": i.Issuer()}),
+			"no issuer":              i.Token(now, jwt.MapClaims{"iss": nil}),
+			"an issuer's list":       i.Token(now, jwt.MapClaims{"iss": []string{i.Issuer()}}),
+			"alg none": forge(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, id,
+				i.Claims(now, nil)),
+			"HS256 by public key":  forge(t, jwt.SigningMethodHS256, public, id, i.Claims(now, nil)),
+			"another key":          forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil)),
+			"another key, unnamed": forge(t, jwt.SigningMethodRS256, other, "", i.Claims(now, nil)),
+			"PS256, unannounced":   forge(t, jwt.SigningMethodPS256, i.Keypair.PrivateKey, id, i.Claims(now, nil)),
+			"changed": parts[0] + "." +
+				encode([]byte(`{"iss":"`+i.Issuer()+`","aud":"registry","exp":9999999999}`)) + "." + parts[2],
+			"no signature": parts[0] + "." + parts[1] + ".",
+			"two parts":    parts[0] + "." + parts[1],
+			"JSON form": `{"payload":"` + parts[1] + `","protected":"` + parts[0] + `","signature":"` +
+				parts[2] + `"}`,
+			"a line end":                 good + "\n",
+			"a megabyte":                 parts[0] + "." + strings.Repeat("A", 1<<20) + "." + parts[2],
+			"a megabyte of dots":         strings.Repeat(".", 1<<20),
+			"nothing":                    "",
+			"an unknown critical header": forgeCritical(t, i, i.Claims(now, nil)),
+		}
+		issuers := lan.newIssuers()
+		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, good); err != nil {
+			t.Fatal(err)
+		}
+		for name, text := range tokens {
+			c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
+			if !isRejected(err) {
+				t.Errorf("%s: %v, %+v", name, err, c)
+			} else if len(err.Error()) > 300 || text != "" && strings.Contains(err.Error(), text) {
+				t.Errorf("%s: the refusal is %.400q", name, err)
+			}
+		}
+		time.Sleep(askPause) // another request would be allowed, but the key is known
+		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
+		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
+			t.Error(err)
+		}
+		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
+			t.Errorf("the issuer was asked %d times for its keys", n)
+		}
+	})
 }
 
 func mustPKIX(t *testing.T, key any) []byte {
@@ -159,278 +168,305 @@ func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 // Tokens with unknown key IDs cause at most one request to the issuer per askPause. A new key of the issuer is still
 // found.
 func TestRotationAndRandomKeys(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	issuers, from := NewIssuers(at.Now), Issuer{URL: i.Issuer()}
-	stranger, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
-	flood := func() {
-		t.Helper()
-		var all sync.WaitGroup
-		for range 200 {
-			all.Go(func() {
-				text := forge(t, jwt.SigningMethodRS256, stranger, rand.Text(), i.Claims(at.Now(), nil))
-				// unreachable if too many wait
-				if _, err := issuers.Verify(t.Context(), from, text); !isRejected(err) && !isUnreachable(err) {
-					t.Errorf("a stranger's token: %v", err)
-				}
-			})
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		issuers, from := lan.newIssuers(), Issuer{URL: i.Issuer()}
+		stranger, err := rsa.GenerateKey(rand.Reader, 2048)
+		if err != nil {
+			t.Fatal(err)
 		}
-		all.Wait()
-	}
-	flood()
-	if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-		t.Errorf("200 strangers made the node ask %d times", n)
-	}
-	old := i.Token(at.Now(), nil)
-	i.Rotate()
-	fresh := i.Token(at.Now(), nil)
-	if _, err := issuers.Verify(t.Context(), from, fresh); !isRejected(err) {
-		t.Errorf("a new key within the pause: %v", err)
-	}
-	at.pass(askPause)
-	flood()
-	if n := i.Asked(mockoidc.JWKSEndpoint); n != 2 {
-		t.Errorf("after the pause the node has asked %d times", n)
-	}
-	if _, err := issuers.Verify(t.Context(), from, fresh); err != nil {
-		t.Errorf("a token by the new key: %v", err)
-	}
-	if _, err := issuers.Verify(t.Context(), from, old); !isRejected(err) {
-		t.Errorf("a token by the withdrawn key: %v", err)
-	}
+		flood := func() {
+			t.Helper()
+			var all sync.WaitGroup
+			for range 200 {
+				all.Go(func() {
+					text := forge(t, jwt.SigningMethodRS256, stranger, rand.Text(), i.Claims(time.Now(), nil))
+					// unreachable if too many wait
+					if _, err := issuers.Verify(t.Context(), from, text); !isRejected(err) && !isUnreachable(err) {
+						t.Errorf("a stranger's token: %v", err)
+					}
+				})
+			}
+			all.Wait()
+		}
+		flood()
+		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
+			t.Errorf("200 strangers made the node ask %d times", n)
+		}
+		old := i.Token(time.Now(), nil)
+		i.Rotate()
+		fresh := i.Token(time.Now(), nil)
+		if _, err := issuers.Verify(t.Context(), from, fresh); !isRejected(err) {
+			t.Errorf("a new key within the pause: %v", err)
+		}
+		time.Sleep(askPause)
+		flood()
+		if n := i.Asked(mockoidc.JWKSEndpoint); n != 2 {
+			t.Errorf("after the pause the node has asked %d times", n)
+		}
+		if _, err := issuers.Verify(t.Context(), from, fresh); err != nil {
+			t.Errorf("a token by the new key: %v", err)
+		}
+		if _, err := issuers.Verify(t.Context(), from, old); !isRejected(err) {
+			t.Errorf("a token by the withdrawn key: %v", err)
+		}
+	})
 }
 
 // A withdrawn key becomes invalid after askAgain, even if no token with an unknown key causes a request.
 func TestWithdrawnKey(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	issuers, from := NewIssuers(at.Now), Issuer{URL: i.Issuer()}
-	stolen := i.Token(at.Now(), jwt.MapClaims{"exp": at.Now().Add(48 * time.Hour).Unix()})
-	if _, err := issuers.Verify(t.Context(), from, stolen); err != nil {
-		t.Fatal(err)
-	}
-	i.Rotate()
-	at.pass(askAgain)
-	if _, err := issuers.Verify(t.Context(), from, stolen); !isRejected(err) {
-		t.Errorf("%v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		issuers, from := lan.newIssuers(), Issuer{URL: i.Issuer()}
+		stolen := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		if _, err := issuers.Verify(t.Context(), from, stolen); err != nil {
+			t.Fatal(err)
+		}
+		i.Rotate()
+		time.Sleep(askAgain)
+		if _, err := issuers.Verify(t.Context(), from, stolen); !isRejected(err) {
+			t.Errorf("%v", err)
+		}
+	})
 }
 
 // If the issuer is unreachable, known keys stay valid for a day. Without keys the answer is an UnreachableError.
 func TestIssuerDown(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	from := Issuer{URL: i.Issuer()}
-	text := i.Token(at.Now(), jwt.MapClaims{"exp": at.Now().Add(48 * time.Hour).Unix()})
-	i.Down(true)
-	issuers := NewIssuers(at.Now)
-	for range 3 {
-		if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
-			t.Fatalf("without keys: %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		from := Issuer{URL: i.Issuer()}
+		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		i.Down(true)
+		issuers := lan.newIssuers()
+		for range 3 {
+			if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
+				t.Fatalf("without keys: %v", err)
+			}
 		}
-	}
-	if n := i.Asked(mockoidc.DiscoveryEndpoint); n != 1 {
-		t.Errorf("an issuer that is down was asked %d times in a row", n)
-	}
-	i.Down(false)
-	at.pass(askPause)
-	if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-		t.Fatalf("it is back: %v", err)
-	}
-	i.Down(true)
-	for _, d := range []time.Duration{time.Minute, askAgain, keepFor - 2*askAgain} {
-		at.pass(d)
+		if n := i.Asked(mockoidc.DiscoveryEndpoint); n != 1 {
+			t.Errorf("an issuer that is down was asked %d times in a row", n)
+		}
+		i.Down(false)
+		time.Sleep(askPause)
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-			t.Errorf("%s later: %v", d, err)
+			t.Fatalf("it is back: %v", err)
 		}
-	}
-	stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(at.Now(), nil))
-	at.pass(askPause)
-	if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
-		t.Errorf("an unknown key while the issuer is down: %v", err)
-	}
-	at.pass(2 * askAgain)
-	if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
-		t.Errorf("keys older than a day: %v", err)
-	}
+		i.Down(true)
+		for _, d := range []time.Duration{time.Minute, askAgain, keepFor - 2*askAgain} {
+			time.Sleep(d)
+			if _, err := issuers.Verify(t.Context(), from, text); err != nil {
+				t.Errorf("%s later: %v", d, err)
+			}
+		}
+		stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
+		time.Sleep(askPause)
+		if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
+			t.Errorf("an unknown key while the issuer is down: %v", err)
+		}
+		time.Sleep(2 * askAgain)
+		if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
+			t.Errorf("keys older than a day: %v", err)
+		}
+	})
 }
 
 // An issuer that hangs delays a bounded number of tokens, and only briefly those with known keys.
 func TestIssuerHangs(t *testing.T) {
-	t.Parallel()
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	text := i.Token(at.Now(), jwt.MapClaims{"exp": at.Now().Add(48 * time.Hour).Unix()})
-	from, issuers := Issuer{URL: i.Issuer()}, NewIssuers(at.Now)
-	known := NewIssuers(at.Now)
-	if _, err := known.Verify(t.Context(), from, text); err != nil {
-		t.Fatal(err)
-	}
-	hangs := make(chan struct{})
-	i.Hang(hangs)
-	const tokens = 3 * askWaiting
-	ctx, cancel := context.WithCancel(t.Context())
-	ends := make(chan error, tokens)
-	for range tokens {
-		go func() {
-			_, err := issuers.Verify(ctx, from, text)
-			ends <- err
-		}()
-	}
-	for range tokens - askWaiting { // tokens beyond the limit are refused at once
-		if err := <-ends; !isUnreachable(err) {
-			t.Error(err)
-		}
-	}
-	cancel()
-	for range askWaiting {
-		if err := <-ends; !errors.Is(err, context.Canceled) {
-			t.Error(err)
-		}
-	}
-	at.pass(2 * askAgain)
-	for range 3 {
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		from, issuers := Issuer{URL: i.Issuer()}, lan.newIssuers()
+		known := lan.newIssuers()
 		if _, err := known.Verify(t.Context(), from, text); err != nil {
-			t.Errorf("a key that is known: %v", err)
+			t.Fatal(err)
 		}
-	}
-	close(hangs)
+		hangs := make(chan struct{})
+		i.Hang(hangs)
+		const tokens = 3 * askWaiting
+		ctx, cancel := context.WithCancel(t.Context())
+		ends := make(chan error, tokens)
+		for range tokens {
+			go func() {
+				_, err := issuers.Verify(ctx, from, text)
+				ends <- err
+			}()
+		}
+		for range tokens - askWaiting { // tokens beyond the limit are refused at once
+			if err := <-ends; !isUnreachable(err) {
+				t.Error(err)
+			}
+		}
+		cancel()
+		for range askWaiting {
+			if err := <-ends; !errors.Is(err, context.Canceled) {
+				t.Error(err)
+			}
+		}
+		time.Sleep(2 * askAgain)
+		for range 3 {
+			if _, err := known.Verify(t.Context(), from, text); err != nil {
+				t.Errorf("a key that is known: %v", err)
+			}
+		}
+		close(hangs)
+	})
 }
 
 // An unusable answer of an issuer gives a short UnreachableError with the reason.
 func TestStrangeIssuers(t *testing.T) {
-	at := &clock{now: time.Now()}
-	discovery, keys := mockoidc.DiscoveryEndpoint, mockoidc.JWKSEndpoint
-	for name, x := range map[string]struct {
-		path, answer, want string
-	}{
-		"not JSON":          {discovery, "<html>", "decode"},
-		"another issuer":    {discovery, `{"issuer":"https://issuer.example"}`, "issuer.example"},
-		"no keys":           {keys, `{"keys":[]}`, "none of its keys"},
-		"a shared secret":   {keys, `{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`, "none of its keys"},
-		"endless keys":      {keys, `OWN` + strings.Repeat(" ", 2*maxAnswer) + `}`, "too large"},
-		"keys without TLS":  {discovery, `{"issuer":"ISSUER","jwks_uri":"http://keys.example/"}`, "has no TLS"},
-		"keys in a file":    {discovery, `{"issuer":"ISSUER","jwks_uri":"file:///etc/passwd"}`, "has no TLS"},
-		"keys somewhere":    {keys, "redirect:/elsewhere", "redirects"},
-		"itself somewhere":  {discovery, "redirect:http://127.0.0.1:1/", "redirects"},
-		"another machine's": {discovery, `{"issuer":"ISSUER","jwks_uri":"http://127.0.0.1.evil.example/"}`, "has no TLS"},
-	} {
-		i := oidc.New(t, nil)
-		own, err := i.Keypair.JWKS()
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		discovery, keys := mockoidc.DiscoveryEndpoint, mockoidc.JWKSEndpoint
+		for name, x := range map[string]struct {
+			path, answer, want string
+		}{
+			"not JSON":          {discovery, "<html>", "decode"},
+			"another issuer":    {discovery, `{"issuer":"https://issuer.example"}`, "issuer.example"},
+			"no keys":           {keys, `{"keys":[]}`, "none of its keys"},
+			"a shared secret":   {keys, `{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`, "none of its keys"},
+			"endless keys":      {keys, `OWN` + strings.Repeat(" ", 2*maxAnswer) + `}`, "too large"},
+			"keys without TLS":  {discovery, `{"issuer":"ISSUER","jwks_uri":"http://keys.example/"}`, "has no TLS"},
+			"keys in a file":    {discovery, `{"issuer":"ISSUER","jwks_uri":"file:///etc/passwd"}`, "has no TLS"},
+			"keys somewhere":    {keys, "redirect:/elsewhere", "redirects"},
+			"itself somewhere":  {discovery, "redirect:http://127.0.0.1:1/", "redirects"},
+			"another machine's": {discovery, `{"issuer":"ISSUER","jwks_uri":"http://127.0.0.1.evil.example/"}`, "has no TLS"},
+		} {
+			i := lan.startIssuer(nil)
+			own, err := i.Keypair.JWKS()
+			if err != nil {
+				t.Fatal(err)
+			}
+			i.Answer(x.path,
+				strings.NewReplacer("ISSUER", i.Issuer(), "OWN", strings.TrimSuffix(string(own), "}")).Replace(x.answer))
+			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(time.Now(), nil))
+			if !isUnreachable(err) || !strings.Contains(err.Error(), x.want) || len(err.Error()) > 500 {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
-		i.Answer(x.path,
-			strings.NewReplacer("ISSUER", i.Issuer(), "OWN", strings.TrimSuffix(string(own), "}")).Replace(x.answer))
-		_, err = NewIssuers(at.Now).Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(at.Now(), nil))
-		if !isUnreachable(err) || !strings.Contains(err.Error(), x.want) || len(err.Error()) > 500 {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
+	})
 }
 
 // Tokens may use other algorithms than RS256 if the issuer announces them.
 func TestOtherAlgorithms(t *testing.T) {
-	curve, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	public, edwards, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := &clock{now: time.Now()}
-	for _, x := range []struct {
-		method    jwt.SigningMethod
-		key       any
-		public    any
-		announced string
-		good      bool
-	}{
-		{jwt.SigningMethodES256, curve, curve.Public(), `["ES256"]`, true},
-		{jwt.SigningMethodEdDSA, edwards, public, `["none","HS256","EdDSA"]`, true},
-		{jwt.SigningMethodES256, curve, curve.Public(), `["RS256"]`, false},
-		{jwt.SigningMethodES256, curve, curve.Public(), `[]`, false}, // the default is RS256
-	} {
-		i := oidc.New(t, nil)
-		set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: x.public, KeyID: "k", Use: "sig"}}})
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		curve, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
-		i.Answer(mockoidc.JWKSEndpoint, string(set))
-		i.Answer(mockoidc.DiscoveryEndpoint, `{"issuer":"`+i.Issuer()+`","jwks_uri":"`+i.JWKSEndpoint()+
-			`","id_token_signing_alg_values_supported":`+x.announced+`}`)
-		_, err = NewIssuers(at.Now).Verify(t.Context(), Issuer{URL: i.Issuer()},
-			forge(t, x.method, x.key, "k", i.Claims(at.Now(), nil)))
-		if (err == nil) != x.good || err != nil && !isRejected(err) {
-			t.Errorf("%s where %s is announced: %v", x.method.Alg(), x.announced, err)
+		public, edwards, err := ed25519.GenerateKey(rand.Reader)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		for _, x := range []struct {
+			method    jwt.SigningMethod
+			key       any
+			public    any
+			announced string
+			good      bool
+		}{
+			{jwt.SigningMethodES256, curve, curve.Public(), `["ES256"]`, true},
+			{jwt.SigningMethodEdDSA, edwards, public, `["none","HS256","EdDSA"]`, true},
+			{jwt.SigningMethodES256, curve, curve.Public(), `["RS256"]`, false},
+			{jwt.SigningMethodES256, curve, curve.Public(), `[]`, false}, // the default is RS256
+		} {
+			i := lan.startIssuer(nil)
+			set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: x.public, KeyID: "k", Use: "sig"}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			i.Answer(mockoidc.JWKSEndpoint, string(set))
+			i.Answer(mockoidc.DiscoveryEndpoint, `{"issuer":"`+i.Issuer()+`","jwks_uri":"`+i.JWKSEndpoint()+
+				`","id_token_signing_alg_values_supported":`+x.announced+`}`)
+			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()},
+				forge(t, x.method, x.key, "k", i.Claims(time.Now(), nil)))
+			if (err == nil) != x.good || err != nil && !isRejected(err) {
+				t.Errorf("%s where %s is announced: %v", x.method.Alg(), x.announced, err)
+			}
+		}
+	})
 }
 
 // A key is valid only for the algorithm that its issuer names.
 func TestKeyOfAnotherAlgorithm(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	own, err := i.Keypair.JWKS()
-	if err != nil {
-		t.Fatal(err)
-	}
-	i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `"RS256"`, `"RS512"`, 1))
-	if _, err := NewIssuers(at.Now).Verify(t.Context(), Issuer{URL: i.Issuer()},
-		i.Token(at.Now(), nil)); !isRejected(err) {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		own, err := i.Keypair.JWKS()
+		if err != nil {
+			t.Fatal(err)
+		}
+		i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `"RS256"`, `"RS512"`, 1))
+		if _, err := lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()},
+			i.Token(time.Now(), nil)); !isRejected(err) {
+			t.Error(err)
+		}
+	})
 }
 
 // An issuer with a private CA can be reached only with that CA in its settings.
 func TestPrivateCA(t *testing.T) {
-	server := httptest.NewTLSServer(nil) // for its certificate
-	server.Close()
-	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
-	i, at := oidc.New(t, server.TLS), &clock{now: time.Now()}
-	from, text := Issuer{URL: i.Issuer(), CA: ca}, i.Token(at.Now(), nil)
-	if err := from.Validate(); err != nil {
-		t.Fatal(err)
-	}
-	issuers := NewIssuers(at.Now)
-	if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-		t.Error(err)
-	}
-	if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text); !isUnreachable(err) {
-		t.Errorf("without its CA: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		root := certs.NewCA("root", time.Hour)
+		own := root.Sign(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+		ca := string(root.PEM())
+		i := lan.startIssuer(&tls.Config{Certificates: []tls.Certificate{*own.TLS()}})
+		from, text := Issuer{URL: i.Issuer(), CA: ca}, i.Token(time.Now(), nil)
+		if err := from.Validate(); err != nil {
+			t.Fatal(err)
+		}
+		issuers := lan.newIssuers()
+		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
+			t.Error(err)
+		}
+		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text); !isUnreachable(err) {
+			t.Errorf("without its CA: %v", err)
+		}
+	})
 }
 
 // A caller that goes away doesn't cancel a request that others wait for.
 func TestGoneWhileAsking(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	issuers, from := NewIssuers(at.Now), Issuer{URL: i.Issuer()}
-	if _, err := issuers.Verify(gone, from, i.Token(at.Now(), nil)); err == nil {
-		t.Log("the answer came before the cancellation")
-	} else if !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
-	if _, err := issuers.Verify(t.Context(), from, i.Token(at.Now(), nil)); err != nil {
-		t.Error(err)
-	}
-	if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-		t.Errorf("%d requests for keys", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		issuers, from := lan.newIssuers(), Issuer{URL: i.Issuer()}
+		if _, err := issuers.Verify(gone, from, i.Token(time.Now(), nil)); err == nil {
+			t.Log("the answer came before the cancellation")
+		} else if !errors.Is(err, context.Canceled) {
+			t.Error(err)
+		}
+		if _, err := issuers.Verify(t.Context(), from, i.Token(time.Now(), nil)); err != nil {
+			t.Error(err)
+		}
+		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
+			t.Errorf("%d requests for keys", n)
+		}
+	})
 }
 
 // Unknown kinds of keys don't hide the known ones.
 func TestOddKeysInTheSet(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	own, err := i.Keypair.JWKS()
-	if err != nil {
-		t.Fatal(err)
-	}
-	i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `[`,
-		`[{"kty":"OKP","crv":"Ed448","x":"AA"},{"kty":"magic"},7,{"kty":"oct","k":"c2VjcmV0"},`, 1))
-	if _, err := NewIssuers(at.Now).Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(at.Now(), nil)); err != nil {
-		t.Error(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		own, err := i.Keypair.JWKS()
+		if err != nil {
+			t.Fatal(err)
+		}
+		i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `[`,
+			`[{"kty":"OKP","crv":"Ed448","x":"AA"},{"kty":"magic"},7,{"kty":"oct","k":"c2VjcmV0"},`, 1))
+		if _, err := lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(time.Now(), nil)); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestIssuerNames(t *testing.T) {
@@ -455,18 +491,21 @@ func TestIssuerNames(t *testing.T) {
 }
 
 func TestUnverifiedIssuer(t *testing.T) {
-	i, at := oidc.New(t, nil), &clock{now: time.Now()}
-	for _, text := range []string{
-		"", "a.b", "a.b.c", "..", "a.!!!.c", "eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`{"iss":7}`)) + ".x",
-		"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`[]`)) + ".x",
-		"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`null`)) + ".x",
-		"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte{0, 255, 1}) + ".x", strings.Repeat("a", maxToken) + ".b.c",
-	} {
-		if iss, ok := IssuerOf(text); ok {
-			t.Errorf("%.40q has the issuer %q", text, iss)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		i := lan.startIssuer(nil)
+		for _, text := range []string{
+			"", "a.b", "a.b.c", "..", "a.!!!.c", "eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`{"iss":7}`)) + ".x",
+			"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`[]`)) + ".x",
+			"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte(`null`)) + ".x",
+			"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte{0, 255, 1}) + ".x", strings.Repeat("a", maxToken) + ".b.c",
+		} {
+			if iss, ok := IssuerOf(text); ok {
+				t.Errorf("%.40q has the issuer %q", text, iss)
+			}
 		}
-	}
-	if iss, ok := IssuerOf(i.Token(at.Now(), nil)); !ok || iss != i.Issuer() {
-		t.Errorf("%q", iss)
-	}
+		if iss, ok := IssuerOf(i.Token(time.Now(), nil)); !ok || iss != i.Issuer() {
+			t.Errorf("%q", iss)
+		}
+	})
 }

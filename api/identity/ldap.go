@@ -82,10 +82,6 @@ type ldapProvider struct {
 	groups groupMap
 	dial   DialFunc
 
-	loginTimeout  time.Duration
-	serverTimeout time.Duration // for one server's part of a login
-	backoff       time.Duration // after no server answered
-
 	mu         sync.Mutex
 	first      int // index of the server that answered last
 	backoffEnd time.Time
@@ -97,10 +93,7 @@ func newLDAPProvider(l client.LDAP, dial DialFunc) *ldapProvider {
 	}
 	l.Filter, l.NameAttribute = cmp.Or(l.Filter, defaultFilter), cmp.Or(l.NameAttribute, defaultName)
 	roots, _ := rootsOf(l.CA) // checked by Check
-	return &ldapProvider{
-		cfg: l, roots: roots, groups: newGroupMap(l.Groups), dial: dial,
-		loginTimeout: ldapTime, serverTimeout: serverTime, backoff: backoffTime,
-	}
+	return &ldapProvider{cfg: l, roots: roots, groups: newGroupMap(l.Groups), dial: dial}
 }
 
 // loginRequest is a login, or a lookup without a password.
@@ -118,7 +111,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 		return auth.Caller{}, &rejectedError{reason: fmt.Sprintf(
 			"the password has %d bytes; 1 to %d bytes without NUL are allowed", len(q.password), maxLDAPPassword)}
 	}
-	loginCtx, cancel := context.WithTimeout(ctx, d.loginTimeout)
+	loginCtx, cancel := context.WithTimeout(ctx, ldapTime)
 	defer cancel()
 	d.mu.Lock()
 	first := d.first
@@ -152,7 +145,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 	// the time.
 	if !answered {
 		d.mu.Lock()
-		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(d.backoff)
+		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(backoffTime)
 		d.mu.Unlock()
 	}
 	return auth.Caller{}, &unavailableError{errors.Join(faults...)}
@@ -174,7 +167,7 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i, address := range d.cfg.URLs {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, d.serverTimeout)
+			ctx, cancel := context.WithTimeout(ctx, serverTime)
 			defer cancel()
 			conn, err := d.connect(ctx, address)
 			if err == nil {
@@ -191,7 +184,7 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 }
 
 func (d *ldapProvider) askServer(ctx context.Context, address string, q loginRequest) (auth.Caller, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.serverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, serverTime)
 	defer cancel()
 	conn, err := d.connect(ctx, address)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
-	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +18,7 @@ import (
 
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/test/bubble"
 )
 
 func example() client.LDAP {
@@ -91,12 +92,8 @@ func TestSettingsOfProviders(t *testing.T) {
 }
 
 // server calls serve for each connection, until the test ends.
-func server(t *testing.T, serve func(conn net.Conn)) (url string) {
-	t.Helper()
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+func (n network) server(serve func(conn net.Conn)) (url string) {
+	lis := n.listen()
 	var work sync.WaitGroup
 	work.Go(func() {
 		for {
@@ -110,7 +107,7 @@ func server(t *testing.T, serve func(conn net.Conn)) (url string) {
 			})
 		}
 	})
-	t.Cleanup(func() {
+	n.t.Cleanup(func() {
 		_ = lis.Close()
 		work.Wait()
 	})
@@ -119,65 +116,61 @@ func server(t *testing.T, serve func(conn net.Conn)) (url string) {
 
 func hang(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
 
-// With a broken server, a login ends in time with ErrNoAnswer and leaves no goroutines.
+// With a broken server, a login ends in time with ErrNoAnswer. The bubble checks that it leaves no goroutines.
 func TestBrokenServers(t *testing.T) {
-	flood := bytes.Repeat([]byte{0}, 64<<10)
-	before := runtime.NumGoroutine()
-	for name, serve := range map[string]func(conn net.Conn){
-		"hangs":      hang,
-		"closes":     func(net.Conn) {},
-		"talks HTTP": func(conn net.Conn) { _, _ = io.WriteString(conn, "HTTP/1.1 400 Bad Request\r\n\r\n"); hang(conn) },
-		"a huge answer": func(conn net.Conn) {
-			_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
-			writeForever(conn, flood)
-		},
-		"never an end": func(conn net.Conn) {
-			_, _ = conn.Write([]byte{0x30, 0x80})
-			writeForever(conn, []byte{0x30, 0x80, 0x04, 0x01, 0x61})
-		},
-		"odd packets": func(conn net.Conn) {
-			_, _ = conn.Write([]byte{0x30, 0x00, 0x30, 0x03, 0x02, 0x01, 0x01, 0x02, 0x01, 0x01})
-			hang(conn)
-		},
-		"another's ID": func(conn net.Conn) {
-			writeForever(conn, []byte{0x30, 0x0c, 0x02, 0x01, 0x63, 0x61, 0x07, 0x0a, 0x01, 0x00, 0x04, 0x00, 0x04, 0x00})
-		},
-	} {
-		for _, insecure := range []bool{true, false} { // without TLS, and with StartTLS
-			l := example()
-			l.URLs, l.Insecure = []string{server(t, serve)}, insecure
-			d := newLDAPProvider(l, nil)
-			d.serverTimeout = 300 * time.Millisecond
-			began := time.Now()
-			_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
-			if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
-				t.Errorf("%s: %v after %s", name, err, time.Since(began))
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		flood := bytes.Repeat([]byte{0}, 64<<10)
+		for name, serve := range map[string]func(conn net.Conn){
+			"hangs":      hang,
+			"closes":     func(net.Conn) {},
+			"talks HTTP": func(conn net.Conn) { _, _ = io.WriteString(conn, "HTTP/1.1 400 Bad Request\r\n\r\n"); hang(conn) },
+			"a huge answer": func(conn net.Conn) {
+				_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
+				writeForever(conn, flood)
+			},
+			"never an end": func(conn net.Conn) {
+				_, _ = conn.Write([]byte{0x30, 0x80})
+				writeForever(conn, []byte{0x30, 0x80, 0x04, 0x01, 0x61})
+			},
+			"odd packets": func(conn net.Conn) {
+				_, _ = conn.Write([]byte{0x30, 0x00, 0x30, 0x03, 0x02, 0x01, 0x01, 0x02, 0x01, 0x01})
+				hang(conn)
+			},
+			"another's ID": func(conn net.Conn) {
+				writeForever(conn, []byte{0x30, 0x0c, 0x02, 0x01, 0x63, 0x61, 0x07, 0x0a, 0x01, 0x00, 0x04, 0x00, 0x04, 0x00})
+			},
+		} {
+			for _, insecure := range []bool{true, false} { // without TLS, and with StartTLS
+				l := example()
+				l.URLs, l.Insecure = []string{lan.server(serve)}, insecure
+				d := newLDAPProvider(l, lan.DialContext)
+				began := time.Now()
+				_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
+				if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
+					t.Errorf("%s: %v after %s", name, err, time.Since(began))
+				}
 			}
 		}
-	}
-	deadline := time.Now().Add(10 * time.Second)
-	for runtime.NumGoroutine() > before+20 { // the test's own servers still accept connections
-		if time.Now().After(deadline) {
-			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
-		}
-		runtime.Gosched()
-	}
+	})
 }
 
 // The size of an answer is limited, not only its duration.
 func TestAnswersAreBounded(t *testing.T) {
-	l := example()
-	l.Insecure = true
-	l.URLs = []string{server(t, func(conn net.Conn) {
-		_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
-		writeForever(conn, append([]byte{0x04, 0x82, 0x10, 0x00}, make([]byte, 4096)...))
-	})}
-	d := newLDAPProvider(l, nil)
-	d.loginTimeout, d.serverTimeout = time.Minute, time.Minute
-	_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
-	if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {
-		t.Errorf("%v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		l := example()
+		l.Insecure = true
+		l.URLs = []string{lan.server(func(conn net.Conn) {
+			_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
+			writeForever(conn, append([]byte{0x04, 0x82, 0x10, 0x00}, make([]byte, 4096)...))
+		})}
+		d := newLDAPProvider(l, lan.DialContext)
+		_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
+		if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {
+			t.Errorf("%v", err)
+		}
+	})
 }
 
 func writeForever(conn net.Conn, data []byte) {
@@ -190,92 +183,98 @@ func writeForever(conn net.Conn, data []byte) {
 
 // If no server answers, logins fail at once for a while, or until the settings change.
 func TestUnreachableServersBackOff(t *testing.T) {
-	var tries sync.Map
-	silent := server(t, func(conn net.Conn) { tries.Store(conn.RemoteAddr().String(), true) })
-	count := func() (n int) { tries.Range(func(any, any) bool { n++; return true }); return n }
-	l := example()
-	l.URLs, l.Insecure = []string{silent, silent}, true
-	p := new(Providers)
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-	if _, err := p.Check(t.Context(), "", "alice", ""); !errors.Is(err, auth.ErrWrongLogin) || count() != 0 {
-		t.Errorf("an empty password: %v, after %d connections", err, count())
-	}
-	for range 5 {
-		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) ||
-			!strings.Contains(err.Error(), "corp") {
-			t.Errorf("%v", err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		var tries sync.Map
+		silent := lan.server(func(conn net.Conn) { tries.Store(conn.RemoteAddr().String(), true) })
+		count := func() (n int) { tries.Range(func(any, any) bool { n++; return true }); return n }
+		l := example()
+		l.URLs, l.Insecure = []string{silent, silent}, true
+		p := &Providers{Dial: lan.DialContext}
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		if _, err := p.Check(t.Context(), "", "alice", ""); !errors.Is(err, auth.ErrWrongLogin) || count() != 0 {
+			t.Errorf("an empty password: %v, after %d connections", err, count())
 		}
-	}
-	if n := count(); n != 2 {
-		t.Errorf("%d connections for five logins; two servers were asked once", n)
-	}
-	// the same settings don't end the pause
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-	_, _ = p.Check(t.Context(), "", "alice", "x")
-	if n := count(); n != 2 {
-		t.Errorf("%d connections after the same settings again", n)
-	}
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 2}})
-	_, _ = p.Check(t.Context(), "", "alice", "x")
-	if n := count(); n != 4 {
-		t.Errorf("%d connections after new settings", n)
-	}
+		for range 5 {
+			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) ||
+				!strings.Contains(err.Error(), "corp") {
+				t.Errorf("%v", err)
+			}
+		}
+		if n := count(); n != 2 {
+			t.Errorf("%d connections for five logins; two servers were asked once", n)
+		}
+		// the same settings don't end the pause
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		_, _ = p.Check(t.Context(), "", "alice", "x")
+		if n := count(); n != 2 {
+			t.Errorf("%d connections after the same settings again", n)
+		}
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 2}})
+		_, _ = p.Check(t.Context(), "", "alice", "x")
+		if n := count(); n != 4 {
+			t.Errorf("%d connections after new settings", n)
+		}
+	})
 }
 
 // Servers that hang don't hide the ones behind them for ever.
 func TestServersBehindSilentOnes(t *testing.T) {
-	l := example()
-	l.Insecure = true
-	live, _ := answering(t, nil)
-	l.URLs = []string{server(t, hang), server(t, hang), live}
-	p := new(Providers)
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-	d := p.list[0].ldap
-	d.loginTimeout, d.serverTimeout, d.backoff = 50*time.Millisecond, time.Minute, 0
-	for range 2 { // each login has time for one server
-		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-			t.Fatalf("a server that hangs: %v", err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		l := example()
+		l.Insecure = true
+		live, _ := lan.answering(nil)
+		l.URLs = append(slices.Repeat([]string{lan.server(hang)}, 4), live)
+		p := &Providers{Dial: lan.DialContext}
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		for range 2 { // each login has time for three servers, and begins one server later
+			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
+				t.Fatalf("a server that hangs: %v", err)
+			}
+			time.Sleep(backoffTime)
 		}
-	}
-	d.loginTimeout = time.Minute
-	if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
-		t.Errorf("the third server: %v", err)
-	}
+		if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
+			t.Errorf("the last server: %v", err)
+		}
+	})
 }
 
 // If a provider doesn't answer, a login fails: the same name may be another user at the next provider.
 func TestUnreachableProviderIsNotSkipped(t *testing.T) {
-	first, second := example(), client.OIDC{Issuer: "https://x", ClientID: "x"}
-	first.URLs = []string{server(t, func(net.Conn) {})}
-	p := new(Providers)
-	p.Set([]Provider{
-		{Provider: client.Provider{Name: "a", OIDC: &second}}, {Provider: client.Provider{Name: "b", LDAP: &first}},
-	})
-	if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-		t.Errorf("%v", err)
-	}
-	if _, err := p.Check(t.Context(), "a", "alice", "x"); !errors.Is(err, auth.ErrWrongLogin) {
-		t.Errorf("at a provider that checks no passwords: %v", err)
-	}
-	for _, name := range []string{"a", "none", ""} {
-		if _, err := p.Revalidate(t.Context(), auth.Caller{Name: "alice", Provider: name}); !errors.Is(err,
-			auth.ErrWrongLogin) {
-			t.Errorf("at %q: %v", name, err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		first, second := example(), client.OIDC{Issuer: "https://x", ClientID: "x"}
+		first.URLs = []string{lan.server(func(net.Conn) {})}
+		p := &Providers{Dial: lan.DialContext}
+		p.Set([]Provider{
+			{Provider: client.Provider{Name: "a", OIDC: &second}}, {Provider: client.Provider{Name: "b", LDAP: &first}},
+		})
+		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
+			t.Errorf("%v", err)
 		}
-	}
-	if _, ok := p.Try(context.Background(), client.ProviderTest{Name: "none"}); ok {
-		t.Error("a missing provider is tried")
-	}
+		if _, err := p.Check(t.Context(), "a", "alice", "x"); !errors.Is(err, auth.ErrWrongLogin) {
+			t.Errorf("at a provider that checks no passwords: %v", err)
+		}
+		for _, name := range []string{"a", "none", ""} {
+			if _, err := p.Revalidate(t.Context(), auth.Caller{Name: "alice", Provider: name}); !errors.Is(err,
+				auth.ErrWrongLogin) {
+				t.Errorf("at %q: %v", name, err)
+			}
+		}
+		if _, ok := p.Try(context.Background(), client.ProviderTest{Name: "none"}); ok {
+			t.Error("a missing provider is tried")
+		}
+	})
 }
 
 // answering starts an LDAP server with one user. It ends each search with the result code for the search's base.
-func answering(t *testing.T, code map[string]int64) (url string, binds *atomic.Int64) {
-	t.Helper()
+func (n network) answering(code map[string]int64) (url string, binds *atomic.Int64) {
 	binds = &atomic.Int64{}
 	str := func(s string) *ber.Packet {
 		return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
 	}
-	return server(t, func(conn net.Conn) {
+	return n.server(func(conn net.Conn) {
 		answer := func(id any, tag ber.Tag, parts ...*ber.Packet) {
 			out := ber.NewSequence("")
 			out.AppendChild(ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagInteger, id, ""))
@@ -318,50 +317,57 @@ func answering(t *testing.T, code map[string]int64) (url string, binds *atomic.I
 // If a server can't list the groups of one user, it is still asked about others. Logins pause only after every server
 // was busy or didn't answer.
 func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
-	silent := server(t, func(net.Conn) {})
-	// Each login binds three times: to search for alice, as alice, and to search for her groups.
-	for code, want := range map[int64]int64{
-		ldap.LDAPResultSizeLimitExceeded: 6, ldap.LDAPResultAdminLimitExceeded: 6, ldap.LDAPResultBusy: 3,
-		ldap.LDAPResultUnavailable: 3,
-	} {
-		for _, others := range [][]string{nil, {silent}} {
-			l := example()
-			l.Insecure, l.Groups = true, client.LDAPGroups{
-				Base: "ou=groups,dc=example,dc=org", Filter: "(member={dn})", All: true,
-			}
-			url, binds := answering(t, map[string]int64{l.Groups.Base: code})
-			l.URLs = append(others, url)
-			p := new(Providers)
-			p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-			for range 2 {
-				if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-					t.Errorf("%d: %v", code, err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		silent := lan.server(func(net.Conn) {})
+		// Each login binds three times: to search for alice, as alice, and to search for her groups.
+		for code, want := range map[int64]int64{
+			ldap.LDAPResultSizeLimitExceeded: 6, ldap.LDAPResultAdminLimitExceeded: 6, ldap.LDAPResultBusy: 3,
+			ldap.LDAPResultUnavailable: 3,
+		} {
+			for _, others := range [][]string{nil, {silent}} {
+				l := example()
+				l.Insecure, l.Groups = true, client.LDAPGroups{
+					Base: "ou=groups,dc=example,dc=org", Filter: "(member={dn})", All: true,
+				}
+				url, binds := lan.answering(map[string]int64{l.Groups.Base: code})
+				l.URLs = append(others, url)
+				p := &Providers{Dial: lan.DialContext}
+				p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+				for range 2 {
+					if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
+						t.Errorf("%d: %v", code, err)
+					}
+				}
+				if n := binds.Load(); n != want {
+					t.Errorf("%d, behind %d silent servers: %d binds for two logins, want %d", code, len(others), n, want)
 				}
 			}
-			if n := binds.Load(); n != want {
-				t.Errorf("%d, behind %d silent servers: %d binds for two logins, want %d", code, len(others), n, want)
-			}
 		}
-	}
+	})
 }
 
 // Passwords that are too long, or that a server could take for an empty one, are never sent.
 func TestInvalidPasswordsAreNotSent(t *testing.T) {
-	l := example()
-	l.Insecure = true
-	url, binds := answering(t, nil)
-	l.URLs = []string{url}
-	p := new(Providers)
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-	if c, err := p.Check(t.Context(), "", "alice", "x"); err != nil || c.Name != "alice" {
-		t.Fatalf("%+v, %v", c, err)
-	}
-	had := binds.Load()
-	for _, password := range []string{"", "\x00", "\x00x", "x\x00", strings.Repeat("x", maxLDAPPassword+1)} {
-		if _, err := p.Check(t.Context(), "", "alice", password); !errors.Is(err, auth.ErrWrongLogin) || binds.Load() != had {
-			t.Errorf("%.10q: %v", password, err)
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		l := example()
+		l.Insecure = true
+		url, binds := lan.answering(nil)
+		l.URLs = []string{url}
+		p := &Providers{Dial: lan.DialContext}
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		if c, err := p.Check(t.Context(), "", "alice", "x"); err != nil || c.Name != "alice" {
+			t.Fatalf("%+v, %v", c, err)
 		}
-	}
+		had := binds.Load()
+		for _, password := range []string{"", "\x00", "\x00x", "x\x00", strings.Repeat("x", maxLDAPPassword+1)} {
+			if _, err := p.Check(t.Context(), "", "alice", password); !errors.Is(err, auth.ErrWrongLogin) ||
+				binds.Load() != had {
+				t.Errorf("%.10q: %v", password, err)
+			}
+		}
+	})
 }
 
 // The lower case of some Unicode letters is an ASCII letter. They must not make two group names equal.
@@ -377,15 +383,18 @@ func TestGroupsThatLookAlike(t *testing.T) {
 
 // Names from a directory can't control the administrator's terminal.
 func TestStepsArePlain(t *testing.T) {
-	l := example()
-	l.Insecure, l.Base = true, "ou=\x1b[2Jpeople\r\n,dc=x"
-	url, _ := answering(t, nil)
-	l.URLs = []string{url}
-	p := new(Providers)
-	p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
-	report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", LookupOnly: true})
-	said := strings.Join(report.Steps, "")
-	if !ok || !report.OK || !strings.Contains(said, "[2Jpeople") || strings.ContainsAny(said, "\x1b\r\n") {
-		t.Errorf("%+v, %t", report, ok)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		l := example()
+		l.Insecure, l.Base = true, "ou=\x1b[2Jpeople\r\n,dc=x"
+		url, _ := lan.answering(nil)
+		l.URLs = []string{url}
+		p := &Providers{Dial: lan.DialContext}
+		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", LookupOnly: true})
+		said := strings.Join(report.Steps, "")
+		if !ok || !report.OK || !strings.Contains(said, "[2Jpeople") || strings.ContainsAny(said, "\x1b\r\n") {
+			t.Errorf("%+v, %t", report, ok)
+		}
+	})
 }

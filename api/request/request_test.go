@@ -10,23 +10,35 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pier/test/bubble"
 )
 
 // LimitBody sets a time limit for the whole body, which progress doesn't extend.
 func TestBodyWithinATime(t *testing.T) {
-	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
-	r := httptest.NewRequest("PUT", "/", strings.NewReader(strings.Repeat("x", 3*minProgress)))
-	x, r := New(w, r, time.Hour, false)
-	began := time.Now()
-	x.LimitBody(time.Minute)
-	if _, err := io.ReadFull(r.Body, make([]byte, 2*minProgress)); err != nil {
-		t.Fatal(err)
-	}
-	if last := w.set[len(w.set)-1]; x.body.left >= time.Minute || last.After(began.Add(2*time.Minute)) {
-		t.Errorf("after progress %v are left, until %v", x.body.left, last)
-	}
-	x, _ = New(w, httptest.NewRequest("GET", "/", nil), time.Hour, false)
-	x.LimitBody(time.Minute) // has no effect without a body
+	bubble.Test(t, func(t *testing.T) {
+		w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
+		r := httptest.NewRequest("PUT", "/", slowReader{strings.NewReader(strings.Repeat("x", 3*minProgress))})
+		x, r := New(w, r, time.Hour, false)
+		began := time.Now()
+		x.LimitBody(time.Minute)
+		if _, err := io.ReadFull(r.Body, make([]byte, 2*minProgress)); err != nil {
+			t.Fatal(err)
+		}
+		if last := w.set[len(w.set)-1]; x.body.left >= time.Minute || last.After(began.Add(2*time.Minute)) {
+			t.Errorf("after progress %v are left, until %v", x.body.left, last)
+		}
+		x, _ = New(w, httptest.NewRequest("GET", "/", nil), time.Hour, false)
+		x.LimitBody(time.Minute) // has no effect without a body
+	})
+}
+
+// slowReader takes a second for each read.
+type slowReader struct{ io.Reader }
+
+func (r slowReader) Read(p []byte) (int, error) {
+	time.Sleep(time.Second)
+	return r.Reader.Read(p)
 }
 
 func TestBodyStopsTheClockAtTheEnd(t *testing.T) {

@@ -7,39 +7,45 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"pier/test/bubble"
 )
 
 // The other side can send more only when it may.
 func TestBoundedConn(t *testing.T) {
-	here, there := net.Pipe()
-	defer here.Close()
-	go func() {
-		defer there.Close()
-		_, _ = there.Write(make([]byte, 30))
-	}()
-	c := NewBoundedConn(here, 10)
-	for range 3 {
-		if got, err := io.ReadAll(c); len(got) != 10 || !errors.Is(err, ErrHandshake) {
-			t.Fatalf("%d bytes, %v", len(got), err)
+	bubble.Test(t, func(t *testing.T) {
+		here, there := net.Pipe()
+		defer here.Close()
+		go func() {
+			defer there.Close()
+			_, _ = there.Write(make([]byte, 30))
+		}()
+		c := NewBoundedConn(here, 10)
+		for range 3 {
+			if got, err := io.ReadAll(c); len(got) != 10 || !errors.Is(err, ErrHandshake) {
+				t.Fatalf("%d bytes, %v", len(got), err)
+			}
+			c.Allow(10)
 		}
-		c.Allow(10)
-	}
-	if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
-		t.Errorf("%d bytes, %v", len(got), err)
-	}
+		if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
+			t.Errorf("%d bytes, %v", len(got), err)
+		}
+	})
 }
 
 // Closing a TLS connection writes to it, with a new deadline.
 func TestNoWriteAfterATimeout(t *testing.T) {
-	here, there := net.Pipe()
-	defer func() { _ = there.Close() }()
-	c := NewBoundedConn(here, 10)
-	for _, want := range []error{os.ErrDeadlineExceeded, net.ErrClosed} {
-		if err := c.SetWriteDeadline(time.Now().Add(time.Millisecond)); err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		here, there := net.Pipe()
+		defer func() { _ = there.Close() }()
+		c := NewBoundedConn(here, 10)
+		for _, want := range []error{os.ErrDeadlineExceeded, net.ErrClosed} {
+			if err := c.SetWriteDeadline(time.Now().Add(time.Millisecond)); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := c.Write([]byte("x")); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
 		}
-		if _, err := c.Write([]byte("x")); !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
-		}
-	}
+	})
 }

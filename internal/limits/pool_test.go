@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pier/test/bubble"
 )
 
 // holder is a Holder with a fixed idle time.
@@ -53,260 +55,282 @@ func (p *Pool) check(t *testing.T, used int64, callers int) {
 
 // Leases can be released in any order, and twice, and leave nothing behind.
 func TestReleaseLeavesNothing(t *testing.T) {
-	p := &Pool{Size: 100}
-	var leases []*Lease
-	for i := range 10 {
-		leases = append(leases, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
-	}
-	p.check(t, 55, 3)
-	leases[9].Shrink(20)
-	leases[9].Shrink(4)
-	p.check(t, 49, 3)
-	for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
-		leases[i].Release()
-	}
-	(*Lease)(nil).Release()
-	acquire(t, p, "nothing", 0, busy()).Release()
-	if p.check(t, 0, 0); len(p.leases) != 0 {
-		t.Errorf("%d leases are left", len(p.leases))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 100}
+		var leases []*Lease
+		for i := range 10 {
+			leases = append(leases, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
+		}
+		p.check(t, 55, 3)
+		leases[9].Shrink(20)
+		leases[9].Shrink(4)
+		p.check(t, 49, 3)
+		for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
+			leases[i].Release()
+		}
+		(*Lease)(nil).Release()
+		acquire(t, p, "nothing", 0, busy()).Release()
+		if p.check(t, 0, 0); len(p.leases) != 0 {
+			t.Errorf("%d leases are left", len(p.leases))
+		}
+	})
 }
 
 // A caller with a lease of nothing, such as the push of an empty body, can't have more than its share.
 func TestEmptyLeaseKeepsTheShare(t *testing.T) {
-	p := &Pool{Size: 100}
-	first, second := acquire(t, p, "greedy", 0, busy()), acquire(t, p, "greedy", 0, busy())
-	second.Release()
-	acquire(t, p, "greedy", 50, busy())
-	first.Release()
-	if _, err := p.Acquire(t.Context(), "greedy", 50, busy()); !errors.Is(err, ErrFlood) {
-		t.Errorf("a caller with half of the pool gets the other half: %v", err)
-	}
-	p.check(t, 50, 1)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 100}
+		first, second := acquire(t, p, "greedy", 0, busy()), acquire(t, p, "greedy", 0, busy())
+		second.Release()
+		acquire(t, p, "greedy", 50, busy())
+		first.Release()
+		if _, err := p.Acquire(t.Context(), "greedy", 50, busy()); !errors.Is(err, ErrFlood) {
+			t.Errorf("a caller with half of the pool gets the other half: %v", err)
+		}
+		p.check(t, 50, 1)
+	})
 }
 
 // The caller that holds least is served first, even if it came last.
 func TestSmallestCallerIsServedFirst(t *testing.T) {
-	p := &Pool{Size: 4, Queue: 10, Wait: time.Minute}
-	greedy := []*Lease{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
-	second := acquire(t, p, "second", 1, busy())
-	acquire(t, p, "third", 1, busy())
-	served := make(chan string, 3)
-	for i, name := range []string{"greedy", "second", "newcomer"} {
-		go func() {
-			if _, err := p.Acquire(t.Context(), name, 1, busy()); err != nil {
-				t.Error(err)
-			}
-			served <- name
-		}()
-		p.waitFor(i + 1)
-	}
-	for i, want := range []string{"newcomer", "greedy"} { // greedy holds nothing by then
-		greedy[i].Release()
-		if got := <-served; got != want {
-			t.Errorf("%s is served before %s", got, want)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 4, Queue: 10, Wait: time.Minute}
+		greedy := []*Lease{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
+		second := acquire(t, p, "second", 1, busy())
+		acquire(t, p, "third", 1, busy())
+		served := make(chan string, 3)
+		for i, name := range []string{"greedy", "second", "newcomer"} {
+			go func() {
+				if _, err := p.Acquire(t.Context(), name, 1, busy()); err != nil {
+					t.Error(err)
+				}
+				served <- name
+			}()
+			p.waitFor(i + 1)
 		}
-	}
-	second.Release()
-	if got := <-served; got != "second" {
-		t.Errorf("%s is served last", got)
-	}
+		for i, want := range []string{"newcomer", "greedy"} { // greedy holds nothing by then
+			greedy[i].Release()
+			if got := <-served; got != want {
+				t.Errorf("%s is served before %s", got, want)
+			}
+		}
+		second.Release()
+		if got := <-served; got != "second" {
+			t.Errorf("%s is served last", got)
+		}
+	})
 }
 
 // A new caller is served before one that was served already, even if that one has waited longer.
 func TestNewcomersAreServedFirst(t *testing.T) {
-	p := &Pool{Size: 1, Queue: 10, Wait: time.Minute}
-	first := acquire(t, p, "greedy", 1, busy())
-	served := make(chan string, 2)
-	for i, name := range []string{"greedy", "newcomer"} {
-		go func() {
-			l, err := p.Acquire(t.Context(), name, 1, busy())
-			if err != nil {
-				t.Error(err)
-			}
-			served <- name
-			l.Release()
-		}()
-		p.waitFor(i + 1)
-	}
-	first.Release()
-	if got := <-served; got != "newcomer" {
-		t.Errorf("%s is served first", got)
-	}
-	<-served
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 1, Queue: 10, Wait: time.Minute}
+		first := acquire(t, p, "greedy", 1, busy())
+		served := make(chan string, 2)
+		for i, name := range []string{"greedy", "newcomer"} {
+			go func() {
+				l, err := p.Acquire(t.Context(), name, 1, busy())
+				if err != nil {
+					t.Error(err)
+				}
+				served <- name
+				l.Release()
+			}()
+			p.waitFor(i + 1)
+		}
+		first.Release()
+		if got := <-served; got != "newcomer" {
+			t.Errorf("%s is served first", got)
+		}
+		<-served
+	})
 }
 
 // When the pool is full, the idlest holder of the caller that holds most makes room for a caller that holds much less.
 func TestIdlestMakesRoom(t *testing.T) {
-	p := &Pool{Size: 6, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
-	most := []*holder{busy(), {idle: 2 * time.Second}, {idle: time.Second}}
-	for _, h := range most {
-		acquire(t, p, "most", 1, h)
-	}
-	lazy := &holder{idle: time.Hour}
-	acquire(t, p, "other", 1, lazy)
-	acquire(t, p, "other", 1, busy())
-	acquire(t, p, "third", 1, &holder{idle: time.Second - 1})
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 6, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
+		most := []*holder{busy(), {idle: 2 * time.Second}, {idle: time.Second}}
+		for _, h := range most {
+			acquire(t, p, "most", 1, h)
+		}
+		lazy := &holder{idle: time.Hour}
+		acquire(t, p, "other", 1, lazy)
+		acquire(t, p, "other", 1, busy())
+		acquire(t, p, "third", 1, &holder{idle: time.Second - 1})
 
-	gone := acquire(t, p, "newcomer", 1, busy())
-	if !most[1].ended || most[0].ended || most[2].ended || lazy.ended {
-		t.Errorf("the wrong holder made room: %v, %v", most, lazy)
-	}
-	if _, err := p.Acquire(t.Context(), "newcomer", 1, busy()); !errors.Is(err, ErrBusy) {
-		t.Errorf("a caller that holds half as much: %v", err)
-	}
-	acquire(t, p, "another", 1, busy()) // now two callers hold two
-	if !lazy.ended {
-		t.Error("the idlest of two callers that hold the same is left alone")
-	}
-	acquire(t, p, "one more", 1, busy())
-	if !most[2].ended {
-		t.Error("an idle holder is left alone while a newcomer waits")
-	}
-	if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
-		t.Errorf("while no holder is idle: %v", err)
-	}
-	gone.Release()
-	acquire(t, p, "late", 1, busy())
-	p.check(t, 6, 6)
+		gone := acquire(t, p, "newcomer", 1, busy())
+		if !most[1].ended || most[0].ended || most[2].ended || lazy.ended {
+			t.Errorf("the wrong holder made room: %v, %v", most, lazy)
+		}
+		if _, err := p.Acquire(t.Context(), "newcomer", 1, busy()); !errors.Is(err, ErrBusy) {
+			t.Errorf("a caller that holds half as much: %v", err)
+		}
+		acquire(t, p, "another", 1, busy()) // now two callers hold two
+		if !lazy.ended {
+			t.Error("the idlest of two callers that hold the same is left alone")
+		}
+		acquire(t, p, "one more", 1, busy())
+		if !most[2].ended {
+			t.Error("an idle holder is left alone while a newcomer waits")
+		}
+		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
+			t.Errorf("while no holder is idle: %v", err)
+		}
+		gone.Release()
+		acquire(t, p, "late", 1, busy())
+		p.check(t, 6, 6)
+	})
 }
 
 // In a pool without patience, the idlest holder of all callers that hold little makes room: neither one of the caller
 // that holds a few more than others, nor one of a caller that has lost one before.
 func TestSmallCallersCountAsEqual(t *testing.T) {
-	p := &Pool{Size: 256}
-	first, second, third := &holder{idle: time.Hour}, &holder{idle: time.Minute}, &holder{idle: 2 * time.Second}
-	fresh := []*holder{{idle: time.Millisecond}, {idle: time.Millisecond}, {idle: time.Millisecond}}
-	acquire(t, p, "client", 1, first)
-	for _, h := range fresh {
-		acquire(t, p, "client", 1, h)
-	}
-	acquire(t, p, "other", 1, second)
-	acquire(t, p, "other", 1, third)
-	for i := range 250 {
-		acquire(t, p, fmt.Sprint(i/2), 1, &holder{idle: time.Second})
-	}
-	for i, name := range []string{"newcomer", "newcomer", "client"} {
-		acquire(t, p, name, 1, busy())
-		if idlest := []*holder{first, second, third}[i]; !idlest.ended {
-			t.Errorf("%s ended another holder than the idlest", name)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 256}
+		first, second, third := &holder{idle: time.Hour}, &holder{idle: time.Minute}, &holder{idle: 2 * time.Second}
+		fresh := []*holder{{idle: time.Millisecond}, {idle: time.Millisecond}, {idle: time.Millisecond}}
+		acquire(t, p, "client", 1, first)
+		for _, h := range fresh {
+			acquire(t, p, "client", 1, h)
 		}
-	}
-	if slices.ContainsFunc(fresh, func(h *holder) bool { return h.ended }) {
-		t.Error("a fresh holder was ended")
-	}
+		acquire(t, p, "other", 1, second)
+		acquire(t, p, "other", 1, third)
+		for i := range 250 {
+			acquire(t, p, fmt.Sprint(i/2), 1, &holder{idle: time.Second})
+		}
+		for i, name := range []string{"newcomer", "newcomer", "client"} {
+			acquire(t, p, name, 1, busy())
+			if idlest := []*holder{first, second, third}[i]; !idlest.ended {
+				t.Errorf("%s ended another holder than the idlest", name)
+			}
+		}
+		if slices.ContainsFunc(fresh, func(h *holder) bool { return h.ended }) {
+			t.Error("a fresh holder was ended")
+		}
+	})
 }
 
 // When the pool is full and each caller has one holder, a newcomer may have a few without losing its own. Holders that
 // have ended go first.
 func TestNewCallerKeepsItsHolders(t *testing.T) {
-	p := &Pool{Size: 256}
-	ended := &holder{idle: Ended}
-	var others []*holder
-	for i := range 255 {
-		others = append(others, &holder{idle: time.Duration(i)})
-		acquire(t, p, fmt.Sprint(i), 1, others[i])
-	}
-	acquire(t, p, "0", 1, ended)
-	own := []*holder{{}, {}, {}, {}}
-	for i, h := range own {
-		acquire(t, p, "newcomer", 1, h)
-		if i == 0 && (!ended.ended || slices.ContainsFunc(others, func(h *holder) bool { return h.ended })) {
-			t.Error("a holder made room before the one that has ended")
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 256}
+		ended := &holder{idle: Ended}
+		var others []*holder
+		for i := range 255 {
+			others = append(others, &holder{idle: time.Duration(i)})
+			acquire(t, p, fmt.Sprint(i), 1, others[i])
 		}
-	}
-	if slices.ContainsFunc(own, func(h *holder) bool { return h.ended }) || !others[254].ended {
-		t.Error("the newcomer ended its own")
-	}
+		acquire(t, p, "0", 1, ended)
+		own := []*holder{{}, {}, {}, {}}
+		for i, h := range own {
+			acquire(t, p, "newcomer", 1, h)
+			if i == 0 && (!ended.ended || slices.ContainsFunc(others, func(h *holder) bool { return h.ended })) {
+				t.Error("a holder made room before the one that has ended")
+			}
+		}
+		if slices.ContainsFunc(own, func(h *holder) bool { return h.ended }) || !others[254].ended {
+			t.Error("the newcomer ended its own")
+		}
+	})
 }
 
 // A caller that comes back with idle holders gets less patience each time, and waits behind new callers.
 func TestPatienceEnds(t *testing.T) {
-	p := &Pool{Size: 2, Patience: time.Second, Queue: 10, Wait: time.Minute}
-	for range 2 {
-		acquire(t, p, fmt.Sprint("slow ", len(p.leases)), 1, &holder{idle: time.Second})
-	}
-	again := make(chan error, 1)
-	for i := range 2 { // the pool remembers callers that wait
-		go func() {
-			_, err := p.Acquire(t.Context(), fmt.Sprint("slow ", i), 1, &holder{idle: time.Second / 2})
-			again <- err
-		}()
-	}
-	p.waitFor(2)
-	for i := range 4 {
-		acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()).Release()
-	}
-	for range 2 {
-		if err := <-again; err != nil {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 2, Patience: time.Second, Queue: 10, Wait: time.Minute}
+		for range 2 {
+			acquire(t, p, fmt.Sprint("slow ", len(p.leases)), 1, &holder{idle: time.Second})
 		}
-	}
-	acquire(t, p, "newcomer", 1, busy())
+		again := make(chan error, 1)
+		for i := range 2 { // the pool remembers callers that wait
+			go func() {
+				_, err := p.Acquire(t.Context(), fmt.Sprint("slow ", i), 1, &holder{idle: time.Second / 2})
+				again <- err
+			}()
+		}
+		p.waitFor(2)
+		for i := range 4 {
+			acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()).Release()
+		}
+		for range 2 {
+			if err := <-again; err != nil {
+				t.Error(err)
+			}
+		}
+		acquire(t, p, "newcomer", 1, busy())
+	})
 }
 
 // A caller that holds half of the pool ends its own idlest holder, and none of others.
 func TestCallerWithHalfEndsItsOwnHolder(t *testing.T) {
-	p := &Pool{Size: 4}
-	other := &holder{idle: time.Hour}
-	acquire(t, p, "other", 1, other)
-	own := []*holder{{idle: 1}, {idle: 3}, {idle: 2}}
-	for _, h := range own {
-		acquire(t, p, "one", 1, h)
-	}
-	if other.ended || own[0].ended == own[1].ended {
-		t.Errorf("%v made room, other: %v", own, other)
-	}
-	acquire(t, p, "one", 100, &holder{})
-	if other.ended || !own[2].ended {
-		t.Errorf("a large one got its half from %v, other: %v", own, other)
-	}
-	p.check(t, 3, 2)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 4}
+		other := &holder{idle: time.Hour}
+		acquire(t, p, "other", 1, other)
+		own := []*holder{{idle: 1}, {idle: 3}, {idle: 2}}
+		for _, h := range own {
+			acquire(t, p, "one", 1, h)
+		}
+		if other.ended || own[0].ended == own[1].ended {
+			t.Errorf("%v made room, other: %v", own, other)
+		}
+		acquire(t, p, "one", 100, &holder{})
+		if other.ended || !own[2].ended {
+			t.Errorf("a large one got its half from %v, other: %v", own, other)
+		}
+		p.check(t, 3, 2)
+	})
 }
 
 // A full queue refuses the newest request of the caller that has most of them in it. A request that gives up leaves
 // nothing behind.
 func TestQueueIsShared(t *testing.T) {
-	p := &Pool{Size: 1, Queue: 3, Wait: time.Minute}
-	served := acquire(t, p, "served", 1, busy())
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 4)
-	wait := func(name string) {
-		go func() {
-			_, err := p.Acquire(ctx, name, 1, busy())
-			ended <- err
-		}()
-	}
-	for i := range 3 {
-		wait("crowd")
-		p.waitFor(i + 1)
-	}
-	if _, err := p.Acquire(ctx, "crowd", 1, busy()); !errors.Is(err, ErrFlood) {
-		t.Errorf("one more of the crowd: %v", err)
-	}
-	wait("other")
-	if err := <-ended; !errors.Is(err, ErrFlood) {
-		t.Errorf("the crowd keeps its places in the queue: %v", err)
-	}
-	cancel()
-	for range 3 {
-		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Error(err)
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 1, Queue: 3, Wait: time.Minute}
+		served := acquire(t, p, "served", 1, busy())
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 4)
+		wait := func(name string) {
+			go func() {
+				_, err := p.Acquire(ctx, name, 1, busy())
+				ended <- err
+			}()
 		}
-	}
-	served.Release()
-	p.check(t, 0, 0)
+		for i := range 3 {
+			wait("crowd")
+			p.waitFor(i + 1)
+		}
+		if _, err := p.Acquire(ctx, "crowd", 1, busy()); !errors.Is(err, ErrFlood) {
+			t.Errorf("one more of the crowd: %v", err)
+		}
+		wait("other")
+		if err := <-ended; !errors.Is(err, ErrFlood) {
+			t.Errorf("the crowd keeps its places in the queue: %v", err)
+		}
+		cancel()
+		for range 3 {
+			if err := <-ended; !errors.Is(err, context.Canceled) {
+				t.Error(err)
+			}
+		}
+		served.Release()
+		p.check(t, 0, 0)
+	})
 }
 
 // A holder that becomes idle makes room for requests that are already waiting.
 func TestWaitingEndsWithPatience(t *testing.T) {
-	p := &Pool{Size: 1, Patience: time.Second, Queue: 1, Wait: time.Minute}
-	since := time.Now()
-	acquire(t, p, "slow", 1, stuck(since))
-	acquire(t, p, "other", 1, busy())
-	if took := time.Since(since); took < p.Patience {
-		t.Errorf("a holder is ended after %s", took)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 1, Patience: time.Second, Queue: 1, Wait: time.Minute}
+		since := time.Now()
+		acquire(t, p, "slow", 1, stuck(since))
+		acquire(t, p, "other", 1, busy())
+		if took := time.Since(since); took < p.Patience {
+			t.Errorf("a holder is ended after %s", took)
+		}
+	})
 }
 
 // stuck is a holder that has been idle since a time.
@@ -317,61 +341,67 @@ func (stuck) End()                               {}
 
 // A small request is served before large ones of other callers, even if those came first.
 func TestSmallRequestIsServedFirst(t *testing.T) {
-	p := &Pool{Size: 8, Queue: 10, Wait: time.Minute}
-	full := []*Lease{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
-	served := make(chan int64, 3)
-	for i, n := range []int64{4, 4, 1} {
-		go func() {
-			l, err := p.Acquire(t.Context(), fmt.Sprint(i), n, busy())
-			if err != nil {
-				t.Error(err)
-			}
-			served <- n
-			l.Release()
-		}()
-		p.waitFor(i + 1)
-	}
-	full[0].Shrink(3)
-	if got := <-served; got != 1 {
-		t.Errorf("a request for %d is served first", got)
-	}
-	full[1].Release()
-	<-served
-	<-served
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 8, Queue: 10, Wait: time.Minute}
+		full := []*Lease{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
+		served := make(chan int64, 3)
+		for i, n := range []int64{4, 4, 1} {
+			go func() {
+				l, err := p.Acquire(t.Context(), fmt.Sprint(i), n, busy())
+				if err != nil {
+					t.Error(err)
+				}
+				served <- n
+				l.Release()
+			}()
+			p.waitFor(i + 1)
+		}
+		full[0].Shrink(3)
+		if got := <-served; got != 1 {
+			t.Errorf("a request for %d is served first", got)
+		}
+		full[1].Release()
+		<-served
+		<-served
+	})
 }
 
 // The more holders a caller has, the faster they must be while a newcomer waits.
 func TestHoldersShareThePatience(t *testing.T) {
-	p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
-	var slow []*holder
-	for i := range 8 {
-		slow = append(slow, &holder{idle: time.Second / 3})
-		acquire(t, p, fmt.Sprint(i%2), 1, slow[i])
-	}
-	acquire(t, p, "newcomer", 1, busy())
-	for i := range 8 {
-		p.leases[i].holder = &holder{idle: time.Second / 20}
-	}
-	if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
-		t.Errorf("fast holders are ended: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
+		var slow []*holder
+		for i := range 8 {
+			slow = append(slow, &holder{idle: time.Second / 3})
+			acquire(t, p, fmt.Sprint(i%2), 1, slow[i])
+		}
+		acquire(t, p, "newcomer", 1, busy())
+		for i := range 8 {
+			p.leases[i].holder = &holder{idle: time.Second / 20}
+		}
+		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
+			t.Errorf("fast holders are ended: %v", err)
+		}
+	})
 }
 
 // Waiting requests take almost no CPU time, however many there are.
 func TestWaitingIsCheap(t *testing.T) {
-	p := &Pool{Size: 1, Queue: 1000, Wait: time.Minute}
-	looks := &counter{}
-	acquire(t, p, "holder", 1, looks)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	var waiting sync.WaitGroup
-	for i := range 1000 {
-		waiting.Go(func() { _, _ = p.Acquire(ctx, fmt.Sprint(i), 1, busy()) })
-	}
-	waiting.Wait()
-	if n := looks.Load(); n > 2000 { // about one for each new request
-		t.Errorf("%d looks at the holder in a second", n)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 1, Queue: 1000, Wait: time.Minute}
+		looks := &counter{}
+		acquire(t, p, "holder", 1, looks)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		var waiting sync.WaitGroup
+		for i := range 1000 {
+			waiting.Go(func() { _, _ = p.Acquire(ctx, fmt.Sprint(i), 1, busy()) })
+		}
+		waiting.Wait()
+		if n := looks.Load(); n > 2000 { // about one for each new request
+			t.Errorf("%d looks at the holder in a second", n)
+		}
+	})
 }
 
 // counter is a busy holder that counts how often the pool looks at it.

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
+	"pier/test/bubble"
 	"pier/test/certs"
 )
 
@@ -135,33 +136,35 @@ func claim(t *testing.T, m *Manager) *attempt {
 }
 
 func TestOneNodeOrdersAtATime(t *testing.T) {
-	store := newStore()
-	a, b := newManager(t, store, "a"), newManager(t, store, "b")
-	first := claim(t, a)
-	if first == nil {
-		t.Fatal("a can't order")
-	}
-	if claim(t, b) != nil {
-		t.Error("b orders at the same time")
-	}
-	if attempt, err := b.claim(t.Context(), other); attempt == nil || err != nil {
-		t.Errorf("b can't order for another name: %v", err)
-	}
-	if claim(t, newManager(t, store, "a")) == nil {
-		t.Error("a can't continue after a restart")
-	}
-	store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(-time.Second)})
-	if claim(t, b) == nil {
-		t.Error("b can't take over after the lease")
-	}
-	if err := first.save(t.Context()); !errors.Is(err, ErrChanged) {
-		t.Errorf("a continues after b took over: %v", err)
-	}
-	store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(time.Minute)})
-	b.cfg.Gone = func(node string) bool { return node == "a" }
-	if claim(t, b) == nil {
-		t.Error("b waits for a node that is gone")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		store := newStore()
+		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+		first := claim(t, a)
+		if first == nil {
+			t.Fatal("a can't order")
+		}
+		if claim(t, b) != nil {
+			t.Error("b orders at the same time")
+		}
+		if attempt, err := b.claim(t.Context(), other); attempt == nil || err != nil {
+			t.Errorf("b can't order for another name: %v", err)
+		}
+		if claim(t, newManager(t, store, "a")) == nil {
+			t.Error("a can't continue after a restart")
+		}
+		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(-time.Second)})
+		if claim(t, b) == nil {
+			t.Error("b can't take over after the lease")
+		}
+		if err := first.save(t.Context()); !errors.Is(err, ErrChanged) {
+			t.Errorf("a continues after b took over: %v", err)
+		}
+		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(time.Minute)})
+		b.cfg.Gone = func(node string) bool { return node == "a" }
+		if claim(t, b) == nil {
+			t.Error("b waits for a node that is gone")
+		}
+	})
 }
 
 // A node that doesn't have the latest record yet must not order what another node has just ordered.
@@ -180,54 +183,59 @@ func TestClaimWithOldRecord(t *testing.T) {
 }
 
 func TestFailuresAreShared(t *testing.T) {
-	for n, want := range map[int]time.Duration{
-		1: time.Minute, 2: 4 * time.Minute, 3: 16 * time.Minute, 4: time.Hour, 5: time.Hour, 1000: time.Hour,
-	} {
-		if got := retryDelay(n); got != want {
-			t.Errorf("after %d failures: %v, want %v", n, got, want)
+	bubble.Test(t, func(t *testing.T) {
+		for n, want := range map[int]time.Duration{
+			1: time.Minute, 2: 4 * time.Minute, 3: 16 * time.Minute, 4: time.Hour, 5: time.Hour, 1000: time.Hour,
+		} {
+			if got := retryDelay(n); got != want {
+				t.Errorf("after %d failures: %v, want %v", n, got, want)
+			}
 		}
-	}
-	store := newStore()
-	a, b := newManager(t, store, "a"), newManager(t, store, "b")
-	attempt := claim(t, a)
-	attempt.record.fail(&acme.Error{
-		StatusCode: 429, ProblemType: "urn:ietf:params:acme:error:rateLimited", Detail: "too\nmany",
-		Header: http.Header{"Retry-After": {"7200"}},
+		store := newStore()
+		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+		time.Sleep(time.Second)
+		attempt := claim(t, a)
+		attempt.record.fail(&acme.Error{
+			StatusCode: 429, ProblemType: "urn:ietf:params:acme:error:rateLimited", Detail: "too\nmany",
+			Header: http.Header{"Retry-After": {"7200"}},
+		})
+		if err := attempt.saveResult(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r := b.load(host).record
+		if r.Failures != 1 || time.Until(r.RetryAt) < 119*time.Minute || strings.Contains(r.Error, "\n") {
+			t.Errorf("the record after a rate limit: %+v", r)
+		}
+		for _, m := range []*Manager{a, b} {
+			if claim(t, m) != nil {
+				t.Error("ordered again at once")
+			}
+			if fault := fmt.Sprint(m.Fault()); !strings.Contains(fault, "node a could not get a new certificate: 429") {
+				t.Errorf("fault: %s", fault)
+			}
+		}
+		// A node that starts later may have better settings, and doesn't wait.
+		time.Sleep(time.Second)
+		late := newManager(t, store, "c")
+		time.Sleep(time.Second)
+		if attempt = claim(t, late); attempt == nil {
+			t.Fatal("a restarted node waits")
+		}
+		attempt.record.fail(errors.New("again"))
+		if err := attempt.saveResult(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if claim(t, late) != nil || late.load(host).record.Failures != 2 {
+			t.Error("a node doesn't wait after its own failure")
+		}
+		// A node whose clock was wrong doesn't keep the others from ordering.
+		r = late.load(host).record
+		r.Failed, r.RetryAt = r.Failed.AddDate(1, 0, 0), r.RetryAt.AddDate(1, 0, 0)
+		store.write(t, late.recordName(host), r)
+		if claim(t, a) == nil {
+			t.Error("a failure next year stops all orders")
+		}
 	})
-	if err := attempt.saveResult(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	r := b.load(host).record
-	if r.Failures != 1 || time.Until(r.RetryAt) < 119*time.Minute || strings.Contains(r.Error, "\n") {
-		t.Errorf("the record after a rate limit: %+v", r)
-	}
-	for _, m := range []*Manager{a, b} {
-		if claim(t, m) != nil {
-			t.Error("ordered again at once")
-		}
-		if fault := fmt.Sprint(m.Fault()); !strings.Contains(fault, "node a could not get a new certificate: 429") {
-			t.Errorf("fault: %s", fault)
-		}
-	}
-	// A node that starts later may have better settings, and doesn't wait.
-	late := newManager(t, store, "c")
-	if attempt = claim(t, late); attempt == nil {
-		t.Fatal("a restarted node waits")
-	}
-	attempt.record.fail(errors.New("again"))
-	if err := attempt.saveResult(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if claim(t, late) != nil || late.load(host).record.Failures != 2 {
-		t.Error("a node doesn't wait after its own failure")
-	}
-	// A node whose clock was wrong doesn't keep the others from ordering.
-	r = late.load(host).record
-	r.Failed, r.RetryAt = r.Failed.AddDate(1, 0, 0), r.RetryAt.AddDate(1, 0, 0)
-	store.write(t, late.recordName(host), r)
-	if claim(t, a) == nil {
-		t.Error("a failure next year stops all orders")
-	}
 }
 
 // brokenStore refuses a number of changes.
@@ -246,187 +254,199 @@ func (s *brokenStore) Put(ctx context.Context, name string, body []byte, generat
 
 // Without a quorum a node can't start an order, and doesn't lose the certificate of a finished one.
 func TestNoQuorum(t *testing.T) {
-	store := &brokenStore{memoryStore: newStore(), refuse: 1}
-	m := newManager(t, store, "a")
-	m.order(t.Context(), host)
-	if fault := m.Fault(); fault == nil || !strings.Contains(fault.Error(), "can't order a certificate: no quorum") {
-		t.Errorf("fault: %v", fault)
-	}
-	attempt := claim(t, m)
-	attempt.record, store.refuse = *selfSigned(t, host, time.Hour), 1
-	if err := attempt.saveResult(t.Context()); err != nil || m.load(host).certificate == nil {
-		t.Errorf("the certificate is lost: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		store := &brokenStore{memoryStore: newStore(), refuse: 1}
+		m := newManager(t, store, "a")
+		m.order(t.Context(), host)
+		if fault := m.Fault(); fault == nil || !strings.Contains(fault.Error(), "can't order a certificate: no quorum") {
+			t.Errorf("fault: %v", fault)
+		}
+		attempt := claim(t, m)
+		attempt.record, store.refuse = *selfSigned(t, host, time.Hour), 1
+		if err := attempt.saveResult(t.Context()); err != nil || m.load(host).certificate == nil {
+			t.Errorf("the certificate is lost: %v", err)
+		}
+	})
 }
 
 // A node that stops in the middle of an order gives it back. That is no failure.
 func TestStoppedOrder(t *testing.T) {
-	store := newStore()
-	a, b := newManager(t, store, "a"), newManager(t, store, "b")
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	a.order(ctx, host)
-	if r := b.load(host).record; r.Node != "a" || r.Failures != 0 {
-		t.Errorf("the record: %+v", r)
-	}
-	if claim(t, b) == nil {
-		t.Error("b can't take over the order")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		store := newStore()
+		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		a.order(ctx, host)
+		if r := b.load(host).record; r.Node != "a" || r.Failures != 0 {
+			t.Errorf("the record: %+v", r)
+		}
+		if claim(t, b) == nil {
+			t.Error("b can't take over the order")
+		}
+	})
 }
 
 func TestRenewBeforeExpiry(t *testing.T) {
-	store := newStore()
-	a, b := newManager(t, store, "a"), newManager(t, store, "b")
-	old := selfSigned(t, host, time.Hour)
-	old.fail(errors.New("no way"))
-	store.write(t, a.recordName(host), old)
-	if _, err := a.Renew(t.Context(), []string{"evil.example.org"}); !errors.Is(err, ErrUnknownName) {
-		t.Errorf("an unknown name: %v", err)
-	}
-	if claim(t, b) != nil {
-		t.Fatal("the certificate is due without a request")
-	}
-	renew := func() {
-		t.Helper()
-		if err := a.requestRenewal(t.Context(), host); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		store := newStore()
+		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+		old := selfSigned(t, host, time.Hour)
+		old.fail(errors.New("no way"))
+		store.write(t, a.recordName(host), old)
+		if _, err := a.Renew(t.Context(), []string{"evil.example.org"}); !errors.Is(err, ErrUnknownName) {
+			t.Errorf("an unknown name: %v", err)
+		}
+		if claim(t, b) != nil {
+			t.Fatal("the certificate is due without a request")
+		}
+		renew := func() {
+			t.Helper()
+			if err := a.requestRenewal(t.Context(), host); err != nil {
+				t.Fatal(err)
+			}
+		}
+		renew()
+		attempt := claim(t, b)
+		if attempt == nil {
+			t.Fatal("an earlier failure delays the renewal")
+		}
+		renew() // must not disturb the order
+		attempt.record.fail(errors.New("no, really"))
+		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-	}
-	renew()
-	attempt := claim(t, b)
-	if attempt == nil {
-		t.Fatal("an earlier failure delays the renewal")
-	}
-	renew() // must not disturb the order
-	attempt.record.fail(errors.New("no, really"))
-	if err := attempt.saveResult(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	_, err := a.waitRenewed(t.Context(), host)
-	if !errors.Is(err, ErrNotIssued) || !strings.Contains(err.Error(), "node b: no, really") {
-		t.Errorf("after a failed order: %v", err)
-	}
-	if fault := a.Fault(); fault == nil || !strings.Contains(fault.Error(), "the certificate expires on") {
-		t.Errorf("fault: %v", fault)
-	}
-	if !b.load(host).due(time.Now()) {
-		t.Error("the renewal is forgotten after a failure")
-	}
-	renew()
-	if attempt = claim(t, b); attempt == nil {
-		t.Fatal("a second request waits for the next retry")
-	}
-	attempt.record = *selfSigned(t, host, 2*time.Hour)
-	if err := attempt.saveResult(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	expiry, err := a.waitRenewed(t.Context(), host)
-	if err != nil || time.Until(expiry) < 90*time.Minute || a.load(host).due(time.Now()) {
-		t.Errorf("the new certificate expires at %v (%v), or is due", expiry, err)
-	}
+		_, err := a.waitRenewed(t.Context(), host)
+		if !errors.Is(err, ErrNotIssued) || !strings.Contains(err.Error(), "node b: no, really") {
+			t.Errorf("after a failed order: %v", err)
+		}
+		if fault := a.Fault(); fault == nil || !strings.Contains(fault.Error(), "the certificate expires on") {
+			t.Errorf("fault: %v", fault)
+		}
+		if !b.load(host).due(time.Now()) {
+			t.Error("the renewal is forgotten after a failure")
+		}
+		renew()
+		if attempt = claim(t, b); attempt == nil {
+			t.Fatal("a second request waits for the next retry")
+		}
+		attempt.record = *selfSigned(t, host, 2*time.Hour)
+		if err := attempt.saveResult(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		expiry, err := a.waitRenewed(t.Context(), host)
+		if err != nil || time.Until(expiry) < 90*time.Minute || a.load(host).due(time.Now()) {
+			t.Errorf("the new certificate expires at %v (%v), or is due", expiry, err)
+		}
+	})
 }
 
 // A renewal without names also replaces certificates that only other nodes have, and those that are being ordered.
 func TestRenewAll(t *testing.T) {
-	store := newStore()
-	a, b := newManager(t, store, "a"), newManager(t, store, "b")
-	a.cfg.Names = []string{host}
-	if _, err := a.accountKey(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	store.write(t, a.recordName(other), selfSigned(t, other, time.Hour))
-	before := claim(t, a)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // don't wait for the orders
-	if _, err := a.Renew(ctx, nil); !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
-	}
-	for _, name := range []string{host, other} {
-		if attempt, err := b.claim(t.Context(), name); attempt == nil || err != nil {
-			t.Errorf("%s isn't renewed: %v", name, err)
+	bubble.Test(t, func(t *testing.T) {
+		store := newStore()
+		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+		a.cfg.Names = []string{host}
+		if _, err := a.accountKey(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err := before.save(t.Context()); !errors.Is(err, ErrChanged) {
-		t.Errorf("the order of the old account goes on: %v", err)
-	}
+		store.write(t, a.recordName(other), selfSigned(t, other, time.Hour))
+		before := claim(t, a)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // don't wait for the orders
+		if _, err := a.Renew(ctx, nil); !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		for _, name := range []string{host, other} {
+			if attempt, err := b.claim(t.Context(), name); attempt == nil || err != nil {
+				t.Errorf("%s isn't renewed: %v", name, err)
+			}
+		}
+		if err := before.save(t.Context()); !errors.Is(err, ErrChanged) {
+			t.Errorf("the order of the old account goes on: %v", err)
+		}
+	})
 }
 
 func TestExpiresSoon(t *testing.T) {
-	const day = 24 * time.Hour
-	now := time.Now()
-	for _, c := range []struct {
-		lifetime, age time.Duration
-		want          bool
-	}{
-		{90 * day, 59 * day, false}, {90 * day, 61 * day, true},
-		{6 * time.Hour, 3 * time.Hour, false}, {6 * time.Hour, 5 * time.Hour, true}, {time.Hour, 2 * time.Hour, true},
-		{365 * day, 334 * day, false}, {365 * day, 336 * day, true},
-	} {
-		leaf := &x509.Certificate{NotBefore: now.Add(-c.age), NotAfter: now.Add(c.lifetime - c.age)}
-		if got := expiresSoon(leaf, now); got != c.want {
-			t.Errorf("after %v of %v: %v", c.age, c.lifetime, got)
+	bubble.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		now := time.Now()
+		for _, c := range []struct {
+			lifetime, age time.Duration
+			want          bool
+		}{
+			{90 * day, 59 * day, false}, {90 * day, 61 * day, true},
+			{6 * time.Hour, 3 * time.Hour, false}, {6 * time.Hour, 5 * time.Hour, true}, {time.Hour, 2 * time.Hour, true},
+			{365 * day, 334 * day, false}, {365 * day, 336 * day, true},
+		} {
+			leaf := &x509.Certificate{NotBefore: now.Add(-c.age), NotAfter: now.Add(c.lifetime - c.age)}
+			if got := expiresSoon(leaf, now); got != c.want {
+				t.Errorf("after %v of %v: %v", c.age, c.lifetime, got)
+			}
 		}
-	}
+	})
 }
 
 // The ACME server may ask a node that doesn't have the latest challenge yet.
 func TestChallengesOfOtherNodes(t *testing.T) {
-	store := newStore()
-	m := newManager(t, store, "a")
-	key, err := newManager(t, store, "b").accountKey(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := func(token string) string {
-		answer, err := (&acme.Client{Key: key}).HTTP01ChallengeResponse(token)
+	bubble.Test(t, func(t *testing.T) {
+		store := newStore()
+		m := newManager(t, store, "a")
+		key, err := newManager(t, store, "b").accountKey(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		return answer
-	}
-	get := func(path, host string) (int, string) {
-		r := httptest.NewRequest(http.MethodGet, path, nil)
-		r.Host = host
-		w := httptest.NewRecorder()
-		m.ServeHTTP(w, r)
-		return w.Code, w.Body.String()
-	}
-	name := m.recordName(host)
-	store.write(t, name, record{Node: "b", Token: "old"})
-	old := store.docs[name]
-	if code, body := get(challengePath+"old", host); code != http.StatusOK || body != want("old") {
-		t.Errorf("a known challenge: %d %s", code, body)
-	}
-	store.write(t, name, record{Node: "b", Token: "new"})
-	store.hide(name, old)
-	if code, body := get(challengePath+"new", "REGISTRY.example.org:80"); code != http.StatusOK || body != want("new") {
-		t.Errorf("a new challenge: %d %s", code, body)
-	}
-	for _, c := range [][2]string{
-		{"other", host}, {"", host}, {"../new", host}, {strings.Repeat("x", 300), host},
-		{"new", "evil.example.org"}, {"new", other}, {"", other},
-	} {
-		if code, body := get(challengePath+c[0], c[1]); code != http.StatusNotFound {
-			t.Errorf("%v: %d %s", c, code, body)
+		want := func(token string) string {
+			answer, err := (&acme.Client{Key: key}).HTTP01ChallengeResponse(token)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return answer
 		}
-	}
-	store.hide(name, old)
-	hello := &tls.ClientHelloInfo{ServerName: host, SupportedProtos: []string{acme.ALPNProto}}
-	answer, err := m.TLS().GetCertificate(hello)
-	if err != nil {
-		t.Fatal(err)
-	}
-	expected, err := (&acme.Client{Key: key}).TLSALPN01ChallengeCert("new", host)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := acmeExtension(t, answer), acmeExtension(t, &expected); got != want {
-		t.Errorf("the tls-alpn-01 answer is %x, want %x", got, want)
-	}
-	hello.ServerName = other
-	if _, err := m.TLS().GetCertificate(hello); err == nil {
-		t.Error("a tls-alpn-01 answer without a challenge")
-	}
+		get := func(path, host string) (int, string) {
+			r := httptest.NewRequest(http.MethodGet, path, nil)
+			r.Host = host
+			w := httptest.NewRecorder()
+			m.ServeHTTP(w, r)
+			return w.Code, w.Body.String()
+		}
+		name := m.recordName(host)
+		store.write(t, name, record{Node: "b", Token: "old"})
+		old := store.docs[name]
+		if code, body := get(challengePath+"old", host); code != http.StatusOK || body != want("old") {
+			t.Errorf("a known challenge: %d %s", code, body)
+		}
+		store.write(t, name, record{Node: "b", Token: "new"})
+		store.hide(name, old)
+		if code, body := get(challengePath+"new", "REGISTRY.example.org:80"); code != http.StatusOK || body != want("new") {
+			t.Errorf("a new challenge: %d %s", code, body)
+		}
+		for _, c := range [][2]string{
+			{"other", host}, {"", host}, {"../new", host}, {strings.Repeat("x", 300), host},
+			{"new", "evil.example.org"}, {"new", other}, {"", other},
+		} {
+			if code, body := get(challengePath+c[0], c[1]); code != http.StatusNotFound {
+				t.Errorf("%v: %d %s", c, code, body)
+			}
+		}
+		store.hide(name, old)
+		hello := &tls.ClientHelloInfo{ServerName: host, SupportedProtos: []string{acme.ALPNProto}}
+		answer, err := m.TLS().GetCertificate(hello)
+		if err != nil {
+			t.Fatal(err)
+		}
+		expected, err := (&acme.Client{Key: key}).TLSALPN01ChallengeCert("new", host)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := acmeExtension(t, answer), acmeExtension(t, &expected); got != want {
+			t.Errorf("the tls-alpn-01 answer is %x, want %x", got, want)
+		}
+		hello.ServerName = other
+		if _, err := m.TLS().GetCertificate(hello); err == nil {
+			t.Error("a tls-alpn-01 answer without a challenge")
+		}
+	})
 }
 
 // acmeExtension returns the part of a tls-alpn-01 certificate that the ACME server compares.
