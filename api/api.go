@@ -40,7 +40,6 @@ const (
 // Config configures an API.
 type Config struct {
 	access.Node
-	registry.Limits
 	admin.Options
 	Access access.Config
 	// MaxInFlight is how many requests are served at once (default 1024), at most half of them from one address.
@@ -76,7 +75,6 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 	if !request.IsToken(string(cfg.ID), maxNodeID) {
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
-	cfg.Limits = cfg.Limits.WithDefaults()
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace = blobs.Collect, blobs.EnsureSpace
 	cfg.Scrub = func(now bool) client.Scrub {
@@ -88,11 +86,11 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 	cfg.OpenBlob = func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
-		registry: registry.New(cfg.Node, cfg.Limits, state, all, control),
+		registry: registry.New(cfg.Node, state, all, control),
 		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
 		requests: limits.Pool{
 			Size: int64(cmp.Or(cfg.MaxInFlight, 1024)), Patience: request.Patience,
-			Queue: maxWaiting, Wait: cfg.QueueWait,
+			Queue: maxWaiting, Wait: request.QueueWait,
 		},
 		memory: limits.Pool{Size: clientMemory, Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait},
 	}

@@ -16,6 +16,7 @@ import (
 
 	"pier/api"
 	"pier/api/apierr"
+	"pier/api/request"
 	"pier/fsm"
 	"pier/test/apitest"
 	"pier/test/bubble"
@@ -144,7 +145,7 @@ func TestDrippingBody(t *testing.T) {
 				}
 			}
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(request.BodyIdle)
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
 			apierr.UploadInvalid) {
 			t.Errorf("answer: %s", got)
@@ -182,7 +183,7 @@ func TestStuckReader(t *testing.T) {
 		if _, err := io.ReadFull(conn, make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(request.BodyIdle)
 		f.Nodes[0].AwaitClosedFiles()
 		if n, _ := io.Copy(io.Discard, conn); n >= 64<<20 {
 			t.Error("a stuck client got everything")

@@ -18,7 +18,7 @@ import (
 func (a *API) track(operator bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		started := time.Now()
-		x, r := request.New(w, r, a.cfg.BodyIdle, operator)
+		x, r := request.New(w, r, request.BodyIdle, operator)
 		x.Address = a.access.Address(r)
 		x.Source = limits.SourceKey(x.Address)
 		w.Header().Set(request.HeaderID, x.ID)

@@ -18,7 +18,7 @@ func (a *API) limitConcurrency(next http.Handler) http.Handler {
 			defer lease.Release()
 			x.Memory = &a.memory
 		}
-		x.SetIdle(a.cfg.BodyIdle)
+		x.SetIdle(request.BodyIdle)
 		next.ServeHTTP(w, r)
 		return nil
 	})

@@ -34,7 +34,7 @@ func (f *fetcher) receiveFromSource(ctx context.Context, d *download) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	w := &sourceWriter{ctx: ctx, fetches: f, download: d, skip: d.partial.Size()}
-	w.idle = time.AfterFunc(f.cfg.IdleTimeout, func() { cancel(errIdle) })
+	w.idle = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	defer w.idle.Stop()
 	err := f.cfg.Source.ReadBlob(ctx, d.blob.Digest, w)
 	size := d.partial.Size()
@@ -63,7 +63,7 @@ type sourceWriter struct {
 
 func (w *sourceWriter) Write(p []byte) (int, error) {
 	w.idle.Stop()
-	defer w.idle.Reset(w.fetches.cfg.IdleTimeout)
+	defer w.idle.Reset(idleTimeout)
 	known := min(w.skip, int64(len(p)))
 	w.skip -= known
 	for part := range slices.Chunk(p[known:], copyBuffer) {

@@ -57,7 +57,7 @@ func digestsOf(blobs []Blob, ok func(Blob) bool) []digest.Digest {
 // askList asks a node a question, such as "has", about a list of blobs. It returns the digests for which the answer is
 // yes.
 func (c *cluster) askList(ctx context.Context, id NodeID, question string, blobs []Blob) ([]digest.Digest, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.IdleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	resp, err := c.post(ctx, id, question, blobs)
 	if err != nil {

@@ -19,10 +19,10 @@ type collector struct {
 	turn chan struct{} // full during a collection
 }
 
-// run collects every CollectInterval until ctx ends, and sixty times as often while the disk is full. If a collection
+// run collects every collectInterval until ctx ends, and sixty times as often while the disk is full. If a collection
 // frees space, run checks the disk again even sooner, because a client that uploads and deletes can fill it quickly.
 func (c *collector) run(ctx context.Context) {
-	short := c.cfg.CollectInterval / 60
+	short := collectInterval / 60
 	next, last := time.NewTimer(short), time.Now()
 	defer next.Stop()
 	for {
@@ -32,7 +32,7 @@ func (c *collector) run(ctx context.Context) {
 		case <-next.C:
 		}
 		next.Reset(short)
-		if time.Since(last) < c.cfg.CollectInterval && c.store.Space.Check(store.UploadSpace) == nil {
+		if time.Since(last) < collectInterval && c.store.Space.Check(store.UploadSpace) == nil {
 			latest, cancel := context.WithTimeout(ctx, collectWait)
 			if c.index.Current(latest) == nil {
 				_ = c.discardDamaged(latest) // the next collection tries again

@@ -13,7 +13,7 @@ const compareAll = 60
 // compare compares the blobs in the state with those on this disk. Usually it reads only new uploads from the state. It
 // reads all blobs after a change of nodes, and every compareAll intervals.
 func (s *Sync) compare(ctx context.Context) {
-	tick := time.NewTicker(s.cfg.CompareInterval)
+	tick := time.NewTicker(compareInterval)
 	defer tick.Stop()
 	var seen uint64
 	var placed []Node

@@ -16,13 +16,13 @@ import (
 // Ensure returns once each blob has as many checked and fsynced copies as a push needs, on nodes that should hold it.
 // If such a node is down, doesn't answer or has no space, Ensure asks another node instead. That node keeps its copy
 // until all nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are
-// enough copies. If no node receives bytes of the blobs for Config.EnsureTimeout, it returns a *ShortError.
+// enough copies. If no node receives bytes of the blobs for 30 s, it returns a *ShortError.
 func (s *Sync) Ensure(ctx context.Context, blobs []Blob) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timeout := time.AfterFunc(s.cfg.EnsureTimeout, cancel)
+	timeout := time.AfterFunc(ensureTimeout, cancel)
 	defer timeout.Stop()
-	grown := func() { timeout.Reset(s.cfg.EnsureTimeout) }
+	grown := func() { timeout.Reset(ensureTimeout) }
 	full := make(map[NodeID]bool) // nodes without space for one of the blobs
 	for {
 		err := s.ensure(ctx, blobs, full, grown)
@@ -33,10 +33,10 @@ func (s *Sync) Ensure(ctx context.Context, blobs []Blob) error {
 	}
 }
 
-// ensure is one try of Ensure, and takes at most a third of EnsureTimeout. The next try chooses the nodes again, since
+// ensure is one try of Ensure, and takes at most a third of ensureTimeout. The next try chooses the nodes again, since
 // one of them may have failed. ensure ends early when it adds a node to full, and calls grown while bytes arrive.
 func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, grown func()) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.EnsureTimeout/3)
+	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	defer cancel()

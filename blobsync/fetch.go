@@ -137,7 +137,7 @@ func (d *download) wait(ctx context.Context, interval time.Duration, grown func(
 }
 
 // fetch returns nil once the blob is on this disk. While bytes arrive, it calls grown several times in each
-// EnsureTimeout.
+// ensureTimeout.
 func (f *fetcher) fetch(ctx context.Context, b Blob, grown func()) error {
 	if f.store.Has(b.Digest, b.Size) {
 		return nil
@@ -146,7 +146,7 @@ func (f *fetcher) fetch(ctx context.Context, b Blob, grown func()) error {
 	if err != nil {
 		return err
 	}
-	return d.wait(ctx, f.cfg.EnsureTimeout/10, grown)
+	return d.wait(ctx, ensureTimeout/10, grown)
 }
 
 // fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk

@@ -154,7 +154,7 @@ func (m *missingBlobs) reread(p *pending) bool {
 	return err == nil
 }
 
-// dropLost removes a blob from the state once it has been lost (see isLost) for CompareInterval. It reports whether the
+// dropLost removes a blob from the state once it has been lost (see isLost) for compareInterval. It reports whether the
 // blob is now gone from all repositories.
 func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b Blob) bool {
 	lost, now := m.isLost(ctx, b), time.Now()
@@ -164,7 +164,7 @@ func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b Blob) bool {
 	} else if p.lost.IsZero() {
 		p.lost = now
 	}
-	drop := lost && now.Sub(p.lost) >= m.cfg.CompareInterval
+	drop := lost && now.Sub(p.lost) >= compareInterval
 	m.mu.Unlock()
 	if !drop {
 		return false
@@ -199,7 +199,7 @@ func (m *missingBlobs) askLacks(ctx context.Context, id NodeID, blobs []Blob) ([
 	if id != m.peers.ID() {
 		return m.askList(ctx, id, "lacks", blobs)
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.IdleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	return m.fetches.unavailable(ctx, blobs), nil
 }

@@ -37,7 +37,6 @@ type peerReader struct {
 	from     io.Reader
 	fill     bool // Read tries to fill its buffer
 	timer    *time.Timer
-	idle     time.Duration
 	left     time.Duration // of the idle timeout
 	progress int           // bytes since the idle timeout began
 }
@@ -53,8 +52,8 @@ type supplier struct {
 // read requests the bytes of a blob from an offset to an end.
 func (c *cluster) read(ctx context.Context, src supplier, b Blob, offset, end int64) (*peerReader, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	r := &peerReader{ctx: ctx, cancel: cancel, idle: c.cfg.IdleTimeout, left: c.cfg.IdleTimeout}
-	r.timer = time.AfterFunc(r.idle, func() { cancel(errIdle) })
+	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout}
+	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	url := fmt.Sprintf("http://%s/blobs/%s", src.id, b.Digest)
 	if src.join {
 		first := time.AfterFunc(joinTimeout, func() { cancel(errNotHeld) })
@@ -107,7 +106,7 @@ func (r *peerReader) Read(p []byte) (int, error) {
 	r.timer.Stop()
 	r.left -= time.Since(started)
 	if r.progress += n; r.progress >= minProgress {
-		r.progress, r.left = 0, r.idle
+		r.progress, r.left = 0, idleTimeout
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = r.cause(err)

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// scrubInterval is how often each blob is read, unless Config.ScrubInterval says otherwise.
+	// scrubInterval is how often each blob is read.
 	scrubInterval = 30 * 24 * time.Hour
 	// scrubRate is how many bytes a second a scrub reads, to leave disk bandwidth for clients.
 	scrubRate = 50 << 20
@@ -33,7 +33,7 @@ type scrubber struct {
 // run reads one folder after the other, so that all are read within the interval. It chooses the first folder by the
 // clock, so that a restarted node continues about where it was.
 func (c *scrubber) run(ctx context.Context) {
-	every := c.s.cfg.ScrubInterval / store.Folders
+	every := scrubInterval / store.Folders
 	c.folder.Store(time.Now().UnixNano() / int64(every) % store.Folders)
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -57,7 +57,7 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.EnsureTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), ensureTimeout)
 	defer cancel()
 	flush := http.NewResponseController(w)
 	here, missing := s.counted(list)

@@ -91,15 +91,10 @@ type Peers interface {
 
 // Config holds the settings. Zero values mean the defaults.
 type Config struct {
-	Replicas        int           // how many nodes hold a blob; 0: all
-	WriteQuorum     int           // copies that a push waits for; 0: a majority of the nodes that should hold a blob
-	Rate            int64         // bytes per second that this node downloads; 0: no limit
-	EnsureTimeout   time.Duration // how long a push waits for copies while no bytes of its blobs arrive; default 30 s
-	IdleTimeout     time.Duration // how long a request waits for a node that sends too little; default 20 s
-	CompareInterval time.Duration // all blobs are compared with the disk after 60 of these; default a minute
-	CollectInterval time.Duration // between removals of the files of deleted blobs; default an hour
-	ScrubInterval   time.Duration // within which all files are verified again; default 30 days
-	Source          Source        // nil: none
+	Replicas    int    // how many nodes hold a blob; 0: all
+	WriteQuorum int    // copies that a push waits for; 0: a majority of the nodes that should hold a blob
+	Rate        int64  // bytes per second that this node downloads; 0: no limit
+	Source      Source // nil: none
 	// CheckState is called once in each pass of the scrub. It repairs the state. It returns how many faults it found, and
 	// an error if some may remain.
 	CheckState func(context.Context) (int64, error)
@@ -145,11 +140,6 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	if cfg.Replicas < 0 || cfg.WriteQuorum < 0 || cfg.Rate < 0 {
 		return nil, errors.New("replicas, write quorum and the rate can't be negative")
 	}
-	cfg.EnsureTimeout = cmp.Or(cfg.EnsureTimeout, ensureTimeout)
-	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, idleTimeout)
-	cfg.CompareInterval = cmp.Or(cfg.CompareInterval, compareInterval)
-	cfg.CollectInterval = cmp.Or(cfg.CollectInterval, collectInterval)
-	cfg.ScrubInterval = cmp.Or(cfg.ScrubInterval, scrubInterval)
 	if cfg.CheckState == nil {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
 	}

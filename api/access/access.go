@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -21,8 +20,6 @@ type Config struct {
 	Keys func() *auth.Keys
 	// ClientCerts verifies client certificates; nil accepts none.
 	ClientCerts *auth.ClientCertVerifier
-	// TokenLife is the lifetime of an access token (default 5 minutes).
-	TokenLife time.Duration
 	// Closed requires a login even before the first user exists. It is set if the settings name an administrator to
 	// add.
 	Closed bool
@@ -55,7 +52,6 @@ func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logg
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	cfg.TokenLife = cmp.Or(cfg.TokenLife, accessLife)
 	providers, issuers := &identity.Providers{Dial: cfg.Dial}, identity.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
 	return &Control{state: state, log: log, providers: providers, authenticator: authenticator{

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// accessLife is how long an access token is valid, unless Config.TokenLife says otherwise.
+	// accessLife is how long an access token is valid.
 	accessLife = 5 * time.Minute
 	// refreshLife is how long `docker login` and `pier login` last.
 	refreshLife = 30 * 24 * time.Hour

@@ -130,7 +130,7 @@ func (c *Control) sendToken(
 	if noRefresh == nil {
 		signer = keys.ThatSigned(password)
 	}
-	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedLife(c.TokenLife, caller, now))
+	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedLife(accessLife, caller, now))
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/test/apitest"
@@ -219,18 +220,18 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 func TestUnfinishedAdminRequestTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		for _, request := range []string{
+		for _, text := range []string{
 			"POST /api/v1/access/disable HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n",
 			"GET /api/v1/ca HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
 		} {
 			conn, err := f.Net.Dial(f.Context(), f.Nodes[0].Address())
 			f.Must(conn, err)
 			defer func() { _ = conn.Close() }()
-			_, err = io.WriteString(conn, request)
+			_, err = io.WriteString(conn, text)
 			f.Must(nil, err)
-			f.Must(nil, conn.SetReadDeadline(time.Now().Add(time.Minute+time.Second)))
+			f.Must(nil, conn.SetReadDeadline(time.Now().Add(request.BodyIdle+time.Second)))
 			if _, err := io.Copy(io.Discard, conn); err != nil {
-				t.Errorf("%.20s: the connection doesn't end: %v", request, err)
+				t.Errorf("%.20s: the connection doesn't end: %v", text, err)
 			}
 		}
 	})
@@ -258,7 +259,7 @@ func TestControlBadRequests(t *testing.T) {
 func TestControlMayTakeLong(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		c := control(f, &recordingCluster{takes: 6 * time.Minute})
+		c := control(f, &recordingCluster{takes: 6 * request.BodyIdle})
 		if err := client.LeaveCluster.Run(t.Context(), c, client.None{}); err != nil {
 			t.Errorf("a long call: %v", err)
 		}

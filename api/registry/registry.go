@@ -1,14 +1,12 @@
 package registry
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -24,28 +22,9 @@ const (
 	maxWaiting = 4096      // requests that wait for memory
 )
 
-// Limits bounds how long requests wait. Zero values mean the defaults.
-type Limits struct {
-	// BodyIdle is how long a client may pause while it sends or receives a body (default 60 s).
-	BodyIdle time.Duration
-	// QueueWait is how long a request waits until it is served or gets memory (default 30 s).
-	QueueWait time.Duration
-	// RelayWait is how long an upload's node may be unreachable before the upload counts as lost (default 10 s).
-	RelayWait time.Duration
-}
-
-// WithDefaults returns the limits with defaults for zero values.
-func (l Limits) WithDefaults() Limits {
-	return Limits{
-		BodyIdle: cmp.Or(l.BodyIdle, time.Minute), QueueWait: cmp.Or(l.QueueWait, 30*time.Second),
-		RelayWait: cmp.Or(l.RelayWait, 10*time.Second),
-	}
-}
-
 // base has what the handlers share.
 type base struct {
 	node   access.Node
-	limits Limits
 	state  *fsm.State // only for lists
 	images *images.Images
 	access *access.Control
@@ -58,11 +37,11 @@ type Registry struct {
 	table map[kind]map[string]endpoint
 }
 
-// New returns a Registry. The limits must have no zero values.
-func New(node access.Node, l Limits, state *fsm.State, all *images.Images, control *access.Control) *Registry {
+// New returns a Registry.
+func New(node access.Node, state *fsm.State, all *images.Images, control *access.Control) *Registry {
 	b := &base{
-		node: node, limits: l, state: state, images: all, access: control,
-		memory: limits.Pool{Size: maxMemory, Patience: request.Patience, Queue: maxWaiting, Wait: l.QueueWait},
+		node: node, state: state, images: all, access: control,
+		memory: limits.Pool{Size: maxMemory, Patience: request.Patience, Queue: maxWaiting, Wait: request.QueueWait},
 	}
 	return &Registry{base: b, table: b.endpoints()}
 }
@@ -124,7 +103,7 @@ var ErrMethod error = apierr.New(405, apierr.Unsupported,
 // node.
 func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
-	x.SetIdle(g.limits.BodyIdle)
+	x.SetIdle(request.BodyIdle)
 	rt, err := parseRoute(r.URL.EscapedPath())
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@ const (
 	relayAnswer  = 5 * time.Minute // for the answer to a whole body: a commit syncs, and may read the blob again
 	relayPause   = 100 * time.Millisecond
 	relayRetry   = 10 * time.Second // for retries while permissions keep changing
+	relayWait    = 10 * time.Second // until the upload of an unreachable node counts as lost
 	lingerTime   = time.Second      // for a client to read an answer while it still sends its body
 	lingerBytes  = 4 << 20
 	maxKept      = 64 << 10 // of a body that is kept until the owner answers
@@ -81,7 +82,7 @@ func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 		return blobsync.ErrUploadUnknown
 	}
 	began := time.Now()
-	deadline := began.Add(g.limits.RelayWait)
+	deadline := began.Add(relayWait)
 	for {
 		sent, err := g.relayOnce(w, r, rt, s)
 		if err == nil {
@@ -150,7 +151,7 @@ func (g *base) relayOnce(
 		if ended {
 			watch.Reset(relayAnswer)
 		} else {
-			watch.Reset(2 * g.limits.BodyIdle) // the client's own deadline is half of that
+			watch.Reset(2 * request.BodyIdle) // the client's own deadline is half of that
 		}
 	}
 	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, moved: moved, reading: make(chan struct{}, 1)}

@@ -18,6 +18,7 @@ import (
 	"pier/api"
 	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/request"
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/internal/disk"
@@ -261,7 +262,7 @@ func TestRelayDrippingBody(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
 		conn := f.Dial(f.Nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nabc")
-		time.Sleep(time.Minute)
+		time.Sleep(request.BodyIdle)
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
 			apierr.UploadInvalid) {
 			t.Errorf("answer: %s", got)
