@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -83,7 +84,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 			Done: s.Done, Checked: s.Checked, Files: s.Files, Damaged: s.Damaged, Missing: blobs.Stats().Missing,
 		}
 	}
-	cfg.OpenBlob = func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
+	cfg.OpenBlob = func(ctx context.Context, b model.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
 		registry: registry.New(cfg.Node, state, all, control),
@@ -105,7 +106,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 	return a, err
 }
 
-func openBlob(ctx context.Context, blobs *blobsync.Sync, b fsm.Blob) (io.ReadCloser, error) {
+func openBlob(ctx context.Context, blobs *blobsync.Sync, b model.Blob) (io.ReadCloser, error) {
 	from, err := blobs.Open(ctx, b, true)
 	if errors.Is(err, blobsync.ErrNoHolder) {
 		return nil, fsm.ErrBlobUnknown // so that a backup skips the blob

@@ -18,6 +18,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/apitest"
 	"pier/test/bubble"
 	"pier/test/faultnet"
@@ -319,7 +320,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 }
 
 // slowPeer replaces a node by one that never finishes its copies.
-func slowPeer(f *apitest.Fixture, id fsm.NodeID) {
+func slowPeer(f *apitest.Fixture, id model.NodeID) {
 	f.Helper()
 	growing := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "growing\n")

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
 // Source has blobs outside the cluster, such as a backup. A node reads it when no reachable node has a blob.
@@ -22,7 +24,7 @@ type Source interface {
 
 const (
 	// sourceID stands for the source among the nodes to download from. No node has such an ID.
-	sourceID NodeID = "blob-source"
+	sourceID model.NodeID = "blob-source"
 	// distrustedFor is how long the source isn't asked again for a blob that is damaged there.
 	distrustedFor = time.Hour
 	// sourceWait bounds how long Reachable waits for a blob from the source.
@@ -74,7 +76,7 @@ func (w *sourceWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (f *fetcher) distrustSource(b Blob) {
+func (f *fetcher) distrustSource(b model.Blob) {
 	f.cfg.Logger.Error("a blob is damaged in the blob source", "digest", b.Digest)
 	f.distrusted.Store(b.Digest, time.Now().Add(distrustedFor))
 }
@@ -87,8 +89,8 @@ func (f *fetcher) usesSource(d digest.Digest) bool {
 
 // unavailable returns those of the blobs that neither this disk nor the source has. It leaves out blobs that were set
 // aside, since they may be put back. If the source can't be read, it assumes that the source has the blob.
-func (f *fetcher) unavailable(ctx context.Context, blobs []Blob) []digest.Digest {
-	return digestsOf(blobs, func(b Blob) bool {
+func (f *fetcher) unavailable(ctx context.Context, blobs []model.Blob) []digest.Digest {
+	return digestsOf(blobs, func(b model.Blob) bool {
 		return !f.store.Has(b.Digest, b.Size) && !f.store.Aside.Has(b.Digest) && (!f.usesSource(b.Digest) ||
 			errors.Is(f.cfg.Source.ReadBlob(ctx, b.Digest, refusingWriter{}), fs.ErrNotExist))
 	})

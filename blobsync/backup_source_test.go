@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
 )
@@ -64,7 +65,7 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 		data := payload(3<<20, "saved")
 		d := digest.FromBytes(data)
 		backup.put(t, d, data)
-		b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
+		b := g.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
 		for _, x := range g.nodes {
 			if got, err := x.read(b); err != nil || !bytes.Equal(got, data) {
 				t.Errorf("%s reads %d bytes, %v", x.id, len(got), err)
@@ -84,9 +85,9 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		backup.silent.Store(true)
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
 		x := g.nodes[0]
-		saved := func(i int) Blob {
+		saved := func(i int) model.Blob {
 			data := payload(1000, fmt.Sprint(i, ","))
-			return g.link(Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
+			return g.link(model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
 		}
 		downloads := func() int {
 			x.fetches.mu.Lock()
@@ -132,7 +133,7 @@ func TestOneNodeHasASource(t *testing.T) {
 		d := digest.FromBytes(data)
 		backup.put(t, d, data)
 		g.newcomer("n3", Config{Source: backup})
-		b := g.link(Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
+		b := g.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
 		for _, x := range g.members() {
 			x.arrives(b)
 		}
@@ -149,7 +150,7 @@ func TestReachableThroughTheSource(t *testing.T) {
 			if !good {
 				data = payload(100_000, "damaged")
 			}
-			b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"}
+			b := model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"}
 			if !good {
 				data[0]++
 			}
@@ -168,9 +169,9 @@ func TestDamagedSource(t *testing.T) {
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
 		x := g.nodes[0]
 		flipped, short := payload(300_000, "flipped"), payload(300_000, "short")
-		var blobs []Blob
+		var blobs []model.Blob
 		for _, data := range [][]byte{flipped, short} {
-			blobs = append(blobs, Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
+			blobs = append(blobs, model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
 		}
 		flipped[1000] ^= 1
 		backup.put(t, blobs[0].Digest, flipped)
@@ -202,7 +203,7 @@ func TestSilentSource(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		backup.silent.Store(true)
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
-		b := Blob{Digest: digest.FromString("silent"), Size: 6, Origin: "gone"}
+		b := model.Blob{Digest: digest.FromString("silent"), Size: 6, Origin: "gone"}
 		if got, err := g.nodes[0].read(b); !errors.Is(err, ErrNoHolder) || !errors.Is(err, errIdle) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
@@ -219,7 +220,7 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 		third.build(Config{Source: backup})
 		g.join(third)
 		data := payload(1000, "kept")
-		b := g.link(Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
+		b := g.link(model.Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
 		tries := func(n int64) {
 			t.Helper()
 			from := g.nodes[0].looks.Load()

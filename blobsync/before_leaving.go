@@ -10,15 +10,17 @@ import (
 )
 
 // ask returns those of the blobs that a node has.
-type ask func(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error)
+type ask func(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error)
 
 // withFewerCopies returns the blobs that have fewer than n copies on active nodes, without counting the node id. A node
 // that doesn't answer counts as having none.
-func (c *cluster) withFewerCopies(ctx context.Context, id NodeID, ask ask, blobs []Blob, n int) ([]Blob, error) {
+func (c *cluster) withFewerCopies(
+	ctx context.Context, id model.NodeID, ask ask, blobs []model.Blob, n int,
+) ([]model.Blob, error) {
 	copies := make(map[digest.Digest]int, len(blobs))
 	nodes := c.peers.Nodes()
 	active := slices.Clone(c.active(nodes, len(nodes)))
-	slices.SortStableFunc(active, func(a, b Node) int { // asking a dead machine takes seconds, so it is last
+	slices.SortStableFunc(active, func(a, b model.Node) int { // asking a dead machine takes seconds, so it is last
 		switch {
 		case a.Up == b.Up:
 			return 0
@@ -41,7 +43,7 @@ func (c *cluster) withFewerCopies(ctx context.Context, id NodeID, ask ask, blobs
 		for _, d := range have {
 			copies[d]++
 		}
-		blobs = slices.DeleteFunc(slices.Clone(blobs), func(b Blob) bool { return copies[b.Digest] >= n })
+		blobs = slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return copies[b.Digest] >= n })
 	}
 	return blobs, nil
 }
@@ -50,17 +52,17 @@ func (c *cluster) withFewerCopies(ctx context.Context, id NodeID, ask ask, blobs
 // count as having none if they don't answer, or if they are away or draining, see active. If the node id doesn't
 // answer, it counts as having all blobs that an image needs. Other blobs don't matter, such as those of a push that the
 // node's failure interrupted.
-func (s *Sync) OnlyOn(ctx context.Context, id NodeID, limit int) ([]digest.Digest, int, error) {
+func (s *Sync) OnlyOn(ctx context.Context, id model.NodeID, limit int) ([]digest.Digest, int, error) {
 	var out []digest.Digest
 	total := 0
-	err := s.eachPage(ctx, func(page []Blob) error {
+	err := s.eachPage(ctx, func(page []model.Blob) error {
 		alone, err := s.withFewerCopies(ctx, id, s.askHave, page, 1)
 		if err == nil && len(alone) > 0 {
 			has, failed := s.askHave(ctx, id, alone)
 			if failed != nil {
-				has, err = s.index.Needed(digestsOf(alone, func(Blob) bool { return true }))
+				has, err = s.index.Needed(digestsOf(alone, func(model.Blob) bool { return true }))
 			}
-			alone = slices.DeleteFunc(alone, func(b Blob) bool { return !slices.Contains(has, b.Digest) })
+			alone = slices.DeleteFunc(alone, func(b model.Blob) bool { return !slices.Contains(has, b.Digest) })
 		}
 		total += len(alone)
 		for _, b := range alone[:min(len(alone), limit-len(out))] {
@@ -80,16 +82,16 @@ func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 func (s *Sync) ShortWithoutSelf(ctx context.Context) (total int, err error) {
 	self := s.peers.ID()
 	nodes := s.peers.Nodes()
-	others := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.ID == self })
+	others := slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return n.ID == self })
 	copies := s.copies(len(others), len(s.holders("", others)))
 	// If too few other nodes are active, this node remains a holder of blobs, see active. The other nodes then keep only
 	// Replicas-1 copies of those blobs.
-	active := slices.DeleteFunc(slices.Clone(others), func(n Node) bool { return n.Away || n.Draining })
+	active := slices.DeleteFunc(slices.Clone(others), func(n model.Node) bool { return n.Away || n.Draining })
 	if len(nodes) > 0 && len(active) < s.majority(len(nodes)) && copies == s.cfg.Replicas {
 		return 0, model.ErrDrained
 	}
-	err = s.eachPage(ctx, func(page []Blob) error {
-		own := slices.DeleteFunc(slices.Clone(page), func(b Blob) bool { return !s.store.Has(b.Digest, b.Size) })
+	err = s.eachPage(ctx, func(page []model.Blob) error {
+		own := slices.DeleteFunc(slices.Clone(page), func(b model.Blob) bool { return !s.store.Has(b.Digest, b.Size) })
 		short, err := s.withFewerCopies(ctx, self, s.askKeeps, own, copies)
 		total += len(short)
 		return err

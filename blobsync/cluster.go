@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 )
 
 // cluster is this node's view of the cluster: which nodes there are, which blobs they should hold, and which they have.
@@ -28,7 +29,7 @@ type cluster struct {
 }
 
 // eachPage calls fn for all blobs of the state, a page at a time.
-func (c *cluster) eachPage(ctx context.Context, fn func([]Blob) error) error {
+func (c *cluster) eachPage(ctx context.Context, fn func([]model.Blob) error) error {
 	var last digest.Digest
 	for ctx.Err() == nil {
 		page, more, err := c.index.Blobs(last, pageSize)
@@ -44,7 +45,7 @@ func (c *cluster) eachPage(ctx context.Context, fn func([]Blob) error) error {
 }
 
 // digestsOf returns the digests of the blobs that ok returns true for.
-func digestsOf(blobs []Blob, ok func(Blob) bool) []digest.Digest {
+func digestsOf(blobs []model.Blob, ok func(model.Blob) bool) []digest.Digest {
 	out := []digest.Digest{}
 	for _, b := range blobs {
 		if ok(b) {
@@ -56,7 +57,9 @@ func digestsOf(blobs []Blob, ok func(Blob) bool) []digest.Digest {
 
 // askList asks a node a question, such as "has", about a list of blobs. It returns the digests for which the answer is
 // yes.
-func (c *cluster) askList(ctx context.Context, id NodeID, question string, blobs []Blob) ([]digest.Digest, error) {
+func (c *cluster) askList(
+	ctx context.Context, id model.NodeID, question string, blobs []model.Blob,
+) ([]digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	resp, err := c.post(ctx, id, question, blobs)
@@ -70,7 +73,9 @@ func (c *cluster) askList(ctx context.Context, id NodeID, question string, blobs
 }
 
 // post sends a list of blobs to a node. An answer other than 200 is an error.
-func (c *cluster) post(ctx context.Context, id NodeID, question string, blobs []Blob) (*http.Response, error) {
+func (c *cluster) post(
+	ctx context.Context, id model.NodeID, question string, blobs []model.Blob,
+) (*http.Response, error) {
 	data, err := json.Marshal(blobs)
 	if err != nil {
 		return nil, err
@@ -88,7 +93,7 @@ func (c *cluster) post(ctx context.Context, id NodeID, question string, blobs []
 }
 
 // askHave returns those of the blobs that a node has on its disk.
-func (c *cluster) askHave(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error) {
+func (c *cluster) askHave(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.have(blobs), nil
 	}
@@ -96,21 +101,21 @@ func (c *cluster) askHave(ctx context.Context, id NodeID, blobs []Blob) ([]diges
 }
 
 // have returns those of the blobs that are on this disk, and synced.
-func (c *cluster) have(blobs []Blob) []digest.Digest {
-	return digestsOf(blobs, func(b Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })
+func (c *cluster) have(blobs []model.Blob) []digest.Digest {
+	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })
 }
 
 // findHolder returns the first other node to answer that it has the blob, or "".
-func (c *cluster) findHolder(ctx context.Context, b Blob, except []NodeID) NodeID {
+func (c *cluster) findHolder(ctx context.Context, b model.Blob, except []model.NodeID) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	nodes := slices.DeleteFunc(c.peers.Nodes(), func(n Node) bool {
+	nodes := slices.DeleteFunc(c.peers.Nodes(), func(n model.Node) bool {
 		return n.ID == c.peers.ID() || !n.Up || slices.Contains(except, n.ID)
 	})
-	answers := make(chan NodeID, len(nodes))
+	answers := make(chan model.NodeID, len(nodes))
 	for _, n := range nodes {
 		go func() {
-			if have, err := c.askHave(ctx, n.ID, []Blob{b}); err != nil || len(have) == 0 {
+			if have, err := c.askHave(ctx, n.ID, []model.Blob{b}); err != nil || len(have) == 0 {
 				n.ID = ""
 			}
 			answers <- n.ID

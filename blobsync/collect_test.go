@@ -13,6 +13,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
 )
@@ -25,7 +26,7 @@ func TestFilesOfDeletedBlobsGo(t *testing.T) {
 			g.nodes[0].push(payload(3000, "linked again"))
 		late := g.nodes[0].push(payload(4000, "deleted lately"))
 		x := g.nodes[1]
-		for _, b := range []Blob{kept, deleted, relinked, late} {
+		for _, b := range []model.Blob{kept, deleted, relinked, late} {
 			x.arrives(b)
 		}
 		if err := errors.Join(g.Drop(t.Context(), deleted), g.Drop(t.Context(), relinked)); err != nil {
@@ -48,7 +49,8 @@ func TestFilesOfDeletedBlobsGo(t *testing.T) {
 			if x.holds(relinked) {
 				t.Error("a push could count a copy that is about to go")
 			}
-			if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []Blob{relinked}); err != nil || len(lacks) > 0 {
+			if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []model.Blob{relinked}); err != nil ||
+				len(lacks) > 0 {
 				t.Errorf("a copy that will be put back counts as lost: %v", err)
 			}
 			g.link(relinked)
@@ -104,7 +106,7 @@ func TestFileOfAnUploadStays(t *testing.T) {
 		if committed := u.Commit(d); err != nil || committed != nil {
 			t.Fatal(err, committed)
 		}
-		if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(Blob{Digest: d}) {
+		if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(model.Blob{Digest: d}) {
 			t.Errorf("%d bytes went, %v", freed, err)
 		}
 	})
@@ -119,9 +121,9 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 		full.build(Config{})
 		g.join(full)
 		data := payload(1000, "only here")
-		only := Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: full.id}
-		copied, deleted := g.nodes[0].push(payload(1000, "copied")), Blob{Digest: digest.FromString("deleted")}
-		for _, b := range []Blob{only, copied, deleted} {
+		only := model.Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: full.id}
+		copied, deleted := g.nodes[0].push(payload(1000, "copied")), model.Blob{Digest: digest.FromString("deleted")}
+		for _, b := range []model.Blob{only, copied, deleted} {
 			path := store.Path(full.dir, b.Digest)
 			err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, payload(1000, "hurt"), 0o600))
 			if scrubbed := full.store.Scrub(b.Digest); err != nil || !isDamaged(scrubbed) {

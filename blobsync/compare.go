@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"pier/internal/model"
 )
 
 // compareAll is the number of intervals after which all blobs are compared again, even if nothing seems to have
@@ -16,7 +18,7 @@ func (s *Sync) compare(ctx context.Context) {
 	tick := time.NewTicker(compareInterval)
 	defer tick.Stop()
 	var seen uint64
-	var placed []Node
+	var placed []model.Node
 	joined := false // this node is a member, and all blobs were compared since it joined
 	ticks := compareAll
 	for {
@@ -30,7 +32,7 @@ func (s *Sync) compare(ctx context.Context) {
 			if err := s.eachPage(ctx, s.compareSome); err != nil && ctx.Err() == nil {
 				s.cfg.Logger.Error("can't list the blobs in the state", "err", err)
 				ticks = compareAll
-			} else if !joined && slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == s.peers.ID() }) {
+			} else if !joined && slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == s.peers.ID() }) {
 				joined = true
 				s.missing.markOld()
 			}
@@ -48,7 +50,7 @@ func (s *Sync) compare(ctx context.Context) {
 	}
 }
 
-func (s *Sync) compareSome(blobs []Blob) error {
+func (s *Sync) compareSome(blobs []model.Blob) error {
 	nodes := s.peers.Nodes()
 	for _, b := range blobs {
 		s.compareOne(b, nodes)
@@ -58,7 +60,7 @@ func (s *Sync) compareSome(blobs []Blob) error {
 
 // compareOne notes a blob as missing if this node should hold it and lacks it, and as surplus if this node has it but
 // shouldn't hold it.
-func (s *Sync) compareOne(b Blob, nodes []Node) {
+func (s *Sync) compareOne(b model.Blob, nodes []model.Node) {
 	wanted, has := s.holdsHere(b.Digest, nodes), s.store.Has(b.Digest, b.Size)
 	if wanted && !has {
 		s.missing.add(b)

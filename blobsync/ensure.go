@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -17,13 +18,13 @@ import (
 // If such a node is down, doesn't answer or has no space, Ensure asks another node instead. That node keeps its copy
 // until all nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are
 // enough copies. If no node receives bytes of the blobs for 30 s, it returns a *ShortError.
-func (s *Sync) Ensure(ctx context.Context, blobs []Blob) error {
+func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(ensureTimeout, cancel)
 	defer timeout.Stop()
 	grown := func() { timeout.Reset(ensureTimeout) }
-	full := make(map[NodeID]bool) // nodes without space for one of the blobs
+	full := make(map[model.NodeID]bool) // nodes without space for one of the blobs
 	for {
 		err := s.ensure(ctx, blobs, full, grown)
 		if err == nil || ctx.Err() != nil {
@@ -35,7 +36,7 @@ func (s *Sync) Ensure(ctx context.Context, blobs []Blob) error {
 
 // ensure is one try of Ensure, and takes at most a third of ensureTimeout. The next try chooses the nodes again, since
 // one of them may have failed. ensure ends early when it adds a node to full, and calls grown while bytes arrive.
-func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, grown func()) error {
+func (s *Sync) ensure(ctx context.Context, blobs []model.Blob, full map[model.NodeID]bool, grown func()) error {
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 	var asked sync.WaitGroup
 	defer asked.Wait()
@@ -43,7 +44,7 @@ func (s *Sync) ensure(ctx context.Context, blobs []Blob, full map[NodeID]bool, g
 	nodes := s.full.silentAsDown(s.peers.Nodes())
 	need := 0                                          // copies that each blob needs
 	missing := make(map[digest.Digest]int, len(blobs)) // copies that each blob still lacks
-	lists := make(map[NodeID][]Blob)
+	lists := make(map[model.NodeID][]model.Blob)
 	for _, b := range blobs {
 		if _, twice := missing[b.Digest]; twice {
 			continue
@@ -91,12 +92,14 @@ const growingAnswer = "growing"
 // ensureAnswer says that a node has a copy of a blob. With fullAnswer in place of a digest, it says that the node has
 // no space for one of the blobs.
 type ensureAnswer struct {
-	node   NodeID
+	node   model.NodeID
 	digest digest.Digest
 }
 
 // ensureOn reports each blob of the list once, when the node has it. It retries until ctx ends.
-func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Node, answers chan<- ensureAnswer) {
+func (s *Sync) ensureOn(
+	ctx context.Context, id model.NodeID, list []model.Blob, nodes []model.Node, answers chan<- ensureAnswer,
+) {
 	left := make(map[digest.Digest]bool, len(list))
 	for _, b := range list {
 		left[b.Digest] = true
@@ -117,7 +120,7 @@ func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Nod
 		} else if err := s.ensureOnPeer(ctx, id, list, nodes, report); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
 		}
-		list = slices.DeleteFunc(list, func(b Blob) bool { return !left[b.Digest] })
+		list = slices.DeleteFunc(list, func(b model.Blob) bool { return !left[b.Digest] })
 		return len(list) == 0
 	})
 }
@@ -127,7 +130,7 @@ func (s *Sync) ensureOn(ctx context.Context, id NodeID, list []Blob, nodes []Nod
 // restarted or the blob was uploaded again, since the node's copy may be gone by then. A node that shouldn't hold the
 // blob may delete its copy at any time, so its answer isn't cached.
 type confirmation struct {
-	node   NodeID
+	node   model.NodeID
 	epoch  uint64 // of the node
 	digest digest.Digest
 	since  uint64 // of the blob's last upload
@@ -139,13 +142,13 @@ const (
 )
 
 func (s *Sync) ensureOnPeer(
-	ctx context.Context, id NodeID, list []Blob, nodes []Node, report func(digest.Digest),
+	ctx context.Context, id model.NodeID, list []model.Blob, nodes []model.Node, report func(digest.Digest),
 ) error {
-	var node Node
-	if i := slices.IndexFunc(nodes, func(n Node) bool { return n.ID == id }); i >= 0 {
+	var node model.Node
+	if i := slices.IndexFunc(nodes, func(n model.Node) bool { return n.ID == id }); i >= 0 {
 		node = nodes[i]
 	}
-	unknown := make(map[digest.Digest]Blob)
+	unknown := make(map[digest.Digest]model.Blob)
 	for _, b := range list {
 		at, known := s.confirmed.Get(confirmation{id, node.Epoch, b.Digest, b.Since})
 		if known && node.Up && time.Since(at.(time.Time)) < confirmationAge {

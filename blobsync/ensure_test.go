@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
 )
@@ -19,7 +20,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		g.nodes[2].down.Store(true)
-		blobs := []Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
+		blobs := []model.Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
 		if err := g.nodes[1].Ensure(t.Context(), blobs); err != nil {
 			t.Fatalf("two nodes are not enough: %v", err)
 		}
@@ -36,7 +37,8 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		g.nodes[1].down.Store(true)
 		b := g.nodes[0].push(payload(100, "c"))
 		var short *ShortError
-		if err := g.nodes[0].Ensure(context.Background(), []Blob{b}); !errors.As(err, &short) || len(short.Digests) != 1 ||
+		if err := g.nodes[0].Ensure(context.Background(), []model.Blob{b}); !errors.As(err, &short) ||
+			len(short.Digests) != 1 ||
 			short.Need != 2 {
 			t.Errorf("one copy of three was enough: %v", err)
 		}
@@ -48,7 +50,7 @@ func TestEnsureWaitsWhileBytesArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 128<<10)
 		began := time.Now()
-		err := g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(payload(8<<20, "large"))})
+		err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(payload(8<<20, "large"))})
 		if took := time.Since(began); err != nil || took < ensureTimeout {
 			t.Errorf("after %s: %v", took, err)
 		}
@@ -72,7 +74,7 @@ func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
 			return true
 		})
 		var short *ShortError
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
 			t.Errorf("a copy got stuck in the middle: %v", err)
 		}
 	})
@@ -87,15 +89,15 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		wait.Until(t, 30*time.Second, "the others have the blob", func() error {
 			for _, x := range g.nodes[1:] {
 				if !x.holds(b) {
-					return errors.Join(g.nodes[0].Ensure(t.Context(), []Blob{b}), errors.New(string(x.id)+" lacks it"))
+					return errors.Join(g.nodes[0].Ensure(t.Context(), []model.Blob{b}), errors.New(string(x.id)+" lacks it"))
 				}
 			}
-			return g.nodes[0].Ensure(t.Context(), []Blob{b})
+			return g.nodes[0].Ensure(t.Context(), []model.Blob{b})
 		})
 		ensure := func() error { // all calls together must take less than confirmationAge
 			ctx, cancel := context.WithTimeout(t.Context(), confirmationAge/10)
 			defer cancel()
-			return g.nodes[0].Ensure(ctx, []Blob{b})
+			return g.nodes[0].Ensure(ctx, []model.Blob{b})
 		}
 		for _, x := range g.nodes[1:] {
 			x.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
@@ -115,7 +117,7 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		for _, x := range g.nodes[1:] {
 			x.silent.Store(false)
 		}
-		g.nodes[0].marks.Store(&map[NodeID]Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
+		g.nodes[0].marks.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
 		if err := ensure(); err == nil {
 			t.Error("it trusted answers from before the nodes started again")
 		}
@@ -137,7 +139,7 @@ func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 		for _, y := range g.nodes[1:] {
 			y.down.Store(y.id == holders[0] || holders[0] == x.id && y.id == holders[1])
 		}
-		if err := x.Ensure(t.Context(), []Blob{b}); err != nil {
+		if err := x.Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Fatal(err)
 		}
 		for _, y := range g.nodes {
@@ -154,7 +156,7 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
 		x := g.nodes[0]
-		var b Blob
+		var b model.Blob
 		for i := 0; ; i++ { // until x and another node should hold it
 			b = x.push(payload(100, fmt.Sprint(i)))
 			if holders := Place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
@@ -162,16 +164,16 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 			}
 		}
 		for _, y := range g.nodes[1:] {
-			y.marks.Store(&map[NodeID]Node{y.id: {Draining: true}})
+			y.marks.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
 		}
-		if err := x.Ensure(t.Context(), []Blob{b}); err == nil {
+		if err := x.Ensure(t.Context(), []model.Blob{b}); err == nil {
 			t.Error("a push counts the copy of a node that leaves")
 		}
 		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
 		for _, leaving := range []bool{false, true} {
-			x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
+			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
 			x.SetLeaving(leaving)
-			if here, _ := x.counted([]Blob{b}); len(here) > 0 == leaving {
+			if here, _ := x.counted([]model.Blob{b}); len(here) > 0 == leaving {
 				t.Errorf("leaving: %t, and pushes count %v", leaving, here)
 			}
 		}

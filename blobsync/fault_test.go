@@ -18,21 +18,22 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
 )
 
 // ordered returns a payload of n bytes whose chain has the nodes in the listed order.
-func ordered(t *testing.T, n int, order ...NodeID) []byte {
+func ordered(t *testing.T, n int, order ...model.NodeID) []byte {
 	t.Helper()
-	var nodes []Node
+	var nodes []model.Node
 	for _, id := range order {
-		nodes = append(nodes, Node{ID: id})
+		nodes = append(nodes, model.Node{ID: id})
 	}
 	for i := range 10000 {
 		data := payload(n, fmt.Sprintf("%s %d ", order, i))
 		same := true
-		for j, id := range chain(Blob{Digest: digest.FromBytes(data), Origin: order[0]}, nodes) {
+		for j, id := range chain(model.Blob{Digest: digest.FromBytes(data), Origin: order[0]}, nodes) {
 			same = same && order[j] == id
 		}
 		if same {
@@ -43,7 +44,7 @@ func ordered(t *testing.T, n int, order ...NodeID) []byte {
 	return nil
 }
 
-func (g *testCluster) named(id NodeID) *testNode {
+func (g *testCluster) named(id model.NodeID) *testNode {
 	for _, x := range g.members() {
 		if x.id == id {
 			return x
@@ -54,7 +55,7 @@ func (g *testCluster) named(id NodeID) *testNode {
 }
 
 // newcomer adds a node to the running cluster.
-func (g *testCluster) newcomer(id NodeID, cfg Config) *testNode {
+func (g *testCluster) newcomer(id model.NodeID, cfg Config) *testNode {
 	x := &testNode{id: id, cluster: g}
 	x.build(cfg)
 	g.join(x)
@@ -119,7 +120,7 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 		g := newTestCluster(t, 4, Config{}, 0)
 		g.nodes[0].down.Store(true)
 		data := ordered(t, 1<<20, "n1", "n2", "n3", "n4")
-		b := Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
+		b := model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
 		u, err := g.nodes[3].Uploads.New("r", "")
 		if err != nil {
 			t.Fatal(err)
@@ -143,7 +144,7 @@ func TestStuckPredecessorIsSkipped(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		data := payload(1<<20, "past the one before")
 		first := g.nodes[0]
-		order := chain(Blob{Digest: digest.FromBytes(data), Origin: first.id}, first.Nodes())
+		order := chain(model.Blob{Digest: digest.FromBytes(data), Origin: first.id}, first.Nodes())
 		stuck, last := g.named(order[1]), g.named(order[2])
 		stuck.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
 			if r.Method != http.MethodGet {
@@ -221,7 +222,7 @@ func TestEnsureAsksAgain(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		})
 		b := g.nodes[0].push(payload(1000, "again"))
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -235,8 +236,8 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 		g.nodes[0].down.Store(true)
 		b := g.nodes[0].push(payload(1000, "back"))
 		done := make(chan error, 1)
-		go func() { done <- g.nodes[1].Ensure(context.Background(), []Blob{b}) }()
-		for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(NodeID("n1")) {
+		go func() { done <- g.nodes[1].Ensure(context.Background(), []model.Blob{b}) }()
+		for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(model.NodeID("n1")) {
 			select {
 			case err := <-done:
 				t.Fatal(err)
@@ -263,7 +264,7 @@ func TestNodeCountsAsOneCopy(t *testing.T) {
 		})
 		b := g.nodes[0].push(data)
 		var short *ShortError
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) {
 			t.Errorf("two nodes counted as three copies: %v", err)
 		}
 	})
@@ -281,12 +282,12 @@ func TestOnlyHoldersAreCopies(t *testing.T) {
 		g.nodes[3].down.Store(true)
 		b := g.nodes[0].push(data)
 		var short *ShortError
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != 2 {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != 2 {
 			t.Errorf("one of three holders was enough: %v", err)
 		}
 		g.nodes[2].down.Store(false)
 		g.nodes[2].arrives(b)
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Errorf("two holders are not enough: %v", err)
 		}
 	})
@@ -299,19 +300,19 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 		for replicas, need := range map[int]int{0: 3, 3: 2} {
 			g := newTestCluster(t, 5, Config{Replicas: replicas}, 0)
 			for _, x := range g.nodes {
-				x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
+				x.marks.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
 			}
 			for _, x := range g.nodes[need-1:] {
 				x.down.Store(true)
 			}
 			b := g.nodes[0].push(payload(1000, "majority"))
 			var short *ShortError
-			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); !errors.As(err, &short) || short.Need != need {
+			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != need {
 				t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
 			}
 			g.nodes[need-1].down.Store(false)
 			g.nodes[need-1].arrives(b)
-			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 				t.Errorf("a push with %d copies: %v", need, err)
 			}
 		}
@@ -335,7 +336,7 @@ func TestLostBlobIsDropped(t *testing.T) {
 			return false
 		})
 		g.join(third)
-		b := g.link(Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
+		b := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
 		time.Sleep(5 * compareInterval)
 		if _, err := g.Blob(b.Digest); err != nil {
 			t.Fatalf("dropped though a node didn't answer: %v", err)
@@ -363,11 +364,11 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replicas: 1}, 0)
 		for _, x := range g.nodes {
-			x.marks.Store(&map[NodeID]Node{"n1": {Away: true}})
+			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		}
 		b := g.nodes[0].push(payload(1000, "views"))
 		g.nodes[1].arrives(b)
-		g.nodes[1].marks.Store(&map[NodeID]Node{"n2": {Away: true}})
+		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
 		for range 2 {
 			for _, x := range g.nodes {
 				x.compareOne(b, x.Nodes())
@@ -380,7 +381,7 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 			}
 		}
 		// Once both have the same view, the node that is away releases its copy.
-		g.nodes[1].marks.Store(&map[NodeID]Node{"n1": {Away: true}})
+		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		g.nodes[0].surplus.release(t.Context())
 		if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
 			t.Error("n1 did not release its copy to n2")
@@ -394,14 +395,14 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 0, Config{}, 0)
 		for i := range 2 {
-			x := &testNode{id: NodeID(fmt.Sprintf("n%d", i+1)), cluster: g}
+			x := &testNode{id: model.NodeID(fmt.Sprintf("n%d", i+1)), cluster: g}
 			x.build(Config{Replicas: i + 1})
 			g.join(x)
 		}
 		before, after := g.nodes[0], g.nodes[1]
 		before.run()
 		after.run()
-		before.marks.Store(&map[NodeID]Node{before.id: {Away: true}})
+		before.marks.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
 		before.compareOne(b, before.Nodes())
@@ -416,13 +417,13 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
 		b := g.nodes[0].push(payload(1000, "mark"))
 		holder := Place(b.Digest, named("n1", "n2", "n3"), 0)
-		at := map[NodeID]*testNode{}
+		at := map[model.NodeID]*testNode{}
 		for _, x := range g.nodes {
 			at[x.id] = x
 		}
 		at[holder[0]].arrives(b)
 		for _, x := range g.nodes {
-			x.marks.Store(&map[NodeID]Node{holder[0]: {Away: true}})
+			x.marks.Store(&map[model.NodeID]model.Node{holder[0]: {Away: true}})
 		}
 		at[holder[1]].arrivesWithin(2*compareInterval, b)
 		time.Sleep(2 * compareInterval)
@@ -458,7 +459,7 @@ func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Rate: 1 << 10}, 0)
 		g.nodes[1].down.Store(true) // until all is there to be fetched at once
-		var blobs []Blob
+		var blobs []model.Blob
 		for i := range 4 {
 			blobs = append(blobs, g.nodes[0].push(payload(400<<10, fmt.Sprint(i))))
 		}
@@ -540,7 +541,7 @@ func TestQueueOrder(t *testing.T) {
 			cluster: x.cluster, fetches: x.fetches, added: make(chan struct{}, 1), all: make(map[digest.Digest]*pending),
 		}
 		for _, n := range []int64{30, 10, 20, 10} {
-			m.add(Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n})
+			m.add(model.Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n})
 		}
 		var first *pending
 		for _, n := range []int64{10, 20, 30} {

@@ -16,6 +16,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -49,12 +50,12 @@ const (
 // one download.
 type fetcher struct {
 	*cluster
-	failed   sync.Map      // NodeID → time.Time until which downloads try the other peers first
-	limit    *rate.Limiter // nil: no limit
-	fetched  func(Blob)    // is called after each successful download
-	received atomic.Int64  // bytes from other nodes and the source
-	urgent   chan struct{} // has an element for each download that a push has started
-	small    chan struct{} // the same for small blobs
+	failed   sync.Map         // NodeID → time.Time until which downloads try the other peers first
+	limit    *rate.Limiter    // nil: no limit
+	fetched  func(model.Blob) // is called after each successful download
+	received atomic.Int64     // bytes from other nodes and the source
+	urgent   chan struct{}    // has an element for each download that a push has started
+	small    chan struct{}    // the same for small blobs
 
 	distrusted   sync.Map       // digest → time.Time until which the source isn't asked for this damaged blob
 	sourceFailed rate.Sometimes // limits messages about the source
@@ -82,7 +83,7 @@ func (f *fetcher) stop() {
 
 // download is a download under way and the file it writes, which stays open while it has readers.
 type download struct {
-	blob    Blob
+	blob    model.Blob
 	partial *store.Partial
 	done    chan struct{}
 	err     error // set before done is closed
@@ -138,7 +139,7 @@ func (d *download) wait(ctx context.Context, interval time.Duration, grown func(
 
 // fetch returns nil once the blob is on this disk. While bytes arrive, it calls grown several times in each
 // ensureTimeout.
-func (f *fetcher) fetch(ctx context.Context, b Blob, grown func()) error {
+func (f *fetcher) fetch(ctx context.Context, b model.Blob, grown func()) error {
 	if f.store.Has(b.Digest, b.Size) {
 		return nil
 	}
@@ -152,7 +153,7 @@ func (f *fetcher) fetch(ctx context.Context, b Blob, grown func()) error {
 // fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk
 // and that a push may count. It reports fullAnswer if a blob doesn't fit on this disk, and growingAnswer while bytes
 // arrive.
-func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(digest.Digest)) {
+func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(digest.Digest)) {
 	var mu sync.Mutex
 	reportOne := func(answer digest.Digest) {
 		mu.Lock()
@@ -165,7 +166,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []Blob, report func(di
 	for _, d := range here {
 		report(d)
 	}
-	bySize := func(a, b Blob) int { return cmp.Compare(a.Size, b.Size) }
+	bySize := func(a, b model.Blob) int { return cmp.Compare(a.Size, b.Size) }
 	for _, b := range slices.SortedFunc(slices.Values(missing), bySize) {
 		limit, urgent := maxForPushes, f.urgent
 		if b.Size <= smallBlob {
@@ -220,7 +221,7 @@ func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) e
 }
 
 // joinOrStart joins the download of a blob, or starts it. The caller must call leave when it has finished reading.
-func (f *fetcher) joinOrStart(b Blob) (*download, error) {
+func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if d := f.downloads[b.Digest]; d != nil && d.join() {
@@ -251,7 +252,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 			f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
 			f.failed.Store(id, time.Now().Add(failedFor))
 		}
-		if d.partial.Found() == 0 && slices.Equal(from, []NodeID{sourceID}) { // else a peer may have sent wrong bytes
+		if d.partial.Found() == 0 && slices.Equal(from, []model.NodeID{sourceID}) { // else a peer may have sent wrong bytes
 			f.distrustSource(d.blob)
 		}
 	}
@@ -274,7 +275,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 
 // suppliers lists the peers to try: first those that are up and didn't fail lately. Only the nodes before this one in
 // the chain are asked to download the blob if they lack it, so no two nodes wait for each other.
-func (f *fetcher) suppliers(b Blob) []supplier {
+func (f *fetcher) suppliers(b model.Blob) []supplier {
 	nodes := f.peers.Nodes()
 	order := chain(b, nodes)
 	me := slices.Index(order, f.peers.ID())
@@ -291,7 +292,7 @@ func (f *fetcher) suppliers(b Blob) []supplier {
 	all = slices.DeleteFunc(all, func(src supplier) bool {
 		until, failed := f.failed.Load(src.id)
 		failed = failed && time.Now().Before(until.(time.Time))
-		isUp := func(n Node) bool { return n.ID == src.id && n.Up }
+		isUp := func(n model.Node) bool { return n.ID == src.id && n.Up }
 		if !failed && (src.id == sourceID || slices.ContainsFunc(nodes, isUp)) {
 			return false
 		}
@@ -302,7 +303,7 @@ func (f *fetcher) suppliers(b Blob) []supplier {
 }
 
 // receive downloads all bytes, and returns the peers that sent some.
-func (f *fetcher) receive(ctx context.Context, d *download) (from []NodeID, err error) {
+func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID, err error) {
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}

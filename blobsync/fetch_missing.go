@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -26,9 +27,9 @@ const (
 type missingBlobs struct {
 	*cluster
 	fetches  *fetcher
-	ensure   func(context.Context, []Blob) error // Sync.Ensure
-	added    chan struct{}                       // wakes next
-	warnings rate.Sometimes                      // limits warnings about single blobs
+	ensure   func(context.Context, []model.Blob) error // Sync.Ensure
+	added    chan struct{}                             // wakes next
+	warnings rate.Sometimes                            // limits warnings about single blobs
 
 	mu    sync.Mutex
 	all   map[digest.Digest]*pending
@@ -36,7 +37,7 @@ type missingBlobs struct {
 }
 
 // add notes a blob as missing unless it is noted already.
-func (m *missingBlobs) add(b Blob) {
+func (m *missingBlobs) add(b model.Blob) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.all[b.Digest] == nil {
@@ -119,7 +120,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	if errors.Is(err, ErrNoHolder) {
 		done = m.dropLost(ctx, p, current)
 	} else if errors.Is(err, disk.ErrNoSpace) && m.cfg.Replicas > 0 {
-		_ = m.ensure(ctx, []Blob{current}) // another node keeps a copy until there is space
+		_ = m.ensure(ctx, []model.Blob{current}) // another node keeps a copy until there is space
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -156,7 +157,7 @@ func (m *missingBlobs) reread(p *pending) bool {
 
 // dropLost removes a blob from the state once it has been lost (see isLost) for compareInterval. It reports whether the
 // blob is now gone from all repositories.
-func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b Blob) bool {
+func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b model.Blob) bool {
 	lost, now := m.isLost(ctx, b), time.Now()
 	m.mu.Lock()
 	if !lost {
@@ -185,17 +186,17 @@ func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b Blob) bool {
 
 // isLost reports whether every node answers that it and its source lack the blob. A node that doesn't answer may have
 // it.
-func (m *missingBlobs) isLost(ctx context.Context, b Blob) bool {
+func (m *missingBlobs) isLost(ctx context.Context, b model.Blob) bool {
 	nodes := m.peers.Nodes()
 	for _, n := range nodes {
-		if lacks, err := m.askLacks(ctx, n.ID, []Blob{b}); err != nil || len(lacks) == 0 {
+		if lacks, err := m.askLacks(ctx, n.ID, []model.Blob{b}); err != nil || len(lacks) == 0 {
 			return false
 		}
 	}
 	return len(nodes) > 0
 }
 
-func (m *missingBlobs) askLacks(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error) {
+func (m *missingBlobs) askLacks(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id != m.peers.ID() {
 		return m.askList(ctx, id, "lacks", blobs)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/test/faultnet"
 	"pier/test/wait"
 )
@@ -33,7 +34,7 @@ type testCluster struct {
 	net       *faultnet.View
 	transport *http.Transport
 	mu        sync.Mutex
-	blobs     []Blob
+	blobs     []model.Blob
 	links     uint64 // how many blobs were ever linked
 	moved     chan struct{}
 	whole     atomic.Int64 // how often the whole list was read
@@ -46,7 +47,7 @@ type testCluster struct {
 
 type testNode struct {
 	*Sync
-	id      NodeID
+	id      model.NodeID
 	dir     string
 	cluster *testCluster
 	store   *store.Store
@@ -60,8 +61,8 @@ type testNode struct {
 	gets    atomic.Int64 // requests for blobs that it answered
 	looks   atomic.Int64 // calls of Nodes
 
-	reserve int64                           // of its disk
-	marks   atomic.Pointer[map[NodeID]Node] // its own view of the others
+	reserve int64                                       // of its disk
+	marks   atomic.Pointer[map[model.NodeID]model.Node] // its own view of the others
 	answer  atomic.Pointer[answerFunc]
 }
 
@@ -76,7 +77,7 @@ func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 	g.transport = g.net.Transport()
 	t.Cleanup(g.transport.CloseIdleConnections)
 	for i := range n {
-		g.nodes = append(g.nodes, &testNode{id: NodeID(fmt.Sprintf("n%d", i+1)), cluster: g})
+		g.nodes = append(g.nodes, &testNode{id: model.NodeID(fmt.Sprintf("n%d", i+1)), cluster: g})
 	}
 	for _, x := range g.nodes {
 		x.build(cfg)
@@ -207,12 +208,12 @@ func (g *testCluster) join(x *testNode) {
 	g.nodes = append(g.nodes, x)
 }
 
-func (x *testNode) ID() NodeID { return x.id }
+func (x *testNode) ID() model.NodeID { return x.id }
 
-func (x *testNode) Nodes() []Node {
-	var out []Node
+func (x *testNode) Nodes() []model.Node {
+	var out []model.Node
 	for _, y := range x.cluster.members() {
-		n := Node{ID: y.id, Up: !y.down.Load() && !y.silent.Load()}
+		n := model.Node{ID: y.id, Up: !y.down.Load() && !y.silent.Load()}
 		if marks := x.marks.Load(); marks != nil {
 			n.Away, n.Draining, n.Epoch = (*marks)[y.id].Away, (*marks)[y.id].Draining, (*marks)[y.id].Epoch
 		}
@@ -238,7 +239,7 @@ func (x *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, errors.New("no such node")
 }
 
-func (g *testCluster) Blob(d digest.Digest) (Blob, error) {
+func (g *testCluster) Blob(d digest.Digest) (model.Blob, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, b := range g.blobs {
@@ -246,16 +247,16 @@ func (g *testCluster) Blob(d digest.Digest) (Blob, error) {
 			return b, nil
 		}
 	}
-	return Blob{}, ErrUnwanted
+	return model.Blob{}, ErrUnwanted
 }
 
-func (g *testCluster) Blobs(after digest.Digest, n int) ([]Blob, bool, error) {
+func (g *testCluster) Blobs(after digest.Digest, n int) ([]model.Blob, bool, error) {
 	if after == "" {
 		g.whole.Add(1)
 	}
 	out, _, _ := g.Uploads(0)
-	slices.SortFunc(out, func(a, b Blob) int { return cmp.Compare(a.Digest, b.Digest) })
-	out = slices.DeleteFunc(out, func(b Blob) bool { return b.Digest <= after })
+	slices.SortFunc(out, func(a, b model.Blob) int { return cmp.Compare(a.Digest, b.Digest) })
+	out = slices.DeleteFunc(out, func(b model.Blob) bool { return b.Digest <= after })
 	return out[:min(n, len(out))], len(out) > n, nil
 }
 
@@ -263,7 +264,7 @@ func (g *testCluster) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 	return slices.DeleteFunc(blobs, func(d digest.Digest) bool { return !slices.Contains(g.needed, d) }), nil
 }
 
-func (g *testCluster) Uploads(after uint64) (out []Blob, last uint64, complete bool) {
+func (g *testCluster) Uploads(after uint64) (out []model.Blob, last uint64, complete bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, b := range g.blobs {
@@ -288,15 +289,15 @@ func (g *testCluster) Current(context.Context) error {
 	return g.catchUp()
 }
 
-func (g *testCluster) Drop(_ context.Context, b Blob) error {
+func (g *testCluster) Drop(_ context.Context, b model.Blob) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.blobs = slices.DeleteFunc(g.blobs, func(x Blob) bool { return x == b })
+	g.blobs = slices.DeleteFunc(g.blobs, func(x model.Blob) bool { return x == b })
 	return nil
 }
 
 // push writes a blob to a node's disk and links it.
-func (x *testNode) push(data []byte) Blob {
+func (x *testNode) push(data []byte) model.Blob {
 	t := x.cluster.t
 	u, err := x.Uploads.New("r", "")
 	if err != nil {
@@ -309,10 +310,10 @@ func (x *testNode) push(data []byte) Blob {
 	if err := u.Commit(d); err != nil {
 		t.Fatal(err)
 	}
-	return x.cluster.link(Blob{Digest: d, Size: int64(len(data)), Origin: x.id})
+	return x.cluster.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: x.id})
 }
 
-func (g *testCluster) link(b Blob) Blob {
+func (g *testCluster) link(b model.Blob) model.Blob {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.links++
@@ -323,13 +324,13 @@ func (g *testCluster) link(b Blob) Blob {
 	return b
 }
 
-func (x *testNode) holds(b Blob) bool {
+func (x *testNode) holds(b model.Blob) bool {
 	_, err := x.store.Stat(b.Digest)
 	return err == nil
 }
 
 // damage changes a blob's file without changing its size and times.
-func (x *testNode) damage(b Blob) {
+func (x *testNode) damage(b model.Blob) {
 	t := x.cluster.t
 	path := filepath.Join(x.dir, "blobs", b.Digest.Algorithm().String(), b.Digest.Encoded()[:2], b.Digest.Encoded())
 	info, err := os.Stat(path)
@@ -347,12 +348,12 @@ func (x *testNode) damage(b Blob) {
 }
 
 // arrives waits until the node has the blob. That must not need a timeout or the next comparison.
-func (x *testNode) arrives(b Blob) {
+func (x *testNode) arrives(b model.Blob) {
 	x.cluster.t.Helper()
 	x.arrivesWithin(idleTimeout/2, b)
 }
 
-func (x *testNode) arrivesWithin(limit time.Duration, b Blob) {
+func (x *testNode) arrivesWithin(limit time.Duration, b model.Blob) {
 	t := x.cluster.t
 	t.Helper()
 	wait.Until(t, limit, string(x.id)+" gets "+b.Digest.String(), func() error {
@@ -363,7 +364,7 @@ func (x *testNode) arrivesWithin(limit time.Duration, b Blob) {
 	})
 }
 
-func (x *testNode) read(b Blob) ([]byte, error) {
+func (x *testNode) read(b model.Blob) ([]byte, error) {
 	r, err := x.Open(context.Background(), b, false)
 	if err != nil {
 		return nil, err
@@ -372,10 +373,10 @@ func (x *testNode) read(b Blob) ([]byte, error) {
 	return data, errors.Join(err, r.Close())
 }
 
-func named(ids ...NodeID) []Node {
-	var nodes []Node
+func named(ids ...model.NodeID) []model.Node {
+	var nodes []model.Node
 	for _, id := range ids {
-		nodes = append(nodes, Node{ID: id})
+		nodes = append(nodes, model.Node{ID: id})
 	}
 	return nodes
 }

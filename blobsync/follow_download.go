@@ -5,13 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+
+	"pier/internal/model"
 )
 
 // unverifiedTail is how many bytes at the end of a blob are held back from a client until the digest is verified.
 const unverifiedTail = 64 << 10
 
 // follow joins or starts a blob's download, and returns once new bytes have arrived or the download has ended.
-func (f *fetcher) follow(ctx context.Context, b Blob, verifiedOnly int64) (*follower, error) {
+func (f *fetcher) follow(ctx context.Context, b model.Blob, verifiedOnly int64) (*follower, error) {
 	d, err := f.joinOrStart(b)
 	if err != nil {
 		return nil, err

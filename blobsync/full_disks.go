@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 )
 
 const (
@@ -30,7 +31,7 @@ type fullNodes struct {
 }
 
 // count returns how many of the nodes have full disks, and how many didn't answer.
-func (f *fullNodes) count(nodes []Node) (full, silent int) {
+func (f *fullNodes) count(nodes []model.Node) (full, silent int) {
 	for _, n := range nodes {
 		if isFull, ok := f.all.Load(n.ID); ok && isFull.(bool) {
 			full++
@@ -43,7 +44,7 @@ func (f *fullNodes) count(nodes []Node) (full, silent int) {
 
 // silentAsDown clears Up in the nodes that didn't answer. Gossip reports a node as alive even if it answers only by
 // UDP. If no majority would be left, silentAsDown changes nothing, since this node may be the slow one.
-func (f *fullNodes) silentAsDown(nodes []Node) []Node {
+func (f *fullNodes) silentAsDown(nodes []model.Node) []model.Node {
 	out, up := slices.Clone(nodes), 0
 	for i, n := range out {
 		if isFull, ok := f.all.Load(n.ID); ok && !isFull.(bool) {
@@ -74,11 +75,11 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 }
 
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
-func (s *Sync) refreshFull(ctx context.Context, nodes []Node) {
+func (s *Sync) refreshFull(ctx context.Context, nodes []model.Node) {
 	last, now := s.full.asked.Load(), time.Now()
 	if now.Sub(time.Unix(0, last)).Abs() > fullInterval && s.full.asked.CompareAndSwap(last, now.UnixNano()) {
 		// Later requests use the answers too, so the questions continue if this client disconnects.
-		s.askSpace(context.WithoutCancel(ctx), nodes, func(id NodeID, isFull bool, err error) {
+		s.askSpace(context.WithoutCancel(ctx), nodes, func(id model.NodeID, isFull bool, err error) {
 			if err == nil && !isFull {
 				s.full.all.Delete(id)
 			} else {
@@ -104,7 +105,7 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 }
 
 // askSpace asks the other nodes whether their disks are full, and calls fn for each of them, possibly concurrently.
-func (s *Sync) askSpace(ctx context.Context, nodes []Node, fn func(id NodeID, isFull bool, err error)) {
+func (s *Sync) askSpace(ctx context.Context, nodes []model.Node, fn func(id model.NodeID, isFull bool, err error)) {
 	ctx, cancel := context.WithTimeout(ctx, fullTimeout)
 	defer cancel()
 	var asked sync.WaitGroup
@@ -127,14 +128,14 @@ func (s *Sync) askSpace(ctx context.Context, nodes []Node, fn func(id NodeID, is
 }
 
 // UploadNode returns the node that should take an upload: this one, or another one that has space if this disk is full.
-func (s *Sync) UploadNode(ctx context.Context) NodeID {
+func (s *Sync) UploadNode(ctx context.Context) model.NodeID {
 	if s.store.Space.Ensure(store.UploadSpace) == nil {
 		return s.peers.ID()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	found := make(chan NodeID, 1)
-	s.askSpace(ctx, s.peers.Nodes(), func(id NodeID, isFull bool, err error) {
+	found := make(chan model.NodeID, 1)
+	s.askSpace(ctx, s.peers.Nodes(), func(id model.NodeID, isFull bool, err error) {
 		if err == nil && !isFull {
 			select {
 			case found <- id:

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"pier/internal/model"
 )
 
 // minProgress is how much a peer must send within each idle timeout. Without it, single bytes would keep a download
@@ -44,13 +46,13 @@ type peerReader struct {
 // supplier is a peer to read from, or the Source. If join is set, a peer that lacks the blob may begin to download it
 // itself.
 type supplier struct {
-	id   NodeID
+	id   model.NodeID
 	join bool
 	own  bool // the request gets its own connection
 }
 
 // read requests the bytes of a blob from an offset to an end.
-func (c *cluster) read(ctx context.Context, src supplier, b Blob, offset, end int64) (*peerReader, error) {
+func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, end int64) (*peerReader, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout}
 	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })

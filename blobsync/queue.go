@@ -3,11 +3,13 @@ package blobsync
 import (
 	"cmp"
 	"time"
+
+	"pier/internal/model"
 )
 
 // pending is a missing blob.
 type pending struct {
-	blob  Blob
+	blob  model.Blob
 	since time.Time
 	pause time.Duration // after the next failure
 	due   time.Time     // when to try again; zero: not tried yet

@@ -9,6 +9,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 const (
@@ -32,7 +33,7 @@ var errReopen = errors.New("open the blob again")
 type Reader struct {
 	s    *Sync
 	ctx  context.Context // of the request that reads
-	blob Blob
+	blob model.Blob
 
 	mu      sync.Mutex
 	at      int64
@@ -44,7 +45,7 @@ type Reader struct {
 // Open opens a blob. If it isn't on this disk, the node downloads it while the client reads. For a range request, or
 // while many downloads are under way, it doesn't download the blob, but reads the bytes from another node that has it.
 // It returns ErrNoHolder if no such node answers.
-func (s *Sync) Open(ctx context.Context, b Blob, ranges bool) (*Reader, error) {
+func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
 	from, err := s.open(ctx, b, ranges)
 	if err != nil {
 		return nil, err
@@ -52,7 +53,7 @@ func (s *Sync) Open(ctx context.Context, b Blob, ranges bool) (*Reader, error) {
 	return &Reader{s: s, ctx: ctx, blob: b, from: from, reopens: maxReopens}, nil
 }
 
-func (s *Sync) open(ctx context.Context, b Blob, ranges bool) (content, error) {
+func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, error) {
 	f, err := s.store.Open(b.Digest)
 	if err == nil {
 		return f, nil
@@ -84,7 +85,7 @@ func (s *Sync) open(ctx context.Context, b Blob, ranges bool) (content, error) {
 	return r, err
 }
 
-func (s *Sync) remoteReader(ctx context.Context, b Blob) *remoteReader {
+func (s *Sync) remoteReader(ctx context.Context, b model.Blob) *remoteReader {
 	return &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: make([]byte, unverifiedTail)}
 }
 
@@ -186,9 +187,9 @@ func (r *Reader) Close() error {
 type remoteReader struct {
 	fetches *fetcher
 	ctx     context.Context // of the request that reads
-	blob    Blob
-	holder  NodeID
-	failed  []NodeID
+	blob    model.Blob
+	holder  model.NodeID
+	failed  []model.NodeID
 	buf     []byte
 }
 
@@ -229,7 +230,7 @@ func (r *remoteReader) Close() error { return nil }
 
 // Reachable reports whether this node or another one that answers has the blob. If only the source has the blob,
 // Reachable downloads it first, since it may be damaged there.
-func (s *Sync) Reachable(ctx context.Context, b Blob) bool {
+func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if s.store.Has(b.Digest, b.Size) || s.findHolder(ctx, b, nil) != "" {
 		return true
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -132,9 +133,10 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 			hang(w, r)
 			return true
 		})
-		var blobs []Blob
+		var blobs []model.Blob
 		for i := range 2 * maxForPushes {
-			blobs = append(blobs, g.link(Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1, Origin: "n1"}))
+			blobs = append(blobs, g.link(model.Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1,
+				Origin: "n1"}))
 		}
 		fetches := g.nodes[1].fetches
 		for range 2 * maxForPushes / maxUrgent {
@@ -142,7 +144,7 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 			fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
 			giveUp()
 		}
-		fetches.fetchForPush(t.Context(), []Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
+		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
 		if !g.nodes[1].holds(small) {
 			t.Error("a small blob wasn't copied")
 		}
@@ -179,7 +181,7 @@ func TestSlowNodeHoldsUpNoPush(t *testing.T) {
 		b := g.nodes[0].push(ordered(t, 64<<20, "n1", "slow", "n2"))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		if err := g.nodes[0].Ensure(ctx, []Blob{b}); err != nil {
+		if err := g.nodes[0].Ensure(ctx, []model.Blob{b}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -216,7 +218,7 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replicas: 1, Rate: 1}, 0)
 		n1, n2 := g.nodes[0], g.nodes[1]
-		push := func(mark string) (b Blob, path string) { // a layer that n1 should hold
+		push := func(mark string) (b model.Blob, path string) { // a layer that n1 should hold
 			data := payload(1<<20, mark)
 			for i := 0; Place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
 				data = payload(1<<20, fmt.Sprint(mark, i))

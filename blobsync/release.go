@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
 // surplusBlobs are the blobs on this disk that only other nodes should hold. Such a blob is released (moved to
@@ -24,9 +26,9 @@ type surplusBlobs struct {
 
 // release releases the blobs that all their holders have.
 func (s *surplusBlobs) release(ctx context.Context) {
-	var list []Blob
+	var list []model.Blob
 	s.blobs.Range(func(_, b any) bool {
-		list = append(list, b.(Blob))
+		list = append(list, b.(model.Blob))
 		return true
 	})
 	for page := range slices.Chunk(list, pageSize) {
@@ -36,14 +38,14 @@ func (s *surplusBlobs) release(ctx context.Context) {
 	}
 }
 
-func (s *surplusBlobs) releasePage(ctx context.Context, page []Blob) {
+func (s *surplusBlobs) releasePage(ctx context.Context, page []model.Blob) {
 	nodes := s.peers.Nodes()
-	draining := func(n Node) bool { return n.ID == s.peers.ID() && n.Draining }
+	draining := func(n model.Node) bool { return n.ID == s.peers.ID() && n.Draining }
 	if len(nodes) == 0 || slices.ContainsFunc(nodes, draining) {
 		return // the state can't be read, or this node will soon hold them again
 	}
 	unpromised := make(map[digest.Digest]int, len(page)) // holders that have not promised to keep a blob
-	questions := make(map[NodeID][]Blob)
+	questions := make(map[model.NodeID][]model.Blob)
 	for _, b := range page {
 		_, err := s.index.Blob(b.Digest)
 		if errors.Is(err, ErrUnwanted) || s.holdsHere(b.Digest, nodes) || !s.store.Has(b.Digest, b.Size) {
@@ -73,7 +75,7 @@ func (s *surplusBlobs) releasePage(ctx context.Context, page []Blob) {
 }
 
 // releaseBlob moves a blob to removed/, unless this node has meanwhile become one that should hold it.
-func (s *surplusBlobs) releaseBlob(b Blob) {
+func (s *surplusBlobs) releaseBlob(b model.Blob) {
 	s.deciding.Lock()
 	defer s.deciding.Unlock()
 	nodes := s.peers.Nodes()
@@ -89,7 +91,7 @@ func (s *surplusBlobs) releaseBlob(b Blob) {
 
 // askKeeps returns those of the blobs that a node has and will keep. A node with another value of --replicas promises
 // nothing: the two nodes disagree on how many copies there should be.
-func (c *cluster) askKeeps(ctx context.Context, id NodeID, blobs []Blob) ([]digest.Digest, error) {
+func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replicas), blobs)
 }
 
@@ -102,11 +104,11 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 }
 
 // heldHere returns those of the blobs that this node has and should hold.
-func (s *surplusBlobs) heldHere(blobs []Blob) []digest.Digest {
+func (s *surplusBlobs) heldHere(blobs []model.Blob) []digest.Digest {
 	s.deciding.Lock()
 	defer s.deciding.Unlock()
 	nodes := s.peers.Nodes()
-	return digestsOf(blobs, func(b Blob) bool {
+	return digestsOf(blobs, func(b model.Blob) bool {
 		return !s.leaving.Load() && s.holdsHere(b.Digest, nodes) && s.store.HasCopy(b.Digest, b.Size)
 	})
 }

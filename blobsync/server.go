@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 )
 
 // maxList bounds a list of blobs in a request or an answer, in bytes.
@@ -23,7 +24,7 @@ func (s *Sync) Handler() http.Handler {
 	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
 	mux.HandleFunc("POST /blobs/has", serveList(s.have))
 	mux.HandleFunc("POST /blobs/lacks", func(w http.ResponseWriter, r *http.Request) {
-		serveList(func(list []Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), list) })(w, r)
+		serveList(func(list []model.Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), list) })(w, r)
 	})
 	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
@@ -34,7 +35,7 @@ func (s *Sync) Handler() http.Handler {
 type server struct{ *Sync }
 
 // serveList answers a list of blobs with the digests that pick returns for it.
-func serveList(pick func([]Blob) []digest.Digest) http.HandlerFunc {
+func serveList(pick func([]model.Blob) []digest.Digest) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if list, ok := readList(w, r); ok {
 			_ = json.NewEncoder(w).Encode(pick(list))
@@ -42,8 +43,8 @@ func serveList(pick func([]Blob) []digest.Digest) http.HandlerFunc {
 	}
 }
 
-func readList(w http.ResponseWriter, r *http.Request) ([]Blob, bool) {
-	var list []Blob
+func readList(w http.ResponseWriter, r *http.Request) ([]model.Blob, bool) {
+	var list []model.Blob
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxList)).Decode(&list); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return nil, false
@@ -78,7 +79,7 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 // but lacks it, it then downloads the blob, and sends the bytes while they arrive.
 func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	d := digest.Digest(r.PathValue("digest"))
-	src := &Reader{s: s.Sync, ctx: r.Context(), blob: Blob{Digest: d}}
+	src := &Reader{s: s.Sync, ctx: r.Context(), blob: model.Blob{Digest: d}}
 	f, err := s.store.Open(d)
 	s.refetchDamaged(d, err)
 	if err == nil {

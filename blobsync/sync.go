@@ -21,9 +21,6 @@ import (
 	"pier/internal/model"
 )
 
-// NodeID is an alias.
-type NodeID = model.NodeID
-
 // Types of the store that package images needs.
 type (
 	Upload       = store.Upload
@@ -53,38 +50,32 @@ func (e *ShortError) Error() string {
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
 
-// Blob is an alias.
-type Blob = model.Blob
-
-// Node is an alias.
-type Node = model.Node
-
 // Index is what blobsync needs from the replicated state.
 type Index interface {
 	// Blob returns a blob, or ErrUnwanted if no repository has it.
-	Blob(d digest.Digest) (Blob, error)
+	Blob(d digest.Digest) (model.Blob, error)
 	// Blobs lists at most n blobs that follow the digest after, and reports whether there are more.
-	Blobs(after digest.Digest, n int) ([]Blob, bool, error)
+	Blobs(after digest.Digest, n int) ([]model.Blob, bool, error)
 	// Needed returns those of the blobs that an image needs, also a deleted one that can be restored.
 	Needed(blobs []digest.Digest) ([]digest.Digest, error)
 	// Uploads lists the blobs that were uploaded after one index of the state, up to the index last. complete is false
 	// if blobs may be missing from the list.
-	Uploads(after uint64) (blobs []Blob, last uint64, complete bool)
+	Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool)
 	// Changed returns a channel that is closed after the next change of the state.
 	Changed() <-chan struct{}
 	// Current waits until this node has the latest state.
 	Current(ctx context.Context) error
 	// Drop unlinks a lost blob from repositories where no manifest references it, unless it was uploaded again. It returns
 	// an error if a manifest references the blob. Deleted manifests don't count.
-	Drop(ctx context.Context, b Blob) error
+	Drop(ctx context.Context, b model.Blob) error
 }
 
 // Peers lists the cluster's nodes and reaches them. In a URL for Transport the host is a node's ID.
 type Peers interface {
 	// ID returns this node's ID.
-	ID() NodeID
+	ID() model.NodeID
 	// Nodes lists the nodes, this one included. The list is empty if the state can't be read. The caller may change it.
-	Nodes() []Node
+	Nodes() []model.Node
 	// Transport sends requests to the Handler of other nodes.
 	Transport() http.RoundTripper
 }
@@ -182,14 +173,14 @@ func (s *Sync) Run(ctx context.Context) error {
 }
 
 // afterDownload marks a blob as surplus if it was downloaded for a client, but only other nodes should hold it.
-func (s *Sync) afterDownload(b Blob) {
+func (s *Sync) afterDownload(b model.Blob) {
 	if s.cfg.Replicas > 0 {
 		s.compareOne(b, s.peers.Nodes())
 	}
 }
 
 // withoutUp clears Up in all nodes, since it has no influence on which nodes should hold a blob.
-func withoutUp(nodes []Node) []Node {
+func withoutUp(nodes []model.Node) []model.Node {
 	for i := range nodes {
 		nodes[i].Up = false
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
 )
@@ -125,7 +126,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 func TestNoHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
-		b := Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
+		b := model.Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
 		if _, err := g.nodes[1].Open(context.Background(), b, false); !errors.Is(err, ErrNoHolder) {
 			t.Error(err)
 		}
@@ -191,7 +192,7 @@ func TestOnlyOn(t *testing.T) {
 		if g.nodes[1].holds(alone) {
 			g.nodes[1].arrives(alone)
 		}
-		g.link(Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
+		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
 		found, total, err := g.nodes[1].OnlyOn(context.Background(), "n2", 10)
 		if err != nil || total != 0 || len(found) != 0 {
 			t.Errorf("n2 alone holds %v (%d), %v", found, total, err)
@@ -208,8 +209,8 @@ func TestOnlyOnADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.nodes[1].down.Store(true)
-		image := g.link(Blob{Digest: digest.FromString("of an image"), Size: 1})
-		g.link(Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
+		image := g.link(model.Blob{Digest: digest.FromString("of an image"), Size: 1})
+		g.link(model.Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
 		g.needed = []digest.Digest{image.Digest}
 		found, total, err := g.nodes[0].OnlyOn(t.Context(), "n2", 10)
 		if err != nil || total != 1 || !slices.Equal(found, g.needed) {
@@ -233,10 +234,10 @@ func TestShortWithoutSelf(t *testing.T) {
 			t.Errorf("a blob has one other copy: %d have none, %d too few; %v, %v", only, short, err, shortErr)
 		}
 		for _, x := range g.nodes {
-			x.marks.Store(&map[NodeID]Node{leaver.id: {Draining: true}})
+			x.marks.Store(&map[model.NodeID]model.Node{leaver.id: {Draining: true}})
 		}
-		err = leaver.Ensure(t.Context(), []Blob{b})
-		g.link(Blob{Digest: digest.FromString("on its way between others"), Size: 1})
+		err = leaver.Ensure(t.Context(), []model.Blob{b})
+		g.link(model.Blob{Digest: digest.FromString("on its way between others"), Size: 1})
 		if short, shortErr = leaver.ShortWithoutSelf(t.Context()); short != 0 || err != nil || shortErr != nil {
 			t.Errorf("with two other copies, %d have too few; %v, %v", short, err, shortErr)
 		}
@@ -249,11 +250,11 @@ func TestPushWithADrainedAndADeadNode(t *testing.T) {
 		for size := 3; size <= 4; size++ {
 			g := newTestCluster(t, size, Config{}, 0)
 			for _, x := range g.nodes {
-				x.marks.Store(&map[NodeID]Node{"n3": {Draining: true}})
+				x.marks.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}})
 			}
 			b := g.nodes[0].push(payload(100, "b"))
 			g.nodes[1].down.Store(true)
-			if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil {
+			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 				t.Errorf("%d nodes: %v", size, err)
 			}
 		}
@@ -275,7 +276,7 @@ func TestPushWithADeadHolder(t *testing.T) {
 			return true
 		})
 		b := origin.push(data)
-		if err := origin.Ensure(t.Context(), []Blob{b}); err != nil || !next.holds(b) {
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !next.holds(b) {
 			t.Fatalf("with one of two holders down: %v", err)
 		}
 		dead.answer.Store(nil)
@@ -299,7 +300,7 @@ func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
 		origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
 		blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 		b := origin.push(data)
-		if err := origin.Ensure(t.Context(), []Blob{b}); err != nil {
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Errorf("a substitute is not enough: %v", err)
 		}
 		if !next.holds(b) {
@@ -318,15 +319,15 @@ func TestPushWithAFullHolder(t *testing.T) {
 		full.build(cfg)
 		g.join(full)
 		full.run()
-		push := func(size int) Blob { // a layer that n1 and the full node should hold
+		push := func(size int) model.Blob { // a layer that n1 and the full node should hold
 			data := payload(size, "x")
-			for i := 0; !slices.Equal(Place(digest.FromBytes(data), full.Nodes(), 3), []NodeID{"n1", "full", "n2"}); i++ {
+			for i := 0; !slices.Equal(Place(digest.FromBytes(data), full.Nodes(), 3), []model.NodeID{"n1", "full", "n2"}); i++ {
 				data = payload(size, fmt.Sprint(i))
 			}
 			return g.nodes[0].push(data)
 		}
 		b := push(1000)
-		if err := g.nodes[0].Ensure(t.Context(), []Blob{b}); err != nil || !g.nodes[1].holds(b) {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || !g.nodes[1].holds(b) {
 			t.Fatalf("with one of two holders full: %v", err)
 		}
 		g.nodes[1].arrives(push(2000))
@@ -339,7 +340,7 @@ func TestOnlyOnDrainingNodes(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
 		g.nodes[2].down.Store(true)
 		for _, x := range g.nodes[:2] {
-			x.marks.Store(&map[NodeID]Node{"n1": {Draining: true}, "n2": {Draining: true}})
+			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}})
 			x.push(payload(10, "d"))
 		}
 		if _, total, err := g.nodes[0].OnlyOn(t.Context(), "n1", 10); err != nil || total == 0 {
@@ -350,7 +351,7 @@ func TestOnlyOnDrainingNodes(t *testing.T) {
 
 func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
 	nodes := named("a", "b", "c", "d", "e")
-	count := map[NodeID]int{}
+	count := map[model.NodeID]int{}
 	for i := range 2000 {
 		d := digest.FromString(fmt.Sprint(i))
 		before := Place(d, nodes, 2)
@@ -398,8 +399,8 @@ func BenchmarkFanout(b *testing.B) {
 func TestFullNodesWithAWrongClock(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, 3, Config{}, 0).nodes[0]
-		s.full.all.Store(NodeID("n2"), true)
-		s.full.all.Store(NodeID("n3"), true)
+		s.full.all.Store(model.NodeID("n2"), true)
+		s.full.all.Store(model.NodeID("n3"), true)
 		s.full.asked.Store(time.Now().Add(time.Hour).UnixNano())
 		if err := s.EnsureSpace(t.Context(), 1); err != nil {
 			t.Errorf("no disk is full any more: %v", err)

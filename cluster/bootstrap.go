@@ -17,6 +17,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -24,14 +25,14 @@ const formPause = 200 * time.Millisecond
 
 // hello is a node's answer to another node that looks for a cluster.
 type hello struct {
-	ID            NodeID
+	ID            model.NodeID
 	Address       string
 	Formed        bool // it is in a cluster
 	Serves        bool // it is ready, and its cluster has a leader
 	Recovered     bool // see identity.Recovered
 	Member        bool // see identity.Member
 	JoinOnly      bool // see identity.JoinOnly
-	BootstrapVote NodeID
+	BootstrapVote model.NodeID
 	Nonce         string // identifies its current start, see boot
 }
 
@@ -42,7 +43,7 @@ type bootstrap struct {
 }
 
 func (b *bootstrap) register(mux *http.ServeMux) {
-	handle(mux, "hello", func(context.Context, NodeID, struct{}) (hello, error) { return b.hello(), nil })
+	handle(mux, "hello", func(context.Context, model.NodeID, struct{}) (hello, error) { return b.hello(), nil })
 	handle(mux, "bootstrap-vote", b.serveVote)
 }
 
@@ -84,7 +85,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 		}
 		for {
 			changed := b.votes.changed.Wait()
-			if b.Voting() || b.identity.get().StaleDisk { // with a stale disk, a node is ready before it may vote
+			if b.Voting() || b.identity.get().OutdatedDisk { // with a outdated disk, a node is ready before it may vote
 				close(b.ready)
 				return nil
 			}
@@ -104,7 +105,7 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 	if len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && !own.JoinOnly {
 		return b.form([]raft.Server{b.server(raft.Voter)})
 	}
-	if own.BootstrapVote != "" && !own.StaleDisk {
+	if own.BootstrapVote != "" && !own.OutdatedDisk {
 		// This node was restarted after its bootstrap vote. The others may need its vote to elect their first leader.
 		b.votes.enableVoting(raftnet.Position{}, false)
 	}
@@ -199,7 +200,7 @@ func (b *bootstrap) probeSeeds(ctx context.Context) (found []hello, silent []str
 
 // initiator returns the node that forms the cluster: the one with the lowest ID. If some nodes have already received a
 // bootstrap vote, only they count.
-func initiator(all []hello) NodeID {
+func initiator(all []hello) model.NodeID {
 	candidates := slices.DeleteFunc(slices.Clone(all), func(h hello) bool {
 		return !slices.ContainsFunc(all, func(voter hello) bool { return voter.BootstrapVote == h.ID })
 	})
@@ -244,7 +245,7 @@ func (b *bootstrap) form(servers []raft.Server) error {
 
 // vote durably records this node's vote for the candidate that forms the cluster. It returns an error if this node has
 // voted for another candidate.
-func (b *bootstrap) vote(candidate NodeID) error {
+func (b *bootstrap) vote(candidate model.NodeID) error {
 	if b.identity.get().BootstrapVote != "" {
 		return b.checkVote(candidate)
 	}
@@ -255,7 +256,7 @@ func (b *bootstrap) vote(candidate NodeID) error {
 // checkVote returns an error if this node has voted for another candidate. That candidate has probably lost its disk,
 // or can't get all votes. But only the operator may undo the vote: the candidate may have moved and formed a cluster
 // that needs this node.
-func (b *bootstrap) checkVote(candidate NodeID) error {
+func (b *bootstrap) checkVote(candidate model.NodeID) error {
 	own := b.identity.get().BootstrapVote
 	if own == "" || own == candidate {
 		return nil
@@ -265,7 +266,7 @@ func (b *bootstrap) checkVote(candidate NodeID) error {
 		filepath.Join(b.cfg.DataDir, identityFile), filepath.Join(b.cfg.DataDir, logFile))
 }
 
-func (b *bootstrap) serveVote(_ context.Context, from NodeID, _ struct{}) (hello, error) {
+func (b *bootstrap) serveVote(_ context.Context, from model.NodeID, _ struct{}) (hello, error) {
 	if len(b.raft.Servers()) > 0 {
 		return hello{}, errors.New("this node is in a cluster already")
 	}
@@ -309,7 +310,7 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 		case time.Since(last) > strayPause:
 			last = time.Now()
 			for _, s := range b.raft.Servers() {
-				if h, _ := b.gossip.Hint(NodeID(s.ID)); h.State != gossip.Alive && NodeID(s.ID) != b.id {
+				if h, _ := b.gossip.Hint(model.NodeID(s.ID)); h.State != gossip.Alive && model.NodeID(s.ID) != b.id {
 					b.gossip.Join([]string{string(s.Address)})
 				}
 			}

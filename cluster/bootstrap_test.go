@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -341,9 +342,9 @@ func TestNodeWipedDuringBootstrap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.newNodes(3)
-		ids := []NodeID{"00000000", "10000000", "20000000"}
+		ids := []model.NodeID{"00000000", "10000000", "20000000"}
 		for i, m := range nodes {
-			id := identity{ID: ids[i], Seen: map[NodeID]boot{}}
+			id := identity{ID: ids[i], Seen: map[model.NodeID]boot{}}
 			if i > 0 {
 				id.BootstrapVote = ids[1]
 			}
@@ -381,13 +382,15 @@ func TestUnspecifiedAddressIsAdvertisedByName(t *testing.T) {
 // take part says what to do, and then they form one cluster.
 func TestBootstrapVotesThatBlock(t *testing.T) {
 	t.Parallel()
-	ids := []NodeID{"00000000", "10000000", "20000000"}
-	for name, votes := range map[string][]NodeID{"lost": {"", "30000000", "30000000"}, "split": {ids[0], ids[1], ""}} {
+	ids := []model.NodeID{"00000000", "10000000", "20000000"}
+	for name, votes := range map[string][]model.NodeID{
+		"lost": {"", "30000000", "30000000"}, "split": {ids[0], ids[1], ""},
+	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.newNodes(3)
 			for i, m := range nodes {
-				err := writeIdentity(m.dir, identity{ID: ids[i], Seen: map[NodeID]boot{}, BootstrapVote: votes[i]})
+				err := writeIdentity(m.dir, identity{ID: ids[i], Seen: map[model.NodeID]boot{}, BootstrapVote: votes[i]})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -18,6 +18,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/internal/boltfile"
+	"pier/internal/model"
 )
 
 // Cluster is this node's view of the cluster. Most methods come from the embedded types. Safe for concurrent use.
@@ -52,7 +53,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	c.membership = &membership{node: n, reads: c.reader, copies: copies, left: make(chan struct{})}
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
-	c.watch = &leaderWatch{node: n, failed: make(chan NodeID, 1)}
+	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	n.peers.dialFailed = c.watch.dialFailed
 	c.killed, c.kill = context.WithCancel(context.Background())
 	return c, nil
@@ -128,7 +129,7 @@ func Reachable(bound, other string) string {
 }
 
 // answers reports whether a member answers a status call within a second.
-func (n *node) answers(id NodeID) bool {
+func (n *node) answers(id model.NodeID) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_, err := n.report(ctx, id)

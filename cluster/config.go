@@ -35,14 +35,14 @@ type State interface {
 // return model.ErrUnavailable if no leader decides in time. The others read the local state.
 type Metadata interface {
 	rotation.Store
-	// Boot records a start of a node. It returns ErrStaleDisk if the state knows a later start, or another start with
+	// Boot records a start of a node. It returns ErrOutdatedDisk if the state knows a later start, or another start with
 	// the same epoch. It returns ErrNewCluster if, after Forget, this node has joined another cluster that lacks its
 	// old images or users.
-	Boot(ctx context.Context, r Record) error
+	Boot(ctx context.Context, r model.Node) error
 	// Forget removes the record of a node.
-	Forget(ctx context.Context, id NodeID) error
+	Forget(ctx context.Context, id model.NodeID) error
 	// Mark records whether a node is away or draining.
-	Mark(ctx context.Context, id NodeID, away, draining bool) error
+	Mark(ctx context.Context, id model.NodeID, away, draining bool) error
 	// CreateInvite stores the hash of an invite's key.
 	CreateInvite(ctx context.Context, hash []byte, expires time.Time) error
 	// RedeemInvite uses an invite up. It returns ErrTokenExpired for an expired invite, and ErrTokenUsed for one that
@@ -55,16 +55,13 @@ type Metadata interface {
 	// ClusterID returns the ID of the cluster, or "" if it has none yet.
 	ClusterID() (string, error)
 	// Nodes lists the nodes that have started in this cluster.
-	Nodes() ([]Record, error)
+	Nodes() ([]model.Node, error)
 }
-
-// Record is an alias.
-type Record = model.Node
 
 // CopyChecker finds blobs that would be lost with a node.
 type CopyChecker interface {
 	// OnlyOn returns at most limit of the blobs that only the node id holds, and the total number of such blobs.
-	OnlyOn(ctx context.Context, id NodeID, limit int) (digests []digest.Digest, total int, err error)
+	OnlyOn(ctx context.Context, id model.NodeID, limit int) (digests []digest.Digest, total int, err error)
 	// ShortWithoutSelf counts the blobs that would have fewer copies than a push needs if this node left. It returns
 	// model.ErrDrained if the other nodes won't make enough copies.
 	ShortWithoutSelf(ctx context.Context) (int, error)

@@ -4,16 +4,18 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"pier/internal/model"
 )
 
 // checkCopied returns ErrCopied if two nodes run with copies of one disk: they would vote twice. If node id has an
 // outdated disk and a new address, it asks whether the original still runs at the old address.
-func (n *node) checkCopied(ctx context.Context, id NodeID, boots bootHistory, timeout time.Duration) error {
+func (n *node) checkCopied(ctx context.Context, id model.NodeID, boots bootHistory, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s, _ := n.raft.Server(id)
 	address := string(s.Address)
-	if !boots.StaleDisk || address == "" || address == boots.Address || !n.answersAt(ctx, id, address) {
+	if !boots.OutdatedDisk || address == "" || address == boots.Address || !n.answersAt(ctx, id, address) {
 		return nil
 	}
 	var there hello

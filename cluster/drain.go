@@ -12,7 +12,7 @@ import (
 // Drain prepares a node for a stop: it gives up leadership, and others copy the blobs that only it has. It still votes.
 // Until Undrain, it gets new blobs only if too few other nodes can take them. Drain returns ErrNodeUnknown if the node
 // isn't a member, and ErrCantLead if it leads and no other node can.
-func (m *membership) Drain(ctx context.Context, id NodeID) error {
+func (m *membership) Drain(ctx context.Context, id model.NodeID) error {
 	if err := m.markDraining(ctx, id, true); err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (m *membership) Drain(ctx context.Context, id NodeID) error {
 
 // waitCopied waits until other nodes have copied enough blobs of node id. count returns how many they must still copy,
 // or model.ErrDrained if they won't.
-func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(context.Context) (int, error)) error {
+func (m *membership) waitCopied(ctx context.Context, id model.NodeID, count func(context.Context) (int, error)) error {
 	logged := -1
 	for {
 		total, err := count(ctx)
@@ -48,11 +48,11 @@ func (m *membership) waitCopied(ctx context.Context, id NodeID, count func(conte
 
 // Undrain lets the cluster place new blobs on a drained node again. It returns ErrNodeUnknown if the node isn't a
 // member.
-func (m *membership) Undrain(ctx context.Context, id NodeID) error {
+func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 	return m.markDraining(ctx, id, false)
 }
 
-func (m *membership) markDraining(ctx context.Context, id NodeID, draining bool) error {
+func (m *membership) markDraining(ctx context.Context, id model.NodeID, draining bool) error {
 	if _, ok := m.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 	}

@@ -15,11 +15,11 @@ const Repair = "if most nodes of its cluster run, " + StartAnew + "; if not, run
 
 // Errors that callers can recognize with errors.Is.
 var (
-	ErrNoQuorum  = errors.New("this node reaches no majority of the cluster")
-	ErrBehind    = errors.New("this node is still catching up with the others")
-	ErrNotMember = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
-	ErrStaleDisk = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
-	ErrCopied    = errors.New("another node runs with a copy of this node's data directory; to use both, " +
+	ErrNoQuorum     = errors.New("this node reaches no majority of the cluster")
+	ErrBehind       = errors.New("this node is still catching up with the others")
+	ErrNotMember    = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
+	ErrOutdatedDisk = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
+	ErrCopied       = errors.New("another node runs with a copy of this node's data directory; to use both, " +
 		"run `pier cluster rejoin` on one of them")
 	ErrOtherCluster = errors.New("another cluster runs there, and this recovered or restored node would form a second " +
 		"one with different images; to join that cluster and lose the images that only this node has, " +

@@ -20,6 +20,7 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/faultnet"
 	"pier/test/wait"
 )
@@ -48,7 +49,7 @@ func newTestCluster(t testing.TB) *testCluster {
 		t:           t,
 		secrets:     transport.Secrets{transport.NewSecret()},
 		net:         faultnet.New(),
-		copies:      &fakeCopies{only: map[NodeID][]digest.Digest{}},
+		copies:      &fakeCopies{only: map[model.NodeID][]digest.Digest{}},
 		raftTimeout: time.Second,
 	}
 	return h

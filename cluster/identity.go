@@ -12,9 +12,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"pier/cluster/transport"
 	"pier/internal/boltfile"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 const (
@@ -22,10 +22,6 @@ const (
 	logFile      = "raft.db"
 	secretFile   = "cluster.secret"
 )
-
-// NodeID is a node's ID in Raft. A data directory gets it when it is first used, and a new one when the node joins a
-// cluster.
-type NodeID = transport.NodeID
 
 // boot is one start of a node. Epoch counts the starts, and Nonce is random.
 type boot struct {
@@ -40,15 +36,15 @@ const maxFormerBoots = 256
 // copy counts its own starts, and soon passes the epoch that other nodes know. So each boot also has a nonce.
 type bootHistory struct {
 	boot
-	Former    []string // nonces
-	StaleDisk bool     // the node knows that its disk is outdated
-	Address   string   // where the node runs
+	Former       []string // nonces
+	OutdatedDisk bool     // the node knows that its disk is outdated
+	Address      string   // where the node runs
 }
 
 // identity is what a node must remember besides its log. The fields are in one file, so that they change together.
 type identity struct {
-	ID   NodeID `json:"id"`
-	Boot boot   `json:"boot"`
+	ID   model.NodeID `json:"id"`
+	Boot boot         `json:"boot"`
 	// FormerBoots are the nonces of earlier boots, the newest last.
 	FormerBoots []string `json:"former_boots,omitempty"`
 	// Log is the fileID of the raft log. Another file in its place may lack votes and entries.
@@ -56,14 +52,14 @@ type identity struct {
 	// File is the fileID of this identity's own file. The file is replaced regularly while the raft log grows, and gets
 	// a new fileID each time. So File doesn't match if an old copy is restored, even in place.
 	File string `json:"file,omitempty"`
-	// StaleDisk is set when this disk may lack votes and entries, see stale_disk.go.
-	StaleDisk bool `json:"stale_disk,omitempty"`
+	// OutdatedDisk is set when this disk may lack votes and entries, see outdated_disk.go.
+	OutdatedDisk bool `json:"outdated_disk,omitempty"`
 	// VotesAfter is the newest term in which this disk may lack a vote.
 	VotesAfter uint64 `json:"votes_after,omitempty"`
 	// Seen are the newest known boots of other nodes. With them, this node recognizes another node's outdated disk.
-	Seen map[NodeID]boot `json:"seen,omitempty"`
+	Seen map[model.NodeID]boot `json:"seen,omitempty"`
 	// BootstrapVote is the node that this node has voted for to form the cluster. It never changes.
-	BootstrapVote NodeID `json:"bootstrap_vote,omitempty"`
+	BootstrapVote model.NodeID `json:"bootstrap_vote,omitempty"`
 	// Peers are the addresses of the members. The node looks for its cluster there, also after Forget.
 	Peers []string `json:"peers,omitempty"`
 	// JoinOnly is set when this node must join a cluster and never form one: a new cluster has no users, and would be
@@ -75,11 +71,11 @@ type identity struct {
 	// Member is set when this node was in a committed configuration. Then it must have a log.
 	Member bool `json:"member,omitempty"`
 	// Members are the nodes of the last committed configuration that this node saw.
-	Members map[NodeID]bool `json:"members,omitempty"`
+	Members map[model.NodeID]bool `json:"members,omitempty"`
 	// MembersIndex is the index of that configuration.
 	MembersIndex uint64 `json:"members_index,omitempty"`
 	// Removed are former members. They are refused for ever, since an ID is never used again.
-	Removed map[NodeID]bool `json:"removed,omitempty"`
+	Removed map[model.NodeID]bool `json:"removed,omitempty"`
 	// Left is set when the node left its cluster or was removed, or was recovered and found another cluster running. It
 	// can't start again until Forget or Recover.
 	Left bool `json:"left,omitempty"`
@@ -99,7 +95,7 @@ func loadIdentity(dir string) (identity, error) {
 	path := filepath.Join(dir, identityFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return identity{ID: NodeID(uuid.NewString())}, nil
+		return identity{ID: model.NodeID(uuid.NewString())}, nil
 	}
 	if err != nil {
 		return identity{}, fmt.Errorf("read the node's identity: %w", err)
@@ -109,7 +105,7 @@ func loadIdentity(dir string) (identity, error) {
 		return identity{}, fmt.Errorf("the node's identity %s is damaged: restore it, or, %s", identityFile, Repair)
 	}
 	file, err := fileID(path)
-	id.StaleDisk = id.StaleDisk || id.File != "" && !sameFile(id.File, file)
+	id.OutdatedDisk = id.OutdatedDisk || id.File != "" && !sameFile(id.File, file)
 	return id, err
 }
 
@@ -145,7 +141,7 @@ func (s *identityStore) get() identity {
 
 func (s *identityStore) boots(address string) bootHistory {
 	id := s.get()
-	return bootHistory{boot: id.Boot, Former: id.FormerBoots, StaleDisk: id.StaleDisk, Address: address}
+	return bootHistory{boot: id.Boot, Former: id.FormerBoots, OutdatedDisk: id.OutdatedDisk, Address: address}
 }
 
 // isRemoved reports whether this node was removed.
@@ -156,7 +152,7 @@ func (s *identityStore) isRemoved() bool {
 }
 
 // wasRemoved reports whether another node was removed.
-func (s *identityStore) wasRemoved(id NodeID) bool { return s.get().Removed[id] }
+func (s *identityStore) wasRemoved(id model.NodeID) bool { return s.get().Removed[id] }
 
 // update changes the identity durably, or not at all.
 func (s *identityStore) update(edit func(*identity)) error {
@@ -165,10 +161,10 @@ func (s *identityStore) update(edit func(*identity)) error {
 	next := s.get()
 	next.Seen, next.Removed = maps.Clone(next.Seen), maps.Clone(next.Removed)
 	if next.Seen == nil {
-		next.Seen = make(map[NodeID]boot)
+		next.Seen = make(map[model.NodeID]boot)
 	}
 	if next.Removed == nil {
-		next.Removed = make(map[NodeID]bool)
+		next.Removed = make(map[model.NodeID]bool)
 	}
 	edit(&next)
 	err := writeIdentity(s.dir, next)

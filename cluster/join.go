@@ -18,6 +18,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 const stagedFile = "join.json"
@@ -30,7 +31,7 @@ type JoinConfig struct {
 
 // Joined describes the node after joining.
 type Joined struct {
-	ID        NodeID
+	ID        model.NodeID
 	ClusterID string
 }
 
@@ -64,7 +65,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 	if err != nil {
 		return Joined{}, fmt.Errorf("join: %w", errors.Join(failed...))
 	}
-	id := NodeID(uuid.NewString())
+	id := model.NodeID(uuid.NewString())
 	next := staged{Identity: identity{ID: id, Peers: reply.Peers, JoinOnly: true}, Secrets: reply.Secrets}
 	if err := stage(cfg.DataDir, next); err != nil {
 		return Joined{}, err
@@ -114,7 +115,7 @@ func FinishJoin(dir string, drop func() error) error {
 }
 
 // serveJoin adds a node that has the secret, or changes a member's address.
-func (m *membership) serveJoin(ctx context.Context, from NodeID, n memberInfo) (struct{}, error) {
+func (m *membership) serveJoin(ctx context.Context, from model.NodeID, n memberInfo) (struct{}, error) {
 	if _, member := m.raft.Server(from); from != n.ID && !member {
 		return struct{}{}, errors.New("a node that is not a member can ask to add only itself")
 	}
@@ -139,7 +140,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
 	}
 	if !member && n.Member {
 		committed, _ := m.raft.Committed()
-		if slices.ContainsFunc(committed, func(s raft.Server) bool { return NodeID(s.ID) == n.ID }) {
+		if slices.ContainsFunc(committed, func(s raft.Server) bool { return model.NodeID(s.ID) == n.ID }) {
 			return errors.New("the node is being removed, which may still be undone")
 		}
 		return fmt.Errorf("%s: %w", n.ID, ErrNotMember)
@@ -157,7 +158,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
 		if string(s.Address) == n.Address {
 			next := n.ID
 			if member {
-				next = NodeID(s.ID)
+				next = model.NodeID(s.ID)
 			}
 			if err := m.setAddress(ctx, s, replacedBy(next), n); err != nil {
 				return err
@@ -190,11 +191,11 @@ type failedFuture struct{ err error }
 
 func (f failedFuture) Error() error { return f.err }
 
-func replacedBy(id NodeID) raft.ServerAddress {
+func replacedBy(id model.NodeID) raft.ServerAddress {
 	return raft.ServerAddress(replacedPrefix + string(id) + replacedSuffix)
 }
 
-func successor(address string) (NodeID, bool) {
+func successor(address string) (model.NodeID, bool) {
 	id, ok := strings.CutPrefix(address, replacedPrefix)
-	return NodeID(strings.TrimSuffix(id, replacedSuffix)), ok
+	return model.NodeID(strings.TrimSuffix(id, replacedSuffix)), ok
 }

@@ -25,7 +25,7 @@ import (
 // because the parts read these through many short methods.
 type node struct {
 	cfg       Config
-	id        NodeID
+	id        model.NodeID
 	advertise string // cluster address for other nodes
 	started   time.Time
 	state     State
@@ -43,7 +43,7 @@ type node struct {
 }
 
 // ID returns this node's ID.
-func (n *node) ID() NodeID { return n.id }
+func (n *node) ID() model.NodeID { return n.id }
 
 // Addr returns the bound address of the cluster port.
 func (n *node) Addr() string { return n.port.Addr() }
@@ -61,7 +61,7 @@ func (n *node) IsReady() bool { return isClosed(n.ready) }
 func (n *node) Term() uint64 { return n.raft.CurrentTerm() }
 
 // Leader returns the node that leads, as far as this node knows.
-func (n *node) Leader() (NodeID, bool) { return n.raft.Leader() }
+func (n *node) Leader() (model.NodeID, bool) { return n.raft.Leader() }
 
 // Leaderless returns for how long this node has known no leader; 0 if it knows one.
 func (n *node) Leaderless() time.Duration { return n.raft.Leaderless() }
@@ -69,7 +69,7 @@ func (n *node) Leaderless() time.Duration { return n.raft.Leaderless() }
 // Role returns "leader", "voter" or "nonvoter".
 func (n *node) Role() string { return n.roleOf(n.id) }
 
-func (n *node) roleOf(id NodeID) string {
+func (n *node) roleOf(id model.NodeID) string {
 	if leader, ok := n.raft.Leader(); ok && leader == id {
 		return "leader"
 	}
@@ -113,10 +113,10 @@ func (n *node) Members() []Member {
 	records, _ := n.records.Nodes()
 	var out []Member
 	for _, s := range n.raft.Servers() {
-		id := NodeID(s.ID)
+		id := model.NodeID(s.ID)
 		// A member that gossip hasn't heard of may be alive: a node that has just started knows no others yet.
 		m := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
-		if i := slices.IndexFunc(records, func(r Record) bool { return r.ID == id }); i >= 0 {
+		if i := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == id }); i >= 0 {
 			m.Node = records[i]
 		}
 		m.ID, m.Cluster = id, string(s.Address)
@@ -154,13 +154,13 @@ func (n *node) Nodes() []model.Node {
 }
 
 // IsUp reports whether a node is a member that gossip has not declared dead.
-func (n *node) IsUp(id NodeID) bool {
+func (n *node) IsUp(id model.NodeID) bool {
 	return slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id && m.Up })
 }
 
 // memberInfo is how a node introduces itself to a cluster.
 type memberInfo struct {
-	ID      NodeID
+	ID      model.NodeID
 	Name    string
 	Address string
 	Secrets []string // fingerprints
@@ -176,7 +176,7 @@ func (n *node) memberInfo() memberInfo {
 
 // addressOf returns a member's cluster address. It prefers the address that a live node announces by gossip to the one
 // in Raft's configuration, since the node may have moved.
-func (n *node) addressOf(id NodeID) (string, error) {
+func (n *node) addressOf(id model.NodeID) (string, error) {
 	if h, ok := n.gossip.Hint(id); ok && h.State == gossip.Alive && h.Cluster != "" {
 		return h.Cluster, nil
 	}
@@ -186,7 +186,7 @@ func (n *node) addressOf(id NodeID) (string, error) {
 	return "", fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 }
 
-func (n *node) answersAt(ctx context.Context, id NodeID, address string) bool {
+func (n *node) answersAt(ctx context.Context, id model.NodeID, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	conn, err := n.port.Dial(ctx, transport.ProtoPeer, id, address)
@@ -199,7 +199,7 @@ func (n *node) answersAt(ctx context.Context, id NodeID, address string) bool {
 
 // checkLeading returns an error if this node doesn't lead, or if the caller isn't a member. The error doesn't say that
 // the caller was removed: the removal may still be undone. refuseRemoved reports committed removals.
-func (n *node) checkLeading(caller NodeID) error {
+func (n *node) checkLeading(caller model.NodeID) error {
 	if !n.raft.Leading() {
 		return errNotLeader
 	}
@@ -235,7 +235,7 @@ type onceLogger struct {
 	causes map[string]string
 }
 
-func (l *onceLogger) info(message string, peer NodeID, err error) {
+func (l *onceLogger) info(message string, peer model.NodeID, err error) {
 	cause := string(peer)
 	if err != nil {
 		cause += " " + innermost(err).Error()

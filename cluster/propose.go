@@ -28,7 +28,7 @@ type forwarder struct{ *node }
 
 func (f *forwarder) register(mux *http.ServeMux) {
 	mux.HandleFunc("POST /cluster/propose", f.servePropose)
-	handle(mux, "applied", func(ctx context.Context, _ NodeID, index uint64) (struct{}, error) {
+	handle(mux, "applied", func(ctx context.Context, _ model.NodeID, index uint64) (struct{}, error) {
 		return struct{}{}, f.state.WaitApplied(ctx, index)
 	})
 }
@@ -146,7 +146,7 @@ const (
 func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	var group errgroup.Group
 	for _, s := range f.raft.Servers() {
-		id := NodeID(s.ID)
+		id := model.NodeID(s.ID)
 		if id == f.id {
 			continue
 		}

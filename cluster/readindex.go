@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -159,7 +160,7 @@ func (r *reader) confirmRound() (uint64, error) {
 // committed: until then, a new leader doesn't know what its predecessor acknowledged. Then it takes the commit index,
 // and asks a majority whether it is still in this term: if so, no other leader was elected before the read began.
 // confirmed is a voter that has already shown with its request that it is in this term; it may be empty.
-func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed NodeID) (uint64, error) {
+func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed model.NodeID) (uint64, error) {
 	if !r.raft.Leading() {
 		return 0, errNotLeader
 	}
@@ -178,9 +179,9 @@ func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed Node
 
 // confirmTerm returns nil if a majority of the voters is still in the given term. It asks all voters at once, except
 // this node and confirmed, which count as yes.
-func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed NodeID) error {
+func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed model.NodeID) error {
 	voters := votersOf(r.raft.Servers())
-	others := slices.DeleteFunc(slices.Clone(voters), func(id NodeID) bool { return id == r.id || id == confirmed })
+	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == r.id || id == confirmed })
 	need := len(voters)/2 + 1 - (len(voters) - len(others))
 	if need <= 0 {
 		return nil
@@ -209,7 +210,7 @@ func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed NodeID)
 
 // serveIndex answers readRound. In a cluster of up to three voters, this node and a calling voter are a majority, so no
 // other voter is asked.
-func (r *reader) serveIndex(ctx context.Context, from NodeID, term uint64) (uint64, error) {
+func (r *reader) serveIndex(ctx context.Context, from model.NodeID, term uint64) (uint64, error) {
 	if err := r.checkLeading(from); err != nil {
 		return 0, err
 	}
@@ -221,7 +222,7 @@ func (r *reader) serveIndex(ctx context.Context, from NodeID, term uint64) (uint
 }
 
 // serveTerm returns nil if this node votes and is in the given term.
-func (r *reader) serveTerm(_ context.Context, _ NodeID, term uint64) (struct{}, error) {
+func (r *reader) serveTerm(_ context.Context, _ model.NodeID, term uint64) (struct{}, error) {
 	if r.votingTerm() != term {
 		return struct{}{}, errors.New("this node is in another term")
 	}

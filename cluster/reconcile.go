@@ -10,6 +10,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -19,7 +20,7 @@ type reconciler struct {
 	*node
 	reads   *reader
 	members *membership
-	since   map[NodeID]aliveSince // forgotten when another node leads
+	since   map[model.NodeID]aliveSince // forgotten when another node leads
 }
 
 // aliveSince says since when a member is alive, or since when it is not.
@@ -75,7 +76,7 @@ func (r *reconciler) step(ctx context.Context) {
 	r.logAction(next.kind, next.id, err)
 }
 
-func (r *reconciler) logAction(action string, id NodeID, err error) {
+func (r *reconciler) logAction(action string, id model.NodeID, err error) {
 	if err != nil {
 		r.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
 		return
@@ -83,7 +84,7 @@ func (r *reconciler) logAction(action string, id NodeID, err error) {
 	r.cfg.Logger.Info("changed a member", "action", action, "peer", id)
 }
 
-func (r *reconciler) promote(ctx context.Context, id NodeID, configuration uint64) error {
+func (r *reconciler) promote(ctx context.Context, id model.NodeID, configuration uint64) error {
 	s, ok := r.raft.Server(id)
 	if !ok {
 		return ErrNodeUnknown
@@ -105,7 +106,7 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 	for i := range out {
 		m := &out[i]
 		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
-		if at := slices.IndexFunc(records, func(r Record) bool { return r.ID == m.id }); at >= 0 {
+		if at := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == m.id }); at >= 0 {
 			m.recorded, m.away, m.draining = true, records[at].Away, records[at].Draining
 		}
 	}
@@ -113,7 +114,7 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 }
 
 func (r *reconciler) observe(ctx context.Context, s raft.Server, commit uint64) memberHealth {
-	m := memberHealth{id: NodeID(s.ID), voter: s.Suffrage == raft.Voter, address: string(s.Address)}
+	m := memberHealth{id: model.NodeID(s.ID), voter: s.Suffrage == raft.Voter, address: string(s.Address)}
 	m.self = m.id == r.id
 	h, _ := r.gossip.Hint(m.id)
 	m.alive = m.self || h.State == gossip.Alive || h.State == gossip.Suspect
@@ -127,11 +128,11 @@ func (r *reconciler) observe(ctx context.Context, s raft.Server, commit uint64) 
 }
 
 // track returns for how long a member has been alive, or dead.
-func (r *reconciler) track(id NodeID, alive bool) (aliveFor, deadFor time.Duration) {
+func (r *reconciler) track(id model.NodeID, alive bool) (aliveFor, deadFor time.Duration) {
 	now := time.Now()
 	if known, ok := r.since[id]; !ok || known.alive != alive {
 		if r.since == nil {
-			r.since = make(map[NodeID]aliveSince)
+			r.since = make(map[model.NodeID]aliveSince)
 		}
 		r.since[id] = aliveSince{alive: alive, time: now}
 	}

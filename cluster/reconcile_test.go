@@ -6,17 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
-func up(id NodeID, voter bool) memberHealth {
+func up(id model.NodeID, voter bool) memberHealth {
 	return memberHealth{
 		id: id, voter: voter, alive: true, aliveFor: time.Minute, caughtUp: true, recorded: true,
 		address: string(id) + ":7000",
 	}
 }
 
-func down(id NodeID, voter bool, dead time.Duration) memberHealth {
+func down(id model.NodeID, voter bool, dead time.Duration) memberHealth {
 	return memberHealth{id: id, voter: voter, deadFor: dead, recorded: true, address: string(id) + ":7000"}
 }
 
@@ -26,7 +27,10 @@ func draining(m memberHealth) memberHealth                  { m.draining = true;
 func away(m memberHealth) memberHealth                      { m.away = true; return m }
 func unrecorded(m memberHealth) memberHealth                { m.recorded = false; return m }
 func self(m memberHealth) memberHealth                      { m.self = true; return m }
-func replaced(m memberHealth, by NodeID) memberHealth       { m.address = string(replacedBy(by)); return m }
+func replaced(m memberHealth, by model.NodeID) memberHealth {
+	m.address = string(replacedBy(by))
+	return m
+}
 
 func TestDecide(t *testing.T) {
 	a, b, c, d := up("a", true), up("b", true), up("c", true), up("d", true)

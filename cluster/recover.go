@@ -11,6 +11,7 @@ import (
 
 	"pier/cluster/raftlog"
 	"pier/internal/boltfile"
+	"pier/internal/model"
 )
 
 // DetachedState is the state of a stopped node.
@@ -113,7 +114,7 @@ func Recover(dir string, state DetachedState) (err error) {
 		return errors.New("this node is new and has nothing to recover; run this on a node that was in the cluster")
 	}
 	old, _ := loadIdentity(dir) // a damaged identity has no addresses
-	id := NodeID(uuid.NewString())
+	id := model.NodeID(uuid.NewString())
 	// If this is interrupted, the node must not start: with its old identity and the new state, it would tell the other
 	// members that they were removed.
 	if err := writeIdentity(dir, identity{ID: id, Peers: old.Peers, JoinOnly: true, Left: true}); err != nil {
@@ -143,7 +144,7 @@ func Recover(dir string, state DetachedState) (err error) {
 // secret and the addresses of the other nodes.
 func Forget(dir string) error {
 	old, _ := loadIdentity(dir) // a damaged identity has no addresses
-	next := identity{ID: NodeID(uuid.NewString()), Peers: old.Peers, JoinOnly: true}
+	next := identity{ID: model.NodeID(uuid.NewString()), Peers: old.Peers, JoinOnly: true}
 	return errors.Join(removeLog(dir), writeIdentity(dir, next))
 }
 

@@ -12,21 +12,22 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 )
 
 type removeRequest struct {
-	ID    NodeID
+	ID    model.NodeID
 	Force bool
 }
 
 // Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum (ErrWouldLoseQuorum)
 // or the last copy of a blob (ErrLastCopy). It never removes the last voter. It returns ErrNodeUnknown if the node
 // isn't a member, and ErrNoQuorum or a *model.UnavailableError if the cluster can't decide now.
-func (m *membership) Remove(ctx context.Context, id NodeID, force bool) error {
+func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
 	if _, ok := m.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 	}
-	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(v NodeID) bool { return v != id }) {
+	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(v model.NodeID) bool { return v != id }) {
 		return fmt.Errorf("%w: no other node votes", ErrWouldLoseQuorum) // force can't change that
 	}
 	return m.retry(ctx, func() error {
@@ -68,7 +69,7 @@ func (m *membership) removeHere(ctx context.Context, r removeRequest) error {
 
 // removeServer removes a node from the configuration and from the records. configuration is the index of the
 // configuration that the caller has checked: if there is a newer one, Raft refuses the removal.
-func (m *membership) removeServer(ctx context.Context, id NodeID, configuration uint64) error {
+func (m *membership) removeServer(ctx context.Context, id model.NodeID, configuration uint64) error {
 	err := m.raft.Change(ctx, func() raft.Future {
 		return m.raft.RemoveServer(raft.ServerID(id), configuration, raftnet.ChangeTimeout)
 	})
@@ -80,15 +81,15 @@ func (m *membership) removeServer(ctx context.Context, id NodeID, configuration 
 }
 
 // formerMembers returns the nodes that have a record and are not in the configuration: their removal was interrupted.
-func (m *membership) formerMembers() []NodeID {
+func (m *membership) formerMembers() []model.NodeID {
 	records, _ := m.records.Nodes()
 	servers, _ := m.raft.Committed() // read after the records: a node joins before it gets a record
 	if len(servers) == 0 {
 		return nil
 	}
-	var out []NodeID
+	var out []model.NodeID
 	for _, r := range records {
-		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return NodeID(s.ID) == r.ID }) {
+		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return model.NodeID(s.ID) == r.ID }) {
 			out = append(out, r.ID)
 		}
 	}
@@ -96,7 +97,7 @@ func (m *membership) formerMembers() []NodeID {
 }
 
 // checkRemoval returns an error if the remaining nodes would have no quorum, or would lack a blob.
-func (m *membership) checkRemoval(ctx context.Context, id NodeID) error {
+func (m *membership) checkRemoval(ctx context.Context, id model.NodeID) error {
 	if err := m.checkQuorumWithout(ctx, id); err != nil {
 		return err
 	}
@@ -110,8 +111,8 @@ func (m *membership) checkRemoval(ctx context.Context, id NodeID) error {
 	return nil
 }
 
-func (m *membership) checkQuorumWithout(ctx context.Context, id NodeID) error {
-	rest := slices.DeleteFunc(votersOf(m.raft.Servers()), func(v NodeID) bool { return v == id })
+func (m *membership) checkQuorumWithout(ctx context.Context, id model.NodeID) error {
+	rest := slices.DeleteFunc(votersOf(m.raft.Servers()), func(v model.NodeID) bool { return v == id })
 	if live := m.countLive(ctx, rest); live < len(rest)/2+1 {
 		return fmt.Errorf("%w: %d of the %d remaining voters are alive", ErrWouldLoseQuorum, live, len(rest))
 	}
@@ -119,11 +120,11 @@ func (m *membership) checkQuorumWithout(ctx context.Context, id NodeID) error {
 }
 
 // countLive calls the nodes themselves, since gossip takes seconds to notice a dead one.
-func (m *membership) countLive(ctx context.Context, ids []NodeID) int {
+func (m *membership) countLive(ctx context.Context, ids []model.NodeID) int {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var live atomic.Int64
-	parallel(ids, func(_ int, id NodeID) {
+	parallel(ids, func(_ int, id model.NodeID) {
 		if _, err := m.report(ctx, id); err == nil {
 			live.Add(1)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -157,7 +158,7 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 		defer cancel()
 		var both sync.WaitGroup
 		errs := make([]error, 2)
-		ids := []NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
+		ids := []model.NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
 		for i := range 2 { // each removes the other
 			both.Go(func() { errs[i] = rest[i].cluster.Remove(ctx, ids[1-i], false) })
 		}
@@ -169,13 +170,13 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 			return nil
 		})
 		records := &mapRecords{state: ldr.state, cluster: ldr.cluster}
-		ghost := Record{ID: "ghost", Name: "ghost", Epoch: 1, Nonce: "x"}
+		ghost := model.Node{ID: "ghost", Name: "ghost", Epoch: 1, Nonce: "x"}
 		if err := records.Boot(ctx, ghost); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, func() error {
 			known, err := records.Nodes()
-			if err != nil || slices.ContainsFunc(known, func(r Record) bool { return r.ID == ghost.ID }) {
+			if err != nil || slices.ContainsFunc(known, func(r model.Node) bool { return r.ID == ghost.ID }) {
 				return fmt.Errorf("a node that is no member is still on record, %v", err)
 			}
 			return nil

@@ -6,11 +6,12 @@ import (
 	"slices"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // admit refuses Raft and gossip from removed nodes. It accepts unknown nodes: while this node was away, a new node may
 // have joined and become the leader. Removed nodes may use the peer protocol, which tells them that they were removed.
-func (n *node) admit(proto string, id NodeID) error {
+func (n *node) admit(proto string, id model.NodeID) error {
 	if proto != transport.ProtoPeer && n.identity.wasRemoved(id) {
 		return fmt.Errorf("%s: %w", id, ErrNotMember)
 	}
@@ -43,9 +44,9 @@ func (n *node) trackRemovals() error {
 	if len(servers) == 0 || index < before.MembersIndex || before.Recovered && !before.Member {
 		return nil
 	}
-	members, peers := make(map[NodeID]bool), []string(nil)
+	members, peers := make(map[model.NodeID]bool), []string(nil)
 	for _, s := range servers {
-		members[NodeID(s.ID)] = true
+		members[model.NodeID(s.ID)] = true
 		peers = append(peers, string(s.Address))
 	}
 	recovered := before.Recovered && len(servers) == 1
@@ -53,7 +54,7 @@ func (n *node) trackRemovals() error {
 		peers = before.Peers // checkOnlyCluster looks for the former cluster there
 	}
 	same := len(before.Members) == len(members) && slices.Equal(before.Peers, peers)
-	var removed []NodeID
+	var removed []model.NodeID
 	for id := range before.Members {
 		same = same && members[id]
 		if !members[id] && id != n.id {
@@ -80,7 +81,7 @@ func (n *node) trackRemovals() error {
 }
 
 // setRemoved is called when a member says that this node was removed. Members report only committed removals.
-func (n *node) setRemoved(by NodeID) {
+func (n *node) setRemoved(by model.NodeID) {
 	n.identity.mu.Lock()
 	first := !n.identity.removed
 	n.identity.removed = true

@@ -10,6 +10,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // rotationAdapter implements rotation.Cluster.
@@ -57,7 +58,7 @@ func (a rotationAdapter) CallBegin(ctx context.Context, request rotation.Request
 	}, rotation.ErrRotating, rotation.ErrNotReady, ErrNoQuorum)
 }
 
-func (a rotationAdapter) CallAccept(ctx context.Context, id NodeID, secret []byte) error {
+func (a rotationAdapter) CallAccept(ctx context.Context, id model.NodeID, secret []byte) error {
 	if id == a.id {
 		return a.rotator.Accept(secret)
 	}

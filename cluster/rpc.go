@@ -16,6 +16,7 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 
 // sharedErrors are the errors that a caller on another node can recognize with errors.Is.
 var sharedErrors = []error{
-	nil, errNotLeader, errRemoved, ErrNotMember, ErrStaleDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
+	nil, errNotLeader, errRemoved, ErrNotMember, ErrOutdatedDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
 	ErrNodeUnknown, rotation.ErrRotating, rotation.ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed,
 	ErrCopied,
 }
@@ -56,7 +57,7 @@ func (e *remoteError) Is(target error) bool {
 // handle registers a call that other members make. fn gets the ID of the calling node. The input and the answer are
 // JSON. The input is the query of the URL, since a request without a body takes one packet less.
 func handle[In, Out any](
-	mux *http.ServeMux, name string, fn func(ctx context.Context, from NodeID, in In) (Out, error),
+	mux *http.ServeMux, name string, fn func(ctx context.Context, from model.NodeID, in In) (Out, error),
 ) {
 	mux.HandleFunc("POST /cluster/"+name, func(w http.ResponseWriter, r *http.Request) {
 		var in In
@@ -81,7 +82,7 @@ func handle[In, Out any](
 
 // handleLeading registers a call that only the leader answers, and only to members.
 func handleLeading[In any](mux *http.ServeMux, n *node, name string, fn func(context.Context, In) error) {
-	handle(mux, name, func(ctx context.Context, from NodeID, in In) (struct{}, error) {
+	handle(mux, name, func(ctx context.Context, from model.NodeID, in In) (struct{}, error) {
 		if err := n.checkLeading(from); err != nil {
 			return struct{}{}, err
 		}
@@ -110,11 +111,11 @@ func writeError(w http.ResponseWriter, status int, err error) {
 type peers struct {
 	port        *transport.Port
 	dialTimeout time.Duration
-	address     func(NodeID) (string, error)
-	removed     func(by NodeID)    // called when a member says that this node was removed
-	dialFailed  func(to NodeID)    // called when a connection to a member can't be opened
-	bulk        *rotatingTransport // blobs and relayed requests, which may fill a link
-	control     *rotatingTransport // the calls of this package, which must not wait behind them
+	address     func(model.NodeID) (string, error)
+	removed     func(by model.NodeID) // called when a member says that this node was removed
+	dialFailed  func(to model.NodeID) // called when a connection to a member can't be opened
+	bulk        *rotatingTransport    // blobs and relayed requests, which may fill a link
+	control     *rotatingTransport    // the calls of this package, which must not wait behind them
 }
 
 // RoundTrip sends a request to a member. The URL's host is the member's ID. If req.Close is set, the request gets its
@@ -127,12 +128,12 @@ func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // call calls a member. It decodes the answer into out, unless that is nil.
-func (p *peers) call(ctx context.Context, id NodeID, name string, in, out any) error {
+func (p *peers) call(ctx context.Context, id model.NodeID, name string, in, out any) error {
 	return callJSON(name, in, out, func(name string) ([]byte, error) { return p.send(ctx, id, name, nil) })
 }
 
 // send is like call, but takes and returns raw bytes.
-func (p *peers) send(ctx context.Context, id NodeID, name string, body []byte) ([]byte, error) {
+func (p *peers) send(ctx context.Context, id model.NodeID, name string, body []byte) ([]byte, error) {
 	answer, err := post(ctx, p.control, "http://"+string(id)+"/cluster/"+name, body)
 	if errors.Is(err, errRemoved) {
 		p.removed(id)
@@ -196,7 +197,7 @@ func (p *peers) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	at, err := p.address(NodeID(host))
+	at, err := p.address(model.NodeID(host))
 	if err != nil {
 		return nil, err
 	}
@@ -204,9 +205,9 @@ func (p *peers) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	// soon, and let the caller dial again.
 	ctx, cancel := context.WithTimeout(ctx, p.dialTimeout)
 	defer cancel()
-	conn, err := p.port.Dial(ctx, transport.ProtoPeer, NodeID(host), at)
+	conn, err := p.port.Dial(ctx, transport.ProtoPeer, model.NodeID(host), at)
 	if err != nil {
-		p.dialFailed(NodeID(host))
+		p.dialFailed(model.NodeID(host))
 	}
 	return conn, err
 }
@@ -249,8 +250,8 @@ func (t *rotatingTransport) rotate() { t.current.Swap(t.create()).CloseIdleConne
 type peerKey struct{}
 
 // peerOf returns the node that sent a request over the peer protocol.
-func peerOf(ctx context.Context) NodeID {
-	id, _ := ctx.Value(peerKey{}).(NodeID)
+func peerOf(ctx context.Context) model.NodeID {
+	id, _ := ctx.Value(peerKey{}).(model.NodeID)
 	return id
 }
 
@@ -260,7 +261,7 @@ type plainListener struct{ net.Listener }
 
 type plainConn struct {
 	net.Conn
-	peer NodeID
+	peer model.NodeID
 }
 
 func (l plainListener) Accept() (net.Conn, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cluster/rotation"
+	"pier/internal/model"
 )
 
 // mapState is a small replicated state: a map, nodes and invites, stored as one JSON document. Like a file on disk, it
@@ -38,7 +39,7 @@ type document struct {
 	ConfigIndex uint64
 	Values      map[string]string
 	Done        map[string][]byte // answers by command ID
-	Nodes       map[NodeID]Record
+	Nodes       map[model.NodeID]model.Node
 	Invites     map[string]time.Time
 	ClusterID   string
 	Rotation    rotation.State
@@ -52,7 +53,7 @@ type received struct {
 
 func newMapState() *mapState {
 	return &mapState{changed: make(chan struct{}), received: map[string]received{}, data: document{
-		Values: map[string]string{}, Done: map[string][]byte{}, Nodes: map[NodeID]Record{},
+		Values: map[string]string{}, Done: map[string][]byte{}, Nodes: map[model.NodeID]model.Node{},
 		Invites: map[string]time.Time{},
 	}}
 }
@@ -71,7 +72,7 @@ func (s *mapState) clone() *mapState {
 
 type command struct {
 	ID, Op, Key, Value string
-	Node               Record
+	Node               model.Node
 	Away, Draining     bool
 	Hash               []byte
 	Expires            time.Time
@@ -339,7 +340,7 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 	case "":
 		return a.Value, nil
 	case "epoch":
-		return "", ErrStaleDisk
+		return "", ErrOutdatedDisk
 	case "used":
 		return "", ErrTokenUsed
 	case "expired":
@@ -350,14 +351,14 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 	return "", fmt.Errorf("refused: %s", a.Err)
 }
 
-func (r *mapRecords) Boot(ctx context.Context, rec Record) error {
+func (r *mapRecords) Boot(ctx context.Context, rec model.Node) error {
 	return r.do(ctx, command{Op: "boot", Node: rec})
 }
-func (r *mapRecords) Forget(ctx context.Context, id NodeID) error {
-	return r.do(ctx, command{Op: "forget", Node: Record{ID: id}})
+func (r *mapRecords) Forget(ctx context.Context, id model.NodeID) error {
+	return r.do(ctx, command{Op: "forget", Node: model.Node{ID: id}})
 }
-func (r *mapRecords) Mark(ctx context.Context, id NodeID, away, draining bool) error {
-	return r.do(ctx, command{Op: "mark", Node: Record{ID: id}, Away: away, Draining: draining})
+func (r *mapRecords) Mark(ctx context.Context, id model.NodeID, away, draining bool) error {
+	return r.do(ctx, command{Op: "mark", Node: model.Node{ID: id}, Away: away, Draining: draining})
 }
 func (r *mapRecords) CreateInvite(ctx context.Context, hash []byte, expires time.Time) error {
 	return r.do(ctx, command{Op: "invite", Hash: hash, Expires: expires})
@@ -396,7 +397,7 @@ func (r *mapRecords) ClusterID() (string, error) {
 	defer r.state.mu.Unlock()
 	return r.state.data.ClusterID, nil
 }
-func (r *mapRecords) Nodes() ([]Record, error) {
+func (r *mapRecords) Nodes() ([]model.Node, error) {
 	r.state.mu.Lock()
 	defer r.state.mu.Unlock()
 	return slices.Collect(maps.Values(r.state.data.Nodes)), nil
@@ -405,13 +406,13 @@ func (r *mapRecords) Nodes() ([]Record, error) {
 // fakeCopies lists the blobs that only one node holds.
 type fakeCopies struct {
 	mu   sync.Mutex
-	only map[NodeID][]digest.Digest
+	only map[model.NodeID][]digest.Digest
 
 	leaving bool
 	late    int // how often a blob arrives on a leaving node in the last moment
 }
 
-func (g *fakeCopies) OnlyOn(_ context.Context, id NodeID, limit int) ([]digest.Digest, int, error) {
+func (g *fakeCopies) OnlyOn(_ context.Context, id model.NodeID, limit int) ([]digest.Digest, int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all := g.only[id]

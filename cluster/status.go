@@ -10,13 +10,14 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // Status describes the cluster, as this node and its peers see it.
 type Status struct {
 	ClusterID string
 	Name      string
-	Leader    NodeID
+	Leader    model.NodeID
 	Term      uint64
 	Quorum    bool
 	Healthy   bool
@@ -56,7 +57,7 @@ func (r report) caughtUp(commit uint64) bool {
 }
 
 func (n *node) register(mux *http.ServeMux) {
-	handle(mux, "status", func(context.Context, NodeID, struct{}) (report, error) { return n.ownReport(), nil })
+	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) { return n.ownReport(), nil })
 }
 
 func (n *node) ownReport() report {
@@ -72,7 +73,7 @@ func (n *node) ownReport() report {
 }
 
 // report returns a member's answer about itself.
-func (n *node) report(ctx context.Context, id NodeID) (report, error) {
+func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	if id == n.id {
 		return n.ownReport(), nil
 	}
@@ -97,10 +98,10 @@ func (c *Cluster) Strangers(ctx context.Context) (clusters, secrets []string) {
 }
 
 // UDPUnreachable returns the members that answer by TCP and not by UDP. It takes up to three seconds.
-func (c *Cluster) UDPUnreachable(ctx context.Context) []NodeID {
+func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return slices.DeleteFunc(c.gossip.UDPUnreachable(), func(id NodeID) bool {
+	return slices.DeleteFunc(c.gossip.UDPUnreachable(), func(id model.NodeID) bool {
 		_, err := c.report(ctx, id)
 		return err != nil // it is down, which is another problem
 	})

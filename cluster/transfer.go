@@ -39,7 +39,7 @@ func (m *membership) yieldWithoutSpace(ctx context.Context) {
 // Transfer transfers leadership to a node, or to the most suitable one if the ID is empty. Any member can call it. It
 // returns ErrNodeUnknown if the node isn't a member, ErrCantLead if it can't lead now, and a *model.UnavailableError
 // after any other failure.
-func (m *membership) Transfer(ctx context.Context, to NodeID) error {
+func (m *membership) Transfer(ctx context.Context, to model.NodeID) error {
 	err := atLeader(ctx, m.node, "transfer", to, m.transferHere)
 	if err == nil || errors.Is(err, ErrCantLead) || errors.Is(err, ErrNodeUnknown) {
 		return err
@@ -47,11 +47,11 @@ func (m *membership) Transfer(ctx context.Context, to NodeID) error {
 	return &model.UnavailableError{Reason: "leadership was not transferred: " + err.Error(), RetryAfter: m.cfg.RaftTimeout}
 }
 
-func (m *membership) transferHere(ctx context.Context, to NodeID) error {
+func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 	if to == m.id {
 		return nil
 	}
-	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(id NodeID) bool { return id != m.id }) {
+	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(id model.NodeID) bool { return id != m.id }) {
 		return fmt.Errorf("%w: no other node votes yet", ErrCantLead)
 	}
 	if to == "" {

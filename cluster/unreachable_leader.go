@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -16,18 +17,18 @@ const leaderProbes = 4
 // Raft's connections itself.
 type leaderWatch struct {
 	*node
-	failed chan NodeID // a leader that this node has failed to connect to
+	failed chan model.NodeID // a leader that this node has failed to connect to
 }
 
 func (w *leaderWatch) register(mux *http.ServeMux) {
-	handle(mux, "ping", func(context.Context, NodeID, struct{}) (struct{}, error) { return struct{}{}, nil })
-	handle(mux, "supports", func(ctx context.Context, from, leader NodeID) (bool, error) {
+	handle(mux, "ping", func(context.Context, model.NodeID, struct{}) (struct{}, error) { return struct{}{}, nil })
+	handle(mux, "supports", func(ctx context.Context, from, leader model.NodeID) (bool, error) {
 		return w.supports(ctx, from, leader), nil
 	})
 }
 
 // dialFailed notes that this node couldn't connect to a member. It doesn't block.
-func (w *leaderWatch) dialFailed(id NodeID) {
+func (w *leaderWatch) dialFailed(id model.NodeID) {
 	if leader, _ := w.raft.Leader(); leader == id {
 		select {
 		case w.failed <- id:
@@ -52,7 +53,7 @@ func (w *leaderWatch) run(ctx context.Context) error {
 }
 
 // hasMajority reports whether a majority of the voters, with this node, supports this node against the leader.
-func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
+func (w *leaderWatch) hasMajority(ctx context.Context, leader model.NodeID) bool {
 	voters := votersOf(w.raft.Servers())
 	if len(voters) < 3 || !slices.Contains(voters, w.id) { // with two voters, no election works without the leader
 		return false
@@ -60,7 +61,7 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
 	ctx, cancel := w.raft.WhileLeads(ctx, leader)
 	defer cancel()
 	var against atomic.Int64
-	parallel(voters, func(_ int, id NodeID) {
+	parallel(voters, func(_ int, id model.NodeID) {
 		var supports bool
 		if id == w.id {
 			supports = w.supports(ctx, w.id, leader)
@@ -76,7 +77,7 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader NodeID) bool {
 
 // supports reports whether this node reaches the candidate but not the leader. If the candidate weren't checked, two
 // nodes that accept no connections would replace each other for ever.
-func (w *leaderWatch) supports(ctx context.Context, candidate, leader NodeID) bool {
+func (w *leaderWatch) supports(ctx context.Context, candidate, leader model.NodeID) bool {
 	for range leaderProbes {
 		if w.reaches(ctx, leader) || wait.Sleep(ctx, w.cfg.RaftTimeout) != nil {
 			return false
@@ -86,7 +87,7 @@ func (w *leaderWatch) supports(ctx context.Context, candidate, leader NodeID) bo
 }
 
 // reaches reports whether a member answers a call that needs no disk.
-func (w *leaderWatch) reaches(ctx context.Context, id NodeID) bool {
+func (w *leaderWatch) reaches(ctx context.Context, id model.NodeID) bool {
 	if id == w.id {
 		return true
 	}

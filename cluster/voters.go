@@ -3,11 +3,13 @@ package cluster
 import (
 	"slices"
 	"time"
+
+	"pier/internal/model"
 )
 
 // memberHealth is what the leader knows of a member.
 type memberHealth struct {
-	id       NodeID
+	id       model.NodeID
 	voter    bool
 	self     bool
 	address  string
@@ -23,7 +25,7 @@ type memberHealth struct {
 // action changes the cluster for one member.
 type action struct {
 	kind string // promote, demote, retire, away, back
-	id   NodeID
+	id   model.NodeID
 }
 
 // decide returns the next action for what the leader sees. To replace a dead voter, it promotes another node, even if

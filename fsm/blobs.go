@@ -9,12 +9,9 @@ import (
 	"pier/internal/model"
 )
 
-// Blob is an alias.
-type Blob = model.Blob
-
 type blobRecord struct {
 	Size   int64
-	Origin NodeID
+	Origin model.NodeID
 	Since  uint64
 	Links  uint64
 	First  uint64 // log index of the upload that created this record
@@ -29,7 +26,7 @@ type LinkBlob struct {
 	Repo   Repo
 	Digest digest.Digest
 	Size   int64
-	Origin NodeID
+	Origin model.NodeID
 }
 
 func (l LinkBlob) apply(c *change) (Answer, error) {
@@ -204,40 +201,40 @@ func checkNames(r Repo, t Tag, d digest.Digest) error {
 }
 
 // Blob returns a blob that is linked in the repository, or ErrBlobUnknown.
-func (s *State) Blob(r Repo, d digest.Digest) (Blob, error) {
+func (s *State) Blob(r Repo, d digest.Digest) (model.Blob, error) {
 	return s.blob(d, func(tx *bolt.Tx) bool {
 		return tx.Bucket(bucketLinks).Get(findRepo(tx, r).key(string(hashOf(d)))) != nil
 	})
 }
 
 // BlobByDigest returns a blob that is linked in any repository, or ErrBlobUnknown.
-func (s *State) BlobByDigest(d digest.Digest) (Blob, error) {
+func (s *State) BlobByDigest(d digest.Digest) (model.Blob, error) {
 	return s.blob(d, func(*bolt.Tx) bool { return true })
 }
 
-func (s *State) blob(d digest.Digest, linked func(*bolt.Tx) bool) (Blob, error) {
-	return query(s, func(tx *bolt.Tx) (Blob, error) {
+func (s *State) blob(d digest.Digest, linked func(*bolt.Tx) bool) (model.Blob, error) {
+	return query(s, func(tx *bolt.Tx) (model.Blob, error) {
 		v := tx.Bucket(bucketBlobs).Get([]byte(hashOf(d)))
 		if v == nil || !linked(tx) {
-			return Blob{}, fmt.Errorf("%w: %s", ErrBlobUnknown, d)
+			return model.Blob{}, fmt.Errorf("%w: %s", ErrBlobUnknown, d)
 		}
 		return blobOf(d, v)
 	})
 }
 
-func blobOf(d digest.Digest, v []byte) (Blob, error) {
+func blobOf(d digest.Digest, v []byte) (model.Blob, error) {
 	var rec blobRecord
 	err := decode(v, &rec)
 	return rec.public(d), err
 }
 
-func (rec blobRecord) public(d digest.Digest) Blob {
-	return Blob{Digest: d, Size: rec.Size, Origin: rec.Origin, Since: rec.Since}
+func (rec blobRecord) public(d digest.Digest) model.Blob {
+	return model.Blob{Digest: d, Size: rec.Size, Origin: rec.Origin, Since: rec.Since}
 }
 
 // Blobs lists at most n blobs of all repositories, in the order of their digests, and reports whether there are more.
 // If after isn't empty, the list begins after that digest.
-func (s *State) Blobs(after digest.Digest, n int) (out []Blob, more bool, err error) {
+func (s *State) Blobs(after digest.Digest, n int) (out []model.Blob, more bool, err error) {
 	from := ""
 	if after != "" {
 		from = string(hashOf(after))

@@ -5,6 +5,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
 )
 
 // change is the transaction of a batch of commands. Its methods are the steps that several commands share, each in the
@@ -19,8 +21,8 @@ type change struct {
 	hour    uint32 // number of hours that the cluster has run, see Sweep
 	by      string // the user that sent the current command
 	counts  Counts
-	uploads []Blob // uploaded in this transaction
-	urgent  bool   // commit at once, since the batch has an entry that isn't a push
+	uploads []model.Blob // uploaded in this transaction
+	urgent  bool         // commit at once, since the batch has an entry that isn't a push
 
 	repos    map[repoID]*openRepo // written once, at the end of the batch
 	used     []repoID             // by the current command
@@ -37,8 +39,9 @@ type Counts struct {
 func newChange(tx *bolt.Tx) *change {
 	w := &writer{tx: tx}
 	c := &change{
-		writer: w, answers: answerLog{w, make(map[NodeID]*sender)}, quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
-		now: readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
+		writer: w, answers: answerLog{w, make(map[model.NodeID]*sender)},
+		quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
+		now:    readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
 	}
 	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)

@@ -1,10 +1,12 @@
 package fsm
 
+import "pier/internal/model"
+
 // CommandID identifies a command, so that a command that is in the log twice is applied only once. Seq numbers the
 // node's commands since its start, and Epoch rises with each start. The node no longer needs the answers to its
 // commands with Seq <= Done.
 type CommandID struct {
-	Node  NodeID
+	Node  model.NodeID
 	Epoch uint64
 	Seq   uint64
 	Done  uint64

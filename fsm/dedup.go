@@ -3,12 +3,14 @@ package fsm
 import (
 	"bytes"
 	"slices"
+
+	"pier/internal/model"
 )
 
 // answerLog recognizes repeated commands, and has their first answers.
 type answerLog struct {
 	*writer
-	senders map[NodeID]*sender // written once, at the end of the batch
+	senders map[model.NodeID]*sender // written once, at the end of the batch
 }
 
 func (a answerLog) store() {
@@ -23,7 +25,7 @@ type sender struct {
 	Epoch, Done uint64
 }
 
-func (a answerLog) sender(id NodeID) *sender {
+func (a answerLog) sender(id model.NodeID) *sender {
 	p := a.senders[id]
 	if p == nil {
 		p = &sender{}
@@ -78,7 +80,7 @@ func (a answerLog) remember(id CommandID, answer []byte) error {
 }
 
 // forget removes a node's answers before an epoch and sequence number.
-func (a answerLog) forget(node NodeID, before []byte) {
+func (a answerLog) forget(node model.NodeID, before []byte) {
 	p := prefix(string(node))
 	end := slices.Concat(p, before)
 	var old [][]byte

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
 // history generates log entries with the indexes and time stamps of a leader. Every second index is left for a repeated
@@ -20,15 +22,15 @@ type history struct {
 	put  []digest.Digest // manifests that were proposed
 	hour uint32
 	who  uint64 // the index of the last command about permissions
-	seq  map[NodeID]*CommandID
+	seq  map[model.NodeID]*CommandID
 }
 
 func newHistory(seed uint64, n int) *history {
 	h := &history{
-		rnd: rand.New(rand.NewPCG(seed, 1)), seq: map[NodeID]*CommandID{"n1": {Node: "n1"}, "n2": {Node: "n2"}},
+		rnd: rand.New(rand.NewPCG(seed, 1)), seq: map[model.NodeID]*CommandID{"n1": {Node: "n1"}, "n2": {Node: "n2"}},
 	}
 	for range n {
-		node := one(h, NodeID("n1"), "n2")
+		node := one(h, model.NodeID("n1"), "n2")
 		c := h.command(node)
 		if h.rnd.IntN(3) == 0 {
 			c = Guarded{Access: one(h, h.who, h.who, 0), Command: c}
@@ -80,7 +82,7 @@ func (h *history) log(kind raft.LogType, data []byte) {
 }
 
 // command generates a command that often fits the earlier ones, and sometimes one that no node would propose.
-func (h *history) command(node NodeID) Command {
+func (h *history) command(node model.NodeID) Command {
 	repo := one(h, Repo("a"), "b", "a/b")
 	tag := one(h, Tag("t"), "u", Tag("sha256-"+blobDigest(0).Encoded()))
 	blob := blobDigest(h.rnd.IntN(4))
@@ -198,7 +200,7 @@ func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
 func hostile() []Command {
 	long := strings.Repeat("x", 40000)
 	return []Command{
-		BootNode{}, BootNode{ID: "a\x00b"}, BootNode{ID: NodeID(long)}, ForgetNode{}, MarkNode{ID: NodeID(long)},
+		BootNode{}, BootNode{ID: "a\x00b"}, BootNode{ID: model.NodeID(long)}, ForgetNode{}, MarkNode{ID: model.NodeID(long)},
 		CreateInvite{}, CreateInvite{Hash: []byte(long)}, RedeemInvite{}, SetSetting{Value: "v"},
 		SetSetting{Key: long, Value: "v"},
 		LinkBlob{Repo: "A", Digest: blobDigest(0)}, LinkBlob{Repo: "a", Digest: "sha256:0"},

@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -515,14 +516,14 @@ func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
 
 // BlobsOf returns the blobs of a repository that a manifest references. If the repository lacks something that the
 // manifest requires, the error is a *MissingError.
-func (s *State) BlobsOf(name Repo, p Parsed) (map[digest.Digest]Blob, error) {
-	return query(s, func(tx *bolt.Tx) (map[digest.Digest]Blob, error) {
+func (s *State) BlobsOf(name Repo, p Parsed) (map[digest.Digest]model.Blob, error) {
+	return query(s, func(tx *bolt.Tx) (map[digest.Digest]model.Blob, error) {
 		r := findRepo(tx, name)
 		if missing := missing(tx, r, p, false); len(missing) > 0 {
 			return nil, &MissingError{Digests: missing}
 		}
 		links, records := tx.Bucket(bucketLinks), tx.Bucket(bucketBlobs)
-		blobs := make(map[digest.Digest]Blob)
+		blobs := make(map[digest.Digest]model.Blob)
 		for _, d := range p.Needs {
 			h := hashOf(d)
 			if links.Get(r.key(string(h))) == nil {

@@ -8,8 +8,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/internal/model"
-
 	// The registry accepts digests of these two algorithms.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
@@ -20,9 +18,6 @@ type Repo string
 
 // Tag is a name for a manifest in a repository.
 type Tag string
-
-// NodeID is an alias.
-type NodeID = model.NodeID
 
 const (
 	maxRepo = 255

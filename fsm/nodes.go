@@ -8,15 +8,12 @@ import (
 	"pier/internal/model"
 )
 
-// Node is an alias.
-type Node = model.Node
-
 var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
 
 // BootNode records the start of a node. It is refused with an *EpochError if the node has started before with a higher
 // Epoch, or with the same Epoch and another Nonce.
 type BootNode struct {
-	ID                          NodeID
+	ID                          model.NodeID
 	Name, API, Cluster, Version string
 	Epoch                       uint64
 	Nonce                       string
@@ -27,7 +24,7 @@ func (b BootNode) apply(c *change) (Answer, error) {
 	if err := checkID(string(b.ID)); err != nil {
 		return nil, err
 	}
-	var known Node
+	var known model.Node
 	if c.record(bucketNodes, []byte(b.ID), &known) {
 		if b.Epoch < known.Epoch || b.Epoch == known.Epoch && b.Nonce != known.Nonce {
 			return nil, &EpochError{Known: known.Epoch}
@@ -37,7 +34,7 @@ func (b BootNode) apply(c *change) (Answer, error) {
 		c.put(bucketSettings, []byte(SettingAccess), []byte(AccessNew))
 		c.bumpAccessVersion()
 	}
-	c.putRecord(bucketNodes, []byte(b.ID), &Node{
+	c.putRecord(bucketNodes, []byte(b.ID), &model.Node{
 		ID: b.ID, Name: b.Name, API: b.API, Cluster: b.Cluster, Version: b.Version, Epoch: b.Epoch, Nonce: b.Nonce,
 		Level: b.Level, Draining: known.Draining,
 	})
@@ -46,7 +43,7 @@ func (b BootNode) apply(c *change) (Answer, error) {
 
 // ForgetNode removes the record of a node that left the cluster.
 type ForgetNode struct {
-	ID NodeID
+	ID model.NodeID
 }
 
 func (f ForgetNode) apply(c *change) (Answer, error) {
@@ -57,12 +54,12 @@ func (f ForgetNode) apply(c *change) (Answer, error) {
 // MarkNode marks a node as down for a long time (Away), or as about to leave (Draining). Blobs are then placed on other
 // nodes.
 type MarkNode struct {
-	ID             NodeID
+	ID             model.NodeID
 	Away, Draining bool
 }
 
 func (m MarkNode) apply(c *change) (Answer, error) {
-	var n Node
+	var n model.Node
 	if c.record(bucketNodes, []byte(m.ID), &n) {
 		n.Away, n.Draining = m.Away, m.Draining
 		c.putRecord(bucketNodes, []byte(m.ID), &n)
@@ -71,12 +68,12 @@ func (m MarkNode) apply(c *change) (Answer, error) {
 }
 
 // Nodes lists the nodes that have started in this cluster, ordered by ID.
-func (s *State) Nodes() ([]Node, error) {
-	return query(s, func(tx *bolt.Tx) ([]Node, error) {
+func (s *State) Nodes() ([]model.Node, error) {
+	return query(s, func(tx *bolt.Tx) ([]model.Node, error) {
 		if last := s.nodes.Load(); last != nil && last.db == tx.DB() && last.commit == tx.ID() {
 			return slices.Clone(last.nodes), nil
 		}
-		nodes, err := recordsOf[Node](tx, bucketNodes, nil)
+		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
 		if err == nil {
 			s.nodes.Store(&cachedNodes{tx.DB(), tx.ID(), nodes})
 		}
@@ -88,7 +85,7 @@ func (s *State) Nodes() ([]Node, error) {
 type cachedNodes struct {
 	db     *bolt.DB
 	commit int
-	nodes  []Node
+	nodes  []model.Node
 }
 
 // SettingClusterID is the cluster's ID. It is set once: a deposed leader must not replace the ID that its successor has

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 	"sync"
+
+	"pier/internal/model"
 )
 
 // progress is how far the state has applied the log.
@@ -14,12 +16,12 @@ type progress struct {
 	changed  chan struct{}
 	installs uint64
 
-	uploads []Blob // the latest uploads, the oldest first
-	from    uint64 // uploads is complete after this log index
+	uploads []model.Blob // the latest uploads, the oldest first
+	from    uint64       // uploads is complete after this log index
 }
 
 // advance notes that queries see all entries up to index, and which blobs were uploaded since the last call.
-func (p *progress) advance(index uint64, uploads []Blob) {
+func (p *progress) advance(index uint64, uploads []model.Blob) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.applied = max(p.applied, index)
@@ -88,7 +90,7 @@ const maxUploads = 4096
 // Uploads lists the blobs that were uploaded after an index, up to the last applied index, which it returns too. The
 // list is incomplete if some of these uploads are forgotten (see maxUploads), or if a snapshot has replaced the file
 // since.
-func (p *progress) Uploads(after uint64) (blobs []Blob, last uint64, complete bool) {
+func (p *progress) Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	first := sort.Search(len(p.uploads), func(i int) bool { return p.uploads[i].Since > after })

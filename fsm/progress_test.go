@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
 // Who follows uploads gets each of them, in order, or learns that some are unknown.
@@ -20,20 +22,20 @@ func TestUploads(t *testing.T) {
 	}
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1, Origin: "n2"})
 	second := s.AppliedIndex()
-	want := []Blob{
+	want := []model.Blob{
 		{Digest: blobDigest(0), Size: 1, Origin: "n1", Since: first},
 		{Digest: blobDigest(1), Size: 1, Origin: "n2", Since: second},
 	}
-	for after, want := range map[uint64][]Blob{0: want, first: want[1:], second: want[2:]} {
+	for after, want := range map[uint64][]model.Blob{0: want, first: want[1:], second: want[2:]} {
 		got, last, complete := s.Uploads(after)
 		if fmt.Sprint(got) != fmt.Sprint(want) || last != second || !complete {
 			t.Errorf("after %d: %v up to %d, complete: %v", after, got, last, complete)
 		}
 	}
 
-	many := make([]Blob, 2*maxUploads)
+	many := make([]model.Blob, 2*maxUploads)
 	for i := range many {
-		many[i] = Blob{Digest: digest.Digest(fmt.Sprint(i)), Since: second + 1 + uint64(i)}
+		many[i] = model.Blob{Digest: digest.Digest(fmt.Sprint(i)), Since: second + 1 + uint64(i)}
 	}
 	end := many[len(many)-1].Since
 	s.advance(end, many)

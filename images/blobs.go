@@ -33,11 +33,7 @@ type Blobs struct {
 
 // Stat returns a blob of a repository, or fsm.ErrBlobUnknown. It needs a quorum only if the local state lacks the blob.
 func (b *Blobs) Stat(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
-	blob, err := lookUp(ctx, b.log, who, func() (model.Blob, error) { return b.state.Blob(repo, d) })
-	if errors.Is(err, fsm.ErrNameUnknown) {
-		err = fsm.ErrBlobUnknown
-	}
-	return blob, err
+	return lookUp(ctx, b.log, who, func() (model.Blob, error) { return b.state.Blob(repo, d) })
 }
 
 // Confirm is Stat for a caller that will rely on the blob instead of uploading it. It renews the blob's lease. If no
@@ -134,9 +130,5 @@ func (b *Blobs) link(ctx context.Context, who Caller, cmd fsm.Command) error {
 // Delete removes a blob from a repository. The errors are fsm.ErrBlobUnknown, and an *fsm.ReferencedError while a
 // manifest references the blob.
 func (b *Blobs) Delete(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) error {
-	err := b.propose(ctx, who, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
-	if errors.Is(err, fsm.ErrNameUnknown) {
-		return fsm.ErrBlobUnknown
-	}
-	return err
+	return b.propose(ctx, who, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
 }

@@ -72,7 +72,7 @@ var arrows = map[string][]string{
 	},
 	"test/bubble":   {},
 	"test/stranger": {},
-	"test/certs":    {},
+	"test/testca":   {},
 	"test/faultnet": {},
 	"test/oidc":     {},
 	"test/ports":    {},
@@ -82,7 +82,7 @@ var arrows = map[string][]string{
 
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
-	"test/bubble", "test/certs", "test/faultnet", "test/oidc", "test/ports",
+	"test/bubble", "test/testca", "test/faultnet", "test/oidc", "test/ports",
 	"test/stranger", "test/wait",
 }
 

@@ -41,10 +41,10 @@ type Control struct {
 
 // Snapshot has the permissions of one version of the state.
 type Snapshot struct {
-	Policy    *auth.Policy
-	Providers []identity.Provider
-	Rules     []identity.Rule
-	version   uint64
+	Permissions *auth.Permissions
+	Providers   []identity.Provider
+	Rules       []identity.Rule
+	version     uint64
 }
 
 // New returns a Control for a state and its log.
@@ -84,7 +84,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 		Rules:     decodeAll(c.logger, a.Trusts, identity.DecodeRule),
 	}
 	c.providers.Set(s.Providers)
-	s.Policy = newPolicy(a, c.IsClosed(a), s.Providers, s.Rules)
+	s.Permissions = newPermissions(a, c.IsClosed(a), s.Providers, s.Rules)
 	c.current.Store(s)
 	return s, nil
 }
@@ -106,7 +106,7 @@ func decodeAll[T any](
 	return out
 }
 
-func newPolicy(a fsm.Access, closed bool, providers []identity.Provider, rules []identity.Rule) *auth.Policy {
+func newPermissions(a fsm.Access, closed bool, providers []identity.Provider, rules []identity.Rule) *auth.Permissions {
 	principals := make([]auth.Principal, 0, len(a.Principals))
 	for _, p := range a.Principals {
 		to := auth.Principal{
@@ -134,5 +134,5 @@ func newPolicy(a fsm.Access, closed bool, providers []identity.Provider, rules [
 	for _, r := range rules {
 		known = append(known, auth.Rule(r.Name, r.Robot, r.Generation))
 	}
-	return auth.NewPolicy(closed, principals, grants, known...)
+	return auth.NewPermissions(closed, principals, grants, known...)
 }

@@ -61,7 +61,7 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		f.Must(foreign, err)
 		snapshot, err := f.Nodes[0].Access.Snapshot()
 		f.Must(snapshot, err)
-		root, _ := snapshot.Policy.Active("root", now)
+		root, _ := snapshot.Permissions.Active("root", now)
 		elsewhere, err := foreign.Issue(auth.UseAccess, root, nil, now, time.Hour)
 		f.Must(elsewhere, err)
 		refresh, err := f.Nodes[0].Access.Keys().Issue(auth.UseRefresh, root, nil, now, time.Hour)

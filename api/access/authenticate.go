@@ -32,7 +32,7 @@ func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapsh
 	case !x.Login:
 		return auth.AnonymousCaller(), nil
 	case len(given) == 0:
-		return a.byCertificate(r, s.Policy)
+		return a.byCertificate(r, s.Permissions)
 	case a.isExposed(r):
 		return auth.Caller{}, errPlaintext
 	case len(given) > 1:
@@ -40,7 +40,7 @@ func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapsh
 			"the request has %d Authorization headers; send one", len(given))
 	case hasScheme(r, "Bearer"):
 		_, token, _ := strings.Cut(given[0], " ")
-		return a.byToken(strings.TrimSpace(token), s.Policy)
+		return a.byToken(strings.TrimSpace(token), s.Permissions)
 	case hasScheme(r, "Basic"):
 		name, password, ok := r.BasicAuth()
 		if !ok {
@@ -67,7 +67,7 @@ func hasScheme(r *http.Request, scheme string) bool {
 var errBadToken error = apierr.New(401, apierr.Unauthorized,
 	"the token is invalid, or its user has changed; log in again")
 
-func (a *authenticator) byToken(token string, policy *auth.Policy) (auth.Caller, error) {
+func (a *authenticator) byToken(token string, perms *auth.Permissions) (auth.Caller, error) {
 	c, err := a.Keys().Verify(auth.UseAccess, token, a.Now())
 	if errors.Is(err, auth.ErrTokenExpired) {
 		return auth.Caller{}, unauthorized("the token has expired; get another one")
@@ -75,7 +75,7 @@ func (a *authenticator) byToken(token string, policy *auth.Policy) (auth.Caller,
 	if err != nil {
 		return auth.Caller{}, errBadToken
 	}
-	today, ok := policy.Renew(c, a.Now())
+	today, ok := perms.Renew(c, a.Now())
 	if !ok {
 		return auth.Caller{}, errBadToken
 	}
@@ -86,7 +86,7 @@ func (a *authenticator) byToken(token string, policy *auth.Policy) (auth.Caller,
 func (a *authenticator) byPassword(
 	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
 ) (auth.Caller, error) {
-	if p, ok := s.Policy.Find(name); ok { // an unknown name may be a mistyped password: don't log it
+	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
 		x.Claimed = p.Name
 	}
 	owner, err := a.Keys().Verify(auth.UseRefresh, password, a.Now())
@@ -103,7 +103,7 @@ func (a *authenticator) byPassword(
 	if c, known, err := a.byJob(ctx, s, name, password); known {
 		return c, err
 	}
-	c, err := a.logins.Login(ctx, s.Policy, name, password, x.Address)
+	c, err := a.logins.Login(ctx, s.Permissions, name, password, x.Address)
 	return c, a.explain(err)
 }
 
@@ -114,7 +114,7 @@ func (a *authenticator) byRefreshToken(
 	if err != nil {
 		return auth.Caller{}, errBadToken
 	}
-	today, err := a.logins.Revalidate(ctx, s.Policy, c, x.Address)
+	today, err := a.logins.Revalidate(ctx, s.Permissions, c, x.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return auth.Caller{}, errBadToken
 	}
@@ -147,7 +147,7 @@ func (a *authenticator) hasClientCert(r *http.Request) bool {
 
 // byCertificate returns the user or robot that the client certificate names. An invalid certificate is an error, as a
 // wrong password is.
-func (a *authenticator) byCertificate(r *http.Request, policy *auth.Policy) (auth.Caller, error) {
+func (a *authenticator) byCertificate(r *http.Request, perms *auth.Permissions) (auth.Caller, error) {
 	name, until, err := a.ClientCerts.Verify(r.Context(), r.TLS.PeerCertificates, HostOf(r.RemoteAddr), a.Now())
 	if err != nil && !errors.Is(err, auth.ErrCertificate) {
 		return auth.Caller{}, a.explain(err)
@@ -155,7 +155,7 @@ func (a *authenticator) byCertificate(r *http.Request, policy *auth.Policy) (aut
 	if err != nil {
 		return auth.Caller{}, unauthorized("%s", apierr.OneLine(err.Error()))
 	}
-	c, ok := policy.Active(name, a.Now())
+	c, ok := perms.Active(name, a.Now())
 	if !ok {
 		return auth.Caller{}, unauthorized("the client certificate names %s, which is not an active user or robot", name)
 	}

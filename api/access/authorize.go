@@ -33,8 +33,8 @@ type Session struct {
 // an *apierr.Error, such as ErrLogin. The error is model.ErrUnavailable if a provider or an issuer doesn't answer.
 func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (*Session, error) {
 	s, err := c.authorize(x, r, p, c.authenticate)
-	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Policy.On() && needsToken(r, s.caller, p.Need) {
-		return nil, p.denial(s.by.Policy, s.caller)
+	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Permissions.On() && needsToken(r, s.caller, p.Need) {
+		return nil, p.denial(s.by.Permissions, s.caller)
 	}
 	return s, err
 }
@@ -54,8 +54,8 @@ func (c *Control) authorize(
 		return nil, err
 	}
 	s.version = s.by.version
-	policy := s.by.Policy
-	if !policy.On() {
+	perms := s.by.Permissions
+	if !perms.On() {
 		s.caller = auth.AnonymousCaller() // an open registry ignores credentials
 		x.Caller = s.caller
 		if p.Need == Admin {
@@ -70,8 +70,8 @@ func (c *Control) authorize(
 		return nil, err
 	}
 	x.Caller = s.caller
-	if !p.allows(policy, s.caller) {
-		return nil, p.denial(policy, s.caller)
+	if !p.allows(perms, s.caller) {
+		return nil, p.denial(perms, s.caller)
 	}
 	if s.caller.Kind == auth.KindAnonymous && r.Method != http.MethodGet && r.Method != http.MethodHead {
 		if err := c.CheckHost(r); err != nil {
@@ -93,9 +93,9 @@ func (s *Session) IsRelayed() bool { return s.relayed }
 // PullPrefixes returns sorted prefixes that cover all repositories that the caller may pull.
 func (s *Session) PullPrefixes() []string {
 	if s.by == nil {
-		return new(auth.Policy).Prefixes(s.caller, auth.Pull)
+		return new(auth.Permissions).Prefixes(s.caller, auth.Pull)
 	}
-	return s.by.Policy.Prefixes(s.caller.Unlimited(), auth.Pull)
+	return s.by.Permissions.Prefixes(s.caller.Unlimited(), auth.Pull)
 }
 
 // MayPull reports whether the caller may pull the repository, regardless of its token's scopes.
@@ -109,14 +109,14 @@ func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo
 
 // MayPullAll reports whether the caller may pull all repositories, regardless of its token's scopes.
 func (s *Session) MayPullAll() bool {
-	return s.IsOperator() || s.by != nil && s.by.Policy.HasOnAll(s.caller.Unlimited(), auth.Pull)
+	return s.IsOperator() || s.by != nil && s.by.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
 }
 
 func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 	if s.by == nil {
 		return s.IsOperator()
 	}
-	_, ok := s.by.Policy.Decide(s.caller.Unlimited(), right, string(repo))
+	_, ok := s.by.Permissions.Decide(s.caller.Unlimited(), right, string(repo))
 	return ok
 }
 
@@ -130,8 +130,8 @@ func (s *Session) Also(need Need, repo fsm.Repo) error {
 		return nil
 	case s.by == nil:
 		return errNoSession
-	case !p.allows(s.by.Policy, s.caller):
-		return p.denial(s.by.Policy, s.caller)
+	case !p.allows(s.by.Permissions, s.caller):
+		return p.denial(s.by.Permissions, s.caller)
 	}
 	p.also, s.needs.also = s.needs.also, &p
 	return nil
@@ -148,9 +148,9 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 		return &mount, nil
 	case s.by == nil:
 		return nil, errNoSession
-	case mount.needs.allows(s.by.Policy, s.caller):
+	case mount.needs.allows(s.by.Permissions, s.caller):
 		return &mount, nil
-	case s.caller.Scope != nil && from != "" && mount.needs.allows(s.by.Policy, s.caller.Unlimited()):
+	case s.caller.Scope != nil && from != "" && mount.needs.allows(s.by.Permissions, s.caller.Unlimited()):
 		return nil, ErrLogin
 	}
 	return nil, nil

@@ -59,7 +59,7 @@ func (a *authenticator) byJob(
 			continue
 		}
 		rule := auth.Rule(result.Rule.Name, result.Rule.Robot, result.Rule.Generation)
-		found, ok := s.Policy.WorkloadCaller(rule, result.claims.Expires, a.Now())
+		found, ok := s.Permissions.WorkloadCaller(rule, result.claims.Expires, a.Now())
 		switch {
 		case !ok:
 			err = unauthorized("the ID token is for the robot %s, which is not active", result.Rule.Robot)

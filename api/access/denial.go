@@ -28,8 +28,8 @@ var errNotPullAll error = apierr.New(403, apierr.Denied,
 
 // denial returns why the caller lacks the permission. The status is 401 if another token or a login could give the
 // permission. The answer doesn't depend on whether the repository exists.
-func (p Permission) denial(policy *auth.Policy, c auth.Caller) error {
-	if c.Kind == auth.KindAnonymous || p.allows(policy, c.Unlimited()) {
+func (p Permission) denial(perms *auth.Permissions, c auth.Caller) error {
+	if c.Kind == auth.KindAnonymous || p.allows(perms, c.Unlimited()) {
 		return ErrLogin
 	}
 	switch p.Need {
@@ -39,7 +39,7 @@ func (p Permission) denial(policy *auth.Policy, c auth.Caller) error {
 		return errNotPullAll
 	}
 	text, missing := "%s has no right to %s on %s", p.right()
-	if policy.LacksPull(c.Unlimited(), missing, string(p.Repo)) {
+	if perms.LacksPull(c.Unlimited(), missing, string(p.Repo)) {
 		text, missing = "%s may %s on %s only with the right to pull", auth.Pull
 	}
 	return apierr.New(403, apierr.Denied, text+"; `pier access grant %s %s %s` grants it",

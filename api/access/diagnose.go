@@ -18,8 +18,8 @@ import (
 // provider. It returns false if no login with the name is possible. The error is model.ErrUnavailable if a provider
 // doesn't answer.
 func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Caller, bool, error) {
-	if _, local := s.Policy.Find(name); local || auth.CheckName(name) != nil {
-		caller, ok := s.Policy.Active(name, c.Now())
+	if _, local := s.Permissions.Find(name); local || auth.CheckName(name) != nil {
+		caller, ok := s.Permissions.Active(name, c.Now())
 		return caller, ok, nil
 	}
 	caller, err := c.providers.Find(ctx, name)
@@ -29,7 +29,7 @@ func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Ca
 	case err != nil:
 		return caller, false, c.explain(err)
 	}
-	caller, ok := s.Policy.FromProvider(caller, c.Now())
+	caller, ok := s.Permissions.FromProvider(caller, c.Now())
 	return caller, ok, nil
 }
 

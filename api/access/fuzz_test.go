@@ -63,7 +63,7 @@ func FuzzAuthorization(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	alice, _ := now.Policy.Active("alice", time.Now())
+	alice, _ := now.Permissions.Active("alice", time.Now())
 	token, err := keys.Issue(auth.UseAccess, alice, nil, time.Now(), time.Hour)
 	if err != nil {
 		f.Fatal(err)
@@ -106,7 +106,7 @@ func FuzzRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	alice, _ := now.Policy.Active("alice", time.Now())
+	alice, _ := now.Permissions.Active("alice", time.Now())
 	token, err := keys.Issue(auth.UseAccess, alice, []auth.Scope{{
 		Type: "repository", Name: "team/app", Actions: []string{"pull", "push", "delete"},
 	}}, time.Now(), 24*time.Hour)

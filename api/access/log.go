@@ -67,8 +67,8 @@ func (s rights) Recheck() error {
 	if err != nil || now == s.by {
 		return err
 	}
-	c, ok := now.Policy.Renew(s.caller, s.control.Now())
-	if !ok || !s.needs.allows(now.Policy, c) {
+	c, ok := now.Permissions.Renew(s.caller, s.control.Now())
+	if !ok || !s.needs.allows(now.Permissions, c) {
 		return ErrLogin
 	}
 	s.caller, s.by, s.version = c, now, now.version

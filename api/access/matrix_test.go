@@ -201,7 +201,7 @@ func (s *accessMatrix) robotToken(name, secret string) string {
 	s.Helper()
 	now, err := s.Nodes[0].Access.Snapshot()
 	s.Must(now, err)
-	c, _ := now.Policy.Active(name, time.Now())
+	c, _ := now.Permissions.Active(name, time.Now())
 	token, err := s.Nodes[0].Access.Keys().Issue(auth.UseAccess, c,
 		[]auth.Scope{{Type: "repository", Name: "team/app", Actions: []string{"pull"}}}, time.Now(), time.Hour)
 	s.Must(secret, err)

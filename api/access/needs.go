@@ -52,32 +52,32 @@ func (p Permission) right() auth.Right {
 	return 0
 }
 
-func (p Permission) allows(policy *auth.Policy, c auth.Caller) bool {
-	if p.also != nil && !p.also.allows(policy, c) {
+func (p Permission) allows(perms *auth.Permissions, c auth.Caller) bool {
+	if p.also != nil && !p.also.allows(perms, c) {
 		return false
 	}
 	switch p.Need {
 	case Login, Catalog:
 		return true
 	case PullAll:
-		return policy.IsAdmin(c) || policy.HasOnAll(c, auth.Pull)
+		return perms.IsAdmin(c) || perms.HasOnAll(c, auth.Pull)
 	case AdminUnlessOpen:
-		return !policy.On() || policy.IsAdmin(c)
+		return !perms.On() || perms.IsAdmin(c)
 	case Admin:
-		return policy.IsAdmin(c)
+		return perms.IsAdmin(c)
 	case Pull, Push, Delete:
-		_, ok := policy.Decide(c, p.right(), string(p.Repo))
-		return ok && (!p.mounts || mayMount(policy, c, p.MountFrom))
+		_, ok := perms.Decide(c, p.right(), string(p.Repo))
+		return ok && (!p.mounts || mayMount(perms, c, p.MountFrom))
 	}
 	return false
 }
 
 // mayMount reports whether the caller may mount blobs from a repository, or from any if it is empty.
-func mayMount(policy *auth.Policy, c auth.Caller, from fsm.Repo) bool {
+func mayMount(perms *auth.Permissions, c auth.Caller, from fsm.Repo) bool {
 	if from == "" {
-		return policy.HasOnAll(c, auth.Pull)
+		return perms.HasOnAll(c, auth.Pull)
 	}
-	_, ok := policy.Decide(c, auth.Pull, string(from))
+	_, ok := perms.Decide(c, auth.Pull, string(from))
 	return ok
 }
 

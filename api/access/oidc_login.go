@@ -31,7 +31,7 @@ func (a *authenticator) byUserToken(
 		if claims, err = a.issuers.Verify(ctx, p.Issuer(), token); err != nil {
 			continue
 		}
-		if c, err = a.userFromClaims(s.Policy, p, claims); err == nil {
+		if c, err = a.userFromClaims(s.Permissions, p, claims); err == nil {
 			return c, true, nil
 		}
 	}
@@ -40,14 +40,14 @@ func (a *authenticator) byUserToken(
 
 // userFromClaims returns the user that a provider authenticated, unless a local user has the name.
 func (a *authenticator) userFromClaims(
-	policy *auth.Policy, p identity.Provider, claims identity.Claims,
+	perms *auth.Permissions, p identity.Provider, claims identity.Claims,
 ) (auth.Caller, error) {
 	c, err := p.Person(claims)
 	if err != nil {
 		return auth.Caller{}, err
 	}
 	c.Until = a.Now().Add(oidcLoginLife)
-	today, ok := policy.FromProvider(c, a.Now())
+	today, ok := perms.FromProvider(c, a.Now())
 	if !ok {
 		return auth.Caller{}, unauthorized("the name %s belongs to another user here, or the user is disabled; "+
 			"an administrator can link it with `pier user add %s --provider %s`", c.Name, c.Name, p.Name)
@@ -73,7 +73,7 @@ func (a *authenticator) byCode(
 			"a login by code needs code, redirect_uri, code_verifier and nonce")
 	}
 	c, err := a.logins.LoginExternal(ctx, x.Address, func() (auth.Caller, error) {
-		c, err := a.redeem(ctx, s.Policy, p, code, nonce)
+		c, err := a.redeem(ctx, s.Permissions, p, code, nonce)
 		if isRejection(err) { // counts as a wrong password
 			err = fmt.Errorf("%w: %w", auth.ErrWrongLogin, err)
 		}
@@ -83,7 +83,7 @@ func (a *authenticator) byCode(
 }
 
 func (a *authenticator) redeem(
-	ctx context.Context, policy *auth.Policy, p identity.Provider, code identity.Code, nonce string,
+	ctx context.Context, perms *auth.Permissions, p identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
 	token, err := a.issuers.Redeem(ctx, p.Issuer(), p.OIDC.ClientID, p.OIDC.ClientSecret, code)
 	if err != nil {
@@ -96,7 +96,7 @@ func (a *authenticator) redeem(
 	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
 		return auth.Caller{}, &identity.RejectedError{Reason: "it belongs to another login"}
 	}
-	return a.userFromClaims(policy, p, claims)
+	return a.userFromClaims(perms, p, claims)
 }
 
 // openIDProvider returns the provider with the name, or the only one if the name is empty.

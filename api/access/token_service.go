@@ -120,9 +120,9 @@ func (c *Control) sendToken(
 		return err
 	}
 	now := c.Now()
-	scopes = s.Policy.FilterScopes(caller, scopes)
+	scopes = s.Permissions.FilterScopes(caller, scopes)
 	groups := caller.Groups
-	caller.Groups = s.Policy.Granted(groups)
+	caller.Groups = s.Permissions.Granted(groups)
 	// A refresh token may be forged with a stolen cluster secret. So the new token must end when that secret is
 	// dropped.
 	_, noRefresh := keys.Verify(auth.UseRefresh, password, now)
@@ -147,7 +147,7 @@ func (c *Control) sendToken(
 		// drops the old secret.
 		answer.RefreshToken = password
 		if noRefresh != nil {
-			caller.Groups = s.Policy.SortByGrants(groups)
+			caller.Groups = s.Permissions.SortByGrants(groups)
 			refresh, err := keys.Issue(auth.UseRefresh, caller, nil, now, boundedLife(refreshLife, caller, now))
 			if err != nil {
 				return err

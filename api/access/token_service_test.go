@@ -49,7 +49,7 @@ func TestTokensEndWithAnOldSecret(t *testing.T) {
 		f.User("root")
 		snapshot, err := f.Nodes[0].Access.Snapshot()
 		f.Must(snapshot, err)
-		root, _ := snapshot.Policy.Active("root", time.Now())
+		root, _ := snapshot.Permissions.Active("root", time.Now())
 		forged, err := old.Issue(auth.UseRefresh, root, nil, time.Now(), time.Hour)
 		f.Must(forged, err)
 		for name, got := range map[string]apitest.Answer{

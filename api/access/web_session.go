@@ -26,7 +26,7 @@ func (a *authenticator) byCookie(x *request.Info, r *http.Request, s *Snapshot) 
 	if err != nil {
 		return auth.Caller{}, ErrLogin
 	}
-	today, ok := s.Policy.Renew(c, a.Now())
+	today, ok := s.Permissions.Renew(c, a.Now())
 	if !ok || today.Generation != c.Generation { // sessions get no grace period when a robot's secret changes
 		return auth.Caller{}, ErrLogin
 	}
@@ -59,10 +59,10 @@ func (c *Control) LogIn(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	name := r.PostForm.Get("name")
-	if p, ok := s.Policy.Find(name); ok { // an unknown name may be a mistyped password: don't log it
+	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
 		x.Claimed = p.Name
 	}
-	caller, err := c.logins.Login(r.Context(), s.Policy, name, r.PostForm.Get("password"), x.Address)
+	caller, err := c.logins.Login(r.Context(), s.Permissions, name, r.PostForm.Get("password"), x.Address)
 	if err != nil {
 		return c.explain(err)
 	}
@@ -77,7 +77,7 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, s *Snapsh
 		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
 	}
 	now := c.Now()
-	caller.Groups = s.Policy.Granted(caller.Groups)
+	caller.Groups = s.Permissions.Granted(caller.Groups)
 	token, err := keys.Issue(auth.UseSession, caller, nil, now, boundedLife(sessionLife, caller, now))
 	if err != nil {
 		return err
@@ -90,13 +90,13 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, s *Snapsh
 
 // IsAdmin reports whether the caller may administer the cluster.
 func (s *Session) IsAdmin() bool {
-	return s.IsOperator() || s.by != nil && s.by.Policy.IsAdmin(s.caller)
+	return s.IsOperator() || s.by != nil && s.by.Permissions.IsAdmin(s.caller)
 }
 
 // HasPublic reports whether anonymous visitors may pull anything.
 func (c *Control) HasPublic() bool {
 	s, err := c.Snapshot()
-	return err == nil && len(s.Policy.Prefixes(auth.AnonymousCaller(), auth.Pull)) > 0
+	return err == nil && len(s.Permissions.Prefixes(auth.AnonymousCaller(), auth.Pull)) > 0
 }
 
 // Origin returns the scheme and the host, with its port, at which clients reach the registry.

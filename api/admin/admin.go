@@ -16,6 +16,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -38,7 +39,7 @@ type Options struct {
 	Doctor func(ctx context.Context) []client.Finding
 	Audit  *audit.Log
 	// OpenBlob opens a blob from this node or another one.
-	OpenBlob func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error)
+	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if half of the nodes' disks are full.
 	EnsureSpace func(ctx context.Context, n int64) error
 	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.

@@ -12,6 +12,7 @@ import (
 	"pier/api/audit"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // peerWait is how long to wait for another node's audit lines. If the node seems down, unreachableWait applies.
@@ -77,7 +78,7 @@ func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.Audi
 	return audit.Merge(in, append(pages, own))
 }
 
-func (l auditLog) readPeer(ctx context.Context, id fsm.NodeID, query url.Values, page *client.AuditPage) error {
+func (l auditLog) readPeer(ctx context.Context, id model.NodeID, query url.Values, page *client.AuditPage) error {
 	wait := peerWait
 	if !l.node.Alive(id) {
 		wait = unreachableWait

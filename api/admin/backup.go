@@ -14,12 +14,13 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 )
 
 // backup sends the state and the blobs to `pier backup`.
 type backup struct {
 	state    *fsm.State
-	openBlob func(context.Context, fsm.Blob) (io.ReadCloser, error)
+	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
 }
 
 func (b backup) routes() []route {

@@ -81,7 +81,7 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 }
 
 // checkPeer gets the findings of another node and compares its clock.
-func (d Doctor) checkPeer(ctx context.Context, s *access.Session, n fsm.Node) []client.Finding {
+func (d Doctor) checkPeer(ctx context.Context, s *access.Session, n model.Node) []client.Finding {
 	asked := d.access.Now()
 	var peer diagnosis
 	if err := askPeer(ctx, d.node, n.ID, "/doctor", &peer); err != nil {
@@ -127,7 +127,7 @@ func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
 	return client.Fine("quorum", "a majority of the nodes agrees")
 }
 
-func checkVersions(nodes []fsm.Node) client.Finding {
+func checkVersions(nodes []model.Node) client.Finding {
 	var versions []string
 	for _, n := range nodes {
 		versions = append(versions, n.Version)
@@ -161,7 +161,7 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 }
 
 // checkSilentMembers finds members that have not started since they joined. The state doesn't have them yet.
-func (d Doctor) checkSilentMembers(ctx context.Context, s *access.Session, nodes []fsm.Node) []client.Finding {
+func (d Doctor) checkSilentMembers(ctx context.Context, s *access.Session, nodes []model.Node) []client.Finding {
 	status, err := d.cluster.Status(ctx)
 	if err != nil {
 		d.node.Logger.Warn("can't get the members of the cluster", "request", s.Request.ID, "err", err)
@@ -169,7 +169,7 @@ func (d Doctor) checkSilentMembers(ctx context.Context, s *access.Session, nodes
 	}
 	var out []client.Finding
 	for _, m := range status.Nodes {
-		if slices.ContainsFunc(nodes, func(n fsm.Node) bool { return string(n.ID) == m.ID }) {
+		if slices.ContainsFunc(nodes, func(n model.Node) bool { return string(n.ID) == m.ID }) {
 			continue
 		}
 		f := client.Warning("reach", "it joined but has not started since; the other nodes expect it at "+m.Cluster,

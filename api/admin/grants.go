@@ -105,12 +105,12 @@ func (gs grants) explainAccess(
 		if c, ok, err = gs.access.Lookup(ctx, now, in.Subject); err != nil {
 			return out, err
 		} else if !ok {
-			return client.Explanation{Reason: whyInactive(now.Policy, in.Subject, gs.access.Now())}, nil
+			return client.Explanation{Reason: whyInactive(now.Permissions, in.Subject, gs.access.Now())}, nil
 		}
 	}
-	g, ok := now.Policy.Decide(c, right, string(repo))
+	g, ok := now.Permissions.Decide(c, right, string(repo))
 	switch {
-	case !ok && now.Policy.LacksPull(c, right, string(repo)):
+	case !ok && now.Permissions.LacksPull(c, right, string(repo)):
 		return client.Explanation{Reason: "deleting needs the right to pull too"}, nil
 	case !ok:
 		return client.Explanation{Reason: "no grant allows it"}, nil
@@ -122,8 +122,8 @@ func (gs grants) explainAccess(
 }
 
 // whyInactive returns why a name can't log in now.
-func whyInactive(policy *auth.Policy, name string, now time.Time) string {
-	p, known := policy.Find(name)
+func whyInactive(perms *auth.Permissions, name string, now time.Time) string {
+	p, known := perms.Find(name)
 	switch {
 	case !known:
 		return "there is no such user or robot"

@@ -8,7 +8,7 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/request"
-	"pier/fsm"
+	"pier/internal/model"
 )
 
 // maxPeerAnswer is more than the largest page of the audit log.
@@ -37,7 +37,7 @@ func answerPeer[Out any](path string, handle func(*http.Request) (Out, error)) r
 }
 
 // askPeer gets path from the node id, and decodes the JSON into answer.
-func askPeer(ctx context.Context, self access.Node, id fsm.NodeID, path string, answer any) error {
+func askPeer(ctx context.Context, self access.Node, id model.NodeID, path string, answer any) error {
 	body, err := self.Get(ctx, id, path, maxPeerAnswer)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 type Repositories struct {
 	state       *fsm.State
 	changes     *changeQueue
-	openBlob    func(context.Context, fsm.Blob) (io.ReadCloser, error)
+	openBlob    func(context.Context, model.Blob) (io.ReadCloser, error)
 	ensureSpace func(context.Context, int64) error
 }
 

@@ -53,7 +53,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 	if err != nil {
 		return client.None{}, err
 	}
-	if p, ok := now.Policy.Find(in.Rule.Robot); !ok || p.Kind != auth.KindRobot {
+	if p, ok := now.Permissions.Find(in.Rule.Robot); !ok || p.Kind != auth.KindRobot {
 		return client.None{}, apierr.New(400, apierr.Invalid,
 			"no robot %s; `pier robot add %s --no-secret` adds it", in.Rule.Robot, in.Rule.Robot)
 	}

@@ -186,7 +186,7 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 	if err != nil {
 		return client.None{}, err
 	}
-	if p, ok := now.Policy.Find(in.Name); ok && in.Kind != "" && in.Kind != string(p.Kind) {
+	if p, ok := now.Permissions.Find(in.Name); ok && in.Kind != "" && in.Kind != string(p.Kind) {
 		return client.None{}, apierr.New(409, apierr.Conflict,
 			"%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
 	} else if ok && p.Disabled && p.Provider != "" {

@@ -4,7 +4,7 @@ import "time"
 
 // Active returns the caller for a principal, unless the principal is unknown, disabled or expired, or its provider
 // was removed.
-func (d *Policy) Active(name string, now time.Time) (Caller, bool) {
+func (d *Permissions) Active(name string, now time.Time) (Caller, bool) {
 	p, ok := d.principals[name]
 	if !ok || p.Disabled || !p.Expires.IsZero() && !now.Before(p.Expires) {
 		return Caller{}, false

@@ -18,7 +18,7 @@ import (
 func TestOneGuessForEachPause(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c := logins(t)
-		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		guess := func(i int) error {
 			_, err := l.Login(t.Context(), d, "alice", "guess", "198.51.100."+strconv.Itoa(i))
 			return err
@@ -72,7 +72,7 @@ func TestOldFailuresStayForgotten(t *testing.T) {
 // Names that fail more often than an account must not displace its failures, or its cached login would confirm guesses.
 func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 	l, _ := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(name, password string) error {
 		_, err := l.Login(t.Context(), d, name, password, "192.0.2.1")
 		return err

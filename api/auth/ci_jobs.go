@@ -12,7 +12,7 @@ const rulePrefix = "rule:"
 
 // WorkloadCaller returns the caller for a robot after a trust rule has accepted its CI job. The login is valid
 // until the job's token expires. If the rule was removed or changed, or the robot is not active, it returns false.
-func (d *Policy) WorkloadCaller(rule Provider, until, now time.Time) (Caller, bool) {
+func (d *Permissions) WorkloadCaller(rule Provider, until, now time.Time) (Caller, bool) {
 	c, ok := d.Active(rule.Robot, now)
 	if !ok || c.Kind != KindRobot || d.providers[rule.Name] != rule {
 		return Caller{}, false

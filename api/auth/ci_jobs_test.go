@@ -9,7 +9,7 @@ import (
 func TestTrustRulesAuthenticateRobots(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	rule := Rule("ci", "ci", 5)
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "ci", Kind: KindRobot, Generation: 3, Groups: []string{"bots"}},
 		{Name: "other", Kind: KindRobot, Generation: 3}, {Name: "alice", Kind: KindUser, Generation: 3},
 		{Name: "late", Kind: KindRobot, Generation: 3, Expires: now},

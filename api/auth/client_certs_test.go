@@ -19,12 +19,12 @@ import (
 
 	"pier/internal/limits"
 	"pier/test/bubble"
-	"pier/test/certs"
 	"pier/test/faultnet"
+	"pier/test/testca"
 )
 
 // signed returns a client's certificate that expires after life.
-func signed(by *certs.Pair, subject pkix.Name, life time.Duration) *certs.Pair {
+func signed(by *testca.Pair, subject pkix.Name, life time.Duration) *testca.Pair {
 	return by.Sign(&x509.Certificate{Subject: subject, NotAfter: time.Now().Add(life)})
 }
 
@@ -43,7 +43,7 @@ func clientsOf(t testing.TB, bundle string) (*ClientCertVerifier, string) {
 
 // A login expires as soon as any certificate of its chain does.
 func TestLoginExpiresWithItsChain(t *testing.T) {
-	root := certs.NewCA("root", 10*time.Hour)
+	root := testca.NewCA("root", 10*time.Hour)
 	between := root.Sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: "between"}, NotAfter: time.Now().Add(2 * time.Hour), IsCA: true,
 		BasicConstraintsValid: true,
@@ -81,7 +81,7 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 
 // A certificate is accepted only during its validity. The error says whether it has expired or isn't valid yet.
 func TestCertificateValidityPeriod(t *testing.T) {
-	root := certs.NewCA("root", 2*time.Hour)
+	root := testca.NewCA("root", 2*time.Hour)
 	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, _ := clientsOf(t, root.PEM())
 	begins := leaf.NotBefore
@@ -102,7 +102,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 
 // Only the common name identifies the caller. Without exactly one valid common name, a certificate is refused.
 func TestOnlyTheCommonNameCounts(t *testing.T) {
-	root := certs.NewCA("root", time.Hour)
+	root := testca.NewCA("root", time.Hour)
 	c, _ := clientsOf(t, root.PEM())
 	for _, x := range []struct {
 		subject pkix.Name
@@ -125,7 +125,7 @@ func TestOnlyTheCommonNameCounts(t *testing.T) {
 
 // A file that isn't a valid list of CAs is rejected as a whole, and the error names the file.
 func TestBundles(t *testing.T) {
-	one, two := certs.NewCA("one", time.Hour), certs.NewCA("two", time.Hour)
+	one, two := testca.NewCA("one", time.Hour), testca.NewCA("two", time.Hour)
 	client := signed(one, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, path := clientsOf(t, "A comment.\n"+one.PEM()+"Another.\n"+two.PEM()+"\n")
 	if c.Fault() != nil {
@@ -180,7 +180,7 @@ func TestBundles(t *testing.T) {
 
 // Ends returns the earliest expiry date in the file. An unchanged file isn't read again.
 func TestBundleThatIsGood(t *testing.T) {
-	long, short := certs.NewCA("long", 2*time.Hour), certs.NewCA("short", time.Hour)
+	long, short := testca.NewCA("long", 2*time.Hour), testca.NewCA("short", time.Hour)
 	text := long.PEM() + short.PEM() + long.PEM()
 	c, _ := clientsOf(t, text)
 	if !c.Ends().Equal(short.NotAfter) {
@@ -196,7 +196,7 @@ func TestBundleThatIsGood(t *testing.T) {
 // wait.
 func TestCertificateChecksAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		root := certs.NewCA("root", 2*time.Hour)
+		root := testca.NewCA("root", 2*time.Hour)
 		c, _ := clientsOf(t, root.PEM())
 		check := func(name string) error {
 			leaf := signed(root, pkix.Name{CommonName: name}, time.Hour)
@@ -228,7 +228,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 
 // Tiny extensions take ninety times their size once they are parsed.
 func TestManyExtensionsAreRefused(t *testing.T) {
-	root := certs.NewCA("root", time.Hour)
+	root := testca.NewCA("root", time.Hour)
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "alice"}}
 	for i := range maxEntries {
 		template.ExtraExtensions = append(template.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{1, 2, 3 + i}})
@@ -240,7 +240,7 @@ func TestManyExtensionsAreRefused(t *testing.T) {
 }
 
 func BenchmarkClientCertificate(b *testing.B) {
-	root := certs.NewCA("root", time.Hour)
+	root := testca.NewCA("root", time.Hour)
 	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, _ := clientsOf(b, root.PEM())
 	now := time.Now()
@@ -255,7 +255,7 @@ func BenchmarkClientCertificate(b *testing.B) {
 // Clients can't make a node parse certificates that take much memory.
 func TestLargeChainsAreNotParsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ca := certs.NewCA("root", time.Hour)
+		ca := testca.NewCA("root", time.Hour)
 		c, _ := clientsOf(t, ca.PEM())
 		lan := faultnet.New().Of("test")
 		plain, err := lan.Listen("127.0.0.1:0")

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// Policy is a snapshot of users, robots and grants. It is immutable and safe for concurrent use. The zero value has
-// access control on and allows nothing.
-type Policy struct {
+// Permissions is a snapshot of users, robots and grants. It is immutable and safe for concurrent use. The zero value
+// has access control on and allows nothing.
+type Permissions struct {
 	open       bool
 	principals map[string]Principal
 	grants     map[string]*patterns
@@ -15,10 +15,10 @@ type Policy struct {
 	passwords  bool // some provider checks passwords
 }
 
-// NewPolicy returns a Policy. If on is false, access control is off and any caller may use all repositories, but not
-// change the cluster over the network.
-func NewPolicy(on bool, principals []Principal, grants []Grant, providers ...Provider) *Policy {
-	d := &Policy{
+// NewPermissions returns the permissions of a cluster. If on is false, access control is off and any caller may use all
+// repositories, but not change the cluster over the network.
+func NewPermissions(on bool, principals []Principal, grants []Grant, providers ...Provider) *Permissions {
+	d := &Permissions{
 		open: !on, principals: make(map[string]Principal, len(principals)), grants: make(map[string]*patterns),
 		providers: make(map[string]Provider, len(providers)),
 	}
@@ -41,10 +41,10 @@ func NewPolicy(on bool, principals []Principal, grants []Grant, providers ...Pro
 }
 
 // On reports whether access control is on.
-func (d *Policy) On() bool { return !d.open }
+func (d *Permissions) On() bool { return !d.open }
 
 // Find returns a principal by name.
-func (d *Policy) Find(name string) (Principal, bool) {
+func (d *Permissions) Find(name string) (Principal, bool) {
 	p, ok := d.principals[name]
 	return p, ok
 }
@@ -52,7 +52,7 @@ func (d *Policy) Find(name string) (Principal, bool) {
 // Decide reports whether the caller has the right on the repository, and by which grant. It looks at the caller's own
 // grants first, then at those of its groups, then at those for anonymous. The grant is empty if access control is off
 // or the caller is the operator. Delete also requires Pull, because the answer reveals whether something exists.
-func (d *Policy) Decide(c Caller, want Right, repo string) (Grant, bool) {
+func (d *Permissions) Decide(c Caller, want Right, repo string) (Grant, bool) {
 	switch {
 	case c.Kind == KindOperator:
 		return Grant{}, true
@@ -71,7 +71,7 @@ func (d *Policy) Decide(c Caller, want Right, repo string) (Grant, bool) {
 }
 
 // find returns a grant of the right. It doesn't check what else the right requires.
-func (d *Policy) find(c Caller, want Right, repo string) (Grant, bool) {
+func (d *Permissions) find(c Caller, want Right, repo string) (Grant, bool) {
 	if c.Kind != KindAnonymous {
 		if g, ok := d.granted(c.Name, want, repo); ok {
 			return g, true
@@ -85,7 +85,7 @@ func (d *Policy) find(c Caller, want Right, repo string) (Grant, bool) {
 	return d.granted(Anonymous, want, repo)
 }
 
-func (d *Policy) granted(subject string, want Right, repo string) (Grant, bool) {
+func (d *Permissions) granted(subject string, want Right, repo string) (Grant, bool) {
 	tree, ok := d.grants[subject]
 	if !ok {
 		return Grant{}, false
@@ -95,13 +95,13 @@ func (d *Policy) granted(subject string, want Right, repo string) (Grant, bool) 
 
 // LacksPull explains why Decide refused the caller. It returns true if the caller has the right, but not Pull (Delete
 // requires both). It returns false if the caller lacks the right itself.
-func (d *Policy) LacksPull(c Caller, want Right, repo string) bool {
+func (d *Permissions) LacksPull(c Caller, want Right, repo string) bool {
 	_, granted := d.find(c, want, repo)
 	return granted
 }
 
 // HasOnAll reports whether the caller has the right on every repository, including future ones.
-func (d *Policy) HasOnAll(c Caller, want Right) bool {
+func (d *Permissions) HasOnAll(c Caller, want Right) bool {
 	switch {
 	case c.Kind == KindOperator:
 		return true
@@ -114,7 +114,7 @@ func (d *Policy) HasOnAll(c Caller, want Right) bool {
 }
 
 // IsAdmin reports whether the caller may change the cluster, which requires Admin on **.
-func (d *Policy) IsAdmin(c Caller) bool {
+func (d *Permissions) IsAdmin(c Caller) bool {
 	if c.Kind == KindOperator {
 		return true
 	}
@@ -133,7 +133,7 @@ func subjects(c Caller) []string {
 	return all
 }
 
-func (d *Policy) everywhere(c Caller, want Right) bool {
+func (d *Permissions) everywhere(c Caller, want Right) bool {
 	return slices.ContainsFunc(subjects(c), func(subject string) bool {
 		tree := d.grants[subject]
 		return tree != nil && tree.deep != nil &&
@@ -143,7 +143,7 @@ func (d *Policy) everywhere(c Caller, want Right) bool {
 
 // Prefixes returns prefixes that cover the names of all repositories on which the caller has the right. They are
 // sorted, and none begins with another.
-func (d *Policy) Prefixes(c Caller, want Right) []string {
+func (d *Permissions) Prefixes(c Caller, want Right) []string {
 	if d.open || c.Kind == KindOperator {
 		return []string{""}
 	}

@@ -31,7 +31,7 @@ func TestPatterns(t *testing.T) {
 		if err := checkPattern(c.pattern); err != nil {
 			t.Error(err)
 		}
-		d := NewPolicy(true, nil, []Grant{{"u", Pull, c.pattern}})
+		d := NewPermissions(true, nil, []Grant{{"u", Pull, c.pattern}})
 		caller := Caller{Kind: KindUser, Name: "u"}
 		for _, repo := range c.yes {
 			if g, ok := d.Decide(caller, Pull, repo); !ok || g.Pattern != c.pattern {
@@ -57,7 +57,7 @@ func TestPatternsTogether(t *testing.T) {
 	for _, p := range patterns {
 		shared = append(shared, Grant{"u", Pull, p})
 	}
-	alone, together := NewPolicy(true, nil, grants), NewPolicy(true, nil, shared)
+	alone, together := NewPermissions(true, nil, grants), NewPermissions(true, nil, shared)
 	for _, repo := range []string{
 		"a-1/x", "a-1/y", "a-1/z", "a-bc/z", "a-bc/w", "a-c/w", "a-b/w", "deep", "x/deep", "deep/x", "deep/deep", "a-1/v",
 		"a-1/q/r/v", "a-1/q", "plain/x", "plain/y", "plain",
@@ -118,7 +118,7 @@ func TestBadGrants(t *testing.T) {
 }
 
 // directories returns two policies with the same principals and grants: with access control, and without.
-func directories() (on, off *Policy) {
+func directories() (on, off *Permissions) {
 	principals := []Principal{
 		{Name: "alice", Kind: KindUser, Groups: []string{"dev"}, Generation: 1}, {Name: "root", Kind: KindUser},
 		{Name: "ci", Kind: KindRobot}, {Name: "sweep", Kind: KindRobot},
@@ -128,10 +128,10 @@ func directories() (on, off *Policy) {
 		{"anonymous", Pull, "public/*"}, {"alice", Admin, "mine/*"}, {"sweep", Delete, "mine/*"},
 		{"sweep", Delete, "public/*"},
 	}
-	return NewPolicy(true, principals, grants), NewPolicy(false, principals, grants)
+	return NewPermissions(true, principals, grants), NewPermissions(false, principals, grants)
 }
 
-func active(t *testing.T, d *Policy, name string) Caller {
+func active(t *testing.T, d *Permissions, name string) Caller {
 	t.Helper()
 	c, ok := d.Active(name, time.Now())
 	if !ok {
@@ -149,7 +149,7 @@ func TestDecide(t *testing.T) {
 	repos := []string{"team/app", "public/x", "mine/x", "other"}
 	for _, c := range []struct {
 		name   string
-		d      *Policy
+		d      *Permissions
 		caller Caller
 		want   [4]string // p(ull), P(ush), d(elete), a(dmin) for each repository
 	}{
@@ -210,7 +210,7 @@ func TestDecideOnAll(t *testing.T) {
 	if token.Scope = tokenScopeOf([]Scope{ClusterScope()}); !d.IsAdmin(token) || d.HasOnAll(token, Pull) {
 		t.Error("a token for the cluster doesn't work for it, or works for repositories")
 	}
-	public := NewPolicy(true, nil, []Grant{{Anonymous, Pull, "**"}})
+	public := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "**"}})
 	if public.HasOnAll(Caller{}, Pull) || !public.HasOnAll(AnonymousCaller(), Pull) ||
 		d.HasOnAll(Caller{Kind: KindAnonymous, Name: "root"}, Pull) {
 		t.Error("a caller without a kind has the grants of anonymous, or an anonymous caller lacks them or has others")
@@ -223,7 +223,7 @@ func TestDecideOnAll(t *testing.T) {
 
 func TestActivePrincipals(t *testing.T) {
 	now := time.Unix(1000, 0)
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "gone", Kind: KindUser, Disabled: true}, {Name: "over", Kind: KindRobot, Expires: now},
 		{Name: "soon", Kind: KindRobot, Expires: now.Add(time.Second)}, {Name: "lost", Kind: KindUser, Provider: "none"},
 		{Name: "kept", Kind: KindUser, Provider: "corp"},
@@ -243,7 +243,7 @@ func FuzzPattern(f *testing.F) {
 		if checkPattern(pattern) != nil {
 			return
 		}
-		d := NewPolicy(true, nil, []Grant{{"u", Pull, pattern}})
+		d := NewPermissions(true, nil, []Grant{{"u", Pull, pattern}})
 		_, got := d.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo)
 		if want := slowMatch(strings.Split(pattern, "/"), strings.Split(repo, "/")); got != want {
 			t.Errorf("%q matches %q: %v", pattern, repo, got)
@@ -274,8 +274,8 @@ func slowGlob(p, s string) bool {
 	return s != "" && p[0] == s[0] && slowGlob(p[1:], s[1:])
 }
 
-// population returns a policy with grants for 1,000 users, who are all in the same groups.
-func population(grants int, pattern func(i int) Grant) *Policy {
+// population returns permissions with grants for 1,000 users, who are all in the same groups.
+func population(grants int, pattern func(i int) Grant) *Permissions {
 	var principals []Principal
 	for u := range 1000 {
 		principals = append(principals,
@@ -285,7 +285,7 @@ func population(grants int, pattern func(i int) Grant) *Policy {
 	for i := range grants {
 		all = append(all, pattern(i))
 	}
-	return NewPolicy(true, principals, all)
+	return NewPermissions(true, principals, all)
 }
 
 // populations are grants that allow user5 to push to team5/a/b/c/app-5x. In "own" each user has some of them. In the
@@ -331,7 +331,7 @@ func TestDecidingAllocatesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkDirectory measures how long a node takes to rebuild the policy after a change of users or grants.
+// BenchmarkDirectory measures how long a node takes to rebuild the permissions after a change of users or grants.
 func BenchmarkDirectory(b *testing.B) {
 	for b.Loop() {
 		population(10_000, populations["own"])
@@ -345,7 +345,7 @@ func TestPrefixes(t *testing.T) {
 		{Subject: "al", Right: Delete, Pattern: "old/**"}, {Subject: "group:dev", Right: Pull, Pattern: "dev/**/base"},
 		{Subject: Anonymous, Right: Pull, Pattern: "public/**"}, {Subject: "bo", Right: Pull, Pattern: "**"},
 	}
-	d := NewPolicy(true, nil, grants)
+	d := NewPermissions(true, nil, grants)
 	al := Caller{Kind: KindUser, Name: "al", Groups: []string{"dev"}}
 	if got, want := d.Prefixes(al, Pull), []string{"dev", "old", "public", "team/app", "x"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

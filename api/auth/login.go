@@ -8,7 +8,7 @@ import (
 // Login returns the caller with this name and password. source is the client's address without a port. The error is
 // ErrWrongLogin (also for an unknown name), a *TooManyLoginsError, or ErrNoAnswer if the user's provider doesn't
 // answer.
-func (l *Authenticator) Login(ctx context.Context, d *Policy, name, password, source string) (Caller, error) {
+func (l *Authenticator) Login(ctx context.Context, d *Permissions, name, password, source string) (Caller, error) {
 	if provider, there, ok := d.providerFor(name); ok {
 		return l.loginAtProvider(ctx, d, provider, there, password, source)
 	}
@@ -18,7 +18,7 @@ func (l *Authenticator) Login(ctx context.Context, d *Policy, name, password, so
 // providerFor reports whether a provider checks the password for this name. It also returns the provider and the name
 // to use there. An empty provider means any provider that knows the name. Names at providers are lower case:
 // directories treat Alice and alice as one user, so a ban of one must cover the other.
-func (d *Policy) providerFor(name string) (provider, there string, ok bool) {
+func (d *Permissions) providerFor(name string) (provider, there string, ok bool) {
 	there = strings.ToLower(name)
 	if p, ours := d.principals[name]; !d.passwords || CheckName(name) != nil || ours && p.Provider == "" {
 		return "", "", false

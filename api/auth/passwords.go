@@ -130,7 +130,7 @@ func loginPool(size int) limits.Pool {
 func checkPool() limits.Pool { return loginPool(limits.HalfOfCores()) }
 
 // loginLocal checks a login against the cluster's own users and robots.
-func (l *Authenticator) loginLocal(ctx context.Context, d *Policy, name, password, source string) (Caller, error) {
+func (l *Authenticator) loginLocal(ctx context.Context, d *Permissions, name, password, source string) (Caller, error) {
 	c, active := d.Active(name, l.now())
 	var p Principal
 	if active { // a disabled account must look like an unknown one

@@ -81,7 +81,7 @@ func TestLogin(t *testing.T) {
 	oldText, old := NewSecret()
 	old.Expires = c.now()
 	longest := strings.Repeat("x", maxPassword)
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "alice", Kind: KindUser, Password: cheapHash(t, "p:ss wörd\x00"), Groups: []string{"dev"}},
 		{Name: "off", Kind: KindUser, Password: cheapHash(t, "right one"), Disabled: true},
 		{Name: "outside", Kind: KindUser}, {Name: "long", Kind: KindUser, Password: cheapHash(t, longest)},
@@ -109,7 +109,7 @@ func TestLogin(t *testing.T) {
 // Failed logins delay an account and an address, but not a cached login.
 func TestGuessingIsSlowedDown(t *testing.T) {
 	l, c := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
 	login := func(name, password, source string) error {
@@ -155,7 +155,7 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 // The cache must not let a correct guess skip the wait: an attacker would recognize the password by it.
 func TestLoginCacheKeepsBackoff(t *testing.T) {
 	l, _ := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(password, source string) error {
 		_, err := l.Login(t.Context(), d, "alice", password, source)
 		return err
@@ -186,7 +186,7 @@ func TestLoginCacheKeepsBackoff(t *testing.T) {
 // A failed login leaves only a short copy of the name in memory, and nothing of the password.
 func TestWrongLoginsLeaveLittle(t *testing.T) {
 	l, _ := logins(t)
-	d := NewPolicy(true, nil, nil)
+	d := NewPermissions(true, nil, nil)
 	came := "mallory:" + strings.Repeat("secret", 1000)
 	name, password, _ := strings.Cut(came, ":")
 	for _, x := range []struct{ name, source string }{
@@ -220,7 +220,7 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 		work += 1 << cost
 		return errors.Join(err, bcrypt.CompareHashAndPassword(hash, password))
 	}
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "imported", Kind: KindUser, Password: cheapHash(t, "right one")},
 		{Name: "off", Kind: KindUser, Password: cheapHash(t, "right one"), Disabled: true},
 	}, nil)
@@ -251,7 +251,7 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 		runs++
 		return bcrypt.CompareHashAndPassword(hash, password)
 	}
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(want int) {
 		t.Helper()
 		if _, err := l.Login(t.Context(), d, "alice", "right one", "x"); err != nil || runs != want {
@@ -283,7 +283,8 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 	l, c := logins(t)
 	alice := Principal{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one"), Generation: 1}
 	seen := l.digest(alice, "right one", "x")
-	if _, err := l.Login(t.Context(), NewPolicy(true, []Principal{alice}, nil), "alice", "right one", "x"); err != nil {
+	if _, err := l.Login(t.Context(), NewPermissions(true, []Principal{alice}, nil), "alice", "right one",
+		"x"); err != nil {
 		t.Fatal(err)
 	}
 	if _, ok := l.cachedLogin(seen, "alice", "x"); !ok {
@@ -291,7 +292,7 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 	}
 	changed := alice
 	changed.Password = cheapHash(t, "a new one")
-	if _, err := l.Login(t.Context(), NewPolicy(true, []Principal{changed}, nil), "alice", "right one",
+	if _, err := l.Login(t.Context(), NewPermissions(true, []Principal{changed}, nil), "alice", "right one",
 		"x"); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("the old password: %v", err)
 	}
@@ -306,7 +307,8 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 func TestQueueDoesNotBypassBackoff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c, _ := withFakeProvider(t, "bob:right one")
-		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil, corp())
+		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil,
+			corp())
 		bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
 		fill(t, &l.runs)
 		fill(t, &l.asks)
@@ -341,7 +343,7 @@ func TestLoginsAreBounded(t *testing.T) {
 		l, _ := logins(t)
 		fill(t, &l.runs)
 		ctx, cancel := context.WithCancel(t.Context())
-		d := NewPolicy(true, nil, nil)
+		d := NewPermissions(true, nil, nil)
 		answers := make(chan error, maxQueue+2)
 		login := func(source string) {
 			_, err := l.Login(ctx, d, "x", "y", source)
@@ -371,7 +373,7 @@ func TestLoginsAreBounded(t *testing.T) {
 func TestSameLoginsAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := logins(t)
-		d := NewPolicy(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		var checks atomic.Int64
 		l.compare = func(hash, password []byte) error {
 			checks.Add(1)
@@ -405,7 +407,7 @@ func TestSameLoginsAtOnce(t *testing.T) {
 func TestCachedLoginSkipsFullQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c := logins(t)
-		d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		login := func(ctx context.Context, name, password, source string) error {
 			_, err := l.Login(ctx, d, name, password, source)
 			return err
@@ -440,7 +442,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 // Attackers that guess an account's password, or that share its proxy, don't lock out a cached login.
 func TestGuessersDontKeepOthersOut(t *testing.T) {
 	l, c := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
 	login := func(name, password, source string) error {
@@ -558,7 +560,7 @@ func TestHashes(t *testing.T) {
 // The failures of a name from a shared address aren't forgotten because of other users' logins there.
 func TestMissesAreNotForgotten(t *testing.T) {
 	l, _ := logins(t)
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
 	const shared = "192.0.2.1"

@@ -26,7 +26,7 @@ const maxAsks = 8
 // loginAtProvider checks a password at a provider, or at all of them if provider is empty. It caches results as
 // loginLocal does, but asks the provider again after providerLife.
 func (l *Authenticator) loginAtProvider(
-	ctx context.Context, d *Policy, provider, name, password, source string,
+	ctx context.Context, d *Permissions, provider, name, password, source string,
 ) (Caller, error) {
 	account, from := accountKey(name), limits.SourceKey(source)
 	p, _ := d.Find(name)
@@ -67,7 +67,7 @@ func (l *Authenticator) LoginExternal(
 // Revalidate checks the user of a refresh token again. An LDAP directory must still know the user. An OpenID provider
 // can't be asked without the user's browser, so such a login stays valid until c.Until. The error is ErrWrongLogin if
 // the user is gone or has changed, a *TooManyLoginsError, or ErrNoAnswer if the directory doesn't answer.
-func (l *Authenticator) Revalidate(ctx context.Context, d *Policy, c Caller, source string) (Caller, error) {
+func (l *Authenticator) Revalidate(ctx context.Context, d *Permissions, c Caller, source string) (Caller, error) {
 	now, ok := d.Renew(c, l.now())
 	if !ok {
 		return Caller{}, ErrWrongLogin
@@ -95,7 +95,7 @@ func (l *Authenticator) Revalidate(ctx context.Context, d *Policy, c Caller, sou
 // FromProvider returns the caller for a user that a provider authenticated: name, groups, provider and generation.
 // The user needs no principal in the state. If there is one with this name, it must belong to the provider and be
 // active, and its groups are added.
-func (d *Policy) FromProvider(c Caller, now time.Time) (Caller, bool) {
+func (d *Permissions) FromProvider(c Caller, now time.Time) (Caller, bool) {
 	from, known := d.providers[c.Provider]
 	if !known || from.Robot != "" || from.Generation != c.ProviderGeneration || CheckName(c.Name) != nil {
 		return Caller{}, false

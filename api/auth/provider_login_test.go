@@ -87,7 +87,7 @@ func withFakeProvider(t *testing.T, pages ...string) (*Authenticator, *clock, *f
 func TestLoginSelectsProvider(t *testing.T) {
 	l, _, b := withFakeProvider(t, "alice:right one", "bob:right one", "local:right one", "off:right one", "ci:right one",
 		"single:right one", "carol:right one")
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}, {Name: "ci", Kind: KindRobot},
 		{Name: "Carol", Kind: KindUser, Password: cheapHash(t, "its own")},
 		{Name: "bob", Kind: KindUser, Provider: "corp", Groups: []string{"ops"}, Generation: 9},
@@ -129,7 +129,9 @@ func TestLoginSelectsProvider(t *testing.T) {
 		}
 	}
 	// Without a provider that checks passwords, no provider is asked.
-	for _, d := range []*Policy{NewPolicy(true, nil, nil), NewPolicy(true, nil, nil, Provider{Name: "oidc"})} {
+	for _, d := range []*Permissions{
+		NewPermissions(true, nil, nil), NewPermissions(true, nil, nil, Provider{Name: "oidc"}),
+	} {
 		if _, err := l.Login(t.Context(), d, "alice", "right one", "x"); !errors.Is(err, ErrWrongLogin) ||
 			b.takeCalls() != nil {
 			t.Errorf("no provider: %v", err)
@@ -141,7 +143,7 @@ func TestLoginSelectsProvider(t *testing.T) {
 // provider.
 func TestProviderCantClaimOtherNames(t *testing.T) {
 	l, _, b := withFakeProvider(t, "al:right one")
-	d := NewPolicy(true, []Principal{
+	d := NewPermissions(true, []Principal{
 		{Name: "local", Kind: KindUser}, {Name: "off", Kind: KindUser, Provider: "corp", Disabled: true},
 		{Name: "bob", Kind: KindUser, Provider: "other"},
 	}, nil, corp(), Provider{Name: "other", Generation: 1, Passwords: true})
@@ -156,11 +158,11 @@ func TestProviderCantClaimOtherNames(t *testing.T) {
 // A successful login is cached for a minute, unless the provider changes or the user is disabled.
 func TestExternalLoginsAreCached(t *testing.T) {
 	l, c, b := withFakeProvider(t, "alice:right one")
-	login := func(d *Policy) error {
+	login := func(d *Permissions) error {
 		_, err := l.Login(t.Context(), d, "alice", "right one", "x")
 		return err
 	}
-	d := NewPolicy(true, nil, nil, corp())
+	d := NewPermissions(true, nil, nil, corp())
 	if err := errors.Join(login(d), login(d)); err != nil || len(b.takeCalls()) != 1 {
 		t.Fatalf("twice: %v", err)
 	}
@@ -170,11 +172,11 @@ func TestExternalLoginsAreCached(t *testing.T) {
 	}
 	changed := corp()
 	changed.Generation++
-	if err := login(NewPolicy(true, nil, nil, changed)); !errors.Is(err, ErrNoAnswer) {
+	if err := login(NewPermissions(true, nil, nil, changed)); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("the provider has changed: %v", err)
 	}
-	if err := login(NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Provider: "corp", Disabled: true}}, nil,
-		corp())); !errors.Is(err, ErrWrongLogin) {
+	if err := login(NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Provider: "corp", Disabled: true}},
+		nil, corp())); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("disabled: %v", err)
 	}
 	c.pass(providerLife)
@@ -188,7 +190,7 @@ func TestAProviderThatChecksNoPasswordsAnyMore(t *testing.T) {
 	l, _, _ := withFakeProvider(t, "bob:right one")
 	bob := Principal{Name: "bob", Kind: KindUser, Provider: "corp", Generation: 9}
 	login := func(p Provider) error {
-		_, err := l.Login(t.Context(), NewPolicy(true, []Principal{bob}, nil, p), "bob", "right one", "x")
+		_, err := l.Login(t.Context(), NewPermissions(true, []Principal{bob}, nil, p), "bob", "right one", "x")
 		return err
 	}
 	if err := login(corp()); err != nil {
@@ -202,7 +204,7 @@ func TestAProviderThatChecksNoPasswordsAnyMore(t *testing.T) {
 // Wrong passwords at a provider count as failures. A provider that doesn't answer causes none.
 func TestGuessingAtAProvider(t *testing.T) {
 	l, _, b := withFakeProvider(t, "alice:right one")
-	d := NewPolicy(true, nil, nil, corp())
+	d := NewPermissions(true, nil, nil, corp())
 	login := func(name, password string) error {
 		_, err := l.Login(t.Context(), d, name, password, "192.0.2.1")
 		return err
@@ -236,7 +238,7 @@ func TestGuessingAtAProvider(t *testing.T) {
 // that address do.
 func TestKnownAtAProvider(t *testing.T) {
 	l, c, b := withFakeProvider(t, "alice:right one")
-	d := NewPolicy(true, nil, nil, corp())
+	d := NewPermissions(true, nil, nil, corp())
 	login := func(password, source string) error {
 		_, err := l.Login(t.Context(), d, "alice", password, source)
 		return err
@@ -269,7 +271,7 @@ func TestKnownAtAProvider(t *testing.T) {
 func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c, b := withFakeProvider(t, "alice:right one")
-		d := NewPolicy(true, nil, nil, corp())
+		d := NewPermissions(true, nil, nil, corp())
 		alice, err := l.Login(t.Context(), d, "alice", "right one", "home")
 		if err != nil {
 			t.Fatal(err)
@@ -296,7 +298,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck, b.after = make(chan struct{}), ErrWrongLogin
-		d := NewPolicy(true, nil, nil, corp())
+		d := NewPermissions(true, nil, nil, corp())
 		const many = maxAsks + maxQueue + 1
 		answers := make(chan error, many)
 		for i := range many {
@@ -324,7 +326,8 @@ func TestAProviderThatHangs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck = make(chan struct{})
-		d := NewPolicy(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil, corp())
+		d := NewPermissions(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil,
+			corp())
 		const many = maxAsks + maxQueue + 10
 		answers := make(chan error, many)
 		for i := range many {
@@ -357,7 +360,7 @@ func TestAProviderThatHangs(t *testing.T) {
 func TestRevalidate(t *testing.T) {
 	l, c, b := withFakeProvider(t, "alice:right one", "bob:right one")
 	record := Principal{Name: "bob", Kind: KindUser, Provider: "corp", Groups: []string{"ops", "dev"}, Generation: 9}
-	d := NewPolicy(true, []Principal{record, {Name: "local", Kind: KindUser, Generation: 3}}, nil, corp())
+	d := NewPermissions(true, []Principal{record, {Name: "local", Kind: KindUser, Generation: 3}}, nil, corp())
 	end := c.now().Add(time.Hour)
 	alice := Caller{
 		Kind: KindUser, Name: "alice", Groups: []string{"old"}, Provider: "corp", ProviderGeneration: 5, Until: end,
@@ -398,7 +401,7 @@ func TestRevalidate(t *testing.T) {
 func TestRevalidateWithoutDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t)
-		d := NewPolicy(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
+		d := NewPermissions(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
 		fill(t, &l.asks)
 		fill(t, &l.rechecks)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -458,14 +461,14 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 		"as no kind": {func() Caller { c := c; c.Kind = ""; return c }(), Principal{Name: "x"},
 			[]Provider{corp()}, false},
 	} {
-		d := NewPolicy(true, []Principal{x.record}, nil, x.providers...)
+		d := NewPermissions(true, []Principal{x.record}, nil, x.providers...)
 		got, ok := d.Renew(x.c, now)
 		if ok != x.ok || ok && (got.Kind != KindUser || !slices.Contains(got.Groups, "dev") ||
 			slices.Contains(got.Groups, "more") != (x.c.Generation == 9)) {
 			t.Errorf("%s: %+v, %v", what, got, ok)
 		}
 	}
-	d := NewPolicy(true, nil, []Grant{{"group:dev", Push, "team/**"}, {"group:sre", Pull, "**"}}, corp())
+	d := NewPermissions(true, nil, []Grant{{"group:dev", Push, "team/**"}, {"group:sre", Pull, "**"}}, corp())
 	if _, ok := d.Decide(c, Push, "team/app"); ok {
 		t.Error("a token without scopes allows a push")
 	}
@@ -522,7 +525,7 @@ func TestNameCantPauseAnotherAddress(t *testing.T) {
 	l, _ := logins(t)
 	const office = "192.0.2.9"
 	for range accountFailures {
-		_, _ = l.Login(t.Context(), NewPolicy(true, nil, nil), "\x00"+office, "guess", "192.0.2.1")
+		_, _ = l.Login(t.Context(), NewPermissions(true, nil, nil), "\x00"+office, "guess", "192.0.2.1")
 	}
 	if _, err := l.LoginExternal(t.Context(), office, func() (Caller, error) { return Caller{}, nil }); err != nil {
 		t.Error(err)

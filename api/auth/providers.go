@@ -26,17 +26,17 @@ const (
 )
 
 // Granted returns the groups that have grants. An access token needs no others.
-func (d *Policy) Granted(groups []string) []string {
+func (d *Permissions) Granted(groups []string) []string {
 	return slices.DeleteFunc(slices.Clone(groups), func(g string) bool { return !d.hasGrants(g) })
 }
 
 // SortByGrants returns all groups, those with grants first, because a refresh token may not have room for all.
-func (d *Policy) SortByGrants(groups []string) []string {
+func (d *Permissions) SortByGrants(groups []string) []string {
 	sorted := slices.Sorted(slices.Values(groups))
 	return append(d.Granted(sorted), slices.DeleteFunc(sorted, d.hasGrants)...)
 }
 
-func (d *Policy) hasGrants(group string) bool {
+func (d *Permissions) hasGrants(group string) bool {
 	_, ok := d.grants[GroupSubject(group)]
 	return ok
 }

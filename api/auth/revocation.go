@@ -2,9 +2,9 @@ package auth
 
 import "time"
 
-// Renew returns the caller of a token as the policy knows it now. It fails if the principal or its provider was
+// Renew returns the caller of a token as the permissions know it now. It fails if the principal or its provider was
 // removed, disabled or changed since the token was issued.
-func (d *Policy) Renew(c Caller, now time.Time) (Caller, bool) {
+func (d *Permissions) Renew(c Caller, now time.Time) (Caller, bool) {
 	var today Caller
 	ok := false
 	switch {

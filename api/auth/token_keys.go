@@ -93,7 +93,7 @@ func (k *Keys) Issue(use Use, c Caller, scopes []Scope, now time.Time, life time
 	now = now.Truncate(time.Second)
 	t := Token{Issued: now, Expiry: now.Add(life)}
 	if c.Provider == "" {
-		c.Groups = nil // the policy has them
+		c.Groups = nil // the permissions have them
 	}
 	c.Groups = boundGroups(c.Groups)
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, &claims{

@@ -60,7 +60,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 	if _, oldErr := keys(t, 1).Verify(UseAccess, next.Text, now); err != nil || !errors.Is(oldErr, ErrTokenInvalid) {
 		t.Errorf("the token isn't signed with the first key: %v, %v", err, oldErr)
 	}
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser, Generation: 7, Groups: []string{"x"}}}, nil)
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Generation: 7, Groups: []string{"x"}}}, nil)
 	if c, ok := d.Renew(alice, now); !ok || !slices.Equal(c.Groups, []string{"x"}) {
 		t.Errorf("renewed to %+v, %v", c, ok)
 	}
@@ -69,7 +69,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 		"disabled":     {Name: "alice", Kind: KindUser, Generation: 7, Disabled: true},
 		"another kind": {Name: "alice", Kind: KindRobot, Generation: 7}, "gone": {Name: "bob", Kind: KindUser, Generation: 7},
 	} {
-		if _, ok := NewPolicy(true, []Principal{p}, nil).Renew(alice, now); ok {
+		if _, ok := NewPermissions(true, []Principal{p}, nil).Renew(alice, now); ok {
 			t.Errorf("a caller that is %s is renewed", what)
 		}
 	}
@@ -253,7 +253,7 @@ func TestForgedTokens(t *testing.T) {
 }
 
 func TestGrantable(t *testing.T) {
-	d := NewPolicy(true, []Principal{{Name: "alice", Kind: KindUser}},
+	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser}},
 		[]Grant{{"alice", Pull, "a/*"}, {"alice", Delete, "a/b"}})
 	alice, _ := d.Active("alice", time.Now())
 	asked, err := ParseScopes([]string{
@@ -274,12 +274,12 @@ func TestGrantable(t *testing.T) {
 	asked, err = ParseScopes([]string{
 		strings.Repeat("registry:catalog:* ", 60), "repository:" + strings.Repeat("a/", 200) + "a:pull",
 	})
-	all := NewPolicy(true, nil, []Grant{{Anonymous, Pull, "**"}})
+	all := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "**"}})
 	if got := all.FilterScopes(AnonymousCaller(), asked); err != nil || len(got) != 1 {
 		t.Errorf("an anonymous caller gets %d scopes, %v", len(got), err)
 	}
 	root := Caller{Kind: KindUser, Name: "root"}
-	chief := NewPolicy(true, nil, []Grant{{"root", Admin, "**"}})
+	chief := NewPermissions(true, nil, []Grant{{"root", Admin, "**"}})
 	longest := strings.Repeat("a", maxPattern)
 	asked, err = ParseScopes([]string{"strange:pier:admin registry:other:* strange:catalog:* registry:catalog:* " +
 		"cluster:pier:admin repository:" + longest + ":pull repository:" + longest + "a:pull"})
@@ -322,7 +322,7 @@ func TestMadeUpActions(t *testing.T) {
 	if err != nil || len(asked) != 1 || !slices.Equal(asked[0].Actions, []string{"push", "pull"}) {
 		t.Errorf("%d actions are kept, %v", len(asked[0].Actions), err)
 	}
-	d := NewPolicy(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
+	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
 	root, _ := d.Active("root", time.Now())
 	if got := d.FilterScopes(root, []Scope{{"cluster", "made up", []string{"admin", "more"}}}); len(got) != 1 ||
 		got[0].String() != ClusterScope().String() {
@@ -340,7 +340,7 @@ func TestTheLargestToken(t *testing.T) {
 	for range maxTokenGroups {
 		groups = append(groups, strings.Repeat("g", maxTokenGroupBytes/maxTokenGroups))
 	}
-	d := NewPolicy(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
+	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
 	root := Caller{Kind: KindUser, Name: "root", Provider: strings.Repeat("p",
 		maxName), ProviderGeneration: 1 << 62, Generation: 1 << 62, Groups: groups}
 	k, now := keys(t, 1), time.Unix(1_000_000, 0)
@@ -361,7 +361,7 @@ func FuzzScope(f *testing.F) {
 		if err != nil {
 			return
 		}
-		d := NewPolicy(true, nil, []Grant{{Anonymous, Pull, "public/**"}})
+		d := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "public/**"}})
 		for _, s := range d.FilterScopes(AnonymousCaller(), scopes) {
 			if s.Type == "repository" && (!strings.HasPrefix(s.Name, "public/") || !slices.Equal(s.Actions, []string{"pull"})) {
 				t.Errorf("%q was granted for %q", s, text)

@@ -94,7 +94,7 @@ func tokenScopeOf(scopes []Scope) *TokenScope {
 }
 
 // FilterScopes returns the part of the requested scopes that the caller has rights for. It may be empty.
-func (d *Policy) FilterScopes(c Caller, asked []Scope) []Scope {
+func (d *Permissions) FilterScopes(c Caller, asked []Scope) []Scope {
 	var out []Scope
 	for _, s := range asked {
 		switch {
@@ -114,7 +114,7 @@ func (d *Policy) FilterScopes(c Caller, asked []Scope) []Scope {
 	return out
 }
 
-func (d *Policy) filterScope(c Caller, s Scope) Scope {
+func (d *Permissions) filterScope(c Caller, s Scope) Scope {
 	got := Scope{Type: s.Type, Name: s.Name}
 	for i, name := range rightNames {
 		if !slices.Contains(s.Actions, name) && !slices.Contains(s.Actions, allActions) {

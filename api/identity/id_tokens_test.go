@@ -24,8 +24,8 @@ import (
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/test/bubble"
-	"pier/test/certs"
 	"pier/test/oidc"
+	"pier/test/testca"
 )
 
 func isRejected(err error) bool {
@@ -412,7 +412,7 @@ func TestKeyOfAnotherAlgorithm(t *testing.T) {
 func TestPrivateCA(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		root := certs.NewCA("root", time.Hour)
+		root := testca.NewCA("root", time.Hour)
 		own := root.Sign(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 		ca := string(root.PEM())
 		i := lan.startIssuer(&tls.Config{Certificates: []tls.Certificate{*own.TLS()}})

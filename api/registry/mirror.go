@@ -7,7 +7,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/fsm"
+	"pier/internal/model"
 )
 
 // checkNamespace refuses requests for another registry's images. containerd adds ns=HOST if it uses this registry as a
@@ -21,7 +21,7 @@ func (g *Registry) checkNamespace(r *http.Request) error {
 		return nil
 	}
 	nodes, err := g.state.Nodes()
-	if err != nil || slices.ContainsFunc(nodes, func(n fsm.Node) bool { return strings.EqualFold(n.API, ns) }) {
+	if err != nil || slices.ContainsFunc(nodes, func(n model.Node) bool { return strings.EqualFold(n.API, ns) }) {
 		return err
 	}
 	return apierr.New(404, apierr.NameUnknown,

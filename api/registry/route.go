@@ -12,6 +12,7 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // kind is an endpoint of /v2, by its name in metrics and logs.
@@ -35,7 +36,7 @@ type route struct {
 	repo   fsm.Repo
 	tag    fsm.Tag       // kindHistory; kindManifest, unless by digest
 	digest digest.Digest // kindBlob, kindReferrers, kindManifest by digest
-	owner  fsm.NodeID    // kindUpload: the node that has the upload
+	owner  model.NodeID  // kindUpload: the node that has the upload
 	upload string        // kindUpload: the upload's ID at that node
 }
 
@@ -151,7 +152,7 @@ func parseUpload(name, ref string) (route, error) {
 	if !ok || !request.IsToken(owner, maxOwner) || !request.IsToken(id, maxID) {
 		return rt, blobsync.ErrUploadUnknown
 	}
-	rt.owner, rt.upload = fsm.NodeID(owner), id
+	rt.owner, rt.upload = model.NodeID(owner), id
 	return rt, nil
 }
 

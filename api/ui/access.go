@@ -109,7 +109,7 @@ func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret h
 }
 
 func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, error) {
-	if now, err := p.access.Snapshot(); err != nil || !now.Policy.On() {
+	if now, err := p.access.Snapshot(); err != nil || !now.Permissions.On() {
 		all, stateErr := p.state.Access()
 		return html.Open{New: all.Mode == fsm.AccessNew}, cmp.Or(err, stateErr)
 	}

@@ -137,7 +137,7 @@ func (p homePage) first(r *http.Request, s *access.Session) (html.Body, error) {
 	if err != nil {
 		return nil, err
 	}
-	if now.Policy.On() && s.Caller().Kind == auth.KindAnonymous {
+	if now.Permissions.On() && s.Caller().Kind == auth.KindAnonymous {
 		return nil, access.ErrLogin
 	}
 	scheme, _ := p.access.Origin(r)

@@ -17,6 +17,7 @@ import (
 	"pier/api/admin"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 const (
@@ -35,7 +36,7 @@ const (
 // images reads what pages show about images and their tags. Its callers check that the visitor may pull them.
 type imageViews struct {
 	state     *fsm.State
-	openBlob  func(context.Context, fsm.Blob) (io.ReadCloser, error)
+	openBlob  func(context.Context, model.Blob) (io.ReadCloser, error)
 	platforms func(context.Context, fsm.Repo, fsm.Move) []string
 }
 

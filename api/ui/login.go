@@ -22,7 +22,7 @@ func (p *UI) routeLogin() {
 
 func (p *UI) getLogin(w http.ResponseWriter, r *http.Request) error {
 	now, err := p.access.Snapshot()
-	if err == nil && now.Policy.On() {
+	if err == nil && now.Permissions.On() {
 		return p.showLogin(w, r, http.StatusOK, "")
 	}
 	http.Redirect(w, r, "/", http.StatusSeeOther)

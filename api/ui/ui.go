@@ -44,7 +44,7 @@ type Config struct {
 	Ready func() error
 	// CA and OpenBlob are the same as in admin.Options.
 	CA       func() (*certs.CA, error)
-	OpenBlob func(ctx context.Context, b fsm.Blob) (io.ReadCloser, error)
+	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// Status returns the status of the cluster.
 	Status func(ctx context.Context) (client.Status, error)
 }
@@ -195,8 +195,8 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		f.User = c.Name
 	}
 	if now, err := p.access.Snapshot(); err == nil {
-		f.Closed = now.Policy.On()
-		f.Admin = !f.Closed || now.Policy.IsAdmin(c)
+		f.Closed = now.Permissions.On()
+		f.Admin = !f.Closed || now.Permissions.IsAdmin(c)
 	}
 	f.Stale = s != nil && s.Stale != nil
 	return f

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // The states of a member.
@@ -24,12 +25,9 @@ const (
 	Left    = "left"
 )
 
-// NodeID is the ID of a node.
-type NodeID = transport.NodeID
-
 // Config has this node's settings for gossip.
 type Config struct {
-	ID        NodeID
+	ID        model.NodeID
 	Meta      Meta
 	Port      *transport.Port
 	Advertise string   // host:port where others reach the port
@@ -52,7 +50,7 @@ type Hint struct {
 
 // Members are the nodes that this node has heard of. Safe for concurrent use.
 type Members struct {
-	id     NodeID
+	id     model.NodeID
 	wire   *wire
 	list   *memberlist.Memberlist
 	keys   *memberlist.Keyring
@@ -63,7 +61,7 @@ type Members struct {
 	ended  bool
 
 	mu    sync.Mutex
-	hints map[NodeID]Hint
+	hints map[model.NodeID]Hint
 }
 
 // New starts gossip.
@@ -72,7 +70,9 @@ func New(cfg Config) (*Members, error) {
 	if err != nil || len(meta) > memberlist.MetaMaxSize {
 		return nil, fmt.Errorf("the node's name and addresses are too long for gossip: %d bytes", len(meta))
 	}
-	m := &Members{id: cfg.ID, hints: make(map[NodeID]Hint), killed: make(chan struct{}), ending: make(chan struct{}, 1)}
+	m := &Members{
+		id: cfg.ID, hints: make(map[model.NodeID]Hint), killed: make(chan struct{}), ending: make(chan struct{}, 1),
+	}
 	if m.keys, err = memberlist.NewKeyring(cfg.Keys, cfg.Keys[0]); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
@@ -162,7 +162,7 @@ func (m *Members) Join(addresses []string) {
 func (m *Members) Alone() bool { return m.list.NumMembers() < 2 }
 
 // Hint returns what gossip last said of a member, if it has heard of it.
-func (m *Members) Hint(id NodeID) (Hint, bool) {
+func (m *Members) Hint(id model.NodeID) (Hint, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h, ok := m.hints[id]
@@ -189,7 +189,7 @@ func (m *Members) set(n *memberlist.Node, state string) {
 	_ = json.Unmarshal(n.Meta, &h.Meta)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.hints[NodeID(n.Name)] = h
+	m.hints[model.NodeID(n.Name)] = h
 }
 
 // ownMeta is the encoded Meta of this node, as memberlist's Delegate.

@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/wait"
 )
 
 // start starts gossip at an address of this machine. Other nodes are told the host in advertise.
-func start(t *testing.T, id NodeID, secrets transport.Secrets, ip, advertise string) (m *Members, address string) {
+func start(
+	t *testing.T, id model.NodeID, secrets transport.Secrets, ip, advertise string,
+) (m *Members, address string) {
 	t.Helper()
 	port, err := transport.New(transport.Config{
 		ID: id, Listen: net.JoinHostPort(ip, "0"), Secrets: secrets, Network: transport.System(),

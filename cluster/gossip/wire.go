@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 type wire struct {
 	port      *transport.Port
 	advertise string
-	hint      func(NodeID) (Hint, bool)
+	hint      func(model.NodeID) (Hint, bool)
 	packets   chan *memberlist.Packet
 	streams   chan net.Conn
 	ctx       context.Context // ends with close
@@ -34,7 +35,7 @@ type wire struct {
 	readers   sync.WaitGroup
 }
 
-func newWire(port *transport.Port, advertise string, hint func(NodeID) (Hint, bool)) *wire {
+func newWire(port *transport.Port, advertise string, hint func(model.NodeID) (Hint, bool)) *wire {
 	w := &wire{
 		port: port, advertise: advertise, hint: hint,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
@@ -131,7 +132,7 @@ func (w *wire) DialAddressTimeout(to memberlist.Address, timeout time.Duration) 
 // its loopback address then, locate returns the address in its Meta, which may be a name.
 func (w *wire) locate(to memberlist.Address) string {
 	host, _, _ := net.SplitHostPort(to.Addr)
-	if h, ok := w.hint(NodeID(to.Name)); ok && h.Cluster != "" && net.ParseIP(host).IsLoopback() {
+	if h, ok := w.hint(model.NodeID(to.Name)); ok && h.Cluster != "" && net.ParseIP(host).IsLoopback() {
 		return h.Cluster
 	}
 	return to.Addr

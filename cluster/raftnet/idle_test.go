@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftlog"
+	"pier/internal/model"
 )
 
 // trio is Raft on three servers in memory, with a node's settings and pipelines. It counts appends, and is for a
@@ -90,7 +91,7 @@ func startTrio(t *testing.T) (*trio, func()) {
 		}}
 		log := notifyingLog{raft.NewInmemStore(), k.pipelines.log}
 		r, err := raft.NewRaft(
-			settings.raftConfig(NodeID(servers.Servers[i].ID)),
+			settings.raftConfig(model.NodeID(servers.Servers[i].ID)),
 			&raft.MockFSM{},
 			log,
 			log,

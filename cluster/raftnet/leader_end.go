@@ -11,13 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // memberConn is a connection from another member.
 type memberConn struct {
 	*progressConn
 	raft *Raft
-	from NodeID
+	from model.NodeID
 }
 
 func (c memberConn) Close() error {
@@ -28,7 +29,7 @@ func (c memberConn) Close() error {
 // replaceEnded starts an election if the leader's process has ended. When a process ends, its host closes its
 // connections and refuses new ones. Raft alone would wait for one to two timeouts. If the leader still runs, the
 // election is needless, but no data is lost.
-func (r *Raft) replaceEnded(leader NodeID) {
+func (r *Raft) replaceEnded(leader model.NodeID) {
 	<-r.started
 	if !r.leads(leader) || !r.replacing.TryLock() {
 		return
@@ -41,7 +42,7 @@ func (r *Raft) replaceEnded(leader NodeID) {
 
 // Replace starts an election, in which the other voters take part even if they get the leader's heartbeats. It first
 // waits for this node's turn, and does nothing if another node leads by then.
-func (r *Raft) Replace(leader NodeID) {
+func (r *Raft) Replace(leader model.NodeID) {
 	var voters []raft.ServerID
 	for _, s := range r.Servers() {
 		if s.Suffrage == raft.Voter && s.ID != raft.ServerID(leader) {
@@ -63,7 +64,7 @@ func (r *Raft) Replace(leader NodeID) {
 	}
 }
 
-func (r *Raft) leads(id NodeID) bool {
+func (r *Raft) leads(id model.NodeID) bool {
 	if r.Raft == nil {
 		return false
 	}
@@ -73,7 +74,7 @@ func (r *Raft) leads(id NodeID) bool {
 
 // refuses reports whether a member's host refuses connections to it. While a process ends, its port may be open for a
 // moment longer than its connections.
-func (r *Raft) refuses(id NodeID) bool {
+func (r *Raft) refuses(id model.NodeID) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), r.cfg.Timeout)
 	defer cancel()
 	for ctx.Err() == nil {

@@ -15,6 +15,7 @@ import (
 
 	"pier/cluster/raftlog"
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 // MaxAppend is the maximum number of entries that a follower gets at once.
@@ -33,9 +34,6 @@ const (
 	// patience bounds the wait for a disk or a call of Raft that may hang.
 	patience = 5 * time.Second
 )
-
-// NodeID is the ID of a server.
-type NodeID = transport.NodeID
 
 // State is what Raft applies entries to. Its file is its own snapshot.
 type State interface {
@@ -58,9 +56,9 @@ type Config struct {
 	TrailingBytes int64
 
 	// Address returns where a member is now.
-	Address func(id NodeID) (string, error)
+	Address func(id model.NodeID) (string, error)
 	// Answers reports whether a member answers calls other than Raft's.
-	Answers func(id NodeID) bool
+	Answers func(id model.NodeID) bool
 	Logger  *slog.Logger
 }
 
@@ -163,7 +161,7 @@ func (r *Raft) Used() (bool, error) {
 	return used, nil
 }
 
-func (r *Raft) raftConfig(id NodeID) *raft.Config {
+func (r *Raft) raftConfig(id model.NodeID) *raft.Config {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(id)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout = r.cfg.Timeout, r.cfg.Timeout
@@ -194,7 +192,7 @@ func (r *Raft) Bootstrap(servers []raft.Server) error {
 }
 
 // Start starts Raft on a port.
-func (r *Raft) Start(id NodeID, port *transport.Port) error {
+func (r *Raft) Start(id model.NodeID, port *transport.Port) error {
 	defer close(r.started) // Raft's goroutines begin before r.Raft is set
 	r.id, r.port = raft.ServerID(id), port
 	cfg := r.raftConfig(id)
@@ -207,7 +205,7 @@ func (r *Raft) Start(id NodeID, port *transport.Port) error {
 	r.Transport.pause = min(r.cfg.Timeout/4, 250*time.Millisecond)
 	r.Transport.answers, r.Transport.drop = r.cfg.Answers, port.Drop
 	r.Transport.idleTimeout = r.RPCTimeout()
-	r.Transport.leads = func(id NodeID, term uint64) bool {
+	r.Transport.leads = func(id model.NodeID, term uint64) bool {
 		<-r.started
 		_, member := r.Server(id)
 		return member && r.Leading() && r.CurrentTerm() == term
@@ -337,9 +335,9 @@ func (r *Raft) Close() {
 func (r *Raft) RPCTimeout() time.Duration { return max(minRPCTimeout, 3*r.cfg.Timeout) }
 
 // Leader returns the node that leads, as far as this node knows.
-func (r *Raft) Leader() (NodeID, bool) {
+func (r *Raft) Leader() (model.NodeID, bool) {
 	_, id := r.LeaderWithID()
-	return NodeID(id), id != ""
+	return model.NodeID(id), id != ""
 }
 
 // Leading reports whether this node leads.
@@ -347,7 +345,7 @@ func (r *Raft) Leading() bool { return r.State() == raft.Leader }
 
 // WhileLeads returns a context that ends when the leader is no longer the given one. A call to a leader that has gone
 // silent may hang for seconds after another one was elected.
-func (r *Raft) WhileLeads(ctx context.Context, leader NodeID) (context.Context, context.CancelFunc) {
+func (r *Raft) WhileLeads(ctx context.Context, leader model.NodeID) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
@@ -394,7 +392,7 @@ func (r *Raft) Servers() []raft.Server {
 }
 
 // Server returns a member of the configuration.
-func (r *Raft) Server(id NodeID) (raft.Server, bool) {
+func (r *Raft) Server(id model.NodeID) (raft.Server, bool) {
 	servers := r.Servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
 	if i < 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 )
 
 const addressMark = "@" // between a node's ID and its address
@@ -20,7 +21,7 @@ type addresses struct{ r *Raft }
 
 func (a addresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	<-a.r.started
-	address, err := a.r.cfg.Address(NodeID(id))
+	address, err := a.r.cfg.Address(model.NodeID(id))
 	if err != nil {
 		return "", err
 	}
@@ -51,7 +52,7 @@ func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 	if !found || id == "" {
 		return nil, fmt.Errorf("no address is known for the server that was at %s", address)
 	}
-	conn, err := s.raft.port.Dial(ctx, transport.ProtoRaft, NodeID(id), hostPort)
+	conn, err := s.raft.port.Dial(ctx, transport.ProtoRaft, model.NodeID(id), hostPort)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pier/internal/model"
 )
 
 var errNotVoting = errors.New("this node takes no part in this election: its disk may have forgotten votes and entries")
@@ -33,11 +35,11 @@ type Transport struct {
 	state     State
 
 	// leads reports whether this node still leads in a term, and id is a member.
-	leads       func(id NodeID, term uint64) bool
-	answers     func(id NodeID) bool
-	drop        func(id NodeID) // closes the connections with a node
-	pause       time.Duration   // between tries to reach a silent peer
-	idleTimeout time.Duration   // after which a snapshot that is being received is given up
+	leads       func(id model.NodeID, term uint64) bool
+	answers     func(id model.NodeID) bool
+	drop        func(id model.NodeID) // closes the connections with a node
+	pause       time.Duration         // between tries to reach a silent peer
+	idleTimeout time.Duration         // after which a snapshot that is being received is given up
 
 	canceled  chan struct{} // closed by cancelRetries
 	closed    chan struct{}
@@ -100,7 +102,7 @@ func (t *Transport) AppendEntries(
 	limitSize(args)
 	for {
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
-		if err == nil || heartbeat || !t.leads(NodeID(id), args.Term) || !t.waitRetry() {
+		if err == nil || heartbeat || !t.leads(model.NodeID(id), args.Term) || !t.waitRetry() {
 			return err
 		}
 	}
@@ -145,7 +147,7 @@ func (t *Transport) InstallSnapshot(
 	if snapshot, ok := data.(io.Closer); ok && err != nil {
 		_ = snapshot.Close()
 	}
-	for err != nil && t.leads(NodeID(id), args.Term) && !t.answers(NodeID(id)) && t.waitRetry() {
+	for err != nil && t.leads(model.NodeID(id), args.Term) && !t.answers(model.NodeID(id)) && t.waitRetry() {
 	}
 	return err
 }
@@ -165,7 +167,7 @@ func (t *Transport) run(ctx context.Context) error {
 			}
 			switch r := rpc.Command.(type) {
 			case *raft.InstallSnapshotRequest:
-				rpc.Reader = snapshotReader{rpc.Reader, t.idleTimeout, func() { t.drop(NodeID(r.ID)) }}
+				rpc.Reader = snapshotReader{rpc.Reader, t.idleTimeout, func() { t.drop(model.NodeID(r.ID)) }}
 			case *raft.AppendEntriesRequest:
 				// Later entries in this log may come from an earlier leader, and must not count as committed
 				// (hashicorp/raft v1.7.3, appendEntries).

@@ -26,14 +26,14 @@ type Records struct {
 	Booted func(context.Context) error
 }
 
-// Boot records a start of this node. It returns cluster.ErrStaleDisk if the state knows a later one.
+// Boot records a start of this node. It returns cluster.ErrOutdatedDisk if the state knows a later one.
 func (r Records) Boot(ctx context.Context, n model.Node) error {
 	_, err := r.Log.Propose(ctx, fsm.BootNode{
 		ID: n.ID, Name: n.Name, API: n.API, Cluster: n.Cluster, Version: n.Version, Epoch: n.Epoch, Nonce: n.Nonce,
 		Level: fsm.Level,
 	})
 	if _, used := errors.AsType[*fsm.EpochError](err); used || errors.Is(err, fsm.ErrStale) {
-		return cluster.ErrStaleDisk
+		return cluster.ErrOutdatedDisk
 	}
 	if err != nil {
 		return err

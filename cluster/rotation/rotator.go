@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -39,7 +40,7 @@ type Cluster interface {
 	// CallBegin calls Begin on the leader, again if the leader changes. It passes on ErrRotating and ErrNotReady.
 	CallBegin(ctx context.Context, request Request) error
 	// CallAccept calls Accept on a member.
-	CallAccept(ctx context.Context, id transport.NodeID, secret []byte) error
+	CallAccept(ctx context.Context, id model.NodeID, secret []byte) error
 	// Reports asks all members for their secrets and faults. It doesn't set Done.
 	Reports(ctx context.Context) []Member
 	// PutAsLeader stores the result of decide, unless this node has stopped leading. The members don't change
@@ -349,7 +350,7 @@ type Status struct {
 
 // Member says whether a member has followed the rotation.
 type Member struct {
-	ID      transport.NodeID
+	ID      model.NodeID
 	Name    string
 	Done    bool
 	Secrets []string // fingerprints, in use; none if the member doesn't answer

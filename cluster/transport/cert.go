@@ -13,6 +13,8 @@ import (
 	"math/big"
 	"net"
 	"time"
+
+	"pier/internal/model"
 )
 
 // Certificates don't expire, so that a wrong clock can't split a cluster. They become invalid when the secret is
@@ -38,7 +40,7 @@ func authority(secret []byte) (*x509.Certificate, ed25519.PrivateKey, error) {
 }
 
 // issue returns a certificate for a node. Its only name is the node's ID. The chain includes the CA, which invites pin.
-func issue(id NodeID, secret []byte) (tls.Certificate, error) {
+func issue(id model.NodeID, secret []byte) (tls.Certificate, error) {
 	ca, caKey, err := authority(secret)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -71,7 +73,7 @@ type trust struct {
 	signs       string                       // fingerprint of the secret that signed cert
 }
 
-func newTrust(id NodeID, secrets Secrets) (*trust, error) {
+func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 	if len(secrets) == 0 {
 		return nil, errors.New("there is no cluster secret")
 	}
@@ -145,7 +147,7 @@ func (t *trust) server() *tls.Config {
 	return base
 }
 
-func (t *trust) client(proto string, id NodeID) *tls.Config {
+func (t *trust) client(proto string, id model.NodeID) *tls.Config {
 	verify := t.verify(x509.ExtKeyUsageServerAuth)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{t.cert}, NextProtos: []string{proto},
@@ -162,11 +164,11 @@ func (t *trust) client(proto string, id NodeID) *tls.Config {
 	}
 }
 
-func nameOf(s tls.ConnectionState) NodeID {
+func nameOf(s tls.ConnectionState) model.NodeID {
 	if len(s.PeerCertificates) == 0 || len(s.PeerCertificates[0].DNSNames) != 1 {
 		return ""
 	}
-	return NodeID(s.PeerCertificates[0].DNSNames[0])
+	return model.NodeID(s.PeerCertificates[0].DNSNames[0])
 }
 
 // pinned accepts only a server whose CA has the fingerprint. It sends no certificate.
@@ -190,7 +192,7 @@ func pinned(fingerprint string) *tls.Config {
 }
 
 // PeerID returns the node at the other end of a connection, by its certificate.
-func PeerID(c net.Conn) (NodeID, bool) {
+func PeerID(c net.Conn) (model.NodeID, bool) {
 	t, ok := c.(interface{ ConnectionState() tls.ConnectionState })
 	if !ok {
 		return "", false

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/faultnet"
 )
@@ -208,7 +209,7 @@ func TestDropEndsBothSides(t *testing.T) {
 		own := Fingerprint(secrets[0])
 		a, _ := start(t, network, "a", secrets, nil)
 		b, _ := start(t, network, "b", secrets, nil)
-		for _, id := range []NodeID{"b", ""} {
+		for _, id := range []model.NodeID{"b", ""} {
 			if _, err := a.Dial(t.Context(), ProtoPeer, id, b.Addr()); err != nil {
 				t.Fatal(err)
 			}

@@ -5,13 +5,15 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+
+	"pier/internal/model"
 )
 
 // tracked is a connection that the port can close.
 type tracked struct {
 	*tls.Conn
 	port  *Port
-	id    NodeID
+	id    model.NodeID
 	proto string
 	// under has the fingerprints of the secrets that signed this node's and the peer's certificate.
 	under   [2]string
@@ -19,7 +21,7 @@ type tracked struct {
 }
 
 // track registers a connection whose handshake used t. It closes the connection if a secret was dropped meanwhile.
-func (p *Port) track(c *tls.Conn, id NodeID, t *trust) net.Conn {
+func (p *Port) track(c *tls.Conn, id model.NodeID, t *trust) net.Conn {
 	state := c.ConnectionState()
 	if id == "" {
 		id = nameOf(state)

@@ -42,9 +42,6 @@ const (
 	backlog      = 64
 )
 
-// NodeID is an alias.
-type NodeID = model.NodeID
-
 // Network opens connections. Tests use a Network with faults instead of System.
 type Network interface {
 	Listen(address string) (net.Listener, error)
@@ -68,13 +65,13 @@ func (system) Dial(ctx context.Context, a string) (net.Conn, error) {
 
 // Config describes the port of a node.
 type Config struct {
-	ID      NodeID
+	ID      model.NodeID
 	Listen  string
 	Secrets Secrets
 	Network Network
 	Logger  *slog.Logger
 	// Admit is called after the handshake of an inbound connection, and returns an error to refuse it. nil admits all.
-	Admit func(proto string, id NodeID) error
+	Admit func(proto string, id model.NodeID) error
 }
 
 // Port listens on TCP and UDP, with the same port number. Safe for concurrent use.
@@ -173,7 +170,7 @@ func (p *Port) Run(ctx context.Context) error {
 	}
 }
 
-func (p *Port) refuse(from net.Addr, id NodeID, err error) {
+func (p *Port) refuse(from net.Addr, id model.NodeID, err error) {
 	p.refused.Do(func() {
 		p.cfg.Logger.Warn("refused a connection to the cluster port", "peer", id, "from", from.String(), "err", err)
 	})
@@ -181,7 +178,7 @@ func (p *Port) refuse(from net.Addr, id NodeID, err error) {
 
 // Dial connects to a member. With an empty id it accepts any member at the address. It returns ErrOtherSecret if the
 // node there has another cluster secret.
-func (p *Port) Dial(ctx context.Context, proto string, id NodeID, address string) (net.Conn, error) {
+func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.running, cancel)()
@@ -213,7 +210,7 @@ func DialJoin(ctx context.Context, n Network, address, fingerprint string) (net.
 }
 
 // Drop closes every connection with a node.
-func (p *Port) Drop(id NodeID) {
+func (p *Port) Drop(id model.NodeID) {
 	p.closeConns(func(c *tracked) bool { return c.id == id })
 }
 

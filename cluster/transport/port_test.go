@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/faultnet"
 	"pier/test/wait"
@@ -47,7 +48,7 @@ type running struct {
 }
 
 func start(
-	t *testing.T, network Network, id NodeID, secrets Secrets, admit func(string, NodeID) error,
+	t *testing.T, network Network, id model.NodeID, secrets Secrets, admit func(string, model.NodeID) error,
 ) (running, *log) {
 	t.Helper()
 	out := &log{}
@@ -291,7 +292,7 @@ func TestAdmitDecides(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
 		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, func(proto string, id NodeID) error {
+		b, _ := start(t, network, "b", secrets, func(proto string, id model.NodeID) error {
 			if proto == ProtoRaft {
 				return errors.New("not in the configuration")
 			}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/faultnet"
 	"pier/test/wait"
@@ -44,7 +45,7 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
 		var admitted atomic.Int64
-		b, _ := start(t, network, "b", secrets, func(string, NodeID) error { admitted.Add(1); return nil })
+		b, _ := start(t, network, "b", secrets, func(string, model.NodeID) error { admitted.Add(1); return nil })
 		issued := func(secrets Secrets) *tls.Certificate {
 			t.Helper()
 			trust, err := newTrust("a", secrets)

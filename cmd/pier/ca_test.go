@@ -5,10 +5,10 @@ import (
 	"crypto/x509/pkix"
 	"testing"
 
-	"pier/test/certs"
+	"pier/test/testca"
 )
 
-func sign(by *certs.Pair, name string, isCA bool) *certs.Pair {
+func sign(by *testca.Pair, name string, isCA bool) *testca.Pair {
 	return by.Sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: isCA, BasicConstraintsValid: true,
 	})

@@ -7,12 +7,12 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"pier/test/certs"
+	"pier/test/testca"
 )
 
 // certificates creates a CA and certificates: `certificates CA NAME…` writes CA.crt, NAME.crt and NAME.key.
 func certificates(ts *testscript.TestScript, _ bool, args []string) {
-	var ca *certs.Pair
+	var ca *testca.Pair
 	for _, name := range args {
 		pair := ca.Sign(&x509.Certificate{Subject: pkix.Name{CommonName: name}, IsCA: ca == nil, BasicConstraintsValid: true})
 		if ca == nil {

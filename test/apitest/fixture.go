@@ -11,6 +11,7 @@ import (
 
 	"pier/api"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/faultnet"
 	"pier/test/wait"
 )
@@ -39,7 +40,7 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 		return http.ErrUseLastResponse
 	}}
 	for i := range n {
-		f.Nodes = append(f.Nodes, f.start(fsm.NodeID(fmt.Sprintf("node-%d", i)), change))
+		f.Nodes = append(f.Nodes, f.start(model.NodeID(fmt.Sprintf("node-%d", i)), change))
 	}
 	for _, node := range f.Nodes {
 		f.Must(node.Log.Propose(t.Context(), fsm.BootNode{ID: node.ID, Name: string(node.ID), Epoch: 1, Nonce: "n"}))
@@ -102,7 +103,7 @@ func (f *Fixture) Serve(server *http.Server, lis net.Listener) *Node {
 }
 
 // SetPeer changes the address at which other nodes reach a node.
-func (f *Fixture) SetPeer(id fsm.NodeID, address string) {
+func (f *Fixture) SetPeer(id model.NodeID, address string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.peers[string(id)] = address

@@ -23,11 +23,12 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 )
 
 // Node is one node, with a real state and a real disk.
 type Node struct {
-	ID    fsm.NodeID
+	ID    model.NodeID
 	Dir   string
 	URL   string // of its server for clients
 	Peer  string // address of its server for other nodes
@@ -56,7 +57,7 @@ type Node struct {
 
 type handlers struct{ clients, peers http.Handler }
 
-func (f *Fixture) start(id fsm.NodeID, change func(*api.Config)) *Node {
+func (f *Fixture) start(id model.NodeID, change func(*api.Config)) *Node {
 	f.Helper()
 	n := &Node{ID: id, Dir: f.TempDir(), Transport: f.peerTransport(), Cluster: NoCluster{}, fixture: f}
 	var err error
@@ -79,7 +80,7 @@ func (n *Node) healthyConfig() api.Config {
 	logger := slog.New(slog.DiscardHandler)
 	return api.Config{
 		Node: access.Node{
-			ID: n.ID, Name: string(n.ID), Alive: func(fsm.NodeID) bool { return true },
+			ID: n.ID, Name: string(n.ID), Alive: func(model.NodeID) bool { return true },
 			Relay: n.Transport, Logger: logger,
 		},
 		Access: access.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
@@ -235,21 +236,21 @@ type stateIndex struct{ images.BlobIndex }
 
 func (stateIndex) Current(context.Context) error { return nil }
 
-func (stateIndex) Drop(context.Context, blobsync.Blob) error { return nil }
+func (stateIndex) Drop(context.Context, model.Blob) error { return nil }
 
 type statePeers struct{ node *Node }
 
-func (p statePeers) ID() blobsync.NodeID          { return blobsync.NodeID(p.node.ID) }
+func (p statePeers) ID() model.NodeID             { return p.node.ID }
 func (p statePeers) Transport() http.RoundTripper { return p.node.Transport }
 
-func (p statePeers) Nodes() []blobsync.Node {
+func (p statePeers) Nodes() []model.Node {
 	nodes, err := p.node.State.Nodes()
 	if err != nil {
 		return nil
 	}
-	var out []blobsync.Node
+	var out []model.Node
 	for _, n := range nodes {
-		out = append(out, blobsync.Node{ID: blobsync.NodeID(n.ID), Up: true})
+		out = append(out, model.Node{ID: n.ID, Up: true})
 	}
 	return out
 }

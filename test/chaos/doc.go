@@ -3,7 +3,7 @@
 //
 //	go run ./test/chaos -minutes 10              random faults
 //	go run ./test/chaos -faults "power cut,wipe" only faults whose names contain one of these
-//	go run ./test/chaos -case stale-disk         one constructed situation; -case all runs each
+//	go run ./test/chaos -case outdated-disk         one constructed situation; -case all runs each
 //	go run ./test/chaos -without fsync           a build without fsync, in which the test must find lost pushes
 //
 // It exits with 1 when a promise was broken and with 2 when the cluster could not be set up. It needs Linux, root,

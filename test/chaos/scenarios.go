@@ -22,13 +22,13 @@ type scenario struct {
 
 func scenarios() map[string]scenario {
 	return map[string]scenario{
-		"stale-disk":   {"a disk is replaced by a copy made since the node's last start", 3, 1500, nil, staleDisk},
-		"lost-log":     {"a node comes back without its Raft log", 3, 1500, nil, lostLog},
-		"rotten-blob":  {"a sector changes below the file system of a running node", 3, 1500, nil, rottenBlob},
-		"rotten-state": {"a manifest changes in the leader's state file", 3, 1500, nil, rottenState},
-		"broken-files": {"a node starts with files that are damaged, old or gone", 3, 1500, nil, brokenFiles},
-		"long-pause":   {"nodes stand still for 11 seconds, as paused machines do", 3, 1500, nil, longPause},
-		"full-disks":   {"clients push large manifests to disks that are full", 3, 250, nil, fullOfManifests},
+		"outdated-disk": {"a disk is replaced by a copy made since the node's last start", 3, 1500, nil, outdatedDisk},
+		"lost-log":      {"a node comes back without its Raft log", 3, 1500, nil, lostLog},
+		"rotten-blob":   {"a sector changes below the file system of a running node", 3, 1500, nil, rottenBlob},
+		"rotten-state":  {"a manifest changes in the leader's state file", 3, 1500, nil, rottenState},
+		"broken-files":  {"a node starts with files that are damaged, old or gone", 3, 1500, nil, brokenFiles},
+		"long-pause":    {"nodes stand still for 11 seconds, as paused machines do", 3, 1500, nil, longPause},
+		"full-disks":    {"clients push large manifests to disks that are full", 3, 250, nil, fullOfManifests},
 		"lost-blob": {"the only copy of a blob is lost before others have it", 3, 1500,
 			[]string{"--replication-rate", "1MB"}, lostBlob},
 		"half-pushed": {"all nodes lose power between the layers and the manifest, and after it", 3, 1500, nil, halfPushed},
@@ -46,9 +46,9 @@ func (w *workload) others(but ...*node) []*node {
 // copyOf is the name of a copy of the node's data directory on the same disk.
 func (x *node) copyOf() string { return x.mount + "/copy" }
 
-// staleDisk restores a node from a copy that was made while it ran, as snapshots of volumes are. Since then it has
+// outdatedDisk restores a node from a copy that was made while it ran, as snapshots of volumes are. Since then it has
 // acknowledged a push. With its help no node may be elected that lacks the push.
-func staleDisk(w *workload) {
+func outdatedDisk(w *workload) {
 	leader := w.leader()
 	rest := w.others(leader)
 	restored, absent := rest[0], rest[1]

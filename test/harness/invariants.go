@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // end runs when the test ends. It heals the network, checks the invariants unless the test has failed, and kills the
@@ -168,8 +169,8 @@ func (x *Node) Content() (index uint64, keys map[string]string, err error) {
 	return meta.Index, keys, errors.Join(err, db.Close(), os.Remove(path))
 }
 
-func (x *Node) wanted() ([]fsm.Blob, error) {
-	var all []fsm.Blob
+func (x *Node) wanted() ([]model.Blob, error) {
+	var all []model.Blob
 	var last digest.Digest
 	for {
 		page, more, err := x.State().Blobs(last, 1000)

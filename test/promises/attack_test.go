@@ -18,6 +18,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -49,7 +50,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 4)
 		removed := c.Follower()
-		rest, id := c.Others(removed), transport.NodeID(removed.ID())
+		rest, id := c.Others(removed), model.NodeID(removed.ID())
 		secrets, err := transport.LoadSecrets(removed.SecretFile())
 		c.Must(err)
 		thief, err := transport.New(transport.Config{

@@ -8,6 +8,7 @@ import (
 
 	"pier/blobsync"
 	"pier/cmd/pier/config"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -34,12 +35,12 @@ func TestHolderWithABlockedPort(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
 		blocked := c.Follower()
 		img := harness.NewImage("team/app", "1")
-		for !slices.Contains(holdersOf(c, img.AnyBlob()), blobsync.NodeID(blocked.ID())) {
+		for !slices.Contains(holdersOf(c, img.AnyBlob()), model.NodeID(blocked.ID())) {
 			img = harness.NewImage("team/app", "1")
 		}
 		blob := img.AnyBlob()
 		others := c.Others(blocked)
-		if !slices.Contains(holdersOf(c, blob), blobsync.NodeID(others[0].ID())) {
+		if !slices.Contains(holdersOf(c, blob), model.NodeID(others[0].ID())) {
 			slices.Reverse(others)
 		}
 		holder, substitute := others[0], others[1]
@@ -56,10 +57,10 @@ func TestHolderWithABlockedPort(t *testing.T) {
 }
 
 // holdersOf returns the two nodes that should hold a blob.
-func holdersOf(c *harness.Cluster, d digest.Digest) []blobsync.NodeID {
-	var nodes []blobsync.Node
+func holdersOf(c *harness.Cluster, d digest.Digest) []model.NodeID {
+	var nodes []model.Node
 	for _, x := range c.Nodes {
-		nodes = append(nodes, blobsync.Node{ID: blobsync.NodeID(x.ID())})
+		nodes = append(nodes, model.Node{ID: model.NodeID(x.ID())})
 	}
 	return blobsync.Place(d, nodes, 2)
 }

@@ -9,6 +9,7 @@ import (
 
 	"pier/cmd/pier/config"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -107,7 +108,7 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 		})
 		x := c.Nodes[0]
 		for _, y := range c.Nodes[1:] {
-			forget, err := fsm.Encode(fsm.CommandID{}, fsm.ForgetNode{ID: fsm.NodeID(y.ID())})
+			forget, err := fsm.Encode(fsm.CommandID{}, fsm.ForgetNode{ID: model.NodeID(y.ID())})
 			c.Must(err)
 			_, _, err = x.Cluster().Propose(t.Context(), forget)
 			c.Must(err)

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/crypto/acme"
 
 	"pier/test/bubble"
-	"pier/test/certs"
+	"pier/test/testca"
 )
 
 const (
@@ -115,7 +115,7 @@ func newManager(t *testing.T, store Store, node string) *Manager {
 func selfSigned(t *testing.T, name string, lifetime time.Duration) *record {
 	t.Helper()
 	now := time.Now()
-	pair := (*certs.Pair)(nil).Sign(&x509.Certificate{
+	pair := (*testca.Pair)(nil).Sign(&x509.Certificate{
 		DNSNames: []string{name}, NotBefore: now, NotAfter: now.Add(lifetime),
 	})
 	key, err := x509.MarshalECPrivateKey(pair.Key)

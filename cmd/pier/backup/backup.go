@@ -24,6 +24,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -161,7 +162,7 @@ func (r *run) copy(ctx context.Context, from *client.Client, temp string, progre
 	if err != nil {
 		return errors.Join(err, state.Close())
 	}
-	err = eachBlob(ctx, state, r.copies, progress, func(ctx context.Context, b fsm.Blob) error {
+	err = eachBlob(ctx, state, r.copies, progress, func(ctx context.Context, b model.Blob) error {
 		err := r.store(ctx, b.Digest, b.Size, func() (io.ReadCloser, error) { return from.OpenBlob(ctx, b.Digest) })
 		if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusNotFound {
 			return r.leaveOut(state, b.Digest)
@@ -216,7 +217,7 @@ func (r *run) writeList(w io.Writer) error {
 
 // eachBlob calls do for each layer and config of a state, several at a time.
 func eachBlob(
-	ctx context.Context, state *fsm.State, atOnce int, progress Progress, do func(context.Context, fsm.Blob) error,
+	ctx context.Context, state *fsm.State, atOnce int, progress Progress, do func(context.Context, model.Blob) error,
 ) error {
 	counts, err := state.Counts()
 	if err != nil {
@@ -227,7 +228,7 @@ func eachBlob(
 	group.SetLimit(atOnce)
 	var last digest.Digest
 	for more := true; more && ctx.Err() == nil; {
-		var page []fsm.Blob
+		var page []model.Blob
 		if page, more, err = state.Blobs(last, pageSize); err != nil {
 			break
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // Find returns the newest point that was made at or before a time. With the zero time it returns the newest of all.
@@ -70,7 +71,7 @@ func (t *Target) Restore(
 		return nil, errors.Join(err, opened.Close())
 	}
 	var mu sync.Mutex
-	err = eachBlob(ctx, opened, copies, progress, func(ctx context.Context, b fsm.Blob) error {
+	err = eachBlob(ctx, opened, copies, progress, func(ctx context.Context, b model.Blob) error {
 		to := blob(b.Digest)
 		if info, err := os.Stat(to); err == nil && info.Size() == b.Size {
 			return nil

@@ -20,6 +20,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // maxMounts is how many repositories of the cluster are asked for a blob before the blob is sent.
@@ -249,7 +250,7 @@ func (r *restoration) pushImage(ctx context.Context, d digest.Digest) error {
 }
 
 // parts returns the blobs and manifests that a manifest refers to, without those that the repository lacks.
-func (r *restoration) parts(m fsm.Manifest) (blobs []fsm.Blob, manifests []digest.Digest, err error) {
+func (r *restoration) parts(m fsm.Manifest) (blobs []model.Blob, manifests []digest.Digest, err error) {
 	parsed, err := fsm.ParseManifest(m.MediaType, m.Body)
 	for _, d := range parsed.Needs {
 		if b, err := r.state.Blob(r.name, d); err == nil {
@@ -263,7 +264,7 @@ func (r *restoration) parts(m fsm.Manifest) (blobs []fsm.Blob, manifests []diges
 }
 
 // pushManifest pushes a manifest and its blobs. It returns false if the backup lacks a part that the cluster requires.
-func (r *restoration) pushManifest(ctx context.Context, m fsm.Manifest, blobs []fsm.Blob) (whole bool, err error) {
+func (r *restoration) pushManifest(ctx context.Context, m fsm.Manifest, blobs []model.Blob) (whole bool, err error) {
 	group, pushing := errgroup.WithContext(ctx)
 	group.SetLimit(copies)
 	for _, b := range blobs {
@@ -283,7 +284,7 @@ func (r *restoration) pushManifest(ctx context.Context, m fsm.Manifest, blobs []
 	return err == nil, err
 }
 
-func (r *restoration) pushBlob(ctx context.Context, b fsm.Blob) error {
+func (r *restoration) pushBlob(ctx context.Context, b model.Blob) error {
 	defer r.progress(b.Size)
 	if has, err := r.to.HasBlob(ctx, r.as, b.Digest); has || err != nil {
 		return err

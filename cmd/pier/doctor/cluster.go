@@ -19,7 +19,7 @@ func (d *Doctor) checkMembership() client.Finding {
 	case <-d.Cluster.Ready():
 		if !d.Cluster.Voting() {
 			return client.Warning(check,
-				cluster.ErrStaleDisk.Error()+"; it does not vote until every other voter has answered",
+				cluster.ErrOutdatedDisk.Error()+"; it does not vote until every other voter has answered",
 				model.MajorityRemedy)
 		}
 		return client.Fine(check, "the node is a member of its cluster")

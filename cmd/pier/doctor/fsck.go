@@ -15,6 +15,7 @@ import (
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // Fsck reads all files of a stopped node, and returns what is wrong with them. Damaged layers go to quarantine, so the
@@ -62,7 +63,7 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 	var out []client.Finding
 	missing, last := 0, digest.Digest("")
 	for more := true; more; {
-		var page []fsm.Blob
+		var page []model.Blob
 		if page, more, err = state.Blobs(last, 1000); err != nil {
 			return nil, err
 		}

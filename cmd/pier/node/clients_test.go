@@ -22,12 +22,12 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/test/bubble"
-	"pier/test/certs"
+	"pier/test/testca"
 	"pier/test/wait"
 )
 
 // issue returns a client certificate for a common name.
-func issue(ca *certs.Pair, name string, change func(*x509.Certificate)) *tls.Certificate {
+func issue(ca *testca.Pair, name string, change func(*x509.Certificate)) *tls.Certificate {
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: name},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	if change != nil {
@@ -36,7 +36,7 @@ func issue(ca *certs.Pair, name string, change func(*x509.Certificate)) *tls.Cer
 	return ca.Sign(template).TLS()
 }
 
-func newTestCA(t *testing.T) *certs.Pair { return certs.NewCA("clients "+t.Name(), 30*24*time.Hour) }
+func newTestCA(t *testing.T) *testca.Pair { return testca.NewCA("clients "+t.Name(), 30*24*time.Hour) }
 
 // certNode is a node that accepts client certificates, with the users root, alice (push on team/**) and eve.
 type certNode struct {
@@ -44,7 +44,7 @@ type certNode struct {
 	node    *Node
 	control *client.Client
 	bundle  string
-	ca      *certs.Pair
+	ca      *testca.Pair
 	roots   *x509.CertPool
 }
 

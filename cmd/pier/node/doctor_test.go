@@ -15,7 +15,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/test/bubble"
-	"pier/test/certs"
+	"pier/test/testca"
 	"pier/test/wait"
 )
 
@@ -47,7 +47,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 	}
 	goodCA := func(c *certNode, dir string) { c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()) }
 	endingCA := func(c *certNode, dir string) {
-		c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()+certs.NewCA("ending", time.Hour).PEM())
+		c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()+testca.NewCA("ending", time.Hour).PEM())
 	}
 	goodCert, secret := cert("registry.lan", month), "data/"+datadir.SecretFile
 	for _, step := range []struct {

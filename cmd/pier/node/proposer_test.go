@@ -10,6 +10,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -40,7 +41,7 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 				}
 			}
 		}
-		upgrade := func(n fsm.Node) {
+		upgrade := func(n model.Node) {
 			t.Helper()
 			propose(fsm.BootNode{ID: n.ID, Name: n.Name, Epoch: n.Epoch, Nonce: n.Nonce, Level: fsm.Level + 1})
 		}
@@ -49,7 +50,7 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 		if err != nil || len(nodes) != 2 || nodes[0].Level != fsm.Level || nodes[1].Level != fsm.Level {
 			t.Fatalf("the nodes have recorded %+v, %v", nodes, err)
 		}
-		slices.SortFunc(nodes, func(x, y fsm.Node) int { return strings.Compare(x.Name, y.Name) })
+		slices.SortFunc(nodes, func(x, y model.Node) int { return strings.Compare(x.Name, y.Name) })
 		upgrade(nodes[0])
 		wantError("on node b; upgrade")
 		propose(fsm.ForgetNode{ID: nodes[1].ID}) // like a member that has only just joined

@@ -1,4 +1,4 @@
-package certs
+package testca
 
 import (
 	"crypto/ecdsa"

@@ -19,7 +19,7 @@ import (
 func (m *testNode) waitVoting() {
 	m.t.Helper()
 	eventually(m.t, func() error {
-		if !m.cluster.Voting() || m.cluster.identity.get().StaleDisk {
+		if !m.cluster.Voting() || m.cluster.identity.get().OutdatedDisk {
 			return fmt.Errorf("%s does not vote", m.name)
 		}
 		return nil
@@ -51,7 +51,7 @@ func (m *testNode) overwrite(dir string, names ...string) {
 
 // A node with an outdated disk must not help to elect a leader that lacks acknowledged writes. It votes again when
 // every other voter has answered.
-func TestStaleDiskVotesAfterAllOthersAnswer(t *testing.T) {
+func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(m *testNode, dir string, state *mapState){
 		"a copy from this life": func(m *testNode, dir string, state *mapState) { m.dir, m.state = dir, state },
@@ -144,7 +144,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		startAll(old)
 		old.mustPut("a", "1")
 		eventually(t, func() error {
-			if !old.cluster.identity.get().StaleDisk || old.cluster.Voting() {
+			if !old.cluster.identity.get().OutdatedDisk || old.cluster.Voting() {
 				return errors.New("it has not been told yet")
 			}
 			return nil
@@ -174,7 +174,7 @@ func TestFailedStarts(t *testing.T) {
 			m.cluster.Close()
 		}
 		startAll(m)
-		if m.cluster.identity.get().StaleDisk {
+		if m.cluster.identity.get().OutdatedDisk {
 			t.Error("the disk counts as outdated")
 		}
 	})

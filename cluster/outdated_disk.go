@@ -15,10 +15,10 @@ import (
 	"pier/internal/wait"
 )
 
-// A stale (outdated) disk may lack votes and entries that its node has acknowledged. A disk is stale if its Raft log is
-// missing, is a copy, has a damaged journal, or lacks entries that the state has. It is also stale if it has forgotten
-// a boot (a start of the node) that another node knows. Such a node still follows the leader at once. It votes again,
-// without an operator, when every other voter has answered with its Position:
+// An outdated disk may lack votes and entries that its node has acknowledged. A disk is outdated if its Raft log is
+// missing, is a copy, has a damaged journal, or lacks entries that the state has. It is also outdated if it has
+// forgotten a boot (a start of the node) that another node knows. Such a node still follows the leader at once. It
+// votes again, without an operator, when every other voter has answered with its Position:
 //
 //   - It votes only in terms after the highest term in the answers. The candidate that got a lost vote was in the term
 //     of that vote, so the highest term in the answers is at least that term.
@@ -33,7 +33,7 @@ const bootTimeout = time.Second
 // bootReply is a node's answer to the boot of another one.
 type bootReply struct {
 	raftnet.Position
-	Voters []NodeID // of the configuration that it knows
+	Voters []model.NodeID // of the configuration that it knows
 }
 
 // voteKeeper keeps this node out of elections until its disk is known to remember its votes and entries.
@@ -73,22 +73,22 @@ func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 	own := v.identity.get()
 	from := v.raft.Transport.VotesFrom()
 	switch {
-	case v.identity.isRemoved() || from != nil && !own.StaleDisk:
+	case v.identity.isRemoved() || from != nil && !own.OutdatedDisk:
 		return true, nil
 	case from == nil:
 		from, err := v.confirmBoot(ctx, own)
 		if errors.Is(err, ErrCopied) {
 			return false, err
 		}
-		if errors.Is(err, ErrStaleDisk) {
-			v.setStale()
+		if errors.Is(err, ErrOutdatedDisk) {
+			v.setOutdated()
 		}
-		return err == nil && v.enableVoting(from, own.StaleDisk) && !own.StaleDisk, nil
+		return err == nil && v.enableVoting(from, own.OutdatedDisk) && !own.OutdatedDisk, nil
 	case !isClosed(v.booted) || v.Term() < from.Term:
 		// See the third point at the top of this file. A boot that was recorded in an earlier term may be undone.
 		return false, nil
 	}
-	err = v.identity.update(func(id *identity) { id.StaleDisk, id.VotesAfter = false, from.Term })
+	err = v.identity.update(func(id *identity) { id.OutdatedDisk, id.VotesAfter = false, from.Term })
 	return err == nil && v.enableVoting(raftnet.Position{Term: from.Term}, false), nil
 }
 
@@ -102,12 +102,12 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // confirmBoot asks the voters whether they know of a boot that this disk lacks, and returns the position from which
-// this node may vote. A majority must answer, counting this node. If the disk is stale, all voters must.
+// this node may vote. A majority must answer, counting this node. If the disk is outdated, all voters must.
 func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Position, error) {
 	from := raftnet.Position{Term: own.VotesAfter}
 	voters := votersOf(v.raft.Servers())
-	others := slices.DeleteFunc(slices.Clone(voters), func(id NodeID) bool { return id == v.id })
-	if own.StaleDisk {
+	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == v.id })
+	if own.OutdatedDisk {
 		err := v.askAllVoters(ctx, others, &from)
 		return from, err
 	}
@@ -119,11 +119,11 @@ func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Pos
 	return from, err
 }
 
-func votersOf(servers []raft.Server) []NodeID {
-	var out []NodeID
+func votersOf(servers []raft.Server) []model.NodeID {
+	var out []model.NodeID
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter {
-			out = append(out, NodeID(s.ID))
+			out = append(out, model.NodeID(s.ID))
 		}
 	}
 	return out
@@ -131,8 +131,8 @@ func votersOf(servers []raft.Server) []NodeID {
 
 // askAllVoters asks all other voters for their positions, and stores the newest in from. The configuration on this disk
 // may be outdated, so it also asks the voters that other nodes know.
-func (v *voteKeeper) askAllVoters(ctx context.Context, others []NodeID, from *raftnet.Position) error {
-	asked := []NodeID{v.id}
+func (v *voteKeeper) askAllVoters(ctx context.Context, others []model.NodeID, from *raftnet.Position) error {
+	asked := []model.NodeID{v.id}
 	for len(others) > 0 {
 		answers, err := v.announceBoot(ctx, others, len(others))
 		if err != nil {
@@ -158,15 +158,15 @@ func (v *voteKeeper) askAllVoters(ctx context.Context, others []NodeID, from *ra
 
 // announceBoot tells other nodes of this boot, and returns an error if fewer than need of them confirm it. It waits for
 // all answers until bootTimeout, since any of the nodes may know that this disk is outdated.
-func (v *voteKeeper) announceBoot(ctx context.Context, others []NodeID, need int) ([]bootReply, error) {
+func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, need int) ([]bootReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
 	answers, errs := make([]bootReply, len(others)), make([]error, len(others))
-	parallel(others, func(i int, id NodeID) {
+	parallel(others, func(i int, id model.NodeID) {
 		errs[i] = v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), &answers[i])
 	})
 	for _, err := range errs {
-		if errors.Is(err, ErrStaleDisk) || errors.Is(err, ErrCopied) {
+		if errors.Is(err, ErrOutdatedDisk) || errors.Is(err, ErrCopied) {
 			return nil, err
 		}
 		if err == nil {
@@ -179,9 +179,9 @@ func (v *voteKeeper) announceBoot(ctx context.Context, others []NodeID, need int
 	return answers, nil
 }
 
-// serveBoot stores another node's boot durably, and answers with this node's position. It returns ErrStaleDisk if the
-// node's disk is outdated and the node doesn't know that yet.
-func (v *voteKeeper) serveBoot(ctx context.Context, from NodeID, boots bootHistory) (bootReply, error) {
+// serveBoot stores another node's boot durably, and answers with this node's position. It returns ErrOutdatedDisk if
+// the node's disk is outdated and the node doesn't know that yet.
+func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots bootHistory) (bootReply, error) {
 	records, err := v.records.Nodes()
 	if err != nil {
 		return bootReply{}, err
@@ -193,7 +193,7 @@ func (v *voteKeeper) serveBoot(ctx context.Context, from NodeID, boots bootHisto
 		}
 	}
 	if !boots.includes(known) {
-		return bootReply{}, ErrStaleDisk
+		return bootReply{}, ErrOutdatedDisk
 	}
 	if err := v.checkCopied(ctx, from, boots, bootTimeout/2); err != nil { // the caller waits no longer than bootTimeout
 		return bootReply{}, err
@@ -211,7 +211,7 @@ func (v *voteKeeper) serveBoot(ctx context.Context, from NodeID, boots bootHisto
 func (v *voteKeeper) recordBoot(ctx context.Context) error {
 	for {
 		now := v.identity.get().Boot
-		err := v.records.Boot(ctx, Record{
+		err := v.records.Boot(ctx, model.Node{
 			ID: v.id, Name: v.cfg.Name, API: v.cfg.API, Cluster: v.advertise, Version: v.cfg.Version,
 			Epoch: now.Epoch, Nonce: now.Nonce,
 		})
@@ -223,7 +223,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		if errors.Is(err, ErrNewCluster) {
 			return err
 		}
-		if errors.Is(err, ErrStaleDisk) {
+		if errors.Is(err, ErrOutdatedDisk) {
 			v.skipUsedEpochs()
 		}
 		if ctx.Err() == nil {
@@ -245,7 +245,7 @@ func (v *voteKeeper) skipUsedEpochs() {
 		}
 	}
 	if err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, known+1) }); err == nil {
-		v.setStale()
+		v.setOutdated()
 	}
 }
 
@@ -274,12 +274,12 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 	return v.identity.get().Boot.Epoch, nil
 }
 
-// enableVoting lets this node vote from a position on, unless its disk was found stale or the node was removed
+// enableVoting lets this node vote from a position on, unless its disk was found outdated or the node was removed
 // meanwhile.
-func (v *voteKeeper) enableVoting(from raftnet.Position, stale bool) bool {
+func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 	v.identity.mu.Lock()
 	defer v.identity.mu.Unlock()
-	if v.identity.removed || v.identity.current.StaleDisk != stale {
+	if v.identity.removed || v.identity.current.OutdatedDisk != outdated {
 		return false
 	}
 	v.raft.Transport.AllowVotes(from)
@@ -290,15 +290,15 @@ func (v *voteKeeper) enableVoting(from raftnet.Position, stale bool) bool {
 	return true
 }
 
-// setStale notes that this disk is outdated, and disables voting until all voters have answered.
-func (v *voteKeeper) setStale() {
+// setOutdated notes that this disk is outdated, and disables voting until all voters have answered.
+func (v *voteKeeper) setOutdated() {
 	v.identity.writing.Lock()
 	v.identity.mu.Lock()
-	v.identity.current.StaleDisk = true
+	v.identity.current.OutdatedDisk = true
 	v.raft.Transport.DenyVotes()
 	v.identity.mu.Unlock()
 	v.identity.writing.Unlock()
-	err := errors.Join(ErrStaleDisk, v.identity.update(func(*identity) {}))
+	err := errors.Join(ErrOutdatedDisk, v.identity.update(func(*identity) {}))
 	v.cfg.Logger.Warn("this node does not vote until all other voters have answered", "err", err)
 	v.changed.Notify()
 }
@@ -311,7 +311,7 @@ const (
 // announce tells every member of this boot, and of this node's new address if it has moved. For elections, it is enough
 // that some members know the boot. But every member that knows it can recognize an old copy of this disk.
 func (v *voteKeeper) announce(ctx context.Context) error {
-	told := make(map[NodeID]bool)
+	told := make(map[model.NodeID]bool)
 	var written time.Time // when the identity was last written
 	var last uint64       // the last index of the log at that time
 	wait.Every(ctx, contactPause, func() {
@@ -326,7 +326,7 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 		self, member := v.raft.Server(v.id)
 		moved := member && string(self.Address) != v.advertise
 		for _, s := range v.raft.Servers() {
-			if id := NodeID(s.ID); id != v.id && (!told[id] || !led || moved) {
+			if id := model.NodeID(s.ID); id != v.id && (!told[id] || !led || moved) {
 				told[id] = v.contact(ctx, id, moved)
 			}
 		}
@@ -336,12 +336,12 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 
 // contact tells one member of this boot and, if it has moved, of its address. It reports whether the member knows the
 // boot.
-func (v *voteKeeper) contact(ctx context.Context, id NodeID, moved bool) bool {
+func (v *voteKeeper) contact(ctx context.Context, id model.NodeID, moved bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	err := v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), nil)
-	if errors.Is(err, ErrStaleDisk) {
-		v.setStale() // the member was away when this node began to vote
+	if errors.Is(err, ErrOutdatedDisk) {
+		v.setOutdated() // the member was away when this node began to vote
 	}
 	if err == nil && moved {
 		if err := v.peers.call(ctx, id, "join", v.memberInfo(), nil); err != nil {
@@ -354,10 +354,10 @@ func (v *voteKeeper) contact(ctx context.Context, id NodeID, moved bool) bool {
 // includes reports whether the disk remembers a boot that others know of, or its node knows that the disk is outdated.
 func (h bootHistory) includes(known boot) bool {
 	former := known.Epoch < h.Epoch && slices.Contains(h.Former, known.Nonce)
-	return h.StaleDisk || former || known == boot{} || known == h.boot
+	return h.OutdatedDisk || former || known == boot{} || known == h.boot
 }
 
-// checkLog sets StaleDisk if the raft log isn't the file that this node has written, or lacks entries. It returns an
+// checkLog sets OutdatedDisk if the raft log isn't the file that this node has written, or lacks entries. It returns an
 // error if the log no longer has the entries that follow those in the state.
 func (n *node) checkLog(id *identity, path string) error {
 	file, err := fileID(path)
@@ -379,7 +379,7 @@ func (n *node) checkLog(id *identity, path string) error {
 	if err != nil {
 		return err
 	}
-	id.StaleDisk = id.StaleDisk || id.Log != "" && (!sameFile(id.Log, file) || !complete)
+	id.OutdatedDisk = id.OutdatedDisk || id.Log != "" && (!sameFile(id.Log, file) || !complete)
 	id.Log = file
 	return nil
 }
