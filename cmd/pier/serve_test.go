@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"pier/cmd/pier/datadir"
 )
 
 // listener calls heard when a text is written.
@@ -31,6 +33,9 @@ func (l *listener) Write(p []byte) (int, error) {
 // restart it again and again.
 func TestServeAfterLeaving(t *testing.T) {
 	dir := t.TempDir()
+	if err := datadir.Claim(dir); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"id":"gone","left":true}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
