@@ -50,7 +50,8 @@ func DropFormer(dir string, latest *fsm.State) error {
 	}
 	if !has.Images || !has.Users {
 		had := Former(dir)
-		if had.ClusterID != has.ClusterID && (had.Images && !has.Images || had.Users && !has.Users) {
+		same := had.ClusterID != "" && had.ClusterID == has.ClusterID // a cluster gets its ID a moment after it forms
+		if !same && (had.Images && !has.Images || had.Users && !has.Users) {
 			return cluster.ErrNewCluster
 		}
 	}

@@ -1,0 +1,54 @@
+package repair
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/opencontainers/go-digest"
+
+	"pier/cluster"
+	"pier/cmd/pier/datadir"
+	"pier/fsm"
+)
+
+// stateWith makes a state file, and applies commands to it.
+func stateWith(t *testing.T, path string, commands ...fsm.Command) *fsm.State {
+	t.Helper()
+	state, err := fsm.Open(fsm.Config{Path: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, cmd := range commands {
+		data, err := fsm.Encode(fsm.CommandID{}, cmd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
+	}
+	return state
+}
+
+// A former state with images goes only if the node is back in the same cluster. Two clusters without an ID may differ.
+func TestDropFormer(t *testing.T) {
+	blob := fsm.LinkBlob{Repo: "a", Digest: digest.FromString("a"), Size: 1}
+	named := func(id string) []fsm.Command {
+		if id == "" {
+			return nil
+		}
+		return []fsm.Command{fsm.SetSetting{Key: fsm.SettingClusterID, Value: id}}
+	}
+	for ids, want := range map[[2]string]error{
+		{"one", "one"}: nil, {"one", "other"}: cluster.ErrNewCluster, {"one", ""}: cluster.ErrNewCluster,
+		{"", ""}: cluster.ErrNewCluster,
+	} {
+		dir := t.TempDir()
+		former := stateWith(t, filepath.Join(dir, datadir.FormerFile), append(named(ids[0]), blob)...)
+		latest := stateWith(t, filepath.Join(dir, datadir.StateFile), named(ids[1])...)
+		err := errors.Join(former.Close(), DropFormer(dir, latest), latest.Close())
+		if !errors.Is(err, want) || datadir.HasFormer(dir) != (want != nil) {
+			t.Errorf("the IDs %q: %v, want %v; kept: %v", ids, err, want, datadir.HasFormer(dir))
+		}
+	}
+}
