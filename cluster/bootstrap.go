@@ -85,7 +85,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 		}
 		for {
 			changed := b.votes.changed.Wait()
-			if b.Voting() || b.identity.get().OutdatedDisk { // with a outdated disk, a node is ready before it may vote
+			if b.Voting() || b.identity.get().OutdatedDisk { // with an outdated disk, a node is ready before it may vote
 				close(b.ready)
 				return nil
 			}

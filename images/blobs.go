@@ -97,7 +97,7 @@ func (b *Blobs) Put(ctx context.Context, who Caller, repo fsm.Repo, d digest.Dig
 // fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace
 // and blobsync.ErrNodesFull.
 func (b *Blobs) Mount(ctx context.Context, who Caller, to, from fsm.Repo, d digest.Digest) error {
-	if err := b.checkMajority(who); err != nil {
+	if err := b.CheckMajority(who); err != nil {
 		return err
 	}
 	blob, err := lookUp(ctx, b.log, who, func() (model.Blob, error) {

@@ -84,8 +84,9 @@ func (i *Images) Run(ctx context.Context) error {
 	return nil
 }
 
-// checkMajority refuses a push before its bytes arrive, if it couldn't be finished.
-func (s *shared) checkMajority(who Caller) error {
+// CheckMajority returns ErrNoMajority if a push couldn't be finished. Each push checks that. A caller can ask earlier,
+// before it receives the bytes.
+func (s *shared) CheckMajority(who Caller) error {
 	if !who.Relayed && s.log.log.Leaderless() >= outage {
 		return ErrNoMajority
 	}

@@ -45,7 +45,7 @@ type Push struct {
 // fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
 // *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
-	if err := m.checkMajority(who); err != nil {
+	if err := m.CheckMajority(who); err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
 	cmd, parsed, err := m.parse(ctx, who, ref, push)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // retentionBatch is how many tags are looked at, and deleted, at a time.
@@ -24,7 +25,10 @@ func (c *collector) retain(ctx context.Context) error {
 		}
 		for _, name := range repos {
 			after = string(name)
-			if err := c.retainIn(ctx, name); !IsUnknown(err) {
+			switch err := c.retainIn(ctx, name); {
+			case errors.Is(err, model.ErrUnavailable):
+				return err // the other repositories would fail too, each after a long wait
+			case !IsUnknown(err):
 				c.failed(ctx, "can't apply the retention policy of a repository", err, "repository", name)
 			}
 		}

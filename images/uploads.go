@@ -55,7 +55,7 @@ func (b *Blobs) StartUpload(ctx context.Context, who Caller, repo fsm.Repo, alg 
 }
 
 func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
-	if err := b.checkMajority(who); err != nil {
+	if err := b.CheckMajority(who); err != nil {
 		return Upload{}, err
 	}
 	file, err := b.sync.Uploads.New(string(repo), alg)

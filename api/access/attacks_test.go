@@ -53,7 +53,7 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
 		good := f.Token(f.Nodes[0], "root", "repository:a:*")
-		seed := make([]byte, 32) // the same as in withAccess
+		seed := make([]byte, 32) // the same as in apitest.WithAccess
 		own := ed25519.NewKeyFromSeed(seed)
 		other := ed25519.NewKeyFromSeed(append([]byte{1}, seed[1:]...))
 		nothing := func(_, _ map[string]any) {}

@@ -77,6 +77,9 @@ func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, fsm.R
 
 // put stores a manifest.
 func (g *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	if err := g.images.Manifests.CheckMajority(s.Who()); err != nil {
+		return err
+	}
 	size := int64(fsm.MaxManifest)
 	if r.ContentLength > size {
 		return fsm.ErrManifestTooBig

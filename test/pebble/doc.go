@@ -2,5 +2,5 @@
 // challenges over real connections, and real but short-lived certificates.
 //
 // The server reaches every host name at one address. From there its challenge requests are forwarded to the nodes that
-// a test chooses, in turn.
+// a test chooses, in turn. Pebble opens its own sockets, so the tests run on the real clock.
 package pebble

@@ -5,5 +5,6 @@
 // test should fail if they aren't. The proxy retries only if Config.Retry is set, and then only after a 503 and only
 // requests that fit into its memory limit.
 //
-// On purpose, it has no health checks and no sticky sessions, and doesn't serve TLS itself.
+// On purpose, it has no health checks and no sticky sessions, and doesn't serve TLS itself. It stands in front of real
+// processes, so its own tests use real sockets too.
 package proxy

@@ -15,16 +15,17 @@ import (
 	"testing"
 	"time"
 
-	"pier/internal/disk"
-
 	"filippo.io/age"
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
-// newBucket returns a path in a bucket of an S3 server that runs until the test ends, and the server's clock.
+// newBucket returns a path in a bucket of an S3 server that runs until the test ends, and the server's clock. The
+// S3 client finds it through the environment, at a real socket. No test waits for time to pass.
 func newBucket(t *testing.T) (*bucket, gofakes3.TimeSourceAdvancer) {
 	t.Helper()
 	clock := gofakes3.FixedTimeSource(time.Now())
