@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 
@@ -174,6 +175,14 @@ func announce(ctx context.Context, cmd *cobra.Command, nodes []*node.Node, dir s
 	fmt.Fprintf(out, "\n%s\n  printf 'FROM scratch\\nLABEL from=pier\\n' | docker build -q -t %s/hello:1 - && "+
 		"docker push %s/hello:1 && docker pull %s/hello:1\n\n"+
 		"Manage them:\n  export PIER_DATA_DIR=%s\n  pier cluster status\n\n"+
-		"Press Ctrl-C to stop.\n", push, first, first, last, dir)
+		"Press Ctrl-C to stop.\n", push, first, first, last, shellQuote(dir))
 	return nil
+}
+
+// shellQuote returns a path as one word for a shell.
+func shellQuote(path string) string {
+	if !strings.ContainsAny(path, " \t\n!\"#$&'()*;<>?[\\]`{|}~") {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

@@ -43,8 +43,9 @@ func (e *ForeignError) Error() string {
 		return fmt.Sprintf("%s is in use for %s; choose another directory for %s", e.Place, other, purposes[e.Mark])
 	}
 	return fmt.Sprintf("%s has other files, such as %s, and isn't marked as a directory for %s; choose a new or empty "+
-		"directory, such as %s/pier; if Pier wrote these files or may share the directory, create the empty file %s/%s",
-		e.Place, e.File, purposes[e.Mark], place, place, e.Mark)
+		"directory, which may be inside it; if Pier wrote these files or may share the directory, create the "+
+		"empty file %s/%s",
+		e.Place, e.File, purposes[e.Mark], place, e.Mark)
 }
 
 // IsIn reports whether a directory has the mark.

@@ -45,7 +45,7 @@ func (a archive) layout(ctx context.Context, name string, index []byte) error {
 	link := &tar.Header{
 		Typeflag: tar.TypeSymlink, Name: path.Join(name, "blobs"), Linkname: sharedBlobs, Mode: 0o777, ModTime: modified(),
 	}
-	return errors.Join(write(ctx, a, path.Join(name, layoutMark), nil), a.tar.WriteHeader(link),
+	return errors.Join(write(ctx, a, path.Join(name, layoutMark), []byte(path.Base(name))), a.tar.WriteHeader(link),
 		write(ctx, a, path.Join(name, "oci-layout"), []byte(layoutVersion)),
 		write(ctx, a, path.Join(name, "index.json"), index))
 }

@@ -45,7 +45,7 @@ func (d directory) claim() error {
 
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
 	if err := d.claim(); err != nil {
-		return nil, nil, fmt.Errorf("use the directory for backups: %w", err)
+		return nil, nil, fmt.Errorf("can't use the directory for backups: %w", err)
 	}
 	root, name, err := d.root("lock")
 	if err != nil {
@@ -179,7 +179,7 @@ func (d directory) remove(_ context.Context, name string) error {
 //
 // If the name belongs to a file, or to a folder with other files and no mark, layout writes nothing. It doesn't fail,
 // since any client could then stop backups by its choice of a repository's name.
-func (d directory) layout(_ context.Context, name string, index []byte) error {
+func (d directory) layout(ctx context.Context, name string, index []byte) error {
 	root, name, err := d.root(name)
 	if err != nil {
 		return err
@@ -194,11 +194,11 @@ func (d directory) layout(_ context.Context, name string, index []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err := root.Lstat(path.Join(name, layoutMark)); err != nil {
+	if !ownsLayout(ctx, d, name) {
 		if others, err := fs.ReadDir(root.FS(), name); err != nil || len(others) > 0 {
 			return err
 		}
-		if err := createIn(root, path.Join(name, layoutMark), nil); err != nil {
+		if err := createIn(root, path.Join(name, layoutMark), []byte(path.Base(name))); err != nil {
 			return err
 		}
 	}

@@ -121,13 +121,13 @@ func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error)
 		return err
 	}
 	stays, needed, folders := k.choose(points, cluster), make(map[string]bool), make(map[string]bool)
+	need := func(b digest.Digest, _ int64) error { needed[blobFile(b)] = true; return nil }
 	for _, p := range points {
 		if !stays[p.Time] {
 			continue
 		}
 		folders[path.Base(p.file(""))] = true
-		err := t.blobs(ctx, p, func(b digest.Digest, _ int64) error { needed[blobFile(b)] = true; return nil })
-		if err != nil {
+		if err := t.blobs(ctx, p, need); err != nil {
 			list := p.file(listFile)
 			return fmt.Errorf(
 				"read %s: %w; if `pier backup verify` finds it damaged, no old backup is removed until you delete %s "+
@@ -139,11 +139,12 @@ func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error)
 		return err
 	}
 	for name := range old {
-		if folders[name] || !isPointName(name) {
-			continue
-		}
-		if err := t.removePoint(ctx, path.Join("points", name)); err != nil {
-			return err
+		if !isPointName(name) { // a user may have renamed a point to keep it; other folders have no list
+			_ = t.readList(ctx, path.Join("points", name, listFile), need)
+		} else if !folders[name] {
+			if err := t.removePoint(ctx, path.Join("points", name)); err != nil {
+				return err
+			}
 		}
 	}
 	for _, folder := range blobFolders() {

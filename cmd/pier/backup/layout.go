@@ -25,7 +25,8 @@ type layouts interface {
 const (
 	layoutVersion = `{"imageLayoutVersion":"1.0.0"}`
 	sharedBlobs   = "../../blobs" // relative to a layout's folder
-	// layoutMark is an empty file that distinguishes a backup's layouts from those of other programs.
+	// layoutMark distinguishes a backup's layouts from those of other programs. It has the name of its folder, so a copy
+	// under another name belongs to the user.
 	layoutMark = "pier-layout.mark"
 )
 
@@ -62,14 +63,16 @@ func (r *run) writeLayouts(ctx context.Context, state *fsm.State, to layouts) er
 	return err
 }
 
+// ownsLayout reports whether a backup wrote the layout in a folder. A power cut may have emptied the mark.
+func ownsLayout(ctx context.Context, in files, folder string) bool {
+	mark, err := read(ctx, in, path.Join(folder, layoutMark))
+	return err == nil && (len(mark) == 0 || string(mark) == path.Base(folder))
+}
+
 // removeLayout removes the files of a layout that a backup wrote, and its folder if that is then empty.
 func (r *run) removeLayout(ctx context.Context, folder string) error {
-	mark, err := r.to.open(ctx, path.Join(folder, layoutMark))
-	if err != nil {
-		return nil // it belongs to another program
-	}
-	if err := mark.Close(); err != nil {
-		return err
+	if !ownsLayout(ctx, r.to, folder) {
+		return nil
 	}
 	return removeFolder(ctx, r.to, folder, "index.json", "oci-layout", "blobs", layoutMark)
 }

@@ -106,6 +106,9 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 			old + "more/" + stateFile, "blobs/sha256/other", blob + ".bak", blobFile(digest.FromString("a")) + "/file",
 			"writers/list.txt",
 		}
+		saved := digest.FromString("of a point that was renamed")
+		others = append(others, blobFile(saved))
+		writeAll(t, at, string(z.EncodeAll([]byte(saved+" 1\n"), nil)), "points/survey/"+listFile)
 		writeAll(t, at, `{"time":"2020-01-01T00:00:00Z"}`, own...)
 		writeAll(t, at, stranger.Content, others...)
 		writeAll(t, at, `{"time":"2021-01-01T00:00:00Z"}`, newest+summaryFile)
@@ -170,6 +173,17 @@ func TestLayoutsKeepOtherFiles(t *testing.T) {
 		if _, err := os.Lstat(dir.at(name)); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s stays: %v", name, err)
 		}
+	}
+}
+
+// A user's copy of a layout has the mark too. It is neither replaced nor removed.
+func TestCopyOfALayoutStays(t *testing.T) {
+	dir, state := begin(t)
+	err := errors.Join(dir.layout(t.Context(), "images/app", []byte("old")),
+		os.Rename(dir.at("images/app"), dir.at("images/saved")),
+		dir.layout(t.Context(), "images/saved", []byte("new")), (&run{to: dir}).writeLayouts(t.Context(), state, dir))
+	if index, failed := read(t.Context(), dir, "images/saved/index.json"); err != nil || string(index) != "old" {
+		t.Errorf("the index is %q: %v, %v", index, err, failed)
 	}
 }
 

@@ -245,7 +245,12 @@ func decompress(ctx context.Context, from files, name string, fn func(io.Reader)
 
 // blobs calls fn for each blob and manifest of a point, with its size.
 func (t *Target) blobs(ctx context.Context, p Point, fn func(b digest.Digest, size int64) error) error {
-	return decompress(ctx, t, p.file(listFile), func(r io.Reader) error {
+	return t.readList(ctx, p.file(listFile), fn)
+}
+
+// readList calls fn for each line of a point's list of blobs.
+func (t *Target) readList(ctx context.Context, name string, fn func(b digest.Digest, size int64) error) error {
+	return decompress(ctx, t, name, func(r io.Reader) error {
 		for lines := bufio.NewScanner(r); ; {
 			if !lines.Scan() {
 				return lines.Err()

@@ -47,6 +47,8 @@ type Config struct {
 	ControlSocket     bool
 	UI                bool
 	Access            Access
+
+	file string // that Load has read, or ""
 }
 
 // Access has the settings for HTTPS and logins.
@@ -192,7 +194,7 @@ func (c Config) FilesInDataDir() []string {
 	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
 	for _, file := range []string{
 		c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey, c.Access.TLSClientCA,
-		c.Access.ACMECAFile, c.Access.AdminPasswordFile,
+		c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.file,
 	} {
 		path, _ := filepath.Abs(file)
 		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {

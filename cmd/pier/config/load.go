@@ -60,6 +60,7 @@ func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 		path = f.Value.String()
 	}
 	if path != "" {
+		l.cfg.file = path
 		l.file(path)
 	}
 	known := []string{"PIER_CONFIG", "PIER_SERVER"}

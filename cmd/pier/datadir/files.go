@@ -38,7 +38,7 @@ var earlyFiles = []string{
 // has other files than earlyFiles and those in allowed.
 func Claim(dir string, allowed ...string) error {
 	if err := disk.Claim(dir, disk.DataMark, append(allowed, earlyFiles...)...); err != nil {
-		return fmt.Errorf("use the data directory: %w", err)
+		return fmt.Errorf("can't use the data directory: %w", err)
 	}
 	return nil
 }
