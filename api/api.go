@@ -91,7 +91,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
 		requests: limits.Pool{
 			Size: int64(cmp.Or(cfg.MaxInFlight, 1024)), Patience: request.Patience,
-			Queue: maxWaiting, Wait: request.QueueWait,
+			Queue: maxWaiting, Wait: limits.QueueWait,
 		},
 		memory: limits.Pool{Size: clientMemory, Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait},
 	}

@@ -83,8 +83,12 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsy
 	return r, nil
 }
 
-// Put stores a whole blob, and links it to a repository. The errors are those of StartUpload and Upload.Commit.
+// Put stores a whole blob, and links it to a repository. The errors are fsm.ErrDigestInvalid, and those of StartUpload
+// and Upload.Commit.
 func (b *Blobs) Put(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest, content io.Reader) error {
+	if _, err := fsm.ParseDigest(string(d)); err != nil {
+		return err
+	}
 	up, err := b.newUpload(ctx, who, repo, d.Algorithm())
 	if err != nil {
 		return err

@@ -14,9 +14,8 @@ import (
 )
 
 const (
-	// maxWaiting is how many calls may wait in each queue, and queueWait is how long each may wait.
+	// maxWaiting is how many calls may wait in each queue.
 	maxWaiting = 4096
-	queueWait  = 30 * time.Second
 	// parsedAtOnce is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
 	parsedAtOnce = 8 << 20
 	// changeCost is the minimum cost of a change in the pool shared.changes, in bytes. This limits one client to 32
@@ -64,9 +63,9 @@ func New(cfg Config) *Images {
 	s := &shared{
 		id: cfg.ID, state: cfg.State, sync: cfg.Blobs, log: NewGuardedLog(cfg.Log), logger: cfg.Logger,
 		leases:  &Leases{state: cfg.State, log: cfg.Log},
-		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: queueWait},
+		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
-	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: queueWait}
+	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}
 	return &Images{
 		Blobs:     &Blobs{shared: s, open: limits.Pool{Size: maxUploads}},
 		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},

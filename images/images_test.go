@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
@@ -132,5 +134,25 @@ func TestRevokedCallerChangesNothing(t *testing.T) {
 		if counts, err := x.State().Counts(); err != nil || counts != (fsm.Counts{}) {
 			t.Errorf("the state has %+v, %v", counts, err)
 		}
+	})
+}
+
+// No parser stands between these calls and their callers.
+func TestArguments(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x, ctx, who := c.Nodes[0], t.Context(), images.Internal("a test")
+		for _, d := range []digest.Digest{"", "sha256", "md5:1"} {
+			_, err := x.Images().Manifests.Put(ctx, who, images.Reference{Repo: "a", Digest: d}, images.Push{})
+			for _, err := range []error{err, x.Images().Blobs.Put(ctx, who, "a", d, bytes.NewReader(nil))} {
+				if !errors.Is(err, fsm.ErrDigestInvalid) {
+					t.Errorf("the digest %q: %v", d, err)
+				}
+			}
+		}
+		_, err := x.Images().Manifests.Put(ctx, who, reference(img), images.Push{Body: img.Manifest, Tags: []fsm.Tag{"more"}})
+		c.Must(err)
+		img.Tag = "more"
+		c.Must(pull(ctx, x.Images(), who, img))
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/limits"
 	"pier/internal/model"
 )
 
@@ -32,7 +33,7 @@ type Push struct {
 	// MediaType may be empty if the manifest names its own.
 	MediaType string
 	Body      []byte
-	// Tags are set with a push by digest.
+	// Tags are set besides the tag of the reference.
 	Tags []fsm.Tag
 	// If is a condition, or nil. It gets the digest that the reference resolves to now, or "" if there is none.
 	If func(current digest.Digest) bool
@@ -64,7 +65,7 @@ func (m *Manifests) parse(
 ) (cmd fsm.PutManifest, parsed fsm.Parsed, err error) {
 	cmd = fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: push.Tags, Body: push.Body}
 	if ref.Tag != "" {
-		cmd.Digest, cmd.Tags = digest.FromBytes(push.Body), []fsm.Tag{ref.Tag}
+		cmd.Digest, cmd.Tags = digest.FromBytes(push.Body), append([]fsm.Tag{ref.Tag}, push.Tags...)
 	} else if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {
 		return cmd, parsed, err
 	} else if actual := ref.Digest.Algorithm().FromBytes(push.Body); actual != ref.Digest {
@@ -168,7 +169,7 @@ func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- m.sync.Ensure(copying, blobs) }()
-	long := time.After(queueWait / 2) // other calls give up after queueWait
+	long := time.After(limits.QueueWait / 2) // other calls give up after limits.QueueWait
 	tick := time.NewTicker(quorumEvery)
 	defer tick.Stop()
 	for {

@@ -41,7 +41,7 @@ type Registry struct {
 func New(node access.Node, state *fsm.State, all *images.Images, control *access.Control) *Registry {
 	b := &base{
 		node: node, state: state, images: all, access: control,
-		memory: limits.Pool{Size: maxMemory, Patience: request.Patience, Queue: maxWaiting, Wait: request.QueueWait},
+		memory: limits.Pool{Size: maxMemory, Patience: request.Patience, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	return &Registry{base: b, table: b.endpoints()}
 }

@@ -14,8 +14,6 @@ import (
 const (
 	// BodyIdle is how long a client may pause while it sends or receives a body.
 	BodyIdle = time.Minute
-	// QueueWait is how long a request waits until it is served or gets memory.
-	QueueWait = 30 * time.Second
 	// Patience is how long a client may need for pieceSize bytes before a limits.Pool may end its request.
 	Patience = 5 * time.Second
 	// pieceSize is how many bytes of an answer a client must receive within an idle time.

@@ -19,10 +19,13 @@ type Mark string
 const (
 	DataMark   Mark = "pier-data.mark"    // a node's data directory
 	BackupMark Mark = "pier-backups.mark" // a target of `pier backup`
+	BlobsMark  Mark = "pier-blobs.mark"   // the folder that the link blobs of such a target leads to
 	DevMark    Mark = "pier-dev.mark"     // the directory of `pier dev`
 )
 
-var purposes = map[Mark]string{DataMark: "a node's data", BackupMark: "backups", DevMark: "`pier dev`"}
+var purposes = map[Mark]string{
+	DataMark: "a node's data", BackupMark: "backups", BlobsMark: "the blobs of backups", DevMark: "`pier dev`",
+}
 
 // systemNames are made by file systems and file servers in the root of a new volume. So are many hidden files.
 var systemNames = []string{
@@ -106,7 +109,7 @@ func foreignFile(dir string, allowed []string) (string, error) {
 		case strings.HasPrefix(name, ".") || slices.Contains(systemNames, name) || slices.ContainsFunc(allowed, matches):
 		case !e.IsDir():
 			return name, nil
-		case markIn(folder) == "":
+		case markIn(folder) == "" || BlobsMark.IsIn(folder): // a new target would take these blobs for its own
 			if below, err := foreignFile(folder, nil); err != nil || below != "" {
 				return path.Join(name, below), nil
 			}

@@ -19,6 +19,9 @@ var (
 	ErrBusy = errors.New("the node is busy with other requests")
 )
 
+// QueueWait is how long a request waits in a pool until it is served or gets memory.
+const QueueWait = 30 * time.Second
+
 // HalfOfCores is the size of a pool for work that keeps a core busy. GOMAXPROCS may be above the number of cores.
 func HalfOfCores() int { return max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) }
 

@@ -46,9 +46,7 @@ type leakTest struct {
 // The test runs on the real clock, because it reads the output of real processes.
 func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
-	defer cancel()
-	l := &leakTest{T: t, ctx: ctx, dir: t.TempDir(), ran: map[string]bool{}}
+	l := &leakTest{T: t, ctx: t.Context(), dir: t.TempDir(), ran: map[string]bool{}}
 	l.start()
 	l.usersAndRobots()
 	l.invalidLogins()

@@ -32,15 +32,20 @@ func (d directory) root(name string) (*os.Root, string, error) {
 	return root, path.Clean(name), err
 }
 
-// claim makes and marks the directory. If blobs is a link, claim marks its target too.
+// claim makes and marks the directory. If blobs is a link, claim marks its target too. Two directories must not share
+// their blobs, since each would remove those of the other.
 func (d directory) claim() error {
 	if info, err := os.Lstat(d.at("blobs")); err != nil || info.Mode().Type() != fs.ModeSymlink {
 		return disk.Claim(string(d), disk.BackupMark)
 	}
-	if err := disk.Claim(string(d), disk.BackupMark, "blobs"); err != nil {
+	var allowed []string
+	if !disk.BlobsMark.IsIn(d.at("blobs")) {
+		allowed = []string{"blobs"}
+	}
+	if err := disk.Claim(string(d), disk.BackupMark, allowed...); err != nil {
 		return err
 	}
-	return disk.Claim(d.at("blobs"), disk.BackupMark)
+	return disk.Claim(d.at("blobs"), disk.BlobsMark)
 }
 
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"pier/internal/disk"
-
 	"github.com/google/uuid"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"pier/internal/disk"
 )
 
 // scheme begins the URL of a path in an S3 bucket.

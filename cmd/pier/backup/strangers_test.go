@@ -82,6 +82,22 @@ func TestLinkToOtherBlobsIsRefused(t *testing.T) {
 	}
 }
 
+// A second target gets the blobs of the first neither by a link nor as the directory above them.
+func TestLinkedBlobsHaveOneOwner(t *testing.T) {
+	first, second, above := directory(t.TempDir()), directory(t.TempDir()), directory(t.TempDir())
+	blobs := above.at("blobs")
+	err := errors.Join(os.Mkdir(blobs, 0o700), os.Symlink(blobs, first.at("blobs")), os.Symlink(blobs, second.at("blobs")),
+		claim(t, first), claim(t, first))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, at := range []directory{second, above} {
+		if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
+			t.Errorf("%s is accepted", at)
+		}
+	}
+}
+
 func TestExpireKeepsOtherFiles(t *testing.T) {
 	eachTarget(t, func(t *testing.T, at files) {
 		if err := claim(t, at); err != nil {
