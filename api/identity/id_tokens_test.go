@@ -56,7 +56,7 @@ func TestGoodToken(t *testing.T) {
 			!c.isFor("registry") || c.isFor("regis") || !c.isTrue("email_verified") {
 			t.Errorf("%+v", c)
 		}
-		if d := c.Expires.Sub(time.Now()); d < 9*time.Minute || d > 10*time.Minute {
+		if d := time.Until(c.Expires); d < 9*time.Minute || d > 10*time.Minute {
 			t.Errorf("it ends in %s", d)
 		}
 	})
