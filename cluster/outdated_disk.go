@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -374,6 +375,10 @@ func (n *node) checkLog(id *identity, path string) error {
 	}
 	if err := n.raft.Log.Damage(); err != nil {
 		n.cfg.Logger.Warn("the raft log may have lost its last changes, by a power cut or a failing disk", "err", err)
+	}
+	if n.raft.Log.Torn() {
+		n.cfg.Logger.Warn("dropped the last record of the raft log, which a power cut has probably torn; "+
+			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
 	}
 	complete, err := n.raft.Log.Whole()
 	if err != nil {

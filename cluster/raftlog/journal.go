@@ -41,6 +41,7 @@ type journaled struct {
 	db     *raftboltdb.BoltStore
 	file   *os.File
 	damage error // what load found
+	torn   bool  // load dropped the last record
 
 	writing sync.Mutex
 	ready   bool // for appends, see prepare
@@ -70,9 +71,10 @@ func openJournal(db *raftboltdb.BoltStore, path string) (j *journaled, err error
 	return j, nil
 }
 
-// load reads the records up to the first invalid one, and returns an error if there is one. A power cut may have torn
-// that record before it was acknowledged, but load can't know that. Nor can it notice that the last records have become
-// zeros; Store.Whole does if the state has their entries.
+// load reads the records up to the first invalid one. If another record begins after that one, it was synced and
+// acknowledged, and load returns an error. If none does, a power cut has probably torn it before it was acknowledged,
+// and load drops it. Nor can load notice that the last records have become zeros. In both cases Store.Whole notices the
+// loss if the state has the entries.
 func (j *journaled) load() error {
 	data := make([]byte, journalSize)
 	n, err := j.file.ReadAt(data, 0)
@@ -81,8 +83,12 @@ func (j *journaled) load() error {
 			continue
 		}
 		logs, size := decodeRecord(data[at:])
-		if at != j.end || len(logs) == 0 {
+		if at != j.end {
+			j.torn = false
 			return fmt.Errorf("the record at byte %d is invalid", j.end)
+		}
+		if j.torn = len(logs) == 0; j.torn {
+			continue
 		}
 		replaced := func(l *raft.Log) bool { return l.Index >= logs[0].Index }
 		j.entries, j.end = append(slices.DeleteFunc(j.entries, replaced), logs...), at+size
@@ -254,6 +260,9 @@ func (j *journaled) LastIndex() (uint64, error) {
 // Damage returns a *boltfile.DamagedError if the journal was damaged when the log was opened, or nil. The log ends
 // before the damage.
 func (j *journaled) Damage() error { return j.damage }
+
+// Torn reports whether the journal's last record was invalid when the log was opened. The log ends before that record.
+func (j *journaled) Torn() bool { return j.torn }
 
 // Close closes both files.
 func (j *journaled) Close() error {

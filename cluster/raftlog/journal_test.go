@@ -142,7 +142,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 		"changed ID":     {1, func(b []byte) []byte { b[blockSize]++; return b }},
 		"changed length": {1, func(b []byte) []byte { b[blockSize+idSize] = 0xff; return b }},
 		"changed entry":  {1, func(b []byte) []byte { b[blockSize+headerSize+20]++; return b }},
-		"torn record":    {2, func(b []byte) []byte { clear(b[3*blockSize:]); return b }},
+		"last two":       {1, func(b []byte) []byte { b[blockSize+headerSize]++; clear(b[3*blockSize:]); return b }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			again := crashCopy(t, crashCopy(t, s, test.change), nil) // reading doesn't hide the damage
@@ -158,6 +158,46 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 			wantEntries(t, again, append(all[:test.left:test.left], next))
 			if whole, err := again.Whole(); !whole || err != nil {
 				t.Errorf("after an append, whole is %t, %v", whole, err)
+			}
+		})
+	}
+}
+
+// An invalid last record counts as never acknowledged, unless the state has applied one of its entries.
+func TestTornLastRecord(t *testing.T) {
+	old := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}
+	for name, test := range map[string]struct {
+		index         uint64 // of the torn entry, which has term 2
+		applied, term uint64
+		whole         bool
+	}{
+		"not applied":             {3, 2, 1, true},
+		"applied":                 {3, 3, 2, false},
+		"replacement not applied": {2, 1, 1, true},
+		"replacement applied":     {2, 2, 2, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, 0, 0, nil)
+			last := &raft.Log{Index: test.index, Term: 2, Data: bytes.Repeat([]byte{1}, blockSize)}
+			if err := errors.Join(s.SetTerm(2), s.StoreLogs(old), s.DeleteRange(last.Index, 3), s.StoreLog(last)); err != nil {
+				t.Fatal(err)
+			}
+			s.cfg.Snapshot = func() (uint64, uint64) { return test.applied, test.term }
+			again := crashCopy(t, s, func(b []byte) []byte { clear(b[2*blockSize:]); return b })
+			if whole, err := again.Whole(); whole != test.whole || err != nil || !again.Torn() || again.Damage() != nil {
+				t.Fatalf("whole is %t, %v; torn is %t; damage: %v", whole, err, again.Torn(), again.Damage())
+			}
+			if !test.whole {
+				wantEntries(t, again, nil)
+				return
+			}
+			next := &raft.Log{Index: 3, Term: 2}
+			if err := again.StoreLog(next); err != nil {
+				t.Fatal(err)
+			}
+			again = crashCopy(t, again, nil)
+			if wantEntries(t, again, append(old[:2:2], next)); again.Torn() {
+				t.Error("the next record has not replaced the torn one")
 			}
 		})
 	}

@@ -139,7 +139,7 @@ func (s *Store) reachesState() (bool, error) {
 	first, err := s.FirstIndex()
 	last, lastErr := s.LastIndex()
 	applied, _ := s.cfg.Snapshot()
-	if err != nil || lastErr != nil || last >= applied {
+	if err != nil || lastErr != nil || last >= applied && !s.contradictsState() {
 		return true, errors.Join(err, lastErr)
 	}
 	replaced, err := s.GetUint64([]byte(keyReplaced))
@@ -149,6 +149,14 @@ func (s *Store) reachesState() (bool, error) {
 	return replaced == applied, s.write("empty the raft log", false, func() error {
 		return s.deleteRange(first, last)
 	})
+}
+
+// contradictsState reports whether a dropped record had replaced entries, and the state has applied the replacement.
+// The journal then has the replaced entries again.
+func (s *Store) contradictsState() bool {
+	applied, term := s.cfg.Snapshot()
+	var l raft.Log
+	return s.Torn() && s.read(applied, &l) == nil && l.Term != term
 }
 
 // reportStored calls Stored for each entry. raft-boltdb doesn't give access to its file, so reportStored reads the file

@@ -2,8 +2,10 @@ package main
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"slices"
 	"strings"
@@ -24,6 +26,7 @@ func scenarios() map[string]scenario {
 	return map[string]scenario{
 		"outdated-disk": {"a disk is replaced by a copy made since the node's last start", 3, 1500, nil, outdatedDisk},
 		"lost-log":      {"a node comes back without its Raft log", 3, 1500, nil, lostLog},
+		"torn-record":   {"a power cut tears a record of one log, and another machine stays dead", 3, 1500, nil, tornRecord},
 		"rotten-blob":   {"a sector changes below the file system of a running node", 3, 1500, nil, rottenBlob},
 		"rotten-state":  {"a manifest changes in the leader's state file", 3, 1500, nil, rottenState},
 		"broken-files":  {"a node starts with files that are damaged, old or gone", 3, 1500, nil, brokenFiles},
@@ -104,6 +107,68 @@ func lostLog(w *workload) {
 		}
 		w.check(true)
 	}
+}
+
+// tornRecord cuts the power of all nodes under load. A follower's journal ends with a torn record, and the leader's
+// machine stays dead. The other two must take pushes, and have all that was acknowledged.
+func tornRecord(w *workload) {
+	dead := w.leader()
+	rest := w.others(dead)
+	before, err := w.put(dead, "team/app", "before", 1000)
+	if !w.must(err) {
+		return
+	}
+	w.during(8, func() {
+		w.cluster.pause(3 * time.Second)
+		w.must(each(w.cluster.nodes, (*node).cutPower))
+	})
+	if !w.must(each(w.cluster.nodes, (*node).restorePower)) || !w.must(rest[0].tearJournal()) {
+		return
+	}
+	w.must(each(rest, (*node).Start))
+	for _, x := range rest {
+		if err := x.ready(time.Minute); err != nil {
+			w.violate("two of three nodes run, and %s takes no pushes: %v", x.Name, err)
+			return
+		}
+		if a := x.getManifest(requestTime, "team/app", "before"); !a.serves(before.digest) {
+			w.violate("LOST: %s: a push from before the power cut: %s", x.Name, a)
+		}
+		_, err := w.put(x, "team/app", "after", 1000)
+		w.must(err)
+	}
+	if !strings.Contains(rest[0].Log(), "dropped the last record") {
+		w.violate("%s has not logged the torn record", rest[0].Name)
+	}
+	w.must(dead.Start())
+	if w.settle() {
+		w.check(true)
+	}
+}
+
+// tearJournal writes the first block of a record after the last one in a stopped node's journal. It follows the format
+// in cluster/raftlog/journal.go: an ID of 8 bytes, a length and a checksum, at the start of a block.
+func (x *node) tearJournal() error {
+	const block, header = 4096, 16
+	path := x.DataDir + "/raft.db-journal"
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	id, end := data[:8], 0
+	for end < len(data) && bytes.HasPrefix(data[end:], id) {
+		length := int(binary.BigEndian.Uint32(data[end+8:]))
+		body := data[end+header : min(end+header+length, len(data))]
+		if crc32.ChecksumIEEE(body) != binary.BigEndian.Uint32(data[end+12:]) {
+			return nil // the power cut has torn this record
+		}
+		end += (header + length + block - 1) / block * block
+	}
+	if end == len(data) {
+		return errors.New("the journal is full; run the case again")
+	}
+	copy(data[end:], binary.BigEndian.AppendUint32(slices.Clone(id), 6000))
+	return os.WriteFile(path, data, 0o600)
 }
 
 func rottenBlob(w *workload) {
