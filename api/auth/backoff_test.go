@@ -20,7 +20,7 @@ func TestOneGuessForEachPause(t *testing.T) {
 		l, c := logins(t)
 		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		guess := func(i int) error {
-			_, err := l.Login(t.Context(), d, "alice", "guess", "198.51.100."+strconv.Itoa(i))
+			_, err := l.Login(t.Context(), d, "alice", "guess "+strconv.Itoa(i), "198.51.100."+strconv.Itoa(i))
 			return err
 		}
 		for i := range 20 {

@@ -32,6 +32,9 @@ const (
 	maxHandshake = maxChain + 4<<10
 )
 
+// maxCertQueue is how many certificates may wait for their check. Each machine of a fleet may have its own.
+const maxCertQueue = 2048
+
 // ClientCertVerifier verifies client certificates against the CAs in a file. Create it with ClientsFromFile, then
 // call Run. It is safe for concurrent use.
 //
@@ -83,7 +86,9 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 	if err != nil {
 		return nil, err
 	}
-	return &ClientCertVerifier{Value: cas, checks: checkPool()}, nil
+	return &ClientCertVerifier{Value: cas, checks: limits.Pool{
+		Size: int64(limits.HalfOfCores()), Queue: maxCertQueue, Wait: queueWait,
+	}}, nil
 }
 
 // parseBundle rejects a file if any part of it is invalid: a truncated file would silently lock clients out.

@@ -34,8 +34,8 @@ const (
 	maxPassword = 72 // bytes that bcrypt uses
 	minPassword = 8
 
-	// knownLife is how long a correct password is cached for its source address. providerLife is how long a provider's
-	// confirmation of a password is cached.
+	// knownLife is how long a correct password is cached. providerLife is how long a provider's confirmation of a
+	// password is cached.
 	knownLife    = 7 * 24 * time.Hour
 	providerLife = time.Minute
 	knownLimit   = 10_000
@@ -78,9 +78,8 @@ func NewSecret() (text string, kept Secret) {
 	return text, Secret{ID: rand.Text()[:8], Hash: sum[:]}
 }
 
-// Authenticator checks passwords at a bounded cost. It limits concurrent checks, caches correct passwords by source
-// address for a week, and imposes growing pauses on accounts and addresses with failed logins. It is safe for
-// concurrent use.
+// Authenticator checks passwords at a bounded cost. It limits concurrent checks, caches correct passwords for a week,
+// and imposes growing pauses on accounts and addresses with failed logins. It is safe for concurrent use.
 type Authenticator struct {
 	now      func() time.Time
 	key      []byte // random for each process
@@ -95,6 +94,7 @@ type Authenticator struct {
 
 	mu       sync.Mutex
 	verified map[loginKey]verified
+	shared   map[string]*sharedLogin // by account
 	accounts *loginBackoff
 	sources  *loginBackoff
 }
@@ -116,7 +116,7 @@ func NewAuthenticator(now func() time.Time, external ExternalUsers) *Authenticat
 		now: now, key: []byte(rand.Text()), dummy: []byte(dummyHash), compare: bcrypt.CompareHashAndPassword,
 		external: external,
 		runs:     checkPool(), asks: loginPool(maxAsks), rechecks: loginPool(maxAsks), codes: loginPool(maxAsks),
-		verified: make(map[loginKey]verified),
+		verified: make(map[loginKey]verified), shared: make(map[string]*sharedLogin),
 		accounts: newLoginBackoff(accountFailures, longestAccountPause),
 		sources:  newLoginBackoff(sourceFailures, longestSourcePause),
 	}
@@ -149,16 +149,23 @@ func (l *Authenticator) loginLocal(ctx context.Context, d *Permissions, name, pa
 	if known() {
 		return c, nil
 	}
-	return l.attempt(ctx, &l.runs, account, from, seen, func() (Caller, error) {
-		if known() {
-			return c, nil // a concurrent request with the same login was checked meanwhile
-		}
-		err := l.checkHash(p, password)
-		if err == nil {
-			l.cacheLogin(seen, account, from, Caller{})
-		}
-		return c, err
+	_, err := l.share(ctx, p, account, password, from, knownLife, func() (Caller, error) {
+		return l.attempt(ctx, &l.runs, account, from, seen, func() (Caller, error) {
+			if known() {
+				return c, nil // a concurrent request with the same login was checked meanwhile
+			}
+			err := l.checkHash(p, password)
+			if err == nil {
+				l.cacheLogin(seen, account, from, Caller{})
+			}
+			return c, err
+		})
 	})
+	if err != nil {
+		return Caller{}, err
+	}
+	l.cacheLogin(seen, account, from, Caller{}) // so that guessers can't lock this address out
+	return c, nil
 }
 
 // accountKey returns the key under which failures of a name are counted. It copies the name, because the original

@@ -171,8 +171,8 @@ func TestLoginCacheKeepsBackoff(t *testing.T) {
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
 		t.Errorf("a correct guess from an address that has to wait: %v", err)
 	}
-	for range maxMisses - 1 {
-		_ = login("guess", home)
+	for i := range maxMisses - 1 {
+		_ = login(fmt.Sprint("guess ", i), home)
 	}
 	if err := login("right one", home); err != nil {
 		t.Errorf("after a few failures from the same address: %v", err)
@@ -345,8 +345,9 @@ func TestLoginsAreBounded(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		d := NewPermissions(true, nil, nil)
 		answers := make(chan error, maxQueue+2)
+		var guesses atomic.Int64
 		login := func(source string) {
-			_, err := l.Login(ctx, d, "x", "y", source)
+			_, err := l.Login(ctx, d, "x", fmt.Sprint(guesses.Add(1)), source)
 			answers <- err
 		}
 		var slowed *TooManyLoginsError
@@ -369,40 +370,6 @@ func TestLoginsAreBounded(t *testing.T) {
 	})
 }
 
-// Simultaneous requests with the same login need only as many password checks as can run at a time.
-func TestSameLoginsAtOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		l, _ := logins(t)
-		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
-		var checks atomic.Int64
-		l.compare = func(hash, password []byte) error {
-			checks.Add(1)
-			return bcrypt.CompareHashAndPassword(hash, password)
-		}
-		release := fill(t, &l.runs)
-		ended := make(chan error, maxQueue+1)
-		for range cap(ended) {
-			go func() {
-				_, err := l.Login(t.Context(), d, "ci", "right one", "192.0.2.9")
-				ended <- err
-			}()
-		}
-		var slowed *TooManyLoginsError
-		if err := <-ended; !errors.As(err, &slowed) { // now the queue is full
-			t.Errorf("one too many: %v", err)
-		}
-		release()
-		for range maxQueue {
-			if err := <-ended; err != nil {
-				t.Error(err)
-			}
-		}
-		if n := checks.Load(); n > l.runs.Size {
-			t.Errorf("%d logins cost %d checks, with %d at a time", maxQueue, n, l.runs.Size)
-		}
-	})
-}
-
 // Attackers from many addresses fill the queue for bcrypt. A cached login doesn't wait in it.
 func TestCachedLoginSkipsFullQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -420,7 +387,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, maxQueue+1)
 		for i := range maxQueue + 1 {
-			go func() { ended <- login(ctx, "alice", "guess", "198.51.100."+strconv.Itoa(i)) }()
+			go func() { ended <- login(ctx, "alice", fmt.Sprint("guess ", i), "198.51.100."+strconv.Itoa(i)) }()
 		}
 		var slowed *TooManyLoginsError
 		if err := <-ended; !errors.As(err, &slowed) {

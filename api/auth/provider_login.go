@@ -39,18 +39,30 @@ func (l *Authenticator) loginAtProvider(
 		}
 		in = &l.rechecks
 	}
-	return l.attempt(ctx, in, account, from, seen, func() (Caller, error) {
-		who, err := l.external.Check(ctx, provider, name, password)
-		if err != nil {
-			return Caller{}, err
-		}
-		c, ok := d.FromProvider(who, l.now())
-		if !ok {
-			return Caller{}, ErrWrongLogin
-		}
-		l.cacheLogin(seen, account, from, who)
-		return c, nil
+	for _, known := range d.providers { // a result ends when a provider changes
+		p.Generation += known.Generation
+	}
+	who, err := l.share(ctx, p, account, password, from, providerLife, func() (Caller, error) {
+		return l.attempt(ctx, in, account, from, seen, func() (Caller, error) {
+			who, err := l.external.Check(ctx, provider, name, password)
+			if err != nil {
+				return Caller{}, err
+			}
+			if _, ok := d.FromProvider(who, l.now()); !ok {
+				return Caller{}, ErrWrongLogin
+			}
+			l.cacheLogin(seen, account, from, who)
+			return who, nil
+		})
 	})
+	if err != nil {
+		return Caller{}, err
+	}
+	c, ok := d.FromProvider(who, l.now())
+	if !ok {
+		return Caller{}, ErrWrongLogin
+	}
+	return c, nil
 }
 
 // LoginExternal runs check for a login without a password, such as one with an OpenID code. It applies the limits and

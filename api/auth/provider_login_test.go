@@ -303,7 +303,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 		answers := make(chan error, many)
 		for i := range many {
 			go func() {
-				_, err := l.Login(t.Context(), d, "alice", "guess", fmt.Sprint("192.0.2.", i))
+				_, err := l.Login(t.Context(), d, "alice", fmt.Sprint("guess ", i), fmt.Sprint("192.0.2.", i))
 				answers <- err
 			}()
 		}
@@ -332,7 +332,7 @@ func TestAProviderThatHangs(t *testing.T) {
 		answers := make(chan error, many)
 		for i := range many {
 			go func() {
-				_, err := l.Login(t.Context(), d, "alice", "right one", fmt.Sprint("192.0.2.", i))
+				_, err := l.Login(t.Context(), d, fmt.Sprint("user", i), "its own", fmt.Sprint("192.0.2.", i))
 				answers <- err
 			}()
 		}

@@ -1,0 +1,111 @@
+package auth
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"maps"
+	"time"
+)
+
+// sharedLogin is the last check of an account's password. Logins with the same password use its result from any
+// address, so that a fleet with one password costs one check.
+//
+// That skips the queue and the pauses, so a guesser could try passwords at no cost. Therefore every other password
+// counts at once, before it is checked. After accountFailures of them, nothing is shared until they are forgotten.
+type sharedLogin struct {
+	check  *passwordCheck
+	others map[[sha256.Size]byte]bool // digests; a client that repeats an old password counts once
+	last   time.Time                  // when others last grew
+}
+
+// passwordCheck is one check of a password. The fields below done are valid once it is closed.
+type passwordCheck struct {
+	digest  [sha256.Size]byte
+	version [sha256.Size]byte // changes with the account's stored password
+	done    chan struct{}
+	who     Caller
+	until   time.Time // when the result expires; zero if the check failed
+	err     error
+}
+
+// ended reports whether the check is over, and has no result that is still valid.
+func (c *passwordCheck) ended(now time.Time) bool {
+	select {
+	case <-c.done:
+		return !now.Before(c.until)
+	default:
+		return false
+	}
+}
+
+// share returns the result of a running or earlier check of the same password, or else that of check. A correct
+// password is shared for life.
+func (l *Authenticator) share(
+	ctx context.Context, p Principal, account, password, from string, life time.Duration, check func() (Caller, error),
+) (Caller, error) {
+	mine := &passwordCheck{digest: l.digest(p, password, ""), version: l.digest(p, "", ""), done: make(chan struct{})}
+	for other := l.findCheck(mine, account, from); other != nil; other = l.findCheck(mine, account, from) {
+		select {
+		case <-other.done:
+		case <-ctx.Done():
+			return Caller{}, ctx.Err()
+		}
+		if other.err == nil {
+			return other.who, nil
+		}
+		if !errors.Is(other.err, context.Canceled) { // otherwise its client is gone, and another one takes over
+			break
+		}
+	}
+	mine.err = ErrWrongLogin // stays if check panics
+	defer l.finishCheck(mine, account, life)
+	mine.who, mine.err = check()
+	return mine.who, mine.err
+}
+
+// findCheck returns the check whose result mine may use, or nil. If the account has no check, mine becomes it.
+func (l *Authenticator) findCheck(mine *passwordCheck, account, from string) *passwordCheck {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now, s := l.now(), l.shared[account]
+	if s == nil {
+		if len(l.shared) >= knownLimit {
+			maps.DeleteFunc(l.shared, func(_ string, s *sharedLogin) bool { return s.check.ended(now) })
+		}
+		if len(l.shared) < knownLimit {
+			l.shared[account] = &sharedLogin{check: mine}
+		}
+		return nil
+	}
+	if s.others == nil || now.Sub(s.last) > failureMemory {
+		s.others = make(map[[sha256.Size]byte]bool)
+	}
+	switch {
+	case s.check.version != mine.version || s.check.ended(now):
+		s.check = mine
+	case len(s.others) >= accountFailures:
+		if s.check.digest != mine.digest {
+			s.last = now
+		}
+	case s.check.digest != mine.digest:
+		s.others[mine.digest], s.last = true, now
+	case l.sources.count(from, now) < accountFailures:
+		return s.check
+	}
+	return nil
+}
+
+// finishCheck publishes the result of a check.
+func (l *Authenticator) finishCheck(c *passwordCheck, account string, life time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.shared[account]; s != nil && c.err == nil {
+		s.check = c
+		delete(s.others, c.digest)
+	}
+	if c.err == nil {
+		c.until = l.now().Add(life)
+	}
+	close(c.done)
+}
