@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,24 +26,17 @@ import (
 	"pier/internal/model"
 )
 
-const (
-	maxNodeID  = 64
-	maxWaiting = 2048 // requests that wait until they are served
-
-	// Admin API requests, lists and web pages are kept in memory while clients send or read them. Together they take at
-	// most clientMemory bytes. At most memoryQueue of them may wait for memory, since a waiting answer already uses some.
-	clientMemory = 64 << 20
-	memoryQueue  = 8
-	memoryWait   = 10 * time.Second
-)
+const maxNodeID = 64
 
 // Config configures an API.
 type Config struct {
 	access.Node
 	admin.Options
 	Access access.Config
-	// MaxInFlight is how many requests are served at once (default 1024), at most half of them from one address.
-	// Further requests wait.
+	// Resources is what the process has. The limits for clients derive from it.
+	Resources limits.Resources
+	// MaxInFlight is how many requests are served at once, without transfers of blobs. One client gets at most half, and
+	// further requests wait. 0 derives it from Resources.
 	MaxInFlight int
 	// Figures returns the metrics of the node's other parts, for /metrics.
 	Figures func() Figures
@@ -65,8 +57,8 @@ type API struct {
 	registry *registry.Registry
 	admin    *admin.Admin
 	metrics  *metrics
-	requests limits.Pool    // requests that are served now
-	memory   limits.Pool    // bytes of requests and answers, see clientMemory
+	pools    *request.Pools
+	conns    *connections
 	hints    rate.Sometimes // limits how often the log suggests trusted-proxies
 	ui       *ui.UI         // nil without a web UI
 }
@@ -87,14 +79,15 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 	cfg.OpenBlob = func(ctx context.Context, b model.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
-		registry: registry.New(cfg.Node, state, all, control),
+		registry: registry.New(cfg.Node, state, all, control, cfg.Resources),
 		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
-		requests: limits.Pool{
-			Size: int64(cmp.Or(cfg.MaxInFlight, 1024)), Patience: request.Patience,
-			Queue: maxWaiting, Wait: limits.QueueWait,
-		},
-		memory: limits.Pool{Size: clientMemory, Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait},
+		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
+		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}
+	a.metrics.registry.MustRegister(poolCollector{
+		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
+		"transfers": &a.pools.Transfers,
+	})
 	if !cfg.UI {
 		return a, nil
 	}

@@ -1,106 +1,181 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
+	"math"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"pier/api/access"
-	"pier/api/request"
 	"pier/internal/limits"
 )
 
 const (
-	maxConnections = 4096
-	maxUnread      = 256 << 10 // bytes of a body that its handler didn't need
-	maxAhead       = 20 << 10  // bytes that a client may send while it waits for an answer: one TLS record
-	maxIdle        = 1024      // connections that wait for a request; their headers may take 500 MiB of memory
+	maxUnread = 256 << 10 // bytes of a body that its handler didn't need
+	maxAhead  = 20 << 10  // bytes that a client may send while it waits for an answer: one TLS record
+
+	// An unfinished header takes up to twenty times its size. So a connection that has received more than fewBytes needs
+	// one of maxHeaders places while it waits for a request. A TLS handshake needs none.
+	fewBytes     = 4 << 10
+	headerMemory = 512 << 10
+	maxHeaders   = 1024
+
+	// When a pool of connections is full, it closes a connection only after one of these times.
+	answeredPatience = time.Second      // since its last answer
+	silentPatience   = 3 * time.Second  // if its client has sent nothing at all
+	begunPatience    = 10 * time.Second // for its handshake, a header, or the rest of a request after the answer
 )
 
-// TLSListener returns a listener for a server with HTTPS. It limits how much TLS data a client can send that doesn't
-// reach the HTTP server.
-func TLSListener(l net.Listener) net.Listener { return limits.BoundedListener(l, limits.UnusedBytes) }
-
-// connections limits the connections of a server.
+// connections limits the connections of a listener.
 type connections struct {
-	pool limits.Pool
-	idle limits.Pool // connections that wait for a header, or for the rest of a body after its answer
-	open sync.Map    // net.Conn to *connection
-	// isProxy reports whether an address is a trusted proxy. Its connections are unlimited, since its requests count
-	// against the limits of its clients.
-	isProxy func(address string) bool
+	open    limits.Pool
+	headers limits.Pool // see fewBytes
 }
 
-// changed is the hook http.Server.ConnState.
-func (s *connections) changed(c net.Conn, state http.ConnState) {
-	if state == http.StateNew {
-		from := c.RemoteAddr().String()
-		conn := &connection{Conn: c, source: limits.SourceKey(access.HostOf(from))}
-		if t, ok := c.(*tls.Conn); ok {
-			conn.bounded, _ = t.NetConn().(*limits.BoundedConn)
-		}
-		if conn.proxy = s.isProxy(from); !conn.proxy {
-			conn.lease = conn.enter(&s.pool)
-		}
-		s.open.Store(c, conn)
+// newConnections returns limits under which one address may have all connections: it may be a proxy or a whole site.
+// That address is the first to lose idle connections when others need room.
+func newConnections(open, headers int64) *connections {
+	return &connections{
+		open: limits.Pool{Size: open, Share: open, Patience: answeredPatience, Queue: 1, Wait: math.MaxInt64},
+		headers: limits.Pool{
+			Size: headers, Share: headers - headers/8, Queue: int(open), Wait: headerTimeout,
+			Patience: answeredPatience / 10, // the connections that wait here may have their next request ready
+		},
 	}
-	v, ok := s.open.Load(c)
-	if !ok {
-		return
+}
+
+// listener applies the limits to l. With TLS, it also limits how much a client can send that doesn't reach HTTP.
+func (s *connections) listener(l net.Listener, withTLS bool) net.Listener {
+	ctx, cancel := context.WithCancel(context.Background())
+	l = &limitedListener{Listener: l, limits: s, ctx: ctx, cancel: cancel}
+	if withTLS {
+		return limits.BoundedListener(l, limits.UnusedBytes)
 	}
-	conn := v.(*connection)
-	conn.progressed()
-	switch state {
-	case http.StateNew, http.StateIdle:
-		conn.note(false)
-		conn.wait(&s.idle)
-	case http.StateActive: // it counts as idle until handler gets the request, since net/http answers some by itself
-	default:
-		s.open.Delete(c)
-		conn.idle.Release()
-		conn.lease.Release()
+	return l
+}
+
+// limitedListener accepts a connection when there is room for it. Until then, further clients wait in the kernel.
+type limitedListener struct {
+	net.Listener
+	limits *connections
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+}
+
+func (l *limitedListener) Accept() (net.Conn, error) {
+	raw, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
 	}
+	c := &connection{Conn: raw, listener: l, source: limits.SourceKey(access.HostOf(raw.RemoteAddr().String()))}
+	if c.place, err = l.limits.open.Acquire(l.ctx, c.source, 1, c); err != nil {
+		_ = raw.Close()
+		return nil, net.ErrClosed
+	}
+	c.expect(silentPatience)
+	return c, nil
+}
+
+func (l *limitedListener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
+
+// connection is a connection of a limitedListener, and a limits.Holder.
+type connection struct {
+	net.Conn
+	listener *limitedListener
+	source   string
+	bounded  *limits.BoundedConn // the layer between this one and TLS, or nil
+	place    *limits.Lease
+	due      atomic.Int64 // when the patience ends, in Unix nanoseconds; 0 while a request is served
+	received atomic.Int64
+	written  atomic.Int64
+	begun    atomic.Bool                  // the client has sent a part of its next request
+	parsed   atomic.Bool                  // the current request's header is complete
+	header   atomic.Pointer[limits.Lease] // see fewBytes
+}
+
+// connectionOf returns the connection below the layers of c. It returns nil if the listener has no limits.
+func connectionOf(c net.Conn) *connection {
+	if t, ok := c.(*tls.Conn); ok {
+		c = t.NetConn()
+	}
+	if b, ok := c.(*limits.BoundedConn); ok {
+		c = b.NetConn()
+	}
+	conn, _ := c.(*connection)
+	return conn
 }
 
 type connectionKey struct{}
 
-// context is the hook http.Server.ConnContext.
-func (s *connections) context(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connectionKey{}, c)
+// withConnection is the hook http.Server.ConnContext.
+func withConnection(ctx context.Context, c net.Conn) context.Context {
+	conn := connectionOf(c)
+	if conn == nil {
+		return ctx
+	}
+	if t, ok := c.(*tls.Conn); ok {
+		conn.bounded, _ = t.NetConn().(*limits.BoundedConn)
+	}
+	return context.WithValue(ctx, connectionKey{}, conn)
 }
 
-// handler calls next for a request. If next doesn't read the whole body, handler reads the rest of a short one, so that
-// the client gets the answer and can use the connection again. Meanwhile the connection counts as idle.
-func (s *connections) handler(next http.Handler) http.Handler {
+// connectionChanged is the hook http.Server.ConnState.
+func connectionChanged(c net.Conn, state http.ConnState) {
+	conn := connectionOf(c)
+	if conn == nil {
+		return
+	}
+	conn.progressed()
+	switch state {
+	case http.StateNew:
+	case http.StateActive: // only trackConnection ends the wait, since net/http answers some requests by itself
+		conn.parsed.Store(true)
+		conn.expect(begunPatience)
+	case http.StateIdle:
+		conn.begun.Store(false)
+		conn.parsed.Store(false)
+		conn.expect(begunPatience) // the next request may arrive while the connection waits here
+		if conn.reserveHeader() != nil {
+			conn.End()
+		}
+		conn.expect(answeredPatience)
+	default:
+		conn.header.Load().Release()
+		conn.place.Release()
+	}
+}
+
+// trackConnection calls next for a request. If next doesn't read the whole body, it reads the rest of a short one, so
+// that the client gets the answer and can use the connection again. Meanwhile the connection waits for its client.
+func trackConnection(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		v, ok := s.open.Load(r.Context().Value(connectionKey{}))
+		conn, ok := r.Context().Value(connectionKey{}).(*connection)
 		if !ok {
 			next.ServeHTTP(w, r)
 			return
 		}
-		conn := v.(*connection)
-		conn.note(true)
-		conn.idle.Release()
-		if r.ContentLength == 0 {
-			if conn.bounded != nil {
-				conn.bounded.Allow(maxAhead)
-			}
-			next.ServeHTTP(w, r)
-			return
-		}
-		rest := &countedBody{ReadCloser: r.Body, conn: conn, left: r.ContentLength}
-		if conn.bounded != nil {
+		conn.parsed.Store(true)
+		conn.due.Store(0)
+		conn.header.Swap(nil).Release()
+		var rest *countedBody
+		if conn.bounded != nil && r.ContentLength == 0 {
+			conn.bounded.Allow(maxAhead)
+		} else if conn.bounded != nil {
+			rest = &countedBody{ReadCloser: r.Body, conn: conn, left: r.ContentLength}
 			r.Body = rest
 		}
 		next.ServeHTTP(w, r)
-		conn.note(false)
-		conn.wait(&s.idle)
-		if conn.bounded != nil && rest.left <= maxUnread && r.Header.Get("Expect") == "" {
+		conn.expect(begunPatience)
+		if rest != nil && rest.left <= maxUnread && r.Header.Get("Expect") == "" {
 			_, _ = io.CopyN(io.Discard, rest, maxUnread)
 		}
 	})
@@ -120,19 +195,6 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// connection is a limits.Holder.
-type connection struct {
-	net.Conn
-	source string
-	proxy  bool // see connections.isProxy
-	// bounded is the connection below TLS, or nil.
-	bounded *limits.BoundedConn
-	lease   *limits.Lease
-	idle    *limits.Lease // while there is no request
-	busy    atomic.Bool   // a request is being served
-	since   atomic.Int64  // the last change of state, in Unix nanoseconds
-}
-
 // progressed lets the client send more.
 func (c *connection) progressed() {
 	if c.bounded != nil {
@@ -140,53 +202,69 @@ func (c *connection) progressed() {
 	}
 }
 
-// note begins a new state: a request is being served, or the connection waits for the client.
-func (c *connection) note(busy bool) {
-	c.busy.Store(busy)
-	c.since.Store(time.Now().UnixNano())
-}
+// expect begins a wait for the client.
+func (c *connection) expect(patience time.Duration) { c.due.Store(time.Now().Add(patience).UnixNano()) }
 
-// wait takes a place in the pool of idle connections, unless the connection is a proxy's.
-func (c *connection) wait(idle *limits.Pool) {
-	c.idle.Release()
-	if !c.proxy {
-		c.idle = c.enter(idle)
+// Read notices when a request begins, and waits for a place for its header if it needs one.
+func (c *connection) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.received.Add(int64(n))
+	if n == 0 || c.parsed.Load() {
+		return n, err
 	}
-}
-
-// enter takes a place in a pool. If the pool has none, it closes the connection.
-func (c *connection) enter(p *limits.Pool) *limits.Lease {
-	lease, err := p.Acquire(context.Background(), c.source, 1, c)
-	if err != nil {
-		c.End()
+	if !c.begun.Swap(true) {
+		c.expect(begunPatience)
 	}
-	return lease
+	if err := c.reserveHeader(); err != nil {
+		return 0, &net.OpError{Op: "read", Err: err} // net/http closes the connection without an answer
+	}
+	return n, err
 }
 
-// Idle returns how long the connection has been idle. For a connection with a request, it returns a thousandth of the
-// request's age.
+// reserveHeader waits for a place in the pool of headers if the connection needs one.
+func (c *connection) reserveHeader() error {
+	if c.received.Load() <= fewBytes || c.header.Load() != nil {
+		return nil
+	}
+	lease, err := c.listener.limits.headers.Acquire(c.listener.ctx, c.source, 1, c)
+	c.header.Store(lease)
+	return err
+}
+
+func (c *connection) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.written.Add(int64(n))
+	return n, err
+}
+
+// ReadFrom keeps sendfile.
+func (c *connection) ReadFrom(r io.Reader) (int64, error) {
+	if tcp, ok := c.Conn.(io.ReaderFrom); ok {
+		return tcp.ReadFrom(r)
+	}
+	return io.Copy(struct{ io.Writer }{c}, r)
+}
+
+// CloseWrite lets net/http end its answer before it closes a connection with unread data.
+func (c *connection) CloseWrite() error {
+	if tcp, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return tcp.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// delivered returns how many bytes the client has acknowledged. If the system doesn't say, those that it has accepted
+// count.
+func (c *connection) delivered() int64 { return cmp.Or(limits.Delivered(c.Conn), c.written.Load()) }
+
+// Idle reaches the pools' patience when that of the connection ends. It is negative while a request is parsed.
 func (c *connection) Idle(now time.Time) time.Duration {
-	idle := max(0, now.Sub(time.Unix(0, c.since.Load())))
-	if c.busy.Load() {
-		return idle / 1000 // so that idle connections are closed first
+	due := c.due.Load()
+	if due == 0 {
+		return -1
 	}
-	return idle
+	return now.Sub(time.Unix(0, due)) + answeredPatience
 }
 
-// End closes the connection. If its state hasn't changed for request.Patience, End also discards unsent data, which the
-// kernel would keep for minutes.
-func (c *connection) End() {
-	conn := c.Conn
-	for { // closing TLS would wait for the client
-		outer, ok := conn.(interface{ NetConn() net.Conn })
-		if !ok {
-			break
-		}
-		conn = outer.NetConn()
-	}
-	age := time.Since(time.Unix(0, c.since.Load()))
-	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok && age > request.Patience {
-		_ = tcp.SetLinger(0)
-	}
-	_ = conn.Close()
-}
+// End closes the connection below TLS, which would wait for the client. The kernel still sends the rest of an answer.
+func (c *connection) End() { _ = c.Close() }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"net"
 	"net/http"
 
 	"pier/internal/limits"
@@ -9,19 +10,20 @@ import (
 // This file is for the tests in package api_test. They can't be in package api, since their fixture imports it.
 
 const (
-	MaxConnections = maxConnections
-	MaxIdle        = maxIdle
-	MaxHeader      = maxHeader
-	HeaderTimeout  = headerTimeout
+	MaxHeaders    = maxHeaders
+	MaxHeader     = maxHeader
+	HeaderTimeout = headerTimeout
 )
 
-// NewLimitedServer returns a server with other limits of connections.
-func NewLimitedServer(h http.Handler, limit, idle int64, isProxy func(address string) bool) *http.Server {
-	return newServer(h, nil, limit, idle, isProxy)
+// Limit returns a listener with a limit of connections.
+func Limit(l net.Listener, connections int64, withTLS bool) net.Listener {
+	return newConnections(connections, maxHeaders).listener(l, withTLS)
 }
+
+func (a *API) Transfers() *limits.Pool { return &a.pools.Transfers }
 
 func (a *API) Track(next http.Handler) http.Handler { return a.track(false, next) }
 
-func (a *API) Requests() *limits.Pool { return &a.requests }
+func (a *API) Requests() *limits.Pool { return &a.pools.Requests }
 
 func (a *API) Scans() *limits.Pool { return &a.ui.Scans }

@@ -23,25 +23,69 @@ import (
 	"pier/test/faultnet"
 )
 
-// Clients may be slow. If one machine is slow on all its connections, other clients are still served.
+// Clients may be slow. If one machine is slow on all its connections, other clients are still served, and so are the
+// small requests of that machine.
 func TestSlowClientsLeaveRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
-			c.MaxInFlight = 64
+			c.MaxInFlight, c.Resources.Files = 2, 128
 			c.Access.Proxies = apitest.Prefixes("127.0.0.0/8")
 		})
 		n := f.Nodes[0]
-		var slow []net.Conn
+		large := "/v2/a/blobs/" + f.PushBlob(n, "a", apitest.RandomBytes(1<<20)).String()
 		for range 64 {
-			loc := f.Begin(n, "a", "")
-			slow = append(slow, f.Dial(n, "PUT "+loc+"?digest="+string(digest.FromString("x"))+
-				" HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 100000\r\n\r\nx"))
+			f.Dial(n, "PUT "+f.Begin(n, "a", "")+"?digest="+string(digest.FromString("x"))+
+				" HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 100000\r\n\r\nx")
 		}
-		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1"), 503, apierr.Unavailable)
-		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.2"), 200, "")
-		for _, c := range slow {
-			f.Must(nil, c.Close())
+		time.Sleep(time.Second)
+		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1"), 200, "")
+		f.Want(f.Do("GET", large, nil, "X-Forwarded-For: 192.0.2.2"), 200, "")
+		if u := n.API.Transfers().Usage(); u.Used != 32 || u.Ended != 0 {
+			t.Errorf("transfers: %+v", u)
 		}
+	})
+}
+
+// Downloads at the documented minimum speed fill the pool. They all end well, and so do those that had to wait.
+func TestSlowDownloadsAreNotEnded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, func(c *api.Config) { c.Resources.Files = 64 })
+		const size = 512 << 10
+		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(size))
+		server := f.Serve(f.Nodes[0].API.Server(f.Listen(), nil))
+		var clients sync.WaitGroup
+		for range 19 { // 16 get a place
+			conn := f.Dial(server, "")
+			f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
+			f.Must(fmt.Fprintf(conn, "GET /v2/a/blobs/%s HTTP/1.1\r\nHost: x\r\n\r\n", d))
+			clients.Go(func() {
+				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				for got := 0; got < size && err == nil; got += 4 << 10 {
+					time.Sleep(time.Second)
+					_, err = io.CopyN(io.Discard, resp.Body, 4<<10)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
+// After a login, a client's share is that of its account, wherever it comes from.
+func TestSharesAreByAccount(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, func(c *api.Config) {
+			c.MaxInFlight, c.Access.Proxies = 4, apitest.Prefixes("127.0.0.0/8")
+		})
+		f.User("root")
+		f.User("alice")
+		for range 2 {
+			f.Must(f.Nodes[0].API.Requests().Acquire(t.Context(), "@alice", 1, nil))
+		}
+		f.Want(f.Do("GET", "/v2/", nil, f.As("alice"), "X-Forwarded-For: 192.0.2.1"), 503, apierr.Unavailable)
+		f.Want(f.Do("GET", "/v2/", nil, f.As("root"), "X-Forwarded-For: 192.0.2.1"), 200, "")
 	})
 }
 
@@ -72,13 +116,12 @@ func (i idleHolder) Idle(time.Time) time.Duration { return time.Duration(i) }
 
 func (idleHolder) End() {}
 
-// If there are too many connections, a new one closes the one that has been idle longest, and never one with a running
+// If there are too many connections, a new one closes one that is idle after an answer, and never one with a running
 // request.
 func TestIdleConnectionsMakeRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		server := api.NewLimitedServer(f.Nodes[0].API.Handler(), 8, api.MaxIdle, func(string) bool { return false })
-		crowded := f.Serve(server, f.Listen())
+		crowded := f.Serve(api.NewServer(f.Nodes[0].API.Handler(), nil), api.Limit(f.Listen(), 8, false))
 		busy := f.Dial(crowded,
 			"PATCH "+f.Begin(f.Nodes[0], "a", "")+" HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n1")
 		apitest.Eventually(t, func() error { // the request must have begun
@@ -96,8 +139,9 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 				t.Error(resp.Status)
 			}
 		}
-		if got := apitest.ReadAll(t, silent); got != "" {
-			t.Errorf("a connection without a request gets %q", got)
+		f.Must(io.WriteString(silent, "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
+		if got := apitest.ReadAll(t, silent); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
+			t.Errorf("a connection that had no answer yet gets %q", got)
 		}
 		_, err := io.WriteString(busy, "2")
 		f.Must(nil, err)

@@ -13,6 +13,7 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/limits"
 	"pier/internal/model"
 )
 
@@ -94,6 +95,28 @@ func (a *API) authorizeMetrics(x *request.Info, r *http.Request) error {
 	p := access.Permission{Need: access.PullAll}
 	_, err := a.access.Authorize(x, r, p)
 	return a.access.Challenge(r, err, p)
+}
+
+// poolCollector has the limits for clients by name.
+type poolCollector map[string]*limits.Pool
+
+// Describe is part of prometheus.Collector. It describes nothing in advance.
+func (poolCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect is part of prometheus.Collector.
+func (c poolCollector) Collect(ch chan<- prometheus.Metric) {
+	for pool, p := range c {
+		add := func(name, help string, kind prometheus.ValueType, value int64) {
+			desc := prometheus.NewDesc(name, help, []string{"pool"}, nil)
+			ch <- prometheus.MustNewConstMetric(desc, kind, float64(value), pool)
+		}
+		u, gauge, counter := p.Usage(), prometheus.GaugeValue, prometheus.CounterValue
+		add("pier_limit_size", "Places in a pool for clients.", gauge, u.Size)
+		add("pier_limit_used", "Places that are taken.", gauge, u.Used)
+		add("pier_limit_waiting", "Requests that wait for a place.", gauge, u.Waiting)
+		add("pier_limit_ended_total", "Idle holders that lost their place.", counter, u.Ended)
+		add("pier_limit_refused_total", "Requests that got no place.", counter, u.Refused)
+	}
 }
 
 // figureCollector asks the node at each scrape.

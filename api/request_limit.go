@@ -1,22 +1,57 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
+	"time"
 
 	"pier/api/request"
+	"pier/internal/limits"
 )
+
+const (
+	maxRequests  = 1024
+	transferWait = 5 * time.Minute // transfers are long, so the wait for a place is too
+
+	// Admin API requests, lists and web pages are kept in memory while clients send or read them. Together they take at
+	// most clientMemory bytes. At most memoryQueue of them may wait for memory, since a waiting answer already uses some.
+	clientMemory = 64 << 20
+	memoryQueue  = 8
+	memoryWait   = 10 * time.Second
+)
+
+// newPools divides the connections. Transfers, with those that wait, leave an eighth of them to other requests. One
+// account may serve a whole fleet, so it can have all transfers but an eighth.
+func newPools(r limits.Resources, maxInFlight int) *request.Pools {
+	n := r.Connections()
+	transfers := n * 3 / 4
+	return &request.Pools{
+		Requests: limits.Pool{
+			Size: cmp.Or(int64(maxInFlight), min(n/2, maxRequests)), Patience: request.Patience,
+			Queue: int(n / 2), Wait: limits.QueueWait,
+		},
+		Transfers: limits.Pool{
+			Size: transfers, Share: transfers - transfers/8, Patience: request.TransferPatience,
+			Queue: int(n / 8), Wait: transferWait,
+		},
+		Memory: limits.Pool{
+			Size: r.Part(16, clientMemory), Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait,
+		},
+	}
+}
 
 // limitConcurrency bounds how many requests are served at once. Requests through the control socket don't count.
 func (a *API) limitConcurrency(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		x := request.Of(w)
 		if !x.Operator() {
-			lease, err := a.requests.Acquire(r.Context(), x.Source, 1, x)
-			if err != nil {
+			if err := x.Enter(r.Context(), a.pools); err != nil {
 				return err
 			}
-			defer lease.Release()
-			x.Memory = &a.memory
+			defer x.Leave()
+			if c, ok := r.Context().Value(connectionKey{}).(*connection); ok {
+				x.Delivered = c.delivered
+			}
 		}
 		x.SetIdle(request.BodyIdle)
 		next.ServeHTTP(w, r)

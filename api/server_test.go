@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,6 +21,9 @@ import (
 	"pier/test/bubble"
 )
 
+// connections is the limit of the servers in these tests.
+const connections = 2048
+
 // encrypted runs a server with TLS until the test ends.
 func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
@@ -32,7 +34,7 @@ func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *
 	}, time.Now, f.Nodes[0].Config.Logger)
 	f.Must(cert, err)
 	server.TLSConfig = cert.TLS()
-	lis := api.TLSListener(f.Listen())
+	lis := api.Limit(f.Listen(), connections, true)
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.ServeTLS(lis, "", "") })
 	f.Cleanup(func() {
@@ -82,7 +84,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 			c, err := f.Net.Dial(f.Context(), address)
 			f.Must(c, err)
 			t.Cleanup(func() { _ = c.Close() })
-			_, _ = io.WriteString(c, halfHello()) // the oldest are closed by now
+			_, _ = io.WriteString(c, halfHello()) // the oldest are closed by now, or this one waits
 			if i%500 == 0 {
 				begun := time.Now()
 				ask(client())
@@ -91,7 +93,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 		}
 		ask(first)
 		apitest.Eventually(t, func() error {
-			if n := runtime.NumGoroutine() - goroutines; n > api.MaxConnections/2+200 {
+			if n := runtime.NumGoroutine() - goroutines; n > connections+200 {
 				return errors.New("there are too many goroutines")
 			}
 			return nil
@@ -113,7 +115,7 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 		counting := &countingListener{Listener: lis}
 		server := api.NewServer(http.NotFoundHandler(), nil)
 		var work sync.WaitGroup
-		work.Go(func() { _ = server.Serve(counting) })
+		work.Go(func() { _ = server.Serve(api.Limit(counting, connections, false)) })
 		defer work.Wait()
 		defer server.Close()
 
@@ -122,7 +124,7 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 			header += string(rune('A'+i%26)) + string(rune('A'+i/26%26)) + string(rune('A'+i/26/26)) + ":\n"
 		}
 		before := apitest.Heap()
-		for i := range api.MaxIdle {
+		for i := range api.MaxHeaders * 5 / 4 {
 			c, err := f.Net.From(fmt.Sprint("127.0.1.", 1+i%10)).Dial(t.Context(), lis.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -131,7 +133,7 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 			_, _ = io.WriteString(c, header)
 		}
 		apitest.Eventually(t, func() error {
-			if n := counting.read.Load(); n < int64(api.MaxIdle*len(header)) {
+			if n := counting.read.Load(); n < int64(api.MaxHeaders*len(header)) {
 				return fmt.Errorf("the server has read %d bytes", n)
 			}
 			return nil
@@ -212,13 +214,13 @@ func TestMissingBodiesAreBounded(t *testing.T) {
 		lis := f.Listen()
 		server := api.NewServer(http.NotFoundHandler(), nil)
 		var work sync.WaitGroup
-		work.Go(func() { _ = server.Serve(lis) })
+		work.Go(func() { _ = server.Serve(api.Limit(lis, 512, false)) })
 		defer work.Wait()
 		defer server.Close()
 
 		const more = 100
 		var closed atomic.Int64
-		for i := range api.MaxIdle/2 + more {
+		for i := range 512 + more {
 			c, err := f.Net.Dial(f.Context(), lis.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -260,34 +262,22 @@ func TestLargeChunksOverTLS(t *testing.T) {
 	})
 }
 
-// All clients of a proxy share its address, so their connections aren't limited together.
-func TestProxiesHaveAllConnections(t *testing.T) {
+// When all connections are in their handshake, further clients wait, and none is closed. One address may have them all.
+func TestHandshakesAreNotIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
-		lis := f.Listen()
-		server := api.NewLimitedServer(http.NotFoundHandler(), 4, 4, func(address string) bool {
-			return strings.HasPrefix(address, "127.0.0.1:")
-		})
-		var work sync.WaitGroup
-		work.Go(func() { _ = server.Serve(lis) })
-		defer work.Wait()
-		defer server.Close()
-		var open []net.Conn
-		for range 3 {
-			for range 10 {
-				c, err := f.Net.Dial(f.Context(), lis.Addr().String())
-				if err != nil {
-					t.Fatal(err)
+		crowded := f.Serve(api.NewServer(http.NotFoundHandler(), nil), api.Limit(f.Listen(), 8, false))
+		var clients sync.WaitGroup
+		for range 40 {
+			conn := f.Dial(crowded, "GET / HTTP/1.1\r\n")
+			clients.Go(func() {
+				time.Sleep(8 * time.Second)
+				_, _ = io.WriteString(conn, "Host: x\r\n\r\n")
+				if _, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil {
+					t.Error(err)
 				}
-				defer c.Close()
-				open = append(open, c)
-			}
-			for i, c := range open {
-				_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-				if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || resp.StatusCode != 404 {
-					t.Fatalf("connection %d: %v", i, err)
-				}
-			}
+			})
 		}
+		clients.Wait()
 	})
 }

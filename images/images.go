@@ -16,6 +16,8 @@ import (
 const (
 	// maxWaiting is how many calls may wait in each queue.
 	maxWaiting = 4096
+	// uploadPatience is how long an upload may wait for its next request before another upload can take its place.
+	uploadPatience = 10 * time.Second
 	// parsedAtOnce is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
 	parsedAtOnce = 8 << 20
 	// changeCost is the minimum cost of a change in the pool shared.changes, in bytes. This limits one client to 32
@@ -67,7 +69,9 @@ func New(cfg Config) *Images {
 	}
 	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}
 	return &Images{
-		Blobs:     &Blobs{shared: s, open: limits.Pool{Size: maxUploads}},
+		Blobs: &Blobs{shared: s, open: limits.Pool{
+			Size: maxUploads, Patience: uploadPatience, Queue: maxWaiting, Wait: limits.QueueWait,
+		}},
 		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},
 		Leases:    s.leases, Log: s.log, Parsing: parsing,
 		collector: collector{

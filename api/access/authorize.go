@@ -73,10 +73,13 @@ func (c *Control) authorize(
 	if !p.allows(perms, s.caller) {
 		return nil, p.denial(perms, s.caller)
 	}
-	if s.caller.Kind == auth.KindAnonymous && r.Method != http.MethodGet && r.Method != http.MethodHead {
-		if err := c.CheckHost(r); err != nil {
-			return nil, err
-		}
+	if s.caller.Kind != auth.KindAnonymous {
+		err = x.UseAccount(r.Context(), s.caller.Name)
+	} else if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		err = c.CheckHost(r)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return s, nil
 }

@@ -59,6 +59,11 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 	if strings.Count(r.Header.Get("Range"), ",") >= maxRanges {
 		return apierr.New(400, apierr.RangeInvalid, "at most %d ranges are allowed; ask for fewer, larger ones", maxRanges)
 	}
+	done, err := s.Request.BeginTransfer(r.Context(), b.Size)
+	if err != nil {
+		return err
+	}
+	defer done()
 	ranges := r.Header.Get("Range") != ""
 	src, err := g.images.Blobs.Open(r.Context(), b, ranges)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
+	"pier/api/request"
 	"pier/fsm"
 	"pier/test/apitest"
 	"pier/test/bubble"
@@ -97,7 +98,7 @@ func TestWaitingPushesAreBounded(t *testing.T) {
 	})
 }
 
-// Manifests share bounded memory, and one address gets at most half. A request that waits too long gets a 503.
+// Manifests share bounded memory, and one address gets at most half. Then it waits until it loses a stalled push.
 func TestManifestMemory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
@@ -109,15 +110,16 @@ func TestManifestMemory(t *testing.T) {
 			head := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", fsm.MaxManifest)
 			held = append(held, f.Dial(f.Nodes[0], head))
 		}
-		var got apitest.Answer
-		apitest.Eventually(t, func() error {
-			if got = manifest(); got.StatusCode != 503 {
-				return fmt.Errorf("%d while the memory is taken", got.StatusCode)
-			}
-			return nil
-		})
-		f.WantHeader(f.Want(got, 503, apierr.Unavailable), "Retry-After: 5")
+		time.Sleep(time.Second)
+		began := time.Now()
 		f.Want(manifest("X-Forwarded-For: 192.0.2.7"), 400, apierr.ManifestInvalid)
+		if time.Since(began) > time.Second {
+			t.Error("another address has to wait")
+		}
+		got := f.Want(manifest(), 400, apierr.ManifestInvalid)
+		if time.Since(began) < request.Patience-time.Second {
+			t.Error("an address gets more than half")
+		}
 		for _, conn := range held {
 			f.Must(nil, conn.Close())
 		}

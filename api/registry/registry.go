@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	maxMemory  = 128 << 20 // bytes of manifests and listings
+	maxMemory  = 128 << 20 // bytes of manifests and listings, or an eighth of the memory
 	maxWaiting = 4096      // requests that wait for memory
 )
 
@@ -38,10 +38,12 @@ type Registry struct {
 }
 
 // New returns a Registry.
-func New(node access.Node, state *fsm.State, all *images.Images, control *access.Control) *Registry {
+func New(node access.Node, state *fsm.State, all *images.Images, ac *access.Control, r limits.Resources) *Registry {
 	b := &base{
-		node: node, state: state, images: all, access: control,
-		memory: limits.Pool{Size: maxMemory, Patience: request.Patience, Queue: maxWaiting, Wait: limits.QueueWait},
+		node: node, state: state, images: all, access: ac,
+		memory: limits.Pool{
+			Size: r.Part(8, maxMemory), Patience: request.Patience, Queue: maxWaiting, Wait: limits.QueueWait,
+		},
 	}
 	return &Registry{base: b, table: b.endpoints()}
 }
@@ -76,12 +78,25 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 		p.MountFrom, _ = mountSource(r)
 	}
 	s, err := g.access.Authorize(x, r, p)
-	if err == nil && g.isElsewhere(rt) {
-		err = g.relayUpload(w, r, rt, s)
-	} else if err == nil {
-		err = e.serve(w, r, rt, s)
+	if err == nil {
+		err = g.dispatch(w, r, rt, s, e)
 	}
 	return g.access.Challenge(r, err, p)
+}
+
+// dispatch answers an authorized request, or relays it to the node that has its upload.
+func (g *Registry) dispatch(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, e endpoint) error {
+	if rt.kind == kindUpload || rt.kind == kindUploads {
+		done, err := s.Request.BeginTransfer(r.Context(), r.ContentLength)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
+	if g.isElsewhere(rt) {
+		return g.relayUpload(w, r, rt, s)
+	}
+	return e.serve(w, r, rt, s)
 }
 
 func (g *Registry) find(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {

@@ -16,6 +16,8 @@ const (
 	BodyIdle = time.Minute
 	// Patience is how long a client may need for pieceSize bytes before a limits.Pool may end its request.
 	Patience = 5 * time.Second
+	// TransferPatience replaces Patience for blobs. It leaves a margin to the 4 KiB/s that the manual promises.
+	TransferPatience = 30 * time.Second
 	// pieceSize is how many bytes of an answer a client must receive within an idle time.
 	pieceSize = 64 << 10
 	// minProgress is how many bytes of a body a client must send within an idle time.
@@ -46,6 +48,15 @@ func (p *progress) end(n int64) {
 	if p.moved.Add(n) >= pieceSize {
 		p.moved.Store(0)
 		p.waited.Store(0)
+	}
+}
+
+// restart gives the client the whole idle time again for the write that waits, if there is one.
+func (p *progress) restart(idle time.Duration) {
+	now := time.Now()
+	if began := p.began.Load(); began != 0 && p.began.CompareAndSwap(began, now.UnixNano()) {
+		p.waited.Store(0)
+		p.extendWrite(now.Add(idle))
 	}
 }
 

@@ -2,7 +2,6 @@ package request
 
 import (
 	"bytes"
-	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -28,13 +27,15 @@ type Info struct {
 	writer
 	body     *progressReader
 	operator bool
+	pools    *Pools // nil if the request has no limits
+	place    *limits.Lease
 
 	ID      string
 	Route   string // the endpoint's name in metrics, never a path
 	Address string // of the client, without a port
-	Source  string // the client's key in limits
-	// Memory is the pool from which Hold reserves memory. If it is nil, there is no limit.
-	Memory *limits.Pool
+	Source  string // the client's key in limits: its address, or its account after a login
+	// Delivered returns how many bytes the client has received on its connection. It may be nil.
+	Delivered func() int64
 	// Caller is for the logs. Only an access.Session says what the caller may do.
 	Caller auth.Caller
 	// Login says that the client sent credentials. Claimed is the name in them, if that user or robot exists.
@@ -88,15 +89,6 @@ func (x *Info) LimitBody(d time.Duration) {
 	if x.body != nil {
 		x.body.total, x.body.idle, x.body.left = true, d, d
 	}
-}
-
-// Hold reserves the memory of a whole request or answer until the lease is released. If size is small, it reserves
-// nothing and returns a nil lease. It returns limits.ErrBusy or limits.ErrFlood if the node has no memory to spare.
-func (x *Info) Hold(size int) (*limits.Lease, error) {
-	if x.Memory == nil || size <= pieceSize {
-		return nil, nil
-	}
-	return x.Memory.Acquire(context.Background(), x.Source, int64(size), x) // the pool bounds the wait
 }
 
 // Fail answers with an error. If an answer has begun, it closes the connection, since there is no other way to tell the

@@ -12,12 +12,13 @@ import (
 
 const (
 	handshakeTimeout = 10 * time.Second
-	maxHandshakes    = 256      // at most half of them from one address
+	maxHandshakes    = 256      // or a 16th of the file descriptors; one address gets half
 	maxHandshake     = 16 << 10 // bytes that a peer may send; nodes send 3 KiB
 )
 
-// admitHandshake reserves a slot for the handshake of raw. If none is free, it closes the oldest connection. It doesn't
-// wait. It must be called in the order in which connections arrive, or old connections could displace a newer one.
+// admitHandshake reserves a slot for the handshake of raw. If none is free, it closes the oldest connection of the
+// address that has most. It doesn't wait. It must be called in the order in which connections arrive, or old
+// connections could displace a newer one.
 func (p *Port) admitHandshake(raw net.Conn) (*limits.Lease, error) {
 	from, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 	return p.shaking.Acquire(p.running, limits.SourceKey(from), 1, limits.NewConn(raw))

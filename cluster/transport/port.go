@@ -100,7 +100,8 @@ func New(cfg Config) (*Port, error) {
 	p := &Port{
 		cfg: cfg, trust: t,
 		listeners: make(map[string]*protocolListener), conns: make(map[*tracked]struct{}),
-		refused: rate.Sometimes{Interval: refusedEvery}, shaking: limits.Pool{Size: maxHandshakes},
+		refused: rate.Sometimes{Interval: refusedEvery},
+		shaking: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
 	}
 	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
 	if p.tcp, p.udp, err = bind(cfg.Network, cfg.Listen); err != nil {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"syscall"
 
@@ -17,6 +18,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
+	"pier/internal/limits"
 )
 
 // Exit codes in addition to 0 and 1.
@@ -46,6 +48,7 @@ func main() {
 		}
 	}()
 	addThreads()
+	limitMemory()
 	ballast := make([]byte, ballastSize)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	runtime.KeepAlive(ballast)
@@ -56,6 +59,15 @@ func main() {
 // is small, so it would run several times a second. The slice takes no RAM, since nothing touches it. Go 1.26 has no
 // setting for the smallest heap (golang/go issue 44309).
 const ballastSize = 48 << 20
+
+// limitMemory makes the garbage collector run more often before the memory is used up, unless the environment sets a
+// limit. Go 1.26 doesn't read the limit of a container (golang/go issue 75164).
+func limitMemory() {
+	if os.Getenv("GOMEMLIMIT") == "" {
+		memory := limits.Available().Memory
+		debug.SetMemoryLimit(min(memory/4*3+ballastSize, memory))
+	}
+}
 
 // minThreads is how many goroutines may run at a time, even on a machine with fewer cores. A goroutine in a slow system
 // call, such as fsync, counts as running until Go notices the wait. Two of them would leave two cores idle meanwhile.

@@ -13,6 +13,7 @@ import (
 
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
+	"pier/internal/limits"
 )
 
 func newServe() *cobra.Command {
@@ -62,8 +63,9 @@ func serveUsage(cmd *cobra.Command) error {
 
 // serve runs a node until ctx ends. It restarts the node after node.ErrRestart.
 func serve(ctx context.Context, cfg config.Config, logger *slog.Logger) error {
+	resources := limits.Available()
 	for {
-		n, err := node.New(cfg, node.Options{Logger: logger, Version: versionText()})
+		n, err := node.New(cfg, node.Options{Logger: logger, Version: versionText(), Resources: resources})
 		if errors.Is(err, node.ErrLeft) {
 			// If the process ended, a service manager would restart it again and again.
 			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)

@@ -37,12 +37,13 @@ type Holder interface {
 // Ended is what Idle returns for a holder that has finished.
 const Ended time.Duration = math.MaxInt64
 
-// Pool shares Size units of a resource among callers. A caller gets at most half of them. A request for more than is
-// free waits, and the caller that holds least is served first. When the pool is full, it ends the idlest holder of the
-// caller that holds most. A Pool is safe for concurrent use.
+// Pool shares Size units of a resource among callers. A request that doesn't fit waits, and the caller that holds least
+// is served first. One rule makes room for it: of the holders that have been idle for Patience, the pool ends the
+// idlest one of the caller that holds most. A Pool is safe for concurrent use.
 type Pool struct {
 	Size     int64
-	Patience time.Duration // how long a holder may be idle before it can be ended; see idlest for exceptions
+	Share    int64         // how many units one caller may hold; 0 means half of Size
+	Patience time.Duration // how long a holder may be idle before it can be ended
 	Queue    int           // how many requests may wait
 	Wait     time.Duration // how long a request may wait
 
@@ -51,6 +52,22 @@ type Pool struct {
 	callers map[string]*caller
 	leases  []*Lease
 	waiting []*Lease // the oldest first
+	ended   int64
+	refused int64
+}
+
+// Usage describes a Pool, for metrics.
+type Usage struct {
+	Size, Used, Waiting int64
+	// Ended counts the holders that made room for others. Refused counts the requests that got ErrFlood or ErrBusy.
+	Ended, Refused int64
+}
+
+// Usage returns the current figures.
+func (p *Pool) Usage() Usage {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return Usage{Size: p.Size, Used: p.used, Waiting: int64(len(p.waiting)), Ended: p.ended, Refused: p.refused}
 }
 
 // caller is a user of the pool that holds units or waits for some.
@@ -60,7 +77,6 @@ type caller struct {
 	leases  int // number of its leases
 	waiting int
 	served  int // how many requests were granted
-	ended   int // how many of its holders had to make room for others
 }
 
 // Lease is the part of a pool that a holder has. A nil Lease is valid and holds nothing.
@@ -140,8 +156,7 @@ func (l *Lease) giveUp(err error) error {
 // before reports whether l is served before other: the caller that would hold least has priority.
 func (l *Lease) before(other *Lease) bool {
 	a, b := l.caller, other.caller
-	return cmp.Or(cmp.Compare(a.held+l.n, b.held+other.n), cmp.Compare(a.ended, b.ended),
-		cmp.Compare(a.served, b.served)) < 0
+	return cmp.Or(cmp.Compare(a.held+l.n, b.held+other.n), cmp.Compare(a.served, b.served)) < 0
 }
 
 // Release gives the units back.
@@ -167,7 +182,7 @@ func (l *Lease) Shrink(n int64) {
 	l.pool.serve()
 }
 
-func (p *Pool) share() int64 { return (p.Size + 1) / 2 }
+func (p *Pool) share() int64 { return cmp.Or(p.Share, (p.Size+1)/2) }
 
 func (p *Pool) fits(l *Lease) bool { return p.used+l.n <= p.Size && l.caller.held+l.n <= p.share() }
 
@@ -190,46 +205,25 @@ func (p *Pool) serve() {
 			return
 		}
 		idle.holder.End()
-		idle.caller.ended++
+		p.ended++
 		p.free(idle)
 	}
 }
 
-// idlest returns the lease to end so that next fits, or nil. It prefers a lease that its holder no longer needs, then
-// the idlest one of the caller that holds most. These rules keep callers from ending each other's holders again and
-// again:
-//   - A caller with at most a 64th of the pool can end idle holders of all other callers, but none of its own. If the
-//     pool has a Patience, this right ends when one of the caller's own holders is ended.
-//   - Any other caller can end holders of callers that hold more than twice as much. It can end its own holders after
-//     twelve times the Patience. If it could replace them earlier, a new caller would find no idle ones to end.
-//   - All callers with at most a 64th of the pool count as equal. Otherwise hundreds of clients with two connections
-//     would end those of a client with six.
-//   - The more holders a caller has, and the more of them were ended, the sooner others can end the next. Otherwise two
-//     callers could keep a pool full with holders that are barely fast enough.
+// idlest returns the lease to end so that next fits, or nil. A lease that its holder no longer needs comes first.
 func (p *Pool) idlest(next *Lease) (found *Lease) {
-	now, longest, most := time.Now(), time.Duration(0), int64(0)
-	little := p.Size / 64
-	held := next.caller.held + next.n
-	greedy, modest := held > p.share(), held <= little && (next.caller.ended == 0 || p.Patience == 0)
+	now, longest := time.Now(), time.Duration(0)
+	ownOnly := next.caller.held+next.n > p.share() // the units of other callers wouldn't help
 	for _, l := range p.leases {
-		own := l.caller == next.caller
-		if l.holder == nil || greedy && !own { // a caller above its share must free its own units
+		if l.holder == nil || ownOnly && l.caller != next.caller {
 			continue
 		}
-		idle, patience := l.holder.Idle(now), p.Patience
-		switch {
+		switch idle := l.holder.Idle(now); {
 		case idle == Ended:
 			return l
-		case own && modest || !own && !modest && l.caller.held <= 2*next.caller.held:
-			continue
-		case own:
-			patience *= 12
-		default:
-			patience = patience >> min(l.caller.ended, 10) / time.Duration(l.caller.leases) // halved with each End
-		}
-		holds := max(l.caller.held, little)
-		if idle >= patience && (found == nil || holds > most || holds == most && idle > longest) {
-			found, longest, most = l, idle, holds
+		case idle < p.Patience:
+		case found == nil || cmp.Or(cmp.Compare(l.caller.held, found.caller.held), cmp.Compare(idle, longest)) > 0:
+			found, longest = l, idle
 		}
 	}
 	return found
@@ -254,6 +248,9 @@ func (p *Pool) decide(l *Lease, err error) {
 	i := slices.Index(p.waiting, l)
 	p.waiting = slices.Delete(p.waiting, i, i+1)
 	l.caller.waiting--
+	if errors.Is(err, ErrFlood) || errors.Is(err, ErrBusy) {
+		p.refused++
+	}
 	p.forget(l.caller)
 	l.turn <- err
 }

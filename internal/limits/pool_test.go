@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pier/test/bubble"
@@ -146,120 +145,37 @@ func TestNewcomersAreServedFirst(t *testing.T) {
 	})
 }
 
-// When the pool is full, the idlest holder of the caller that holds most makes room for a caller that holds much less.
+// Of the holders that have been idle for the patience, the idlest one of the caller that holds most makes room.
+// Finished holders go first.
 func TestIdlestMakesRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := &Pool{Size: 6, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
-		most := []*holder{busy(), {idle: 2 * time.Second}, {idle: time.Second}}
-		for _, h := range most {
-			acquire(t, p, "most", 1, h)
+		p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
+		order := []*holder{{idle: Ended}, {idle: 2 * time.Second}, {idle: time.Second}, {idle: time.Hour}}
+		kept := []*holder{busy(), busy(), {idle: time.Second - 1}, busy()}
+		for name, holders := range map[string][]*holder{
+			"most": {kept[0], order[2], order[1], kept[1]}, "other": {order[3], kept[2]}, "third": {kept[3], order[0]},
+		} {
+			for _, h := range holders {
+				acquire(t, p, name, 1, h)
+			}
 		}
-		lazy := &holder{idle: time.Hour}
-		acquire(t, p, "other", 1, lazy)
-		acquire(t, p, "other", 1, busy())
-		acquire(t, p, "third", 1, &holder{idle: time.Second - 1})
-
-		gone := acquire(t, p, "newcomer", 1, busy())
-		if !most[1].ended || most[0].ended || most[2].ended || lazy.ended {
-			t.Errorf("the wrong holder made room: %v, %v", most, lazy)
-		}
-		if _, err := p.Acquire(t.Context(), "newcomer", 1, busy()); !errors.Is(err, ErrBusy) {
-			t.Errorf("a caller that holds half as much: %v", err)
-		}
-		acquire(t, p, "another", 1, busy()) // now two callers hold two
-		if !lazy.ended {
-			t.Error("the idlest of two callers that hold the same is left alone")
-		}
-		acquire(t, p, "one more", 1, busy())
-		if !most[2].ended {
-			t.Error("an idle holder is left alone while a newcomer waits")
+		for i, h := range order {
+			if h.ended {
+				t.Errorf("holder %d was ended too early", i)
+			}
+			if acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()); !h.ended {
+				t.Errorf("holder %d made no room", i)
+			}
 		}
 		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
 			t.Errorf("while no holder is idle: %v", err)
 		}
-		gone.Release()
-		acquire(t, p, "late", 1, busy())
-		p.check(t, 6, 6)
-	})
-}
-
-// In a pool without patience, the idlest holder of all callers that hold little makes room: neither one of the caller
-// that holds a few more than others, nor one of a caller that has lost one before.
-func TestSmallCallersCountAsEqual(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := &Pool{Size: 256}
-		first, second, third := &holder{idle: time.Hour}, &holder{idle: time.Minute}, &holder{idle: 2 * time.Second}
-		fresh := []*holder{{idle: time.Millisecond}, {idle: time.Millisecond}, {idle: time.Millisecond}}
-		acquire(t, p, "client", 1, first)
-		for _, h := range fresh {
-			acquire(t, p, "client", 1, h)
+		if slices.ContainsFunc(kept, func(h *holder) bool { return h.ended }) {
+			t.Error("a holder was ended within the patience")
 		}
-		acquire(t, p, "other", 1, second)
-		acquire(t, p, "other", 1, third)
-		for i := range 250 {
-			acquire(t, p, fmt.Sprint(i/2), 1, &holder{idle: time.Second})
+		if got, want := p.Usage(), (Usage{Size: 8, Used: 8, Ended: 4, Refused: 1}); got != want {
+			t.Errorf("usage: %+v, want %+v", got, want)
 		}
-		for i, name := range []string{"newcomer", "newcomer", "client"} {
-			acquire(t, p, name, 1, busy())
-			if idlest := []*holder{first, second, third}[i]; !idlest.ended {
-				t.Errorf("%s ended another holder than the idlest", name)
-			}
-		}
-		if slices.ContainsFunc(fresh, func(h *holder) bool { return h.ended }) {
-			t.Error("a fresh holder was ended")
-		}
-	})
-}
-
-// When the pool is full and each caller has one holder, a newcomer may have a few without losing its own. Holders that
-// have ended go first.
-func TestNewCallerKeepsItsHolders(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := &Pool{Size: 256}
-		ended := &holder{idle: Ended}
-		var others []*holder
-		for i := range 255 {
-			others = append(others, &holder{idle: time.Duration(i)})
-			acquire(t, p, fmt.Sprint(i), 1, others[i])
-		}
-		acquire(t, p, "0", 1, ended)
-		own := []*holder{{}, {}, {}, {}}
-		for i, h := range own {
-			acquire(t, p, "newcomer", 1, h)
-			if i == 0 && (!ended.ended || slices.ContainsFunc(others, func(h *holder) bool { return h.ended })) {
-				t.Error("a holder made room before the one that has ended")
-			}
-		}
-		if slices.ContainsFunc(own, func(h *holder) bool { return h.ended }) || !others[254].ended {
-			t.Error("the newcomer ended its own")
-		}
-	})
-}
-
-// A caller that comes back with idle holders gets less patience each time, and waits behind new callers.
-func TestPatienceEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := &Pool{Size: 2, Patience: time.Second, Queue: 10, Wait: time.Minute}
-		for range 2 {
-			acquire(t, p, fmt.Sprint("slow ", len(p.leases)), 1, &holder{idle: time.Second})
-		}
-		again := make(chan error, 1)
-		for i := range 2 { // the pool remembers callers that wait
-			go func() {
-				_, err := p.Acquire(t.Context(), fmt.Sprint("slow ", i), 1, &holder{idle: time.Second / 2})
-				again <- err
-			}()
-		}
-		p.waitFor(2)
-		for i := range 4 {
-			acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()).Release()
-		}
-		for range 2 {
-			if err := <-again; err != nil {
-				t.Error(err)
-			}
-		}
-		acquire(t, p, "newcomer", 1, busy())
 	})
 }
 
@@ -366,25 +282,6 @@ func TestSmallRequestIsServedFirst(t *testing.T) {
 	})
 }
 
-// The more holders a caller has, the faster they must be while a newcomer waits.
-func TestHoldersShareThePatience(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
-		var slow []*holder
-		for i := range 8 {
-			slow = append(slow, &holder{idle: time.Second / 3})
-			acquire(t, p, fmt.Sprint(i%2), 1, slow[i])
-		}
-		acquire(t, p, "newcomer", 1, busy())
-		for i := range 8 {
-			p.leases[i].holder = &holder{idle: time.Second / 20}
-		}
-		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
-			t.Errorf("fast holders are ended: %v", err)
-		}
-	})
-}
-
 // Waiting requests take almost no CPU time, however many there are.
 func TestWaitingIsCheap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -412,67 +309,6 @@ func (c *counter) Idle(time.Time) time.Duration {
 	return -1
 }
 func (*counter) End() {}
-
-// slowUpload moves its next 64 KiB just before the patience ends, until it has to make room.
-type slowUpload struct {
-	began time.Time
-	ended chan struct{}
-}
-
-func (u *slowUpload) Idle(now time.Time) time.Duration {
-	select {
-	case <-u.ended:
-		return Ended
-	default:
-		return now.Sub(u.began) % (4600 * time.Millisecond)
-	}
-}
-
-func (u *slowUpload) End() { close(u.ended) }
-
-// When slow uploads fill the pool, those that wait don't replace the others again and again. A newcomer still gets in.
-func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
-	for _, callers := range []int{2, 254} {
-		synctest.Test(t, func(t *testing.T) {
-			p := &Pool{Size: 1024, Patience: 5 * time.Second, Queue: 4096, Wait: 30 * time.Second}
-			ctx, cancel := context.WithCancel(t.Context())
-			var replaced atomic.Int64
-			for i := range 1300 {
-				go func() {
-					for ctx.Err() == nil {
-						<-time.After(time.Duration(1+i%100) * time.Millisecond)
-						u := &slowUpload{began: time.Now(), ended: make(chan struct{})}
-						l, err := p.Acquire(ctx, fmt.Sprint(i%callers), 1, u)
-						if err != nil {
-							continue
-						}
-						select {
-						case <-u.ended:
-							replaced.Add(1)
-						case <-ctx.Done():
-						}
-						l.Release()
-					}
-				}()
-			}
-			<-time.After(time.Minute)
-			before := replaced.Load()
-			for range 20 {
-				began := time.Now()
-				acquire(t, p, "newcomer", 1, nil).Release()
-				if waited := time.Since(began); waited > 5*time.Second {
-					t.Errorf("%d callers: a newcomer waited for %s", callers, waited)
-				}
-				<-time.After(time.Second)
-			}
-			if n := replaced.Load() - before; n > 100 {
-				t.Errorf("%d callers: %d uploads were replaced in 20 s", callers, n)
-			}
-			cancel()
-			<-time.After(time.Minute)
-		})
-	}
-}
 
 func BenchmarkAcquire(b *testing.B) {
 	p := &Pool{Size: 1024}

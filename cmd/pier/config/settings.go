@@ -57,8 +57,9 @@ func (c *Config) Sections() []Section {
 		}, "The common name of a client certificate is the user or robot, so the CAs must issue a name only to its\n" +
 			"owner. Without the control socket, set admin-user to create the first user."},
 		{"Limits", []Setting{
-			{"max-in-flight", &c.MaxInFlight, "number of requests served at the same time; more requests wait"},
-		}, ""},
+			{"max-in-flight", &c.MaxInFlight, "requests served at once, without transfers of layers; 0 means up to 1024"},
+		}, "The limits for clients derive from the memory and the open files that the process may have.\n" +
+			"[Security](security.md#overload) lists them."},
 		{"Logs", []Setting{
 			{"log-level", &c.LogLevel, "debug, info, warn or error"},
 			{"log-format", &c.LogFormat, "text or json"},

@@ -66,7 +66,7 @@ func (c Config) problems() problems {
 	p.require(c.MaxVoters >= 1 && c.MaxVoters <= 9, "max-voters", "want 1 to 9")
 	p.require(c.UploadTTL > 0, "upload-ttl", "want more than 0")
 	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity", "needs blob-source")
-	p.require(c.MaxInFlight >= 1, "max-in-flight", "want 1 or more")
+	p.require(c.MaxInFlight >= 0, "max-in-flight", "want 0 or more")
 	return append(p, c.Access.problems()...)
 }
 

@@ -13,25 +13,27 @@ import (
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/limits"
 )
 
 // Doctor checks a running node. Its fields are the node's settings and parts, and must all be set.
 type Doctor struct {
-	Config  config.Config
-	Cluster *cluster.Cluster
-	State   *fsm.State
-	Space   *disk.Space
-	Blobs   *blobsync.Sync
-	Certs   *certs.Set
-	Audit   *audit.Log
-	Now     func() time.Time
+	Config    config.Config
+	Cluster   *cluster.Cluster
+	State     *fsm.State
+	Space     *disk.Space
+	Blobs     *blobsync.Sync
+	Certs     *certs.Set
+	Audit     *audit.Log
+	Resources limits.Resources
+	Now       func() time.Time
 }
 
 // Examine returns the findings of all checks that apply to this node.
 func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 	out := []client.Finding{
 		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
-		d.checkClientCAs(), d.checkSecret(),
+		d.checkClientCAs(), d.checkSecret(), d.checkLimits(),
 		d.checkRotation(), d.checkDataDir(), d.checkDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
 	}
 	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply

@@ -88,7 +88,7 @@ func (n *Node) openRedirect() error {
 	_, port, _ := net.SplitHostPort(n.Address()) // always valid for a listener
 	redirect := api.HTTPSRedirect{PublicURL: n.cfg.Access.PublicURL, Port: port, Covers: n.parts.certs.Server.Covers}
 	redirect.Challenge, _ = n.parts.certs.Server.(http.Handler) // answers ACME servers
-	server := redirect.Server(n.opts.Logger)
+	server, lis := redirect.Server(lis, n.opts.Resources, n.opts.Logger)
 	server.ReadTimeout, server.WriteTimeout = redirectTimeout, redirectTimeout
 	server.SetKeepAlivesEnabled(false)
 	n.redirect = &httpServer{lis: lis, server: server}

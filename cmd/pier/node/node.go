@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/api"
 	"pier/cluster"
 	"pier/cluster/raftlog"
 	"pier/cluster/transport"
@@ -25,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/boltfile"
+	"pier/internal/limits"
 )
 
 // Options has what a node needs besides its settings. The zero value uses the machine's network and writes no log
@@ -34,6 +34,8 @@ type Options struct {
 	Network transport.Network
 	// Logger receives the node's log; nil discards it.
 	Logger *slog.Logger
+	// Resources is what the node may use. The zero value selects the largest limits for clients.
+	Resources limits.Resources
 	// Version is what status and metrics show.
 	Version string
 	// Clock is the time for logins, tokens and certificates; nil is the machine's clock. Tests advance it if they need
@@ -120,11 +122,7 @@ func (n *Node) open() error {
 	if err := n.parts.open(n); err != nil {
 		return advise(err)
 	}
-	n.public.server = n.parts.api.Server()
-	n.public.server.TLSConfig = n.parts.certs.TLS()
-	if n.public.server.TLSConfig != nil {
-		n.public.lis = api.TLSListener(lis)
-	}
+	n.public.server, n.public.lis = n.parts.api.Server(lis, n.parts.certs.TLS())
 	if err := n.openSocket(); err != nil {
 		return err
 	}

@@ -72,7 +72,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			Now: p.opts.Clock, Dial: p.opts.dialer(),
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
-		UI: p.cfg.UI, Version: p.opts.Version,
+		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version,
 	}
 	if p.cfg.AccessLog {
 		cfg.AccessLog = p.opts.Logger
@@ -106,7 +106,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
 		Config: p.cfg, Cluster: p.cluster, State: p.state, Space: p.space, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
-		Now: p.opts.Clock,
+		Now: p.opts.Clock, Resources: p.opts.Resources,
 	}
 }
 

@@ -1,0 +1,21 @@
+package doctor
+
+import (
+	"fmt"
+
+	"pier/api/client"
+)
+
+// enoughFiles is the lowest limit on open files with which some hundred clients can pull at once.
+const enoughFiles = 4096
+
+func (d *Doctor) checkLimits() client.Finding {
+	const check = "limits"
+	r := d.Resources
+	if r.Files > 0 && r.Files < enoughFiles {
+		return client.Warning(check,
+			fmt.Sprintf("the limit of %d open files allows only %d connections of clients", r.Files, r.Connections()),
+			"raise it to 65536: LimitNOFILE in systemd, --ulimit nofile in Docker, or ulimit -n")
+	}
+	return client.Fine(check, fmt.Sprintf("memory and open files allow %d connections of clients", r.Connections()))
+}

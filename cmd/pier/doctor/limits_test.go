@@ -1,0 +1,17 @@
+package doctor
+
+import (
+	"testing"
+
+	"pier/api/client"
+	"pier/internal/limits"
+)
+
+func TestFewOpenFiles(t *testing.T) {
+	for files, warns := range map[int64]bool{0: false, 1024: true, 65536: false} {
+		got := (&Doctor{Resources: limits.Resources{Files: files}}).checkLimits()
+		if (got.Level != client.Fine("", "").Level) != warns {
+			t.Errorf("%d files: %+v", files, got)
+		}
+	}
+}

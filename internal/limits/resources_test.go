@@ -1,0 +1,44 @@
+package limits
+
+import (
+	"math"
+	"testing"
+	"testing/fstest"
+)
+
+func TestMemoryOf(t *testing.T) {
+	const machine = "MemTotal:        1048576 kB\nMemFree: 1 kB\n"
+	for name, x := range map[string]struct {
+		files map[string]string
+		want  int64
+	}{
+		"not Linux": {nil, math.MaxInt},
+		"machine":   {map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/\n"}, 1 << 30},
+		"container": {map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "500\n"}, 500},
+		"parent group": {map[string]string{
+			"proc/meminfo": machine, "proc/self/cgroup": "0::/a/b\n",
+			"sys/fs/cgroup/a/b/memory.max": "max\n", "sys/fs/cgroup/a/memory.high": "700\n",
+		}, 700},
+		"version 1": {map[string]string{
+			"proc/self/cgroup": "5:cpu:/x\n4:memory:/docker/1\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "900\n",
+		}, 900},
+	} {
+		root := fstest.MapFS{}
+		for path, text := range x.files {
+			root[path] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := memoryOf(root); got != x.want {
+			t.Errorf("%s: %d bytes, want %d", name, got, x.want)
+		}
+	}
+}
+
+func TestConnections(t *testing.T) {
+	for r, want := range map[Resources]int64{
+		{}: 16384, {Files: 1024}: 384, {Files: 20_000}: 8976, {Files: 65536, Memory: 256 << 20}: 2048, {Memory: 1}: 16,
+	} {
+		if got := r.Connections(); got != want {
+			t.Errorf("%+v: %d connections, want %d", r, got, want)
+		}
+	}
+}
