@@ -20,6 +20,8 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 COPY --from=build --chown=65532:65532 /out/root/ /
 COPY --from=build /out/pier /pier
 ENV PATH=/ TMPDIR=/data PIER_DATA_DIR=/data PIER_LISTEN=0.0.0.0:5000 PIER_CLUSTER_LISTEN=0.0.0.0:7000
+# The published ports decide who reaches the registry. The first user closes it.
+ENV PIER_OPEN=true
 USER 65532:65532
 VOLUME /data
 EXPOSE 5000 7000/tcp 7000/udp

@@ -3,6 +3,7 @@
 #   kubectl create secret generic pier --from-literal=cluster.secret="$(openssl rand -base64 32)"
 #   kubectl apply -f kubernetes.yaml
 #   kubectl exec pier-0 -- pier cluster status
+#   kubectl exec -it pier-0 -- pier user add root    # the registry is closed until then; see PIER_TLS and PIER_OPEN below
 #
 # A node is ready when it serves clients, which the first one can't do alone: the pods start together, and find each other before they are ready.
 apiVersion: v1
@@ -53,7 +54,8 @@ spec:
             - {name: PIER_CLUSTER_ADVERTISE, value: "$(PIER_NAME).pier-nodes:7000"}
             - {name: PIER_JOIN, value: "pier-0.pier-nodes:7000,pier-1.pier-nodes:7000,pier-2.pier-nodes:7000"}
             - {name: PIER_BOOTSTRAP_EXPECT, value: "3"}
-            # For HTTPS; clients get the cluster's CA from `kubectl exec pier-0 -- pier ca`.
+            - {name: PIER_OPEN, value: "false"} # "true" lets every pod push and delete until there is a user
+            # For HTTPS, which logins need; clients get the cluster's CA from `kubectl exec pier-0 -- pier ca`.
             # - {name: PIER_TLS, value: auto}
             # - {name: PIER_HOSTNAMES, value: pier}
           readinessProbe: {exec: {command: [/pier, health]}, periodSeconds: 5, timeoutSeconds: 5}

@@ -3,9 +3,10 @@
 data-dir: /var/lib/pier
 
 # Clients on other machines reach the registry only with an address of this machine's network, or 0.0.0.0 for all.
-# With `tls: auto`, clients must trust the cluster's CA: run `pier ca install registry.lan:5000` on them. The first user
-# (`pier user add`) turns access control on. Until then, every client that reaches the registry can push and delete.
+# With `tls: auto`, clients must trust the cluster's CA: run `pier ca install registry.lan:5000` on them. Such a registry
+# is closed until it has a user (`pier user add`). With `open: true`, every client can push and delete until then.
 #listen: 0.0.0.0:5000
+#open: false
 #tls: auto
 #hostnames: [registry.lan]
 

@@ -60,7 +60,7 @@ const (
 	SettingAccess = "access"
 	AccessOn      = "on"   // callers log in
 	AccessOpen    = "open" // an administrator opened the registry
-	AccessNew     = "new"  // open until the first user is added
+	AccessNew     = "new"  // no user was added yet; each node's settings say whether it is open
 )
 
 // keyAccess is the key for the log index of the last change of Access.

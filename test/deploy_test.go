@@ -91,7 +91,8 @@ func TestKubernetesExample(t *testing.T) {
 			t.Errorf("without another registry, the container %s doesn't start again", c.Name)
 		}
 	}
-	env := []string{"PIER_SERVICE_HOST=10.96.0.7", "PIER_SERVICE_PORT=5000", "PIER_SERVICE_PORT_REGISTRY=5000",
+	env := []string{"PIER_LISTEN=0.0.0.0:5000", "PIER_OPEN=true", // from the image
+		"PIER_SERVICE_HOST=10.96.0.7", "PIER_SERVICE_PORT=5000", "PIER_SERVICE_PORT_REGISTRY=5000",
 		"PIER_PORT=tcp://10.96.0.7:5000", "PIER_PORT_5000_TCP_ADDR=10.96.0.7",
 		"PIER_LB_SERVICE_HOST=10.96.0.8", "PIER_LB_PORT=tcp://10.96.0.8:443"}
 	for _, c := range pods.Template.Spec.Containers {
@@ -102,7 +103,7 @@ func TestKubernetesExample(t *testing.T) {
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	config.AddFlags(flags)
 	cfg, err := config.Load(flags, env)
-	if err != nil || cfg.BootstrapExpect != 3 || !slices.Contains(cfg.Join, cfg.ClusterAdvertise) {
+	if err != nil || cfg.BootstrapExpect != 3 || !cfg.StartsClosed() || !slices.Contains(cfg.Join, cfg.ClusterAdvertise) {
 		t.Errorf("the settings are %+v: %v", cfg, err)
 	}
 }

@@ -20,8 +20,7 @@ type Config struct {
 	Keys func() *auth.Keys
 	// ClientCerts verifies client certificates; nil accepts none.
 	ClientCerts *auth.ClientCertVerifier
-	// Closed requires a login even before the first user exists. It is set if the settings name an administrator to
-	// add.
+	// Closed requires a login even before the first user exists.
 	Closed bool
 	Now    func() time.Time // default time.Now
 	// Dial connects to OpenID issuers and LDAP servers; nil uses the machine's network.
@@ -44,7 +43,9 @@ type Snapshot struct {
 	Permissions *auth.Permissions
 	Providers   []identity.Provider
 	Rules       []identity.Rule
-	version     uint64
+	// NoUser says that clients must log in, but the registry never had a user.
+	NoUser  bool
+	version uint64
 }
 
 // New returns a Control for a state and its log.
@@ -80,6 +81,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 	}
 	s = &Snapshot{
 		version:   a.Version,
+		NoUser:    a.Mode == fsm.AccessNew && c.Closed,
 		Providers: decodeAll(c.logger, a.Providers, identity.Decode),
 		Rules:     decodeAll(c.logger, a.Trusts, identity.DecodeRule),
 	}

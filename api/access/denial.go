@@ -17,6 +17,10 @@ var errNoCertificate = apierr.New(401, apierr.Unauthorized,
 	"log in first (docker login, pier login), use a token that allows this, or send a client certificate of a CA that "+
 		"this registry accepts")
 
+// NoUser is the message for clients of a registry that started closed.
+const NoUser = "this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node " +
+	"with --open (PIER_OPEN=true) to let everyone push and delete"
+
 // errSocketOnly refuses admin calls over the network while access control is off.
 var errSocketOnly error = apierr.New(403, apierr.Denied,
 	"access control is off, so there are no administrators: run this command on the node itself, with its --data-dir")
@@ -47,8 +51,23 @@ func (p Permission) denial(perms *auth.Permissions, c auth.Caller) error {
 }
 
 // Challenge adds a WWW-Authenticate challenge to a 401. It tells the client how to log in or get a token for p. The
-// token service itself passes the zero Permission. Other errors stay as they are.
+// token service itself passes the zero Permission. Until the registry has a user, the message is NoUser. Other errors
+// stay as they are.
 func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
+	err = c.challenge(r, err, p)
+	refused, ok := errors.AsType[*apierr.Error](err)
+	if !ok || refused.Status != http.StatusUnauthorized && !errors.Is(err, errPlaintext) {
+		return err
+	}
+	if s, _ := c.Snapshot(); s == nil || !s.NoUser {
+		return err
+	}
+	out := apierr.New(401, apierr.Unauthorized, NoUser)
+	out.Challenge = refused.Challenge // there is none over HTTP, so no client sends a password
+	return out
+}
+
+func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 	refused, ok := errors.AsType[*apierr.Error](err)
 	if !ok || refused.Status != http.StatusUnauthorized || refused.Challenge != "" {
 		return err

@@ -88,6 +88,16 @@ var messages = []struct{ format, korean string }{
 	{"PASSWORDS ARE SENT UNENCRYPTED: insecure-http lets clients on other machines log in without TLS",
 		"비밀번호가 암호화되지 않습니다. insecure-http 때문에 다른 컴퓨터에서 TLS 없이 로그인할 수 있습니다."},
 	{"restart it with --tls auto", "--tls auto로 다시 시작하세요."},
+	{"the registry is new and has no user, so this node refuses clients",
+		"레지스트리가 새로 만들어져 사용자가 없으므로 이 노드는 클라이언트를 거부합니다."},
+	{"run `pier user add NAME`, or restart it with --open to let everyone push and delete. If it had data before, " +
+		"check that the disk of its data directory is mounted",
+		"`pier user add NAME` 명령을 실행하거나, 누구나 push와 삭제를 할 수 있게 하려면 --open으로 다시 시작하세요. " +
+			"전에 데이터가 있었다면 데이터 디렉터리의 디스크가 마운트되었는지 확인하세요."},
+	{"this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node with --open " +
+		"(PIER_OPEN=true) to let everyone push and delete",
+		"사용자가 생길 때까지 이 레지스트리는 닫혀 있습니다. 노드에서 `pier user add NAME` 명령을 실행하거나, " +
+			"누구나 push와 삭제를 할 수 있게 하려면 노드를 --open(PIER_OPEN=true)으로 시작하세요."},
 	{"THE REGISTRY IS OPEN: it has no users, so every client that reaches it can push and delete",
 		"레지스트리가 열려 있습니다. 사용자가 없어서, 연결되는 클라이언트는 모두 push와 삭제를 할 수 있습니다."},
 	{"`pier user add` adds the first user and closes the registry; --listen 127.0.0.1:5000 refuses other machines. " +

@@ -55,6 +55,9 @@ func (p *UI) refuseLogin(w http.ResponseWriter, r *http.Request, err error) erro
 }
 
 func (p *UI) showLogin(w http.ResponseWriter, r *http.Request, status int, failure string) error {
+	if now, err := p.access.Snapshot(); err == nil && now.NoUser {
+		failure = access.NoUser
+	}
 	scheme, _ := p.access.Origin(r)
 	return p.write(w, r, status, nil, html.Login{
 		Failure: failure, Public: p.access.HasPublic(), Encrypted: scheme == "https",

@@ -151,6 +151,9 @@ func (c *Cluster) add(h Host, more []string) *Node {
 	}
 	n.serve = append(n.serve, n.binary, "serve", "--name", name, "--data-dir", n.DataDir,
 		"--listen", h.Listen, "--cluster-listen", h.ClusterListen)
+	if h.Namespace != "" { // its address isn't loopback
+		n.serve = append(n.serve, "--open")
+	}
 	if c.cfg.TLS {
 		n.URL, n.serve = "https://"+h.Listen, append(n.serve, "--tls", "auto")
 	}

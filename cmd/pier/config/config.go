@@ -64,6 +64,7 @@ type Access struct {
 	PublicURL         string
 	TrustedProxies    []string
 	InsecureHTTP      bool
+	Open              bool
 	AdminUser         string
 	AdminPasswordFile string
 	MetricsPublic     bool

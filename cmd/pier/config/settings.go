@@ -47,6 +47,7 @@ func (c *Config) Sections() []Section {
 			"when its layers have been copied, perhaps after minutes, so let proxies wait: nginx gives up after 60 s\n" +
 			"without a longer `proxy_read_timeout`."},
 		{"Access", []Setting{
+			{"open", &a.Open, "let clients on other machines push and pull without a login until there is a user"},
 			{"admin-user", &a.AdminUser, "administrator to create if the registry never had a user"},
 			{"admin-password-file", &a.AdminPasswordFile, "file with the password of admin-user"},
 			{"tls-client-ca", &a.TLSClientCA, "CA certificates (PEM) for client certificates"},
@@ -54,7 +55,9 @@ func (c *Config) Sections() []Section {
 			{"metrics-public", &a.MetricsPublic, "serve /metrics without a login"},
 			{"ui", &c.UI, "serve the web UI"},
 			{"control-socket", &c.ControlSocket, "accept commands from users who can access the data directory"},
-		}, "The common name of a client certificate is the user or robot, so the CAs must issue a name only to its\n" +
+		}, "A registry that never had a user is closed if it listens beyond loopback, or has public-url or\n" +
+			"trusted-proxies. Each node with the setting open serves it to everyone.\n\n" +
+			"The common name of a client certificate is the user or robot, so the CAs must issue a name only to its\n" +
 			"owner. Without the control socket, set admin-user to create the first user."},
 		{"Limits", []Setting{
 			{"max-in-flight", &c.MaxInFlight, "requests served at once, without transfers of layers; 0 means up to 1024"},

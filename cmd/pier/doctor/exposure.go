@@ -1,8 +1,6 @@
 package doctor
 
 import (
-	"net"
-
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
@@ -12,9 +10,13 @@ import (
 // there is no problem.
 func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	access, err := state.Access()
-	closed := access.Mode == fsm.AccessOn || access.Mode == fsm.AccessNew && cfg.Access.AdminUser != ""
+	closed := access.Mode == fsm.AccessOn || access.Mode == fsm.AccessNew && cfg.StartsClosed()
 	switch {
-	case isLoopback(cfg.Listen) || err != nil || closed && cfg.Access.Secure(),
+	case closed && access.Mode == fsm.AccessNew && cfg.Access.AdminUser == "":
+		return "the registry is new and has no user, so this node refuses clients",
+			"run `pier user add NAME`, or restart it with --open to let everyone push and delete. If it had data " +
+				"before, check that the disk of its data directory is mounted"
+	case !cfg.IsReachable() || err != nil || closed && (cfg.Access.Secure() || config.IsLoopback(cfg.Listen)),
 		closed && !cfg.Access.InsecureHTTP && len(cfg.Access.TrustedProxies) > 0: // others use an HTTPS proxy
 		return "", ""
 	case closed && !cfg.Access.InsecureHTTP:
@@ -27,16 +29,6 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	return "THE REGISTRY IS OPEN: it has no users, so every client that reaches it can push and delete",
 		"`pier user add` adds the first user and closes the registry; --listen 127.0.0.1:5000 refuses other " +
 			"machines. In a container, the published ports decide which clients reach it"
-}
-
-// isLoopback reports whether only this machine can reach the address.
-func isLoopback(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 func (d *Doctor) checkExposure() client.Finding {

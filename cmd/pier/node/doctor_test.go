@@ -99,7 +99,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(cfg *config.Config) {
-			cfg.Listen, cfg.Access.TLS = "0.0.0.0:0", "auto"
+			cfg.Listen, cfg.Access.TLS, cfg.Access.Open = "0.0.0.0:0", "auto", true
 		})
 		control := controlOf(n)
 		exposure := func() client.Finding {

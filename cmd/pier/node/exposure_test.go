@@ -32,6 +32,7 @@ func TestExposure(t *testing.T) {
 			return cfg
 		}
 		promised := func(c *config.Config) { c.Access.AdminUser = "root" }
+		opened := func(c *config.Config) { c.Access.Open = true }
 		insecure := func(c *config.Config) { c.Access.InsecureHTTP = true }
 		proxied := func(c *config.Config) { c.Access.TrustedProxies = []string{"172.17.0.1/32"} }
 		const here, anywhere = "127.0.0.1:0", "0.0.0.0:0"
@@ -51,8 +52,10 @@ func TestExposure(t *testing.T) {
 				}
 			}
 		}
-		check("new", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), open},
-			expected{node(anywhere, "auto", nil), open},
+		check("new", expected{node(here, "", nil), ""}, expected{node(anywhere, "", opened), open},
+			expected{node(anywhere, "auto", opened), open}, expected{node(anywhere, "auto", nil), "the registry is new"},
+			expected{node(here, "", proxied), "the registry is new"},
+			expected{node(here, "", func(c *config.Config) { proxied(c); opened(c) }), open},
 			expected{node(anywhere, "", promised), local}, expected{node(anywhere, "auto", promised), ""},
 			expected{node(here, "", promised), ""})
 		put := func(cmd fsm.Command) {

@@ -207,8 +207,9 @@ func (n *Node) watchReady(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-n.parts.cluster.Ready():
 		n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
-		if problem := n.Exposure(); problem != "" { // not earlier: the state may lack the cluster's users until now
-			n.opts.Logger.Warn(problem, "listen", n.cfg.Listen)
+		// Not earlier: the state may lack the cluster's users until now.
+		if problem, remedy := doctor.Exposure(n.cfg, n.parts.state); problem != "" {
+			n.opts.Logger.Warn(problem, "remedy", remedy, "listen", n.cfg.Listen)
 		}
 		if n.cfg.UI {
 			n.opts.Logger.Info("open the web UI in a browser", "url", n.uiURL())

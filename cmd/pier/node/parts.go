@@ -68,7 +68,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 				PublicURL: settings.PublicURL, Proxies: settings.Proxies(),
 				Names: p.cfg.CertificateNames, RequireHTTPS: !settings.InsecureHTTP,
 			},
-			Keys: p.keys.Load, ClientCerts: p.certs.Clients, Closed: settings.AdminUser != "",
+			Keys: p.keys.Load, ClientCerts: p.certs.Clients, Closed: p.cfg.StartsClosed(),
 			Now: p.opts.Clock, Dial: p.opts.dialer(),
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,

@@ -80,7 +80,7 @@ const secretFile = "/etc/pier/cluster.secret"
 func startNode(t *testing.T, m string, others ...string) {
 	t.Helper()
 	names := append([]string{strings.Replace(m, "node", "registry", 1) + ".lan"}, others...)
-	background(t, home(m), m, "ip", "netns", "exec", m, "pier", "serve", "--tls", "auto",
+	background(t, home(m), m, "ip", "netns", "exec", m, "pier", "serve", "--open", "--tls", "auto",
 		"--hostnames", strings.ReplaceAll(strings.Join(names, ","), ":5000", ""),
 		"--listen", "0.0.0.0:5000", "--name", m, "--cluster-advertise", m+":7000", "--cluster-listen", "0.0.0.0:7000",
 		"--join", "node1:7000,node2:7000,node3:7000", "--bootstrap-expect", "3", "--cluster-secret-file", secretFile)

@@ -1,4 +1,4 @@
-package doctor
+package config
 
 import "testing"
 
@@ -8,7 +8,7 @@ func TestIsLoopback(t *testing.T) {
 		"": false, "127.0.0.1": false, ":5000": false, "0.0.0.0:5000": false, "[::]:5000": false,
 		"10.0.0.1:5000": false, "registry.lan:5000": false, "localhost.evil:5000": false,
 	} {
-		if isLoopback(address) != want {
+		if IsLoopback(address) != want {
 			t.Errorf("%q is this machine's alone: %v", address, !want)
 		}
 	}

@@ -1,0 +1,24 @@
+package config
+
+import "net"
+
+// IsReachable reports whether clients on other machines may reach the node, directly or through a proxy.
+func (c Config) IsReachable() bool {
+	return !IsLoopback(c.Listen) || c.Access.PublicURL != "" || len(c.Access.TrustedProxies) > 0
+}
+
+// StartsClosed reports whether clients must log in even before the registry has its first user. So a node whose disk
+// wasn't mounted doesn't come back empty and open to all.
+func (c Config) StartsClosed() bool {
+	return c.Access.AdminUser != "" || c.IsReachable() && !c.Access.Open
+}
+
+// IsLoopback reports whether only this machine can connect to the address.
+func IsLoopback(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip != nil && ip.IsLoopback()
+}

@@ -1,0 +1,66 @@
+package node
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/test/bubble"
+)
+
+// A new registry that others can reach answers 401 with the remedy, unless it is opened. Its first user closes it.
+func TestNewRegistryStartsClosed(t *testing.T) {
+	for name, x := range map[string]struct {
+		listen string
+		access config.Access
+		closed bool
+	}{
+		"loopback":        {"127.0.0.1:0", config.Access{}, false},
+		"all addresses":   {"0.0.0.0:0", config.Access{}, true},
+		"public-url":      {"127.0.0.1:0", config.Access{PublicURL: "https://registry.lan"}, true},
+		"trusted-proxies": {"127.0.0.1:0", config.Access{TrustedProxies: []string{"10.0.0.0/8"}}, true},
+		"open":            {"0.0.0.0:0", config.Access{Open: true}, false},
+	} {
+		bubble.Serial(t, func(t *testing.T) {
+			n := run(t, func(c *config.Config) { c.Listen, c.Access = x.listen, x.access })
+			_, port, _ := net.SplitHostPort(n.Address())
+			get := func(host, path string) (*http.Response, string) {
+				r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+port+path, nil)
+				r.Host = host
+				r.Header.Set("Accept", "text/html")
+				resp, err := clientOf(t, n, nil).Do(r)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer func() { _ = resp.Body.Close() }()
+				body, _ := io.ReadAll(resp.Body)
+				return resp, string(body)
+			}
+			for _, host := range []string{"localhost", "192.0.2.1"} {
+				for _, path := range []string{"/v2/", "/v2/_catalog", "/"} {
+					resp, body := get(host, path)
+					if (resp.StatusCode == 401) != x.closed || strings.Contains(body, "--open") != x.closed {
+						t.Errorf("%s: %s%s: %s: %.200s", name, host, path, resp.Status, body)
+					}
+					if host != "localhost" && resp.Header.Get("WWW-Authenticate") != "" {
+						t.Errorf("%s: %s asks for a password over HTTP", name, path)
+					}
+				}
+				if resp, _ := get(host, "/readyz"); resp.StatusCode != 200 {
+					t.Errorf("%s: /readyz: %s", name, resp.Status)
+				}
+			}
+			root := client.UserRequest{Name: "root", Password: "correct horse"}
+			if _, err := client.AddUser.Do(t.Context(), controlOf(n), root); err != nil {
+				t.Fatal(err)
+			}
+			if resp, body := get("localhost", "/v2/"); resp.StatusCode != 401 || strings.Contains(body, "--open") {
+				t.Errorf("%s, with a user: %s: %s", name, resp.Status, body)
+			}
+		})
+	}
+}
