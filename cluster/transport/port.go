@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -40,6 +41,7 @@ var errOtherNode = errors.New("another node answers at this address")
 const (
 	refusedEvery = 10 * time.Minute // between log messages about refused connections
 	backlog      = 64
+	nextRoute    = 250 * time.Millisecond // until the next address of a name is tried too, as in RFC 8305
 )
 
 // Network opens connections. Tests use a Network with faults instead of System.
@@ -47,6 +49,7 @@ type Network interface {
 	Listen(address string) (net.Listener, error)
 	ListenPacket(address string) (net.PacketConn, error)
 	Dial(ctx context.Context, address string) (net.Conn, error)
+	Lookup(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
 // System returns the machine's own network.
@@ -63,13 +66,19 @@ func (system) Dial(ctx context.Context, a string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", a)
 }
 
+func (system) Lookup(ctx context.Context, host string) ([]netip.Addr, error) {
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}
+
 // Config describes the port of a node.
 type Config struct {
 	ID      model.NodeID
 	Listen  string
 	Secrets Secrets
 	Network Network
-	Logger  *slog.Logger
+	// Resolver finds the addresses of names. If it is nil, the port has one of its own, without a file.
+	Resolver *Resolver
+	Logger   *slog.Logger
 	// Admit is called after the handshake of an inbound connection, and returns an error to refuse it. nil admits all.
 	Admit func(proto string, id model.NodeID) error
 }
@@ -104,10 +113,19 @@ func New(cfg Config) (*Port, error) {
 		shaking: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
 	}
 	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
-	if p.tcp, p.udp, err = bind(cfg.Network, cfg.Listen); err != nil {
+	p.running, p.stop = context.WithCancel(context.Background())
+	if cfg.Resolver == nil {
+		p.cfg.Resolver = NewResolver(cfg.Network, "")
+		context.AfterFunc(p.running, p.cfg.Resolver.Close)
+	}
+	p.tcp, err = p.cfg.Resolver.Bind(cfg.Listen, func(address string) (tcp net.Listener, err error) {
+		tcp, p.udp, err = bind(cfg.Network, address)
+		return tcp, err
+	})
+	if err != nil {
+		p.stop()
 		return nil, err
 	}
-	p.running, p.stop = context.WithCancel(context.Background())
 	for _, proto := range protocols {
 		l := &protocolListener{addr: p.tcp.Addr(), conns: make(chan net.Conn, backlog)}
 		l.running, l.stop = context.WithCancel(p.running)
@@ -142,6 +160,9 @@ func bind(n Network, address string) (net.Listener, net.PacketConn, error) {
 
 // Addr returns the bound address.
 func (p *Port) Addr() string { return p.tcp.Addr().String() }
+
+// Resolver returns the resolver that the port dials with.
+func (p *Port) Resolver() *Resolver { return p.cfg.Resolver }
 
 // Packets returns the UDP side.
 func (p *Port) Packets() net.PacketConn { return p.udp }
@@ -183,6 +204,60 @@ func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address 
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.running, cancel)()
+	routes, err := p.cfg.Resolver.Routes(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	conn, at, err := dialFirst(ctx, routes, func(ctx context.Context, to string) (net.Conn, error) {
+		return p.dial(ctx, proto, id, to)
+	})
+	if err == nil {
+		p.cfg.Resolver.confirm(address, at)
+	}
+	return conn, err
+}
+
+// dialFirst returns the first connection that opens. It tries the next route when one fails or takes long. If all fail,
+// it returns the error of the first route.
+func dialFirst(
+	ctx context.Context, routes []netip.AddrPort, dial func(context.Context, string) (net.Conn, error),
+) (conn net.Conn, at netip.Addr, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conns, errs := make([]net.Conn, len(routes)), make([]error, len(routes))
+	var dials sync.WaitGroup
+	for i, route := range routes {
+		failed := make(chan struct{})
+		dials.Go(func() {
+			if conns[i], errs[i] = dial(ctx, route.String()); errs[i] == nil {
+				cancel()
+			} else {
+				close(failed)
+			}
+		})
+		select {
+		case <-failed:
+		case <-time.After(nextRoute):
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	dials.Wait()
+	err = errs[0]
+	for i, c := range conns {
+		if c != nil && conn == nil {
+			conn, at, err = c, routes[i].Addr(), nil
+		} else if c != nil {
+			_ = c.Close()
+		}
+	}
+	return conn, at, err
+}
+
+// dial connects to a member at an IP address.
+func (p *Port) dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	raw, err := p.cfg.Network.Dial(ctx, address)
 	if err != nil {
 		return nil, err

@@ -31,6 +31,9 @@ type Net struct {
 	faults  faults
 	changed signal // a fault has ended
 
+	names     map[string][]netip.Addr
+	silentDNS bool
+
 	dropPackets bool
 	recording   bool
 	recorded    []Packet
@@ -64,7 +67,7 @@ type Packet struct {
 func New() *Net {
 	return &Net{
 		listeners: map[string]*listener{}, sockets: map[string]*packetConn{}, owners: map[string]string{},
-		conns: map[*Conn]struct{}{}, faults: noFaults(),
+		conns: map[*Conn]struct{}{}, faults: noFaults(), names: map[string][]netip.Addr{"localhost": {loopback()}},
 	}
 }
 
