@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -40,6 +40,9 @@ type Meta struct {
 	Name    string `json:"n"`
 	API     string `json:"a"`
 	Cluster string `json:"c"`
+	// Leaving is set when the node is about to leave. memberlist v0.6.0 doesn't tell NotifyLeave whether a node has left
+	// or is silent. This is needed until it sets Node.State.
+	Leaving bool `json:"l,omitempty"`
 }
 
 // Hint is what gossip last said of a member.
@@ -51,6 +54,7 @@ type Hint struct {
 // Members are the nodes that this node has heard of. Safe for concurrent use.
 type Members struct {
 	id     model.NodeID
+	own    *ownMeta
 	wire   *wire
 	list   *memberlist.Memberlist
 	keys   *memberlist.Keyring
@@ -66,12 +70,14 @@ type Members struct {
 
 // New starts gossip.
 func New(cfg Config) (*Members, error) {
-	meta, err := json.Marshal(cfg.Meta)
+	own := &ownMeta{Meta: cfg.Meta}
+	meta, err := own.encode(true)
 	if err != nil || len(meta) > memberlist.MetaMaxSize {
 		return nil, fmt.Errorf("the node's name and addresses are too long for gossip: %d bytes", len(meta))
 	}
 	m := &Members{
-		id: cfg.ID, hints: make(map[model.NodeID]Hint), killed: make(chan struct{}), ending: make(chan struct{}, 1),
+		id: cfg.ID, own: own, hints: make(map[model.NodeID]Hint),
+		killed: make(chan struct{}), ending: make(chan struct{}, 1),
 	}
 	if m.keys, err = memberlist.NewKeyring(cfg.Keys, cfg.Keys[0]); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
@@ -81,7 +87,7 @@ func New(cfg Config) (*Members, error) {
 	conf.Name = string(cfg.ID)
 	conf.Transport = m.wire
 	conf.Keyring = m.keys
-	conf.Delegate = ownMeta(meta)
+	conf.Delegate = own
 	conf.Events = m
 	conf.DeadNodeReclaimTime = time.Second
 	conf.TCPTimeout = 5 * time.Second
@@ -128,11 +134,13 @@ func (m *Members) Run(ctx context.Context) error {
 	return nil
 }
 
-// Leave tells the others that this node leaves. It takes at most a second. Call Kill afterwards.
+// Leave tells the others that this node leaves. It takes at most a second and a half. Call Kill afterwards.
 func (m *Members) Leave() {
 	m.ending <- struct{}{}
 	defer func() { <-m.ending }()
 	if !m.ended {
+		m.own.leaving.Store(true)
+		_ = m.list.UpdateNode(time.Second / 2)
 		_ = m.list.Leave(time.Second)
 	}
 }
@@ -149,12 +157,19 @@ func (m *Members) Kill() {
 	_ = m.list.Shutdown()
 }
 
-// Join contacts nodes at cluster addresses. It skips placeholders, which have port 0, so that no DNS server is asked
-// for their names.
+// Join contacts nodes at cluster addresses. It gives memberlist only IP addresses, since memberlist would wait for DNS.
 func (m *Members) Join(addresses []string) {
-	addresses = slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return strings.HasSuffix(a, ":0") })
-	if len(addresses) > 0 {
-		_, _ = m.list.Join(addresses)
+	ctx, cancel := context.WithTimeout(m.wire.ctx, time.Second)
+	defer cancel()
+	var ips []string
+	for _, address := range addresses {
+		routes, _ := m.wire.port.Resolver().Routes(ctx, address)
+		for _, route := range routes {
+			ips = append(ips, route.String())
+		}
+	}
+	if slices.Sort(ips); len(ips) > 0 {
+		_, _ = m.list.Join(slices.Compact(ips))
 	}
 }
 
@@ -176,27 +191,37 @@ func (m *Members) NotifyJoin(n *memberlist.Node) { m.set(n, Alive) }
 func (m *Members) NotifyUpdate(n *memberlist.Node) { m.set(n, Alive) }
 
 // NotifyLeave is called by memberlist, under its lock, when a member has left or is silent.
-func (m *Members) NotifyLeave(n *memberlist.Node) {
-	state := Dead
-	if n.State == memberlist.StateLeft {
-		state = Left
-	}
-	m.set(n, state)
-}
+func (m *Members) NotifyLeave(n *memberlist.Node) { m.set(n, Dead) }
 
 func (m *Members) set(n *memberlist.Node, state string) {
 	h := Hint{State: state}
 	_ = json.Unmarshal(n.Meta, &h.Meta)
+	if state == Dead && h.Leaving {
+		h.State = Left
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hints[model.NodeID(n.Name)] = h
 }
 
-// ownMeta is the encoded Meta of this node, as memberlist's Delegate.
-type ownMeta []byte
+// ownMeta is the Meta of this node, as memberlist's Delegate.
+type ownMeta struct {
+	Meta
+	leaving atomic.Bool
+}
 
-func (m ownMeta) NodeMeta(int) []byte           { return m }
-func (ownMeta) NotifyMsg([]byte)                {}
-func (ownMeta) GetBroadcasts(int, int) [][]byte { return nil }
-func (ownMeta) LocalState(bool) []byte          { return nil }
-func (ownMeta) MergeRemoteState([]byte, bool)   {}
+func (m *ownMeta) encode(leaving bool) ([]byte, error) {
+	meta := m.Meta
+	meta.Leaving = leaving
+	return json.Marshal(meta)
+}
+
+func (m *ownMeta) NodeMeta(int) []byte {
+	data, _ := m.encode(m.leaving.Load()) // New has checked it
+	return data
+}
+
+func (*ownMeta) NotifyMsg([]byte)                {}
+func (*ownMeta) GetBroadcasts(int, int) [][]byte { return nil }
+func (*ownMeta) LocalState(bool) []byte          { return nil }
+func (*ownMeta) MergeRemoteState([]byte, bool)   {}

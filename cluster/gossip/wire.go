@@ -88,8 +88,8 @@ func (w *wire) acceptStreams() {
 	}
 }
 
-// FinalAdvertiseAddr returns the IP address that memberlist needs. If the name can't be resolved yet, it returns the
-// loopback address, and other nodes use the name, see locate.
+// FinalAdvertiseAddr returns the IP address that memberlist needs. For a name it returns the loopback address, and
+// other nodes use the name, see locate. So the start doesn't wait for DNS, and gossip follows a name that changes.
 func (w *wire) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	host, number, err := net.SplitHostPort(w.advertise)
 	if err != nil {
@@ -102,19 +102,16 @@ func (w *wire) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	if ip := net.ParseIP(host); ip != nil && !ip.IsUnspecified() {
 		return ip, port, nil
 	}
-	if ips, err := net.LookupIP(host); err == nil && len(ips) > 0 {
-		return ips[0], port, nil
-	}
 	return net.IPv4(127, 0, 0, 1), port, nil
 }
 
 // WriteTo sends a packet.
 func (w *wire) WriteTo(b []byte, address string) (time.Time, error) {
-	to, err := net.ResolveUDPAddr("udp", address)
+	to, err := w.port.Resolver().Route(address)
 	if err != nil {
 		return time.Time{}, err
 	}
-	_, err = w.port.Packets().WriteTo(b, to)
+	_, err = w.port.Packets().WriteTo(b, net.UDPAddrFromAddrPort(to))
 	return time.Now(), err
 }
 
@@ -128,8 +125,8 @@ func (w *wire) DialAddressTimeout(to memberlist.Address, timeout time.Duration) 
 	return w.DialTimeout(w.locate(to), timeout)
 }
 
-// locate returns the address of a member. memberlist asks a node for its IP address only at the start. If the node gave
-// its loopback address then, locate returns the address in its Meta, which may be a name.
+// locate returns the address of a member. If the member has given memberlist a loopback address, locate returns the
+// address in its Meta, which may be a name.
 func (w *wire) locate(to memberlist.Address) string {
 	host, _, _ := net.SplitHostPort(to.Addr)
 	if h, ok := w.hint(model.NodeID(to.Name)); ok && h.Cluster != "" && net.ParseIP(host).IsLoopback() {
