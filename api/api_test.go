@@ -162,7 +162,7 @@ func TestMetrics(t *testing.T) {
 						UploadsOpen: 3, Missing: 4, OldestMissing: 7 * time.Second, DiskFree: 8,
 						Wanted: 9, Blobs: 10, Bytes: 11, FetchedBytes: 12, ServedBytes: 13,
 					},
-					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14,
+					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14, RaftVoting: true, UnresolvedNames: 15,
 				}
 			}
 		})
@@ -183,7 +183,7 @@ func TestMetrics(t *testing.T) {
 			"pier_raft_applied_index 6", "pier_replication_lag_seconds 7", "pier_disk_free_bytes 8", "pier_blobs_wanted 9",
 			"pier_blobs 10",
 			"pier_blobs_bytes 11", "pier_replication_fetched_bytes_total 12", "pier_replication_served_bytes_total 13",
-			"pier_raft_snapshots_installed_total 14",
+			"pier_raft_snapshots_installed_total 14", "pier_raft_voting 1", "pier_unresolved_names 15",
 		} {
 			if !strings.Contains(got, "\n"+line+"\n") {
 				t.Errorf("no %s", line)

@@ -21,6 +21,8 @@ import (
 type Figures struct {
 	blobsync.Stats
 	RaftTerm, RaftApplied, StateInstalls uint64
+	RaftVoting                           bool
+	UnresolvedNames                      int
 	RaftRole                             string
 	Collection                           fsm.Collection
 }
@@ -142,6 +144,13 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 	add("pier_replication_lag_seconds", "Age of the oldest missing blob.", gauge, f.OldestMissing.Seconds())
 	add("pier_raft_term", "Current Raft term.", gauge, float64(f.RaftTerm))
 	add("pier_raft_applied_index", "Index of the last applied command.", gauge, float64(f.RaftApplied))
+	voting := 0.0
+	if f.RaftVoting {
+		voting = 1
+	}
+	add("pier_raft_voting", "1 if the node is a voter and takes part in elections.", gauge, voting)
+	add("pier_unresolved_names", "Names of nodes for which DNS fails, and remembered addresses are used.", gauge,
+		float64(f.UnresolvedNames))
 	add("pier_raft_snapshots_installed_total", "Installed snapshots of other nodes.", counter, float64(f.StateInstalls))
 	add("pier_disk_free_bytes", "Free bytes on the disk of the data directory.", gauge, float64(f.DiskFree))
 	add("pier_blobs_damaged_total", "Damaged layers and manifests that a scrub has found.", counter, float64(f.Damaged))

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,12 +27,12 @@ const formPause = 200 * time.Millisecond
 // hello is a node's answer to another node that looks for a cluster.
 type hello struct {
 	ID            model.NodeID
-	Address       string
-	Formed        bool // it is in a cluster
-	Serves        bool // it is ready, and its cluster has a leader
-	Recovered     bool // see identity.Recovered
-	Member        bool // see identity.Member
-	JoinOnly      bool // see identity.JoinOnly
+	Address       string // that it advertises
+	Formed        bool   // it is in a cluster
+	Serves        bool   // it is ready, and its cluster has a leader
+	Phase         phase
+	WasMember     bool // see identity.wasMember
+	MayForm       bool // see identity.mayForm
 	BootstrapVote model.NodeID
 	Nonce         string // identifies its current start, see boot
 }
@@ -39,7 +40,10 @@ type hello struct {
 // bootstrap makes this node a member: it forms a cluster with others, or joins one.
 type bootstrap struct {
 	*node
-	votes *voteKeeper
+	votes  *voteKeeper
+	unique chan struct{} // closed when no other node was found to run with this node's identity
+
+	unresolvedCount atomic.Int32
 }
 
 func (b *bootstrap) register(mux *http.ServeMux) {
@@ -52,7 +56,7 @@ func (b *bootstrap) hello() hello {
 	_, led := b.raft.Leader()
 	return hello{
 		ID: b.id, Address: b.advertise, Formed: formed, Serves: led && isClosed(b.ready),
-		Recovered: own.Recovered && formed, Member: own.Member, JoinOnly: own.JoinOnly, BootstrapVote: own.BootstrapVote,
+		Phase: own.Phase, WasMember: own.wasMember(), MayForm: own.mayForm(), BootstrapVote: own.BootstrapVote,
 		Nonce: own.Boot.Nonce,
 	}
 }
@@ -65,7 +69,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if b.identity.get().Recovered {
+	if b.identity.get().Phase == phaseRecovered {
 		if err := b.checkOnlyCluster(ctx); err != nil {
 			return err
 		}
@@ -73,6 +77,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 	if err := b.checkCopied(ctx, b.id, b.identity.boots(b.advertise), proposeTimeout); err != nil {
 		return err
 	}
+	close(b.unique)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return b.votes.run(ctx) })
 	group.Go(func() error {
@@ -85,7 +90,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 		}
 		for {
 			changed := b.votes.changed.Wait()
-			if b.Voting() || b.identity.get().OutdatedDisk { // with an outdated disk, a node is ready before it may vote
+			if b.Voting() || b.identity.get().outdated() { // with an outdated disk, a node is ready before it may vote
 				close(b.ready)
 				return nil
 			}
@@ -102,10 +107,10 @@ func (b *bootstrap) run(ctx context.Context) error {
 // formOrJoin makes this node form or join a cluster. It returns when the node has a Raft configuration.
 func (b *bootstrap) formOrJoin(ctx context.Context) error {
 	own := b.identity.get()
-	if len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && !own.JoinOnly {
+	if len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && own.mayForm() {
 		return b.form([]raft.Server{b.server(raft.Voter)})
 	}
-	if own.BootstrapVote != "" && !own.OutdatedDisk {
+	if own.BootstrapVote != "" && !own.outdated() {
 		// This node was restarted after its bootstrap vote. The others may need its vote to elect their first leader.
 		b.votes.enableVoting(raftnet.Position{}, false)
 	}
@@ -127,22 +132,29 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 // A cluster forms only if all nodes in Join answer, and it includes them all. Otherwise some could form a second
 // cluster while the others are down, or split their votes so that no cluster forms.
 func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
-	found, silent := b.probeSeeds(ctx)
-	if slices.ContainsFunc(found, func(h hello) bool { return h.Formed }) {
+	greetings := b.greet(ctx, b.seeds())
+	found := b.othersIn(greetings)
+	if slices.ContainsFunc(found, func(g greeting) bool { return g.Formed }) {
 		return b.requestJoin(ctx, found)
 	}
-	if len(silent) > 0 {
-		return fmt.Errorf("no answer from %s; a new cluster needs all nodes in the setting join", strings.Join(silent, ", "))
+	if silent := silentIn(greetings, b.cfg.BootstrapExpect); len(silent) > 0 {
+		return fmt.Errorf("no answer from %s; a new cluster needs all nodes in the setting join, "+
+			"and each must listen there (--cluster-listen)", strings.Join(silent, ", "))
 	}
-	all := append(slices.Clone(found), b.hello())
-	if i := slices.IndexFunc(all, func(h hello) bool { return h.JoinOnly }); i >= 0 {
+	all := append(slices.Clone(found), greeting{hello: b.hello(), at: b.advertise})
+	if i := slices.IndexFunc(all, func(g greeting) bool { return !g.MayForm }); i >= 0 {
 		return fmt.Errorf("the node at %s was reset and knows no cluster; let it join one with `pier cluster join`, "+
-			"or stop it and get its images back with `pier cluster recover`", all[i].Address)
+			"or stop it and get its images back with `pier cluster recover`", all[i].at)
 	}
 	if len(all) != b.cfg.BootstrapExpect {
 		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in join); "+
-			"to form a new cluster, list all its nodes in join, set bootstrap-expect to their number, and restart them",
+			"to form a new cluster, join must lead to all its nodes, and bootstrap-expect must be their number",
 			b.cfg.BootstrapExpect, len(all))
+	}
+	for _, g := range found { // before any vote, since a cluster with wrong addresses could not elect a leader
+		if err := b.checkAdvertised(ctx, g.ID, g.Address); err != nil {
+			return err
+		}
 	}
 	if first := initiator(all); first != b.id {
 		return b.checkVote(first)
@@ -150,81 +162,45 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 	return b.tryForm(ctx, found)
 }
 
+// checkAdvertised returns an error unless another node answers at the address that it advertises.
+func (b *bootstrap) checkAdvertised(ctx context.Context, id model.NodeID, address string) error {
+	if address == b.advertise || !b.answersAt(ctx, id, address) {
+		return unreachable(address)
+	}
+	return nil
+}
+
 func (b *bootstrap) server(suffrage raft.ServerSuffrage) raft.Server {
 	return raft.Server{Suffrage: suffrage, ID: raft.ServerID(b.id), Address: raft.ServerAddress(b.advertise)}
 }
 
-// seeds returns addresses where other nodes may be found.
-func (b *bootstrap) seeds() []string {
-	out := slices.Concat(b.cfg.Join, b.identity.get().Peers)
-	for _, s := range b.raft.Servers() {
-		out = append(out, string(s.Address))
-	}
-	slices.Sort(out)
-	out = slices.Compact(out)
-	return slices.DeleteFunc(out, func(a string) bool {
-		return a == b.advertise || strings.HasPrefix(a, replacedPrefix)
-	})
-}
-
-// greetSeeds calls hello at every seed. The answers and errors are in the order of the seeds.
-func (b *bootstrap) greetSeeds(ctx context.Context) (seeds []string, answers []hello, errs []error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	seeds = b.seeds()
-	answers, errs = make([]hello, len(seeds)), make([]error, len(seeds))
-	parallel(seeds, func(i int, address string) {
-		errs[i] = b.peers.callAddress(ctx, address, "hello", struct{}{}, &answers[i])
-	})
-	return seeds, answers, errs
-}
-
-// probeSeeds returns the other nodes that answer, sorted by ID and without duplicates, and the seeds that don't answer,
-// with the reasons.
-func (b *bootstrap) probeSeeds(ctx context.Context) (found []hello, silent []string) {
-	seeds, answers, errs := b.greetSeeds(ctx)
-	for i, h := range answers {
-		if errs[i] != nil {
-			b.cfg.Logger.Debug("another node doesn't answer", "address", seeds[i], "err", errs[i])
-			silent = append(silent, seeds[i]+" ("+innermost(errs[i]).Error()+")")
-			continue
-		}
-		h.Address = seeds[i]
-		if h.ID != b.id && !slices.ContainsFunc(found, func(o hello) bool { return o.ID == h.ID }) {
-			found = append(found, h)
-		}
-	}
-	slices.SortFunc(found, func(a, b hello) int { return strings.Compare(string(a.ID), string(b.ID)) })
-	return found, silent
-}
-
 // initiator returns the node that forms the cluster: the one with the lowest ID. If some nodes have already received a
 // bootstrap vote, only they count.
-func initiator(all []hello) model.NodeID {
-	candidates := slices.DeleteFunc(slices.Clone(all), func(h hello) bool {
-		return !slices.ContainsFunc(all, func(voter hello) bool { return voter.BootstrapVote == h.ID })
+func initiator(all []greeting) model.NodeID {
+	candidates := slices.DeleteFunc(slices.Clone(all), func(h greeting) bool {
+		return !slices.ContainsFunc(all, func(voter greeting) bool { return voter.BootstrapVote == h.ID })
 	})
 	if len(candidates) == 0 {
 		candidates = all
 	}
-	return slices.MinFunc(candidates, func(a, b hello) int { return strings.Compare(string(a.ID), string(b.ID)) }).ID
+	return slices.MinFunc(candidates, func(a, b greeting) int { return cmp.Compare(a.ID, b.ID) }).ID
 }
 
 // tryForm forms a cluster if all others vote for this node. Each node votes only once, also after a restart, so two
 // groups with a node in common can't both form a cluster.
-func (b *bootstrap) tryForm(ctx context.Context, others []hello) error {
+func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	if err := b.vote(b.id); err != nil {
 		return err
 	}
 	servers := []raft.Server{b.server(raft.Voter)}
 	for _, o := range others {
 		var granted hello
-		err := b.peers.callAddress(ctx, o.Address, "bootstrap-vote", struct{}{}, &granted)
+		err := b.peers.callAddress(ctx, o.at, "bootstrap-vote", b.advertise, &granted)
 		if err == nil && granted.ID != o.ID {
 			err = errors.New("another node answers there now")
 		}
 		if err != nil {
-			return fmt.Errorf("no vote from %s to form the cluster: %w", o.Address, err)
+			return fmt.Errorf("no vote from %s to form the cluster: %w", o.at, err)
 		}
 		s := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(o.ID), Address: raft.ServerAddress(granted.Address)}
 		if len(servers) >= b.cfg.MaxVoters {
@@ -266,9 +242,12 @@ func (b *bootstrap) checkVote(candidate model.NodeID) error {
 		filepath.Join(b.cfg.DataDir, identityFile), filepath.Join(b.cfg.DataDir, logFile))
 }
 
-func (b *bootstrap) serveVote(_ context.Context, from model.NodeID, _ struct{}) (hello, error) {
+func (b *bootstrap) serveVote(ctx context.Context, from model.NodeID, address string) (hello, error) {
 	if len(b.raft.Servers()) > 0 {
 		return hello{}, errors.New("this node is in a cluster already")
+	}
+	if err := b.checkAdvertised(ctx, from, address); err != nil {
+		return hello{}, err
 	}
 	if err := b.vote(from); err != nil {
 		return hello{}, err
@@ -281,18 +260,21 @@ func (b *bootstrap) serveVote(_ context.Context, from model.NodeID, _ struct{}) 
 
 // requestJoin asks the nodes of a cluster to add this node, until one of them accepts: some may be cut off or removed.
 // This node has joined when it receives the leader's log.
-func (b *bootstrap) requestJoin(ctx context.Context, found []hello) (err error) {
+func (b *bootstrap) requestJoin(ctx context.Context, found []greeting) (err error) {
 	for _, h := range found {
 		if !h.Formed {
 			continue
 		}
+		if err = b.checkAdvertised(ctx, h.ID, h.Address); err != nil {
+			continue
+		}
 		ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
-		err = b.peers.callAddress(ctx, h.Address, "join", b.memberInfo(), nil)
+		err = b.peers.callAddress(ctx, h.at, "join", b.memberInfo(), nil)
 		cancel()
 		if err == nil {
 			return nil
 		}
-		err = fmt.Errorf("the cluster at %s doesn't accept this node yet: %w", h.Address, err)
+		err = fmt.Errorf("the cluster at %s doesn't accept this node yet: %w", h.at, err)
 	}
 	return err
 }
@@ -304,6 +286,7 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 	var last time.Time
 	wait.Every(ctx, contactPause, func() {
 		switch {
+		case !isClosed(b.unique): // a clone must not announce its address as that of the member
 		case b.identity.isRemoved() || len(b.raft.Servers()) < 2:
 		case b.gossip.Alone():
 			b.gossip.Join(b.seeds())

@@ -11,8 +11,26 @@ import (
 	"pier/cluster/transport"
 )
 
-// CheckFiles returns what is wrong with a stopped node's identity, secret and log.
-func CheckFiles(dir string) (faults []error) {
+// FileReport is what CheckFiles has found.
+type FileReport struct {
+	// Faults keep the node from starting, or end it later.
+	Faults []error
+	// JournalDamage is damage before the journal's last record. The node starts, with an outdated disk.
+	JournalDamage error
+	// Torn says that the node will drop the journal's last record.
+	Torn bool
+	// Outdated says why the node knew its disk to be outdated when it stopped, or is empty.
+	Outdated string
+}
+
+// HasLeft reports whether the node of a data directory refuses to start with ErrLeft.
+func HasLeft(dir string) bool {
+	id, _ := loadIdentity(dir) // a damaged identity has another error
+	return id.Phase == phaseLeft
+}
+
+// CheckFiles checks a stopped node's identity, secret and log.
+func CheckFiles(dir string) (r FileReport) {
 	id, err := loadIdentity(dir)
 	if err == nil && id.File == "" {
 		err = fmt.Errorf("the file %s with the node's identity is missing", identityFile)
@@ -21,15 +39,16 @@ func CheckFiles(dir string) (faults []error) {
 	if errors.Is(secretErr, os.ErrNotExist) { // a setting may name another file
 		secretErr = nil
 	}
-	for _, err := range []error{err, secretErr, checkLog(filepath.Join(dir, logFile))} {
+	for _, err := range []error{err, secretErr, r.checkLog(filepath.Join(dir, logFile))} {
 		if err != nil {
-			faults = append(faults, err)
+			r.Faults = append(r.Faults, err)
 		}
 	}
-	return faults
+	r.Outdated = id.Fault
+	return r
 }
 
-func checkLog(path string) (err error) {
+func (r *FileReport) checkLog(path string) (err error) {
 	if _, err := os.Stat(path); err != nil {
 		return fmt.Errorf("the raft log is missing: %w", err)
 	}
@@ -48,5 +67,6 @@ func checkLog(path string) (err error) {
 			err = fmt.Errorf("entry %d of the raft log: %w", i, err)
 		}
 	}
-	return errors.Join(err, log.Damage())
+	r.JournalDamage, r.Torn = log.Damage(), log.Torn()
+	return err
 }

@@ -51,7 +51,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	c.reader = newReader(n)
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
 	c.membership = &membership{node: n, reads: c.reader, copies: copies, left: make(chan struct{})}
-	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper}
+	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	n.peers.dialFailed = c.watch.dialFailed
@@ -64,11 +64,9 @@ func (n *node) open() error {
 	if err != nil {
 		return err
 	}
-	if id.Left {
+	if id.Phase == phaseLeft {
 		return ErrLeft
 	}
-	id.nextBoot()
-	n.id = id.ID
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
 	n.raft, err = raftnet.Open(raftnet.Config{
 		Log: raftlog.Config{
@@ -81,14 +79,22 @@ func (n *node) open() error {
 	if err != nil {
 		return err
 	}
+	last, err := n.raft.Log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read the raft log: %w", err)
+	}
+	id.chooseID(last > 0 || n.state.AppliedIndex() > 0)
+	id.nextBoot()
+	n.id, id.Join = id.ID, n.cfg.Join
 	n.port, err = transport.New(transport.Config{
 		ID: id.ID, Listen: n.cfg.Listen, Secrets: n.cfg.Secrets,
-		Network: n.cfg.Network, Logger: n.cfg.Logger, Admit: n.admit,
+		Network: n.cfg.Network, Resolver: n.cfg.Resolver, Logger: n.cfg.Logger, Admit: n.admit,
 	})
 	if err != nil {
 		return err
 	}
-	if err := n.checkLog(&id, logPath); err != nil {
+	fault, err := n.checkLog(&id, logPath)
+	if err != nil {
 		return err
 	}
 	n.identity = &identityStore{dir: n.cfg.DataDir, makeRoom: n.cfg.MakeRoom, current: id}
@@ -109,7 +115,15 @@ func (n *node) open() error {
 	if err := n.refuseEmptyMember(id); err != nil {
 		return err
 	}
-	return n.raft.Start(n.id, n.port)
+	if err := n.raft.Start(n.id, n.port); err != nil {
+		return err
+	}
+	if fault != "" && !n.recoveredAlone(id) { // no vote is possible before Run
+		n.identity.mu.Lock()
+		defer n.identity.mu.Unlock()
+		n.identity.current.setOutdated(fault)
+	}
+	return nil
 }
 
 // Reachable replaces an unspecified IP address in bound, such as 0.0.0.0, by the host of other, or by this machine's
@@ -147,6 +161,7 @@ func (n *node) Close() {
 	if n.port != nil {
 		n.port.Close()
 	}
+	n.cfg.Resolver.Close()
 }
 
 func (c *Cluster) handler() http.Handler {
@@ -191,6 +206,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return serveInvites(running, c.port.Listener(transport.ProtoJoin), c.redeemInvite) })
 	group.Go(func() error { return c.bootstrap.run(running) })
 	group.Go(func() error { return c.bootstrap.joinGossip(running) })
+	group.Go(func() error { return c.bootstrap.rememberAddresses(running) })
 	group.Go(func() error { return c.announce(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })

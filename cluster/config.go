@@ -83,7 +83,8 @@ type Config struct {
 	Listen    string // host:port of the cluster port
 	Advertise string // host:port for other nodes; "" is the bound address, with this machine's name for 0.0.0.0
 	API       string // host:port that clients use, for status
-	// Join are cluster addresses of other nodes, where this one looks for a cluster.
+	// Join are cluster addresses of other nodes, where this one looks for a cluster. A name stands for all its
+	// addresses.
 	Join []string
 	// BootstrapExpect is the number of empty nodes that form a cluster together: all in Join, and this one. With 0 and
 	// Join set, this node only joins a cluster that exists.
@@ -93,6 +94,8 @@ type Config struct {
 	SecretFile string // default: cluster.secret in DataDir
 	OnSecrets  func(transport.Secrets) error
 	Network    transport.Network
+	// Resolver finds the addresses of names; default: NewResolver. The Cluster saves and closes it.
+	Resolver *transport.Resolver
 
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7
@@ -116,6 +119,9 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Network = cmp.Or(c.Network, transport.System())
+	if c.Resolver == nil {
+		c.Resolver = NewResolver(c.Network, c.DataDir)
+	}
 	c.SecretFile = cmp.Or(c.SecretFile, filepath.Join(c.DataDir, secretFile))
 	c.RaftTimeout = cmp.Or(c.RaftTimeout, time.Second)
 	c.MaxVoters = cmp.Or(c.MaxVoters, 7)

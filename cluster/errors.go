@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 
 	"pier/internal/model"
 )
@@ -21,6 +22,10 @@ var (
 	ErrOutdatedDisk = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
 	ErrCopied       = errors.New("another node runs with a copy of this node's data directory; to use both, " +
 		"run `pier cluster rejoin` on one of them")
+	// ErrFoundedAlone stops a node for which the settings name other nodes, see Dissolve.
+	ErrFoundedAlone = errors.New("this node has founded a registry alone, and can't join other nodes (--join) without " +
+		"losing its repositories, users or policies; to keep them, start it without --join and --bootstrap-expect, " +
+		"and let the others join it; to give them up, empty its data directory except for cluster.secret")
 	ErrOtherCluster = errors.New("another cluster runs there, and this recovered or restored node would form a second " +
 		"one with different images; to join that cluster and lose the images that only this node has, " +
 		"run `pier cluster rejoin` with its data directory; " +
@@ -54,6 +59,12 @@ var (
 	// errRemoved tells a node that it was removed. Only members that know of the committed removal return it.
 	errRemoved = errors.New("the calling node was removed from the cluster")
 )
+
+// unreachable returns the error for a node that doesn't answer at the address that it advertises.
+func unreachable(address string) error {
+	return fmt.Errorf("a node advertises %s, which doesn't lead to it from here; machines may have the same host name; "+
+		"restart each node with its own --cluster-advertise, at which the others reach it", address)
+}
 
 // innermost returns the root cause of an error. The outer errors name ports and paths that differ between tries.
 func innermost(err error) error {

@@ -47,13 +47,13 @@ func TestIdentityWithoutStatx(t *testing.T) {
 			dir, id := t.TempDir(), identity{ID: "a"}
 			write := func() error { return writeIdentity(dir, id) }
 			read := func() (err error) { id, err = loadIdentity(dir); return err }
-			if err := errors.Join(kernels[0](write), kernels[1](read)); err != nil || id.OutdatedDisk {
+			if err := errors.Join(kernels[0](write), kernels[1](read)); err != nil || id.copied {
 				t.Errorf("%+v, %v", id, err)
 			}
 			path := filepath.Join(dir, identityFile)
 			data, err := os.ReadFile(path)
 			err = errors.Join(err, os.WriteFile(path+".copy", data, 0o600), os.Rename(path+".copy", path), kernels[1](read))
-			if err != nil || !id.OutdatedDisk {
+			if err != nil || !id.copied {
 				t.Errorf("with a copy of the file: %+v, %v", id, err)
 			}
 		})

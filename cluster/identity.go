@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 
 const (
 	identityFile = "node.json"
+	addressFile  = "addresses.json"
 	logFile      = "raft.db"
 	secretFile   = "cluster.secret"
 )
@@ -43,8 +45,9 @@ type bootHistory struct {
 
 // identity is what a node must remember besides its log. The fields are in one file, so that they change together.
 type identity struct {
-	ID   model.NodeID `json:"id"`
-	Boot boot         `json:"boot"`
+	ID    model.NodeID `json:"id"` // may be empty until the first start, see chooseID
+	Phase phase        `json:"phase"`
+	Boot  boot         `json:"boot"`
 	// FormerBoots are the nonces of earlier boots, the newest last.
 	FormerBoots []string `json:"former_boots,omitempty"`
 	// Log is the fileID of the raft log. Another file in its place may lack votes and entries.
@@ -52,8 +55,8 @@ type identity struct {
 	// File is the fileID of this identity's own file. The file is replaced regularly while the raft log grows, and gets
 	// a new fileID each time. So File doesn't match if an old copy is restored, even in place.
 	File string `json:"file,omitempty"`
-	// OutdatedDisk is set when this disk may lack votes and entries, see outdated_disk.go.
-	OutdatedDisk bool `json:"outdated_disk,omitempty"`
+	// Fault says why the disk is outdated. It is set only in phaseOutdated.
+	Fault string `json:"fault,omitempty"`
 	// VotesAfter is the newest term in which this disk may lack a vote.
 	VotesAfter uint64 `json:"votes_after,omitempty"`
 	// Seen are the newest known boots of other nodes. With them, this node recognizes another node's outdated disk.
@@ -62,23 +65,55 @@ type identity struct {
 	BootstrapVote model.NodeID `json:"bootstrap_vote,omitempty"`
 	// Peers are the addresses of the members. The node looks for its cluster there, also after Forget.
 	Peers []string `json:"peers,omitempty"`
-	// JoinOnly is set when this node must join a cluster and never form one: a new cluster has no users, and would be
-	// open to everyone.
-	JoinOnly bool `json:"join_only,omitempty"`
-	// Recovered is set from Recover until another node has joined. Until then, the operator may also have recovered
-	// another node, so this node looks for another cluster at each start.
-	Recovered bool `json:"recovered,omitempty"`
-	// Member is set when this node was in a committed configuration. Then it must have a log.
-	Member bool `json:"member,omitempty"`
+	// Join is the setting join at the last start, see Dissolve.
+	Join []string `json:"join,omitempty"`
 	// Members are the nodes of the last committed configuration that this node saw.
 	Members map[model.NodeID]bool `json:"members,omitempty"`
 	// MembersIndex is the index of that configuration.
 	MembersIndex uint64 `json:"members_index,omitempty"`
 	// Removed are former members. They are refused for ever, since an ID is never used again.
 	Removed map[model.NodeID]bool `json:"removed,omitempty"`
-	// Left is set when the node left its cluster or was removed, or was recovered and found another cluster running. It
-	// can't start again until Forget or Recover.
-	Left bool `json:"left,omitempty"`
+
+	copied bool // File didn't match when the identity was read
+}
+
+// advance changes the phase.
+func (id *identity) advance(e event) {
+	if id.Phase = id.Phase.after(e); !id.outdated() {
+		id.Fault = ""
+	}
+}
+
+// setOutdated changes the phase to phaseOutdated. It keeps the first fault.
+func (id *identity) setOutdated(fault string) {
+	id.Fault = cmp.Or(id.Fault, fault)
+	id.advance(eventOutdated)
+}
+
+// successor returns the identity of a new node that replaces this one on its disk. It has no ID yet.
+func (id identity) successor(e event) identity {
+	return identity{Phase: id.Phase.after(e), Peers: id.Peers}
+}
+
+func (id identity) outdated() bool { return id.Phase == phaseOutdated }
+
+// wasMember reports whether this node was in a committed configuration. Then it must have a log. A recovered node
+// wasn't until it has looked for another cluster once.
+func (id identity) wasMember() bool { return len(id.Members) > 0 }
+
+// mayForm reports whether this node may form a cluster. Only new nodes give a bootstrap vote, so a node that has given
+// one may go on even if its disk is outdated.
+func (id identity) mayForm() bool {
+	return id.Phase == phaseNew || id.outdated() && id.BootstrapVote != "" && !id.wasMember()
+}
+
+// chooseID gives a node a new ID at each start until it has a bootstrap vote or entries. Such a node has promised
+// nothing, and its disk may be one of several clones. Only the ID that an invite has given lasts for one start.
+func (id *identity) chooseID(hasEntries bool) {
+	unbound := !hasEntries && id.BootstrapVote == "" && (id.Phase == phaseNew || id.Phase == phaseJoining)
+	if id.ID == "" || unbound && id.Boot.Epoch > 0 {
+		*id = identity{ID: model.NodeID(uuid.NewString()), Phase: id.Phase, Peers: id.Peers}
+	}
 }
 
 // nextBoot gives this start an epoch and a nonce, and remembers the nonce of the previous start.
@@ -90,22 +125,27 @@ func (id *identity) nextBoot() {
 	id.Boot = boot{Epoch: id.Boot.Epoch + 1, Nonce: uuid.NewString()}
 }
 
-// loadIdentity reads the identity. A directory without one gets a new ID.
+// loadIdentity reads the identity. A directory without one is that of a new node. So is the identity that is returned
+// with an error.
 func loadIdentity(dir string) (identity, error) {
 	path := filepath.Join(dir, identityFile)
+	fresh := identity{Phase: phaseNew}
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return identity{ID: model.NodeID(uuid.NewString())}, nil
+		return fresh, nil
 	}
 	if err != nil {
-		return identity{}, fmt.Errorf("read the node's identity: %w", err)
+		return fresh, fmt.Errorf("read the node's identity: %w", err)
 	}
 	var id identity
-	if err := json.Unmarshal(data, &id); err != nil || id.ID == "" {
-		return identity{}, fmt.Errorf("the node's identity %s is damaged: restore it, or, %s", identityFile, Repair)
+	err = json.Unmarshal(data, &id)
+	id.Phase = cmp.Or(id.Phase, phaseNew)
+	known := id.Phase.after(eventLeft) == phaseLeft // every phase can end so
+	if err != nil || !known || id.ID == "" && (id.File == "" || id.Boot.Epoch > 0) {
+		return fresh, fmt.Errorf("the node's identity %s is damaged: restore it, or, %s", identityFile, Repair)
 	}
 	file, err := fileID(path)
-	id.OutdatedDisk = id.OutdatedDisk || id.File != "" && !sameFile(id.File, file)
+	id.copied = id.File != "" && !sameFile(id.File, file)
 	return id, err
 }
 
@@ -141,7 +181,7 @@ func (s *identityStore) get() identity {
 
 func (s *identityStore) boots(address string) bootHistory {
 	id := s.get()
-	return bootHistory{boot: id.Boot, Former: id.FormerBoots, OutdatedDisk: id.OutdatedDisk, Address: address}
+	return bootHistory{boot: id.Boot, Former: id.FormerBoots, OutdatedDisk: id.outdated(), Address: address}
 }
 
 // isRemoved reports whether this node was removed.

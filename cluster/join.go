@@ -38,7 +38,7 @@ type Joined struct {
 // staged is the identity and the secrets that a node gets by joining. It is durable before any old data is deleted.
 type staged struct {
 	Identity identity `json:"identity"`
-	Secrets  [][]byte `json:"secrets"`
+	Secrets  [][]byte `json:"secrets"` // none if the node keeps its secrets
 }
 
 // Join uses an invite and stores the node's new ID and secrets in DataDir. They take effect at the next start, when
@@ -65,12 +65,13 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 	if err != nil {
 		return Joined{}, fmt.Errorf("join: %w", errors.Join(failed...))
 	}
-	id := model.NodeID(uuid.NewString())
-	next := staged{Identity: identity{ID: id, Peers: reply.Peers, JoinOnly: true}, Secrets: reply.Secrets}
+	old, _ := loadIdentity(cfg.DataDir) // the node is replaced in any case
+	next := staged{Identity: old.successor(eventReset), Secrets: reply.Secrets}
+	next.Identity.ID, next.Identity.Peers = model.NodeID(uuid.NewString()), reply.Peers
 	if err := stage(cfg.DataDir, next); err != nil {
 		return Joined{}, err
 	}
-	return Joined{ID: id, ClusterID: reply.ClusterID}, nil
+	return Joined{ID: next.Identity.ID, ClusterID: reply.ClusterID}, nil
 }
 
 func stage(dir string, s staged) error {
@@ -78,7 +79,7 @@ func stage(dir string, s staged) error {
 	err := disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
 	if err != nil {
 		_ = os.Remove(path) // or the next start would join despite the error
-		return fmt.Errorf("store the answer to the invite: %w", err)
+		return fmt.Errorf("store the node's new identity: %w", err)
 	}
 	return nil
 }
@@ -108,8 +109,10 @@ func FinishJoin(dir string, drop func() error) error {
 	if err := writeIdentity(dir, s.Identity); err != nil {
 		return err
 	}
-	if err := transport.SaveSecrets(filepath.Join(dir, secretFile), s.Secrets); err != nil {
-		return fmt.Errorf("store the cluster's secret: %w", err)
+	if len(s.Secrets) > 0 {
+		if err := transport.SaveSecrets(filepath.Join(dir, secretFile), s.Secrets); err != nil {
+			return fmt.Errorf("store the cluster's secret: %w", err)
+		}
 	}
 	return errors.Join(os.Remove(path), disk.SyncDir(dir))
 }
@@ -149,7 +152,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
 		return err
 	}
 	if !m.answersAt(ctx, n.ID, n.Address) {
-		return fmt.Errorf("the node doesn't answer at %s", n.Address)
+		return unreachable(n.Address)
 	}
 	// Raft allows each address only once, so the server that had this address gets a placeholder instead. If n is a new
 	// node, that server has lost its disk, and the placeholder names n as its replacement. If n is a member that has

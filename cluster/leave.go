@@ -43,7 +43,7 @@ func (m *membership) Leave(ctx context.Context, drain func()) error {
 		m.copies.SetLeaving(false)
 		return errors.Join(err, m.records.Mark(context.WithoutCancel(ctx), m.id, false, false))
 	}
-	if err := m.identity.update(func(id *identity) { id.Left = true }); err != nil {
+	if err := m.identity.update(func(id *identity) { id.advance(eventLeft) }); err != nil {
 		return err
 	}
 	m.leave.Do(func() { close(m.left) })

@@ -190,7 +190,7 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 		}
 		guest.start()
 		err := first.cluster.addOrMoveMember(t.Context(), guest.cluster.memberInfo())
-		if !strings.Contains(fmt.Sprint(err), "doesn't answer at "+wrong) || len(first.cluster.Members()) != 1 {
+		if !strings.Contains(fmt.Sprint(err), "a node advertises "+wrong) || len(first.cluster.Members()) != 1 {
 			t.Errorf("a node with a wrong address: %v, %+v", err, first.cluster.Members())
 		}
 		guest.stop()
@@ -201,7 +201,7 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 
 // After a crash at any step of joining, the node is the old one or the new one, and the next start finishes the join.
 func TestCrashDuringJoin(t *testing.T) {
-	old := identity{ID: "old", Boot: boot{Epoch: 7, Nonce: "x"}, Member: true}
+	old := identity{ID: "old", Boot: boot{Epoch: 7, Nonce: "x"}, Phase: phaseMember}
 	next := staged{
 		Identity: identity{ID: "new", Peers: []string{"a:1"}},
 		Secrets:  transport.Secrets{transport.NewSecret()},

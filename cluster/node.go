@@ -170,7 +170,7 @@ type memberInfo struct {
 func (n *node) memberInfo() memberInfo {
 	return memberInfo{
 		ID: n.id, Name: n.cfg.Name, Address: n.advertise,
-		Secrets: n.rotator.Secrets().Fingerprints(), Member: n.identity.get().Member,
+		Secrets: n.rotator.Secrets().Fingerprints(), Member: n.identity.get().wasMember(),
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 )
 
 // An outdated disk may lack votes and entries that its node has acknowledged. A disk is outdated if its Raft log is
-// missing, is a copy, has a damaged journal, or lacks entries that the state has. It is also outdated if it has
-// forgotten a boot (a start of the node) that another node knows. Such a node still follows the leader at once. It
-// votes again, without an operator, when every other voter has answered with its Position:
+// missing, is a copy, has a journal that is damaged before its last record, or lacks entries that the state has. It is
+// also outdated if it has forgotten a boot (a start of the node) that another node knows. Such a node still follows the
+// leader at once. It votes again, without an operator, when every other voter has answered with its Position:
 //
 //   - It votes only in terms after the highest term in the answers. The candidate that got a lost vote was in the term
 //     of that vote, so the highest term in the answers is at least that term.
@@ -27,6 +27,14 @@ import (
 //     a committed entry, another voter still has that entry.
 //   - The second rule ends when this node has applied the record of this boot. In the log, the record comes after all
 //     lost entries, so the node has them again, and Raft's own comparison with its log is enough.
+
+// The faults that make a disk outdated.
+const (
+	faultCopied     = "its files were replaced by copies, or its Raft log was lost"
+	faultDamaged    = "the journal of its Raft log is damaged"
+	faultIncomplete = "its Raft log lacks changes that it had written"
+	faultForgotBoot = "its disk is older than its last start"
+)
 
 // bootTimeout is how long a node waits for others that may know that its disk is outdated.
 const bootTimeout = time.Second
@@ -74,7 +82,7 @@ func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 	own := v.identity.get()
 	from := v.raft.Transport.VotesFrom()
 	switch {
-	case v.identity.isRemoved() || from != nil && !own.OutdatedDisk:
+	case v.identity.isRemoved() || from != nil && !own.outdated():
 		return true, nil
 	case from == nil:
 		from, err := v.confirmBoot(ctx, own)
@@ -84,12 +92,15 @@ func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 		if errors.Is(err, ErrOutdatedDisk) {
 			v.setOutdated()
 		}
-		return err == nil && v.enableVoting(from, own.OutdatedDisk) && !own.OutdatedDisk, nil
+		return err == nil && v.enableVoting(from, own.outdated()) && !own.outdated(), nil
 	case !isClosed(v.booted) || v.Term() < from.Term:
 		// See the third point at the top of this file. A boot that was recorded in an earlier term may be undone.
 		return false, nil
 	}
-	err = v.identity.update(func(id *identity) { id.OutdatedDisk, id.VotesAfter = false, from.Term })
+	err = v.identity.update(func(id *identity) {
+		id.advance(eventCaughtUp)
+		id.VotesAfter = from.Term
+	})
 	return err == nil && v.enableVoting(raftnet.Position{Term: from.Term}, false), nil
 }
 
@@ -108,7 +119,7 @@ func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Pos
 	from := raftnet.Position{Term: own.VotesAfter}
 	voters := votersOf(v.raft.Servers())
 	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == v.id })
-	if own.OutdatedDisk {
+	if own.outdated() {
 		err := v.askAllVoters(ctx, others, &from)
 		return from, err
 	}
@@ -245,7 +256,8 @@ func (v *voteKeeper) skipUsedEpochs() {
 			known = r.Epoch
 		}
 	}
-	if err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, known+1) }); err == nil {
+	err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, known+1) })
+	if err == nil && !v.recoveredAlone(v.identity.get()) {
 		v.setOutdated()
 	}
 }
@@ -265,6 +277,9 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 		case <-v.booted:
 		case <-otherLeader:
 		case <-ctx.Done():
+			if fault := v.JoinFault(); fault != nil {
+				return 0, &model.UnavailableError{Reason: "this node is in no cluster yet: " + fault.Error()}
+			}
 			if v.Alone() {
 				return 0, ErrNoQuorum
 			}
@@ -280,7 +295,7 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 	v.identity.mu.Lock()
 	defer v.identity.mu.Unlock()
-	if v.identity.removed || v.identity.current.OutdatedDisk != outdated {
+	if v.identity.removed || v.identity.current.outdated() != outdated {
 		return false
 	}
 	v.raft.Transport.AllowVotes(from)
@@ -295,7 +310,7 @@ func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 func (v *voteKeeper) setOutdated() {
 	v.identity.writing.Lock()
 	v.identity.mu.Lock()
-	v.identity.current.OutdatedDisk = true
+	v.identity.current.setOutdated(faultForgotBoot)
 	v.raft.Transport.DenyVotes()
 	v.identity.mu.Unlock()
 	v.identity.writing.Unlock()
@@ -358,41 +373,65 @@ func (h bootHistory) includes(known boot) bool {
 	return h.OutdatedDisk || former || known == boot{} || known == h.boot
 }
 
-// checkLog sets OutdatedDisk if the raft log isn't the file that this node has written, or lacks entries. It returns an
+// checkLog returns a fault if the raft log isn't the file that this node has written, or lacks entries. It returns an
 // error if the log no longer has the entries that follow those in the state.
-func (n *node) checkLog(id *identity, path string) error {
+func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 	file, err := fileID(path)
 	if err != nil {
-		return fmt.Errorf("read the inode of the raft log: %w", err)
+		return "", fmt.Errorf("read the inode of the raft log: %w", err)
 	}
 	first, err := n.raft.Log.FirstIndex()
 	if err != nil {
-		return err
+		return "", err
 	}
 	if applied := n.state.AppliedIndex(); first > applied+1 {
-		return fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: restore the data directory, or %s",
-			applied, first, StartAnew)
+		return "", fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: "+
+			"restore the data directory, or %s", applied, first, StartAnew)
 	}
-	if err := n.raft.Log.Damage(); err != nil {
-		n.cfg.Logger.Warn("the raft log may have lost its last changes, by a power cut or a failing disk", "err", err)
+	damage := n.raft.Log.Damage()
+	if damage != nil {
+		n.cfg.Logger.Warn("the raft log has lost its last changes; check the disk", "err", damage)
 	}
 	if n.raft.Log.Torn() {
 		n.cfg.Logger.Warn("dropped the last record of the raft log, which a power cut has probably torn; "+
 			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
 	}
 	complete, err := n.raft.Log.Whole()
-	if err != nil {
-		return err
+	switch {
+	case id.copied || id.Log != "" && !sameFile(id.Log, file):
+		fault = faultCopied
+	case id.Log == "": // the node has not run yet
+	case damage != nil:
+		fault = faultDamaged
+	case !complete:
+		fault = faultIncomplete
 	}
-	id.OutdatedDisk = id.OutdatedDisk || id.Log != "" && (!sameFile(id.Log, file) || !complete)
 	id.Log = file
-	return nil
+	return fault, err
+}
+
+// recoveredAlone reports whether this node is recovered and still the only member. It stays so even if its disk is
+// outdated: there is no other voter to ask, and it must go on looking for another cluster at each start.
+func (n *node) recoveredAlone(id identity) bool {
+	return id.Phase == phaseRecovered && len(n.raft.Servers()) == 1
+}
+
+// NotVoting returns why this node takes no part in elections. It returns "" if the node does, or is in no cluster.
+func (n *node) NotVoting() string {
+	own := n.identity.get()
+	switch {
+	case n.Voting() || len(n.raft.Servers()) == 0 || n.identity.isRemoved():
+		return ""
+	case own.outdated():
+		return own.Fault + "; it votes again when every other voter has answered"
+	}
+	return "it has just started, and waits for a majority of the voters to answer"
 }
 
 // refuseEmptyMember refuses to start a member that has lost all but its identity: it would vote as if it were new.
 func (n *node) refuseEmptyMember(id identity) error {
 	used, err := n.raft.Used()
-	if err == nil && id.Member && !used {
+	if err == nil && id.wasMember() && !used {
 		err = fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 func (m *testNode) waitVoting() {
 	m.t.Helper()
 	eventually(m.t, func() error {
-		if !m.cluster.Voting() || m.cluster.identity.get().OutdatedDisk {
+		if !m.cluster.Voting() || m.cluster.identity.get().outdated() {
 			return fmt.Errorf("%s does not vote", m.name)
 		}
 		return nil
@@ -144,7 +145,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		startAll(old)
 		old.mustPut("a", "1")
 		eventually(t, func() error {
-			if !old.cluster.identity.get().OutdatedDisk || old.cluster.Voting() {
+			if !old.cluster.identity.get().outdated() || old.cluster.Voting() {
 				return errors.New("it has not been told yet")
 			}
 			return nil
@@ -174,7 +175,7 @@ func TestFailedStarts(t *testing.T) {
 			m.cluster.Close()
 		}
 		startAll(m)
-		if m.cluster.identity.get().OutdatedDisk {
+		if m.cluster.identity.get().outdated() {
 			t.Error("the disk counts as outdated")
 		}
 	})
@@ -271,6 +272,49 @@ func TestCopiedNodeWithAnotherName(t *testing.T) {
 			startAll(m)
 			m.waitVoting()
 			m.mustGet("a", "1")
+		})
+	}
+}
+
+// After a power cut one machine stays dead. A torn last record costs no vote. Earlier damage does, and status says so.
+func TestDamagedJournalAndADeadNode(t *testing.T) {
+	t.Parallel()
+	const block, header = 4096, 16
+	for _, torn := range []bool{true, false} {
+		bubble.Run(t, fmt.Sprint("torn=", torn), func(t *testing.T) {
+			nodes := newTestCluster(t).startNodes(3)
+			dead := leader(t, nodes)
+			harmed, other := others(nodes, dead)[0], others(nodes, dead)[1]
+			dead.mustPut("a", "1")
+			harmed.mustGet("a", "1")
+			for _, m := range nodes {
+				m.kill()
+			}
+			path := filepath.Join(harmed.dir, journalFile)
+			journal, err := os.ReadFile(path)
+			if torn {
+				last := bytes.LastIndex(journal, journal[:8]) // the journal's ID begins each record
+				copy(journal[last+block:], journal[last:last+header])
+			} else {
+				journal[block+header]++
+			}
+			if err := errors.Join(err, os.WriteFile(path, journal, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			harmed.start()
+			other.start()
+			if !torn {
+				other.checkRefuses("a node with a damaged journal has voted")
+				for _, n := range status(t, other).Nodes {
+					if strings.HasPrefix(n.NotVoting, faultDamaged) != (n.ID == harmed.cluster.ID()) {
+						t.Errorf("%s does not vote: %q", n.Name, n.NotVoting)
+					}
+				}
+				dead.start()
+			}
+			harmed.waitVoting()
+			harmed.mustGet("a", "1")
+			harmed.mustPut("a", "2")
 		})
 	}
 }

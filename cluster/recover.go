@@ -114,13 +114,14 @@ func Recover(dir string, state DetachedState) (err error) {
 		return errors.New("this node is new and has nothing to recover; run this on a node that was in the cluster")
 	}
 	old, _ := loadIdentity(dir) // a damaged identity has no addresses
-	id := model.NodeID(uuid.NewString())
+	next := old.successor(eventLeft)
+	next.ID = model.NodeID(uuid.NewString())
 	// If this is interrupted, the node must not start: with its old identity and the new state, it would tell the other
 	// members that they were removed.
-	if err := writeIdentity(dir, identity{ID: id, Peers: old.Peers, JoinOnly: true, Left: true}); err != nil {
+	if err := writeIdentity(dir, next); err != nil {
 		return err
 	}
-	term, err := state.Detach(raft.Server{ID: raft.ServerID(id), Address: "recovered.invalid:0"})
+	term, err := state.Detach(raft.Server{ID: raft.ServerID(next.ID), Address: "recovered.invalid:0"})
 	if err == nil {
 		err = removeLog(dir)
 	}
@@ -135,17 +136,17 @@ func Recover(dir string, state DetachedState) (err error) {
 	if err := errors.Join(log.SetTerm(term), log.Close()); err != nil {
 		return fmt.Errorf("begin a new raft log: %w", err)
 	}
-	// The caller may still have to rename the state. If the node starts without its state, JoinOnly keeps it from
+	// The caller may still have to rename the state. If the node starts without its state, its phase keeps it from
 	// forming a new cluster.
-	return writeIdentity(dir, identity{ID: id, Peers: old.Peers, JoinOnly: true, Recovered: true})
+	next.advance(eventRecovered)
+	return writeIdentity(dir, next)
 }
 
 // Forget resets a stopped node, so that it joins its cluster as a new node at its next start. It keeps the cluster's
 // secret and the addresses of the other nodes.
 func Forget(dir string) error {
 	old, _ := loadIdentity(dir) // a damaged identity has no addresses
-	next := identity{ID: model.NodeID(uuid.NewString()), Peers: old.Peers, JoinOnly: true}
-	return errors.Join(removeLog(dir), writeIdentity(dir, next))
+	return errors.Join(removeLog(dir), writeIdentity(dir, old.successor(eventReset)))
 }
 
 // removeLog removes the Raft log, and the files of a join that has not been finished.

@@ -41,7 +41,7 @@ func (c *Cluster) refuseRemoved(next http.Handler) http.Handler {
 func (n *node) trackRemovals() error {
 	servers, index := n.raft.Committed()
 	before := n.identity.get()
-	if len(servers) == 0 || index < before.MembersIndex || before.Recovered && !before.Member {
+	if len(servers) == 0 || index < before.MembersIndex || before.Phase == phaseRecovered && !before.wasMember() {
 		return nil
 	}
 	members, peers := make(map[model.NodeID]bool), []string(nil)
@@ -49,7 +49,7 @@ func (n *node) trackRemovals() error {
 		members[model.NodeID(s.ID)] = true
 		peers = append(peers, string(s.Address))
 	}
-	recovered := before.Recovered && len(servers) == 1
+	recovered := before.Phase == phaseRecovered && len(servers) == 1
 	if recovered {
 		peers = before.Peers // checkOnlyCluster looks for the former cluster there
 	}
@@ -61,12 +61,14 @@ func (n *node) trackRemovals() error {
 			removed = append(removed, id)
 		}
 	}
-	if same && before.Member {
+	if same {
 		return nil
 	}
 	err := n.identity.update(func(id *identity) {
-		id.Member, id.Members, id.MembersIndex = true, members, index
-		id.Peers, id.Recovered = peers, recovered
+		id.Members, id.MembersIndex, id.Peers = members, index, peers
+		if !recovered {
+			id.advance(eventJoined)
+		}
 		for _, former := range removed {
 			id.Removed[former] = true
 		}
@@ -91,6 +93,10 @@ func (n *node) setRemoved(by model.NodeID) {
 	}
 	n.raft.Transport.DenyVotes()
 	n.raft.LeaderChange.Notify()
-	err := n.identity.update(func(id *identity) { id.Left = id.Member })
+	err := n.identity.update(func(id *identity) {
+		if id.wasMember() {
+			id.advance(eventLeft)
+		}
+	})
 	n.cfg.Logger.Error("this node was removed from its cluster; to use it again, "+StartAnew, "peer", by, "err", err)
 }

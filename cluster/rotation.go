@@ -49,7 +49,7 @@ func (a rotationAdapter) serveSecret(w http.ResponseWriter, req *http.Request) {
 func (a rotationAdapter) Leading() bool { return a.raft.Leading() }
 
 func (a rotationAdapter) Standalone() bool {
-	return a.identity.get().Recovered || len(a.raft.Servers()) == 1
+	return a.identity.get().Phase == phaseRecovered || len(a.raft.Servers()) == 1
 }
 
 func (a rotationAdapter) CallBegin(ctx context.Context, request rotation.Request) error {

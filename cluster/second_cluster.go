@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -24,34 +24,39 @@ func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
 	}
 	others = slices.DeleteFunc(others, func(a string) bool { return a == b.advertise })
 	for end := time.Now().Add(3 * b.cfg.RaftTimeout); len(others) > 0 && time.Now().Before(end); {
-		errs := make([]error, len(others))
-		asking, cancel := context.WithTimeout(ctx, 2*time.Second)
-		parallel(others, func(i int, address string) {
-			var h hello
-			err := b.peers.callAddress(asking, address, "hello", struct{}{}, &h)
-			_, member := b.raft.Server(h.ID)
-			first := h.Member && !own.Member || h.Member == own.Member && h.ID < b.id
-			switch {
-			case !member && (h.Serves || h.Recovered && first):
-				errs[i] = fmt.Errorf("%s: %w", address, ErrOtherCluster)
-			// A node without peers was restored from a backup on a new machine, and has a new secret. So it can't ask
-			// the node at this address whether the cluster of the backup still runs. A recovered node has kept the
-			// secret, and can ask.
-			case len(own.Peers) == 0 && !own.Member && errors.Is(err, transport.ErrOtherSecret):
-				errs[i] = fmt.Errorf("%s: %w", address, ErrSecretDiffers)
+		for _, g := range b.greet(ctx, others) {
+			err := b.checkRival(own, g)
+			// This prevents later starts: if the other cluster were down for a moment then, this node wouldn't find it.
+			if errors.Is(err, ErrOtherCluster) && !own.wasMember() {
+				err = errors.Join(err, b.identity.update(func(id *identity) { id.advance(eventLeft) }))
 			}
-		})
-		cancel()
-		if err := cmp.Or(errs...); err != nil {
-			// Left prevents later starts: if the other cluster were down for a moment then, this node wouldn't find it.
-			if errors.Is(err, ErrOtherCluster) && !own.Member {
-				err = errors.Join(err, b.identity.update(func(id *identity) { id.Left = true }))
+			if err != nil {
+				return err
 			}
-			return err
 		}
 		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}
-	return b.identity.update(func(id *identity) { id.Member = true })
+	if own.wasMember() {
+		return nil
+	}
+	return b.identity.update(func(id *identity) { id.Members = map[model.NodeID]bool{b.id: true} })
+}
+
+// checkRival returns an error if this recovered node must not run beside the node that it has greeted.
+func (b *bootstrap) checkRival(own identity, g greeting) error {
+	_, member := b.raft.Server(g.ID)
+	first := g.WasMember && !own.wasMember() || g.WasMember == own.wasMember() && g.ID < b.id
+	switch {
+	case g.ID == b.id && g.Nonce != own.Boot.Nonce && (g.Serves || g.Nonce < own.Boot.Nonce):
+		return fmt.Errorf("%s has the same identity: %w", g.place(), ErrCopied)
+	case !member && (g.Serves || g.Formed && g.Phase == phaseRecovered && first):
+		return fmt.Errorf("%s: %w", g.place(), ErrOtherCluster)
+	// A node without peers was restored from a backup on a new machine, and has a new secret. So it can't ask the node
+	// at this address whether the cluster of the backup still runs. A recovered node has kept the secret, and can ask.
+	case len(own.Peers) == 0 && !own.wasMember() && errors.Is(g.err, transport.ErrOtherSecret):
+		return fmt.Errorf("%s: %w", g.place(), ErrSecretDiffers)
+	}
+	return nil
 }

@@ -30,8 +30,9 @@ type NodeStatus struct {
 	Member
 	AppliedIndex uint64
 	Figures
-	Started time.Time
-	fit     bool // the member answers, is ready, and may vote
+	Started   time.Time
+	NotVoting string // why a voter takes no part in elections
+	fit       bool   // the member answers, is ready, and may vote
 }
 
 // usualCopying is how long a node may lack a blob and still count as healthy: while clients push, some blobs are always
@@ -45,6 +46,7 @@ type report struct {
 	Version      string
 	Started      time.Time
 	Member       bool     // it is ready, votes when asked, and was not removed
+	NotVoting    string   // see node.NotVoting
 	Secrets      []string // fingerprints, in use
 	SecretFault  string   // what keeps it from following the rotation of the secret
 
@@ -64,7 +66,7 @@ func (n *node) ownReport() report {
 	r := report{
 		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started, Figures: n.cfg.Figures(),
 		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
-		WaitsForSpace: n.state.WaitsForSpace(),
+		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(),
 	}
 	if err := n.rotator.Fault(); err != nil {
 		r.SecretFault = err.Error()
@@ -85,13 +87,14 @@ func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 // Strangers returns addresses where this node looks for its cluster and finds something else: a node of another cluster
 // that takes pushes, or a node with another secret.
 func (c *Cluster) Strangers(ctx context.Context) (clusters, secrets []string) {
-	seeds, answers, errs := c.bootstrap.greetSeeds(ctx)
-	for i, h := range answers {
-		if _, member := c.raft.Server(h.ID); h.Serves && !member {
-			clusters = append(clusters, seeds[i])
+	nonce := c.identity.get().Boot.Nonce
+	for _, g := range c.bootstrap.greet(ctx, c.bootstrap.seeds()) {
+		_, member := c.raft.Server(g.ID)
+		if clone := g.ID == c.id && g.Nonce != nonce; g.Serves && (!member || clone) {
+			clusters = append(clusters, g.place())
 		}
-		if errors.Is(errs[i], transport.ErrOtherSecret) {
-			secrets = append(secrets, seeds[i])
+		if errors.Is(g.err, transport.ErrOtherSecret) {
+			secrets = append(secrets, g.place())
 		}
 	}
 	return clusters, secrets
@@ -143,6 +146,9 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 		return s
 	}
 	s.State, s.fit = gossip.Alive, r.Member
+	if m.Role == "voter" {
+		s.NotVoting = r.NotVoting
+	}
 	s.AppliedIndex, s.Figures, s.Version, s.Started = r.AppliedIndex, r.Figures, r.Version, r.Started
 	return s
 }

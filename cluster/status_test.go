@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/test/bubble"
 )
 
 func TestBehind(t *testing.T) {
@@ -58,4 +60,25 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
 		}
 	}
+}
+
+func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		m := nodes[2]
+		for _, step := range []struct {
+			end  func()
+			want string
+		}{{m.stop, gossip.Left}, {m.kill, gossip.Dead}} {
+			waitHealthy(t, nodes)
+			step.end()
+			time.Sleep(20 * time.Second)
+			for _, asked := range nodes[:2] {
+				if got := status(t, asked).Nodes[2].State; got != step.want {
+					t.Errorf("%s calls it %s, want %s", asked.name, got, step.want)
+				}
+			}
+			startAll(m)
+		}
+	})
 }

@@ -44,8 +44,13 @@ func (u FirstUser) add(ctx context.Context) error {
 		return err
 	}
 	mode, err := u.State.Setting(fsm.SettingAccess)
-	if err != nil || mode != fsm.AccessNew {
+	if err != nil {
 		return err
+	}
+	if mode != fsm.AccessNew {
+		u.Logger.Info("admin-user and admin-password-file change nothing, since the registry has had a user; "+
+			"`pier user` adds users and sets passwords", "user", u.Name)
+		return nil
 	}
 	password, err := os.ReadFile(u.PasswordFile)
 	if err != nil {

@@ -37,7 +37,9 @@ type Options struct {
 	Exposure func() string
 	// Doctor returns this node's findings about itself.
 	Doctor func(ctx context.Context) []client.Finding
-	Audit  *audit.Log
+	// SharedSettings are the values of the settings that must be the same on all nodes, by name.
+	SharedSettings map[string]string
+	Audit          *audit.Log
 	// OpenBlob opens a blob from this node or another one.
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if half of the nodes' disks are full.
@@ -64,9 +66,11 @@ func New(node access.Node, o Options, state *fsm.State, control *access.Control,
 	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
 	a := &Admin{
 		Repositories: Repositories{state: state, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace},
-		Doctor:       Doctor{node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor},
-		access:       control,
-		turns:        limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
+		Doctor: Doctor{
+			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
+		},
+		access: control,
+		turns:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
 	}
 	a.routes = slices.Concat(
 		a.Repositories.routes(),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	doctorWait = 10 * time.Second // for the nodes' answers
+	doctorWait = 12 * time.Second // for the nodes' answers
 
 	// Clocks matter for audit lines, tokens and certificates. Tokens tolerate 30 seconds.
 	clockWarning = 5 * time.Second
@@ -33,6 +34,7 @@ type Doctor struct {
 	access    *access.Control
 	cluster   Cluster
 	checkSelf func(context.Context) []client.Finding
+	shared    map[string]string // see Options.SharedSettings
 }
 
 func (d Doctor) routes() []route {
@@ -44,18 +46,20 @@ func (d Doctor) routes() []route {
 
 // diagnosis is a node's answer to a peer that asks for its findings.
 type diagnosis struct {
-	Now      time.Time        `json:"now"`
-	Findings []client.Finding `json:"findings"`
+	Now      time.Time         `json:"now"`
+	Findings []client.Finding  `json:"findings"`
+	Settings map[string]string `json:"settings"`
 }
 
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	remote := d.access.Diagnose(ctx)
 	slices.SortFunc(remote, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
 	findings := append(d.checkSelf(ctx), remote...)
-	return diagnosis{Now: d.access.Now(), Findings: findings}
+	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared}
 }
 
-// Findings collects the findings of all nodes, and adds the checks that compare nodes.
+// Findings collects the findings of all nodes, and adds the checks that compare nodes. A node that was removed or
+// has not joined yet returns only its own findings: to it, all others would seem to be down.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorWait)
 	defer cancel()
@@ -63,12 +67,17 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	if err != nil {
 		return nil, err
 	}
+	status, err := d.cluster.Status(ctx) // fails on a removed node
+	if err != nil || len(status.Nodes)+len(nodes) == 0 {
+		d.node.Logger.Warn("checking only this node, which knows no members", "request", s.Request.ID, "err", err)
+		return findingsOf(d.node.Name, d.diagnose(ctx).Findings), nil
+	}
 	found := make([][]client.Finding, len(nodes)+3)
 	own := found[len(nodes):]
 	var all sync.WaitGroup
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
 	all.Go(func() { own[1] = []client.Finding{checkQuorum(ctx, s), checkVersions(nodes)} })
-	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), d.checkSilentMembers(ctx, s, nodes)...) })
+	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
 	for i, n := range nodes {
 		if n.ID != d.node.ID {
 			all.Go(func() { found[i] = d.checkPeer(ctx, s, n) })
@@ -87,11 +96,25 @@ func (d Doctor) checkPeer(ctx context.Context, s *access.Session, n model.Node) 
 	if err := askPeer(ctx, d.node, n.ID, "/doctor", &peer); err != nil {
 		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", s.Request.ID, "err", err)
 		peer.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+d.node.Name,
-			"check that it runs and that the cluster port is open; `pier cluster remove` removes a lost node")}
+			"check that it runs, that the cluster port is open, and that "+n.Cluster+" leads to it (cluster-advertise); "+
+				"`pier cluster remove` removes a lost node")}
 	} else {
 		peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, asked, d.access.Now()))
+		peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
 	}
 	return findingsOf(n.Name, peer.Findings)
+}
+
+// compareSettings finds the shared settings that have other values on another node.
+func (d Doctor) compareSettings(other map[string]string) (out []client.Finding) {
+	for _, name := range slices.Sorted(maps.Keys(d.shared)) {
+		if value, ok := other[name]; ok && value != d.shared[name] {
+			out = append(out, client.Warning("settings",
+				fmt.Sprintf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, d.shared[name]),
+				"give all nodes the same value, and restart them one at a time"))
+		}
+	}
+	return out
 }
 
 // findingsOf sets the node of findings that have none.
@@ -161,12 +184,7 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 }
 
 // checkSilentMembers finds members that have not started since they joined. The state doesn't have them yet.
-func (d Doctor) checkSilentMembers(ctx context.Context, s *access.Session, nodes []model.Node) []client.Finding {
-	status, err := d.cluster.Status(ctx)
-	if err != nil {
-		d.node.Logger.Warn("can't get the members of the cluster", "request", s.Request.ID, "err", err)
-		return nil
-	}
+func checkSilentMembers(status client.Status, nodes []model.Node) []client.Finding {
 	var out []client.Finding
 	for _, m := range status.Nodes {
 		if slices.ContainsFunc(nodes, func(n model.Node) bool { return string(n.ID) == m.ID }) {

@@ -57,7 +57,7 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	for _, n := range s.Nodes {
 		out.Nodes = append(out.Nodes, client.NodeStatus{
 			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,
-			Draining:     n.Draining,
+			Draining: n.Draining, NotVoting: n.NotVoting,
 			AppliedIndex: n.AppliedIndex, Blobs: n.Blobs, BlobsMissing: n.BlobsMissing, Bytes: n.Bytes,
 			DiskFree: n.DiskFree, DiskFull: n.Full, Version: n.Version, Started: n.Started,
 		})

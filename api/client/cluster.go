@@ -40,6 +40,7 @@ type NodeStatus struct {
 	Role         string    `json:"role"`
 	State        string    `json:"state"`
 	Draining     bool      `json:"draining,omitempty"`
+	NotVoting    string    `json:"not_voting,omitempty"` // why a voter takes no part in elections
 	AppliedIndex uint64    `json:"applied_index"`
 	Blobs        int64     `json:"blobs"`
 	BlobsMissing int64     `json:"blobs_missing"`

@@ -158,13 +158,17 @@ type Image struct {
 // Node is a member of the cluster.
 type Node struct {
 	Name, Address, Version string
-	State                  string // up, behind, down, left or draining
+	State                  string // up, behind, down, left, draining or not voting
+	NotVoting              string // the reason
 	Leader, Self           bool
 	Missing                int64 // blobs to fetch
 	Free                   int64 // bytes
 	Full                   bool
 	Started                time.Time
 }
+
+// Runs reports whether the node answers.
+func (n Node) Runs() bool { return n.State != "down" && n.State != "left" }
 
 // Finding is what a check found, and what to do about it.
 type Finding struct{ Node, Level, Message, Remedy string }
@@ -207,7 +211,7 @@ func (Failure) page() string      { return "failure" }
 // Up counts the nodes that answer.
 func (c Cluster) Up() (n int) {
 	for _, node := range c.Nodes {
-		if node.State != "down" {
+		if node.Runs() {
 			n++
 		}
 	}

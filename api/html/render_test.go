@@ -15,7 +15,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 	used := map[string]bool{}
 	for _, name := range []string{ // texts that templates get as values
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
-		"behind", "draining", "left", "warning", "problem", "Wrong name or password.",
+		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",
 		"Users", "Robots", "Groups", "Public", "Providers", "no grant allows it", "deleting needs the right to pull too",
 		"there is no such user or robot", "the user or robot is disabled", "the robot has expired",
 		"the user's provider was removed",

@@ -165,6 +165,8 @@ var korean = map[string]string{
 	"no answer":                              "응답 없음",
 	"behind":                                 "따라잡는 중",
 	"draining":                               "비우는 중",
+	"not voting":                             "투표 안 함",
+	"%s does not vote:":                      "%s 노드가 투표하지 않습니다:",
 	"left":                                   "나감",
 	"Needs attention":                        "확인할 것",
 	"warning":                                "경고",

@@ -26,6 +26,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 		out.Nodes = append(out.Nodes, html.Node{
 			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",
 			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
+			NotVoting: n.NotVoting,
 		})
 	}
 	if !out.MayCheck || r.URL.Query().Get("check") == "" {
@@ -49,6 +50,8 @@ func stateOf(n client.NodeStatus) string {
 		return "left"
 	case n.State != "alive":
 		return "down"
+	case n.NotVoting != "":
+		return "not voting"
 	case n.Draining:
 		return "draining"
 	case n.BlobsMissing > 0:

@@ -339,6 +339,9 @@ func TestPageOfCluster(t *testing.T) {
 		}
 		n.Renew()
 		f.See(n, "/-/cluster?check=all", 200, root, "It is &lt;full&gt;", "pier gc --now")
+		n.Cluster = noLeader{}
+		n.Renew()
+		f.See(n, "/-/cluster", 200, root, "elm does not vote: The journal", "!oak does not vote", "2 of 3 nodes answer")
 	})
 }
 
@@ -349,6 +352,16 @@ func (threeNodes) Status(context.Context) (client.Status, error) {
 	return client.Status{Quorum: true, CanFail: 1, Nodes: []client.NodeStatus{
 		{ID: "node-0", Name: "oak", Role: "leader", State: "alive"}, {ID: "b", Name: "elm", State: "alive", BlobsMissing: 7},
 		{ID: "c", Name: "fir", State: "dead"},
+	}}, nil
+}
+
+// noLeader is a cluster of which one node doesn't vote, and one was stopped.
+type noLeader struct{ apitest.NoCluster }
+
+func (noLeader) Status(context.Context) (client.Status, error) {
+	return client.Status{Nodes: []client.NodeStatus{
+		{ID: "node-0", Name: "oak", State: "alive"}, {ID: "c", Name: "fir", State: "left"},
+		{ID: "b", Name: "elm", State: "alive", NotVoting: "the journal of its Raft log is damaged"},
 	}}, nil
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -64,6 +65,11 @@ func printStatus(w io.Writer, s client.Status) {
 		health = "degraded"
 	}
 	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
+	for _, n := range s.Nodes {
+		if n.NotVoting != "" {
+			fmt.Fprintf(w, "%s does not vote: %s\n", cmp.Or(n.Name, n.ID), n.NotVoting)
+		}
+	}
 	switch {
 	case s.Quorum && !s.TakesPushes():
 		fmt.Fprint(w, "pushes fail until more than half of the nodes run and have disk space\n\n")

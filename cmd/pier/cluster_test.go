@@ -18,3 +18,12 @@ func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusNamesVotersThatDoNotVote(t *testing.T) {
+	var out strings.Builder
+	printStatus(&out, client.Status{Nodes: []client.NodeStatus{{Name: "a"}, {Name: "b", NotVoting: "its log is lost"}}})
+	got := out.String()
+	if !strings.Contains(got, "\nb does not vote: its log is lost\n") || strings.Contains(got, "a does") {
+		t.Error(got)
+	}
+}

@@ -137,7 +137,12 @@ func (o *devOptions) build(cmd *cobra.Command, dir string) ([]*node.Node, error)
 		cfg.Join = members
 		cfg.ClusterSecretFile = secret
 		cfg.BootstrapExpect = o.nodes
-		n, err := node.New(cfg, node.Options{Logger: logger.With("on", cfg.Name), Version: versionText()})
+		opts := node.Options{Logger: logger.With("on", cfg.Name), Version: versionText()}
+		n, err := node.New(cfg, opts)
+		if errors.Is(err, node.ErrFoundedAlone) { // it has run with --nodes 1, and the others join it
+			cfg.Join, cfg.BootstrapExpect = nil, 0
+			n, err = node.New(cfg, opts)
+		}
 		if err != nil {
 			for _, made := range nodes {
 				made.Close()

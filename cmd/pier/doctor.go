@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/cmd/pier/doctor"
 )
 
 func newDoctor() *cobra.Command {
@@ -20,6 +21,9 @@ func newDoctor() *cobra.Command {
 			"Exit code: 0 no problem (but maybe warnings), 3 a problem, 1 no answer.",
 		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if left := doctor.Left(o.dataDir); o.server == "" && left != nil {
+				return exitUnless(false, exitDegraded, o.print(cmd, left, func(w io.Writer) { printFindings(w, left, all) }))
+			}
 			findings, err := call(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
 				printFindings(w, findings, all)
 			})

@@ -13,7 +13,7 @@ func (c *Config) Sections() []Section {
 		}, "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
 			"ACME server must reach the nodes by each of the hostnames, on port 443 or on that of http-listen."},
 		{"Cluster", []Setting{
-			{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000"},
+			{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000; a name may have several"},
 			{"bootstrap-expect", &c.BootstrapExpect,
 				"number of nodes that form a new cluster at the first start, including this one"},
 			{"cluster-listen", &c.ClusterListen, "address for other nodes (TCP and UDP)"},
@@ -77,6 +77,19 @@ func (c *Config) Settings() []Setting {
 	var out []Setting
 	for _, s := range c.Sections() {
 		out = append(out, s.Settings...)
+	}
+	return out
+}
+
+// Shared returns the values of the settings that must be the same on all nodes, by name. Each node uses its own values,
+// and the leader's decide for the cluster.
+func (c *Config) Shared() map[string]string {
+	out := make(map[string]string)
+	for _, s := range c.Settings() {
+		switch s.Name {
+		case "replicas", "write-quorum", "max-voters", "repair-delay":
+			out[s.Name] = s.String()
+		}
 	}
 	return out
 }

@@ -2,12 +2,12 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/client"
 	"pier/cluster"
-	"pier/internal/model"
 )
 
 func (d *Doctor) checkMembership() client.Finding {
@@ -15,21 +15,41 @@ func (d *Doctor) checkMembership() client.Finding {
 	if err := d.Cluster.MembershipError(); err != nil {
 		return client.Problem(check, err.Error(), cluster.StartAnew)
 	}
-	select {
-	case <-d.Cluster.Ready():
-		if !d.Cluster.Voting() {
-			return client.Warning(check,
-				cluster.ErrOutdatedDisk.Error()+"; it does not vote until every other voter has answered",
-				model.MajorityRemedy)
-		}
+	const startVoters = "start the voters that are down; `pier cluster status` shows them"
+	switch reason := d.Cluster.NotVoting(); {
+	case reason != "":
+		return client.Warning(check, "the node does not vote: "+reason, startVoters)
+	case d.Cluster.IsReady():
 		return client.Fine(check, "the node is a member of its cluster")
-	default:
-		remedy := "its log names the nodes that it waits for"
-		if fault := d.Cluster.JoinFault(); fault != nil {
-			remedy = fault.Error()
-		}
-		return client.Warning(check, "the node has not joined its cluster yet", remedy)
+	case len(d.Cluster.Members()) > 0:
+		return client.Warning(check, "the node has started, and its cluster has not confirmed that yet", startVoters)
 	}
+	remedy := "its log names the nodes that it waits for"
+	if fault := d.Cluster.JoinFault(); fault != nil {
+		remedy = fault.Error()
+	}
+	return client.Warning(check, "the node has not joined its cluster yet", remedy)
+}
+
+// checkVoters finds a lowered setting max-voters, which takes no vote from a node that runs.
+func (d *Doctor) checkVoters() client.Finding {
+	voters := slices.DeleteFunc(d.Cluster.Members(), func(m cluster.Member) bool { return m.Role == "nonvoter" || !m.Up })
+	if len(voters) <= d.Config.MaxVoters {
+		return client.Finding{}
+	}
+	return client.Warning("max-voters",
+		fmt.Sprintf("%d nodes vote, but the setting max-voters is %d", len(voters), d.Config.MaxVoters),
+		"only a voter that is down loses its vote; stop one for a minute, or raise the setting")
+}
+
+func (d *Doctor) checkNames(ctx context.Context) client.Finding {
+	names := d.Cluster.Unresolved(ctx)
+	if len(names) == 0 {
+		return client.Finding{}
+	}
+	return client.Warning("dns",
+		"names that don't resolve: "+strings.Join(names, ", ")+"; the node uses the addresses that it remembers",
+		"repair DNS; until then the node can't follow a node that gets another address")
 }
 
 // checkStrangers finds a second cluster, for example after `pier cluster recover` while most nodes were only cut off.

@@ -29,11 +29,14 @@ type Doctor struct {
 	Now       func() time.Time
 }
 
-// Examine returns the findings of all checks that apply to this node.
+// Examine returns the findings of all checks that apply to this node. On a removed node, only its removal matters.
 func (d *Doctor) Examine(ctx context.Context) []client.Finding {
+	if d.Cluster.MembershipError() != nil {
+		return []client.Finding{d.checkMembership()}
+	}
 	out := []client.Finding{
 		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
-		d.checkClientCAs(), d.checkSecret(), d.checkLimits(),
+		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkVoters(), d.checkNames(ctx),
 		d.checkRotation(), d.checkDataDir(), d.checkDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
 	}
 	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply

@@ -26,12 +26,7 @@ func Fsck(ctx context.Context, dir string) (out []client.Finding, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	for _, err := range cluster.CheckFiles(dir) {
-		out = append(out, client.Problem("cluster", err.Error(), cluster.Repair))
-	}
-	if out == nil {
-		out = append(out, client.Fine("cluster", "the identity and the log are intact"))
-	}
+	out = checkClusterFiles(dir)
 	path := filepath.Join(dir, datadir.StateFile)
 	if _, err := os.Stat(path); err != nil { // Open would create an empty state
 		return append(out, client.Problem("state", err.Error(),
@@ -52,6 +47,39 @@ func Fsck(ctx context.Context, dir string) (out []client.Finding, err error) {
 	}
 	layers, err := checkLayers(ctx, dir, state)
 	return append(append(out, client.Fine("state", "all records agree")), layers...), err
+}
+
+// Left returns a finding if the node of a data directory has left its cluster. Such a node has no socket to ask.
+func Left(dir string) []client.Finding {
+	if !cluster.HasLeft(dir) {
+		return nil
+	}
+	return []client.Finding{client.Problem("membership",
+		"the node has left its cluster, was removed, or found another cluster after a recovery", cluster.StartAnew)}
+}
+
+func checkClusterFiles(dir string) (out []client.Finding) {
+	const check, start = "cluster", "start the node and all other voters; it votes again when they have answered"
+	files := cluster.CheckFiles(dir)
+	out = Left(dir)
+	for _, err := range files.Faults {
+		out = append(out, client.Problem(check, err.Error(), cluster.Repair))
+	}
+	if files.JournalDamage != nil {
+		out = append(out, client.Problem(check, files.JournalDamage.Error(),
+			start+"; a single node keeps what is in its state"))
+	}
+	if files.Torn {
+		out = append(out, client.Warning(check, "the last record of the Raft log is torn, as after a power cut",
+			"start the node; it drops the record"))
+	}
+	if files.Outdated != "" {
+		out = append(out, client.Warning(check, "the node does not vote: "+files.Outdated, start))
+	}
+	if out == nil {
+		out = append(out, client.Fine(check, "the identity and the log are intact"))
+	}
+	return out
 }
 
 func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Finding, error) {

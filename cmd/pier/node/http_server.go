@@ -81,7 +81,7 @@ func (n *Node) openRedirect() error {
 	if n.cfg.Access.HTTPListen == "" {
 		return nil
 	}
-	lis, err := n.opts.listen(n.cfg.Access.HTTPListen, listenTCP)
+	lis, err := n.listen(n.cfg.Access.HTTPListen)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w%s", err, portInUseHint(err, "http-listen"))
 	}

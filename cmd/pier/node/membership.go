@@ -57,9 +57,9 @@ func (l lifecycle) join(ctx context.Context, r client.JoinRequest) (cluster.Join
 	if err != nil {
 		return cluster.Joined{}, err
 	}
-	if (has.Images || has.Users) && !r.Discard {
+	if !has.Empty() && !r.Discard {
 		return cluster.Joined{}, admin.Conflict(
-			"joining would delete the images and users of this node; copy the images first, or add --discard")
+			"joining would delete the images and users of this node, and its policies; copy the images first, or add --discard")
 	}
 	if had := repair.Former(l.cfg.DataDir); (had.Images || had.Users) && !r.Discard {
 		return cluster.Joined{}, admin.Conflict(

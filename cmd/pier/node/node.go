@@ -64,6 +64,8 @@ func (o Options) dialer() func(context.Context, string, string) (net.Conn, error
 var (
 	// ErrLeft reports that the data directory belongs to a node that left its cluster or was removed.
 	ErrLeft = cluster.ErrLeft
+	// ErrFoundedAlone reports that the settings name other nodes, but the node has data in a cluster of its own.
+	ErrFoundedAlone = cluster.ErrFoundedAlone
 	// ErrRestart reports that the node has joined another cluster, or began to leave its cluster and failed. The caller
 	// starts it again with the same settings.
 	ErrRestart = errors.New("the node must be started again")
@@ -76,6 +78,7 @@ type Node struct {
 	cfg      config.Config
 	opts     Options
 	lock     *os.File
+	resolver *transport.Resolver
 	public   *httpServer
 	redirect *httpServer // nil without a port for HTTP beside HTTPS
 	servers  []*httpServer
@@ -112,7 +115,8 @@ func (n *Node) open() error {
 	if n.lock, err = datadir.Lock(n.cfg.DataDir); err != nil {
 		return err
 	}
-	lis, err := n.opts.listen(n.cfg.Listen, listenTCP)
+	n.resolver = cluster.NewResolver(cmp.Or(n.opts.Network, transport.System()), n.cfg.DataDir)
+	lis, err := n.listen(n.cfg.Listen)
 	if err != nil {
 		return fmt.Errorf("listen for clients: %w%s", err, portInUseHint(err, "listen"))
 	}
@@ -129,6 +133,11 @@ func (n *Node) open() error {
 	return n.openRedirect()
 }
 
+// listen listens for clients. A host name in the address needs no DNS if an earlier start has resolved it.
+func (n *Node) listen(address string) (net.Listener, error) {
+	return n.resolver.Bind(address, func(at string) (net.Listener, error) { return n.opts.listen(at, listenTCP) })
+}
+
 // Close releases the lock, listeners and files that New opened. It is needed only if Run is never called. Calls after
 // the first do nothing.
 func (n *Node) Close() {
@@ -139,6 +148,7 @@ func (n *Node) Close() {
 		s.close()
 	}
 	if n.lock != nil {
+		n.resolver.Close()
 		_ = n.lock.Close()
 	}
 }

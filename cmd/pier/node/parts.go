@@ -51,7 +51,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		DataDir: p.cfg.DataDir, Name: p.cfg.Name, Listen: p.cfg.ClusterListen, Advertise: p.cfg.ClusterAdvertise,
 		API: cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise), Join: p.cfg.Join, BootstrapExpect: p.cfg.BootstrapExpect,
 		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets,
-		Network: p.opts.Network, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
+		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
 		Fatal: n.end, MakeRoom: p.space.MakeRoom, Logger: p.opts.Logger,
@@ -61,8 +61,10 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 func (p *parts) apiConfig(n *Node) api.Config {
 	settings := p.cfg.Access
 	cfg := api.Config{
-		Node:    p.self(),
-		Options: admin.Options{CA: p.certs.CA, Doctor: p.doctor().Examine, Audit: p.audit, Exposure: n.Exposure},
+		Node: p.self(),
+		Options: admin.Options{
+			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.cfg.Shared(), Audit: p.audit, Exposure: n.Exposure,
+		},
 		Access: access.Config{
 			Network: access.Network{
 				PublicURL: settings.PublicURL, Proxies: settings.Proxies(),
@@ -170,5 +172,6 @@ func (p *parts) apiFigures() api.Figures {
 	return api.Figures{
 		Collection: collection, Stats: f, RaftTerm: p.cluster.Term(), RaftRole: p.cluster.Role(),
 		RaftApplied: p.state.AppliedIndex(), StateInstalls: p.state.Installs(),
+		RaftVoting: p.cluster.Role() != "nonvoter" && p.cluster.Voting(), UnresolvedNames: p.cluster.UnresolvedCount(),
 	}
 }

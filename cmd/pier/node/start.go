@@ -106,7 +106,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the blob store: %w", err)
 	}
-	if err := cluster.FinishJoin(dir, p.dropOldData); err != nil {
+	if err := p.prepareJoin(n); err != nil {
 		return nil, err
 	}
 	p.state, err = fsm.Open(fsm.Config{
@@ -127,6 +127,23 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	}
 	warnReadable(p.cfg, logger)
 	return secrets, nil
+}
+
+// prepareJoin gives up this node's own cluster, if the node was invited or its settings now name other nodes.
+func (p *parts) prepareJoin(n *Node) error {
+	dir := p.cfg.DataDir
+	err := cluster.FinishJoin(dir, p.dropOldData)
+	if err != nil || !cluster.WantsOthers(context.Background(), p.clusterConfig(n, nil, nil)) {
+		return err
+	}
+	if err := repair.Dissolve(dir, p.cfg.Access.AdminUser); err != nil {
+		return err
+	}
+	return cluster.FinishJoin(dir, func() error {
+		p.opts.Logger.Warn("this node gives up the empty registry that it had founded alone, and joins as a new node",
+			"join", p.cfg.Join)
+		return p.dropOldData()
+	})
 }
 
 // dropOldData removes the blobs and the state of the cluster that this node was in before it joined another one.

@@ -13,17 +13,24 @@ import (
 
 // Contents says what a state has that would be lost with it.
 type Contents struct {
-	Images, Users bool
-	ClusterID     string
+	Images, Users, Policies bool
+	ClusterID               string
 }
 
-// ContentsOf describes a state. The user named except doesn't count.
+// Empty reports whether nothing would be lost.
+func (c Contents) Empty() bool { return !c.Images && !c.Users && !c.Policies }
+
+// ContentsOf describes a state. The user named except doesn't count. A login provider counts as users.
 func ContentsOf(state *fsm.State, except string) (Contents, error) {
 	counts, countErr := state.Counts()
 	access, accessErr := state.Access()
 	id, idErr := state.Setting(fsm.SettingClusterID)
 	users := slices.ContainsFunc(access.Principals, func(p fsm.Principal) bool { return p.Name != except })
-	return Contents{Images: counts.Repositories > 0, Users: users, ClusterID: id}, cmp.Or(countErr, accessErr, idErr)
+	policies, policyErr := state.Policies()
+	return Contents{
+		Images: counts.Repositories > 0, Users: users || len(access.Providers) > 0, Policies: len(policies) > 0,
+		ClusterID: id,
+	}, cmp.Or(countErr, accessErr, idErr, policyErr)
 }
 
 // Former describes the state that a node had before Rejoin. If there is none, or it can't be read, it has nothing.

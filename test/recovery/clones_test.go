@@ -1,0 +1,145 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/doctor"
+	"pier/cmd/pier/node"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// Pier has run once in the template of three machines, which then get the setting join.
+func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		template := harness.Start(t, 1).Nodes[0]
+		founder := template.ID()
+		template.Kill()
+		c := harness.Start(t, 3)
+		for _, x := range c.Nodes {
+			x.Stop()
+			x.RestoreDisk(template.SaveDisk())
+		}
+		for _, x := range c.Nodes {
+			x.Start()
+		}
+		template.Start() // without join, it stays what it was
+		c.WaitReady()
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(c.Nodes[0].Push(img))
+		c.Whole(img)
+		for _, x := range c.Nodes {
+			if template.ID() != founder || x.ID() == founder || x.LiveMembers() != 3 {
+				t.Errorf("%s has the ID %s and %d members", x.Name, x.ID(), x.LiveMembers())
+			}
+		}
+	})
+}
+
+// A founder refuses the setting join if it has something to lose, even if that is only in its Raft log.
+func TestFounderWithDataRefusesToJoin(t *testing.T) {
+	t.Parallel()
+	for name, fill := range map[string]func(ctx context.Context, x *harness.Node) error{
+		"image": func(_ context.Context, x *harness.Node) error { return x.Push(harness.NewImage("app", "1", 1000)) },
+		"user": func(ctx context.Context, x *harness.Node) error {
+			_, err := client.AddUser.Do(ctx, x.Control(), client.UserRequest{Name: "ann", Password: "correct horse"})
+			return err
+		},
+		"policy": func(ctx context.Context, x *harness.Node) error {
+			_, err := client.SetPolicy.Do(ctx, x.Control(), client.Policy{Pattern: "**", KeepLast: 1})
+			return err
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			var cfg config.Config
+			c := harness.StartConfigured(t, 1, func(_ *harness.Node, used *config.Config) { cfg = *used })
+			x := c.Nodes[0]
+			id := x.ID()
+			c.Must(fill(t.Context(), x))
+			x.Kill()
+			c.Must(lose("state.db")(x.Dir))
+			cfg.Join = []string{c.Net.Address()}
+			if n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrFoundedAlone) {
+				if err == nil {
+					n.Close()
+				}
+				t.Fatalf("with join: %v", err)
+			}
+			x.Start()
+			if c.WaitReady(); x.ID() != id {
+				t.Error("without join, it is another node")
+			}
+		})
+	}
+}
+
+// faults returns the warnings and problems that `pier doctor` shows on a node.
+func faults(c *harness.Cluster, x *harness.Node) []client.Finding {
+	c.T.Helper()
+	all, err := client.Diagnose.Do(c.T.Context(), x.Control(), client.None{})
+	c.Must(err)
+	return slices.DeleteFunc(all, func(f client.Finding) bool { return f.Level == client.LevelOK })
+}
+
+// A node that is in no cluster isn't told to recover one, or to remove other nodes.
+func TestDoctorOutsideTheCluster(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x := c.Follower()
+		_, err := client.RemoveNode.Do(t.Context(), c.Leader().Control(), client.RemoveRequest{Node: x.Name})
+		c.Must(err)
+		time.Sleep(5 * time.Second)
+		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "pier cluster rejoin") {
+			t.Errorf("on a removed node: %+v", all)
+		}
+		for _, y := range c.Nodes {
+			y.Stop()
+		}
+		if len(doctor.Left(x.Dir)) != 1 || doctor.Left(c.Others(x)[0].Dir) != nil {
+			t.Error("the doctor doesn't know which stopped node was removed")
+		}
+		x.Wipe()
+		x.Start()
+		time.Sleep(5 * time.Second)
+		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
+			t.Errorf("on a node that waits for others: %+v", all)
+		}
+		for _, y := range c.Others(x) {
+			y.Start()
+		}
+		c.WaitReady()
+	})
+}
+
+func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lowered := ""
+		c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
+			if x.Name == lowered {
+				cfg.MaxVoters, cfg.Replicas = 1, 2
+			}
+		})
+		x := c.Follower()
+		lowered = x.Name
+		x.Stop()
+		x.Start()
+		c.WaitReady()
+		time.Sleep(5 * time.Second)
+		var messages string
+		for _, f := range faults(c, c.Leader()) {
+			messages += f.Node + ": " + f.Message + "\n"
+		}
+		for _, want := range []string{"3 nodes vote", "its setting replicas is 2", "its setting max-voters is 1"} {
+			if !strings.Contains(messages, x.Name+": "+want) {
+				t.Errorf("no %q in\n%s", want, messages)
+			}
+		}
+	})
+}
