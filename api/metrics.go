@@ -25,6 +25,8 @@ type Figures struct {
 	UnresolvedNames                      int
 	RaftRole                             string
 	Collection                           fsm.Collection
+	DiskWritable                         bool
+	DiskWaiting                          time.Duration
 }
 
 // metrics has its own Prometheus registry, since a process may run several nodes.
@@ -152,7 +154,14 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 	add("pier_unresolved_names", "Names of nodes for which DNS fails, and remembered addresses are used.", gauge,
 		float64(f.UnresolvedNames))
 	add("pier_raft_snapshots_installed_total", "Installed snapshots of other nodes.", counter, float64(f.StateInstalls))
-	add("pier_disk_free_bytes", "Free bytes on the disk of the data directory.", gauge, float64(f.DiskFree))
+	add("pier_disk_free_bytes", "Free bytes on the disk of the blobs.", gauge, float64(f.DiskFree))
+	writable := 0.0
+	if f.DiskWritable {
+		writable = 1
+	}
+	add("pier_disk_writable", "1 unless a disk refuses writes or hangs.", gauge, writable)
+	add("pier_disk_wait_seconds", "Age of the oldest running write.", gauge, f.DiskWaiting.Seconds())
+	add("pier_disk_write_budget_bytes", "Bytes of blobs that may wait for the disk.", gauge, float64(f.WriteBudget))
 	add("pier_blobs_damaged_total", "Damaged layers and manifests that a scrub has found.", counter, float64(f.Damaged))
 	add("pier_collected_total", "Tags, manifests and blobs that were removed since nothing referred to them.", counter,
 		float64(f.Collection.TotalRemoved))

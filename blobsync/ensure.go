@@ -3,6 +3,7 @@ package blobsync
 import (
 	"bufio"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -17,7 +18,8 @@ import (
 // Ensure returns once each blob has as many checked and fsynced copies as a push needs, on nodes that should hold it.
 // If such a node is down, doesn't answer or has no space, Ensure asks another node instead. That node keeps its copy
 // until all nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are
-// enough copies. If no node receives bytes of the blobs for 30 s, it returns a *ShortError.
+// enough copies. If no node receives bytes of the blobs for 30 s, it returns a *ShortError. If all nodes say
+// that they lack a blob, it returns a *LostError.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,7 +29,7 @@ func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	full := make(map[model.NodeID]bool) // nodes without space for one of the blobs
 	for {
 		err := s.ensure(ctx, blobs, full, grown)
-		if err == nil || ctx.Err() != nil {
+		if _, short := errors.AsType[*ShortError](err); !short || ctx.Err() != nil {
 			return err
 		}
 		s.refreshFull(ctx, s.peers.Nodes()) // a node may have stopped answering
@@ -63,8 +65,16 @@ func (s *Sync) ensure(ctx context.Context, blobs []model.Blob, full map[model.No
 			asked.Go(func() { s.ensureOn(ctx, id, list, nodes, answers) })
 		}
 	}
+	late, lost := time.After(lostCheck), make(chan []digest.Digest, 1)
 	for len(missing) > 0 {
 		select {
+		case <-late:
+			left := slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return missing[b.Digest] == 0 })
+			asked.Go(func() { lost <- s.missing.lostOf(ctx, left) })
+		case digests := <-lost:
+			if len(digests) > 0 {
+				return &LostError{Digests: digests}
+			}
 		case a := <-answers:
 			switch a.digest {
 			case growingAnswer:
@@ -85,6 +95,9 @@ func (s *Sync) ensure(ctx context.Context, blobs []model.Blob, full map[model.No
 	}
 	return nil
 }
+
+// lostCheck is how long a push waits for copies before it asks whether any node has its blobs.
+const lostCheck = time.Second
 
 // growingAnswer says, in place of a digest, that a node is receiving bytes of a missing blob.
 const growingAnswer = "growing"

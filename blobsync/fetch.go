@@ -151,7 +151,7 @@ func (f *fetcher) fetch(ctx context.Context, b model.Blob, grown func()) error {
 }
 
 // fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk
-// and that a push may count. It reports fullAnswer if a blob doesn't fit on this disk, and growingAnswer while bytes
+// and that a push may count. It reports fullAnswer if this disk refuses a blob, and growingAnswer while bytes
 // arrive.
 func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(digest.Digest)) {
 	var mu sync.Mutex
@@ -188,7 +188,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 			if starts {
 				<-urgent
 			}
-			if errors.Is(err, disk.ErrNoSpace) {
+			if disk.IsRefused(err) {
 				reportOne(fullAnswer)
 			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(b.Digest, f.peers.Nodes()) {
 				reportOne(b.Digest)
@@ -246,6 +246,8 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	from, err := f.receive(ctx, d)
 	if err == nil {
 		err = d.partial.Finish()
+	} else {
+		err = cmp.Or(d.partial.Flush(), err)
 	}
 	if isDamaged(err) {
 		for _, id := range from {
@@ -307,7 +309,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}
-	if err := f.store.Space.Ensure(d.blob.Size - d.partial.Size()); err != nil {
+	if err := f.store.Accepts(d.blob.Size - d.partial.Size()); err != nil {
 		return nil, err
 	}
 	var failed []error
@@ -335,7 +337,7 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID
 			}
 			continue
 		}
-		if errors.Is(err, disk.ErrNoSpace) || ctx.Err() != nil {
+		if disk.IsRefused(err) || errors.Is(err, ErrLost) || ctx.Err() != nil {
 			return from, err
 		}
 		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) {

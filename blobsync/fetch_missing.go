@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -119,7 +120,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	}
 	if errors.Is(err, ErrNoHolder) {
 		done = m.dropLost(ctx, p, current)
-	} else if errors.Is(err, disk.ErrNoSpace) && m.cfg.Replicas > 0 {
+	} else if disk.IsRefused(err) && m.cfg.Replicas > 0 {
 		_ = m.ensure(ctx, []model.Blob{current}) // another node keeps a copy until there is space
 	}
 	m.mu.Lock()
@@ -155,10 +156,10 @@ func (m *missingBlobs) reread(p *pending) bool {
 	return err == nil
 }
 
-// dropLost removes a blob from the state once it has been lost (see isLost) for compareInterval. It reports whether the
+// dropLost removes a blob from the state once it has been lost (see lostOf) for compareInterval. It reports whether the
 // blob is now gone from all repositories.
 func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b model.Blob) bool {
-	lost, now := m.isLost(ctx, b), time.Now()
+	lost, now := len(m.lostOf(ctx, []model.Blob{b})) > 0, time.Now()
 	m.mu.Lock()
 	if !lost {
 		p.lost = time.Time{}
@@ -184,16 +185,17 @@ func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b model.Blob) b
 	return true
 }
 
-// isLost reports whether every node answers that it and its source lack the blob. A node that doesn't answer may have
-// it.
-func (m *missingBlobs) isLost(ctx context.Context, b model.Blob) bool {
-	nodes := m.peers.Nodes()
-	for _, n := range nodes {
-		if lacks, err := m.askLacks(ctx, n.ID, []model.Blob{b}); err != nil || len(lacks) == 0 {
-			return false
+// lostOf returns those of the blobs for which every node answers that it and its source lack them. A node that doesn't
+// answer may have them.
+func (m *missingBlobs) lostOf(ctx context.Context, blobs []model.Blob) (lost []digest.Digest) {
+	for _, n := range m.peers.Nodes() {
+		var err error
+		if lost, err = m.askLacks(ctx, n.ID, blobs); err != nil || len(lost) == 0 {
+			return nil
 		}
+		blobs = slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return !slices.Contains(lost, b.Digest) })
 	}
-	return len(nodes) > 0
+	return lost
 }
 
 func (m *missingBlobs) askLacks(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {

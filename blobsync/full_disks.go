@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -24,7 +26,7 @@ const (
 // errFewNodes says that a push can't get enough copies.
 var errFewNodes = errors.New("too few nodes can be reached and have disk space for a push")
 
-// fullNodes are the other nodes that had no space for blobs when this node last asked them.
+// fullNodes are the other nodes whose disks were full or refused writes when this node last asked them.
 type fullNodes struct {
 	asked atomic.Int64 // in Unix nanoseconds
 	all   sync.Map     // NodeID → whether the disk is full; false: the node didn't answer
@@ -59,11 +61,35 @@ func (f *fullNodes) silentAsDown(nodes []model.Node) []model.Node {
 	return out
 }
 
-// EnsureSpace returns disk.ErrNoSpace if n more bytes don't fit on this node's disk, and ErrNodesFull if the disks of
-// at least half of the nodes are full. It asks the other nodes at most once in fullInterval. A node with a full disk
-// must refuse manifests too: it needs the rest of its disk for deletions.
+// Fault returns an error if one of this node's disks refuses writes (disk.ErrFaulty) or hangs (disk.ErrHangs). It
+// doesn't wait.
+func (s *Sync) Fault() error {
+	blobs, state := s.store.Disk, s.cfg.StateDisk
+	return cmp.Or(blobs.Fault(), state.Fault(), blobs.Hang(), state.Hang())
+}
+
+// CheckDisks returns an error unless this node's disks can take a push: disk.ErrNoSpace, or an error of Fault. It may
+// wait a moment for new probes.
+func (s *Sync) CheckDisks(ctx context.Context) error {
+	for _, d := range slices.Compact([]*disk.Disk{s.store.Disk, s.cfg.StateDisk}) {
+		if err := d.Check(ctx); err != nil {
+			return err
+		}
+	}
+	return s.checkDisks()
+}
+
+// checkDisks is CheckDisks with the results of the last probes.
+func (s *Sync) checkDisks() error {
+	return cmp.Or(s.store.Space.Ensure(store.UploadSpace), s.cfg.StateSpace.Ensure(0), s.Fault())
+}
+
+// EnsureSpace returns disk.ErrNoSpace if n more bytes of the state don't fit on this node's disk, disk.ErrFaulty if
+// that disk refuses writes, and ErrNodesFull if at least half of the nodes take no blobs. It asks the other nodes at
+// most once in fullInterval. A node with a full disk must refuse manifests too: it needs the rest of its disk for
+// deletions.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
-	if err := s.store.Space.Ensure(n); err != nil {
+	if err := cmp.Or(s.cfg.StateSpace.Ensure(n), s.cfg.StateDisk.Fault()); err != nil {
 		return err
 	}
 	nodes := s.peers.Nodes()
@@ -93,7 +119,10 @@ func (s *Sync) refreshFull(ctx context.Context, nodes []model.Node) {
 // also counts nodes that can't be reached. Such nodes don't make a push fail at once, since they may recover while it
 // waits for copies.
 func (s *Sync) CheckPush(ctx context.Context) error {
-	if err := s.EnsureSpace(ctx, store.UploadSpace); err != nil {
+	if err := s.checkDisks(); err != nil {
+		return err
+	}
+	if err := s.EnsureSpace(ctx, 0); err != nil {
 		return err
 	}
 	nodes := s.peers.Nodes()
@@ -127,11 +156,8 @@ func (s *Sync) askSpace(ctx context.Context, nodes []model.Node, fn func(id mode
 	asked.Wait()
 }
 
-// UploadNode returns the node that should take an upload: this one, or another one that has space if this disk is full.
-func (s *Sync) UploadNode(ctx context.Context) model.NodeID {
-	if s.store.Space.Ensure(store.UploadSpace) == nil {
-		return s.peers.ID()
-	}
+// OtherUploadNode returns another node whose disks can take an upload, or "" if none answers so.
+func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	found := make(chan model.NodeID, 1)
@@ -148,12 +174,16 @@ func (s *Sync) UploadNode(ctx context.Context) model.NodeID {
 	case id := <-found:
 		return id
 	default:
-		return s.peers.ID()
+		return ""
 	}
 }
 
+// serveSpace answers fullAnswer if this node takes no blobs. A node whose disk hangs counts as one that doesn't answer,
+// since a push may wait for it.
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
-	if s.store.Space.Ensure(store.UploadSpace) != nil {
+	if err := s.checkDisks(); errors.Is(err, disk.ErrHangs) {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else if err != nil {
 		_, _ = io.WriteString(w, fullAnswer)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
 	"pier/internal/wait"
@@ -26,15 +27,19 @@ type scrubber struct {
 	folder  atomic.Int64 // next folder to read
 	files   atomic.Int64 // read since this node started
 	damaged atomic.Int64
-	checked atomic.Pointer[time.Time] // when the last complete pass without pauses ended; nil before
+	checked atomic.Pointer[time.Time] // when the last complete pass without pauses ended
 	failed  bool                      // something couldn't be checked or repaired in this pass
 }
 
 // run reads one folder after the other, so that all are read within the interval. It chooses the first folder by the
-// clock, so that a restarted node continues about where it was.
+// clock, so that a restarted node continues about where it was. It first finishes a pass that Scrub has started.
 func (c *scrubber) run(ctx context.Context) {
 	every := scrubInterval / store.Folders
 	c.folder.Store(time.Now().UnixNano() / int64(every) % store.Folders)
+	saved := c.s.store.ScrubProgress()
+	if c.checked.Store(&saved.Checked); saved.Running {
+		c.finishPass(ctx, saved)
+	}
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
@@ -44,15 +49,33 @@ func (c *scrubber) run(ctx context.Context) {
 		case <-tick.C:
 			c.next(ctx)
 		case <-c.now:
-			c.failed = false
-			for c.folder.Store(0); c.folder.Load() < store.Folders && ctx.Err() == nil; {
-				c.next(ctx)
-			}
-			if now := time.Now(); !c.failed && ctx.Err() == nil {
-				c.checked.Store(&now)
-			}
+			c.finishPass(ctx, store.ScrubProgress{Running: true, Checked: *c.checked.Load()})
 			tick.Reset(every) // drops a pending tick, which would begin the next pass at once
 		}
+	}
+}
+
+// finishPass reads the remaining folders without pauses, and stores its progress for the next start.
+func (c *scrubber) finishPass(ctx context.Context, p store.ScrubProgress) {
+	save := func() {
+		if err := c.s.store.SaveScrubProgress(p); err != nil {
+			c.s.cfg.Logger.Warn("can't store the progress of the scrub; a restart would end it", "err", err)
+		}
+	}
+	defer save()
+	c.failed = p.Failed
+	c.folder.Store(int64(p.Next))
+	saving := rate.Sometimes{Interval: time.Minute}
+	for ; p.Next < store.Folders; p.Next++ {
+		saving.Do(save)
+		if c.next(ctx); ctx.Err() != nil {
+			return
+		}
+		p.Failed = c.failed
+	}
+	if p.Running = false; !p.Failed {
+		p.Checked = time.Now()
+		c.checked.Store(&p.Checked)
 	}
 }
 

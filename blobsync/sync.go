@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -35,7 +36,7 @@ var (
 	ErrDigestMismatch = store.ErrDigestMismatch
 	ErrLost           = store.ErrLost
 	ErrUnwanted       = errors.New("no repository has this blob")
-	ErrNodesFull      = errors.New("half of the nodes' disks are full")
+	ErrNodesFull      = errors.New("half of the nodes' disks are full or refuse writes")
 	ErrNoHolder       = errors.New("no reachable node has this blob")
 )
 
@@ -48,6 +49,13 @@ type ShortError struct {
 func (e *ShortError) Error() string {
 	return fmt.Sprintf("there are fewer than %d copies of %s; copying continues, try again",
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
+}
+
+// LostError lists blobs that all nodes say they lack, for example after a power cut. A client must upload them again.
+type LostError struct{ Digests []digest.Digest }
+
+func (e *LostError) Error() string {
+	return fmt.Sprintf("no node has the bytes of %s", english.Plural(len(e.Digests), "blob", ""))
 }
 
 // Index is what blobsync needs from the replicated state.
@@ -89,6 +97,10 @@ type Config struct {
 	// CheckState is called once in each pass of the scrub. It repairs the state. It returns how many faults it found, and
 	// an error if some may remain.
 	CheckState func(context.Context) (int64, error)
+	// StateDisk and StateSpace are the disk of the log and the state, which a push needs too. By default they are those
+	// of the store.
+	StateDisk  *disk.Disk
+	StateSpace *disk.Space
 	Logger     *slog.Logger
 }
 
@@ -135,6 +147,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.StateDisk, cfg.StateSpace = cmp.Or(cfg.StateDisk, st.Disk), cmp.Or(cfg.StateSpace, st.Space)
 	c := &cluster{cfg: cfg, store: st, index: index, peers: peers}
 	confirmed, err := lru.New(maxConfirmations)
 	if err != nil {
@@ -216,6 +229,8 @@ type Stats struct {
 	OldestMissing time.Duration
 	// DiskFree is in bytes. Damaged counts the faults that the scrub has found since this node started.
 	DiskFree, UploadsOpen, Damaged int64
+	// WriteBudget is the limit of the disk's budget, in bytes.
+	WriteBudget int64
 }
 
 // Stats returns the current numbers.
@@ -226,7 +241,7 @@ func (s *Sync) Stats() Stats {
 	}
 	out.Blobs, out.Bytes = s.store.Count()
 	usage, _ := s.store.Space.Usage() // zero if the disk can't be measured
-	out.DiskFree = usage.Free
+	out.DiskFree, out.WriteBudget = usage.Free, s.store.Disk.Load().Limit
 	out.Missing, out.OldestMissing = s.missing.count()
 	out.Wanted = out.Blobs + out.Missing
 	return out

@@ -32,6 +32,7 @@ type Cluster struct {
 	bootstrap  *bootstrap
 	reconciler *reconciler
 	watch      *leaderWatch
+	disk       *diskWatch
 	killed     context.Context // ends with Kill
 	kill       context.CancelFunc
 }
@@ -54,6 +55,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
+	c.disk = &diskWatch{node: n, members: c.membership}
 	n.peers.dialFailed = c.watch.dialFailed
 	c.killed, c.kill = context.WithCancel(context.Background())
 	return c, nil
@@ -70,7 +72,7 @@ func (n *node) open() error {
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
 	n.raft, err = raftnet.Open(raftnet.Config{
 		Log: raftlog.Config{
-			Path: logPath, Fatal: n.cfg.Fatal, MakeRoom: n.cfg.MakeRoom, BeforeWrite: n.cfg.beforeLogWrite,
+			Path: logPath, Disk: n.cfg.Disk, Fatal: n.cfg.Fatal, MakeRoom: n.cfg.MakeRoom, BeforeWrite: n.cfg.beforeLogWrite,
 		},
 		State: n.state, Timeout: n.cfg.RaftTimeout,
 		TrailingLogs: n.cfg.TrailingLogs, TrailingBytes: n.cfg.TrailingBytes,
@@ -167,7 +169,7 @@ func (n *node) Close() {
 func (c *Cluster) handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, part := range []interface{ register(*http.ServeMux) }{
-		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch,
+		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch, c.disk,
 	} {
 		part.register(mux)
 	}
@@ -210,6 +212,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.announce(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })
+	group.Go(func() error { return c.disk.run(running) })
 	group.Go(func() error { return c.rotator.Run(running) })
 	select {
 	case <-ctx.Done():

@@ -13,6 +13,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -74,6 +75,7 @@ type Figures struct {
 	Blobs, BlobsMissing, Bytes, DiskFree int64
 	MissingFor                           time.Duration // how long the oldest missing blob has been missing
 	Full                                 bool          // the disk has no room for pushes
+	DiskFault                            string        // why the disk takes no pushes although it has room
 }
 
 // Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.
@@ -108,13 +110,15 @@ type Config struct {
 	// PeerHandler answers other members' requests, except those below /cluster/.
 	PeerHandler http.Handler
 	Figures     func() Figures
-	// Fatal is called with an error that must end the process, such as a broken disk under the log.
+	// Disk is the disk of DataDir.
+	Disk *disk.Disk
+	// Fatal is called with an error that must end the process, such as a damaged log.
 	Fatal func(error)
 	// MakeRoom is called when a write finds the disk full, see raftlog.Config.
 	MakeRoom func(wait bool) bool
 	Logger   *slog.Logger
 
-	beforeLogWrite func() // see raftlog.Config.BeforeWrite
+	beforeLogWrite func() error // see raftlog.Config.BeforeWrite
 }
 
 func (c Config) withDefaults() Config {
@@ -123,6 +127,7 @@ func (c Config) withDefaults() Config {
 		c.Resolver = NewResolver(c.Network, c.DataDir)
 	}
 	c.SecretFile = cmp.Or(c.SecretFile, filepath.Join(c.DataDir, secretFile))
+	c.Disk = cmp.Or(c.Disk, disk.New(c.DataDir, c.Logger))
 	c.RaftTimeout = cmp.Or(c.RaftTimeout, time.Second)
 	c.MaxVoters = cmp.Or(c.MaxVoters, 7)
 	c.RepairDelay = cmp.Or(c.RepairDelay, 15*time.Minute)

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -66,6 +67,7 @@ type testNode struct {
 	secrets     transport.Secrets
 	state       *mapState
 	logReleased atomic.Pointer[chan struct{}] // see hangLog
+	readOnly    atomic.Bool                   // the disk refuses writes to the log
 
 	cluster *Cluster
 	cancel  context.CancelFunc
@@ -261,10 +263,14 @@ func (m *testNode) hangLog() (release func()) {
 	return sync.OnceFunc(func() { close(released) })
 }
 
-func (m *testNode) waitForLog() {
+func (m *testNode) waitForLog() error {
 	if released := m.logReleased.Load(); released != nil {
 		<-*released
 	}
+	if m.readOnly.Load() {
+		return syscall.EROFS
+	}
+	return nil
 }
 
 func (m *testNode) put(key, value string) error {

@@ -420,6 +420,8 @@ func (n *node) recoveredAlone(id identity) bool {
 func (n *node) NotVoting() string {
 	own := n.identity.get()
 	switch {
+	case n.cfg.Disk.Failure() != nil:
+		return "its disk has refused a write; it votes again when the disk works"
 	case n.Voting() || len(n.raft.Servers()) == 0 || n.identity.isRemoved():
 		return ""
 	case own.outdated():

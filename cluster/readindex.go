@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -23,12 +25,14 @@ type reader struct {
 	*node
 	reads    roundBatcher // asks the leader for the read index
 	confirms roundBatcher // on the leader: proves that it still leads
+	disks    roundBatcher // asks whether slow disks are the cause of a failed read
 }
 
 func newReader(n *node) *reader {
 	r := &reader{node: n}
 	r.reads = roundBatcher{tasks: &n.raft.Tasks, run: r.readRound}
 	r.confirms = roundBatcher{tasks: &n.raft.Tasks, run: r.confirmRound}
+	r.disks = roundBatcher{tasks: &n.raft.Tasks, run: func() (uint64, error) { return 0, n.checkSlowDisks() }}
 	return r
 }
 
@@ -94,8 +98,10 @@ func (b *roundBatcher) runAll() {
 
 // ReadIndex returns nil once the local state holds every command that any node had acknowledged before the call. It
 // returns ErrNoQuorum after five seconds without a leader that a majority confirms, or at once if there has been no
-// leader for longer than an election takes. It returns ErrBehind if the leader answers, but the local state doesn't
-// catch up. It returns ErrNotMember if this node was removed.
+// leader for longer than an election takes. It returns ErrNotMember if this node was removed.
+//
+// It returns ErrBehind if this node reaches a majority, but doesn't catch up within five seconds. If waiting can't help
+// since this node's disk is full or refuses writes, that error comes at once, and disk.IsRefused matches it.
 func (r *reader) ReadIndex(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -104,20 +110,49 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 			return ErrNotMember
 		}
 		if r.Alone() {
-			return ErrNoQuorum
+			return r.noQuorum(ctx, ErrNoQuorum)
 		}
-		reason := ErrNoQuorum
 		index, err := r.reads.wait(ctx)
 		if err == nil {
-			if err = r.state.WaitApplied(ctx, index); err == nil {
-				return nil
-			}
-			reason = ErrBehind
+			return r.catchUp(ctx, index)
 		}
 		if wait.Sleep(ctx, retryPause) != nil {
-			return fmt.Errorf("%w (%w)", reason, err)
+			return r.noQuorum(ctx, fmt.Errorf("%w (%w)", ErrNoQuorum, err))
 		}
 	}
+}
+
+// catchUp waits until the local state has applied an index. Its errors match ErrBehind.
+func (r *reader) catchUp(ctx context.Context, index uint64) error {
+	if r.state.AppliedIndex() >= index {
+		return nil
+	}
+	err := r.refusal()
+	if err == nil {
+		if err = r.state.WaitApplied(ctx, index); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w (%w)", ErrBehind, cmp.Or(r.refusal(), err))
+}
+
+// refusal returns why this node's disk keeps it from applying entries, or nil.
+func (r *reader) refusal() error {
+	if r.state.WaitsForSpace() {
+		return disk.ErrNoSpace
+	}
+	return r.cfg.Disk.Failure()
+}
+
+// noQuorum returns err, or ErrBehind if only slow disks have delayed the answer.
+func (r *reader) noQuorum(ctx context.Context, err error) error {
+	if _, known := r.raft.Leader(); !known && !r.hasDiskTrouble() || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+	if _, slow := r.disks.wait(context.WithoutCancel(ctx)); errors.Is(slow, errSlowDisks) {
+		return fmt.Errorf("%w (%w)", ErrBehind, slow)
+	}
+	return err
 }
 
 // readRound returns the index that readers must wait for. It asks the leader.

@@ -39,7 +39,6 @@ func (r *reconciler) run(ctx context.Context) error {
 			return
 		}
 		if r.state.WaitsForSpace() {
-			r.members.yieldWithoutSpace(ctx)
 			return
 		}
 		r.nameCluster(ctx)

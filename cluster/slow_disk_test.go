@@ -1,61 +1,127 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
+	"pier/internal/disk"
 	"pier/test/bubble"
 )
 
-// warnings receives each log line about a slow disk.
-type warnings chan string
-
-func (w warnings) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte("the disk has not answered")) {
-		w <- string(line)
+func wantRunning(t *testing.T, nodes ...*testNode) {
+	t.Helper()
+	for _, m := range nodes {
+		select {
+		case err := <-m.fatal:
+			t.Fatalf("a node has ended: %v", err)
+		default:
+		}
 	}
-	return len(line), nil
 }
 
-// While other programs keep the disk busy, a node ends only if others can take over.
-func TestSlowDisk(t *testing.T) {
+func without(nodes []*testNode, m *testNode) []*testNode {
+	return slices.DeleteFunc(slices.Clone(nodes), func(x *testNode) bool { return x == m })
+}
+
+// No node ends if no other node can take over, or if the disks of the others hang too.
+func TestAllDisksHang(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 2, 3} {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
-			h := newTestCluster(t)
-			slow := make(warnings, 100)
-			h.cfg = func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(slow, nil)) }
-			m := leader(t, h.startNodes(size))
-			release := m.hangLog()
-			defer release()
-			m.cluster.raft.Apply([]byte("{}"), 0)
-			select {
-			case err := <-m.fatal:
-				if size < 3 {
-					t.Error(err)
-				}
-			case line := <-slow:
-				if size == 3 {
-					t.Error(line)
-				}
-				eventually(t, func() error {
-					if !m.cluster.DiskHangs() {
-						return errors.New("the node doesn't report the disk")
-					}
-					return nil
-				})
-			case <-time.After(patience):
-				t.Error("the slow disk was not reported")
+			nodes := newTestCluster(t).startNodes(size)
+			m := leader(t, nodes)
+			var releases []func()
+			for _, x := range nodes {
+				release := x.hangLog()
+				defer release()
+				releases = append(releases, release)
+				go func() { _ = x.cluster.raft.Log.Set([]byte("key"), nil) }()
 			}
-			release()
+			time.Sleep(3 * deadDisk * time.Second)
+			wantRunning(t, nodes...)
+			if err := m.cluster.cfg.Disk.Hang(); !errors.Is(err, disk.ErrHangs) {
+				t.Errorf("the node doesn't report the disk: %v", err)
+			}
+			for _, release := range releases {
+				release()
+			}
 			m.mustPut("a", "1")
-			if m.cluster.DiskHangs() {
-				t.Error("the node still reports the disk")
+			time.Sleep(time.Second)
+			if err := m.cluster.cfg.Disk.Hang(); err != nil {
+				t.Errorf("the node still reports the disk: %v", err)
 			}
 		})
 	}
+}
+
+// The others go on when the leader's log hangs. Its node ends only when no other write ends either.
+func TestLeaderWithAHangingDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		m := leader(t, nodes)
+		defer m.hangLog()()
+		m.cluster.raft.Apply([]byte("{}"), 0)
+		for range 2 * deadDisk {
+			time.Sleep(time.Second)
+			_ = m.cluster.cfg.Disk.Do(0, func() error { return nil })
+		}
+		leader(t, without(nodes, m)).mustPut("a", "1")
+		wantRunning(t, nodes...)
+		select {
+		case err := <-m.fatal:
+			if !errors.Is(err, disk.ErrHangs) {
+				t.Error(err)
+			}
+		case <-time.After(2 * deadDisk * time.Second):
+			t.Error("the node runs although every write hangs")
+		}
+	})
+}
+
+// A read that fails only because of slow disks must not look like a lost majority, after which tags may be old.
+func TestSlowDiskIsNoLostMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		m := leader(t, nodes)
+		m.kill()
+		for _, x := range without(nodes, m) { // the election waits for the disks
+			defer x.hangLog()()
+		}
+		time.Sleep(8 * time.Second)
+		for _, x := range without(nodes, m) {
+			if err := x.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) || errors.Is(err, ErrNoQuorum) {
+				t.Errorf("ReadIndex: %v", err)
+			}
+		}
+	})
+}
+
+// A node whose disk refuses writes keeps running and knows its leader, but neither leads nor votes.
+func TestReadOnlyDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		m := leader(t, nodes)
+		m.readOnly.Store(true)
+		m.mustPut("a", "1")
+		next := leader(t, without(nodes, m))
+		next.mustPut("a", "2")
+		if err := m.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
+			t.Errorf("ReadIndex: %v", err)
+		}
+		if status(t, next).Healthy {
+			t.Error("the cluster counts as healthy")
+		}
+		m.readOnly.Store(false) // the log may have lost what it was writing
+		next.kill()
+		time.Sleep(time.Minute)
+		for _, x := range without(nodes, next) {
+			if x.cluster.raft.Leading() {
+				t.Error("a node leads with the vote of a failed disk")
+			}
+		}
+		wantRunning(t, without(nodes, next)...)
+	})
 }

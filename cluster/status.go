@@ -42,7 +42,7 @@ const usualCopying = 10 * time.Second
 // report is a node's answer about itself.
 type report struct {
 	AppliedIndex uint64
-	Figures      Figures
+	Figures      Figures // only in the answer to "figures"
 	Version      string
 	Started      time.Time
 	Member       bool     // it is ready, votes when asked, and was not removed
@@ -51,6 +51,9 @@ type report struct {
 	SecretFault  string   // what keeps it from following the rotation of the secret
 
 	WaitsForSpace bool // it can't apply entries, since its disk is full
+	DiskSlow      bool // see disk.Load
+	DiskHangs     bool
+	LastIndex     uint64 // of its log
 }
 
 // caughtUp reports whether a member has nearly all committed entries.
@@ -60,14 +63,19 @@ func (r report) caughtUp(commit uint64) bool {
 
 func (n *node) register(mux *http.ServeMux) {
 	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) { return n.ownReport(), nil })
+	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
+		return n.reportWithFigures(ctx, n.id)
+	})
 }
 
 func (n *node) ownReport() report {
 	r := report{
-		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started, Figures: n.cfg.Figures(),
+		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started,
 		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
-		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(),
+		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(), LastIndex: n.raft.LastIndex(),
+		DiskSlow: n.cfg.Disk.Load().Slow, DiskHangs: n.cfg.Disk.Hang() != nil,
 	}
+	r.Member = r.Member && n.cfg.Disk.Failure() == nil
 	if err := n.rotator.Fault(); err != nil {
 		r.SecretFault = err.Error()
 	}
@@ -82,6 +90,17 @@ func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	var r report
 	err := n.peers.call(ctx, id, "status", struct{}{}, &r)
 	return r, err
+}
+
+// reportWithFigures is report for a status. Figures may have to probe the disk, so regular questions leave them out.
+func (n *node) reportWithFigures(ctx context.Context, id model.NodeID) (r report, err error) {
+	if id != n.id {
+		err = n.peers.call(ctx, id, "figures", struct{}{}, &r)
+		return r, err
+	}
+	r = n.ownReport()
+	r.Figures = n.cfg.Figures()
+	return r, nil
 }
 
 // Strangers returns addresses where this node looks for its cluster and finds something else: a node of another cluster
@@ -136,7 +155,7 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 	if m.ID == c.id {
 		s.Cluster = c.advertise // after a recovery, the configuration has no address yet
 	}
-	r, err := c.report(ctx, m.ID)
+	r, err := c.reportWithFigures(ctx, m.ID)
 	if err != nil {
 		if _, heard := c.gossip.Hint(m.ID); !heard {
 			s.State = gossip.Dead
@@ -160,7 +179,7 @@ func (s *Status) summarize() {
 	s.Healthy = s.Quorum && len(s.Nodes) > 0
 	for _, n := range s.Nodes {
 		newest = max(newest, n.AppliedIndex)
-		if n.fit && !n.Full {
+		if n.fit && n.takesPushes() {
 			fit++
 		}
 		if n.Role != "nonvoter" {
@@ -171,7 +190,7 @@ func (s *Status) summarize() {
 		}
 	}
 	for _, n := range s.Nodes {
-		if !n.fit || n.Full || n.behind(newest) {
+		if !n.fit || !n.takesPushes() || n.behind(newest) {
 			s.Healthy = false
 		}
 	}

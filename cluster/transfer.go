@@ -21,21 +21,6 @@ func (m *membership) ResignLeadership(ctx context.Context) error {
 	return m.transferHere(ctx, "")
 }
 
-// yieldWithoutSpace transfers leadership to a node with free disk space. A leader that can't apply entries blocks every
-// change in the cluster.
-func (m *membership) yieldWithoutSpace(ctx context.Context) {
-	for _, id := range votersOf(m.raft.Servers()) {
-		asking, cancel := context.WithTimeout(ctx, time.Second)
-		r, err := m.report(asking, id)
-		cancel()
-		if err == nil && r.caughtUp(m.raft.CommitIndex()) && !r.WaitsForSpace {
-			err = m.transferHere(ctx, id)
-			m.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", id, "err", err)
-			return
-		}
-	}
-}
-
 // Transfer transfers leadership to a node, or to the most suitable one if the ID is empty. Any member can call it. It
 // returns ErrNodeUnknown if the node isn't a member, ErrCantLead if it can't lead now, and a *model.UnavailableError
 // after any other failure.

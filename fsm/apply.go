@@ -225,7 +225,7 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 			return err
 		}
 		a.access.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
-		return o.tx.Commit()
+		return a.budget.Do(0, o.tx.Commit)
 	})
 }
 

@@ -12,12 +12,15 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"pier/internal/boltfile"
+	"pier/internal/disk"
 )
 
 // stateFile is the bbolt file of the state. A snapshot can replace it while queries read it.
 type stateFile struct {
 	cfg     Config
+	budget  *disk.Budget
 	stopped atomic.Bool
+	fatal   sync.Once
 
 	// swap is held for reading while a transaction begins, and for writing while an installed snapshot replaces the
 	// file.
@@ -61,11 +64,14 @@ func openFile(path string) (db *bolt.DB, applied, access uint64, err error) {
 	return db, applied, access, nil
 }
 
-// stop makes the state refuse all further log entries. Only the first call reports its error.
+// stop makes the state refuse all further log entries. Fatal gets only the first error.
 func (f *stateFile) stop(err error) {
-	if !f.stopped.Swap(true) {
-		f.cfg.Fatal(fmt.Errorf("the replicated state has stopped: %w", err))
+	f.stopped.Store(true)
+	if f.cfg.Disk != nil && boltfile.IsFault(err) && !boltfile.IsFull(err) {
+		f.cfg.Disk.Fail(fmt.Errorf("write the state: %w", err))
+		return
 	}
+	f.fatal.Do(func() { f.cfg.Fatal(fmt.Errorf("the replicated state has stopped: %w", err)) })
 }
 
 // view runs a read transaction. The transaction reads the same file until its end, even if a snapshot replaces the

@@ -119,11 +119,9 @@ func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 		if meta == nil {
 			return errors.New("the state is empty")
 		}
-		if _, err := f.Write(make([]byte, sha256.Size)); err != nil { // space for the checksum
-			return err
-		}
-		_, err := tx.WriteTo(io.MultiWriter(f, sum))
-		return err
+		to := a.budget.Writer(f, sha256.Size) // after the space for the checksum
+		_, err := tx.WriteTo(io.MultiWriter(to, sum))
+		return errors.Join(err, to.Wait())
 	})
 	if err == nil {
 		_, err = f.WriteAt(sum.Sum(nil), 0)
@@ -152,7 +150,8 @@ func (a *applier) makeRoom(err error) error {
 type sink struct {
 	a    *applier
 	f    *os.File // nil before the first byte
-	sum  []byte   // the checksum in front of the snapshot
+	to   *disk.Writer
+	sum  []byte // the checksum in front of the snapshot
 	meta raft.SnapshotMeta
 }
 
@@ -164,11 +163,11 @@ func (k *sink) Write(p []byte) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
 		}
-		k.f = f
+		k.f, k.to = f, k.a.budget.Writer(f, 0)
 	}
 	n := min(len(p), sha256.Size-len(k.sum))
 	k.sum = append(k.sum, p[:n]...)
-	written, err := k.f.Write(p[n:])
+	written, err := k.to.Write(p[n:])
 	k.meta.Size += int64(written)
 	return n + written, k.a.makeRoom(err)
 }
@@ -177,6 +176,7 @@ func (k *sink) Cancel() error {
 	if k.f == nil {
 		return nil
 	}
+	_ = k.to.Wait()
 	return errors.Join(k.f.Close(), os.Remove(k.f.Name()))
 }
 
@@ -193,6 +193,9 @@ func (k *sink) Close() error {
 }
 
 func (k *sink) check() error {
+	if err := k.to.Wait(); err != nil {
+		return err
+	}
 	sum := sha256.New()
 	if _, err := io.Copy(sum, io.NewSectionReader(k.f, 0, k.meta.Size)); err != nil {
 		return fmt.Errorf("read the snapshot: %w", err)

@@ -4,13 +4,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/internal/disk"
+
 	bolt "go.etcd.io/bbolt"
 )
 
 // Config holds the settings. Only Path is required.
 type Config struct {
 	Path string
-	// Fatal is called once if the state can't apply an entry, for example after a failed write. From then on Raft gets
+	// Disk paces the writes. If the disk refuses a write, the state calls Disk.Fail. It then applies no more entries,
+	// but still answers queries. Without a Disk, that is an error for Fatal.
+	Disk *disk.Disk
+	// Fatal is called once if the state can't apply an entry, for example at a damaged page. From then on Raft gets
 	// ErrHalted in place of each answer, and the process should end.
 	Fatal func(error)
 	// LeaveOut is called for each command that restores a damaged manifest. The state then refuses the command. If
@@ -46,10 +51,13 @@ func Open(cfg Config) (*State, error) {
 		return nil, err
 	}
 	s := &State{applier: applier{
-		stateFile: stateFile{cfg: cfg, db: db},
+		stateFile: stateFile{cfg: cfg, db: db, budget: new(disk.Budget)},
 		writing:   make(writeLock, 1),
 		progress:  progress{applied: applied, from: applied, changed: make(chan struct{})},
 	}}
+	if cfg.Disk != nil {
+		s.budget = &cfg.Disk.Budget
+	}
 	s.access.Store(access)
 	s.due = time.AfterFunc(commitPause, s.commitDue)
 	return s, nil

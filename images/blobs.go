@@ -42,7 +42,7 @@ func (b *Blobs) Stat(ctx context.Context, who Caller, repo fsm.Repo, d digest.Di
 // there what is wrong.
 func (b *Blobs) Confirm(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
 	blob, err := b.Stat(ctx, who, repo, d)
-	if errors.Is(err, model.ErrUnavailable) {
+	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
 		err = fsm.ErrBlobUnknown
 	}
 	if err == nil {

@@ -6,24 +6,31 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/cluster"
 	"pier/fsm"
-	"pier/internal/disk"
 	"pier/internal/model"
 )
 
 // ErrNoMajority refuses a push while this node has known no leader for ten seconds.
 var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " + model.MajorityRemedy)
 
-// DiskFullError says that this node's disk has no room for an upload, but the disk of the node Other has. No byte of
-// the blob was read. It matches disk.ErrNoSpace.
-type DiskFullError struct{ Other model.NodeID }
+// ErrBehind says that this node reaches a majority, but hasn't applied all that was acknowledged. The leader can answer
+// a read in its place.
+var ErrBehind = cluster.ErrBehind
 
-func (e *DiskFullError) Error() string {
-	return fmt.Sprintf("the disk of this node is full; upload the blob to node %s", e.Other)
+// ElsewhereError says that this node's disk can't take an upload, but the disk of the node Other can. No byte of the
+// blob was read. Err is the reason.
+type ElsewhereError struct {
+	Other model.NodeID
+	Err   error
 }
 
-// Unwrap returns disk.ErrNoSpace.
-func (e *DiskFullError) Unwrap() error { return disk.ErrNoSpace }
+func (e *ElsewhereError) Error() string {
+	return fmt.Sprintf("upload the blob to node %s: %v", e.Other, e.Err)
+}
+
+// Unwrap returns Err.
+func (e *ElsewhereError) Unwrap() error { return e.Err }
 
 // DigestError says that a manifest doesn't have the digest that it was pushed under.
 type DigestError struct{ Actual digest.Digest }

@@ -7,12 +7,17 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
 const (
 	// quorumWait bounds the wait for a quorum.
 	quorumWait = 5 * time.Second
+	// catchUpWait bounds the wait for a slow disk while a majority can be reached.
+	catchUpWait  = 30 * time.Second
+	catchUpPause = 100 * time.Millisecond
 	// retryTime limits how long a change is repeated while permissions keep changing.
 	retryTime = 10 * time.Second
 )
@@ -24,7 +29,7 @@ type Log interface {
 	// of fsm. If no leader decides in time, the error is model.ErrUnavailable.
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
 	// Current returns nil once the local state has everything that was acknowledged before the call. Without a majority
-	// the error is model.ErrUnavailable.
+	// the error is model.ErrUnavailable. If this node reaches a majority but lags behind, it also matches ErrBehind.
 	Current(ctx context.Context) error
 	// Leading reports whether this node is the leader.
 	Leading() bool
@@ -41,6 +46,9 @@ const (
 	// LatestOrStale is Latest, but accepts the local state if there is no quorum, or if this node needs too long to catch
 	// up.
 	LatestOrStale
+	// LatestUnlessCutOff is Latest, but accepts the local state if no node can be asked for a newer one: there is no
+	// quorum, or this node leads and its disk takes no writes. Answers about tags use it.
+	LatestUnlessCutOff
 	// SinceStart needs everything that was acknowledged before this node started, since it may have missed deletions
 	// while it was down. It accepts the local state if there is no quorum.
 	SinceStart
@@ -63,8 +71,12 @@ func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, 
 	if f == SinceStart && g.caughtUp.Load() {
 		return nil, who.Rights.Recheck()
 	}
-	err = g.current(ctx)
-	if f != Latest && errors.Is(err, model.ErrUnavailable) {
+	// A follower doesn't wait long for its disk, since the leader can answer a pull in its place.
+	err = g.catchUp(ctx, func() bool {
+		return f != LatestOrStale && f != SinceStart && (g.log.Leading() || g.log.Leaderless() > 0)
+	})
+	lags := errors.Is(err, ErrBehind) && !(disk.IsRefused(err) && g.log.Leading())
+	if errors.Is(err, model.ErrUnavailable) && f != Latest && !(f == LatestUnlessCutOff && lags) {
 		return err, nil
 	}
 	if err != nil {
@@ -74,9 +86,27 @@ func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, 
 	return nil, who.Rights.Recheck()
 }
 
+// waitLatest is Wait with Latest for a change, which no other node can make in this node's place.
 func (g *GuardedLog) waitLatest(ctx context.Context, who Caller) error {
-	_, err := g.Wait(ctx, who, Latest)
-	return err
+	if err := g.catchUp(ctx, func() bool { return true }); err != nil {
+		return err
+	}
+	g.caughtUp.Store(true)
+	return who.Rights.Recheck()
+}
+
+// catchUp calls current. It repeats the call for catchUpWait while a slow disk is the only obstacle, and patient
+// returns true.
+func (g *GuardedLog) catchUp(ctx context.Context, patient func() bool) error {
+	for began := time.Now(); ; {
+		err := g.current(ctx)
+		if !errors.Is(err, ErrBehind) || disk.IsRefused(err) || !patient() || time.Since(began) >= catchUpWait {
+			return err
+		}
+		if err := wait.Sleep(ctx, catchUpPause); err != nil {
+			return err
+		}
+	}
 }
 
 // current is Log.Current, for at most quorumWait.

@@ -40,7 +40,8 @@ type Resolved struct {
 
 // Resolve finds a manifest, and counts that as a pull: clients that already have the image ask no more than this. A tag
 // is resolved by the latest state, or without a quorum by the local one. A digest needs a quorum only if the local
-// state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist.
+// state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and
+// ErrBehind if this node lags behind a majority that it reaches.
 func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
 	if ref.Tag != "" {
 		out, err = m.resolveTag(ctx, who, ref)
@@ -60,7 +61,7 @@ func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out
 }
 
 func (m *Manifests) resolveTag(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
-	stale, err := m.log.Wait(ctx, who, LatestOrStale)
+	stale, err := m.log.Wait(ctx, who, LatestUnlessCutOff)
 	if err != nil {
 		return Resolved{}, err
 	}

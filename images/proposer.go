@@ -112,7 +112,7 @@ func (p *Proposer) Leaderless() time.Duration { return p.Cluster.Leaderless() }
 func readError(err error) error {
 	switch {
 	case errors.Is(err, cluster.ErrBehind):
-		return &model.UnavailableError{Reason: cluster.ErrBehind.Error() + "; try again, or use another node", Err: err}
+		return &model.UnavailableError{Reason: ErrBehind.Error() + "; try again, or use another node", Err: err}
 	case errors.Is(err, cluster.ErrNoQuorum):
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync"
 	"pier/fsm"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -42,7 +44,8 @@ type Push struct {
 // Put stores a manifest once enough nodes have synced the blobs that it references. That can take minutes.
 //
 // A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, a *SizeError, or an
-// *fsm.MissingError if the repository lacks something that it references. Rules refuse with fsm.ErrConditionFailed,
+// *fsm.MissingError if the repository lacks something that it references, or no node has its bytes.
+// Rules refuse with fsm.ErrConditionFailed,
 // fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
 // *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
@@ -175,13 +178,17 @@ func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.
 	for {
 		select {
 		case err := <-done:
+			if lost, ok := errors.AsType[*blobsync.LostError](err); ok {
+				return &fsm.MissingError{Digests: lost.Digests}
+			}
 			return err
 		case <-long:
 			if who.Request != nil {
 				defer who.Request.Yield(cancel)()
 			}
 		case <-tick.C:
-			if err := m.log.waitLatest(ctx, who); err != nil {
+			err := cmp.Or(m.log.current(ctx), who.Rights.Recheck())
+			if err != nil && !errors.Is(err, ErrBehind) {
 				cancel()
 				<-done
 				return err

@@ -40,8 +40,8 @@ type Chunk struct {
 const AtEnd = -1
 
 // StartUpload starts an upload to a repository. Its bytes are hashed with the algorithm as they arrive; an empty one
-// means sha256. The errors are ErrNoMajority, a *DiskFullError, disk.ErrNoSpace, and limits.ErrBusy or
-// limits.ErrFlood if too many uploads are open.
+// means sha256. The errors are ErrNoMajority, an *ElsewhereError, disk.ErrNoSpace, disk.ErrFaulty, and
+// limits.ErrBusy or limits.ErrFlood if too many uploads are open.
 func (b *Blobs) StartUpload(ctx context.Context, who Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
 	up, err := b.newUpload(ctx, who, repo, alg)
 	if err != nil {
@@ -58,11 +58,18 @@ func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg di
 	if err := b.CheckMajority(who); err != nil {
 		return Upload{}, err
 	}
-	file, err := b.sync.Uploads.New(string(repo), alg)
-	if errors.Is(err, disk.ErrNoSpace) && !who.Relayed {
-		if other := b.sync.UploadNode(ctx); other != b.id {
-			return Upload{}, &DiskFullError{Other: other}
+	var file *blobsync.Upload
+	err := b.sync.Fault()
+	if err == nil {
+		file, err = b.sync.Uploads.New(string(repo), alg)
+	}
+	if (disk.IsRefused(err) || errors.Is(err, disk.ErrHangs)) && !who.Relayed {
+		if other := b.sync.OtherUploadNode(ctx); other != "" {
+			return Upload{}, &ElsewhereError{Other: other, Err: err}
 		}
+	}
+	if errors.Is(err, disk.ErrHangs) { // no other node takes it, so the upload waits
+		file, err = b.sync.Uploads.New(string(repo), alg)
 	}
 	if err != nil {
 		return Upload{}, fmt.Errorf("start an upload: %w", err)

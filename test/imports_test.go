@@ -61,7 +61,7 @@ var arrows = map[string][]string{
 	},
 	"cmd/pier/backup":  {"api/client", "blobsync/store", "fsm"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
-	"cmd/pier/datadir": {"cluster"},
+	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
 		"cmd/pier/datadir", "fsm",

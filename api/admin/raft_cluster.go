@@ -59,7 +59,7 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,
 			Draining: n.Draining, NotVoting: n.NotVoting,
 			AppliedIndex: n.AppliedIndex, Blobs: n.Blobs, BlobsMissing: n.BlobsMissing, Bytes: n.Bytes,
-			DiskFree: n.DiskFree, DiskFull: n.Full, Version: n.Version, Started: n.Started,
+			DiskFree: n.DiskFree, DiskFull: n.Full, DiskFault: n.DiskFault, Version: n.Version, Started: n.Started,
 		})
 	}
 	return out, nil

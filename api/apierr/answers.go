@@ -104,11 +104,14 @@ var answers = []struct {
 		"the received bytes don't match this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
-	{blobsync.ErrNodesFull, 408, Unavailable, long, "half of the nodes' disks are full; free space before you push"},
+	{blobsync.ErrNodesFull, 408, Unavailable, long,
+		"half of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
 	{disk.ErrNoSpace, 408, Unavailable, long,
 		"the disk of this node is full; free space or push to another node"},
 	{blobsync.ErrLost, 503, Unavailable, soon,
 		"the disk of this node lost the upload; start it again, preferably at another node"},
+	{disk.ErrFaulty, 408, Unavailable, long,
+		"the disk of this node refuses writes; push to another node, and run `pier doctor` to see the cause"},
 	{blobsync.ErrNoHolder, 503, Unavailable, soon, "no node that has this blob can be reached; try again later"},
 
 	{limits.ErrFlood, 429, TooManyRequests, later,

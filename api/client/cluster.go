@@ -19,11 +19,11 @@ type Status struct {
 	Nodes     []NodeStatus `json:"nodes"`
 }
 
-// TakesPushes reports whether pushes work: there is a quorum, and most nodes are up and have disk space.
+// TakesPushes reports whether pushes work: there is a quorum, and most nodes are up and can write.
 func (s Status) TakesPushes() bool {
 	down := 0
 	for _, n := range s.Nodes {
-		if n.State != "alive" || n.DiskFull {
+		if n.State != "alive" || n.DiskFull || n.DiskFault != "" {
 			down++
 		}
 	}
@@ -31,7 +31,8 @@ func (s Status) TakesPushes() bool {
 }
 
 // NodeStatus is one member. Role is leader, voter or nonvoter; State is alive, suspect, dead or left. Bytes is the size
-// of all its blobs. DiskFree is in bytes; DiskFull says that the disk has no space for pushes.
+// of all its blobs. DiskFree is in bytes; DiskFull says that the disk has no space for pushes. DiskFault says
+// why it takes no pushes although it has space.
 type NodeStatus struct {
 	ID           string    `json:"id"`
 	Name         string    `json:"name"`
@@ -47,6 +48,7 @@ type NodeStatus struct {
 	Bytes        int64     `json:"bytes"`
 	DiskFree     int64     `json:"disk_free"`
 	DiskFull     bool      `json:"disk_full"`
+	DiskFault    string    `json:"disk_fault,omitempty"`
 	Version      string    `json:"version"`
 	Started      time.Time `json:"started"`
 }

@@ -158,7 +158,7 @@ type Image struct {
 // Node is a member of the cluster.
 type Node struct {
 	Name, Address, Version string
-	State                  string // up, behind, down, left, draining or not voting
+	State                  string // up, behind, down, left, draining, not voting, or fault (of its disk)
 	NotVoting              string // the reason
 	Leader, Self           bool
 	Missing                int64 // blobs to fetch
@@ -216,6 +216,11 @@ func (c Cluster) Up() (n int) {
 		}
 	}
 	return n
+}
+
+// HasFault reports whether the disk of a node takes no writes.
+func (c Cluster) HasFault() bool {
+	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.State == "fault" })
 }
 
 // Width returns the width of the drawing of the nodes.

@@ -30,7 +30,7 @@ func describe(
 	switch {
 	case rt.tag != "":
 		h.Set("Cache-Control", cacheNever)
-	case r.Header.Get("Authorization") != "" || s.Caller().Name != "":
+	case r.Header.Get("Authorization") != "" || s.Caller().Name != "" || s.IsRelayed():
 		h.Set("Cache-Control", cachePrivate)
 	default:
 		h.Set("Cache-Control", cachePublic)

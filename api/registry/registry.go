@@ -96,7 +96,11 @@ func (g *Registry) dispatch(w http.ResponseWriter, r *http.Request, rt route, s 
 	if g.isElsewhere(rt) {
 		return g.relayUpload(w, r, rt, s)
 	}
-	return e.serve(w, r, rt, s)
+	err := e.serve(w, r, rt, s)
+	if errors.Is(err, images.ErrBehind) && e.needs == access.Pull {
+		return g.relayPull(w, r, rt, s, err)
+	}
+	return err
 }
 
 func (g *Registry) find(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {
@@ -134,7 +138,12 @@ func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	if g.isElsewhere(rt) {
 		return blobsync.ErrUploadUnknown
 	}
-	err = e.serve(w, r, rt, s)
+	if e.needs == access.Pull {
+		err = g.checkVersion(r, s)
+	}
+	if err == nil {
+		err = e.serve(w, r, rt, s)
+	}
 	if errors.Is(err, fsm.ErrAccessChanged) {
 		w.Header().Set(access.HeaderVersion, "changed")
 	}

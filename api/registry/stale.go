@@ -10,7 +10,7 @@ import (
 
 // waitOrWarn waits for the latest state. Without a quorum it marks the answer as possibly outdated.
 func waitOrWarn(w http.ResponseWriter, r *http.Request, s *access.Session) error {
-	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil || s.Stale == nil {
+	if err := s.Wait(r.Context(), images.LatestUnlessCutOff); err != nil || s.Stale == nil {
 		return err
 	}
 	warnStale(w, s.Stale)

@@ -22,7 +22,7 @@ import (
 type uploads struct{ *base }
 
 // post mounts a blob that the cluster has, takes a whole blob at once, or starts an upload. If this disk is full,
-// another node takes the request.
+// hangs or refuses writes, another node takes the request.
 func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 	query := r.URL.Query()
 	if query.Has("mount") {
@@ -31,7 +31,7 @@ func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *acce
 		}
 	}
 	err := g.start(w, r, rt, s, query)
-	if full, ok := errors.AsType[*images.DiskFullError](err); ok {
+	if full, ok := errors.AsType[*images.ElsewhereError](err); ok {
 		r, rt.owner = r.Clone(r.Context()), full.Other
 		query.Del("mount")
 		r.URL.RawQuery = query.Encode()

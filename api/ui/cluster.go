@@ -50,6 +50,8 @@ func stateOf(n client.NodeStatus) string {
 		return "left"
 	case n.State != "alive":
 		return "down"
+	case n.DiskFault != "":
+		return "fault"
 	case n.NotVoting != "":
 		return "not voting"
 	case n.Draining:

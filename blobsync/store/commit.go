@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -16,22 +17,39 @@ import (
 type growingFile struct {
 	s     *Store
 	f     *os.File
-	space int64 // bytes to write before the next Space.Ensure
+	to    *disk.Writer // nil before the first write
+	space int64        // bytes to write before the next Store.Accepts
 }
 
 // write writes p at the file's end, which is at. First, and after each UploadSpace bytes, it makes sure that the disk
-// has space for need bytes.
+// accepts need bytes. It returns the errors of wait too.
 func (g *growingFile) write(p []byte, at, need int64) (int, error) {
 	if g.space < int64(len(p)) {
-		if err := g.s.Space.Ensure(need); err != nil {
+		if err := g.s.Accepts(need); err != nil {
 			return 0, err
 		}
 		g.space = UploadSpace
 	}
 	g.space -= int64(len(p))
-	n, err := g.f.WriteAt(p, at)
-	WriteOut(g.f, at, at+int64(n))
-	return n, disk.WrapFull(err)
+	if g.to == nil {
+		g.to = g.s.Disk.Writer(g.f, at)
+	}
+	n, err := g.to.Write(p)
+	if err != nil {
+		err = cmp.Or(g.wait(), disk.Wrap(err))
+	}
+	return n, err
+}
+
+// wait waits until the disk has written the bytes that it was given. After an ErrLost, the caller must remove the file.
+func (g *growingFile) wait() error {
+	if g.to == nil {
+		return nil
+	}
+	if err := g.to.Wait(); err != nil {
+		return fmt.Errorf("%w: %w", ErrLost, disk.Wrap(err))
+	}
+	return nil
 }
 
 // Commit checks the digest and makes the upload a blob. After an ErrDigestMismatch, the client can continue the upload.
@@ -97,7 +115,7 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 		return u.check(d)
 	}
 	if repeated, err := u.keepLast(f, d); err != nil {
-		return nil, fmt.Errorf("look for a repeated body: %w", disk.WrapFull(err))
+		return nil, fmt.Errorf("look for a repeated body: %w", disk.Wrap(err))
 	} else if repeated {
 		return u.check(d)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,12 +15,13 @@ import (
 
 	lru "github.com/hashicorp/golang-lru"
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sys/unix"
 
 	"pier/internal/disk"
 )
 
 var folders = []string{
-	"blobs/sha256", "blobs/sha512", "uploads", "fetches", "unsynced", "quarantine", "aside", "removed",
+	"uploads", "fetches", "unsynced", "quarantine", "aside", "removed", "blobs/sha512", "blobs/sha256",
 }
 
 // files names, lists, counts and moves the files of a store. It doesn't read them.
@@ -38,6 +40,42 @@ func (s *files) makeFolders() error {
 		}
 	}
 	return nil
+}
+
+// checkAccess returns an error if this process may not write to one of the folders with blobs, for example after root
+// has copied files there.
+func (s *files) checkAccess() error {
+	for _, algorithm := range []string{"sha256", "sha512"} {
+		entries, err := os.ReadDir(s.path("blobs", algorithm))
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if path := s.path("blobs", algorithm, e.Name()); e.IsDir() && len(e.Name()) == 2 {
+				if err := unix.Access(path, unix.R_OK|unix.W_OK|unix.X_OK); errors.Is(err, fs.ErrPermission) {
+					return &fs.PathError{Op: "access", Path: path, Err: err}
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// Names returns the names of the files and folders that a store has in its directory.
+func Names() []string {
+	names := []string{scrubFile}
+	for _, f := range folders {
+		name, _, _ := strings.Cut(f, "/")
+		names = append(names, name)
+	}
+	return names
+}
+
+// HasBlobs reports whether the store in dir has a blob.
+func HasBlobs(dir string) bool {
+	errFound := errors.New("found")
+	s := files{cfg: Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)}}
+	return errors.Is(s.Walk(context.Background(), func(digest.Digest, int64) error { return errFound }), errFound)
 }
 
 func (s *files) path(parts ...string) string {
@@ -203,14 +241,17 @@ func (s *files) count(blobs, bytes int64) {
 
 // syncPath makes a file's bytes durable, or the names in a folder. After an ErrLost they count as lost, even if another
 // fsync succeeds: the kernel may have dropped them.
-func (s *files) syncPath(path string) error {
+func (s *files) syncPath(path string) error { return s.syncBytes(path, 0) }
+
+// syncBytes is syncPath for a file of which the disk still has to write n bytes.
+func (s *files) syncBytes(path string, n int64) error {
 	f, err := openPath(path, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	if err := s.fsync(f); err != nil {
-		return fmt.Errorf("%w: %w", ErrLost, disk.WrapFull(err))
+	if err := s.cfg.Disk.Do(n, func() error { return s.fsync(f) }); err != nil {
+		return fmt.Errorf("%w: %w", ErrLost, disk.Wrap(err))
 	}
 	return nil
 }

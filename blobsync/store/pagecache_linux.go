@@ -18,15 +18,3 @@ func inPageCache(f *os.File, at, n int64) bool {
 	page := int64(os.Getpagesize())
 	return err == nil && int64(got.Cache) == (n+page-1)/page
 }
-
-// writePiece is how many bytes of a file the kernel may collect before it begins to write them to the disk.
-const writePiece = 8 << 20
-
-// WriteOut makes the kernel write a growing file's bytes early. Otherwise the kernel may collect gigabytes, and a write
-// to the Raft log waits for them so long that the disk seems to hang. WriteOut doesn't wait for the write, since the
-// final fsync would then no longer report its errors.
-func WriteOut(f *os.File, before, after int64) {
-	if end := after / writePiece * writePiece; before < end {
-		_ = unix.SyncFileRange(int(f.Fd()), end-writePiece, writePiece, unix.SYNC_FILE_RANGE_WRITE)
-	}
-}

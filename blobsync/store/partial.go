@@ -37,14 +37,17 @@ type Partials struct {
 }
 
 // New begins a download, or continues an earlier one. Call Resume before the first Write. It returns disk.ErrNoSpace if
-// the disk is full.
+// the disk is full, and disk.ErrFaulty if it refuses writes.
 func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
+	if err := ps.s.Disk.Fault(); err != nil {
+		return nil, err
+	}
 	f, found, err := openPartial(ps.s.pathIn("fetches", d), size)
 	if err != nil {
-		return nil, fmt.Errorf("begin to download %s: %w", d, disk.WrapFull(err))
+		return nil, fmt.Errorf("begin to download %s: %w", d, disk.Wrap(err))
 	}
 	p := &Partial{
 		growingFile: growingFile{s: ps.s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
@@ -141,6 +144,9 @@ func (p *Partial) WaitFor(ctx context.Context, offset int64) (size int64, done b
 // returns a *DamagedError. It returns io.ErrUnexpectedEOF if bytes are missing, ErrLost if the disk lost them, and
 // disk.ErrNoSpace if the disk is full.
 func (p *Partial) Finish() error {
+	if err := p.Flush(); err != nil {
+		return err
+	}
 	if p.Size() != p.want {
 		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.want, io.ErrUnexpectedEOF)
 	}
@@ -152,6 +158,15 @@ func (p *Partial) Finish() error {
 		return p.discard(err)
 	}
 	return err
+}
+
+// Flush waits until the disk has written the bytes that it was given. If the disk has lost them, Flush removes the file
+// and returns ErrLost. Call it before End if you don't call Finish.
+func (p *Partial) Flush() error {
+	if err := p.wait(); err != nil {
+		return p.discard(err)
+	}
+	return nil
 }
 
 // discard removes the bytes because of err, and returns err. The next download begins from the start.

@@ -34,7 +34,9 @@ var (
 type Config struct {
 	Dir string
 	// Space decides whether blobs fit on the disk. Open sets its Reclaim. Without a Space, there is no reserve.
-	Space     *disk.Space
+	Space *disk.Space
+	// Disk paces the writes, and says whether the disk takes them. Its owner makes it call Probe.
+	Disk      *disk.Disk
 	UploadTTL time.Duration // default 24 hours
 	Logger    *slog.Logger
 }
@@ -49,12 +51,14 @@ type Store struct {
 	Quarantine Quarantine
 	Removed    Removed
 	Space      *disk.Space
+	Disk       *disk.Disk
 }
 
 // Open makes the folders and counts the blobs.
 func Open(cfg Config) (*Store, error) {
 	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
 	verified, err := lru.New(maxVerified)
 	if err != nil {
 		return nil, err
@@ -64,6 +68,7 @@ func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*newFile)},
 		Space:  cmp.Or(cfg.Space, disk.NewSpace(cfg.Dir, disk.Reserve{}, cfg.Logger)),
+		Disk:   cfg.Disk,
 	}
 	s.Space.Reclaim = s.reclaim
 	s.Partials, s.Aside, s.Quarantine, s.Removed = &Partials{s: s}, Aside{s}, Quarantine{s.syncer}, Removed{names}
@@ -107,13 +112,38 @@ func (s *Store) Run(ctx context.Context) error {
 		case <-syncs:
 			s.syncAll()
 		case <-minutes:
-			if err := s.makeFolders(); err != nil { // a folder may have been removed
-				s.cfg.Logger.Error("can't use the data directory", "err", err)
-			}
 			s.Uploads.expire(s.cfg.UploadTTL)
 			s.Removed.expire()
 		}
 	}
+}
+
+// Accepts returns nil if n more bytes can be written. It returns disk.ErrNoSpace if they don't fit, and a
+// *disk.FaultError if the disk refuses writes.
+func (s *Store) Accepts(n int64) error {
+	if err := s.Space.Ensure(n); err != nil {
+		return err
+	}
+	return s.Disk.Fault()
+}
+
+// Probe does what storing a blob does: it writes a file, syncs it, and renames it into each folder. It makes folders
+// again that were removed.
+func (s *Store) Probe() error {
+	if _, err := os.Stat(s.cfg.Dir); err != nil { // the folders must not be made on the disk below a mount point
+		return err
+	}
+	if err := s.makeFolders(); err != nil {
+		return err
+	}
+	var paths []string
+	for _, f := range folders {
+		paths = append(paths, s.path(f))
+	}
+	if err := disk.ProbeFolders(paths...); err != nil {
+		return err
+	}
+	return s.checkAccess()
 }
 
 // Release moves a blob to removed/. It returns ErrUnknown if the blob isn't on this disk.

@@ -29,6 +29,8 @@ const (
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
 	maxSyncs        = 64 // concurrent fsyncs
+	// unsyncedBudgets is how many times the disk's write budget the waiting blobs may have in all.
+	unsyncedBudgets = 8
 )
 
 // syncer makes files blobs, and syncs them.
@@ -38,16 +40,24 @@ type syncer struct {
 
 	mu       sync.Mutex // held while a file enters blobs/, or is set aside
 	unsynced map[digest.Digest]*newFile
+	dirty    int64 // bytes that were installed since syncAll last began
 }
 
 // newFile is the file of an unsynced blob.
 type newFile struct {
-	lost bool // it must go to quarantine; another fsync doesn't make it a copy
+	dirty int64 // bytes that the disk still has to write
+	lost  bool  // it must go to quarantine; another fsync doesn't make it a copy
 }
 
 // HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
+//
+// It verifies a small file of an earlier process. The names in unsynced/ aren't synced, so after a power cut a file
+// system without a journal may have kept a blob's name, but neither that second name nor the bytes.
 func (s *syncer) HasCopy(d digest.Digest, size int64) bool {
 	s.sync(d)
+	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.removeDamaged(d) != nil {
+		return false
+	}
 	return s.Has(d, size) && !s.isUnsynced(d)
 }
 
@@ -70,6 +80,7 @@ func (s *syncer) syncAll() {
 	_, _, _ = s.syncing.Do("sync", func() (any, error) {
 		s.mu.Lock()
 		blobs := maps.Clone(s.unsynced)
+		s.dirty = 0
 		s.mu.Unlock()
 		syncs := s.startSyncs(blobs)
 		for d := range blobs {
@@ -95,10 +106,14 @@ func (s *syncer) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() 
 	var group errgroup.Group
 	group.SetLimit(maxSyncs)
 	syncs := make(map[string]func() error)
-	for d := range blobs {
-		for _, path := range s.pathsToSync(d) {
+	for d, f := range blobs {
+		for i, path := range s.pathsToSync(d) {
+			dirty := f.dirty
+			if i > 0 { // a folder
+				dirty = 0
+			}
 			if syncs[path] == nil {
-				syncs[path] = sync.OnceValue(func() error { return s.syncPath(path) })
+				syncs[path] = sync.OnceValue(func() error { return s.syncBytes(path, dirty) })
 				group.Go(syncs[path])
 			}
 		}
@@ -142,7 +157,7 @@ func (s *syncer) loadUnsynced() error {
 func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	large := h.length > maxUnsyncedSize
 	if large {
-		if err := s.syncPath(path); err != nil {
+		if err := s.syncBytes(path, h.length%s.cfg.Disk.Piece()); err != nil {
 			return err
 		}
 	}
@@ -150,12 +165,12 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	if err != nil {
 		return err
 	}
-	waiting, err := s.install(path, d, h.length)
+	due, err := s.install(path, d, h.length)
 	if errors.Is(err, fs.ErrExist) {
 		if err := s.removeDamaged(d); err != nil {
 			return err
 		}
-		waiting, err = s.install(path, d, h.length)
+		due, err = s.install(path, d, h.length)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return os.Remove(path)
@@ -164,7 +179,7 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 		return err
 	}
 	s.remember(d, version, h.sums)
-	if large || waiting > maxUnsynced {
+	if large || due {
 		if s.sync(d); s.isMissing(d) {
 			return ErrLost
 		}
@@ -172,16 +187,19 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	return nil
 }
 
-// install moves a file to its blob's name, and returns the number of unsynced blobs. If the blob exists, it returns
-// fs.ErrExist.
-func (s *syncer) install(path string, d digest.Digest, size int64) (waiting int, err error) {
+// install moves a file to its blob's name, and reports whether too much waits for a sync. If the blob exists, it
+// returns fs.ErrExist.
+func (s *syncer) install(path string, d digest.Digest, size int64) (due bool, err error) {
 	final := s.blobPath(d)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
-		return 0, cmp.Or(err, fs.ErrExist)
+		return false, cmp.Or(err, fs.ErrExist)
 	}
 	s.unsynced[d] = new(newFile)
+	if size <= maxUnsyncedSize {
+		s.unsynced[d].dirty, s.dirty = size, s.dirty+size
+	}
 	err = os.MkdirAll(filepath.Dir(final), 0o700)
 	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
 		err = createFile(mark) // a link is faster, but some file systems have none
@@ -190,10 +208,10 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (waiting int,
 		err = os.Rename(path, final)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("store %s: %w", d, disk.WrapFull(err))
+		return false, fmt.Errorf("store %s: %w", d, disk.Wrap(err))
 	}
 	s.count(1, size)
-	return len(s.unsynced), nil
+	return len(s.unsynced) > maxUnsynced || s.dirty > unsyncedBudgets*s.cfg.Disk.Load().Limit, nil
 }
 
 // putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.

@@ -56,10 +56,9 @@ func isUploadName(name string) bool {
 }
 
 // New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
-// as they arrive, or with sha256 if alg is empty. New returns disk.ErrNoSpace if the disk has no room for UploadSpace
-// bytes.
+// as they arrive, or with sha256 if alg is empty. New returns the errors of Store.Accepts for UploadSpace bytes.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
-	if err := us.s.Space.Ensure(UploadSpace); err != nil {
+	if err := us.s.Accepts(UploadSpace); err != nil {
 		return nil, err
 	}
 	alg = cmp.Or(alg, digest.SHA256)
@@ -68,7 +67,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 		lastUsed: time.Now(),
 	}
 	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
-		return nil, fmt.Errorf("begin an upload: %w", disk.WrapFull(err))
+		return nil, fmt.Errorf("begin an upload: %w", disk.Wrap(err))
 	}
 	us.add(u)
 	return u, nil
@@ -198,7 +197,7 @@ func (u *Upload) open() (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, ErrUploadUnknown
 	}
-	return f, disk.WrapFull(err)
+	return f, disk.Wrap(err)
 }
 
 // ID returns the upload's ID on this node.
@@ -252,8 +251,9 @@ func (u *Upload) Lock(ctx context.Context, wait time.Duration) error {
 func (u *Upload) Unlock() { <-u.writer }
 
 // Append adds the bytes of r at the end of the upload, and returns their number. It returns ErrOffset if at is neither
-// -1 nor the upload's size, or if the upload was committed. It returns ErrUploadUnknown if the upload was removed, and
-// disk.ErrNoSpace if the disk is full. If r fails, the bytes read before stay in the upload.
+// -1 nor the upload's size, or if the upload was committed. It returns ErrUploadUnknown if the upload was removed,
+// ErrLost if the disk lost its bytes, and the errors of Store.Accepts. If r fails, the bytes read before stay in the
+// upload.
 func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if u.digest != "" || at >= 0 && at != u.size {
 		return 0, ErrOffset
@@ -278,7 +278,11 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if err == io.EOF {
 		err = nil
 	}
-	return u.size - began, errors.Join(err, disk.WrapFull(f.Close()))
+	if lost := file.wait(); lost != nil {
+		_ = u.Cancel()
+		err = lost
+	}
+	return u.size - began, errors.Join(err, disk.Wrap(f.Close()))
 }
 
 // write appends to the upload's file, and updates size and hash.

@@ -1,13 +1,12 @@
 // Package raftlog stores the Raft log and votes in a bbolt file, and the newest entries in a journal beside it. It
 // works around what hashicorp/raft v1.7.3 does when that fails.
 //
-// A write that fails or hangs ends the process: a leader with a dead disk must not keep its lease, and after a failed
-// fsync the contents of the disk are unknown. A full disk doesn't end the process, nor does a slow one if no other node
-// could take over.
+// After the disk has refused a write, the log takes no more until the process starts again: after a failed fsync the
+// contents of the files are unknown. The node then neither votes nor leads. A damaged file ends the process. A full or
+// slow disk does neither.
 //
 // "Until" says when a workaround in log.go can be removed. Those without an issue number have no known upstream report:
 //
-//   - watch: a leader keeps leading while its log hangs. Until issue 503 is fixed.
 //   - IsMonotonic: a follower that keeps a conflicting entry gets snapshots for ever. Until issue 697 is fixed.
 //   - GetLog: a leader that lacks the snapshot's entry sends snapshots for ever. Until Raft asks the snapshot store
 //     for the entry's term.

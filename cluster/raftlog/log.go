@@ -2,11 +2,13 @@ package raftlog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +20,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"pier/internal/boltfile"
+	"pier/internal/disk"
 )
 
 // ErrOverwritten means that the leader replaces entries that this node has applied. Raft never does that to committed
@@ -26,23 +29,22 @@ var ErrOverwritten = errors.New("the leader's log contradicts an entry that this
 
 // Config says where the log is, and what to do when its disk fails.
 type Config struct {
-	Path      string
-	HangLimit time.Duration // 10 s when zero
-	Fatal     func(error)   // called once; nil while the node is stopped
+	Path string
+	// Disk is told of each write, and of a write that the disk refuses. It may be nil.
+	Disk  *disk.Disk
+	Fatal func(error) // called once, for an error that must end the process; nil while the node is stopped
 	// Snapshot returns the index and term of the last entry that is durable in the state's own file.
 	Snapshot func() (index, term uint64)
 	// Leads reports whether this node leads. It may be nil.
 	Leads func() bool
-	// WaitLonger is called after each HangLimit that a write takes. If it returns false or is nil, the write is fatal.
-	WaitLonger func(error) bool
 	// Stored is called with the index and size of each entry: by Open for those in the log, and after each write. It
 	// may be nil.
 	Stored func(index uint64, size int)
 	// MakeRoom is called when a write finds the disk full. It reports whether to try again. If wait is set, it blocks
 	// until there may be room, and returns false only when the process ends.
 	MakeRoom func(wait bool) bool
-	// BeforeWrite is called before each write, and may be nil. Tests block in it to imitate a disk that hangs.
-	BeforeWrite func()
+	// BeforeWrite is called before each write, and may be nil. Tests imitate a disk that hangs or fails in it.
+	BeforeWrite func() error
 }
 
 // Store is Raft's log store and stable store. Safe for concurrent use.
@@ -51,8 +53,6 @@ type Store struct {
 	cfg  Config
 	once sync.Once
 	cut  atomic.Bool // entries were deleted from the end, and none were written since
-	// overdue points at the "ended" flag of the last write that took longer than HangLimit.
-	overdue atomic.Pointer[atomic.Bool]
 }
 
 // Remove removes the files of a log that isn't open. Missing files are no error.
@@ -68,9 +68,7 @@ func Remove(path string) error {
 // Open opens the log, or creates it. It returns a *boltfile.DamagedError if the log is damaged. For a damaged journal,
 // see Damage.
 func Open(cfg Config) (*Store, error) {
-	if cfg.HangLimit == 0 {
-		cfg.HangLimit = 10 * time.Second
-	}
+	cfg.Disk = cmp.Or(cfg.Disk, disk.New(filepath.Dir(cfg.Path), nil))
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
 	}
@@ -186,65 +184,40 @@ func reportStored(cfg Config, options *bolt.Options) error {
 	return errors.Join(err, db.Close())
 }
 
-// write runs a write. On a full disk it tries again while MakeRoom reports true. Any other failure is fatal.
+// write runs a write. On a full disk it tries again while MakeRoom reports true. Once the disk has refused a write,
+// this and all later calls return a *disk.FaultError. Any other failure is fatal.
 func (s *Store) write(what string, wait bool, write func() error) error {
 	for {
-		err := s.watched(what, write)
-		switch {
-		case err == nil:
-			return nil
-		case !boltfile.IsFull(err):
-			s.die(err)
-			return err
-		case !s.cfg.MakeRoom(wait):
+		if err := s.cfg.Disk.Failure(); err != nil {
 			return err
 		}
-	}
-}
-
-// watched runs a write. A write that hangs is fatal, unless WaitLonger returns true.
-func (s *Store) watched(what string, write func() error) error {
-	var ended atomic.Bool
-	watch := s.watch(what, hangTicks, &ended)
-	if s.cfg.BeforeWrite != nil {
-		s.cfg.BeforeWrite()
-	}
-	err := boltfile.Guard(s.cfg.Path, write)
-	ended.Store(true)
-	watch.Stop()
-	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return nil
-}
-
-// hangTicks is the number of timers, started one after the other, that a write must outlast to count as hung. While the
-// process or its machine is paused, only one of them can end, so a pause doesn't count as a hang.
-const hangTicks = 10
-
-func (s *Store) watch(what string, left int, ended *atomic.Bool) *time.Timer {
-	return time.AfterFunc(s.cfg.HangLimit/hangTicks, func() {
-		switch {
-		case ended.Load():
-		case left > 1:
-			s.watch(what, left-1, ended)
-		default:
-			err := fmt.Errorf("%s: the disk has not answered for %s", what, s.cfg.HangLimit)
-			s.overdue.Store(ended)
-			if s.cfg.WaitLonger != nil && s.cfg.WaitLonger(err) {
-				s.watch(what, hangTicks, ended)
-				return
+		err := s.cfg.Disk.Do(0, func() error {
+			if s.cfg.BeforeWrite != nil {
+				if err := s.cfg.BeforeWrite(); err != nil {
+					return err
+				}
 			}
-			s.die(err)
+			return boltfile.Guard(s.cfg.Path, write)
+		})
+		if err == nil {
+			return nil
 		}
-	})
+		switch err = fmt.Errorf("%s: %w", what, err); {
+		case boltfile.IsFull(err):
+			if !s.cfg.MakeRoom(wait) {
+				return err
+			}
+		case boltfile.IsFault(err):
+			s.cfg.Disk.Fail(err)
+		default:
+			s.die(err)
+			return err
+		}
+	}
 }
 
-// Hangs reports whether a write has taken HangLimit, and hasn't ended yet.
-func (s *Store) Hangs() bool {
-	ended := s.overdue.Load()
-	return ended != nil && !ended.Load()
-}
+// Failed reports whether the disk has refused a write, so that the log takes no more.
+func (s *Store) Failed() bool { return s.cfg.Disk.Failure() != nil }
 
 func (s *Store) die(err error) {
 	if s.cfg.Fatal != nil {
@@ -263,7 +236,7 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 		}
 	}
 	err := s.write("write the raft log", false, func() error { return s.append(l) })
-	if err != nil && s.cut.Load() {
+	if err != nil && s.cut.Load() && !s.Failed() {
 		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.7.3, appendEntries).
 		s.die(err)
 	}
@@ -324,9 +297,14 @@ func (s *Store) Set(k, v []byte) error {
 	return s.write("write the raft vote", true, func() error { return s.db.Set(k, v) })
 }
 
-// SetUint64 writes a vote or a term, durably, as Set does.
+// SetUint64 writes a vote or a term, durably, as Set does. After the disk has failed, it drops Raft's current term
+// without an error, at which Raft would panic. That is safe, since the node can store neither votes nor entries.
 func (s *Store) SetUint64(k []byte, v uint64) error {
-	return s.write("write the raft term", true, func() error { return s.db.SetUint64(k, v) })
+	err := s.write("write the raft term", true, func() error { return s.db.SetUint64(k, v) })
+	if s.Failed() && s.cfg.Fatal != nil && string(k) == keyTerm {
+		return nil
+	}
+	return err
 }
 
 // keyTerm is Raft's private key for its current term.

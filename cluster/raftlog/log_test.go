@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/internal/boltfile"
-	"pier/test/bubble"
+	"pier/internal/disk"
 )
 
 func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {
@@ -55,21 +55,27 @@ func TestFailedWriteIsFatalOnce(t *testing.T) {
 	}
 }
 
-func TestHungWriteIsFatal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		fatal := make(chan error, 1)
-		s := open(t, 0, 0, func(err error) { fatal <- err })
-		hung := make(chan struct{})
-		done := make(chan error, 1)
-		go func() { done <- s.watched("write", func() error { <-hung; return nil }) }()
-		if err := <-fatal; err == nil {
-			t.Error("Fatal was called without an error")
+// After a failed fsync the contents of the files are unknown, so the log takes no more writes, and can still be read.
+func TestRefusedWriteEndsAllWrites(t *testing.T) {
+	s := open(t, 0, 0, func(err error) { t.Error("fatal:", err) })
+	fill(t, s, 2)
+	s.cfg.BeforeWrite = func() error { return syscall.EIO }
+	first := s.StoreLog(&raft.Log{Index: 3, Term: 1})
+	s.cfg.BeforeWrite = nil
+	for _, err := range []error{
+		first, s.StoreLog(&raft.Log{Index: 3, Term: 1}), s.DeleteRange(2, 2), s.Set([]byte("LastVoteCand"), []byte("a")),
+		s.SetUint64([]byte("LastVoteTerm"), 2),
+	} {
+		if !errors.Is(err, disk.ErrFaulty) {
+			t.Errorf("a write after the fault: %v", err)
 		}
-		close(hung)
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
+	}
+	if err := s.SetTerm(2); err != nil {
+		t.Errorf("Raft would panic at %v", err)
+	}
+	if last, err := s.LastIndex(); last != 2 || errors.Join(err, s.GetLog(2, new(raft.Log))) != nil {
+		t.Errorf("the log ends at %d: %v", last, err)
+	}
 }
 
 func TestSnapshotIndexHasATerm(t *testing.T) {

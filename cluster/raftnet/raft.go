@@ -48,7 +48,7 @@ type State interface {
 
 // Config is what Raft needs of its node.
 type Config struct {
-	Log     raftlog.Config // Path, Fatal and MakeRoom
+	Log     raftlog.Config // Path, Disk, Fatal and MakeRoom
 	State   State
 	Timeout time.Duration // heartbeat and election
 
@@ -112,32 +112,11 @@ func Open(cfg Config) (*Raft, error) {
 			return false
 		}
 	}
-	cfg.Log.WaitLonger = r.waitLonger
 	if r.Log, err = raftlog.Open(cfg.Log); err != nil {
 		return nil, err
 	}
 	r.cache = &logCache{Store: r.Log}
 	return r, nil
-}
-
-// waitLonger reports whether to wait for a write to the log that hangs. The disk may only be busy, and in a cluster of
-// one or two voters no other node can take over.
-func (r *Raft) waitLonger(err error) bool {
-	select {
-	case <-r.started:
-	default:
-		return false
-	}
-	voters := 0
-	for _, s := range r.Servers() {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
-	}
-	if voters < 3 {
-		r.cfg.Logger.Warn("the disk hangs; pushes wait until it answers", "err", err)
-	}
-	return voters < 3
 }
 
 // Ended returns a channel that closes when Raft has ended.
@@ -201,7 +180,7 @@ func (r *Raft) Start(id model.NodeID, port *transport.Port) error {
 		MaxPool: poolPerPeer, MaxRPCsInFlight: 2, Timeout: r.RPCTimeout(),
 		Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
 	}), newPipelines(&r.written, r.cfg.Timeout))
-	r.Transport.tasks, r.Transport.state = &r.Tasks, r.cfg.State
+	r.Transport.tasks, r.Transport.state, r.Transport.failed = &r.Tasks, r.cfg.State, r.Log.Failed
 	r.Transport.pause = min(r.cfg.Timeout/4, 250*time.Millisecond)
 	r.Transport.answers, r.Transport.drop = r.cfg.Answers, port.Drop
 	r.Transport.idleTimeout = r.RPCTimeout()

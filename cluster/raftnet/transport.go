@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -33,6 +34,7 @@ type Transport struct {
 	pipelines *pipelines
 	tasks     *Tasks
 	state     State
+	failed    func() bool // the log takes no more writes
 
 	// leads reports whether this node still leads in a term, and id is a member.
 	leads       func(id model.NodeID, term uint64) bool
@@ -49,7 +51,7 @@ type Transport struct {
 
 func newTransport(t *raft.NetworkTransport, p *pipelines) *Transport {
 	return &Transport{
-		NetworkTransport: t, pipelines: p, inbound: make(chan raft.RPC),
+		NetworkTransport: t, pipelines: p, inbound: make(chan raft.RPC), failed: func() bool { return false },
 		canceled: make(chan struct{}), closed: make(chan struct{}),
 	}
 }
@@ -67,6 +69,9 @@ func (t *Transport) VotesFrom() *Position { return t.votesFrom.Load() }
 // allows reports whether a message may come in or go out.
 func (t *Transport) allows(command any) bool {
 	from := t.votesFrom.Load()
+	if t.failed() {
+		from = nil
+	}
 	switch r := command.(type) {
 	case *raft.RequestVoteRequest:
 		return from != nil && r.Term > from.Term && from.Covers(r.LastLogTerm, r.LastLogIndex)
@@ -161,6 +166,10 @@ func (t *Transport) run(ctx context.Context) error {
 		case <-t.closed:
 			return nil
 		case rpc := <-t.NetworkTransport.Consumer():
+			if t.failed() { // heartbeats take another way, so the node still knows its leader
+				rpc.Respond(nil, disk.ErrFaulty)
+				continue
+			}
 			if !t.allows(rpc.Command) {
 				rpc.Respond(nil, errNotVoting)
 				continue

@@ -66,13 +66,16 @@ func printStatus(w io.Writer, s client.Status) {
 	}
 	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
 	for _, n := range s.Nodes {
+		if n.DiskFault != "" {
+			fmt.Fprintf(w, "%s takes no pushes: %s\n", n.Name, n.DiskFault)
+		}
 		if n.NotVoting != "" {
 			fmt.Fprintf(w, "%s does not vote: %s\n", cmp.Or(n.Name, n.ID), n.NotVoting)
 		}
 	}
 	switch {
 	case s.Quorum && !s.TakesPushes():
-		fmt.Fprint(w, "pushes fail until more than half of the nodes run and have disk space\n\n")
+		fmt.Fprint(w, "pushes fail until more than half of the nodes run and can write to their disks\n\n")
 	case s.Quorum:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n\n", s.CanFail, len(s.Nodes))
 	case !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" }):
@@ -88,6 +91,8 @@ func printStatus(w io.Writer, s client.Status) {
 		free := size(n.DiskFree)
 		if n.DiskFull {
 			free = "FULL"
+		} else if n.DiskFault != "" {
+			free = "FAULT"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, n.Role, n.State, n.AppliedIndex,
 			n.Blobs, n.BlobsMissing, size(n.Bytes), free, n.API, n.Cluster, n.Version, n.ID)

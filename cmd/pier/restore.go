@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ type restoreOptions struct {
 	at            string
 	as            string
 	withoutLayers bool
+	blobDir       string
 }
 
 func newRestoreBackup() *cobra.Command {
@@ -61,6 +63,8 @@ func newRestoreBackup() *cobra.Command {
 	cmd.Flag("data-dir").Usage = "data directory of the new node; with REPOSITORY, of a running node (PIER_DATA_DIR)"
 	cmd.Flags().StringVar(&o.at, "at", "",
 		"restore the newest backup that was made at or before this time (default: the newest of all)")
+	cmd.Flags().StringVar(&o.blobDir, "blob-dir", os.Getenv("PIER_BLOB_DIR"),
+		"directory for the new node's blobs on another disk (PIER_BLOB_DIR)")
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")
 	cmd.Flags().BoolVar(&o.withoutLayers, "without-layers", false,
 		"restore no layers; start the nodes with --blob-source TARGET, so that they fetch them")
@@ -86,6 +90,8 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) (before time.T
 	switch {
 	case o.withoutLayers:
 		return before, usageError("--without-layers is only for a new cluster; leave REPOSITORY out")
+	case cmd.Flag("blob-dir").Changed:
+		return before, usageError("--blob-dir is only for a new cluster; leave REPOSITORY out")
 	case strings.Contains(prefix, "*") || pattern && prefix != "" && !strings.HasSuffix(prefix, "/"):
 		return before, usageError("%q: want a repository, or a pattern such as 'team/**' or '**'", args[1])
 	case pattern && o.as != "":
@@ -96,7 +102,7 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) (before time.T
 
 func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p backup.Point, target string) error {
 	var lost []digest.Digest
-	err := repair.Restore(o.dataDir, func(state string, blob backup.Paths) (err error) {
+	err := repair.Restore(o.dataDir, o.blobDir, func(state string, blob backup.Paths) (err error) {
 		if o.withoutLayers {
 			blob = nil
 		}
@@ -110,6 +116,9 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p b
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or damaged in the backup; push its images again\n", layer)
 	}
 	start := "--data-dir " + o.dataDir
+	if o.blobDir != "" {
+		start += " --blob-dir " + o.blobDir
+	}
 	if o.withoutLayers {
 		start += " --blob-source " + target
 		if o.keys.Identity != "" {

@@ -15,7 +15,8 @@ func newScrub() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "scrub", Short: "Show the progress of the check for damaged layers, or start a check", Args: cobra.NoArgs,
 		Long: "Each node checks all its layers and manifests once in 30 days, and replaces damaged ones with copies\n" +
-			"from other nodes. CHECKED, FILES and DAMAGED cover the time since the node started.\n\n" +
+			"from other nodes. FILES and DAMAGED cover the time since the node started. A check with --now goes on\n" +
+			"after a restart.\n\n" +
 			"  DONE     The progress of the current check.\n" +
 			"  CHECKED  When the last check with --now ended. It isn't updated if the node couldn't check or\n" +
 			"           repair everything; the node's log says why.\n" +

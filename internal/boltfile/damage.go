@@ -37,18 +37,32 @@ func Guard(path string, use func() error) (err error) {
 	return use()
 }
 
-const resizeError = "file resize error: "
+// bbolt v1.5.0 reports only the text of these errors.
+const (
+	resizeError = "file resize error: "
+	syncError   = "file sync error: "
+)
 
 // IsFull reports whether err says that a write failed because the disk is full. A failed fsync doesn't count: its pages
 // may be lost, so trying again wouldn't help.
 func IsFull(err error) bool {
 	var write *os.PathError
-	if err != nil && strings.Contains(err.Error(), resizeError) { // bbolt v1.5.0 reports only the text
+	if err != nil && strings.Contains(err.Error(), resizeError) {
 		return strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()) ||
 			strings.HasSuffix(err.Error(), syscall.EDQUOT.Error())
 	}
 	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	return full && errors.As(err, &write) && write.Op != "sync"
+}
+
+// IsFault reports whether err says that the system has refused to write or sync a file. Check IsFull first.
+func IsFault(err error) bool {
+	if _, damaged := errors.AsType[*DamagedError](err); damaged || err == nil {
+		return false
+	}
+	_, system := errors.AsType[syscall.Errno](err)
+	return system && !errors.Is(err, syscall.ENOMEM) ||
+		strings.Contains(err.Error(), resizeError) || strings.Contains(err.Error(), syncError)
 }
 
 // Open checks all pages of a file and opens it. It makes the file if it is missing. It returns a *DamagedError if the

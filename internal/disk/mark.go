@@ -20,11 +20,13 @@ const (
 	DataMark   Mark = "pier-data.mark"    // a node's data directory
 	BackupMark Mark = "pier-backups.mark" // a target of `pier backup`
 	BlobsMark  Mark = "pier-blobs.mark"   // the folder that the link blobs of such a target leads to
+	StoreMark  Mark = "pier-store.mark"   // the directory of --blob-dir
 	DevMark    Mark = "pier-dev.mark"     // the directory of `pier dev`
 )
 
 var purposes = map[Mark]string{
 	DataMark: "a node's data", BackupMark: "backups", BlobsMark: "the blobs of backups", DevMark: "`pier dev`",
+	StoreMark: "a node's blobs",
 }
 
 // systemNames are made by file systems and file servers in the root of a new volume. So are many hidden files.

@@ -14,14 +14,6 @@ var ErrNoSpace = errors.New("the disk is full except for its reserved space; add
 // IsFull reports whether the file system has refused a write because the disk or a quota is full.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// WrapFull adds ErrNoSpace to the error of a full disk. It returns other errors as they are.
-func WrapFull(err error) error {
-	if IsFull(err) {
-		return fmt.Errorf("%w (%w)", ErrNoSpace, err)
-	}
-	return err
-}
-
 // Reserve is disk space to keep free: Bytes, or a share of the disk if Bytes is 0.
 type Reserve struct {
 	Share float64 // from 0 to 1

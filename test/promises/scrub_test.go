@@ -70,3 +70,28 @@ func TestScrub(t *testing.T) {
 		})
 	}
 }
+
+// A restart doesn't end a check that the operator has started, and its end is remembered too.
+func TestScrubGoesOnAfterARestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		c.Must(x.Push(harness.NewImage("team/app", "1", 4<<20))) // takes 80 ms to check
+		restart := func() {
+			x.Kill()
+			x.Start()
+			c.WaitReady()
+			time.Sleep(time.Second)
+		}
+		_, err := client.StartScrub.Do(t.Context(), x.Control(), client.None{})
+		c.Must(err)
+		time.Sleep(time.Millisecond)
+		for _, read := range []bool{true, false} {
+			restart()
+			nodes, err := client.GetScrub.Do(t.Context(), x.Control(), client.None{})
+			if err != nil || nodes[0].Checked.IsZero() || read != (nodes[0].Files > 0) {
+				t.Errorf("%+v, %v", nodes, err)
+			}
+		}
+	})
+}

@@ -266,7 +266,7 @@ func TestBackupToS3(t *testing.T) {
 
 			x.Kill()
 			x.Wipe()
-			c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+			c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 				lost, err := saved.Restore(t.Context(), p, state, blob, noProgress)
 				if len(lost) > 0 {
 					t.Errorf("it lacks %v", lost)

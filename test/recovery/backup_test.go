@@ -70,7 +70,7 @@ func TestBackupAndRestore(t *testing.T) {
 			x.Kill()
 			x.Wipe()
 		}
-		c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+		c.Must(repair.Restore(c.Nodes[0].Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))

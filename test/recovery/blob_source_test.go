@@ -69,7 +69,7 @@ func TestRestoreWithoutLayers(t *testing.T) {
 			x.Kill()
 			x.Wipe()
 		}
-		c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, _ backup.Paths) error {
+		c.Must(repair.Restore(c.Nodes[0].Dir, "", func(state string, _ backup.Paths) error {
 			_, err := saved.Restore(t.Context(), p, state, nil, noProgress)
 			return err
 		}))

@@ -77,7 +77,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		x.Kill()
 		x.Wipe()
 	}
-	c.Must(repair.Restore(c.Nodes[0].Dir, func(state string, blob backup.Paths) error {
+	c.Must(repair.Restore(c.Nodes[0].Dir, "", func(state string, blob backup.Paths) error {
 		_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 		return err
 	}))
@@ -126,7 +126,7 @@ func TestRestoreAgain(t *testing.T) {
 		x.Kill()
 		x.Wipe()
 		obstacle := filepath.Join(x.Dir, "raft.db", "folder")
-		err = repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+		err = repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return errors.Join(err, os.MkdirAll(obstacle, 0o700))
 		})
@@ -134,7 +134,7 @@ func TestRestoreAgain(t *testing.T) {
 			t.Error("a restore succeeded without a log")
 		}
 		c.Must(os.Remove(obstacle))
-		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
@@ -186,7 +186,7 @@ func TestRestoreBesideANewMachine(t *testing.T) {
 		c.Must(err)
 		x.Kill()
 		x.Wipe()
-		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
@@ -215,7 +215,7 @@ func TestRestoreForgetsTheRotation(t *testing.T) {
 		c.Must(err)
 		x.Kill()
 		x.Wipe()
-		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
@@ -249,7 +249,7 @@ func TestDamagedSummary(t *testing.T) {
 		c.Must(err)
 		x.Kill()
 		x.Wipe()
-		c.Must(repair.Restore(x.Dir, func(state string, blob backup.Paths) error {
+		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 
-	"pier/blobsync/store"
 	"pier/internal/disk"
 )
 
@@ -124,21 +123,12 @@ func writeFile(path string, fill func(io.Writer) error) error {
 	return writeIn(root, filepath.Base(path), fill)
 }
 
-// earlyWriter writes a file, and makes the kernel write it to the disk early: a node may use the same disk.
-type earlyWriter struct {
-	file *os.File
-	size int64
-}
-
-func (w *earlyWriter) Write(p []byte) (int, error) {
-	n, err := w.file.Write(p)
-	store.WriteOut(w.file, w.size, w.size+int64(n))
-	w.size += int64(n)
-	return n, err
-}
-
+// writeIn writes within a budget, since a node may use the same disk.
 func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
-	return disk.WriteIn(root, name, func(f *os.File) error { return fill(&earlyWriter{file: f}) })
+	return disk.WriteIn(root, name, func(f *os.File) error {
+		w := new(disk.Budget).Writer(f, 0)
+		return errors.Join(fill(w), w.Wait())
+	})
 }
 
 func (d directory) list(_ context.Context, folder string) (map[string]int64, error) {

@@ -23,6 +23,7 @@ import (
 type Config struct {
 	Name              string
 	DataDir           string
+	BlobDir           string
 	Listen            string
 	ClusterListen     string
 	ClusterAdvertise  string
@@ -194,8 +195,8 @@ func (c Config) FilesInDataDir() []string {
 	var names []string
 	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
 	for _, file := range []string{
-		c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey, c.Access.TLSClientCA,
-		c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.file,
+		c.BlobDir, c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey,
+		c.Access.TLSClientCA, c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.file,
 	} {
 		path, _ := filepath.Abs(file)
 		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {

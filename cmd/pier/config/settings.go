@@ -24,6 +24,7 @@ func (c *Config) Sections() []Section {
 		}, "Without cluster-advertise, other nodes use cluster-listen. Without cluster-secret-file, the secret is\n" +
 			"in cluster.secret in the data directory. `pier cluster secret rotate` replaces the file."},
 		{"Storage", []Setting{
+			{"blob-dir", &c.BlobDir, "directory for blobs on another disk; by default they are in data-dir"},
 			{"replicas", &c.Replicas, "number of nodes that store each blob; 0 means all"},
 			{"write-quorum", &c.WriteQuorum, "copies that a push waits for; 0 means a majority of the replicas"},
 			{"replication-rate", &c.ReplicationRate, "bytes per second to copy from other nodes; 0 means no limit"},
@@ -32,7 +33,8 @@ func (c *Config) Sections() []Section {
 			{"upload-ttl", &c.UploadTTL, "time after which an idle upload is deleted"},
 			{"blob-source", &c.BlobSource, "backup that supplies blobs if no node has them: a directory or s3://BUCKET/PATH"},
 			{"blob-source-identity", &c.BlobSourceKey, "file with the age identity for an encrypted blob-source"},
-		}, "The setting repair-delay has no effect while every node stores all blobs."},
+		}, "The setting repair-delay has no effect while every node stores all blobs. If blob-dir is on another\n" +
+			"disk, disk-reserve applies to that disk, and the disk of data-dir keeps 5% free."},
 		{"HTTPS", []Setting{
 			{"tls-cert", &a.TLSCert, "certificate file (PEM) instead of --tls; reloaded when it changes"},
 			{"tls-key", &a.TLSKey, "key file (PEM) for tls-cert"},

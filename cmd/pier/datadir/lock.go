@@ -11,18 +11,18 @@ import (
 	"pier/internal/disk"
 )
 
-// Lock fails if another process uses the data directory. The lock ends with the process.
+// Lock fails if another process uses a data directory or a blob directory. The lock ends with the process.
 func Lock(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock the data directory: %w", err)
+		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, fmt.Errorf("another pier process uses the data directory %s; stop it first", dir)
+			return nil, fmt.Errorf("another pier process uses the directory %s; stop it first", dir)
 		}
-		return nil, fmt.Errorf("lock the data directory: %w", err)
+		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
 	return f, nil
 }
@@ -30,7 +30,7 @@ func Lock(dir string) (*os.File, error) {
 // LockStopped locks the data directory of a stopped node for a command. It returns fs.ErrNotExist if no node has run
 // there. It returns a *disk.ForeignError if the directory has other files and no mark.
 func LockStopped(dir string) (unlock func() error, err error) {
-	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil && BlobDir(dir) == dir {
 		return nil, fmt.Errorf("no node has run with the data directory %s: %w", dir, err)
 	}
 	if disk.BackupMark.IsIn(dir) {

@@ -21,12 +21,13 @@ type Doctor struct {
 	Config    config.Config
 	Cluster   *cluster.Cluster
 	State     *fsm.State
-	Space     *disk.Space
 	Blobs     *blobsync.Sync
 	Certs     *certs.Set
 	Audit     *audit.Log
 	Resources limits.Resources
 	Now       func() time.Time
+	// DataSpace and BlobSpace are the same unless the blobs have their own file system.
+	DataSpace, BlobSpace *disk.Space
 }
 
 // Examine returns the findings of all checks that apply to this node. On a removed node, only its removal matters.
@@ -37,7 +38,8 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 	out := []client.Finding{
 		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
 		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkVoters(), d.checkNames(ctx),
-		d.checkRotation(), d.checkDataDir(), d.checkDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
+		d.checkRotation(), checkMode("data-directory", d.Config.DataDir), checkMode("blob-directory", d.Config.BlobDir),
+		d.checkWrites(ctx), d.checkDisk(), d.checkDataDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
 	}
 	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply
 }

@@ -84,7 +84,11 @@ func checkClusterFiles(dir string) (out []client.Finding) {
 
 func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Finding, error) {
 	const check = "layers"
-	files, err := store.Open(store.Config{Dir: dir})
+	blobDir, err := datadir.ClaimBlobDir(dir, datadir.BlobDir(dir))
+	if err != nil {
+		return []client.Finding{client.Problem(check, err.Error(), "then check again")}, nil
+	}
+	files, err := store.Open(store.Config{Dir: blobDir})
 	if err != nil {
 		return nil, err
 	}

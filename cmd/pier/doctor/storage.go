@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/blobsync/store"
 	"pier/fsm"
+	"pier/internal/disk"
 )
 
 const (
@@ -20,13 +23,15 @@ const (
 	pageSize  = 1000
 )
 
-func (d *Doctor) checkDataDir() client.Finding {
-	const check = "data-directory"
-	path := d.Config.DataDir
+// checkMode checks who can access a directory. An empty path has no finding.
+func checkMode(check, path string) client.Finding {
+	if path == "" {
+		return client.Finding{}
+	}
 	mode, err := modeOf(path)
 	switch {
 	case err != nil:
-		return client.Problem(check, "can't read the data directory: "+err.Error(),
+		return client.Problem(check, "can't read the directory: "+err.Error(),
 			"make it readable for the user that runs pier")
 	case mode&0o002 != 0:
 		return client.Problem(check, fmt.Sprintf("every user of this machine can change %s (mode %04o)", path, mode),
@@ -36,7 +41,7 @@ func (d *Doctor) checkDataDir() client.Finding {
 			fmt.Sprintf("every user of this machine can read the images in %s (mode %04o)", path, mode),
 			"chmod o= "+path)
 	}
-	return client.Fine(check, "only its user can access the data directory")
+	return client.Fine(check, "only its user can access the directory")
 }
 
 func modeOf(path string) (fs.FileMode, error) {
@@ -47,15 +52,41 @@ func modeOf(path string) (fs.FileMode, error) {
 	return info.Mode().Perm(), nil
 }
 
+func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
+	const check = "writes"
+	if err := d.Blobs.CheckDisks(ctx); errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
+		return client.Problem(check, "the node takes no pushes: "+err.Error(), disk.Remedy(err))
+	}
+	return client.Fine(check, "the disk takes writes, unless it is full")
+}
+
+func describeSpace(u disk.Usage) string {
+	return fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(u.Free, 0))),
+		humanize.IBytes(uint64(max(u.Reserve, 0))))
+}
+
+// checkDataDisk checks the disk of the log and the state, if the blobs are on another one.
+func (d *Doctor) checkDataDisk() client.Finding {
+	const check, remedy = "data-disk", "enlarge the disk of the data directory, or delete other files on it"
+	if d.DataSpace == d.BlobSpace {
+		return client.Finding{}
+	}
+	switch u, err := d.DataSpace.Usage(); {
+	case err != nil:
+		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+	case !u.Fits(0):
+		return client.Problem(check, "the disk is full, so the node refuses pushes: "+describeSpace(u), remedy)
+	case !u.Fits(u.Reserve):
+		return client.Warning(check, "the disk is nearly full: "+describeSpace(u), remedy)
+	default:
+		return client.Fine(check, describeSpace(u))
+	}
+}
+
 func (d *Doctor) checkDisk() client.Finding {
 	const check = "disk"
-	if d.Cluster.DiskHangs() {
-		return client.Problem(check, "the disk has not answered a write for more than ten seconds, so pushes wait",
-			"stop other programs that keep the disk busy, and see the system's log for errors of the disk")
-	}
-	u, err := d.Space.Usage()
-	space := fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(u.Free, 0))),
-		humanize.IBytes(uint64(max(u.Reserve, 0))))
+	u, err := d.BlobSpace.Usage()
+	space := describeSpace(u)
 	remedy := "delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
 		"the setting disk-reserve is " +
 		"the space to keep free"

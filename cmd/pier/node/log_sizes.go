@@ -9,7 +9,7 @@ const (
 )
 
 // raftLogBytes returns how many bytes of the Raft log are kept: less on a small disk.
-func (p *parts) raftLogBytes() int64 { return min(raftLogSize, p.diskSize/16) }
+func (p *parts) raftLogBytes() int64 { return min(raftLogSize, p.disks.dataSize/16) }
 
 // auditLogBytes returns how large the audit log may be.
-func (p *parts) auditLogBytes() int64 { return min(auditLogSize, p.diskSize/64) }
+func (p *parts) auditLogBytes() int64 { return min(auditLogSize, p.disks.dataSize/64) }

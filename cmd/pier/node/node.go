@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/boltfile"
+	"pier/internal/disk"
 	"pier/internal/limits"
 )
 
@@ -66,8 +67,8 @@ var (
 	ErrLeft = cluster.ErrLeft
 	// ErrFoundedAlone reports that the settings name other nodes, but the node has data in a cluster of its own.
 	ErrFoundedAlone = cluster.ErrFoundedAlone
-	// ErrRestart reports that the node has joined another cluster, or began to leave its cluster and failed. The caller
-	// starts it again with the same settings.
+	// ErrRestart reports that the node has joined another cluster, began to leave its cluster and failed, or has a disk
+	// that works again. The caller starts it again with the same settings.
 	ErrRestart = errors.New("the node must be started again")
 
 	errKilled = errors.New("the node was killed")
@@ -259,6 +260,9 @@ func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 
 // State returns the replicated state, for tests.
 func (n *Node) State() *fsm.State { return n.parts.state }
+
+// Disk returns the disk of the data directory, for tests.
+func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }
 
 // Images returns the images of the cluster, as this node serves them.
 func (n *Node) Images() *images.Images { return n.parts.images }

@@ -16,7 +16,6 @@ import (
 	"pier/api/certs"
 	"pier/api/certs/acme"
 	"pier/blobsync"
-	"pier/blobsync/store"
 	"pier/cluster"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
@@ -28,22 +27,20 @@ import (
 
 // parts holds the connected parts of a node.
 type parts struct {
-	cfg      config.Config
-	opts     Options
-	space    *disk.Space
-	diskSize int64
-	state    *fsm.State
-	cluster  *cluster.Cluster
-	store    *store.Store
-	blobs    *blobsync.Sync
-	audit    *audit.Log
-	log      *images.Proposer
-	images   *images.Images
-	certs    *certs.Set
-	keys     atomic.Pointer[auth.Keys]
-	api      *api.API
-	joined   atomic.Bool // the state has a record of this node
-	leaving  atomic.Bool // this node is about to join another cluster
+	cfg     config.Config
+	opts    Options
+	disks   disks
+	state   *fsm.State
+	cluster *cluster.Cluster
+	blobs   *blobsync.Sync
+	audit   *audit.Log
+	log     *images.Proposer
+	images  *images.Images
+	certs   *certs.Set
+	keys    atomic.Pointer[auth.Keys]
+	api     *api.API
+	joined  atomic.Bool // the state has a record of this node
+	leaving atomic.Bool // this node is about to join another cluster
 }
 
 func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Handler) cluster.Config {
@@ -54,7 +51,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
-		Fatal: n.end, MakeRoom: p.space.MakeRoom, Logger: p.opts.Logger,
+		Disk: p.disks.data.disk, Fatal: n.end, MakeRoom: p.disks.data.space.MakeRoom, Logger: p.opts.Logger,
 	}
 }
 
@@ -85,7 +82,8 @@ func (p *parts) apiConfig(n *Node) api.Config {
 // self returns what the API knows of this node and its peers.
 func (p *parts) self() access.Node {
 	return access.Node{
-		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp, Logger: p.opts.Logger,
+		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp,
+		Leader: p.cluster.Leader, Logger: p.opts.Logger,
 	}
 }
 
@@ -107,17 +105,15 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 
 func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
-		Config: p.cfg, Cluster: p.cluster, State: p.state, Space: p.space, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
-		Now: p.opts.Clock, Resources: p.opts.Resources,
+		Config: p.cfg, Cluster: p.cluster, State: p.state, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
+		DataSpace: p.disks.data.space, BlobSpace: p.disks.blobs.space, Now: p.opts.Clock, Resources: p.opts.Resources,
 	}
 }
 
 // run runs the parts until ctx ends or one fails.
 func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{
-		p.space.Run, p.store.Run, p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser,
-	} {
+	for _, run := range append(p.disks.workers(), p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser) {
 		group.Go(func() error { return run(ctx) })
 	}
 	if err := group.Wait(); !errors.Is(err, context.Canceled) {
@@ -150,15 +146,21 @@ func (p *parts) close() {
 	if p.state != nil {
 		_ = p.state.Close()
 	}
+	p.disks.close()
 }
 
 // clusterFigures returns what `pier cluster status` shows of this node.
 func (p *parts) clusterFigures() cluster.Figures {
 	f := p.blobs.Stats()
-	return cluster.Figures{
+	out := cluster.Figures{
 		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
-		Full: errors.Is(p.space.Ensure(store.UploadSpace), disk.ErrNoSpace),
 	}
+	if err := p.blobs.CheckDisks(context.Background()); errors.Is(err, disk.ErrNoSpace) {
+		out.Full = true
+	} else if err != nil {
+		out.DiskFault = err.Error()
+	}
+	return out
 }
 
 // apiFigures returns what /metrics shows.
@@ -172,6 +174,9 @@ func (p *parts) apiFigures() api.Figures {
 	return api.Figures{
 		Collection: collection, Stats: f, RaftTerm: p.cluster.Term(), RaftRole: p.cluster.Role(),
 		RaftApplied: p.state.AppliedIndex(), StateInstalls: p.state.Installs(),
-		RaftVoting: p.cluster.Role() != "nonvoter" && p.cluster.Voting(), UnresolvedNames: p.cluster.UnresolvedCount(),
+		RaftVoting:      p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
+		UnresolvedNames: p.cluster.UnresolvedCount(),
+		DiskWritable:    p.blobs.Fault() == nil,
+		DiskWaiting:     max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
 	}
 }

@@ -14,6 +14,9 @@ func (p *parts) ready(push bool) error {
 	if err := p.serves(); err != nil || !push {
 		return err
 	}
+	if err := p.blobs.CheckDisks(context.Background()); err != nil { // first, since it may be why there is no leader
+		return err
+	}
 	if _, ok := p.cluster.Leader(); !ok {
 		return errors.New("the cluster has no leader: pushes wait for a majority of its nodes")
 	}

@@ -15,7 +15,6 @@ import (
 	"pier/api/certs"
 	"pier/api/registry"
 	"pier/blobsync"
-	"pier/blobsync/store"
 	"pier/cluster"
 	"pier/cluster/records"
 	"pier/cluster/transport"
@@ -23,7 +22,6 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images"
-	"pier/internal/disk"
 )
 
 // open opens the parts. The caller closes them, also after an error.
@@ -59,9 +57,9 @@ func (p *parts) openImages() error {
 	}
 	p.blobs, err = blobsync.New(blobsync.Config{
 		Replicas: p.cfg.Replicas, WriteQuorum: p.cfg.WriteQuorum, Rate: int64(p.cfg.ReplicationRate),
-		Source: source, Logger: p.opts.Logger,
+		Source: source, StateDisk: p.disks.data.disk, StateSpace: p.disks.data.space, Logger: p.opts.Logger,
 		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) }, // set below
-	}, p.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)
+	}, p.disks.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)
 	if err != nil {
 		return fmt.Errorf("set up replication: %w", err)
 	}
@@ -83,7 +81,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 	p.keys.Store(keys)
 	p.audit = audit.Open(audit.Config{
 		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
-		Space: p.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
+		Space: p.disks.data.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
 	})
 	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
 	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, members); err != nil {
@@ -95,28 +93,22 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 // openStorage opens the files of the data directory and returns the cluster's secrets.
 func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	dir, logger := p.cfg.DataDir, p.opts.Logger
-	p.space = disk.NewSpace(dir, disk.Reserve(p.cfg.DiskReserve), logger)
-	usage, err := p.space.Usage()
-	if err != nil {
+	if err := p.disks.open(p.cfg, p.opts, func() { n.end(ErrRestart) }); err != nil {
 		return nil, err
-	}
-	p.diskSize = usage.Size
-	p.space.MakeRoomToStart(usage)
-	p.store, err = store.Open(store.Config{Dir: dir, Space: p.space, UploadTTL: p.cfg.UploadTTL, Logger: logger})
-	if err != nil {
-		return nil, fmt.Errorf("open the blob store: %w", err)
 	}
 	if err := p.prepareJoin(n); err != nil {
 		return nil, err
 	}
+	var err error
 	p.state, err = fsm.Open(fsm.Config{
-		Path: filepath.Join(dir, datadir.StateFile), Fatal: n.end, MakeRoom: p.space.MakeRoom,
+		Path: filepath.Join(dir, datadir.StateFile), Disk: p.disks.data.disk, Fatal: n.end,
+		MakeRoom: p.disks.data.space.MakeRoom,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
 	// Deletions make the state grow, and a node that was away for long receives a second copy of it.
-	p.space.MinReserve = p.state.Size
+	p.disks.data.space.MinReserve = p.state.Size
 	nodes, err := p.state.Nodes()
 	if err != nil {
 		return nil, err
@@ -148,7 +140,7 @@ func (p *parts) prepareJoin(n *Node) error {
 
 // dropOldData removes the blobs and the state of the cluster that this node was in before it joined another one.
 func (p *parts) dropOldData() error {
-	if err := p.store.ReleaseAll(context.Background()); err != nil {
+	if err := p.disks.store.ReleaseAll(context.Background()); err != nil {
 		return fmt.Errorf("remove the old cluster's blobs: %w", err)
 	}
 	for _, name := range []string{datadir.FormerFile, datadir.StateFile} {

@@ -17,8 +17,9 @@ import (
 
 // Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
 // write, which must write the state to the path state, and each blob to the path that blob returns. After an
-// interruption, call it again. It returns a *disk.ForeignError if the directory has other files and no mark.
-func Restore(dir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
+// interruption, call it again. It returns a *disk.ForeignError if the directory has other files and no mark. An
+// empty blobDir means dir.
+func Restore(dir, blobDir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
 	if err := datadir.Claim(dir); err != nil {
 		return err
 	}
@@ -34,8 +35,11 @@ func Restore(dir string, write func(state string, blob func(digest.Digest) strin
 	if err := cluster.Forget(dir); err != nil { // an interrupted restore may have left files
 		return err
 	}
+	if blobDir, err = datadir.ClaimBlobDir(dir, blobDir); err != nil {
+		return err
+	}
 	fresh := state + ".restored" // renamed at the end, when the restore is complete
-	if err := write(fresh, func(d digest.Digest) string { return store.Path(dir, d) }); err != nil {
+	if err := write(fresh, func(d digest.Digest) string { return store.Path(blobDir, d) }); err != nil {
 		return err
 	}
 	_, err = changeState(dir, fresh, func(dir string, state cluster.DetachedState) error {

@@ -1,0 +1,117 @@
+package disk
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/test/bubble"
+)
+
+// queue is a disk that does one write at a time.
+type queue struct {
+	speed int64 // bytes per second
+	mu    sync.Mutex
+	free  time.Time
+}
+
+func (q *queue) write(b *Budget, n int64) (took time.Duration) {
+	began := time.Now()
+	_ = b.Do(n, func() error {
+		q.mu.Lock()
+		if q.free.Before(time.Now()) {
+			q.free = time.Now()
+		}
+		q.free = q.free.Add(time.Duration(n*int64(time.Second)/q.speed) + time.Millisecond)
+		until := q.free
+		q.mu.Unlock()
+		time.Sleep(time.Until(until))
+		return nil
+	})
+	return time.Since(began)
+}
+
+// The same budget meets a fast disk, which turns slow as a cloud disk does when its credits are spent, and fast again.
+func TestBudgetFollowsTheDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var b Budget
+		for _, speed := range []int64{1000e6, 10e6, 2e6, 1000e6} {
+			q, end := &queue{speed: speed}, time.Now().Add(time.Minute)
+			var uploads sync.WaitGroup
+			written := make([]int64, 40)
+			for i := range written {
+				uploads.Go(func() {
+					for time.Now().Before(end) {
+						n := b.Piece()
+						q.write(&b, n)
+						written[i] += n
+					}
+				})
+			}
+			time.Sleep(45 * time.Second)
+			var slowest time.Duration
+			for time.Now().Before(end) {
+				slowest = max(slowest, q.write(&b, 0))
+			}
+			uploads.Wait()
+			var sum int64
+			for _, n := range written {
+				sum += n
+			}
+			if slowest > 2*queueTime || sum < 45*speed {
+				t.Errorf("at %d bytes a second: the log waited for %s, and uploads wrote %d bytes", speed, slowest, sum)
+			}
+		}
+	})
+}
+
+func TestLoad(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var b Budget
+		go func() { _ = b.Do(0, func() error { time.Sleep(20 * time.Second); return nil }) }()
+		time.Sleep(5 * time.Second)
+		_ = b.Do(0, func() error { return nil })
+		time.Sleep(3 * time.Second)
+		if l := b.Load(); l.Waiting != 8*time.Second || l.Stalled != 3*time.Second || !l.Slow {
+			t.Errorf("during a slow write: %+v", l)
+		}
+		time.Sleep(time.Minute)
+		if l := b.Load(); l != (Load{Limit: firstBudget / 2}) {
+			t.Errorf("long after it: %+v", l)
+		}
+	})
+}
+
+// A Writer gets at most two pieces ahead of the disk.
+func TestWriterWaitsForTheBudget(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var b Budget
+		f, err := Create(filepath.Join(t.TempDir(), "layer"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = f.Close() }()
+		go func() { _ = b.Do(firstBudget, func() error { time.Sleep(queueTime); return nil }) }()
+		time.Sleep(time.Millisecond)
+		content, done := bytes.Repeat([]byte("layer"), 3<<20), make(chan error)
+		go func() {
+			w := b.Writer(f, 0)
+			for part := range slices.Chunk(content, 100_000) {
+				_, _ = w.Write(part) // the content is compared below
+			}
+			done <- w.Wait()
+		}()
+		time.Sleep(time.Millisecond)
+		if info, err := f.Stat(); err != nil || info.Size() > 2*b.Piece()+100_000 {
+			t.Errorf("%d bytes wait for a busy disk: %v", info.Size(), err)
+		}
+		err = <-done
+		if got, _ := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, content) {
+			t.Errorf("the file has other bytes: %v", err)
+		}
+	})
+}

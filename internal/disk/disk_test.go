@@ -1,0 +1,94 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"pier/test/bubble"
+)
+
+// runDisk runs a Disk whose probe returns the error in fault.
+func runDisk(t *testing.T, fault *atomic.Pointer[error], recovered func()) *Disk {
+	dir := t.TempDir()
+	d := New(dir, nil)
+	d.Recovered = recovered
+	d.AddProbe(dir, NewSpace(dir, Reserve{}, nil), func() error {
+		if err := fault.Load(); err != nil {
+			return *err
+		}
+		return nil
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+	go func() { _ = d.Run(ctx) }()
+	return d
+}
+
+func TestCheckNamesCauseAndRemedy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var fault atomic.Pointer[error]
+		d := runDisk(t, &fault, nil)
+		for cause, want := range map[error]string{
+			syscall.EROFS: "mount it for writing", syscall.EXDEV: "--blob-dir", syscall.EACCES: "as the user",
+			syscall.EDQUOT: "quota", syscall.EIO: "errors of the disk",
+		} {
+			fault.Store(new(error(&fs.PathError{Op: "open", Path: "/data/uploads", Err: cause})))
+			time.Sleep(probeAge)
+			err := d.Check(t.Context())
+			if !errors.Is(err, ErrFaulty) || !strings.Contains(err.Error(), "/data/uploads") ||
+				!strings.Contains(err.Error()+Remedy(err), want) {
+				t.Errorf("%v: got %v; %s", cause, err, Remedy(err))
+			}
+		}
+		fault.Store(nil)
+		time.Sleep(probeEvery + time.Second)
+		if err := d.Fault(); err != nil {
+			t.Errorf("the disk works again, and no regular probe has noticed: %v", err)
+		}
+	})
+}
+
+func TestRecoveryAfterFail(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var fault atomic.Pointer[error]
+		var recovered atomic.Bool
+		d := runDisk(t, &fault, func() { recovered.Store(true) })
+		time.Sleep(time.Hour)
+		fault.Store(new(error(syscall.EROFS)))
+		d.Fail(syscall.EROFS)
+		time.Sleep(time.Hour)
+		fault.Store(nil)
+		time.Sleep(recoveryTime / 2)
+		if recovered.Load() {
+			t.Error("Recovered was called too early")
+		}
+		time.Sleep(2 * recoveryTime)
+		if err := d.Fault(); !recovered.Load() || !errors.Is(err, syscall.EROFS) {
+			t.Errorf("recovered: %t; the fault, which must stay until a restart: %v", recovered.Load(), err)
+		}
+	})
+}
+
+func TestProbeFolders(t *testing.T) {
+	a, b := t.TempDir(), t.TempDir()
+	if err := ProbeFolders(a, b); err != nil {
+		t.Error(err)
+	}
+	missing := filepath.Join(b, "missing")
+	if err := ProbeFolders(a, b, missing); err == nil || !strings.Contains(err.Error(), missing) {
+		t.Errorf("with a missing folder: %v", err)
+	}
+	for _, dir := range []string{a, b} {
+		if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
+			t.Errorf("the probe has left %v: %v", left, err)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"syscall"
+)
+
+// ErrFaulty says that the disk refuses writes for another reason than lack of space.
+var ErrFaulty = errors.New("the disk refuses writes")
+
+// FaultError says why a directory takes no writes. It matches ErrFaulty.
+type FaultError struct {
+	Dir string
+	Err error
+}
+
+func (e *FaultError) Error() string {
+	return fmt.Sprintf("can't write to %s: %v", e.Dir, NameUser(e.Err))
+}
+
+// Unwrap returns ErrFaulty and the cause.
+func (e *FaultError) Unwrap() []error { return []error{ErrFaulty, e.Err} }
+
+// faults are the errors with which a file system refuses a write although it has space.
+var faults = []error{syscall.EROFS, syscall.EIO, syscall.EXDEV, syscall.ESTALE, syscall.ENOTCONN, fs.ErrPermission}
+
+// Wrap adds ErrNoSpace to the error of a write if the disk is full, and ErrFaulty if the disk refuses writes. It
+// returns other errors as they are.
+func Wrap(err error) error {
+	switch {
+	case err == nil || IsRefused(err):
+		return err
+	case IsFull(err):
+		return fmt.Errorf("%w (%w)", ErrNoSpace, err)
+	case slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) }):
+		return fmt.Errorf("%w (%w)", ErrFaulty, err)
+	}
+	return err
+}
+
+// IsRefused reports whether err matches ErrNoSpace or ErrFaulty. Another node may then take the write.
+func IsRefused(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrFaulty) }
+
+// Remedy returns what an operator can do about an error of Disk.Check.
+func Remedy(err error) string {
+	switch {
+	case errors.Is(err, ErrHangs):
+		return "stop other programs that keep the disk busy, and see the system's log for errors of the disk"
+	case errors.Is(err, syscall.EXDEV):
+		return "these folders must be on one file system; mount the disk elsewhere, and name it with --blob-dir"
+	case errors.Is(err, syscall.EROFS):
+		return "see the system's log for errors of the disk, repair its file system, and mount it for writing"
+	case errors.Is(err, fs.ErrPermission):
+		return "give the directory and all files in it to the user that runs pier (chown -R)"
+	case IsFull(err):
+		return "raise the disk quota of the user that runs pier, or enlarge the disk"
+	}
+	return "see the system's log for errors of the disk, and check that it is mounted"
+}
+
+// NameUser adds the user of this process to an error about a file's permissions. It returns other errors as they are.
+func NameUser(err error) error {
+	_, path := errors.AsType[*fs.PathError](err)
+	_, link := errors.AsType[*os.LinkError](err)
+	if _, named := errors.AsType[userError](err); named || !path && !link || !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return userError{err}
+}
+
+type userError struct{ error }
+
+func (e userError) Unwrap() error { return e.error }
+
+func (e userError) Error() string {
+	name := strconv.Itoa(os.Geteuid())
+	if u, err := user.LookupId(name); err == nil {
+		name = u.Username
+	}
+	return fmt.Sprintf("%v (pier runs as the user %s)", e.error, name)
+}

@@ -1,0 +1,140 @@
+package promises
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// wantFault checks that readiness, status, doctor, the metrics and the cluster's page all report a node's disk.
+func wantFault(c *harness.Cluster, x *harness.Node, cause string) {
+	c.T.Helper()
+	body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
+	if err != nil || !strings.Contains(string(body), cause) {
+		c.T.Errorf("readyz: %s, %v", body, err)
+	}
+	for path, want := range map[string]string{"/readyz": "ready", "/-/cluster": "disk fault"} {
+		if body, _, err := x.Want(http.StatusOK, "GET", path, nil); err != nil || !strings.Contains(string(body), want) {
+			c.T.Errorf("%s lacks %q: %v", path, want, err)
+		}
+	}
+	s, err := client.GetStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+	if err != nil || s.Healthy || !strings.Contains(s.Nodes[slices.Index(c.Nodes, x)].DiskFault, cause) {
+		c.T.Errorf("status: %+v, %v", s, err)
+	}
+	found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+	if err != nil || !slices.ContainsFunc(found, func(f client.Finding) bool {
+		return f.Node == x.Name && f.Level == client.LevelProblem && strings.Contains(f.Message, cause) &&
+			strings.Contains(f.Message, x.Dir)
+	}) {
+		c.T.Errorf("doctor: %+v, %v", found, err)
+	}
+}
+
+// breakUploads makes each upload to a node's disk fail, until the returned function is called.
+func breakUploads(c *harness.Cluster, x *harness.Node) (mend func()) {
+	uploads := filepath.Join(x.Dir, "uploads")
+	c.Eventually("a file in place of the folder", func() bool { // a probe makes the folder again
+		return os.RemoveAll(uploads) == nil && os.WriteFile(uploads, nil, 0o600) == nil
+	})
+	time.Sleep(time.Minute)
+	return func() { c.Must(os.Remove(uploads)) }
+}
+
+// A probe finds a disk that takes no blobs before any client does. Other nodes then take its uploads.
+func TestProbeFindsADiskFault(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, old := harness.StartWithImage(t, 3)
+		x := c.Nodes[1]
+		mend := breakUploads(c, x)
+		wantFault(c, x, "not a directory")
+		img := harness.NewImage("team/app", "2", 1000)
+		for d, data := range img.Blobs {
+			c.Must(x.PushBlob(img.Repo, d, data))
+		}
+		c.Must(c.Nodes[0].Push(img))
+		c.Must(x.Pull(img))
+		mend()
+		c.WaitReady()
+		c.Whole(old, img)
+	})
+}
+
+// The only node serves pulls after its disk has refused a write to the log.
+func TestPullsFromAReadOnlyDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		x.Disk().Fail(syscall.EROFS)
+		if err := x.Push(harness.NewImage("team/app", "2", 1000)); err == nil ||
+			!strings.Contains(err.Error(), "refuses writes") {
+			t.Errorf("a push: %v", err)
+		}
+		for range 3 {
+			_, _, err := x.Want(http.StatusOK, "GET", "/v2/team/app/manifests/1", nil)
+			c.Must(errors.Join(err, x.PullDigests(img)))
+			time.Sleep(10 * time.Second)
+		}
+		wantFault(c, x, "read-only file system")
+	})
+}
+
+// A node that can't follow the log lets the leader answer, so it neither serves an old tag nor misses a new image.
+func TestNodeThatLagsServesCurrentTags(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := harness.StartWithImage(t, 3)
+		x := c.Leader()
+		x.Disk().Fail(syscall.EIO)
+		moved := harness.NewImage("team/app", "1", 3<<20)
+		c.Must(c.Others(x)[0].PushPatiently(moved))
+		c.Must(x.Pull(moved))
+		for _, path := range []string{"manifests/1", "tags/list", "blobs/" + moved.AnyBlob().String()} {
+			_, resp, err := x.Want(http.StatusOK, "HEAD", "/v2/team/app/"+path, nil)
+			if err != nil || resp.Header.Get("Warning") != "" || strings.Contains(resp.Header.Get("Cache-Control"), "public") {
+				t.Errorf("%s: %v, %v", path, resp, err)
+			}
+		}
+		// The node doesn't learn that the registry is closed now, so it must not hand out newer images.
+		_, err := client.AddUser.Do(t.Context(), c.Others(x)[0].Control(),
+			client.UserRequest{Name: "root", Password: "long-password"})
+		c.Must(err)
+		_, _, err = x.Want(http.StatusServiceUnavailable, "GET", "/v2/team/app/manifests/1", nil)
+		c.Must(err)
+		c.Within(3*time.Minute, "the restart, since the probes succeed", x.Ended)
+		x.Start()
+		c.WaitReady()
+	})
+}
+
+// A manifest whose layer a power cut has taken is refused at once, so that the client sends the layer again.
+func TestManifestOfALostLayer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
+		for d, data := range img.Blobs {
+			c.Must(x.PushBlob(img.Repo, d, data))
+		}
+		x.Stop()
+		// A file system without a journal may keep the name, and lose the bytes and the second name in unsynced/.
+		c.Must(os.WriteFile(x.BlobPath(img.AnyBlob()), make([]byte, len(img.Blobs[img.AnyBlob()])), 0o600))
+		c.Must(os.RemoveAll(filepath.Join(x.Dir, "unsynced")))
+		x.Start()
+		c.WaitReady()
+		body, _, err := x.Want(http.StatusBadRequest, "PUT", "/v2/team/app/manifests/1", img.Manifest,
+			"Content-Type", "application/vnd.oci.image.manifest.v1+json")
+		if err != nil || !strings.Contains(string(body), "MANIFEST_BLOB_UNKNOWN") {
+			t.Errorf("%s, %v", body, err)
+		}
+		c.Must(x.Push(img))
+	})
+}

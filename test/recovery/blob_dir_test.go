@@ -1,0 +1,61 @@
+package recovery
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/blobsync/store"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
+	"pier/cmd/pier/doctor"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// An operator moves the blobs of a node to another directory, and back. Each mistake on the way is refused.
+func TestBlobDir(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		large, setting := filepath.Join(t.TempDir(), "large [1"), ""
+		c := harness.StartConfigured(t, 1, func(_ *harness.Node, cfg *config.Config) { cfg.BlobDir = setting })
+		x, old, img := c.Nodes[0], harness.NewImage("app", "1", 1000), harness.NewImage("app", "2", 2<<20)
+		c.Must(x.Push(old))
+		x.Stop()
+		refused := func(dataDir, blobDir, want string) {
+			t.Helper()
+			if _, err := datadir.ClaimBlobDir(dataDir, blobDir); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		refused(x.Dir, large, "move its folders")
+		c.Must(os.Mkdir(large, 0o700))
+		c.Must(os.Rename(filepath.Join(x.Dir, "blobs"), filepath.Join(large, "blobs")))
+		setting = large
+		x.Start()
+		c.WaitReady()
+		c.Must(x.Push(img))
+		c.Must(x.Pull(old))
+		x.Stop()
+		if _, err := os.Stat(store.Path(large, img.AnyBlob())); err != nil || store.HasBlobs(x.Dir) {
+			t.Errorf("the new blob isn't in the blob directory alone: %v", err)
+		}
+		found, err := doctor.Fsck(t.Context(), x.Dir)
+		if last := found[len(found)-1]; err != nil || last.Level != client.LevelOK || !strings.HasPrefix(last.Message, "4 ") {
+			t.Errorf("fsck: %+v, %v", found, err)
+		}
+
+		refused(x.Dir, "", "start it with --blob-dir "+large)
+		refused(t.TempDir(), large, "belongs to another data directory") // its empty state would remove all blobs
+		c.Must(os.Rename(large, large+".unmounted"))
+		refused(x.Dir, large, "mount that disk")
+
+		c.Must(os.RemoveAll(filepath.Join(x.Dir, "blobs")))
+		c.Must(os.Rename(filepath.Join(large+".unmounted", "blobs"), filepath.Join(x.Dir, "blobs")))
+		setting = ""
+		x.Start()
+		c.WaitReady()
+		c.Whole(old, img)
+	})
+}
