@@ -62,6 +62,9 @@ func faults() []fault {
 		{"rotten blobs", 3, false, func(w *workload) error { return w.rot(w.pick(), 5) }},
 		{"full disk at one", 2, false, fullDisks(1)},
 		{"full disks at all", 2, false, fullDisks(0)},
+		{"slow disk at one", 2, false, slowDisks(1)},
+		{"slow disks at all", 2, false, slowDisks(0)},
+		{"hanging disk at the leader", 1, false, hangingDisk},
 		{"wipe one", 2, true, func(w *workload) error { return w.pick().wipe() }},
 		{"leave and come back", 2, true, func(w *workload) error {
 			x := w.pick()

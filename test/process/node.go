@@ -94,6 +94,13 @@ func (n *Node) Start() error {
 	return nil
 }
 
+// PID returns the process ID of the last start.
+func (n *Node) PID() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.last.cmd.Process.Pid
+}
+
 // Signal sends a signal to the node, if it is running.
 func (n *Node) Signal(s syscall.Signal) error {
 	_, err := n.signal(s)
