@@ -23,6 +23,7 @@ type Figures struct {
 	RaftTerm, RaftApplied, StateInstalls uint64
 	RaftVoting                           bool
 	UnresolvedNames                      int
+	LostLogLines                         int64
 	RaftRole                             string
 	Collection                           fsm.Collection
 	DiskWritable                         bool
@@ -166,6 +167,7 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 	add("pier_collected_total", "Tags, manifests and blobs that were removed since nothing referred to them.", counter,
 		float64(f.Collection.TotalRemoved))
 	add("pier_collected_bytes_total", "Bytes of removed blobs.", counter, float64(f.Collection.TotalFreed))
+	add("pier_log_dropped_total", "Lines of the log that its reader didn't take.", counter, float64(f.LostLogLines))
 	role := prometheus.NewDesc("pier_raft_role", "1 for the node's current role.", []string{"role"}, nil)
 	ch <- prometheus.MustNewConstMetric(role, gauge, 1, f.RaftRole)
 }

@@ -292,6 +292,9 @@ func loggerFaults(all []source) []string {
 		}
 		global := map[string][]string{"log/slog": {"Default", "SetDefault", "Debug", "Info", "Warn", "Error", "Log", "With"}}
 		for _, c := range calls(s, global) {
+			if strings.HasPrefix(c, "cmd/pier/log.go:") && strings.HasSuffix(c, "slog.SetDefault") {
+				continue // it keeps libraries from writing to standard error, where they could block
+			}
 			faults = append(faults, c+": the global logger; take a *slog.Logger")
 		}
 	}

@@ -70,6 +70,15 @@ func (o *devOptions) run(cmd *cobra.Command) error {
 	if err := o.validate(); err != nil {
 		return err
 	}
+	return withLog(cmd.ErrOrStderr(), config.Default(), func(logger *slog.Logger, _ func() int64) error {
+		if !o.verbose {
+			logger = slog.New(slog.DiscardHandler)
+		}
+		return o.serve(cmd, logger)
+	})
+}
+
+func (o *devOptions) serve(cmd *cobra.Command, logger *slog.Logger) error {
 	dir := o.dataDir
 	if dir == "" {
 		made, err := os.MkdirTemp("", "pier-dev-")
@@ -79,7 +88,7 @@ func (o *devOptions) run(cmd *cobra.Command) error {
 		defer func() { _ = os.RemoveAll(made) }()
 		dir = made
 	}
-	nodes, err := o.build(cmd, dir)
+	nodes, err := o.build(dir, logger)
 	if err != nil {
 		return err
 	}
@@ -114,15 +123,11 @@ func nodeName(i int) string { return fmt.Sprintf("node%d", i) }
 
 func devAddress(port int) string { return net.JoinHostPort(devHost, strconv.Itoa(port)) }
 
-func (o *devOptions) build(cmd *cobra.Command, dir string) ([]*node.Node, error) {
+func (o *devOptions) build(dir string, logger *slog.Logger) ([]*node.Node, error) {
 	if err := disk.Claim(dir, disk.DevMark); err != nil {
 		return nil, err
 	}
 	secret := filepath.Join(dir, "cluster.secret") // created by the first node
-	logger := slog.New(slog.DiscardHandler)
-	if o.verbose {
-		logger = slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
-	}
 	var members []string
 	for i := range o.nodes {
 		members = append(members, devAddress(o.port+devClusterStep+i))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 
@@ -31,7 +30,11 @@ func newServe() *cobra.Command {
 			if err != nil {
 				return usageError("invalid settings:\n%w", err)
 			}
-			return serve(cmd.Context(), cfg, newLogger(cmd.ErrOrStderr(), cfg))
+			return withLog(cmd.ErrOrStderr(), cfg, func(logger *slog.Logger, lost func() int64) error {
+				return serve(cmd.Context(), cfg, node.Options{
+					Logger: logger, LostLogLines: lost, Version: versionText(), Resources: limits.Available(),
+				})
+			})
 		},
 	}
 	config.AddFlags(cmd.Flags())
@@ -62,10 +65,10 @@ func serveUsage(cmd *cobra.Command) error {
 }
 
 // serve runs a node until ctx ends. It restarts the node after node.ErrRestart.
-func serve(ctx context.Context, cfg config.Config, logger *slog.Logger) error {
-	resources := limits.Available()
+func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
+	logger := opts.Logger
 	for {
-		n, err := node.New(cfg, node.Options{Logger: logger, Version: versionText(), Resources: resources})
+		n, err := node.New(cfg, opts)
 		if errors.Is(err, node.ErrLeft) {
 			// If the process ended, a service manager would restart it again and again.
 			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)
@@ -81,14 +84,4 @@ func serve(ctx context.Context, cfg config.Config, logger *slog.Logger) error {
 		}
 		logger.Info("starting again, as a member of the cluster")
 	}
-}
-
-func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
-	var level slog.Level
-	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // validated with the settings
-	options := &slog.HandlerOptions{Level: level}
-	if cfg.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(w, options))
-	}
-	return slog.New(slog.NewTextHandler(w, options))
 }

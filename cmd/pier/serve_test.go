@@ -65,3 +65,20 @@ func TestServeAfterLeaving(t *testing.T) {
 		}
 	}
 }
+
+// stalledWriter is a log whose reader doesn't read.
+type stalledWriter chan struct{}
+
+func (w stalledWriter) Write(p []byte) (int, error) {
+	<-w
+	return len(p), nil
+}
+
+// A node that fails ends, even if nothing reads its log.
+func TestExitWithStalledLog(t *testing.T) {
+	stalled := make(stalledWriter)
+	defer close(stalled)
+	if code := run(t.Context(), []string{"serve", "--data-dir", os.DevNull}, io.Discard, stalled); code != 1 {
+		t.Errorf("exit code %d", code)
+	}
+}

@@ -18,14 +18,15 @@ import (
 
 // Doctor checks a running node. Its fields are the node's settings and parts, and must all be set.
 type Doctor struct {
-	Config    config.Config
-	Cluster   *cluster.Cluster
-	State     *fsm.State
-	Blobs     *blobsync.Sync
-	Certs     *certs.Set
-	Audit     *audit.Log
-	Resources limits.Resources
-	Now       func() time.Time
+	Config       config.Config
+	Cluster      *cluster.Cluster
+	State        *fsm.State
+	Blobs        *blobsync.Sync
+	Certs        *certs.Set
+	Audit        *audit.Log
+	Resources    limits.Resources
+	LostLogLines func() int64
+	Now          func() time.Time
 	// DataSpace and BlobSpace are the same unless the blobs have their own file system.
 	DataSpace, BlobSpace *disk.Space
 }
@@ -37,7 +38,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 	}
 	out := []client.Finding{
 		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
-		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkVoters(), d.checkNames(ctx),
+		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkLog(), d.checkVoters(), d.checkNames(ctx),
 		d.checkRotation(), checkMode("data-directory", d.Config.DataDir), checkMode("blob-directory", d.Config.BlobDir),
 		d.checkWrites(ctx), d.checkDisk(), d.checkDataDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
 	}

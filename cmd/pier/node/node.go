@@ -35,6 +35,8 @@ type Options struct {
 	Network transport.Network
 	// Logger receives the node's log; nil discards it.
 	Logger *slog.Logger
+	// LostLogLines returns how many lines of the log were lost. It may be nil.
+	LostLogLines func() int64
 	// Resources is what the node may use. The zero value selects the largest limits for clients.
 	Resources limits.Resources
 	// Version is what status and metrics show.
@@ -96,6 +98,9 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 		return nil, err
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	if opts.LostLogLines == nil {
+		opts.LostLogLines = func() int64 { return 0 }
+	}
 	if opts.Clock == nil {
 		opts.Clock = time.Now
 	}

@@ -107,6 +107,7 @@ func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
 		Config: p.cfg, Cluster: p.cluster, State: p.state, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
 		DataSpace: p.disks.data.space, BlobSpace: p.disks.blobs.space, Now: p.opts.Clock, Resources: p.opts.Resources,
+		LostLogLines: p.opts.LostLogLines,
 	}
 }
 
@@ -178,5 +179,6 @@ func (p *parts) apiFigures() api.Figures {
 		UnresolvedNames: p.cluster.UnresolvedCount(),
 		DiskWritable:    p.blobs.Fault() == nil,
 		DiskWaiting:     max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
+		LostLogLines:    p.opts.LostLogLines(),
 	}
 }
