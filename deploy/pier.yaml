@@ -1,5 +1,6 @@
 # An example for `pier serve --config pier.yaml`. docs/configuration.md describes all settings.
 
+# With the systemd unit, another directory must be in its ReadWritePaths.
 data-dir: /var/lib/pier
 
 # Clients on other machines reach the registry only with an address of this machine's network, or 0.0.0.0 for all.

@@ -41,6 +41,17 @@ func TestExampleConfiguration(t *testing.T) {
 	}
 }
 
+// The systemd unit leaves all settings to the file.
+func TestUnitOverridesNothing(t *testing.T) {
+	unit, err := os.ReadFile(filepath.Join(moduleRoot(t), "deploy", "systemd", "pier.service"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if found := regexp.MustCompile(`(?m)^(Environment.*|ExecStart=.*--.* --.*)`).Find(unit); found != nil {
+		t.Errorf("the unit has %s", found)
+	}
+}
+
 // TestKubernetesExample loads a node's settings from deploy/kubernetes.yaml, with the variables that Kubernetes adds
 // for its service, and for one called pier-lb. The pods must start in parallel and find each other before they are
 // ready, because the first one can't become ready alone.

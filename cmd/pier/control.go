@@ -34,11 +34,18 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 		if err := o.checkFormat(); err != nil {
 			return err
 		}
-		if cmd.Flags().Changed("data-dir") && !cmd.Flags().Changed("server") {
+		if cmd.Flags().Changed("data-dir") {
+			if cmd.Flags().Changed("server") && o.server != "" {
+				return usageError("use either --server or --data-dir")
+			}
 			o.server = "" // the flag overrides PIER_SERVER
 		}
 		if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
 			return nil
+		}
+		if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
+			return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
+				"https://registry.lan:5000")
 		}
 		var err error
 		o.logins, err = readLogins()

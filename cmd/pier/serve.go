@@ -67,6 +67,9 @@ func serveUsage(cmd *cobra.Command) error {
 // serve runs a node until ctx ends. It restarts the node after node.ErrRestart.
 func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 	logger := opts.Logger
+	for _, o := range cfg.Overrides {
+		logger.Warn(o.By+" overrides the settings file", "key", o.Key, "ignored", o.Ignored, "value", o.Value)
+	}
 	for {
 		n, err := node.New(cfg, opts)
 		if errors.Is(err, node.ErrLeft) {

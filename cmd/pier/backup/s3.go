@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -32,17 +33,25 @@ type bucket struct {
 
 func (o Options) openBucket(target string) (*bucket, error) {
 	u, err := url.Parse(target)
-	if err != nil || u.Host == "" {
-		return nil, fmt.Errorf("%s: want s3://BUCKET/PATH", target)
+	if err != nil || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(target, "?#") {
+		return nil, errors.New("want s3://BUCKET/PATH, without a login, a port or options; " +
+			"set the server in AWS_ENDPOINT_URL and the login in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
-	server, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
+	server, err := s3Server()
 	if err != nil {
-		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
+		return nil, err
 	}
 	secure := server.Scheme != "http"
 	transport, err := minio.DefaultTransport(secure)
 	if err != nil {
 		return nil, err
+	}
+	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" && secure {
+		pem, err := os.ReadFile(file)
+		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
+		if err != nil || !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", cmp.Or(err, fmt.Errorf("%s has no certificate in PEM", file)))
+		}
 	}
 	if o.Dial != nil {
 		transport.DialContext = o.Dial
@@ -51,12 +60,29 @@ func (o Options) openBucket(target string) (*bucket, error) {
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
 		}),
-		Secure: secure, Transport: transport, Region: os.Getenv("AWS_REGION"),
+		Secure: secure, Transport: transport, Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
+		return nil, fmt.Errorf("the S3 server %s: %w", server, err)
 	}
 	return &bucket{Core: minio.Core{Client: client}, name: u.Host, folder: strings.Trim(u.Path, "/")}, nil
+}
+
+// s3Server returns the server's URL from the variables that AWS's tools read. The S3 client can't use a path.
+func s3Server() (*url.URL, error) {
+	for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"} {
+		value := strings.TrimSuffix(os.Getenv(name), "/")
+		if value == "" {
+			continue
+		}
+		u, err := url.Parse(value)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !strings.EqualFold(value, u.Scheme+"://"+u.Host) {
+			return nil, fmt.Errorf("%s: want a URL without a path or a login, such as https://minio.lan:9000; "+
+				"the bucket and its path go into s3://BUCKET/PATH", name)
+		}
+		return u, nil
+	}
+	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
 }
 
 func (b *bucket) key(name string) string { return path.Join(b.folder, name) }

@@ -76,6 +76,9 @@ func Open(target string, o Options) (*Target, error) {
 		b, err := o.openBucket(target)
 		return &Target{files: b, keys: k, copies: copies, name: target}, err
 	}
+	if kind, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(kind, "/") {
+		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", kind)
+	}
 	return &Target{files: directory(target), keys: k, copies: copies, name: target}, nil
 }
 

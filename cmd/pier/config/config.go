@@ -49,7 +49,16 @@ type Config struct {
 	UI                bool
 	Access            Access
 
+	// Overrides has the values of the file that Load didn't apply.
+	Overrides []Override
+
 	file string // that Load has read, or ""
+}
+
+// Override says that a variable or a flag has replaced a value of the settings file.
+type Override struct {
+	Key, Ignored string // the place in the file, and its value
+	By, Value    string
 }
 
 // Access has the settings for HTTPS and logins.

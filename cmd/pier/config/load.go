@@ -1,9 +1,11 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"regexp"
@@ -66,15 +68,20 @@ func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 	known := []string{"PIER_CONFIG", "PIER_SERVER"}
 	for _, s := range l.cfg.Settings() {
 		known = append(known, s.variable())
+		key, inFile := l.source[s.Name], s.String()
 		if v, ok := env[s.variable()]; ok {
 			l.set(s, s.variable(), v)
 		}
 		if f := flags.Lookup(s.Name); f != nil && f.Changed {
 			l.set(s, s.Flag(), f.Value.String())
 		}
+		if key != "" && s.String() != inFile {
+			l.cfg.Overrides = append(l.cfg.Overrides, Override{key, inFile, l.source[s.Name], s.String()})
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		if !slices.Contains(known, name) && !strings.HasPrefix(name, "PIER_TEST_") && !serviceLink.MatchString(name) {
+		foreign := strings.HasPrefix(name, "PIER_TEST_") || serviceLink.MatchString(name+"="+env[name])
+		if !slices.Contains(known, name) && !foreign {
 			l.report(name, unknownSetting(name, known))
 		}
 	}
@@ -86,8 +93,9 @@ func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 	return l.cfg, errors.Join(l.errs...)
 }
 
-// serviceLink matches variables that Kubernetes sets for services called pier or pier-something.
-var serviceLink = regexp.MustCompile(`^PIER_(.+_)?(SERVICE_HOST|SERVICE_PORT|PORT)(_|$)`)
+// serviceLink matches variables that Kubernetes sets for services called pier or pier-something, as NAME=VALUE. It
+// doesn't match PIER_PORT=5000, which a user may take for a setting.
+var serviceLink = regexp.MustCompile(`^PIER_(\w+_)?(SERVICE_(HOST|PORT)[_=]|PORT_\d|PORT=\w+://)`)
 
 func unknownSetting(name string, known []string) error {
 	return errors.New("unknown setting" + DidYouMean(name, known))
@@ -120,9 +128,17 @@ func (l *loader) file(path string) {
 		return
 	}
 	var values map[string]yaml.Node
-	if err := yaml.Unmarshal(data, &values); err != nil {
+	documents := yaml.NewDecoder(bytes.NewReader(data))
+	if err := documents.Decode(&values); err != nil && !errors.Is(err, io.EOF) {
 		l.report(path, err)
 		return
+	}
+	for err == nil {
+		var more any
+		if err = documents.Decode(&more); more != nil || err != nil && !errors.Is(err, io.EOF) {
+			l.report(path, errors.New("want one YAML document; remove the line --- between the settings"))
+			break
+		}
 	}
 	settings := make(map[string]Setting)
 	for _, s := range l.cfg.Settings() {

@@ -42,7 +42,7 @@ func (c *Config) Sections() []Section {
 			{"acme-directory", &a.ACMEDirectory, "URL of the ACME server; --tls acme accepts its terms of service"},
 			{"acme-email", &a.ACMEEmail, "contact address for the ACME server"},
 			{"acme-ca-file", &a.ACMECAFile, "CA certificates (PEM) to trust for the ACME server"},
-			{"public-url", &a.PublicURL, "URL of the registry for clients, if a proxy changes it"},
+			{"public-url", &a.PublicURL, "URL of the registry for clients, without a path, if a proxy changes it"},
 			{"trusted-proxies", &a.TrustedProxies, "networks of trusted proxies, such as 10.0.0.0/8"},
 		}, "The X-Forwarded headers of trusted proxies count. Without them, all clients of a proxy share the limits\n" +
 			"for one address, and can log in only if the proxy runs on the node's machine. A push gets its last answer\n" +

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"pier/api/certs"
@@ -81,8 +82,8 @@ func (a Access) problems() problems {
 		_, err := netip.ParsePrefix(network)
 		p.require(err == nil, "trusted-proxies", "%q is not a network such as 10.0.0.0/8", network)
 	}
-	p.require(a.PublicURL == "" || isURL(a.PublicURL, "http", "https"), "public-url",
-		"%q is not a URL such as https://registry.lan", a.PublicURL)
+	p.require(a.PublicURL == "" || IsOrigin(a.PublicURL), "public-url",
+		"want a URL without a path, such as https://registry.lan; clients need the registry at the root of its host")
 	p.require(a.HTTPListen == "" || isListenAddress(a.HTTPListen), "http-listen", "%q is not HOST:PORT", a.HTTPListen)
 	p.require(a.HTTPListen == "" || a.Secure(), "http-listen", "needs HTTPS: set tls or tls-cert")
 	if a.TLS == certs.ModeACME {
@@ -96,6 +97,15 @@ func (a Access) problems() problems {
 		email, err := mail.ParseAddress(a.ACMEEmail)
 		p.require(a.ACMEEmail == "" || err == nil && email.Address == a.ACMEEmail, "acme-email",
 			"%q is not an address such as ops@example.org", a.ACMEEmail)
+	} else {
+		const unused = "has no effect without tls acme; set that, or remove this setting"
+		p.require(a.ACMEDirectory == "" || a.ACMEDirectory == LetsEncrypt, "acme-directory", unused)
+		p.require(a.ACMEEmail == "", "acme-email", unused)
+		p.require(a.ACMECAFile == "", "acme-ca-file", unused)
+		for _, name := range a.Hostnames {
+			p.require(!strings.ContainsAny(name, ":/@") || net.ParseIP(name) != nil, "hostnames",
+				"%q is not a name or an address; leave out the scheme, the port and the path", name)
+		}
 	}
 	p.require((a.AdminUser == "") == (a.AdminPasswordFile == ""), "admin-password-file",
 		"use admin-user and admin-password-file together")
@@ -114,6 +124,12 @@ func (a Access) Proxies() []netip.Prefix {
 		}
 	}
 	return out
+}
+
+// IsOrigin reports whether s is an HTTP or HTTPS URL with nothing but a scheme, a host and a port.
+func IsOrigin(s string) bool {
+	_, host, _ := strings.Cut(strings.TrimSuffix(s, "/"), "://")
+	return isURL(s, "http", "https") && !strings.ContainsAny(host, "/?#")
 }
 
 func isURL(s string, schemes ...string) bool {
