@@ -85,6 +85,10 @@ bench: ## run every benchmark and print one table
 bench-peers: build $(BIN)/registry ## compare the speed of one node with other registries, as root
 	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers
 
+.PHONY: bench-fleet
+bench-fleet: build $(BIN)/registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -fleet
+
 $(BIN)/registry:
 	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
 

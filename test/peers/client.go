@@ -146,6 +146,9 @@ func (s *server) do(method, url string, body blob, status int) (*http.Response, 
 	}
 	req.Header.Set("Content-Type", body.MediaType)
 	req.Header.Set("Accept", fsm.TypeOCIManifest)
+	if s.login != nil {
+		req.SetBasicAuth(s.login.name, s.login.password)
+	}
 	resp, err := s.http.Do(req)
 	if err != nil {
 		return nil, 0, err

@@ -1,6 +1,7 @@
 // Command peers measures one node of Pier beside other registries, and prints a table with ratios.
 //
 //	make bench-peers                                 compares with distribution, and with zot and olareg if installed
+//	make bench-fleet                                 lets up to 1,000 machines pull at once, also from distribution
 //	go run ./test/peers -quick -rounds 1             checks this program in seconds
 //	go run ./test/peers -old PROGRAM                 compares bin/pier with an earlier build
 //	go run ./test/peers -old PROGRAM -nodes 3        does so with three nodes

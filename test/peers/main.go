@@ -25,13 +25,22 @@ func main() {
 	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 15 GB")
 	rounds := flag.Int("rounds", 3, "how often each server does everything")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
+	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
 	flag.Parse()
 	share := 1
 	if *quick {
 		share = 50
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, programs(*pier, *old, *nodes), *dir, *rounds, share)
+	work, err := filepath.Abs(*dir)
+	if err == nil {
+		err = os.MkdirAll(work, 0o755)
+	}
+	if err == nil && *fleet {
+		err = runFleets(ctx, *pier, work, share)
+	} else if err == nil {
+		err = run(ctx, programs(*pier, *old, *nodes), work, *rounds, share)
+	}
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "peers:", err)
@@ -40,13 +49,6 @@ func main() {
 }
 
 func run(ctx context.Context, all []program, dir string, rounds, share int) error {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
 	var claim ports.Claim
 	defer claim.Release()
 	var servers []*server

@@ -2,11 +2,14 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -16,11 +19,16 @@ import (
 	"pier/test/ports"
 )
 
-// program is a registry. The shell runs start in an empty directory; $ADDR is 127.0.0.1:$PORT.
+// program is a registry. The shell runs start in an empty directory; $ADDR is 127.0.0.1:$PORT, and $KEYS is
+// the directory of the logs.
 type program struct {
 	name, binary, start string
-	nodes               int // on successive ports
+	nodes               int            // on successive ports
+	roots               *x509.CertPool // nil without HTTPS
+	login               *login         // nil if the registry is open
 }
+
+type login struct{ name, password string }
 
 // programs returns Pier and what to compare it with: an old build of Pier, or else the other registries.
 func programs(pier, old string, nodes int) []program {
@@ -29,18 +37,20 @@ func programs(pier, old string, nodes int) []program {
 		serve = fmt.Sprintf(`exec "$BINARY" dev --data-dir data --port $PORT --nodes %d`, nodes)
 	}
 	if old != "" {
-		return []program{{"pier", pier, serve, nodes}, {"old", old, serve, nodes}}
+		return []program{
+			{name: "pier", binary: pier, start: serve, nodes: nodes}, {name: "old", binary: old, start: serve, nodes: nodes},
+		}
 	}
 	return []program{
-		{"pier", pier, serve, 1},
-		{"distribution", "registry", `
+		{name: "pier", binary: pier, start: serve, nodes: 1},
+		{name: "distribution", binary: "registry", nodes: 1, start: `
 			echo "{version: 0.1, http: {addr: $ADDR}," \
 				"storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: data}}}" >config
-			OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`, 1},
-		{"zot", "zot", `
+			OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`},
+		{name: "zot", binary: "zot", nodes: 1, start: `
 			echo '{"storage": {"rootDirectory": "data"}, "http": {"address": "127.0.0.1", "port": "'$PORT'"}}' >config.json
-			exec "$BINARY" serve config.json`, 1},
-		{"olareg", "olareg", `exec "$BINARY" serve --dir data --addr 127.0.0.1 --port $PORT`, 1},
+			exec "$BINARY" serve config.json`},
+		{name: "olareg", binary: "olareg", nodes: 1, start: `exec "$BINARY" serve --dir data --addr 127.0.0.1 --port $PORT`},
 	}
 }
 
@@ -61,7 +71,7 @@ const newDisk = `
 
 // server is a running registry.
 type server struct {
-	name string
+	program
 	urls []string // of its nodes
 	next atomic.Uint32
 	disk string // seen from outside its mount namespace
@@ -81,6 +91,7 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	if binary, err = filepath.Abs(binary); err != nil {
 		return nil, err
 	}
+	p.binary = binary
 	port, err := claim.Take(1, 2, 3, 4, 5, 6) // for up to seven nodes
 	if err != nil {
 		return nil, err
@@ -92,7 +103,7 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	}
 	defer func() { _ = log.Close() }()
 	cmd := exec.CommandContext(ctx, "sh", "-c", newDisk+p.start)
-	cmd.Env = append(os.Environ(), "DISK="+disk, "BINARY="+binary, fmt.Sprintf("PORT=%d", port),
+	cmd.Env = append(os.Environ(), "DISK="+disk, "KEYS="+dir, "BINARY="+binary, fmt.Sprintf("PORT=%d", port),
 		fmt.Sprintf("ADDR=127.0.0.1:%d", port))
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
@@ -102,12 +113,18 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	s := &server{
-		name: p.name, pid: cmd.Process.Pid,
+		program: p, pid: cmd.Process.Pid,
 		disk: filepath.Join("/proc", fmt.Sprint(cmd.Process.Pid), "root", disk),
-		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8 * clients}},
+		http: &http.Client{Transport: &http.Transport{
+			MaxIdleConnsPerHost: 8 * clients, TLSClientConfig: &tls.Config{RootCAs: p.roots},
+		}},
+	}
+	scheme := "http"
+	if p.roots != nil {
+		scheme = "https"
 	}
 	for i := range p.nodes {
-		s.urls = append(s.urls, fmt.Sprintf("http://127.0.0.1:%d", port+i))
+		s.urls = append(s.urls, fmt.Sprintf("%s://127.0.0.1:%d", scheme, port+i))
 	}
 	for {
 		_, _, err := s.do(http.MethodPost, s.url()+"/v2/ready/blobs/uploads/", blob{}, http.StatusAccepted)
@@ -122,6 +139,17 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
+}
+
+// command runs a command of Pier on the server's machine, and returns its output.
+func (s *server) command(ctx context.Context, input string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, s.binary, append(args, "--data-dir", "data")...)
+	cmd.Dir, cmd.Stdin = s.disk, strings.NewReader(input)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("pier %s: %w: %s", strings.Join(args, " "), err, out)
+	}
+	return string(out), nil
 }
 
 // flush writes what the server left in memory, so that the next server doesn't wait for it.
