@@ -52,6 +52,7 @@ func (x *Info) BeginTransfer(ctx context.Context, size int64) (done func(), err 
 		return func() {}, nil
 	}
 	if err := x.move(ctx, &x.pools.Transfers); err != nil {
+		x.Header().Set("Connection", "close") // few connections are left for other requests
 		return nil, err
 	}
 	if x.body != nil || x.Delivered == nil {
