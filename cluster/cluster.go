@@ -85,7 +85,11 @@ func (n *node) open() error {
 	if err != nil {
 		return fmt.Errorf("read the raft log: %w", err)
 	}
-	id.chooseID(last > 0 || n.state.AppliedIndex() > 0)
+	hasEntries := last > 0 || n.state.AppliedIndex() > 0
+	if hasEntries && id.File == "" { // with a new ID, it would wait for ever to be a member
+		return fmt.Errorf("the node's identity %s is missing: restore it, or, %s", identityFile, Repair)
+	}
+	id.chooseID(hasEntries)
 	id.nextBoot()
 	n.id, id.Join = id.ID, n.cfg.Join
 	n.port, err = transport.New(transport.Config{

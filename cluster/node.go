@@ -99,6 +99,15 @@ func (n *node) JoinFault() error {
 	return nil
 }
 
+// aloneError returns ErrNoQuorum. If this node is in no cluster, the advice of that error would be wrong, and it
+// says what the node waits for.
+func (n *node) aloneError() error {
+	if fault := n.JoinFault(); fault != nil {
+		return &model.UnavailableError{Reason: "this node is in no cluster yet: " + fault.Error()}
+	}
+	return ErrNoQuorum
+}
+
 // Member is a node in Raft's configuration, with its state according to gossip. Of a node that hasn't recorded its
 // start yet, only ID and Cluster are certain to be set.
 type Member struct {

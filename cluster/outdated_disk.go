@@ -277,11 +277,8 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 		case <-v.booted:
 		case <-otherLeader:
 		case <-ctx.Done():
-			if fault := v.JoinFault(); fault != nil {
-				return 0, &model.UnavailableError{Reason: "this node is in no cluster yet: " + fault.Error()}
-			}
 			if v.Alone() {
-				return 0, ErrNoQuorum
+				return 0, v.aloneError()
 			}
 			const reason = "this node's start isn't recorded yet"
 			return 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * v.cfg.RaftTimeout}

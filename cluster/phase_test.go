@@ -51,6 +51,24 @@ func TestDamagedIdentity(t *testing.T) {
 	}
 }
 
+func TestLostIdentityIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := newTestCluster(t).startNodes(1)[0]
+		m.stop()
+		if err := os.Remove(filepath.Join(m.dir, identityFile)); err != nil {
+			t.Fatal(err)
+		}
+		err := m.open()
+		if err == nil {
+			m.cluster.Close()
+			m.cluster = nil
+		}
+		if err == nil || !strings.Contains(err.Error(), Repair) {
+			t.Errorf("a start without the identity: %v", err)
+		}
+	})
+}
+
 // cloneFrom gives a node a copy of a stopped node's disk that looks like the original, as a virtual machine's does.
 func (m *testNode) cloneFrom(original *testNode) {
 	m.t.Helper()

@@ -110,7 +110,7 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 			return ErrNotMember
 		}
 		if r.Alone() {
-			return r.noQuorum(ctx, ErrNoQuorum)
+			return r.noQuorum(ctx, r.aloneError())
 		}
 		index, err := r.reads.wait(ctx)
 		if err == nil {

@@ -36,7 +36,7 @@ func TestServeAfterLeaving(t *testing.T) {
 	if err := datadir.Claim(dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"id":"gone","left":true}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"id":"gone","phase":"left"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

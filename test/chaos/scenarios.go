@@ -112,24 +112,34 @@ func lostLog(w *workload) {
 // tornRecord cuts the power of all nodes under load. A follower's journal ends with a torn record, and the leader's
 // machine stays dead. The other two must take pushes, and have all that was acknowledged.
 func tornRecord(w *workload) {
+	for range 3 { // a journal that is full, or was just emptied, has no place for a torn record
+		if !cutAndTear(w) {
+			return
+		}
+	}
+	w.violate("no node has logged a torn record")
+}
+
+// cutAndTear is one try of tornRecord. It reports whether to try again, since no record was torn.
+func cutAndTear(w *workload) (again bool) {
 	dead := w.leader()
 	rest := w.others(dead)
 	before, err := w.put(dead, "team/app", "before", 1000)
 	if !w.must(err) {
-		return
+		return false
 	}
 	w.during(8, func() {
 		w.cluster.pause(3 * time.Second)
 		w.must(each(w.cluster.nodes, (*node).cutPower))
 	})
 	if !w.must(each(w.cluster.nodes, (*node).restorePower)) || !w.must(rest[0].tearJournal()) {
-		return
+		return false
 	}
 	w.must(each(rest, (*node).Start))
 	for _, x := range rest {
 		if err := x.ready(time.Minute); err != nil {
 			w.violate("two of three nodes run, and %s takes no pushes: %v", x.Name, err)
-			return
+			return false
 		}
 		if a := x.getManifest(requestTime, "team/app", "before"); !a.serves(before.digest) {
 			w.violate("LOST: %s: a push from before the power cut: %s", x.Name, a)
@@ -137,13 +147,12 @@ func tornRecord(w *workload) {
 		_, err := w.put(x, "team/app", "after", 1000)
 		w.must(err)
 	}
-	if !strings.Contains(rest[0].Log(), "dropped the last record") {
-		w.violate("%s has not logged the torn record", rest[0].Name)
-	}
 	w.must(dead.Start())
-	if w.settle() {
-		w.check(true)
+	if !w.settle() {
+		return false
 	}
+	w.check(true)
+	return !strings.Contains(rest[0].Log(), "dropped the last record")
 }
 
 // tearJournal writes the first block of a record after the last one in a stopped node's journal. It follows the format
@@ -165,7 +174,7 @@ func (x *node) tearJournal() error {
 		end += (header + length + block - 1) / block * block
 	}
 	if end == len(data) {
-		return errors.New("the journal is full; run the case again")
+		return nil
 	}
 	copy(data[end:], binary.BigEndian.AppendUint32(slices.Clone(id), 6000))
 	return os.WriteFile(path, data, 0o600)

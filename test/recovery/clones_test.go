@@ -80,6 +80,25 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 	}
 }
 
+// Two clones of a registry of one node run side by side, until one invites the other.
+func TestCloneJoinsByInvite(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 0)
+		first, clone := c.StartAlone(), c.StartAlone()
+		first.Stop()
+		clone.Stop()
+		clone.RestoreDisk(first.SaveDisk())
+		clone.Start() // its files look copied, so it would stop if the original ran
+		c.WaitReady()
+		first.Start()
+		c.WaitReady()
+		invite, err := client.CreateInvite.Do(t.Context(), first.Control(), client.InviteRequest{})
+		c.Must(err)
+		c.Must(clone.Join(client.JoinRequest{Token: invite.Token}))
+		c.Eventually("they are one cluster", func() bool { return first.LiveMembers() == 2 && clone.LiveMembers() == 2 })
+	})
+}
+
 // faults returns the warnings and problems that `pier doctor` shows on a node.
 func faults(c *harness.Cluster, x *harness.Node) []client.Finding {
 	c.T.Helper()
@@ -110,6 +129,10 @@ func TestDoctorOutsideTheCluster(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
 			t.Errorf("on a node that waits for others: %+v", all)
+		}
+		_, err = client.AddUser.Do(t.Context(), x.Control(), client.UserRequest{Name: "ann", Password: "correct horse"})
+		if err == nil || !strings.Contains(err.Error(), "no answer from") {
+			t.Errorf("a change on a node that waits for others: %v", err)
 		}
 		for _, y := range c.Others(x) {
 			y.Start()
