@@ -23,7 +23,7 @@ func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 		}
 		c := harness.StartWith(t, 3, harness.Options{Net: network, Configure: func(_ *harness.Node, cfg *config.Config) {
 			cfg.Listen, cfg.ClusterListen = named(cfg.Listen), named(cfg.ClusterListen)
-			cfg.ClusterAdvertise = cfg.ClusterListen
+			cfg.ClusterAdvertise, cfg.Access.Open = cfg.ClusterListen, true
 			for i, address := range cfg.Join {
 				cfg.Join[i] = named(address)
 			}
