@@ -17,7 +17,8 @@ type change struct {
 	quotas  quotas
 
 	index   uint64
-	now     uint64 // the state's time, ms since 1970
+	now     uint64 // the state's time, ms since 1970; see setTime
+	latest  uint64 // the highest time that the state has had; it orders the tags
 	hour    uint32 // number of hours that the cluster has run, see Sweep
 	by      string // the user that sent the current command
 	counts  Counts
@@ -41,7 +42,8 @@ func newChange(tx *bolt.Tx) *change {
 	c := &change{
 		writer: w, answers: answerLog{w, make(map[model.NodeID]*sender)},
 		quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
-		now:    readNumber(tx, keyTime), hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
+		now:    readNumber(tx, keyTime), latest: readNumber(tx, keyLatest),
+		hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
 	}
 	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
@@ -66,9 +68,6 @@ func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
 	if err != nil {
 		return encodeAnswer(nil, err), nil
 	}
-	if !l.AppendedAt.IsZero() { // the clocks of leaders differ, but the state's time never goes back
-		c.now = max(c.now, uint64(max(l.AppendedAt.UnixMilli(), 0)))
-	}
 	known, err := c.answers.find(id)
 	if err != nil {
 		return encodeAnswer(nil, err), nil
@@ -76,13 +75,35 @@ func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
 	if known != nil {
 		return known, nil
 	}
+	if !l.AppendedAt.IsZero() {
+		c.setTime(uint64(max(l.AppendedAt.UnixMilli(), 0)))
+	}
 	c.urgent = c.urgent || !IsPush(cmd)
 	answer := encodeAnswer(cmd.apply(c))
 	c.closeRepos()
 	return answer, errors.Join(c.err, c.answers.remember(id, answer))
 }
 
+// clockSlack is how far the clocks of leaders may differ, in ms. Beyond that, one of them is wrong.
+const clockSlack = 5 * minute
+
+// notBefore returns now, or last if that is slightly later.
+func notBefore(now, last uint64) uint64 {
+	if last > now && last-now <= clockSlack {
+		return last
+	}
+	return now
+}
+
+// setTime follows the leader's clock. The state's time doesn't go back for a small difference between two leaders. It
+// does after a wrong clock, which would otherwise date all later changes.
+func (c *change) setTime(stamp uint64) {
+	c.now = notBefore(stamp, c.now)
+	c.latest = max(c.latest, c.now)
+}
+
 func (c *change) store() error {
+	putNumber(c.tx, keyLatest, c.latest)
 	putNumber(c.tx, keyTime, c.now)
 	putNumber(c.tx, keyHour, uint64(c.hour))
 	c.putRecord(bucketMeta, keyCounts, &c.counts)

@@ -33,7 +33,7 @@ func goldens() []Command {
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},
 		BootNode{ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1},
 		ForgetNode{ID: "n1"}, MarkNode{ID: "n1", Away: true, Draining: true},
-		CreateInvite{Hash: []byte("h"), Expires: 1e12}, RedeemInvite{Hash: []byte("h")},
+		CreateInvite{Hash: []byte("h"), Lifetime: 3_600_000}, RedeemInvite{Hash: []byte("h")},
 		SetSetting{Key: "k", Value: "v"},
 		PutPrincipal{Expected: 3, Principal: Principal{Name: "a", Robot: true, Password: []byte("h"),
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,

@@ -372,7 +372,7 @@ func TestRepeatedCommandGetsTheFirstAnswer(t *testing.T) {
 		_, err = DecodeAnswer(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: data}).([]byte))
 		return err
 	}
-	invite, created := RedeemInvite{Hash: []byte("h")}, CreateInvite{Hash: []byte("h"), Expires: 5}
+	invite, created := RedeemInvite{Hash: []byte("h")}, CreateInvite{Hash: []byte("h"), Lifetime: 5}
 	if err := apply(1, CommandID{Node: "n", Epoch: 1, Seq: 1}, created); err != nil {
 		t.Fatal(err)
 	}
@@ -505,49 +505,5 @@ func TestNewerStateIsRefused(t *testing.T) {
 	if err := install(s, data); !errors.Is(err, ErrNewerState) ||
 		!errors.Is(*fatal, ErrNewerState) {
 		t.Errorf("installed: %v, fatal: %v", err, *fatal)
-	}
-}
-
-// The clocks of leaders differ, but the state's time never goes back.
-func TestTimeNeverRunsBackwards(t *testing.T) {
-	s := open(t, filepath.Join(t.TempDir(), "s"))
-	at := func(index uint64, stamp time.Time, c Command) error {
-		data, err := Encode(CommandID{}, c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = DecodeAnswer(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: data,
-			AppendedAt: stamp}).([]byte))
-		return err
-	}
-	early, late := time.UnixMilli(1e12), time.UnixMilli(2e12)
-	manifest := func(n int) PutManifest {
-		body := fmt.Appendf(nil, `{"n":%d}`, n)
-		return PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []Tag{"t"}}
-	}
-	err := errors.Join(at(1, late, manifest(1)), at(2, early, manifest(2)), at(3, time.Time{}, manifest(3)),
-		at(4, early, CreateInvite{Hash: []byte("h"), Expires: late.UnixMilli() - 1}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	h, err := s.History("a", "t", 10)
-	if err != nil || len(h) != 3 {
-		t.Fatal(h, err)
-	}
-	for i, e := range h { // times rise, so that a page of the history can begin at one
-		if want := late.Add(time.Duration(2-i) * time.Millisecond); !e.Time.Equal(want) {
-			t.Errorf("entry %d is of %s, not %s", i, e.Time, want)
-		}
-	}
-	if err := at(5, early, RedeemInvite{Hash: []byte("h")}); !errors.Is(err, ErrInviteExpired) {
-		t.Errorf("an expired invite is valid again: %v", err)
-	}
-	if err := at(6, early, CreateInvite{Hash: []byte("next"), Expires: late.UnixMilli() + 1}); err != nil {
-		t.Fatal(err)
-	}
-	for hash, want := range map[string]bool{"h": false, "next": true} { // creating an invite removes the expired ones
-		if kept, err := s.HasInvite([]byte(hash)); err != nil || kept != want {
-			t.Errorf("the invite %q is kept: %t, %v", hash, kept, err)
-		}
 	}
 }

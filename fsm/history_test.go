@@ -109,7 +109,7 @@ func (h *history) command(node model.NodeID) Command {
 		}...)
 	case 13:
 		hash := []byte{byte(h.rnd.IntN(2))}
-		return one(h, []Command{CreateInvite{Hash: hash, Expires: int64(1e12 + h.rnd.IntN(120000))},
+		return one(h, []Command{CreateInvite{Hash: hash, Lifetime: h.rnd.Uint64N(120000)},
 			RedeemInvite{Hash: hash}}...)
 	case 14:
 		return SetSetting{Key: one(h, "k", "l"), Value: one(h, "", "1", "2")}

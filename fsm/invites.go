@@ -12,8 +12,8 @@ var inviteCommands = numbered{19: CreateInvite{}, 20: RedeemInvite{}}
 
 // CreateInvite stores the hash of an invite's key, and removes expired invites.
 type CreateInvite struct {
-	Hash    []byte
-	Expires int64 // ms since 1970
+	Hash     []byte
+	Lifetime uint64 // ms
 }
 
 func (i CreateInvite) apply(c *change) (Answer, error) {
@@ -21,12 +21,18 @@ func (i CreateInvite) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	for _, hash := range keysBelow[string](c.tx, bucketInvites, nil, math.MaxInt) {
-		if binary.BigEndian.Uint64(c.get(bucketInvites, []byte(hash))) < c.now {
+		if c.isExpired(c.get(bucketInvites, []byte(hash))) {
 			c.del(bucketInvites, []byte(hash))
 		}
 	}
-	c.put(bucketInvites, i.Hash, number(uint64(max(i.Expires, 0))))
+	c.put(bucketInvites, i.Hash, append(number(c.now), number(i.Lifetime)...))
 	return Done{}, nil
+}
+
+// isExpired reports whether the state's time is outside an invite's lifetime. It is before it after a wrong clock.
+func (c *change) isExpired(invite []byte) bool {
+	created, lifetime := binary.BigEndian.Uint64(invite), binary.BigEndian.Uint64(invite[8:])
+	return c.now < created || c.now-created > lifetime
 }
 
 // RedeemInvite removes an invite that was used. It is refused with ErrInviteUnknown or ErrInviteExpired.
@@ -36,11 +42,10 @@ type RedeemInvite struct {
 
 func (r RedeemInvite) apply(c *change) (Answer, error) {
 	v := c.get(bucketInvites, r.Hash)
-	if len(v) != 8 {
+	if len(v) != 16 {
 		return nil, ErrInviteUnknown
 	}
-	expires := binary.BigEndian.Uint64(v)
-	if expires < c.now {
+	if c.isExpired(v) {
 		return nil, ErrInviteExpired
 	}
 	c.del(bucketInvites, r.Hash)

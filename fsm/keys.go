@@ -59,6 +59,7 @@ var (
 	keyApplied       = []byte("applied")
 	keyTerm          = []byte("term")
 	keyTime          = []byte("time")
+	keyLatest        = []byte("latest")
 	keyFormat        = []byte("format") // written by later versions only
 	keyConfiguration = []byte("configuration")
 	keyCounts        = []byte("counts")

@@ -77,7 +77,7 @@ const maxPurging = 100
 // notePush notes the time of a push to a repository.
 func (c *change) notePush(r repoID) {
 	rec := c.repo(r)
-	if rec.Pushed != 0 && c.now < rec.Pushed+minute {
+	if rec.Pushed != 0 && rec.Pushed <= c.now && c.now < rec.Pushed+minute {
 		return
 	}
 	rec.Pushed = c.now

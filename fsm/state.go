@@ -69,7 +69,7 @@ func (s *State) Size() int64 {
 	return size
 }
 
-// Time returns the state's time: the latest time stamp of a leader. Invites expire by it.
+// Time returns the state's time: that of the leader's clock at the last command. Invites expire by it.
 func (s *State) Time() (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		return time.UnixMilli(int64(readNumber(tx, keyTime))), nil

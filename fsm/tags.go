@@ -19,7 +19,8 @@ const maxHistory = 100
 // move is a change of a tag. An empty digest is a deletion.
 type move struct {
 	Digest          hash
-	Time            uint64 // ms since 1970, by the leader's clock; later than that of the previous move
+	Time            uint64 // ms since 1970, by the leader's clock; after the previous move, unless a clock was wrong
+	Pushed          uint64 // the same for the last push, also of the same manifest
 	Hour            uint32 // number of hours that the cluster had run at the last push, see Sweep
 	By              string // the user that asked for it; empty for anonymous callers
 	MediaType       string
@@ -27,7 +28,8 @@ type move struct {
 }
 
 // sortKey orders the tags in TagsByTime: by the time of a tag's last push, then by the log index of its last change.
-// Both are inverted, so that the newest tag sorts first.
+// Both are inverted, so that the newest tag sorts first. The time is change.latest, so that a wrong clock can't make a
+// new tag look old to a retention policy.
 type sortKey string
 
 const sortKeyBytes = 16
@@ -64,8 +66,12 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 	}
 	c.removeTag(r, t)
 	c.countTags(r, 1)
-	c.putTag(r, t, h, pushed)
-	c.addHistory(r, t, h)
+	if pushed == c.now {
+		c.putTag(r, t, h, c.latest)
+	} else { // a restored tag
+		c.putTag(r, t, h, pushed)
+	}
+	c.addHistory(r, t, h, pushed)
 }
 
 // renewTag handles a repeated push of the same manifest to a tag. The tag then counts as used now, and as one of the
@@ -75,10 +81,10 @@ func (c *change) renewTag(r repoID, t Tag, h hash, at sortKey) {
 	if !c.record(bucketHistory, r.key(at.move(t)), &m) {
 		return
 	}
-	m.Hour = c.hour
+	m.Hour, m.Pushed = c.hour, c.now
 	c.del(bucketMoves, r.key(string(at), string(t)))
 	c.del(bucketHistory, r.key(at.move(t)))
-	at = c.putTag(r, t, h, c.now)
+	at = c.putTag(r, t, h, c.latest)
 	c.putRecord(bucketHistory, r.key(at.move(t)), &m)
 }
 
@@ -110,7 +116,7 @@ func (c *change) removeTag(r repoID, t Tag) hash {
 // deleteTag moves a tag to the trash. If the trash has an older tag of that name, the new one replaces it.
 func (c *change) deleteTag(r repoID, t Tag) {
 	h := c.removeTag(r, t)
-	c.addHistory(r, t, "")
+	c.addHistory(r, t, "", c.now)
 	c.dropTrashedTag(r, t)
 	c.putTag(r.trash(), t, h, c.now)
 	c.repo(r).Trash++
@@ -141,8 +147,8 @@ func (c *change) expireTag(r repoID, t Tag) bool {
 }
 
 // addHistory adds a move to the tag's history, and removes the oldest if there are too many.
-func (c *change) addHistory(r repoID, t Tag, h hash) {
-	m := move{Digest: h, Time: c.now, Hour: c.hour, By: c.by}
+func (c *change) addHistory(r repoID, t Tag, h hash, pushed uint64) {
+	m := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
 	var manifest manifestRecord
 	if h != "" && c.record(bucketManifests, r.key(string(h)), &manifest) {
 		m.MediaType, m.Size, m.ImageSize = manifest.MediaType, manifest.Size, manifest.ImageSize
@@ -153,7 +159,7 @@ func (c *change) addHistory(r repoID, t Tag, h hash) {
 		if err := decode(v, &last); err != nil && c.err == nil {
 			c.err = err
 		}
-		m.Time = max(m.Time, last.Time+1)
+		m.Time = notBefore(m.Time, last.Time+1)
 	}
 	c.putRecord(bucketHistory, append(p, number(^c.index)...), &m)
 	c.dropHistory(r, t, maxHistory)
@@ -339,7 +345,7 @@ func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next str
 			if err := decode(v, &m); err != nil {
 				return err
 			}
-			info := TagInfo{Tag: t, Move: m.public(), Pushed: FromMillis(^binary.BigEndian.Uint64([]byte(k)))}
+			info := TagInfo{Tag: t, Move: m.public(), Pushed: FromMillis(m.Pushed)}
 			if pulled := tx.Bucket(bucketPulls).Get(repo.key(string(m.Digest))); pulled != nil {
 				info.Pulled = FromMillis(binary.BigEndian.Uint64(pulled))
 				m.Hour = max(m.Hour, min(binary.BigEndian.Uint32(pulled[8:])+pullHours, hour))

@@ -68,7 +68,7 @@ func endsSoon(tx *bolt.Tx, i item, hour uint32) bool {
 // notePull notes the time of a pull, to the hour.
 func (c *change) notePull(r repoID, manifest string) {
 	c.put(bucketPulls, r.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
-	if rec := c.repo(r); c.now > rec.Pulled+60*minute {
+	if rec := c.repo(r); c.now < rec.Pulled || c.now > rec.Pulled+60*minute {
 		rec.Pulled = c.now
 	}
 }

@@ -78,7 +78,11 @@ func (us *Uploads) load() error {
 	entries, err := os.ReadDir(us.s.path("uploads"))
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && isUploadName(e.Name()) {
-			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: info.ModTime()})
+			used := info.ModTime()
+			if used.After(time.Now()) { // the clock was wrong
+				used = time.Now()
+			}
+			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: used})
 		}
 	}
 	return err

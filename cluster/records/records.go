@@ -58,19 +58,9 @@ func (r Records) Mark(ctx context.Context, id model.NodeID, away, draining bool)
 
 // CreateInvite stores the hash of an invite's key.
 func (r Records) CreateInvite(ctx context.Context, hash []byte, expires time.Time) error {
-	last, err := r.State.Time()
-	if err != nil {
-		return err
-	}
-	_, err = r.Log.Propose(ctx, fsm.CreateInvite{Hash: hash,
-		Expires: byStateTime(expires, time.Now(), last).UnixMilli()})
+	lifetime := uint64(max(time.Until(expires).Milliseconds(), 0)) // the leader's clock may differ
+	_, err := r.Log.Propose(ctx, fsm.CreateInvite{Hash: hash, Lifetime: lifetime})
 	return err
-}
-
-// byStateTime converts an expiry from this node's clock to the time of the state. If a leader had a wrong clock, the
-// state's time may be ahead. Without the conversion, new invites would expire at once.
-func byStateTime(expires, now, last time.Time) time.Time {
-	return expires.Add(max(0, last.Sub(now)))
 }
 
 // RedeemInvite uses an invite up. The errors are cluster.ErrTokenExpired and cluster.ErrTokenUsed.

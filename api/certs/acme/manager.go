@@ -151,6 +151,10 @@ func (m *Manager) loadOrder(host string) (hostState, error) {
 		s.record = s.record.renewal()
 		s.record.Account = a.Number
 	}
+	// Only a node with a wrong clock records a time beyond this. It must not keep all nodes from ordering.
+	if limit := time.Now().Add(2 * maxRateLimitDelay); s.record.Lease.After(limit) || s.record.RetryAt.After(limit) {
+		s.record.Lease, s.record.RetryAt, s.record.Failed = time.Time{}, time.Time{}, time.Time{}
+	}
 	return s, err
 }
 
