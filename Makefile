@@ -56,9 +56,9 @@ $(BIN)/indexdb:
 # What is shipped is built with the toolchain that go.mod names, or a newer one, where the local Go would do with its own.
 cross image vuln: export GOTOOLCHAIN ?= auto
 
-PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+PLATFORMS ?= linux/amd64 linux/arm64 linux/arm darwin/amd64 darwin/arm64
 .PHONY: cross
-cross: ## build for linux and darwin, amd64 and arm64, without cgo, into bin/
+cross: ## build for linux and darwin, amd64 and arm64, and for 32-bit ARM, without cgo, into bin/
 	@for platform in $(PLATFORMS); do \
 		os=$${platform%/*} arch=$${platform#*/}; echo "bin/pier-$$os-$$arch"; \
 		CGO_ENABLED=0 GOOS=$$os GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/pier-$$os-$$arch ./cmd/pier || exit 1; \
@@ -105,8 +105,8 @@ test-docker: image clients ## run the tests that need a Docker engine, skopeo an
 	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process
 
 .PHONY: test-disks
-test-disks: ## run the tests that fill small disks up, as root
-	go test -tags disks -count=1 -timeout 5m -run '^TestFullDisk' ./test/promises
+test-disks: ## run the tests that mount small disks, as root
+	go test -tags disks -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/promises
 
 .PHONY: chaos
 chaos: ## run real nodes through ten minutes of power cuts and other faults, and through every case, as root

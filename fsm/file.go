@@ -3,9 +3,11 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -28,10 +30,17 @@ type stateFile struct {
 	db   *bolt.DB
 }
 
-// initialMmap is the address space that the file gets when it is opened. A file that outgrows it is mapped again, and
-// bbolt first waits for all reads to end. A long copy of the state would then delay every command. A hundred GiB cost
-// nothing on a 64-bit system.
-const initialMmap = 100 << 30
+// initialMmap returns the address space that the file gets when it is opened. A file that outgrows it is mapped again,
+// and bbolt first waits for all reads to end. A long copy of the state would then delay every command. 64 GiB cost
+// nothing on a 64-bit system without a limit.
+func initialMmap() int {
+	space := uint64(math.MaxUint)
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_AS, &limit) == nil {
+		space = min(space, limit.Cur)
+	}
+	return int(min(space/32, 64<<30)) // a snapshot maps a second file, and `pier dev` runs three nodes
+}
 
 // formatVersion is the version of the file's layout. A release that changes the layout increments it.
 const formatVersion = 1
@@ -40,7 +49,7 @@ const formatVersion = 1
 func openFile(path string) (db *bolt.DB, applied, access uint64, err error) {
 	db, err = boltfile.Open(path, &bolt.Options{
 		Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
-		InitialMmapSize: initialMmap,
+		InitialMmapSize: initialMmap(),
 	})
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)

@@ -59,7 +59,7 @@ var arrows = map[string][]string{
 		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/repair", "fsm", "images",
 	},
-	"cmd/pier/backup":  {"api/client", "blobsync/store", "fsm"},
+	"cmd/pier/backup":  {"api/client", "fsm"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
@@ -68,7 +68,8 @@ var arrows = map[string][]string{
 	},
 	"cmd/pier/repair": {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier": {
-		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/doctor", "cmd/pier/node", "cmd/pier/repair",
+		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"cmd/pier/node", "cmd/pier/repair",
 	},
 	"test/bubble":   {},
 	"test/stranger": {},

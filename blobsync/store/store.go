@@ -63,7 +63,7 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	names := &files{cfg: cfg, verified: verified, fsync: (*os.File).Sync}
+	names := &files{cfg: cfg, verified: verified, fsync: disk.Sync}
 	checks := &verifier{files: names, cached: inPageCache, uncache: dropPageCache}
 	s := &Store{
 		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*newFile)},

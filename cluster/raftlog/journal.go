@@ -17,6 +17,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"pier/internal/boltfile"
+	"pier/internal/disk"
 )
 
 // bbolt needs several writes and two syncs for each append. So new entries are first appended to a journal, which needs
@@ -160,11 +161,8 @@ func (j *journaled) prepare() error {
 	if _, err := j.file.WriteAt(make([]byte, journalSize-j.end), int64(j.end)); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(j.file.Name()))
-	if err != nil {
-		return err
-	}
-	if err = errors.Join(boltfile.DropPageCache(j.file), dir.Sync(), dir.Close()); err == nil && j.id == nil {
+	err := errors.Join(boltfile.DropPageCache(j.file), disk.SyncDir(filepath.Dir(j.file.Name())))
+	if err == nil && j.id == nil {
 		err = j.reset()
 	}
 	j.ready = err == nil

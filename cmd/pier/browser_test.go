@@ -16,6 +16,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/test/oidc"
 )
@@ -45,7 +46,7 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	case err := <-ended:
 		t.Fatal(err)
 	}
-	socket := client.New(client.Options{Socket: filepath.Join(cfg.DataDir, node.SocketName)})
+	socket := client.New(client.Options{Socket: filepath.Join(cfg.DataDir, datadir.SocketFile)})
 	if _, err := client.AddUser.Do(t.Context(), socket,
 		client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 		t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/datadir"
 )
 
 // controlOptions are the flags of commands that talk to a node.
@@ -69,7 +68,7 @@ func (o *controlOptions) requireServer() error {
 func (o *controlOptions) client() *client.Client {
 	login := o.logins[o.server]
 	login.CA += "\n" + installedCA(o.server)
-	return client.New(client.Options{Socket: filepath.Join(o.dataDir, node.SocketName), Server: o.server, Login: login})
+	return client.New(client.Options{Socket: datadir.Socket(o.dataDir), Server: o.server, Login: login})
 }
 
 // group returns a command that only has subcommands, which share the flags.

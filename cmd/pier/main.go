@@ -18,6 +18,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
+	"pier/internal/disk"
 	"pier/internal/limits"
 )
 
@@ -109,7 +110,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err == nil {
 		return code
 	}
-	fmt.Fprintln(stderr, "pier:", err)
+	fmt.Fprintln(stderr, "pier:", disk.NameUser(err))
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
 		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
 	}

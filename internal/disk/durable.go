@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -64,13 +65,38 @@ func Rename(from, to string) error {
 	return SyncDir(filepath.Dir(to))
 }
 
+// RenameNew gives a file a name that no file has yet. Otherwise it returns fs.ErrExist. On a file system without hard
+// links, two calls at the same moment may both succeed.
+func RenameNew(from, to string) error {
+	err := os.Link(from, to)
+	if err == nil {
+		return errors.Join(os.Remove(from), SyncDir(filepath.Dir(to)))
+	}
+	if _, missing := os.Lstat(to); !errors.Is(missing, fs.ErrNotExist) {
+		return cmp.Or(missing, fs.ErrExist)
+	}
+	return Rename(from, to)
+}
+
+// Sync is File.Sync, but also succeeds for a directory on a file system that can't sync directories, as some network
+// shares can't.
+func Sync(f *os.File) error {
+	err := f.Sync()
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		if info, failed := f.Stat(); failed == nil && info.IsDir() {
+			return nil
+		}
+	}
+	return err
+}
+
 // SyncDir makes the names in a directory durable.
 func SyncDir(dir string) error {
 	d, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(Sync(d), d.Close())
 }
 
 // Create makes an empty file that is readable by its owner only. Unlike os.Create, it removes an existing name first.
@@ -79,7 +105,16 @@ func Create(path string) (*os.File, error) { return create(os.OpenFile, os.Remov
 
 // CreateIn is Create for a file below root.
 func CreateIn(root *os.Root, name string) (*os.File, error) {
-	return create(root.OpenFile, root.Remove, name)
+	f, err := create(root.OpenFile, root.Remove, name)
+	return f, WithPath(root, err)
+}
+
+// WithPath puts the whole path into an error of one of root's methods, which names only the path below root.
+func WithPath(root *os.Root, err error) error {
+	if e, ok := err.(*fs.PathError); ok {
+		return &fs.PathError{Op: e.Op, Path: filepath.Join(root.Name(), e.Path), Err: e.Err}
+	}
+	return err
 }
 
 func create(

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -69,5 +70,25 @@ func TestSharedDirectoryKeepsOtherFiles(t *testing.T) {
 	stranger.Files(t, dir, "file"+TempSuffix)
 	if err := WriteSharedFile(filepath.Join(dir, "file"), text("new", nil)); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestRenameNew(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []struct {
+		name string
+		make func(path string) error
+	}{
+		{"file", func(path string) error { return os.WriteFile(path, nil, 0o600) }},
+		{"without a link", func(path string) error { return os.Mkdir(path, 0o700) }}, // no system links a folder
+	} {
+		from, to := filepath.Join(dir, "from"), filepath.Join(dir, c.name)
+		if err := errors.Join(c.make(from), RenameNew(from, to), c.make(from)); err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		}
+		if err := RenameNew(from, to); !errors.Is(err, fs.ErrExist) {
+			t.Errorf("%s, to a name that exists: %v", c.name, err)
+		}
+		_ = os.Remove(from)
 	}
 }

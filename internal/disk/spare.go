@@ -51,10 +51,13 @@ func (s *Space) MakeRoom(wait bool) bool {
 // Run makes the spare file whenever there is enough space, until ctx ends. It may be called once, and returns nil.
 func (s *Space) Run(ctx context.Context) error {
 	defer close(s.ended)
+	failed := false
 	check := func() {
-		if err := s.makeSpare(); err != nil {
+		err := s.makeSpare()
+		if err != nil && !failed {
 			s.logger.Warn("there is no spare file for a full disk", "err", err)
 		}
+		failed = err != nil
 	}
 	check()
 	wait.Every(ctx, spareCheck, check)
@@ -82,4 +85,15 @@ func (s *Space) makeSpare() error {
 		err = errors.Join(err, os.Remove(f.Name()))
 	}
 	return err
+}
+
+// writeZeros fills an empty file on a file system that can't allocate blocks otherwise.
+func writeZeros(f *os.File, size int64) error {
+	w := new(Budget).Writer(f, 0)
+	for chunk := make([]byte, 1<<20); size > 0; size -= int64(len(chunk)) {
+		if _, err := w.Write(chunk); err != nil {
+			return errors.Join(err, w.Wait())
+		}
+	}
+	return w.Wait()
 }

@@ -147,7 +147,7 @@ type omission struct{ file, old, new string }
 
 func omissions() map[string]omission {
 	return map[string]omission{
-		"fsync": {"blobsync/store/store.go", "fsync: (*os.File).Sync", "fsync: func(*os.File) error { return nil }"},
+		"fsync": {"blobsync/store/store.go", "fsync: disk.Sync", "fsync: func(*os.File) error { return nil }"},
 		"reads": {
 			"cluster/readindex.go", " ReadIndex(ctx context.Context) error {\n",
 			" ReadIndex(ctx context.Context) error {\n\tif ctx.Err() == nil {\n\t\treturn nil\n\t}\n",

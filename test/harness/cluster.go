@@ -20,6 +20,7 @@ import (
 	"pier/blobsync/store"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/test/faultnet"
 	"pier/test/ports"
@@ -191,7 +192,7 @@ func (x *Node) SecretFile() string { return x.secret }
 
 // Control returns a client for the node's control socket.
 func (x *Node) Control() *client.Client {
-	return client.New(client.Options{Socket: filepath.Join(x.Dir, node.SocketName), Dial: x.cluster.DialContext})
+	return client.New(client.Options{Socket: filepath.Join(x.Dir, datadir.SocketFile), Dial: x.cluster.DialContext})
 }
 
 func (c *Cluster) peers(but string) []string {
@@ -341,7 +342,7 @@ func (x *Node) DamageManifest(img Image) {
 
 // BlobPath returns the path of a blob on the node's disk.
 func (x *Node) BlobPath(d digest.Digest) string {
-	return store.Path(x.Dir, d)
+	return store.Path(datadir.BlobDir(x.Dir), d)
 }
 
 // Holds reports whether the blob is on the node's disk.
@@ -353,7 +354,7 @@ func (x *Node) Holds(d digest.Digest) bool {
 // Files returns the digests of all blobs on the node's disk.
 func (x *Node) Files() map[digest.Digest]bool {
 	out := map[digest.Digest]bool{}
-	files, err := filepath.Glob(filepath.Join(x.Dir, "blobs", "*", "*", "*"))
+	files, err := filepath.Glob(filepath.Join(datadir.BlobDir(x.Dir), "blobs", "*", "*", "*"))
 	x.cluster.Must(err)
 	for _, f := range files {
 		algorithm := filepath.Base(filepath.Dir(filepath.Dir(f)))

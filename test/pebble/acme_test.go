@@ -22,7 +22,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/cmd/pier/node"
+	"pier/cmd/pier/datadir"
 	"pier/fsm"
 	"pier/test/harness"
 	"pier/test/ports"
@@ -128,7 +128,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 	}
 	for _, x := range c.Nodes {
 		socket := &http.Transport{DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(x.Dir, node.SocketName))
+			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(x.Dir, datadir.SocketFile))
 		}}
 		admin := x.Over(&http.Client{Transport: socket})
 		answers := ""

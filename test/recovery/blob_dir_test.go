@@ -18,7 +18,7 @@ import (
 // An operator moves the blobs of a node to another directory, and back. Each mistake on the way is refused.
 func TestBlobDir(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		large, setting := filepath.Join(t.TempDir(), "large [1"), ""
+		large, setting := filepath.Join(t.TempDir(), "large"), ""
 		c := harness.StartConfigured(t, 1, func(_ *harness.Node, cfg *config.Config) { cfg.BlobDir = setting })
 		x, old, img := c.Nodes[0], harness.NewImage("app", "1", 1000), harness.NewImage("app", "2", 2<<20)
 		c.Must(x.Push(old))

@@ -31,10 +31,15 @@ func (d directory) root(name string) (*os.Root, string, error) {
 	return root, path.Clean(name), err
 }
 
+func (d directory) linksBlobs() bool {
+	info, err := os.Lstat(d.at("blobs"))
+	return err == nil && info.Mode().Type() == fs.ModeSymlink
+}
+
 // claim makes and marks the directory. If blobs is a link, claim marks its target too. Two directories must not share
 // their blobs, since each would remove those of the other.
 func (d directory) claim() error {
-	if info, err := os.Lstat(d.at("blobs")); err != nil || info.Mode().Type() != fs.ModeSymlink {
+	if !d.linksBlobs() {
 		return disk.Claim(string(d), disk.BackupMark)
 	}
 	var allowed []string
@@ -47,7 +52,12 @@ func (d directory) claim() error {
 	return disk.Claim(d.at("blobs"), disk.BlobsMark)
 }
 
+// lock returns a function that also gives root's new files to the directory's owner, who makes the other backups.
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
+	keepOwner, keepBlobsOwner := disk.KeepOwner(string(d)), func() error { return nil }
+	if d.linksBlobs() {
+		keepBlobsOwner = disk.KeepOwner(d.at("blobs"))
+	}
 	if err := d.claim(); err != nil {
 		return nil, nil, fmt.Errorf("can't use the directory for backups: %w", err)
 	}
@@ -58,7 +68,7 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 	defer func() { _ = root.Close() }()
 	f, err := root.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, disk.WithPath(root, err)
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
@@ -68,7 +78,7 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 			return nil, nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), f.Close())
 		}
 	}
-	return ctx, f.Close, nil
+	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), f.Close()) }, nil
 }
 
 func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
@@ -79,7 +89,7 @@ func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
 	defer func() { _ = root.Close() }()
 	f, err := root.Open(name)
 	if err != nil {
-		return nil, err
+		return nil, disk.WithPath(root, err)
 	}
 	return diskFile{f}, nil
 }
@@ -104,7 +114,7 @@ func (d directory) write(_ context.Context, name string, _ int64, fill func(io.W
 	}
 	defer func() { _ = root.Close() }()
 	if err := root.MkdirAll(path.Dir(name), 0o700); err != nil {
-		return err
+		return disk.WithPath(root, err)
 	}
 	if err := writeIn(root, name, fill); err != nil {
 		return err
@@ -149,7 +159,7 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 		}
 		out[e.Name()] = info.Size()
 	}
-	return out, err
+	return out, disk.WithPath(root, err)
 }
 
 // remove removes a folder only if the name ends with a slash and the folder is empty.
@@ -166,7 +176,7 @@ func (d directory) remove(_ context.Context, name string) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
-	return err
+	return disk.WithPath(root, err)
 }
 
 // layout does no fsync, since the next backup writes the layout again. The layout has a symbolic link to the blobs. On
@@ -187,7 +197,7 @@ func (d directory) layout(ctx context.Context, name string, index []byte) error 
 		return nil
 	}
 	if err != nil {
-		return err
+		return disk.WithPath(root, err)
 	}
 	if !ownsLayout(ctx, d, name) {
 		if others, err := fs.ReadDir(root.FS(), name); err != nil || len(others) > 0 {

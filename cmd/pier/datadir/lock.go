@@ -3,9 +3,9 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"pier/internal/disk"
@@ -37,41 +37,23 @@ func LockStopped(dir string) (unlock func() error, err error) {
 		return nil, fmt.Errorf(
 			"%s has backups, not a node's data; run `pier restore` to create a data directory from them", dir)
 	}
-	if err := Claim(dir); err != nil {
-		return nil, err
-	}
-	return LockForCommand(dir)
+	return Open(dir, BlobDir(dir))
 }
 
-// LockForCommand is like Lock, but unlock also gives the files that the command has made to the directory's owner.
-func LockForCommand(dir string) (unlock func() error, err error) {
+// Open claims and locks a data directory, see Claim. If root calls it, unlock also gives the new files in both
+// directories to their owners, since the node may run as another user. blobDir may be empty.
+func Open(dir, blobDir string, allowed ...string) (unlock func() error, err error) {
+	finish := disk.KeepOwner(dir)
+	if data := finish; blobDir != "" && blobDir != dir {
+		blobs := disk.KeepOwner(blobDir)
+		finish = func() error { return errors.Join(data(), blobs()) }
+	}
+	if err := Claim(dir, allowed...); err != nil {
+		return nil, err
+	}
 	lock, err := Lock(dir)
 	if err != nil {
 		return nil, err
 	}
-	return func() error { return errors.Join(keepOwner(dir), lock.Close()) }, nil
-}
-
-// keepOwner makes the owner of a data directory the owner of all files in it. Root may have run a command that created
-// files, but the node runs as another user.
-func keepOwner(dir string) error {
-	info, err := os.Stat(dir)
-	if err != nil {
-		return err
-	}
-	owner, ok := info.Sys().(*syscall.Stat_t)
-	if !ok || os.Geteuid() != 0 || owner.Uid == 0 {
-		return nil
-	}
-	root, err := os.OpenRoot(dir) // so that a link made meanwhile can't lead to files elsewhere
-	if err != nil {
-		return err
-	}
-	defer func() { _ = root.Close() }()
-	return fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		return root.Lchown(path, int(owner.Uid), int(owner.Gid))
-	})
+	return sync.OnceValue(func() error { return errors.Join(finish(), lock.Close()) }), nil
 }

@@ -9,24 +9,32 @@ import (
 	"syscall"
 
 	"pier/api"
+	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
 )
-
-// SocketName is the file in the data directory that the admin API listens on.
-const SocketName = "pier.sock"
 
 // openSocket binds the control socket, unless the settings disable it. Before that, it removes the socket file that a
 // killed process left. No running process uses this file, since this process holds the lock of the data directory.
 func (n *Node) openSocket() error {
-	path := filepath.Join(n.cfg.DataDir, SocketName)
+	path := filepath.Join(n.cfg.DataDir, datadir.SocketFile)
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == os.ModeSocket {
 		if err := os.Remove(path); err != nil {
 			return fmt.Errorf("remove the old control socket: %w", err)
 		}
 	}
+	pathFile := filepath.Join(n.cfg.DataDir, datadir.SocketPathFile)
+	if err := os.Remove(pathFile); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
 	if !n.cfg.ControlSocket {
 		return nil
 	}
 	lis, err := n.opts.listen(path, listenSocket)
+	if err != nil && !errors.Is(err, errNoSocket) {
+		n.opts.Logger.Info("the data directory can't have the control socket; using the directory for temporary files",
+			"err", err)
+		lis, err = listenElsewhere(pathFile)
+	}
 	if err != nil {
 		return err
 	}
@@ -34,15 +42,43 @@ func (n *Node) openSocket() error {
 	return nil
 }
 
+// listenElsewhere binds the control socket in a new temporary folder, and writes its path to pathFile.
+func listenElsewhere(pathFile string) (net.Listener, error) {
+	dir, err := os.MkdirTemp("", "pier-socket-")
+	if err != nil {
+		return nil, fmt.Errorf("make a folder for the control socket: %w", err)
+	}
+	path := filepath.Join(dir, datadir.SocketFile)
+	lis, err := listenSocket(path)
+	if err != nil {
+		_ = os.Remove(dir)
+		return nil, fmt.Errorf("%w; set TMPDIR to a local directory with a short path, or use --control-socket=false", err)
+	}
+	lis = folderListener{lis, dir}
+	if err := disk.WriteFile(pathFile, func(f *os.File) error { _, err := f.WriteString(path); return err }); err != nil {
+		return nil, errors.Join(err, lis.Close())
+	}
+	return lis, nil
+}
+
+// folderListener removes the folder of its socket when it is closed.
+type folderListener struct {
+	net.Listener
+	dir string
+}
+
+func (l folderListener) Close() error {
+	defer func() { _ = os.Remove(l.dir) }()
+	return l.Listener.Close()
+}
+
+var errNoSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
+
 // listenSocket binds the control socket. Only the owner of its file can connect.
 func listenSocket(path string) (net.Listener, error) {
 	lis, err := net.Listen("unix", path)
-	if errors.Is(err, syscall.EINVAL) {
-		return nil, fmt.Errorf("the path of the control socket, %s, is too long for this system; use a shorter "+
-			"--data-dir", path)
-	}
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("%s isn't a socket, and the control socket needs its name; move the file away", path)
+		return nil, fmt.Errorf("%s %w", path, errNoSocket)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen on the control socket: %w", err)

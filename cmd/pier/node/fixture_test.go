@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/test/faultnet"
 )
 
@@ -49,7 +50,7 @@ func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *
 
 // controlOf returns a client of a node's control socket.
 func controlOf(n *Node) *client.Client {
-	return client.New(client.Options{Socket: filepath.Join(n.cfg.DataDir, SocketName), Dial: n.opts.dialer()})
+	return client.New(client.Options{Socket: filepath.Join(n.cfg.DataDir, datadir.SocketFile), Dial: n.opts.dialer()})
 }
 
 // clientOf returns an HTTP client on a node's network. cfg may be nil.

@@ -21,7 +21,7 @@ import (
 // Only the owner of the data directory can use the control socket. The test needs a real socket, and so the real clock.
 func TestSocketPermissions(t *testing.T) {
 	var path string
-	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, SocketName) })
+	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, datadir.SocketFile) })
 	info, err := os.Stat(path)
 	if err != nil || info.Mode() != os.ModeSocket|0o600 {
 		t.Errorf("%s is %v (%v)", path, info.Mode(), err)
@@ -40,7 +40,7 @@ func TestWithoutControlSocket(t *testing.T) {
 		}
 		var path string
 		n := run(t, func(c *config.Config) {
-			path = filepath.Join(c.DataDir, SocketName)
+			path = filepath.Join(c.DataDir, datadir.SocketFile)
 			// A killed process has left its socket.
 			if err := errors.Join(datadir.Claim(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
 				t.Fatal(err)

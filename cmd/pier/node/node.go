@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -80,7 +79,7 @@ var (
 type Node struct {
 	cfg      config.Config
 	opts     Options
-	lock     *os.File
+	unlock   func() error
 	resolver *transport.Resolver
 	public   *httpServer
 	redirect *httpServer // nil without a port for HTTP beside HTTPS
@@ -114,11 +113,8 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 }
 
 func (n *Node) open() error {
-	if err := datadir.Claim(n.cfg.DataDir, n.cfg.FilesInDataDir()...); err != nil {
-		return err
-	}
 	var err error
-	if n.lock, err = datadir.Lock(n.cfg.DataDir); err != nil {
+	if n.unlock, err = datadir.Open(n.cfg.DataDir, n.cfg.BlobDir, n.cfg.FilesInDataDir()...); err != nil {
 		return err
 	}
 	n.resolver = cluster.NewResolver(cmp.Or(n.opts.Network, transport.System()), n.cfg.DataDir)
@@ -153,9 +149,12 @@ func (n *Node) Close() {
 	for _, s := range n.servers {
 		s.close()
 	}
-	if n.lock != nil {
-		n.resolver.Close()
-		_ = n.lock.Close()
+	if n.unlock == nil {
+		return
+	}
+	n.resolver.Close()
+	if err := n.unlock(); err != nil {
+		n.opts.Logger.Warn("can't release the data directory", "err", err)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"pier/api/auth"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
+	"pier/internal/disk"
 )
 
 // warnReadable logs a warning if every user of this machine can use the cluster's secret.
@@ -49,7 +50,7 @@ func createSecret(path string) error {
 	defer func() { _ = os.Remove(fresh) }()
 	err := transport.SaveSecrets(fresh, transport.Secrets{transport.NewSecret()})
 	if err == nil {
-		err = os.Link(fresh, path)
+		err = disk.RenameNew(fresh, path)
 	}
 	if errors.Is(err, os.ErrExist) {
 		return nil

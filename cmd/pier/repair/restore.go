@@ -20,10 +20,7 @@ import (
 // interruption, call it again. It returns a *disk.ForeignError if the directory has other files and no mark. An
 // empty blobDir means dir.
 func Restore(dir, blobDir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
-	if err := datadir.Claim(dir); err != nil {
-		return err
-	}
-	unlock, err := datadir.LockForCommand(dir)
+	unlock, err := datadir.Open(dir, blobDir)
 	if err != nil {
 		return err
 	}
