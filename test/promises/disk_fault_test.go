@@ -51,6 +51,14 @@ func breakUploads(c *harness.Cluster, x *harness.Node) (mend func()) {
 	return func() { c.Must(os.Remove(uploads)) }
 }
 
+// restartsByItself waits until a node ends after Disk.Fail, since its probes succeed. It starts the node again, as
+// `pier serve` does.
+func restartsByItself(c *harness.Cluster, x *harness.Node) {
+	c.Within(3*time.Minute, "the restart", x.Ended)
+	x.Start()
+	c.WaitReady()
+}
+
 // A probe finds a disk that takes no blobs before any client does. Other nodes then take its uploads.
 func TestProbeFindsADiskFault(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -86,6 +94,7 @@ func TestPullsFromAReadOnlyDisk(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		wantFault(c, x, "read-only file system")
+		restartsByItself(c, x)
 	})
 }
 
@@ -110,9 +119,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		c.Must(err)
 		_, _, err = x.Want(http.StatusServiceUnavailable, "GET", "/v2/team/app/manifests/1", nil)
 		c.Must(err)
-		c.Within(3*time.Minute, "the restart, since the probes succeed", x.Ended)
-		x.Start()
-		c.WaitReady()
+		restartsByItself(c, x)
 	})
 }
 
