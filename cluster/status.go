@@ -129,7 +129,7 @@ func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 	})
 }
 
-// Status asks every member, for at most two seconds. Quorum says whether a linearizable read succeeded.
+// Status asks every member, for at most two seconds. Quorum says whether this node reaches a working majority.
 func (c *Cluster) Status(ctx context.Context) (Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -140,7 +140,10 @@ func (c *Cluster) Status(ctx context.Context) (Status, error) {
 	}
 	out := Status{ClusterID: id, Name: c.cfg.Name, Leader: leader, Term: c.Term()}
 	quorum := make(chan bool, 1)
-	go func() { quorum <- c.ReadIndex(ctx) == nil }()
+	go func() {
+		err := c.ReadIndex(ctx)
+		quorum <- err == nil || errors.Is(err, ErrBehind)
+	}()
 	members := c.Members()
 	out.Nodes = make([]NodeStatus, len(members))
 	parallel(members, func(i int, m Member) { out.Nodes[i] = c.statusOf(ctx, m) })

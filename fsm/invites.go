@@ -31,6 +31,9 @@ func (i CreateInvite) apply(c *change) (Answer, error) {
 
 // isExpired reports whether the state's time is outside an invite's lifetime. It is before it after a wrong clock.
 func (c *change) isExpired(invite []byte) bool {
+	if len(invite) != 16 {
+		return true
+	}
 	created, lifetime := binary.BigEndian.Uint64(invite), binary.BigEndian.Uint64(invite[8:])
 	return c.now < created || c.now-created > lifetime
 }

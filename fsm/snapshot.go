@@ -164,6 +164,7 @@ func (k *sink) Write(p []byte) (int, error) {
 			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
 		}
 		k.f, k.to = f, k.a.budget.Writer(f, 0)
+		k.to.Urgent = true // Raft answers no other message meanwhile
 	}
 	n := min(len(p), sha256.Size-len(k.sum))
 	k.sum = append(k.sum, p[:n]...)

@@ -41,7 +41,7 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 // most twice a day.
 func (l *Leases) renew(ctx context.Context, who Caller, use fsm.Use) error {
 	soon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
-	if err != nil || !soon || !who.Relayed && !who.Rights.MayPush(use.Repo) {
+	if err != nil || !soon || !who.Rights.MayPush(use.Repo) {
 		return err
 	}
 	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})

@@ -1,9 +1,11 @@
 package access
 
 import (
+	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
+	"time"
 
 	"pier/api/apierr"
 	"pier/api/auth"
@@ -24,7 +26,7 @@ type Session struct {
 	control *Control
 	caller  auth.Caller
 	needs   Permission
-	by      *Snapshot // the permissions that authorized the request; nil for the operator and for relayed requests
+	by      *Snapshot // the permissions that authorized the request; nil for the operator and for relayed pushes
 	relayed bool
 	version uint64 // of the permissions that authorized the request, here or at the relaying node
 }
@@ -163,6 +165,39 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 // "operator". In an answer, it means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
+// headerCaller is a header of relayed pulls. It has a relayedCaller as JSON.
+const headerCaller = "Pier-Caller"
+
+type relayedCaller struct {
+	Name   string
+	Until  time.Time
+	Caller auth.Caller
+}
+
+// AuthorizeRelayedPull decides about the caller of a session from FromPeer with this node's permissions, since the
+// relaying node lags behind. It returns fsm.ErrAccessChanged if they refuse the pull.
+func (s *Session) AuthorizeRelayedPull(r *http.Request, repo fsm.Repo) error {
+	if s.IsOperator() {
+		return nil
+	}
+	now, err := s.control.Snapshot()
+	if err != nil {
+		return err
+	}
+	var given relayedCaller
+	if json.Unmarshal([]byte(r.Header.Get(headerCaller)), &given) != nil {
+		return fsm.ErrAccessChanged
+	}
+	given.Caller.Name, given.Caller.Until = given.Name, given.Until
+	p := Permission{Need: Pull, Repo: repo}
+	c, ok := now.Permissions.Renew(given.Caller, s.control.Now())
+	if !ok || !p.allows(now.Permissions, c) {
+		return fsm.ErrAccessChanged
+	}
+	s.caller, s.needs, s.by, s.version = c, p, now, now.version
+	return nil
+}
+
 // FromPeer returns the session of a request that another node authorized and relays. It returns an *apierr.Error if the
 // request has no valid HeaderVersion.
 func (c *Control) FromPeer(x *request.Info, r *http.Request) (*Session, error) {
@@ -182,6 +217,10 @@ func (c *Control) FromPeer(x *request.Info, r *http.Request) (*Session, error) {
 // Relay sets the headers of a relayed request. The other node doesn't get the client's credentials.
 func (s *Session) Relay(h http.Header) {
 	h.Del("Authorization")
+	if h.Del(headerCaller); s.needs.Need == Pull {
+		caller, _ := json.Marshal(relayedCaller{s.caller.Name, s.caller.Until, s.caller}) // without it, the pull is refused
+		h.Set(headerCaller, string(caller))
+	}
 	h.Set(HeaderVersion, strconv.FormatUint(s.version, 10))
 	if s.IsOperator() {
 		SetOperator(h)

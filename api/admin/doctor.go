@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -142,7 +143,11 @@ func compareClocks(other string, given, asked, answered time.Time) client.Findin
 }
 
 func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	switch err := s.Wait(ctx, images.Latest); {
+	case errors.Is(err, images.ErrBehind):
+		return client.Warning("quorum", "a majority answers, but this node lags behind it",
+			"see the findings about disks; a node that has just returned only needs time")
+	case err != nil:
 		return client.Problem("quorum",
 			"no majority answers: pushes wait, and tags may be old ("+apierr.OneLine(err.Error())+")",
 			model.MajorityRemedy)

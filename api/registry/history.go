@@ -52,7 +52,7 @@ func parseHistoryQuery(query url.Values) (historyQuery, error) {
 func (g *base) getHistory(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 	q, err := parseHistoryQuery(r.URL.Query())
 	if err == nil {
-		err = waitOrWarn(w, r, s)
+		err = waitOrWarn(w, r, rt, s)
 	}
 	if err != nil {
 		return err

@@ -48,7 +48,7 @@ func (g *base) pages(mediaType string, limit int, collect collector) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 		p, err := parsePage(r.URL.Query(), limit)
 		if err == nil {
-			err = waitOrWarn(w, r, s)
+			err = waitOrWarn(w, r, rt, s)
 		}
 		if err != nil {
 			return err

@@ -139,7 +139,7 @@ func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 		return blobsync.ErrUploadUnknown
 	}
 	if e.needs == access.Pull {
-		err = g.checkVersion(r, s)
+		err = s.AuthorizeRelayedPull(r, rt.repo)
 	}
 	if err == nil {
 		err = e.serve(w, r, rt, s)

@@ -9,8 +9,12 @@ import (
 )
 
 // waitOrWarn waits for the latest state. Without a quorum it marks the answer as possibly outdated.
-func waitOrWarn(w http.ResponseWriter, r *http.Request, s *access.Session) error {
-	if err := s.Wait(r.Context(), images.LatestUnlessCutOff); err != nil || s.Stale == nil {
+func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	fresh := images.LatestUnlessCutOff
+	if rt.kind == kindCatalog { // it has no tags, and isn't relayed
+		fresh = images.LatestOrStale
+	}
+	if err := s.Wait(r.Context(), fresh); err != nil || s.Stale == nil {
 		return err
 	}
 	warnStale(w, s.Stale)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru"
@@ -130,9 +129,6 @@ func (s *Store) Accepts(n int64) error {
 // Probe does what storing a blob does: it writes a file, syncs it, and renames it into each folder. It makes folders
 // again that were removed.
 func (s *Store) Probe() error {
-	if _, err := os.Stat(s.cfg.Dir); err != nil { // the folders must not be made on the disk below a mount point
-		return err
-	}
 	if err := s.makeFolders(); err != nil {
 		return err
 	}

@@ -211,7 +211,8 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (due bool, er
 		return false, fmt.Errorf("store %s: %w", d, disk.Wrap(err))
 	}
 	s.count(1, size)
-	return len(s.unsynced) > maxUnsynced || s.dirty > unsyncedBudgets*s.cfg.Disk.Load().Limit, nil
+	load := s.cfg.Disk.Load() // the next regular sync ends a guess
+	return len(s.unsynced) > maxUnsynced || !load.Guessed && s.dirty > unsyncedBudgets*load.Limit, nil
 }
 
 // putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/cmd/pier/config"
+	"pier/internal/disk"
 	"pier/internal/logqueue"
 )
 
@@ -34,7 +35,7 @@ func withLog(w io.Writer, cfg config.Config, run func(logger *slog.Logger, lost 
 	}()
 	err := run(logger, queue.Lost)
 	if err != nil {
-		fmt.Fprintln(queue, "pier:", err)
+		fmt.Fprintln(queue, "pier:", disk.NameUser(err))
 	}
 	stop()
 	select {

@@ -85,6 +85,6 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 		if err := n.Run(ctx); !errors.Is(err, node.ErrRestart) {
 			return err
 		}
-		logger.Info("starting again, as a member of the cluster")
+		logger.Info("starting again")
 	}
 }

@@ -94,6 +94,7 @@ func (b *Budget) currentLimit() int64 {
 // Load describes how busy a disk is.
 type Load struct {
 	Limit   int64         // of the budget, in bytes
+	Guessed bool          // no write has shown the disk's speed yet
 	Waiting time.Duration // age of the oldest running write
 	Stalled time.Duration // for how long writes have been running and none has ended
 	Slow    bool          // a write has taken a second or more lately, or still does
@@ -103,7 +104,7 @@ type Load struct {
 func (b *Budget) Load() Load {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := Load{Limit: b.currentLimit()}
+	l := Load{Limit: b.currentLimit(), Guessed: b.limit == 0}
 	if oldest := b.running.Front(); oldest != nil {
 		l.Waiting = time.Since(oldest.Value.(time.Time))
 		l.Stalled = min(l.Waiting, time.Since(b.finished))
@@ -122,6 +123,9 @@ func (b *Budget) Piece() int64 {
 // Writer appends to a file within a Budget. The disk writes one piece while the Writer collects the next. It isn't safe
 // for concurrent use.
 type Writer struct {
+	// Urgent makes the pieces pass other large writes. Set it if Raft waits for the file.
+	Urgent bool
+
 	budget  *Budget
 	file    *os.File
 	size    int64
@@ -149,6 +153,9 @@ func (w *Writer) Write(p []byte) (int, error) {
 	}
 	pending := make(chan error, 1)
 	w.pending = pending
+	if w.Urgent {
+		piece = 0
+	}
 	go func() { pending <- w.budget.Do(piece, func() error { return writeOut(w.file, end) }) }()
 	return n, nil
 }

@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -56,11 +59,18 @@ func New(dir string, logger *slog.Logger) *Disk {
 	return &Disk{dir: dir, logger: logger, wake: make(chan struct{}, 1), next: make(chan struct{})}
 }
 
-// AddProbe adds a function that writes to a directory as a push would, see ProbeFolders. The probe may fail if space
-// says that the disk is full: that is no fault. Call AddProbe before the Disk is in use.
-func (d *Disk) AddProbe(dir string, space *Space, probe func() error) {
+// AddProbe adds a function that writes to a directory as a push would, see ProbeFolders. It isn't called if the
+// directory has lost its mark: the disk may have been unmounted. The probe may fail if space says that the disk is
+// full, which is no fault. Call AddProbe before the Disk is in use.
+func (d *Disk) AddProbe(dir string, mark Mark, space *Space, probe func() error) {
 	d.probes = append(d.probes, func() error {
-		if err := d.Do(0, probe); err != nil && !(IsFull(err) && space.Check(probeRoom) != nil) {
+		err := d.Do(0, func() error {
+			if _, err := os.Lstat(filepath.Join(dir, string(mark))); err != nil {
+				return err
+			}
+			return probe()
+		})
+		if err != nil && !(IsFull(err) && space.Check(probeRoom) != nil) {
 			return &FaultError{Dir: dir, Err: err}
 		}
 		return nil
@@ -163,6 +173,8 @@ func (d *Disk) probe() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
+	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
+		err = d.fault // the probe has learned nothing about the disk
 	case err != nil && d.fault == nil:
 		d.logger.Error("can't write to the disk, so this node takes no pushes; "+Remedy(err), "err", err)
 	case err == nil && d.fault != nil:

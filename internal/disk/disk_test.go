@@ -20,7 +20,10 @@ func runDisk(t *testing.T, fault *atomic.Pointer[error], recovered func()) *Disk
 	dir := t.TempDir()
 	d := New(dir, nil)
 	d.Recovered = recovered
-	d.AddProbe(dir, NewSpace(dir, Reserve{}, nil), func() error {
+	if err := Claim(dir, DataMark); err != nil {
+		t.Fatal(err)
+	}
+	d.AddProbe(dir, DataMark, NewSpace(dir, Reserve{}, nil), func() error {
 		if err := fault.Load(); err != nil {
 			return *err
 		}
@@ -52,6 +55,11 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 		time.Sleep(probeEvery + time.Second)
 		if err := d.Fault(); err != nil {
 			t.Errorf("the disk works again, and no regular probe has noticed: %v", err)
+		}
+		fault.Store(new(error(syscall.EMFILE)))
+		time.Sleep(probeAge)
+		if err := d.Check(t.Context()); err != nil {
+			t.Errorf("too many open files count as a fault of the disk: %v", err)
 		}
 	})
 }

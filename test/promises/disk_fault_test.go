@@ -2,6 +2,7 @@ package promises
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -119,6 +120,19 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		c.Must(err)
 		_, _, err = x.Want(http.StatusServiceUnavailable, "GET", "/v2/team/app/manifests/1", nil)
 		c.Must(err)
+		_, err = client.AddGrant.Do(t.Context(), c.Others(x)[0].Control(),
+			client.Grant{Subject: "anonymous", Right: "pull", Pattern: "team/*"})
+		c.Must(errors.Join(err, x.Pull(moved)))
+
+		_, _, err = x.Want(http.StatusOK, "GET", "/v2/_catalog", nil)
+		c.Must(err)
+		if s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || !s.Quorum {
+			t.Errorf("status: %+v, %v", s, err)
+		}
+		found, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
+		if advice := fmt.Sprint(found); err != nil || strings.Contains(advice, "that are down") {
+			t.Errorf("doctor blames other nodes: %s, %v", advice, err)
+		}
 		restartsByItself(c, x)
 	})
 }

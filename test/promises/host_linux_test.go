@@ -3,6 +3,7 @@
 package promises
 
 import (
+	"errors"
 	"io/fs"
 	"net/http"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
+	"pier/internal/disk"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -97,4 +99,23 @@ func TestHostWhereRootRunsCommands(t *testing.T) {
 		x.Start()
 		c.WaitReady()
 	})
+}
+
+// The owner of a directory gets no other file of root by changing links or names while root's command runs.
+func TestHostWhereAUserTricksRoot(t *testing.T) {
+	mine, roots, link := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "link")
+	secret, old := filepath.Join(roots, "secret"), filepath.Join(mine, "old")
+	err := errors.Join(os.Chown(mine, 65534, 65534), os.Symlink(mine, link), os.WriteFile(secret, nil, 0o600),
+		os.WriteFile(old, nil, 0o600))
+	finish := disk.KeepOwner(link)
+	err = errors.Join(err, os.Remove(link), os.Symlink(roots, link), os.Link(secret, filepath.Join(mine, "second-name")),
+		os.Rename(old, old+"-renamed"), os.WriteFile(filepath.Join(mine, "new"), nil, 0o600), finish())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]int{roots: 0, secret: 0, old + "-renamed": 0, filepath.Join(mine, "new"): 65534} {
+		if got := disk.Owner(path); got != want {
+			t.Errorf("%s belongs to %d", path, got)
+		}
+	}
 }

@@ -1,10 +1,13 @@
 package recovery
 
 import (
+	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"pier/api/client"
 	"pier/blobsync/store"
@@ -30,13 +33,23 @@ func TestBlobDir(t *testing.T) {
 			}
 		}
 		refused(x.Dir, large, "move its folders")
-		c.Must(os.Mkdir(large, 0o700))
+		c.Must(os.CopyFS(filepath.Join(large, "blobs"), os.DirFS(filepath.Join(x.Dir, "blobs"))))
+		refused(x.Dir, large, "leave no copy behind") // a move between disks may have been interrupted
+		c.Must(os.RemoveAll(filepath.Join(large, "blobs")))
 		c.Must(os.Rename(filepath.Join(x.Dir, "blobs"), filepath.Join(large, "blobs")))
 		setting = large
 		x.Start()
 		c.WaitReady()
 		c.Must(x.Push(img))
 		c.Must(x.Pull(old))
+
+		// The probe doesn't make the folders again on the disk below the mount point.
+		c.Must(os.Rename(large, large+".unmounted"))
+		c.Must(os.Mkdir(large, 0o700))
+		time.Sleep(time.Minute)
+		_, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
+		c.Must(errors.Join(err, os.Remove(large)))
+		c.Must(os.Rename(large+".unmounted", large))
 		x.Stop()
 		if _, err := os.Stat(store.Path(large, img.AnyBlob())); err != nil || store.HasBlobs(x.Dir) {
 			t.Errorf("the new blob isn't in the blob directory alone: %v", err)
@@ -51,8 +64,9 @@ func TestBlobDir(t *testing.T) {
 		c.Must(os.Rename(large, large+".unmounted"))
 		refused(x.Dir, large, "mount that disk")
 
+		c.Must(os.Rename(large+".unmounted", large))
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "blobs")))
-		c.Must(os.Rename(filepath.Join(large+".unmounted", "blobs"), filepath.Join(x.Dir, "blobs")))
+		c.Must(os.Rename(filepath.Join(large, "blobs"), filepath.Join(x.Dir, "blobs")))
 		setting = ""
 		x.Start()
 		c.WaitReady()

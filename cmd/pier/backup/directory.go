@@ -58,27 +58,36 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 	if d.linksBlobs() {
 		keepBlobsOwner = disk.KeepOwner(d.at("blobs"))
 	}
+	f, err := d.prepare()
+	if err != nil {
+		return nil, nil, errors.Join(err, keepOwner(), keepBlobsOwner())
+	}
+	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), f.Close()) }, nil
+}
+
+// prepare claims the directory, makes its folders, and returns its locked file.
+func (d directory) prepare() (*os.File, error) {
 	if err := d.claim(); err != nil {
-		return nil, nil, fmt.Errorf("can't use the directory for backups: %w", err)
+		return nil, fmt.Errorf("can't use the directory for backups: %w", err)
 	}
 	root, name, err := d.root("lock")
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer func() { _ = root.Close() }()
 	f, err := root.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, nil, disk.WithPath(root, err)
+		return nil, disk.WithPath(root, err)
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
+		return nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
 	}
 	for _, name := range append(blobFolders(), "points", "images") {
 		if err := os.MkdirAll(d.at(name), 0o700); err != nil {
-			return nil, nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), f.Close())
+			return nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), f.Close())
 		}
 	}
-	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), f.Close()) }, nil
+	return f, nil
 }
 
 func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {

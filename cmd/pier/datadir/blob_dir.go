@@ -46,7 +46,7 @@ func readOptional(path string) (string, error) {
 }
 
 // ClaimBlobDir makes dir the blob directory of a data directory, and returns its path. An empty dir means the data
-// directory itself. It refuses a directory that belongs to another node, and an empty one if the blobs are elsewhere.
+// directory itself. It refuses a directory that belongs to another node, and any while blobs are elsewhere.
 func ClaimBlobDir(dataDir, dir string) (string, error) {
 	id, former, err := readBlobDir(dataDir)
 	if err != nil {
@@ -57,9 +57,9 @@ func ClaimBlobDir(dataDir, dir string) (string, error) {
 		if id == "" {
 			return dataDir, nil
 		}
-		if !store.HasBlobs(dataDir) {
-			return "", fmt.Errorf("this node keeps its blobs in %s; start it with --blob-dir %[1]s, or move the folders from "+
-				"there to %s; to start without these blobs, delete %s", former, dataDir, record)
+		if !store.HasBlobs(dataDir) || store.HasBlobs(former) || !disk.StoreMark.IsIn(former) {
+			return "", fmt.Errorf("this node keeps its blobs in %s; start it with --blob-dir %[1]s, or move all blobs from "+
+				"there to %s; to start without what is there, delete %s", former, dataDir, record)
 		}
 		return dataDir, os.Remove(record)
 	}
@@ -76,13 +76,13 @@ func ClaimBlobDir(dataDir, dir string) (string, error) {
 		return "", fmt.Errorf("the blob directory %s belongs to another data directory than %s; check that the disk of the "+
 			"data directory is mounted, or give this node a blob directory of its own; to let this node take it over and "+
 			"remove the blobs that its cluster doesn't need, delete %s", dir, dataDir, filepath.Join(dir, ownerFile))
+	case !isSame(former, dir) && store.HasBlobs(former):
+		return "", fmt.Errorf("%s still has blobs of this node; move its folders blobs, unsynced, aside and quarantine to "+
+			"the blob directory %s, and leave no copy behind", former, dir)
 	case owner != "" || store.HasBlobs(dir): // the operator has moved the blobs
 	case id != "":
 		return "", fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; mount that disk, or "+
 			"move its contents; to start without these blobs, delete %s", dir, former, record)
-	case store.HasBlobs(dataDir):
-		return "", fmt.Errorf("the blob directory %s is empty, but %s has blobs; move its folders blobs, unsynced, "+
-			"aside and quarantine there first", dir, dataDir)
 	}
 	return dir, pair(record, dir)
 }

@@ -49,11 +49,11 @@ func Open(dir, blobDir string, allowed ...string) (unlock func() error, err erro
 		finish = func() error { return errors.Join(data(), blobs()) }
 	}
 	if err := Claim(dir, allowed...); err != nil {
-		return nil, err
+		return nil, errors.Join(err, finish())
 	}
 	lock, err := Lock(dir)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, finish())
 	}
 	return sync.OnceValue(func() error { return errors.Join(finish(), lock.Close()) }), nil
 }

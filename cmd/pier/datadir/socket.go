@@ -3,6 +3,9 @@ package datadir
 import (
 	"os"
 	"path/filepath"
+	"slices"
+
+	"pier/internal/disk"
 )
 
 const (
@@ -13,9 +16,13 @@ const (
 	SocketPathFile = "pier.sock.path"
 )
 
-// Socket returns the path of the control socket of a data directory's node.
+// Socket returns the path of the control socket of a data directory's node. It ignores a SocketPathFile that leads to
+// a stranger's socket: after a crash, any user can take the name in the directory for temporary files.
 func Socket(dir string) string {
-	if path, err := os.ReadFile(filepath.Join(dir, SocketPathFile)); err == nil {
+	pathFile := filepath.Join(dir, SocketPathFile)
+	path, err := os.ReadFile(pathFile)
+	trusted := []int{0, os.Geteuid(), disk.Owner(pathFile)}
+	if err == nil && slices.Contains(trusted, disk.Owner(filepath.Dir(string(path)))) {
 		return string(path)
 	}
 	return filepath.Join(dir, SocketFile)

@@ -8,6 +8,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/internal/disk"
 )
 
 func (d *Doctor) checkMembership() client.Finding {
@@ -17,6 +18,8 @@ func (d *Doctor) checkMembership() client.Finding {
 	}
 	const startVoters = "start the voters that are down; `pier cluster status` shows them"
 	switch reason := d.Cluster.NotVoting(); {
+	case d.Cluster.DiskFailure() != nil:
+		return client.Warning(check, "the node does not vote: "+reason, disk.Remedy(d.Cluster.DiskFailure()))
 	case reason != "":
 		return client.Warning(check, "the node does not vote: "+reason, startVoters)
 	case d.Cluster.IsReady():

@@ -44,7 +44,7 @@ func (n *Node) openSocket() error {
 
 // listenElsewhere binds the control socket in a new temporary folder, and writes its path to pathFile.
 func listenElsewhere(pathFile string) (net.Listener, error) {
-	dir, err := os.MkdirTemp("", "pier-socket-")
+	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pier-socket-") // under systemd, /tmp is private
 	if err != nil {
 		return nil, fmt.Errorf("make a folder for the control socket: %w", err)
 	}
@@ -54,20 +54,21 @@ func listenElsewhere(pathFile string) (net.Listener, error) {
 		_ = os.Remove(dir)
 		return nil, fmt.Errorf("%w; set TMPDIR to a local directory with a short path, or use --control-socket=false", err)
 	}
-	lis = folderListener{lis, dir}
+	lis = folderListener{lis, dir, pathFile}
 	if err := disk.WriteFile(pathFile, func(f *os.File) error { _, err := f.WriteString(path); return err }); err != nil {
 		return nil, errors.Join(err, lis.Close())
 	}
 	return lis, nil
 }
 
-// folderListener removes the folder of its socket when it is closed.
+// folderListener removes the folder of its socket, and the file with its path, when it is closed.
 type folderListener struct {
 	net.Listener
-	dir string
+	dir, pathFile string
 }
 
 func (l folderListener) Close() error {
+	_ = os.Remove(l.pathFile)
 	defer func() { _ = os.Remove(l.dir) }()
 	return l.Listener.Close()
 }

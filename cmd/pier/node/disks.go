@@ -55,9 +55,12 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	if err != nil {
 		return fmt.Errorf("open the blob store: %w", err)
 	}
-	d.blobs.disk.AddProbe(blobDir, d.blobs.space, d.store.Probe)
-	if blobDir != cfg.DataDir {
-		d.data.disk.AddProbe(cfg.DataDir, d.data.space, func() error { return disk.ProbeFolders(cfg.DataDir) })
+	if blobDir == cfg.DataDir {
+		d.data.disk.AddProbe(blobDir, disk.DataMark, d.data.space, d.store.Probe)
+	} else {
+		d.blobs.disk.AddProbe(blobDir, disk.StoreMark, d.blobs.space, d.store.Probe)
+		d.data.disk.AddProbe(cfg.DataDir, disk.DataMark, d.data.space,
+			func() error { return disk.ProbeFolders(cfg.DataDir) })
 	}
 	d.data.disk.Recovered = restart
 	return nil

@@ -20,7 +20,7 @@ type Contents struct {
 // Empty reports whether nothing would be lost.
 func (c Contents) Empty() bool { return !c.Images && !c.Users && !c.Policies }
 
-// ContentsOf describes a state. The user named except doesn't count. A login provider counts as users.
+// ContentsOf describes a state. The user named except doesn't count. Providers and trust rules count as users.
 func ContentsOf(state *fsm.State, except string) (Contents, error) {
 	counts, countErr := state.Counts()
 	access, accessErr := state.Access()
@@ -28,7 +28,8 @@ func ContentsOf(state *fsm.State, except string) (Contents, error) {
 	users := slices.ContainsFunc(access.Principals, func(p fsm.Principal) bool { return p.Name != except })
 	policies, policyErr := state.Policies()
 	return Contents{
-		Images: counts.Repositories > 0, Users: users || len(access.Providers) > 0, Policies: len(policies) > 0,
+		Images: counts.Repositories > 0, Users: users || len(access.Providers)+len(access.Trusts) > 0,
+		Policies:  len(policies) > 0,
 		ClusterID: id,
 	}, cmp.Or(countErr, accessErr, idErr, policyErr)
 }
