@@ -84,6 +84,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}
+	a.conns.shed = a.shedTransfer
 	a.metrics.registry.MustRegister(poolCollector{
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,

@@ -36,6 +36,7 @@ const (
 type connections struct {
 	open    limits.Pool
 	headers limits.Pool // see fewBytes
+	shed    func()      // called while a new client waits and no connection is idle
 }
 
 // newConnections returns limits under which one address may have all connections: it may be a proxy or a whole site.
@@ -47,6 +48,7 @@ func newConnections(open, headers int64) *connections {
 			Size: headers, Share: headers - headers/8, Queue: int(open), Wait: headerTimeout,
 			Patience: answeredPatience / 10, // the connections that wait here may have their next request ready
 		},
+		shed: func() {},
 	}
 }
 
@@ -74,12 +76,25 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &connection{Conn: raw, listener: l, source: limits.SourceKey(access.HostOf(raw.RemoteAddr().String()))}
-	if c.place, err = l.limits.open.Acquire(l.ctx, c.source, 1, c); err != nil {
+	if c.place, err = l.admit(c); err != nil {
 		_ = raw.Close()
 		return nil, net.ErrClosed
 	}
 	c.expect(silentPatience)
 	return c, nil
+}
+
+// admit waits for a place for c, until the listener is closed.
+func (l *limitedListener) admit(c *connection) (*limits.Lease, error) {
+	for wait := time.Duration(0); ; wait = time.Second {
+		ctx, cancel := context.WithTimeout(l.ctx, wait)
+		place, err := l.limits.open.Acquire(ctx, c.source, 1, c)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return place, err
+		}
+		l.limits.shed()
+	}
 }
 
 func (l *limitedListener) Close() error {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,30 +47,76 @@ func TestSlowClientsLeaveRoom(t *testing.T) {
 	})
 }
 
-// Downloads at the documented minimum speed fill the pool. They all end well, and so do those that had to wait.
+// slowFleet is a node with 24 connections, of which one client's transfers get 16, and clients that download a blob at
+// the documented minimum speed.
+type slowFleet struct {
+	sync.WaitGroup
+	server  *apitest.Node
+	refused atomic.Int64
+}
+
+func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFleet {
+	const speed = 4 << 10
+	seconds := int(each / time.Second)
+	d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(seconds*speed))
+	fleet := &slowFleet{server: f.Serve(f.Nodes[0].API.Server(f.Listen(), nil))}
+	for range clients {
+		conn := f.Dial(fleet.server, "")
+		f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
+		f.Must(fmt.Fprintf(conn, "GET /v2/a/blobs/%s HTTP/1.1\r\nHost: x\r\n\r\n", d))
+		fleet.Go(func() {
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err == nil && resp.StatusCode == http.StatusTooManyRequests {
+				fleet.refused.Add(1)
+				return
+			}
+			for i := 0; i < seconds && err == nil; i++ {
+				time.Sleep(time.Second)
+				_, err = io.CopyN(io.Discard, resp.Body, speed)
+			}
+			if err != nil {
+				f.Error(err)
+			}
+		})
+	}
+	return fleet
+}
+
+func fewFiles(c *api.Config) { c.Resources.Files = 64 }
+
+// Slow downloads fill the pool. They all end well, and so do those that had to wait, for a place or for a connection.
 func TestSlowDownloadsAreNotEnded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, func(c *api.Config) { c.Resources.Files = 64 })
-		const size = 512 << 10
-		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(size))
-		server := f.Serve(f.Nodes[0].API.Server(f.Listen(), nil))
-		var clients sync.WaitGroup
-		for range 19 { // 16 get a place
-			conn := f.Dial(server, "")
-			f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
-			f.Must(fmt.Fprintf(conn, "GET /v2/a/blobs/%s HTTP/1.1\r\nHost: x\r\n\r\n", d))
-			clients.Go(func() {
-				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-				for got := 0; got < size && err == nil; got += 4 << 10 {
-					time.Sleep(time.Second)
-					_, err = io.CopyN(io.Discard, resp.Body, 4<<10)
-				}
-				if err != nil {
-					t.Error(err)
+	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 100: 50 * time.Second} {
+		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				fleet := newSlowFleet(apitest.New(t, 1, fewFiles), clients, each)
+				fleet.Wait()
+				if n := fleet.refused.Load(); n > 0 {
+					t.Errorf("%d clients were refused", n)
 				}
 			})
+		})
+	}
+}
+
+// If transfers have all connections and none of them ends, one that waits makes room for a new client.
+func TestWaitingTransfersMakeRoom(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, fewFiles)
+		fleet := newSlowFleet(f, 24, 3*time.Minute)
+		time.Sleep(time.Minute + time.Second)
+		for range 3 {
+			began := time.Now()
+			got := apitest.ReadAll(t, f.Dial(fleet.server, "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
+			if !strings.HasPrefix(got, "HTTP/1.1 200 ") || time.Since(began) > time.Second {
+				t.Errorf("after %v: %q", time.Since(began), got)
+			}
+			time.Sleep(time.Second)
 		}
-		clients.Wait()
+		fleet.Wait()
+		if n := fleet.refused.Load(); n != 1 {
+			t.Errorf("%d clients were refused", n)
+		}
 	})
 }
 

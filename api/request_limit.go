@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"math"
 	"net/http"
 	"time"
 
@@ -10,8 +11,9 @@ import (
 )
 
 const (
-	maxRequests  = 1024
-	transferWait = 5 * time.Minute // transfers are long, so the wait for a place is too
+	maxRequests = 1024
+	// stuckTransfers is how long no transfer must have got a place before those that wait lose their connections.
+	stuckTransfers = time.Minute
 
 	// Admin API requests, lists and web pages are kept in memory while clients send or read them. Together they take at
 	// most clientMemory bytes. At most memoryQueue of them may wait for memory, since a waiting answer already uses some.
@@ -20,8 +22,8 @@ const (
 	memoryWait   = 10 * time.Second
 )
 
-// newPools divides the connections. Transfers, with those that wait, leave an eighth of them to other requests. One
-// account may serve a whole fleet, so it can have all transfers but an eighth.
+// newPools divides the connections. One account may serve a whole fleet, so it can have all transfers but an eighth.
+// Further transfers wait without a limit, since those that have a place either move or are ended.
 func newPools(r limits.Resources, maxInFlight int) *request.Pools {
 	n := r.Connections()
 	transfers := n * 3 / 4
@@ -32,13 +34,16 @@ func newPools(r limits.Resources, maxInFlight int) *request.Pools {
 		},
 		Transfers: limits.Pool{
 			Size: transfers, Share: transfers - transfers/8, Patience: request.TransferPatience,
-			Queue: int(n / 8), Wait: transferWait,
+			Queue: math.MaxInt, Wait: math.MaxInt64,
 		},
 		Memory: limits.Pool{
 			Size: r.Part(16, clientMemory), Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait,
 		},
 	}
 }
+
+// shedTransfer frees a connection for a new client, if many transfers wait in a queue that doesn't move.
+func (a *API) shedTransfer() { a.pools.Transfers.Shed(int(a.conns.open.Size/8), stuckTransfers) }
 
 // limitConcurrency bounds how many requests are served at once. Requests through the control socket don't count.
 func (a *API) limitConcurrency(next http.Handler) http.Handler {

@@ -51,7 +51,8 @@ type Pool struct {
 	used    int64
 	callers map[string]*caller
 	leases  []*Lease
-	waiting []*Lease // the oldest first
+	waiting []*Lease  // the oldest first
+	granted time.Time // when the last lease was granted
 	ended   int64
 	refused int64
 }
@@ -111,7 +112,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Le
 	c.waiting++
 	p.waiting = append(p.waiting, l)
 	p.serve()
-	p.shorten()
+	p.shorten(p.Queue)
 	p.mu.Unlock()
 	if err := l.await(ctx); err != nil {
 		return nil, err
@@ -229,9 +230,18 @@ func (p *Pool) idlest(next *Lease) (found *Lease) {
 	return found
 }
 
-// shorten refuses one request if the queue is too long: the newest of the caller with the most waiting requests.
-func (p *Pool) shorten() {
-	if len(p.waiting) <= p.Queue {
+// Shed refuses one request with ErrFlood if more than keep are waiting, and none has been served for the given time.
+func (p *Pool) Shed(keep int, stuck time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.granted) >= stuck {
+		p.shorten(keep)
+	}
+}
+
+// shorten refuses one request if more than keep are waiting: the newest of the caller with the most waiting requests.
+func (p *Pool) shorten(keep int) {
+	if len(p.waiting) <= keep {
 		return
 	}
 	last := p.waiting[0]
@@ -256,6 +266,7 @@ func (p *Pool) decide(l *Lease, err error) {
 }
 
 func (p *Pool) grant(l *Lease) {
+	p.granted = time.Now()
 	p.used += l.n
 	l.caller.held += l.n
 	l.caller.leases++
