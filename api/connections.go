@@ -30,13 +30,17 @@ const (
 	answeredPatience = time.Second      // since its last answer
 	silentPatience   = 3 * time.Second  // if its client has sent nothing at all
 	begunPatience    = 10 * time.Second // for its handshake, a header, or the rest of a request after the answer
+	// stallerPatience replaces the last two for an address that has lately let half as many connections stall as the
+	// pool has. Otherwise its further connections would hold up the kernel's queue, where all clients wait in one line.
+	stallerPatience = 200 * time.Millisecond
 )
 
 // connections limits the connections of a listener.
 type connections struct {
 	open    limits.Pool
 	headers limits.Pool // see fewBytes
-	shed    func()      // called while a new client waits and no connection is idle
+	stalls  stalls
+	shed    func() // called while a new client waits and no connection is idle
 }
 
 // newConnections returns limits under which one address may have all connections: it may be a proxy or a whole site.
@@ -48,7 +52,8 @@ func newConnections(open, headers int64) *connections {
 			Size: headers, Share: headers - headers/8, Queue: int(open), Wait: headerTimeout,
 			Patience: answeredPatience / 10, // the connections that wait here may have their next request ready
 		},
-		shed: func() {},
+		stalls: stalls{limit: open / 2},
+		shed:   func() {},
 	}
 }
 
@@ -109,12 +114,18 @@ type connection struct {
 	source   string
 	bounded  *limits.BoundedConn // the layer between this one and TLS, or nil
 	place    *limits.Lease
-	due      atomic.Int64 // when the patience ends, in Unix nanoseconds; 0 while a request is served
+	wait     atomic.Pointer[clientWait] // nil while a request is served
 	received atomic.Int64
 	written  atomic.Int64
 	begun    atomic.Bool                  // the client has sent a part of its next request
 	parsed   atomic.Bool                  // the current request's header is complete
 	header   atomic.Pointer[limits.Lease] // see fewBytes
+}
+
+// clientWait is a connection's wait for its client.
+type clientWait struct {
+	since    time.Time
+	patience time.Duration
 }
 
 // connectionOf returns the connection below the layers of c. It returns nil if the listener has no limits.
@@ -164,6 +175,7 @@ func connectionChanged(c net.Conn, state http.ConnState) {
 		}
 		conn.expect(answeredPatience)
 	default:
+		conn.noteStall(silentPatience) // also if the client closes the connection before the pool does
 		conn.header.Load().Release()
 		conn.place.Release()
 	}
@@ -179,7 +191,7 @@ func trackConnection(next http.Handler) http.Handler {
 			return
 		}
 		conn.parsed.Store(true)
-		conn.due.Store(0)
+		conn.wait.Store(nil)
 		conn.header.Swap(nil).Release()
 		var rest *countedBody
 		if conn.bounded != nil && r.ContentLength == 0 {
@@ -218,7 +230,7 @@ func (c *connection) progressed() {
 }
 
 // expect begins a wait for the client.
-func (c *connection) expect(patience time.Duration) { c.due.Store(time.Now().Add(patience).UnixNano()) }
+func (c *connection) expect(patience time.Duration) { c.wait.Store(&clientWait{time.Now(), patience}) }
 
 // Read notices when a request begins, and waits for a place for its header if it needs one.
 func (c *connection) Read(p []byte) (int, error) {
@@ -274,12 +286,26 @@ func (c *connection) delivered() int64 { return cmp.Or(limits.Delivered(c.Conn),
 
 // Idle reaches the pools' patience when that of the connection ends. It is negative while a request is parsed.
 func (c *connection) Idle(now time.Time) time.Duration {
-	due := c.due.Load()
-	if due == 0 {
+	w := c.wait.Load()
+	if w == nil {
 		return -1
 	}
-	return now.Sub(time.Unix(0, due)) + answeredPatience
+	patience := w.patience
+	if patience != answeredPatience && c.listener.limits.stalls.many(c.source, now) {
+		patience = stallerPatience
+	}
+	return now.Sub(w.since) - patience + answeredPatience
+}
+
+// noteStall ends the wait for the client. It counts as a stall if the client has owed a request for the given time.
+func (c *connection) noteStall(after time.Duration) {
+	if w := c.wait.Swap(nil); w != nil && w.patience != answeredPatience && time.Since(w.since) >= after {
+		c.listener.limits.stalls.note(c.source, time.Now())
+	}
 }
 
 // End closes the connection below TLS, which would wait for the client. The kernel still sends the rest of an answer.
-func (c *connection) End() { _ = c.Close() }
+func (c *connection) End() {
+	c.noteStall(stallerPatience)
+	_ = c.Close()
+}

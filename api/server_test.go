@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -79,7 +80,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 		first := client()
 		ask(first)
 		goroutines, before := runtime.NumGoroutine(), apitest.Heap()
-		slowest := time.Duration(0)
+		var waits []time.Duration
 		for i := range 5000 {
 			c, err := f.Net.Dial(f.Context(), address)
 			f.Must(c, err)
@@ -88,8 +89,11 @@ func TestHalfOpenHandshakes(t *testing.T) {
 			if i%500 == 0 {
 				begun := time.Now()
 				ask(client())
-				slowest = max(slowest, time.Since(begun))
+				waits = append(waits, time.Since(begun))
 			}
+		}
+		if slices.Sort(waits); waits[len(waits)-1] > 11*time.Second || waits[len(waits)-2] > time.Second {
+			t.Errorf("new clients waited for %v; only one may wait for a whole handshake", waits)
 		}
 		ask(first)
 		apitest.Eventually(t, func() error {
@@ -99,8 +103,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 			return nil
 		})
 		grown := apitest.Heap() - before
-		t.Logf("%d goroutines and %d MiB more; the slowest new client took %v",
-			runtime.NumGoroutine()-goroutines, grown>>20, slowest)
+		t.Logf("%d goroutines and %d MiB more", runtime.NumGoroutine()-goroutines, grown>>20)
 		if grown > 64<<20 {
 			t.Errorf("the heap grew by %d MiB", grown>>20)
 		}
@@ -280,4 +283,35 @@ func TestHandshakesAreNotIdle(t *testing.T) {
 		}
 		clients.Wait()
 	})
+}
+
+// An address that stalls on all connections, with ten times as many in the kernel's queue, delays others once for the
+// time of a handshake. From then on its queue moves quickly.
+func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
+	for name, sent := range map[string]string{
+		"nothing": "", "one byte": "G", "no body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := apitest.New(t, 0, nil)
+				crowded := f.Serve(api.NewServer(http.NotFoundHandler(), nil), api.Limit(f.Listen(), 32, false))
+				for _, limit := range []time.Duration{15 * time.Second, 5 * time.Second, 5 * time.Second} {
+					for range 320 {
+						f.Dial(crowded, sent)
+					}
+					began := time.Now()
+					conn, err := f.Net.From("127.0.1.1").Dial(t.Context(), crowded.Address())
+					f.Must(conn, err)
+					f.Must(io.WriteString(conn, "GET / HTTP/1.1\r\n"))
+					time.Sleep(limit - time.Second) // it keeps its own patience
+					f.Must(io.WriteString(conn, "Host: x\r\n\r\n"))
+					f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
+					if took := time.Since(began); took > limit {
+						t.Errorf("another address waited for %v", took)
+					}
+					f.Must(nil, conn.Close())
+				}
+			})
+		})
+	}
 }
