@@ -310,6 +310,43 @@ func (c *counter) Idle(time.Time) time.Duration {
 }
 func (*counter) End() {}
 
+// slowUpload moves its next 64 KiB just before the patience ends.
+type slowUpload struct{ began time.Time }
+
+func (u slowUpload) Idle(now time.Time) time.Duration {
+	return now.Sub(u.began) % (4600 * time.Millisecond)
+}
+func (slowUpload) End() {}
+
+// When slow uploads fill the pool, those that wait don't replace the others. A newcomer gets the next free place.
+func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := &Pool{Size: 64, Patience: 5 * time.Second, Queue: 4096, Wait: time.Hour}
+		var uploads sync.WaitGroup
+		for i := range 640 {
+			uploads.Go(func() {
+				time.Sleep(time.Duration(i) * 100 * time.Millisecond)
+				l, err := p.Acquire(t.Context(), fmt.Sprint(i%4), 1, slowUpload{time.Now()})
+				if err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Minute)
+				l.Release()
+			})
+		}
+		time.Sleep(2*time.Minute + time.Second)
+		began := time.Now()
+		acquire(t, p, "newcomer", 1, nil).Release()
+		if waited := time.Since(began); waited > time.Second {
+			t.Errorf("a newcomer waited for %s", waited)
+		}
+		uploads.Wait()
+		if n := p.Usage().Ended; n > 0 {
+			t.Errorf("%d uploads were replaced", n)
+		}
+	})
+}
+
 func BenchmarkAcquire(b *testing.B) {
 	p := &Pool{Size: 1024}
 	h := busy()
