@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -8,15 +9,31 @@ import (
 	"time"
 )
 
+// sharedGuesses is how many wrong passwords an account's sharedLogin is compared with during failureMemory. That is
+// about as many as the account's pauses allow.
+const sharedGuesses = 100
+
 // sharedLogin is the last check of an account's password. Logins with the same password use its result from any
 // address, so that a fleet with one password costs one check.
 //
 // That skips the queue and the pauses, so a guesser could try passwords at no cost. Therefore every other password
-// counts at once, before it is checked. After accountFailures of them, nothing is shared until they are forgotten.
+// counts at once, before it is checked. After accountFailures of them nothing is shared with their source, and after
+// sharedGuesses with anyone, until they are forgotten.
 type sharedLogin struct {
 	check  *passwordCheck
-	others map[[sha256.Size]byte]bool // digests; a client that repeats an old password counts once
-	last   time.Time                  // when others last grew
+	others map[[sha256.Size]byte]string // the first source of each digest; a repeated old password counts once
+	since  time.Time                    // when others was last emptied
+}
+
+// excludes reports whether too many other passwords have arrived, from this source or from all.
+func (s *sharedLogin) excludes(from string) bool {
+	own := 0
+	for _, source := range s.others {
+		if source == from {
+			own++
+		}
+	}
+	return own >= accountFailures || len(s.others) >= sharedGuesses
 }
 
 // passwordCheck is one check of a password. The fields below done are valid once it is closed.
@@ -78,19 +95,16 @@ func (l *Authenticator) findCheck(mine *passwordCheck, account, from string) *pa
 		}
 		return nil
 	}
-	if s.others == nil || now.Sub(s.last) > failureMemory {
-		s.others = make(map[[sha256.Size]byte]bool)
+	if s.others == nil || now.Sub(s.since) > failureMemory {
+		s.others, s.since = make(map[[sha256.Size]byte]string), now
 	}
 	switch {
 	case s.check.version != mine.version || s.check.ended(now):
 		s.check = mine
-	case len(s.others) >= accountFailures:
-		if s.check.digest != mine.digest {
-			s.last = now
-		}
+	case s.excludes(from) || l.sources.count(from, now) >= accountFailures:
 	case s.check.digest != mine.digest:
-		s.others[mine.digest], s.last = true, now
-	case l.sources.count(from, now) < accountFailures:
+		s.others[mine.digest] = cmp.Or(s.others[mine.digest], from)
+	default:
 		return s.check
 	}
 	return nil

@@ -47,11 +47,13 @@ func TestSameLoginsAtOnce(t *testing.T) {
 	})
 }
 
-// A client that repeats an old password doesn't lock out the rest of its fleet. Different guesses end the sharing, even
-// if their clients don't wait for the answer.
+// A client that repeats an old password doesn't lock out the rest of its fleet. Different guesses end the sharing for
+// their address, even if their clients don't wait for the answer. Only many addresses end it for all, and not for long.
 func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := logins(t)
+		now := time.Now()
+		l.now = func() time.Time { return now }
 		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "first"); err != nil {
 			t.Fatal(err)
@@ -65,11 +67,34 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "second"); err != nil {
 			t.Errorf("beside a client with an old password: %v", err)
 		}
-		for i := range accountFailures {
-			_, _ = l.Login(gone, d, "ci", fmt.Sprint("guess ", i), strconv.Itoa(i))
+		guess := func(n int, from string) {
+			for i := range n {
+				_, _ = l.Login(gone, d, "ci", fmt.Sprint("guess ", i, from), from)
+			}
 		}
-		if _, err := l.Login(t.Context(), d, "ci", "right one", "guesser"); err == nil {
+		shared := func(from string) bool {
+			_, err := l.Login(t.Context(), d, "ci", "right one", from)
+			return err == nil
+		}
+		guess(1000, "scanner")
+		if shared("scanner") {
 			t.Error("a correct guess skips the queue")
+		}
+		if !shared("third") {
+			t.Error("a scanner ends the sharing for others")
+		}
+		for i := range sharedGuesses {
+			guess(1, strconv.Itoa(i))
+		}
+		if shared("guesser") {
+			t.Error("a correct guess from a new address skips the queue")
+		}
+		for range 2 {
+			guess(1, "persistent")
+			now = now.Add(failureMemory/2 + time.Second)
+		}
+		if !shared("fourth") {
+			t.Error("a few more guesses keep the sharing off")
 		}
 	})
 }
