@@ -21,7 +21,8 @@ const (
 	maxAhead  = 20 << 10  // bytes that a client may send while it waits for an answer: one TLS record
 
 	// An unfinished header takes up to twenty times its size. So a connection that has received more than fewBytes needs
-	// one of maxHeaders places while it waits for a request. A TLS handshake needs none.
+	// one of maxHeaders places while it receives a header. A TLS handshake needs none. Earlier requests count, since
+	// the buffers above the connection may hold a header that arrived with them.
 	fewBytes     = 4 << 10
 	headerMemory = 512 << 10
 	maxHeaders   = 1024
@@ -49,8 +50,7 @@ func newConnections(open, headers int64) *connections {
 	return &connections{
 		open: limits.Pool{Size: open, Share: open, Patience: answeredPatience, Queue: 1, Wait: math.MaxInt64},
 		headers: limits.Pool{
-			Size: headers, Share: headers - headers/8, Queue: int(open), Wait: headerTimeout,
-			Patience: answeredPatience / 10, // the connections that wait here may have their next request ready
+			Size: headers, Share: headers - headers/8, Patience: answeredPatience, Queue: int(open), Wait: headerTimeout,
 		},
 		stalls: stalls{limit: open / 2},
 		shed:   func() {},
@@ -110,16 +110,17 @@ func (l *limitedListener) Close() error {
 // connection is a connection of a limitedListener, and a limits.Holder.
 type connection struct {
 	net.Conn
-	listener *limitedListener
-	source   string
-	bounded  *limits.BoundedConn // the layer between this one and TLS, or nil
-	place    *limits.Lease
-	wait     atomic.Pointer[clientWait] // nil while a request is served
-	received atomic.Int64
-	written  atomic.Int64
-	begun    atomic.Bool                  // the client has sent a part of its next request
-	parsed   atomic.Bool                  // the current request's header is complete
-	header   atomic.Pointer[limits.Lease] // see fewBytes
+	listener  *limitedListener
+	source    string
+	bounded   *limits.BoundedConn // the layer between this one and TLS, or nil
+	place     *limits.Lease
+	wait      atomic.Pointer[clientWait] // nil while a request is served
+	received  atomic.Int64
+	written   atomic.Int64
+	begun     atomic.Bool                  // the client has sent a part of its next request
+	parsed    atomic.Bool                  // the current request's header is complete
+	deadlines atomic.Int64                 // see SetReadDeadline
+	header    atomic.Pointer[limits.Lease] // see fewBytes
 }
 
 // clientWait is a connection's wait for its client.
@@ -169,10 +170,7 @@ func connectionChanged(c net.Conn, state http.ConnState) {
 	case http.StateIdle:
 		conn.begun.Store(false)
 		conn.parsed.Store(false)
-		conn.expect(begunPatience) // the next request may arrive while the connection waits here
-		if conn.reserveHeader() != nil {
-			conn.End()
-		}
+		conn.deadlines.Store(2)
 		conn.expect(answeredPatience)
 	default:
 		conn.noteStall(silentPatience) // also if the client closes the connection before the pool does
@@ -239,17 +237,26 @@ func (c *connection) Read(p []byte) (int, error) {
 	if n == 0 || c.parsed.Load() {
 		return n, err
 	}
-	if !c.begun.Swap(true) {
-		c.expect(begunPatience)
-	}
-	if err := c.reserveHeader(); err != nil {
+	if err := c.beginHeader(); err != nil {
 		return 0, &net.OpError{Op: "read", Err: err} // net/http closes the connection without an answer
 	}
 	return n, err
 }
 
-// reserveHeader waits for a place in the pool of headers if the connection needs one.
-func (c *connection) reserveHeader() error {
+// SetReadDeadline notices a request that begins without a Read, because it arrived together with the last one. net/http
+// sets one deadline for an idle connection, and the second just before it parses the next request.
+func (c *connection) SetReadDeadline(t time.Time) error {
+	if c.deadlines.Add(-1) == 0 && c.beginHeader() != nil {
+		c.End()
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
+// beginHeader notes that a part of a request has arrived. It waits for a place in the pool of headers if necessary.
+func (c *connection) beginHeader() error {
+	if !c.begun.Swap(true) {
+		c.expect(begunPatience)
+	}
 	if c.received.Load() <= fewBytes || c.header.Load() != nil {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -314,4 +315,29 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A connection needs no place for a header until its next request begins, however much it has sent before. That
+// request may have arrived together with the last one.
+func TestIdleConnectionsNeedNoHeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 0, nil)
+		lis, headers := api.LimitHeaders(f.Listen(), 2)
+		server := f.Serve(api.NewServer(http.NotFoundHandler(), nil), lis)
+		large := "GET / HTTP/1.1\r\nHost: x\r\nAuthorization: " + strings.Repeat("x", 5000) + "\r\n\r\n"
+		var open []net.Conn
+		for range 8 {
+			open = append(open, f.Dial(server, ""))
+		}
+		for _, conn := range slices.Concat(open, open) {
+			f.Must(io.WriteString(conn, large))
+			f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
+			time.Sleep(time.Second)
+		}
+		f.Must(io.WriteString(open[0], large+"GET / HTTP/1.1\r\n"))
+		time.Sleep(time.Second)
+		if u := headers.Usage(); u.Used != 1 || u.Ended != 0 {
+			t.Errorf("headers: %+v", u)
+		}
+	})
 }
