@@ -24,7 +24,7 @@ const (
 )
 
 // errFewNodes says that a push can't get enough copies.
-var errFewNodes = errors.New("too few nodes can be reached and have disk space for a push")
+var errFewNodes = errors.New("too few nodes can be reached and can write to their disks")
 
 // fullNodes are the other nodes whose disks were full or refused writes when this node last asked them.
 type fullNodes struct {

@@ -15,6 +15,8 @@ import (
 type FileReport struct {
 	// Faults keep the node from starting, or end it later.
 	Faults []error
+	// Secret says why the file with the cluster's secret can't be used.
+	Secret error
 	// JournalDamage is damage before the journal's last record. The node starts, with an outdated disk.
 	JournalDamage error
 	// Torn says that the node will drop the journal's last record.
@@ -39,7 +41,8 @@ func CheckFiles(dir string) (r FileReport) {
 	if errors.Is(secretErr, os.ErrNotExist) { // a setting may name another file
 		secretErr = nil
 	}
-	for _, err := range []error{err, secretErr, r.checkLog(filepath.Join(dir, logFile))} {
+	r.Secret = secretErr
+	for _, err := range []error{err, r.checkLog(filepath.Join(dir, logFile))} {
 		if err != nil {
 			r.Faults = append(r.Faults, err)
 		}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -131,21 +130,29 @@ func (n *node) voterReports(ctx context.Context) (reports map[model.NodeID]repor
 // hasDiskTrouble reports whether this node's disk is slow or has failed.
 func (n *node) hasDiskTrouble() bool { return n.cfg.Disk.Load().Slow || n.cfg.Disk.Failure() != nil }
 
-// errSlowDisks explains why a majority that can be reached doesn't answer a read.
-var errSlowDisks = errors.New("a slow disk delays the cluster")
+// slowDisksError explains why a majority that can be reached doesn't answer a read.
+type slowDisksError struct {
+	leader model.NodeID // another voter that says that it leads, or ""
+}
 
-// checkSlowDisks returns errSlowDisks if a majority of the voters answers and can write, and this node or a voter has a
-// slow disk. The cluster is then late, not cut.
+func (slowDisksError) Error() string { return "a slow disk delays the cluster" }
+
+// checkSlowDisks returns a slowDisksError if a majority of the voters answers and can write, and this node or a voter
+// has a slow disk. The cluster is then late, not cut.
 func (n *node) checkSlowDisks() error {
 	reports, voters := n.voterReports(context.Background())
 	writers, slow := 0, n.hasDiskTrouble()
-	for _, r := range reports {
+	var leader model.NodeID
+	for id, r := range reports {
+		if r.Leads && id != n.id && !r.DiskHangs {
+			leader = id
+		}
 		if r.Member && !r.WaitsForSpace {
 			writers, slow = writers+1, slow || r.DiskSlow
 		}
 	}
 	if slow && 2*writers > voters {
-		return errSlowDisks
+		return slowDisksError{leader}
 	}
 	return nil
 }

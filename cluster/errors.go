@@ -66,6 +66,18 @@ func unreachable(address string) error {
 		"restart each node with its own --cluster-advertise, at which the others reach it", address)
 }
 
+// BehindError says that this node reaches a majority, but hasn't applied all that was acknowledged. It matches
+// ErrBehind.
+type BehindError struct {
+	Leader model.NodeID // another node that leads, or ""
+	Err    error        // the cause; errors of package disk say that waiting won't help
+}
+
+func (e *BehindError) Error() string { return fmt.Sprintf("%v (%v)", ErrBehind, e.Err) }
+
+// Unwrap returns ErrBehind and the cause.
+func (e *BehindError) Unwrap() []error { return []error{ErrBehind, e.Err} }
+
 // innermost returns the root cause of an error. The outer errors name ports and paths that differ between tries.
 func innermost(err error) error {
 	for {

@@ -100,11 +100,16 @@ func (b *roundBatcher) runAll() {
 // returns ErrNoQuorum after five seconds without a leader that a majority confirms, or at once if there has been no
 // leader for longer than an election takes. It returns ErrNotMember if this node was removed.
 //
-// It returns ErrBehind if this node reaches a majority, but doesn't catch up within five seconds. If waiting can't help
-// since this node's disk is full or refuses writes, that error comes at once, and disk.IsRefused matches it.
+// It returns a *BehindError if this node reaches a majority, but doesn't catch up within five seconds. That error comes
+// at once if this node's disk is full or refuses writes, or if it hangs and another node leads.
 func (r *reader) ReadIndex(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+	if r.cfg.Disk.Hang() != nil { // Raft may hang too, and not know that another node leads
+		if behind, ok := errors.AsType[*BehindError](r.noQuorum(ctx, nil)); ok && behind.Leader != "" {
+			return behind
+		}
+	}
 	for {
 		if r.identity.isRemoved() {
 			return ErrNotMember
@@ -133,7 +138,16 @@ func (r *reader) catchUp(ctx context.Context, index uint64) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w (%w)", ErrBehind, cmp.Or(r.refusal(), err))
+	leader, _ := r.raft.Leader()
+	return r.behind(leader, err)
+}
+
+// behind returns a *BehindError. Its cause is the trouble of this node's disk, or else err.
+func (r *reader) behind(leader model.NodeID, err error) error {
+	if leader == r.id {
+		leader = ""
+	}
+	return &BehindError{Leader: leader, Err: cmp.Or(r.refusal(), r.cfg.Disk.Hang(), err)}
 }
 
 // refusal returns why this node's disk keeps it from applying entries, or nil.
@@ -144,13 +158,14 @@ func (r *reader) refusal() error {
 	return r.cfg.Disk.Failure()
 }
 
-// noQuorum returns err, or ErrBehind if only slow disks have delayed the answer.
+// noQuorum returns err, or a *BehindError if only slow disks have delayed the answer.
 func (r *reader) noQuorum(ctx context.Context, err error) error {
 	if _, known := r.raft.Leader(); !known && !r.hasDiskTrouble() || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	if _, slow := r.disks.wait(context.WithoutCancel(ctx)); errors.Is(slow, errSlowDisks) {
-		return fmt.Errorf("%w (%w)", ErrBehind, slow)
+	_, cause := r.disks.wait(context.WithoutCancel(ctx))
+	if slow, ok := errors.AsType[slowDisksError](cause); ok {
+		return r.behind(slow.leader, slow)
 	}
 	return err
 }

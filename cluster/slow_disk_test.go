@@ -68,7 +68,12 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 			time.Sleep(time.Second)
 			_ = m.cluster.cfg.Disk.Do(0, func() error { return nil })
 		}
-		leader(t, without(nodes, m)).mustPut("a", "1")
+		next := leader(t, without(nodes, m))
+		next.mustPut("a", "1")
+		err := m.cluster.ReadIndex(t.Context())
+		if behind, ok := errors.AsType[*BehindError](err); !ok || behind.Leader != next.cluster.ID() {
+			t.Errorf("the node doesn't name the leader that can answer in its place: %v", err)
+		}
 		wantRunning(t, nodes...)
 		select {
 		case err := <-m.fatal:

@@ -53,6 +53,7 @@ type report struct {
 	WaitsForSpace bool // it can't apply entries, since its disk is full
 	DiskSlow      bool // see disk.Load
 	DiskHangs     bool
+	Leads         bool
 	LastIndex     uint64 // of its log
 }
 
@@ -73,7 +74,7 @@ func (n *node) ownReport() report {
 		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started,
 		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
 		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(), LastIndex: n.raft.LastIndex(),
-		DiskSlow: n.cfg.Disk.Load().Slow, DiskHangs: n.cfg.Disk.Hang() != nil,
+		DiskSlow: n.cfg.Disk.Load().Slow, DiskHangs: n.cfg.Disk.Hang() != nil, Leads: n.raft.Leading(),
 	}
 	r.Member = r.Member && n.cfg.Disk.Failure() == nil
 	if err := n.rotator.Fault(); err != nil {

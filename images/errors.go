@@ -18,6 +18,9 @@ var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " 
 // a read in its place.
 var ErrBehind = cluster.ErrBehind
 
+// BehindError matches ErrBehind, and names the leader.
+type BehindError = cluster.BehindError
+
 // ElsewhereError says that this node's disk can't take an upload, but the disk of the node Other can. No byte of the
 // blob was read. Err is the reason.
 type ElsewhereError struct {

@@ -71,10 +71,8 @@ func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, 
 	if f == SinceStart && g.caughtUp.Load() {
 		return nil, who.Rights.Recheck()
 	}
-	// A follower doesn't wait long for its disk, since the leader can answer a pull in its place.
-	err = g.catchUp(ctx, func() bool {
-		return f != LatestOrStale && f != SinceStart && (g.log.Leading() || g.log.Leaderless() > 0)
-	})
+	// A node doesn't wait long for its disk if the leader can answer a pull in its place.
+	err = g.catchUp(ctx, func(b *BehindError) bool { return f != LatestOrStale && f != SinceStart && b.Leader == "" })
 	lags := errors.Is(err, ErrBehind) && !(disk.IsRefused(err) && g.log.Leading())
 	if errors.Is(err, model.ErrUnavailable) && f != Latest && !(f == LatestUnlessCutOff && lags) {
 		return err, nil
@@ -88,7 +86,8 @@ func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, 
 
 // waitLatest is Wait with Latest for a change, which no other node can make in this node's place.
 func (g *GuardedLog) waitLatest(ctx context.Context, who Caller) error {
-	if err := g.catchUp(ctx, func() bool { return true }); err != nil {
+	patient := func(b *BehindError) bool { return b.Leader == "" || !errors.Is(b, disk.ErrHangs) }
+	if err := g.catchUp(ctx, patient); err != nil {
 		return err
 	}
 	g.caughtUp.Store(true)
@@ -97,10 +96,12 @@ func (g *GuardedLog) waitLatest(ctx context.Context, who Caller) error {
 
 // catchUp calls current. It repeats the call for catchUpWait while a slow disk is the only obstacle, and patient
 // returns true.
-func (g *GuardedLog) catchUp(ctx context.Context, patient func() bool) error {
+func (g *GuardedLog) catchUp(ctx context.Context, patient func(*BehindError) bool) error {
 	for began := time.Now(); ; {
 		err := g.current(ctx)
-		if !errors.Is(err, ErrBehind) || disk.IsRefused(err) || !patient() || time.Since(began) >= catchUpWait {
+		behind, ok := errors.AsType[*BehindError](err)
+		if !ok || disk.IsRefused(err) && (behind.Leader != "" || g.log.Leading()) || !patient(behind) ||
+			time.Since(began) >= catchUpWait {
 			return err
 		}
 		if err := wait.Sleep(ctx, catchUpPause); err != nil {

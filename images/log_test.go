@@ -3,7 +3,6 @@ package images_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -21,8 +20,7 @@ type lateLog struct {
 	until   time.Time
 }
 
-func (l lateLog) Leading() bool             { return l.leading }
-func (l lateLog) Leaderless() time.Duration { return 0 }
+func (l lateLog) Leading() bool { return l.leading }
 
 func (l lateLog) Current(context.Context) error {
 	if time.Now().Before(l.until) {
@@ -33,7 +31,8 @@ func (l lateLog) Current(context.Context) error {
 
 // A tag is answered from old state only if no node can be asked for a newer one.
 func TestFreshnessOfTags(t *testing.T) {
-	full := fmt.Errorf("%w: %w", images.ErrBehind, disk.ErrNoSpace)
+	behind := func(leader model.NodeID, err error) error { return &images.BehindError{Leader: leader, Err: err} }
+	slow := context.DeadlineExceeded
 	for name, c := range map[string]struct {
 		leading       bool
 		err           error
@@ -41,11 +40,11 @@ func TestFreshnessOfTags(t *testing.T) {
 		stale, behind bool
 	}{
 		"no quorum":                 {false, errors.New("no quorum"), time.Hour, true, false},
-		"a slow leader":             {true, images.ErrBehind, 20 * time.Second, false, false},
-		"a leader whose disk hangs": {true, images.ErrBehind, time.Hour, false, true},
-		"a slow follower":           {false, images.ErrBehind, 20 * time.Second, false, true},
-		"a full follower":           {false, full, time.Hour, false, true},
-		"a full leader":             {true, full, time.Hour, true, false},
+		"a slow leader":             {true, behind("", slow), 20 * time.Second, false, false},
+		"a leader whose disk hangs": {true, behind("", disk.ErrHangs), time.Hour, false, true},
+		"a slow follower":           {false, behind("a", slow), 20 * time.Second, false, true},
+		"a full follower":           {false, behind("a", disk.ErrNoSpace), time.Hour, false, true},
+		"a full leader":             {true, behind("", disk.ErrNoSpace), time.Hour, true, false},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			log := images.NewGuardedLog(lateLog{leading: c.leading, err: c.err, until: time.Now().Add(c.lasts)})

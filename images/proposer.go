@@ -11,6 +11,7 @@ import (
 
 	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -111,6 +112,9 @@ func (p *Proposer) Leaderless() time.Duration { return p.Cluster.Leaderless() }
 // node that was removed must not do that, so cluster.ErrNotMember stays as it is.
 func readError(err error) error {
 	switch {
+	case disk.IsRefused(err), errors.Is(err, disk.ErrHangs):
+		const reason = "the disk of this node takes no writes; use another node, and run `pier doctor` to see the cause"
+		return &model.UnavailableError{Reason: reason, Err: err}
 	case errors.Is(err, cluster.ErrBehind):
 		return &model.UnavailableError{Reason: ErrBehind.Error() + "; try again, or use another node", Err: err}
 	case errors.Is(err, cluster.ErrNoQuorum):

@@ -45,6 +45,7 @@ type Snapshot struct {
 	Rules       []identity.Rule
 	// NoUser says that clients must log in, but the registry never had a user.
 	NoUser  bool
+	empty   bool // NoUser is set, and there is no robot, grant, provider or trust rule either
 	version uint64
 }
 
@@ -85,6 +86,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 		Providers: decodeAll(c.logger, a.Providers, identity.Decode),
 		Rules:     decodeAll(c.logger, a.Trusts, identity.DecodeRule),
 	}
+	s.empty = s.NoUser && len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) == 0
 	c.providers.Set(s.Providers)
 	s.Permissions = newPermissions(a, c.IsClosed(a), s.Providers, s.Rules)
 	c.current.Store(s)

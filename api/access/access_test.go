@@ -145,6 +145,7 @@ func TestClosedUntilTheFirstUser(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.Closed = true })
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
+		f.Want(f.Do("GET", "/token", nil), 401, apierr.Unauthorized) // clients show this answer
 		f.User("root")
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, f.As("root")), 202, "")

@@ -59,11 +59,17 @@ func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	if !ok || refused.Status != http.StatusUnauthorized && !errors.Is(err, errPlaintext) {
 		return err
 	}
-	if s, _ := c.Snapshot(); s == nil || !s.NoUser {
+	s, _ := c.Snapshot()
+	if s == nil || !s.NoUser {
 		return err
 	}
 	out := apierr.New(401, apierr.Unauthorized, NoUser)
-	out.Challenge = refused.Challenge // there is none over HTTP, so no client sends a password
+	out.Challenge = refused.Challenge
+	// Clients show no message of a 401 without a challenge, but they show the refusal of the token service. Over HTTP
+	// there is a challenge only while the registry has no secret that a client could expose.
+	if s.empty && out.Challenge == "" && p != (Permission{}) {
+		out.Challenge = c.bearerChallenge(r)
+	}
 	return out
 }
 
@@ -84,7 +90,7 @@ func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 	if login && c.ClientCerts != nil && r.Header.Get("Authorization") == "" {
 		out = *errNoCertificate // Go's clients silently send no certificate if its CA isn't accepted here
 	}
-	out.Challenge = "Bearer realm=" + quote(c.origin(r)+TokenPath) + ",service=" + quote(auth.Service)
+	out.Challenge = c.bearerChallenge(r)
 	if scope := p.scope(); scope != "" {
 		out.Challenge += ",scope=" + quote(scope)
 	}
@@ -94,6 +100,10 @@ func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 		out.Challenge += `,error="invalid_token"`
 	}
 	return &out
+}
+
+func (c *Control) bearerChallenge(r *http.Request) string {
+	return "Bearer realm=" + quote(c.origin(r)+TokenPath) + ",service=" + quote(auth.Service)
 }
 
 // quote returns a quoted string for a header. It drops characters that such a string can't have.

@@ -17,9 +17,7 @@ type Node struct {
 	// Relay reaches other nodes at http://NODE-ID/.
 	Relay http.RoundTripper
 	// Alive reports whether a node seems to be reachable.
-	Alive func(id model.NodeID) bool
-	// Leader returns the node that leads, if one is known.
-	Leader func() (model.NodeID, bool)
+	Alive  func(id model.NodeID) bool
 	Logger *slog.Logger
 }
 

@@ -53,6 +53,9 @@ func (c *Control) tokenCaller(
 	if err != nil {
 		return caller, nil, false, err
 	}
+	if s.empty { // a token would allow nothing, and the client couldn't show why
+		return caller, nil, false, ErrLogin
+	}
 	if r.Method == http.MethodPost {
 		form := r.PostForm
 		caller, err = c.byForm(x, r, s, form)

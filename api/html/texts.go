@@ -139,8 +139,8 @@ var korean = map[string]string{
 		"멈췄습니다. 노드 %[2]d개 중 %[1]d개가 응답하지 않습니다. 계속하려면 그 노드를 시작하세요.",
 	"Pulls work. Pushes have stopped: most disks are full. Delete images, or enlarge the disks.": "pull은 됩니다. push는 " +
 		"멈췄습니다. 디스크가 대부분 가득 찼습니다. 이미지를 삭제하거나 디스크를 늘리세요.",
-	"Pulls work. Pushes have stopped: disks refuse writes. The checks below name the cause.": "pull은 됩니다. push는 " +
-		"멈췄습니다. 디스크가 쓰기를 거부합니다. 원인은 아래 검사 결과에 있습니다.",
+	"Pulls work. Pushes have stopped: too many nodes are down or can't write. The checks below name the cause.": "" +
+		"pull은 됩니다. push는 멈췄습니다. 중지되었거나 쓸 수 없는 노드가 너무 많습니다. 원인은 아래 검사 결과에 있습니다.",
 	"Pulls and pushes work. %d of %d nodes can fail before pushes stop.": "pull과 push가 됩니다. 노드 %[2]d개 중 " +
 		"%[1]d개가 멈춰도 push할 수 있습니다.",
 	"Pulls and pushes work. If one more node fails, pushes stop.": "pull과 push가 됩니다. 노드가 하나 더 멈추면 " +

@@ -3,21 +3,24 @@ package registry
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
 
 	"pier/api/access"
+	"pier/images"
 )
 
 // relayPull lets the leader answer a pull that this node can't answer, since it lags behind. It returns behind if the
 // leader doesn't answer, or if its newer permissions refuse the caller.
 func (g *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, behind error) error {
-	leader, ok := g.node.Leader()
-	if rt.owner = leader; !ok || leader == g.node.ID || r.ContentLength != 0 {
+	cause, ok := errors.AsType[*images.BehindError](behind)
+	if !ok || cause.Leader == "" || r.ContentLength != 0 {
 		return behind
 	}
+	rt.owner = cause.Leader
 	// A slow client must not fill the connection that all relayed requests share. So a blob gets its own connection, and
 	// other answers are read at once.
 	req := g.relayRequest(r.Context(), r, rt, s, nil)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,7 +52,7 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 }
 
 func addDataDir(cmd *cobra.Command, dir *string, usage string) {
-	cmd.PersistentFlags().StringVar(dir, "data-dir", cmp.Or(os.Getenv("PIER_DATA_DIR"), config.Default().DataDir),
+	cmd.PersistentFlags().StringVar(dir, "data-dir", config.FromEnvironment(os.Environ()).DataDir,
 		usage+" (PIER_DATA_DIR)")
 }
 

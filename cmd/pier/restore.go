@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/backup"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 )
 
@@ -63,7 +64,7 @@ func newRestoreBackup() *cobra.Command {
 	cmd.Flag("data-dir").Usage = "data directory of the new node; with REPOSITORY, of a running node (PIER_DATA_DIR)"
 	cmd.Flags().StringVar(&o.at, "at", "",
 		"restore the newest backup that was made at or before this time (default: the newest of all)")
-	cmd.Flags().StringVar(&o.blobDir, "blob-dir", os.Getenv("PIER_BLOB_DIR"),
+	cmd.Flags().StringVar(&o.blobDir, "blob-dir", config.FromEnvironment(os.Environ()).BlobDir,
 		"directory for the new node's blobs on another disk (PIER_BLOB_DIR)")
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")
 	cmd.Flags().BoolVar(&o.withoutLayers, "without-layers", false,

@@ -81,7 +81,7 @@ func (n *Node) healthyConfig() api.Config {
 	return api.Config{
 		Node: access.Node{
 			ID: n.ID, Name: string(n.ID), Alive: func(model.NodeID) bool { return true },
-			Leader: func() (model.NodeID, bool) { return "", false }, Relay: n.Transport, Logger: logger,
+			Relay: n.Transport, Logger: logger,
 		},
 		Access: access.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
 		Options: admin.Options{

@@ -62,7 +62,7 @@ func TestBlobDir(t *testing.T) {
 		refused(x.Dir, "", "start it with --blob-dir "+large)
 		refused(t.TempDir(), large, "belongs to another data directory") // its empty state would remove all blobs
 		c.Must(os.Rename(large, large+".unmounted"))
-		refused(x.Dir, large, "mount that disk")
+		refused(x.Dir, large, "mount its disk")
 
 		c.Must(os.Rename(large+".unmounted", large))
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "blobs")))

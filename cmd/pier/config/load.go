@@ -93,6 +93,14 @@ func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 	return l.cfg, errors.Join(l.errs...)
 }
 
+// FromEnvironment returns the settings of variables and of the file that PIER_CONFIG names, for commands that need only
+// a node's directories. It leaves invalid settings out: `pier serve` reports them.
+func FromEnvironment(environment []string) Config {
+	cfg, _ := Load(new(pflag.FlagSet), environment)
+	cfg.DataDir = cmp.Or(cfg.DataDir, Default().DataDir)
+	return cfg
+}
+
 // serviceLink matches variables that Kubernetes sets for services called pier or pier-something, as NAME=VALUE. It
 // doesn't match PIER_PORT=5000, which a user may take for a setting.
 var serviceLink = regexp.MustCompile(`^PIER_(\w+_)?(SERVICE_(HOST|PORT)[_=]|PORT_\d|PORT=\w+://)`)

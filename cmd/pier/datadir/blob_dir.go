@@ -80,6 +80,9 @@ func ClaimBlobDir(dataDir, dir string) (string, error) {
 		return "", fmt.Errorf("%s still has blobs of this node; move its folders blobs, unsynced, aside and quarantine to "+
 			"the blob directory %s, and leave no copy behind", former, dir)
 	case owner != "" || store.HasBlobs(dir): // the operator has moved the blobs
+	case id != "" && dir == former:
+		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; to start without them, delete %s",
+			dir, record)
 	case id != "":
 		return "", fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; mount that disk, or "+
 			"move its contents; to start without these blobs, delete %s", dir, former, record)

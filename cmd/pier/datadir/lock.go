@@ -30,7 +30,7 @@ func Lock(dir string) (*os.File, error) {
 // LockStopped locks the data directory of a stopped node for a command. It returns fs.ErrNotExist if no node has run
 // there. It returns a *disk.ForeignError if the directory has other files and no mark.
 func LockStopped(dir string) (unlock func() error, err error) {
-	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil && BlobDir(dir) == dir {
+	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil && !disk.DataMark.IsIn(dir) {
 		return nil, fmt.Errorf("no node has run with the data directory %s: %w", dir, err)
 	}
 	if disk.BackupMark.IsIn(dir) {

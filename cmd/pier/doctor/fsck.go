@@ -65,6 +65,10 @@ func checkClusterFiles(dir string) (out []client.Finding) {
 	for _, err := range files.Faults {
 		out = append(out, client.Problem(check, err.Error(), cluster.Repair))
 	}
+	if files.Secret != nil {
+		out = append(out, client.Problem(check, files.Secret.Error(),
+			"copy the file from another node; on the only node, delete it, and the node makes a new secret"))
+	}
 	if files.JournalDamage != nil {
 		out = append(out, client.Problem(check, files.JournalDamage.Error(),
 			start+"; a single node keeps what is in its state"))

@@ -143,7 +143,9 @@ func (d *Doctor) checkBlobs() client.Finding {
 	}
 	if f := d.Blobs.Stats(); f.Missing > 0 && f.OldestMissing > blobsLate {
 		remedy := "start the nodes that have them; the log names the errors"
-		if d.Config.BlobSource != "" {
+		if fault := d.Blobs.Fault(); fault != nil {
+			remedy = disk.Remedy(fault)
+		} else if d.Config.BlobSource != "" {
 			remedy = "start the nodes that have them, or make the backup " + d.Config.BlobSource +
 				" readable; the log names the errors"
 		}
@@ -178,7 +180,7 @@ func (d *Doctor) checkAudit() client.Finding {
 	const check = "audit"
 	if n := d.Audit.Dropped(); n > 0 {
 		return client.Warning(check, fmt.Sprintf("lines of the audit log lost since the node started: %d", n),
-			"the disk was full or too slow, or very many requests were refused; see pier_audit_dropped_total")
+			"the disk was full, faulty or too slow, or very many requests were refused; see pier_audit_dropped_total")
 	}
 	return client.Fine(check, "the audit log is complete")
 }

@@ -196,6 +196,9 @@ func (n *Node) Run(ctx context.Context) error {
 	case result != nil && !errors.Is(result, ErrRestart):
 		result = advise(result)
 		n.opts.Logger.Error("the node has to stop", "err", result)
+		for _, s := range n.servers { // first: without its cluster, the node would answer from old state
+			s.close()
+		}
 		n.parts.cluster.Kill()
 		stop()
 		n.abandon(func() { _ = group.Wait(); n.parts.close() })

@@ -82,8 +82,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 // self returns what the API knows of this node and its peers.
 func (p *parts) self() access.Node {
 	return access.Node{
-		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp,
-		Leader: p.cluster.Leader, Logger: p.opts.Logger,
+		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp, Logger: p.opts.Logger,
 	}
 }
 
