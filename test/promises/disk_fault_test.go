@@ -147,7 +147,8 @@ func TestManifestOfALostLayer(t *testing.T) {
 		}
 		x.Stop()
 		// A file system without a journal may keep the name, and lose the bytes and the second name in unsynced/.
-		c.Must(os.WriteFile(x.BlobPath(img.AnyBlob()), make([]byte, len(img.Blobs[img.AnyBlob()])), 0o600))
+		lost := img.AnyBlob()
+		c.Must(os.WriteFile(x.BlobPath(lost), make([]byte, len(img.Blobs[lost])), 0o600))
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "unsynced")))
 		x.Start()
 		c.WaitReady()
