@@ -46,8 +46,8 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 					if (resp.StatusCode == 401) != x.closed || strings.Contains(body, "--open") != x.closed {
 						t.Errorf("%s: %s%s: %s: %.200s", name, host, path, resp.Status, body)
 					}
-					if host != "localhost" && resp.Header.Get("WWW-Authenticate") != "" {
-						t.Errorf("%s: %s asks for a password over HTTP", name, path)
+					if x.closed && path != "/" && resp.Header.Get("WWW-Authenticate") == "" {
+						t.Errorf("%s: %s%s has no challenge, so clients won't show the remedy", name, host, path)
 					}
 				}
 				if resp, _ := get(host, "/readyz"); resp.StatusCode != 200 {
@@ -60,6 +60,9 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 			}
 			if resp, body := get("localhost", "/v2/"); resp.StatusCode != 401 || strings.Contains(body, "--open") {
 				t.Errorf("%s, with a user: %s: %s", name, resp.Status, body)
+			}
+			if resp, _ := get("192.0.2.1", "/v2/"); resp.Header.Get("WWW-Authenticate") != "" {
+				t.Errorf("%s: a registry with a user asks for a password over HTTP", name)
 			}
 		})
 	}
