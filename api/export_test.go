@@ -10,7 +10,6 @@ import (
 // This file is for the tests in package api_test. They can't be in package api, since their fixture imports it.
 
 const (
-	MaxHeaders    = maxHeaders
 	MaxHeader     = maxHeader
 	HeaderTimeout = headerTimeout
 )

@@ -119,7 +119,9 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 		counting := &countingListener{Listener: lis}
 		server := api.NewServer(http.NotFoundHandler(), nil)
 		var work sync.WaitGroup
-		work.Go(func() { _ = server.Serve(api.Limit(counting, connections, false)) })
+		const places = 50 // without them, the headers below would take 500 MiB
+		limited, _ := api.LimitHeaders(counting, places)
+		work.Go(func() { _ = server.Serve(limited) })
 		defer work.Wait()
 		defer server.Close()
 
@@ -128,7 +130,7 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 			header += string(rune('A'+i%26)) + string(rune('A'+i/26%26)) + string(rune('A'+i/26/26)) + ":\n"
 		}
 		before := apitest.Heap()
-		for i := range api.MaxHeaders * 5 / 4 {
+		for i := range 20 * places {
 			c, err := f.Net.From(fmt.Sprint("127.0.1.", 1+i%10)).Dial(t.Context(), lis.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -137,12 +139,12 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 			_, _ = io.WriteString(c, header)
 		}
 		apitest.Eventually(t, func() error {
-			if n := counting.read.Load(); n < int64(api.MaxHeaders*len(header)) {
+			if n := counting.read.Load(); n < int64(places*len(header)) {
 				return fmt.Errorf("the server has read %d bytes", n)
 			}
 			return nil
 		})
-		if grown := (apitest.Heap() - before) >> 20; grown > 600 {
+		if grown := (apitest.Heap() - before) >> 20; grown > 300 {
 			t.Errorf("the heap grew by %d MiB", grown)
 		} else {
 			t.Logf("the heap grew by %d MiB", grown)
