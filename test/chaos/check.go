@@ -85,7 +85,7 @@ func (w *workload) level(within time.Duration) bool {
 func (w *workload) uneven() string {
 	s, err := w.cluster.nodes[0].status()
 	if len(s.Nodes) != len(w.cluster.nodes) {
-		return fmt.Sprintf("%d members, %v", len(s.Nodes), err)
+		return fmt.Sprintf("%d members, %+v, %v", len(s.Nodes), s.Nodes, err)
 	}
 	for _, n := range s.Nodes {
 		if n.AppliedIndex != s.Nodes[0].AppliedIndex || n.State != "alive" || n.Role == "nonvoter" || n.BlobsMissing > 0 {

@@ -114,6 +114,9 @@ func run(ctx context.Context, o options) (int, error) {
 		}
 		report("=== %s: %s", name, s.about)
 		n, err := runOnce(ctx, o, dir, s)
+		if kept := filepath.Join(dir, name); n > 0 && shell("mkdir -p %s && cp %s/*.log %[1]s", kept, dir) == nil {
+			report("the logs are in %s", kept) // the next case replaces the others
+		}
 		if total += n; err != nil || ctx.Err() != nil {
 			return total, err
 		}

@@ -20,6 +20,9 @@ func (p *parts) ready(push bool) error {
 	if _, ok := p.cluster.Leader(); !ok {
 		return errors.New("the cluster has no leader: pushes wait for a majority of its nodes")
 	}
+	if !p.cluster.IsReady() {
+		return errors.New("the cluster has not recorded this node's start yet")
+	}
 	return p.blobs.CheckPush(context.Background())
 }
 
