@@ -47,8 +47,8 @@ func TestSlowClientsLeaveRoom(t *testing.T) {
 	})
 }
 
-// slowFleet is a node with 24 connections, of which one client's transfers get 16, and clients that download a blob at
-// the documented minimum speed.
+// slowFleet is a node and its clients, which download a blob at the documented minimum speed. The node allows 24
+// connections. One client may use 16 of them for transfers.
 type slowFleet struct {
 	sync.WaitGroup
 	server  *apitest.Node

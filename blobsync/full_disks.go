@@ -26,7 +26,7 @@ const (
 // errFewNodes says that a push can't get enough copies.
 var errFewNodes = errors.New("too few nodes can be reached and can write to their disks")
 
-// fullNodes are the other nodes whose disks were full or refused writes when this node last asked them.
+// fullNodes caches the other nodes' answers about their disks. A disk that refuses writes counts as full.
 type fullNodes struct {
 	asked atomic.Int64 // in Unix nanoseconds
 	all   sync.Map     // NodeID → whether the disk is full; false: the node didn't answer
@@ -156,7 +156,7 @@ func (s *Sync) askSpace(ctx context.Context, nodes []model.Node, fn func(id mode
 	asked.Wait()
 }
 
-// OtherUploadNode returns another node whose disks can take an upload, or "" if none answers so.
+// OtherUploadNode returns the first other node that reports room for an upload, or "" if there is none.
 func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -178,8 +178,8 @@ func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	}
 }
 
-// serveSpace answers fullAnswer if this node takes no blobs. A node whose disk hangs counts as one that doesn't answer,
-// since a push may wait for it.
+// serveSpace answers fullAnswer if a disk of this node is full or refuses writes. If a disk hangs, it answers 503. The
+// asking node then treats this node as unreachable and not as full, so its pushes wait instead of failing.
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
 	if err := s.checkDisks(); errors.Is(err, disk.ErrHangs) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -17,8 +17,8 @@ import (
 // that it can't answer, so the node can't wait for ever.
 const deadDisk = 60
 
-// diskWatch keeps a node whose disk is full, hangs or refuses writes from blocking the cluster. Raft alone would let
-// it lead, since heartbeats need no disk (hashicorp/raft v1.7.3, issue 503).
+// diskWatch ends this node's leadership if its disk is full, hangs or refuses writes. Such a leader blocks every
+// change. Raft alone would keep it, since heartbeats need no disk (hashicorp/raft v1.7.3, issue 503).
 type diskWatch struct {
 	*node
 	members *membership

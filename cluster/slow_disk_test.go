@@ -104,7 +104,7 @@ func TestSlowDiskIsNoLostMajority(t *testing.T) {
 	})
 }
 
-// A node whose disk refuses writes keeps running and knows its leader, but neither leads nor votes.
+// After its disk has refused a write, a node keeps running and knows the leader. It neither leads nor votes.
 func TestReadOnlyDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)

@@ -81,7 +81,8 @@ func (l *Authenticator) share(
 	return mine.who, mine.err
 }
 
-// findCheck returns the check whose result mine may use, or nil. If the account has no check, mine becomes it.
+// findCheck returns a running or recent check of the same password, or nil if the caller must check the password
+// itself. If the account has no valid check, findCheck stores the caller's check, mine, for later logins.
 func (l *Authenticator) findCheck(mine *passwordCheck, account, from string) *passwordCheck {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -355,7 +355,7 @@ func (threeNodes) Status(context.Context) (client.Status, error) {
 	}}, nil
 }
 
-// noLeader is a cluster of which one node doesn't vote, and one was stopped.
+// noLeader is a cluster without a leader. One node doesn't vote, and another one was stopped.
 type noLeader struct{ apitest.NoCluster }
 
 func (noLeader) Status(context.Context) (client.Status, error) {

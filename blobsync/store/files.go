@@ -243,7 +243,7 @@ func (s *files) count(blobs, bytes int64) {
 // fsync succeeds: the kernel may have dropped them.
 func (s *files) syncPath(path string) error { return s.syncBytes(path, 0) }
 
-// syncBytes is syncPath for a file of which the disk still has to write n bytes.
+// syncBytes is like syncPath, but counts n unwritten bytes against the disk's write budget.
 func (s *files) syncBytes(path string, n int64) error {
 	f, err := openPath(path, os.O_RDONLY)
 	if err != nil {

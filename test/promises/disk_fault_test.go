@@ -137,7 +137,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 	})
 }
 
-// A manifest whose layer a power cut has taken is refused at once, so that the client sends the layer again.
+// If a power cut has lost a layer, the manifest is refused at once. The client then sends the layer again.
 func TestManifestOfALostLayer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)

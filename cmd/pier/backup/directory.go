@@ -52,7 +52,8 @@ func (d directory) claim() error {
 	return disk.Claim(d.at("blobs"), disk.BlobsMark)
 }
 
-// lock returns a function that also gives root's new files to the directory's owner, who makes the other backups.
+// lock returns a function that also gives root's new files to the directory's owner. That user's backups
+// would fail otherwise.
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
 	keepOwner, keepBlobsOwner := disk.KeepOwner(string(d)), func() error { return nil }
 	if d.linksBlobs() {

@@ -7,8 +7,8 @@ func (c Config) IsReachable() bool {
 	return !IsLoopback(c.Listen) || c.Access.PublicURL != "" || len(c.Access.TrustedProxies) > 0
 }
 
-// StartsClosed reports whether clients must log in even before the registry has its first user. So a node whose disk
-// wasn't mounted doesn't come back empty and open to all.
+// StartsClosed reports whether clients must log in even before the registry has its first user. A node starts empty
+// if its disk isn't mounted, and must not be open to all clients then.
 func (c Config) StartsClosed() bool {
 	return c.Access.AdminUser != "" || c.IsReachable() && !c.Access.Open
 }
