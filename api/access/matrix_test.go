@@ -285,7 +285,6 @@ func TestAdminAPIPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
 		open := []string{"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/login", "/v2", "/v2/*"}
-		loggedIn := []string{"/api/v1/repositories", "/api/v1/trash", "/api/v1/why"} // show only what the caller may pull
 		routes := map[string][]string{}
 		err := chi.Walk(s.Nodes[0].API.Handler().(chi.Routes),
 			func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
@@ -318,7 +317,8 @@ func TestAdminAPIPermissions(t *testing.T) {
 					}
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)
-					may := slices.Contains(loggedIn, path) && header != "" && who != "a guess"
+					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
+					may := row == anyToken && header != "" && who != "a guess"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
 						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)
 					}

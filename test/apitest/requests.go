@@ -199,3 +199,10 @@ func (f *Fixture) WantBlob(n *Node, repo string, content []byte, d digest.Digest
 		f.Fatalf("blob %s has other bytes", d)
 	}
 }
+
+// Decode returns the JSON of a successful answer.
+func Decode[T any](f *Fixture, a Answer) (out T) {
+	f.Helper()
+	f.Must(nil, json.Unmarshal(f.Want(a, 200, "").Content, &out))
+	return out
+}

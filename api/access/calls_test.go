@@ -1,0 +1,209 @@
+package access_test
+
+import (
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-chi/chi/v5"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.
+const (
+	admins     = "root "
+	repoAdmins = admins + "chief "
+	deleters   = repoAdmins + "deleter "
+	pushers    = repoAdmins + "pusher member robot job person "
+	pullers    = pushers + "deleter puller "
+	anyToken   = pullers + "nothing neighbour anonymous-token "
+	everybody  = anyToken + "nobody disabled expired forged "
+)
+
+// calls has a row for each admin call and for each method of each endpoint of /v2. Add a row with each new one.
+var calls = map[string]string{
+	"GET root": anyToken, "HEAD root": anyToken,
+	"GET catalog": anyToken, "HEAD catalog": anyToken,
+	"GET tags": pullers, "HEAD tags": pullers,
+	"GET referrers": pullers, "HEAD referrers": pullers,
+	"GET history": pullers, "HEAD history": pullers,
+	"GET manifest": pullers, "HEAD manifest": pullers, "PUT manifest": pushers, "DELETE manifest": deleters,
+	"GET blob": pullers, "HEAD blob": pullers, "DELETE blob": deleters,
+	"POST uploads": pushers,
+	"GET upload":   pushers, "PATCH upload": pushers, "PUT upload": pushers, "DELETE upload": pushers,
+
+	"GET /ca":    everybody,
+	"GET /login": everybody,
+
+	"GET /repositories":        anyToken,
+	"GET /why":                 anyToken,
+	"GET /tags":                pullers,
+	"POST /tag/set":            pushers,
+	"POST /images/delete":      deleters,
+	"POST /repository/delete":  deleters,
+	"POST /repository/rename":  deleters,
+	"POST /repository/restore": pushers,
+
+	"GET /trash":           anyToken,
+	"GET /tag/history":     pullers,
+	"GET /collection":      admins,
+	"POST /collection/now": deleters,
+
+	"GET /policies":       admins,
+	"GET /policy/explain": pullers,
+	"POST /policy/set":    admins,
+	"POST /policy/remove": admins,
+	"POST /policy/test":   admins,
+
+	"GET /access":                  admins,
+	"GET /access/explain":          admins,
+	"POST /access/grant":           admins,
+	"POST /access/revoke":          admins,
+	"POST /access/disable":         admins,
+	"POST /access/enable":          admins,
+	"POST /access/user/add":        admins,
+	"POST /access/change":          admins,
+	"POST /access/remove":          admins,
+	"POST /access/robot/add":       admins,
+	"POST /access/robot/rotate":    admins,
+	"GET /access/providers":        admins,
+	"POST /access/provider/add":    admins,
+	"POST /access/provider/remove": admins,
+	"POST /access/provider/test":   admins,
+	"GET /access/trust":            admins,
+	"POST /access/trust/add":       admins,
+	"POST /access/trust/remove":    admins,
+	"POST /access/trust/test":      admins,
+
+	"GET /cluster/status":         admins,
+	"POST /cluster/invite":        admins,
+	"POST /cluster/join":          admins,
+	"POST /cluster/leave":         admins,
+	"POST /cluster/remove":        admins,
+	"POST /cluster/drain":         admins,
+	"POST /cluster/transfer":      admins,
+	"GET /cluster/secret/status":  admins,
+	"POST /cluster/secret/rotate": admins,
+	"POST /cluster/secret/drop":   admins,
+	"POST /acme/renew":            admins,
+	"GET /audit":                  admins,
+	"GET /doctor":                 admins,
+	"GET /scrub":                  admins,
+	"POST /scrub/now":             admins,
+
+	"POST /backup/hold":          admins,
+	"GET /backup/state":          admins,
+	"GET /backup/blobs/{digest}": admins,
+}
+
+// registryPaths has a path for each kind of route of /v2.
+var registryPaths = map[string]string{
+	"root": "/v2/", "catalog": "/v2/_catalog", "tags": "/v2/team/app/tags/list",
+	"referrers": "/v2/team/app/referrers/" + apitest.SomeDigest, "history": "/v2/team/app/_oci/tag-history/1",
+	"manifest": "/v2/team/app/manifests/1", "blob": "/v2/team/app/blobs/" + apitest.SomeDigest,
+	"uploads": "/v2/team/app/blobs/uploads/?digest=wrong", "upload": "/v2/team/app/blobs/uploads/node-0.none",
+}
+
+// servedCalls returns the names of all calls that a node serves, as the table calls has them.
+func servedCalls(f *apitest.Fixture) (names []string) {
+	f.Must(nil, chi.Walk(f.Nodes[0].API.Handler().(chi.Routes),
+		func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+			if path, ok := strings.CutPrefix(path, client.Prefix); ok {
+				names = append(names, method+" "+path)
+			}
+			return nil
+		}))
+	source, err := os.ReadFile("../registry/route.go")
+	f.Must(source, err)
+	for _, kind := range regexp.MustCompile(`kind = "(.*)"`).FindAllStringSubmatch(string(source), -1) {
+		path, ok := registryPaths[kind[1]]
+		if !ok {
+			f.Fatalf("add a path for the route %s to registryPaths", kind[1])
+		}
+		for method := range strings.SplitSeq(f.Do("TRACE", path, nil).Header.Get("Allow"), ", ") {
+			names = append(names, method+" "+kind[1])
+		}
+	}
+	return names
+}
+
+// everyCaller returns the Authorization headers of each kind of caller: with its secret, and with a token.
+func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
+	f, issuer := apitest.WithOIDCUsers(t, 1, nil)
+	scopes := []string{"repository:team/app:*", "registry:catalog:*", "cluster:pier:admin"}
+	token := func(headers ...string) string {
+		got := f.Do("GET", "/token?"+url.Values{"scope": scopes}.Encode(), nil, headers...)
+		return "Authorization: Bearer " + f.IssuedToken(got).Token
+	}
+	both := func(header string) []string { return []string{header, token(header)} }
+	addRobot := func(name, ttl, right, pattern string) []string {
+		in := client.RobotRequest{Name: name, TTL: ttl, Grants: []client.Grant{{Right: right, Pattern: pattern}}}
+		return both(apitest.BasicOf(name, apitest.Decode[client.RobotSecret](f, f.Admin("/access/robot/add", in)).Secret))
+	}
+	out := map[string][]string{
+		"nobody": {"Accept: */*"}, "anonymous-token": {token()}, "forged": {token(f.As("root")) + "x"},
+		"root": both(f.As("root")), "robot": addRobot("robot", "", "push", "team/app"),
+		"expired": addRobot("expired", "1s", "admin", "**"),
+	}
+	for name, grants := range map[string][]string{
+		"chief": {"admin:team/**"}, "deleter": {"pull:team/**", "delete:team/**"}, "pusher": {"push:team/**"},
+		"puller": {"pull:team/**"}, "member": nil, "nothing": nil, "neighbour": {"admin:other/**"},
+		"disabled": {"admin:**"},
+	} {
+		f.User(name, grants...)
+		if name == "member" {
+			change(f, name, func(p *fsm.Principal) { p.Groups = []string{"engineering"} })
+		}
+		out[name] = both(f.As(name))
+	}
+	change(f, "disabled", func(p *fsm.Principal) { p.Disabled = true })
+	trust(f, client.TrustRule{Name: "job", Robot: "robot", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
+	out["job"] = both(apitest.BasicOf("robot", issuer.Token(time.Now(), nil)))
+	person := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+	out["person"] = both(apitest.BasicOf("jane.doe", person.RefreshToken))
+	time.Sleep(2 * time.Second)
+	return f, out
+}
+
+// The requests of admin calls are invalid, so a call that is allowed fails after its authorization and changes nothing.
+func TestEveryCallAsEveryCaller(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, callers := everyCaller(t)
+		served := servedCalls(f)
+		for name := range calls {
+			if !slices.Contains(served, name) {
+				t.Errorf("%s has a row, but isn't served", name)
+			}
+		}
+		for _, name := range served {
+			allowed, ok := calls[name]
+			if !ok {
+				t.Errorf("%s has no row in the table calls", name)
+				continue
+			}
+			method, call, _ := strings.Cut(name, " ")
+			path, ok := registryPaths[call]
+			if !ok {
+				path = client.Prefix + strings.Replace(call, "{digest}", apitest.SomeDigest, 1) + "?repository=team/app&x=y"
+			}
+			for caller, headers := range callers {
+				for _, header := range headers {
+					got := f.Do(method, path, "{", header)
+					refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429
+					if refused == slices.Contains(strings.Fields(allowed), caller) || got.StatusCode >= 500 {
+						t.Errorf("%s as %s (%.21s): %d %s", name, caller, header, got.StatusCode, got.Content)
+					}
+				}
+			}
+		}
+	})
+}
