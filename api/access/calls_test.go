@@ -199,7 +199,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 				for _, header := range headers {
 					got := f.Do(method, path, "{", header)
 					refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429
-					if refused == slices.Contains(strings.Fields(allowed), caller) || got.StatusCode >= 500 {
+					broken := got.StatusCode >= 500 && call != client.PathState // the fixture has no Raft snapshot to send
+					if broken || refused == slices.Contains(strings.Fields(allowed), caller) {
 						t.Errorf("%s as %s (%.21s): %d %s", name, caller, header, got.StatusCode, got.Content)
 					}
 				}
