@@ -108,7 +108,7 @@ func BenchmarkMillionTags(b *testing.B) {
 // retain asks for every tag whether a policy keeps it.
 func retain(b *testing.B, s *State) {
 	for r := range 1000 {
-		keep := Policy{KeepLast: 1000}.Retention()
+		keep := newRetention(Policy{KeepLast: 1000}, nil)
 		for after, more := "", true; more; more = after != "" {
 			tags, next, err := s.TagsByTime(Repo(fmt.Sprintf("team/repo-%04d", r)), after, 1000)
 			if err != nil {

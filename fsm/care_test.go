@@ -505,9 +505,9 @@ func TestRetention(t *testing.T) {
 	tag := func(name string, image int, unused uint32) TagInfo {
 		return TagInfo{Tag: Tag(name), Move: Move{Digest: blobDigest(image)}, Unused: 24 * unused}
 	}
-	keep := Policy{
+	keep := newRetention(Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},
-	}.Retention()
+	}, nil)
 	for _, test := range []struct {
 		TagInfo
 		keeps bool
@@ -532,13 +532,13 @@ func TestRetention(t *testing.T) {
 		"not used for 40 days":       {KeepUsed: 30 * 24},
 		"matches no pattern to keep": {KeepTags: []string{"release-*"}},
 	} {
-		rules := p.Retention()
+		rules := newRetention(p, nil)
 		rules.Keeps(tag("latest", 1, 40))
 		if keeps, got := rules.Keeps(tag("pr-1", 2, 40)); keeps || got != why {
 			t.Errorf("%t, %s; want %s", keeps, got, why)
 		}
 	}
-	if keeps, _ := (Policy{}).Retention().Keeps(tag("x", 1, 9999)); !keeps {
+	if keeps, _ := newRetention(Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
 		t.Error("a tag goes without a policy")
 	}
 }

@@ -28,7 +28,7 @@ func goldens() []Command {
 		Renew{Uses: []Use{{Repo: "a", Digest: d, Blob: true}, {Repo: "a", Digest: d, Pull: true}}},
 		Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, DeletePolicy{Pattern: "**"}, Hold{Hours: 2, Backup: "a"},
 		PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 24, Immutable: []string{"v*"}, Quota: 1 << 40, KeepLast: 10,
-			KeepUsed: 720, KeepTags: []string{"release-*"}}},
+			KeepVersions: 3, KeepUsed: 720, KeepTags: []string{"release-*"}, SparseIndexes: true}, Unset: []string{"undo"}},
 		LinkBlob{Repo: "team/app", Digest: d, Size: 1 << 40, Origin: "n1"}, MountBlob{Repo: "a", From: "b", Digest: d},
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},
 		BootNode{ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1},

@@ -22,7 +22,7 @@ var (
 	}
 	answerTypes = []numbered{{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},
-		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{},
+		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyAnswer{},
 	}}
 )
 

@@ -3,13 +3,14 @@ package fsm
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
 )
 
-// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is inherited
-// from policies with shorter patterns.
+// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is not set, and
+// is inherited from policies with shorter patterns.
 type Policy struct {
 	Pattern string
 	// Undo is the number of hours in which deleted and replaced images can be restored.
@@ -19,11 +20,15 @@ type Policy struct {
 	// Quota limits the bytes of the blobs and manifests in all repositories of the pattern. Unlike the other rules, the
 	// quotas of all matching policies apply.
 	Quota int64
-	// KeepLast keeps the tags of that many newest images, KeepUsed the tags that were used within that many hours, and
-	// KeepTags the tags that match a pattern. If any of the three is set, all other tags are deleted.
-	KeepLast int
-	KeepUsed uint32
-	KeepTags []string
+	// KeepLast keeps the tags of that many newest images, and KeepVersions the tags of that many highest releases.
+	// KeepUsed keeps the tags that were used within that many hours, and KeepTags the tags that match a pattern. If any
+	// of the four is set, all other tags are deleted.
+	KeepLast     int
+	KeepVersions int
+	KeepUsed     uint32
+	KeepTags     []string
+	// SparseIndexes accepts an index although the repository lacks some of the manifests that it lists.
+	SparseIndexes bool
 	// Generation is the log index of the last change.
 	Generation uint64
 }
@@ -50,10 +55,54 @@ func (p Policy) check() error {
 			}
 		}
 	}
-	if p.Quota < 0 || p.KeepLast < 0 {
+	if p.Quota < 0 || p.KeepLast < 0 || p.KeepVersions < 0 {
 		return ErrPolicyInvalid
 	}
 	return nil
+}
+
+// isEmpty reports whether the policy sets no rule.
+func (p Policy) isEmpty() bool {
+	return p.Undo == 0 && len(p.Immutable) == 0 && p.Quota == 0 && !p.HasRetention() && !p.SparseIndexes
+}
+
+// with returns p with the rules that other sets.
+func (p Policy) with(other Policy) Policy {
+	p.Undo, p.Quota = cmp.Or(other.Undo, p.Undo), cmp.Or(other.Quota, p.Quota)
+	p.KeepLast, p.KeepVersions = cmp.Or(other.KeepLast, p.KeepLast), cmp.Or(other.KeepVersions, p.KeepVersions)
+	p.KeepUsed, p.SparseIndexes = cmp.Or(other.KeepUsed, p.KeepUsed), other.SparseIndexes || p.SparseIndexes
+	if len(other.Immutable) > 0 {
+		p.Immutable = other.Immutable
+	}
+	if len(other.KeepTags) > 0 {
+		p.KeepTags = other.KeepTags
+	}
+	return p
+}
+
+// unset drops a rule, and reports whether name is the name of a rule.
+func (p *Policy) unset(name string) bool {
+	switch name {
+	case "undo":
+		p.Undo = 0
+	case "immutable":
+		p.Immutable = nil
+	case "quota":
+		p.Quota = 0
+	case "keep-last":
+		p.KeepLast = 0
+	case "keep-versions":
+		p.KeepVersions = 0
+	case "keep-used":
+		p.KeepUsed = 0
+	case "keep-tags":
+		p.KeepTags = nil
+	case "sparse-indexes":
+		p.SparseIndexes = false
+	default:
+		return false
+	}
+	return true
 }
 
 // patternsOf lists the patterns that match a repository, the longest first.
@@ -92,18 +141,28 @@ func policiesOf(tx *bolt.Tx, r Repo) []PolicyUse {
 // policyOf returns the rules for a repository. Its Pattern and Quota are empty.
 func policyOf(tx *bolt.Tx, r Repo) Policy { return merge(policiesOf(tx, r)) }
 
+// merge decides which rules apply. The policies must be sorted, the longest pattern first. It returns the rules, and
+// clears each overridden rule in policies. So policies then explains where each rule comes from.
 func merge(policies []PolicyUse) Policy {
-	var out Policy
-	for _, p := range policies {
-		out.Undo = cmp.Or(out.Undo, p.Undo)
-		if out.Immutable == nil {
-			out.Immutable = p.Immutable
+	var rules Policy
+	for i := range policies {
+		p := &policies[i].Policy
+		if rules.Undo != 0 {
+			p.Undo = 0
 		}
-		if !out.HasRetention() {
-			out.KeepLast, out.KeepUsed, out.KeepTags = p.KeepLast, p.KeepUsed, p.KeepTags
+		if len(rules.Immutable) > 0 {
+			p.Immutable = nil
 		}
+		if rules.HasRetention() {
+			p.KeepLast, p.KeepVersions, p.KeepUsed, p.KeepTags = 0, 0, 0, nil
+		}
+		if rules.SparseIndexes {
+			p.SparseIndexes = false
+		}
+		rules = rules.with(*p)
 	}
-	return out
+	rules.Quota = 0
+	return rules
 }
 
 // policyOf returns the rules for a repository. It caches them until the command ends: a command may need them for each
@@ -139,39 +198,71 @@ func matchesTag(patterns []string, t Tag) bool {
 
 var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
 
-// PutPolicy adds a policy, or replaces the one of the same pattern. It is refused with ErrPolicyInvalid if a pattern or
-// a rule is invalid.
+// PutPolicy changes the policy of Policy.Pattern, or adds it. It drops the rules in Unset, and sets the rules that
+// Policy sets. All other rules stay. A policy that is left without rules is removed. The command is refused with
+// ErrPolicyInvalid if a pattern or a rule is invalid. Answer: PolicyAnswer.
 type PutPolicy struct {
 	Policy Policy
+	Unset  []string // names of rules, such as keep-last
+}
+
+// PolicyAnswer has a policy before and after a change. A policy that doesn't exist has only its Pattern.
+type PolicyAnswer struct{ Was, Now Policy }
+
+// result computes the change, and stores nothing.
+func (p PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
+	if err := p.Policy.check(); err != nil {
+		return PolicyAnswer{}, err
+	}
+	rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(p.Policy.Pattern))
+	rec.Pattern = p.Policy.Pattern
+	now := rec.Policy
+	for _, name := range p.Unset {
+		if !now.unset(name) {
+			return PolicyAnswer{}, ErrPolicyInvalid
+		}
+	}
+	return PolicyAnswer{Was: rec.Policy, Now: now.with(p.Policy)}, err
 }
 
 func (p PutPolicy) apply(c *change) (Answer, error) {
-	if err := p.Policy.check(); err != nil {
-		return nil, err
-	}
 	k := []byte(p.Policy.Pattern)
 	var rec PolicyUse
-	if !c.record(bucketPolicies, k, &rec) {
+	exists := c.record(bucketPolicies, k, &rec)
+	answer, err := p.result(c.tx)
+	if err != nil {
+		return nil, err
+	}
+	if answer.Now.isEmpty() {
+		c.del(bucketPolicies, k)
+		return answer, nil
+	}
+	if !exists {
 		rec.Used = c.usage(p.Policy.Pattern)
 	}
-	rec.Policy = p.Policy
+	rec.Policy = answer.Now
 	rec.Generation = c.index
 	c.putRecord(bucketPolicies, k, &rec)
 	c.quotas.hasPolicies = true
-	return Done{}, nil
+	return answer, nil
 }
 
-// DeletePolicy removes a policy. It is refused with ErrPolicyUnknown if there is none with this pattern.
+// TryPolicy returns what a PutPolicy would answer, and changes nothing.
+func (s *State) TryPolicy(p PutPolicy) (PolicyAnswer, error) { return query(s, p.result) }
+
+// DeletePolicy removes a policy. It is refused with ErrPolicyUnknown if there is none with this pattern. Answer:
+// PolicyAnswer.
 type DeletePolicy struct {
 	Pattern string
 }
 
 func (d DeletePolicy) apply(c *change) (Answer, error) {
-	if !c.has(bucketPolicies, []byte(d.Pattern)) {
+	var rec PolicyUse
+	if !c.record(bucketPolicies, []byte(d.Pattern), &rec) {
 		return nil, ErrPolicyUnknown
 	}
 	c.del(bucketPolicies, []byte(d.Pattern))
-	return Done{}, nil
+	return PolicyAnswer{Was: rec.Policy, Now: Policy{Pattern: d.Pattern}}, nil
 }
 
 // Policies returns all policies, by pattern.
@@ -179,12 +270,29 @@ func (s *State) Policies() ([]PolicyUse, error) {
 	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return recordsOf[PolicyUse](tx, bucketPolicies, nil) })
 }
 
-// PoliciesOf returns the policies that match a repository, the one with the longest pattern first, and their merged
-// rules.
-func (s *State) PoliciesOf(r Repo) (all []PolicyUse, rules Policy, err error) {
+// PoliciesOf returns the policies that match a repository, and their merged rules. The longest pattern comes first, and
+// each policy has only the rules that apply.
+func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error) {
+	return s.PoliciesWith(Policy{}, string(r))
+}
+
+// PoliciesWith is like PoliciesOf, but p takes the place of the stored policy with its pattern. The name is a
+// repository, or a pattern that stands for its repositories.
+func (s *State) PoliciesWith(p Policy, name string) (applied []PolicyUse, rules Policy, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		all = policiesOf(tx, r)
+		for _, pattern := range slices.Compact(patternsOf(Repo(name))) {
+			rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(pattern))
+			if err != nil {
+				return err
+			}
+			if pattern == p.Pattern {
+				rec.Policy = p
+			}
+			if !rec.isEmpty() {
+				applied = append(applied, rec)
+			}
+		}
 		return nil
 	})
-	return all, merge(all), err
+	return applied, merge(applied), err
 }

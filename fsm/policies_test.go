@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"reflect"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -99,4 +101,75 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 	checkWhole(t, s)
 	pass(t, s, 2)
 	must(t, s, next)
+}
+
+// fullPolicy sets every rule.
+func fullPolicy(pattern string) Policy {
+	return Policy{
+		Pattern: pattern, Undo: 1, Immutable: []string{"v*"}, Quota: 1 << 30, KeepLast: 2, KeepVersions: 3, KeepUsed: 4,
+		KeepTags: []string{"r*"}, SparseIndexes: true,
+	}
+}
+
+// The test goes through the fields of Policy, so it also fails for a new rule that can't be set or dropped alone.
+func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	put := func(cmd PutPolicy, want Policy) {
+		t.Helper()
+		must(t, s, cmd)
+		all, err := s.Policies()
+		if err != nil || len(all) != 1 {
+			t.Fatal(all, err)
+		}
+		if want.Generation = all[0].Generation; !reflect.DeepEqual(all[0].Policy, want) {
+			t.Errorf("after %+v the policy is %+v", cmd, all[0].Policy)
+		}
+	}
+	full := fullPolicy("a")
+	put(PutPolicy{Policy: full}, full)
+	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: []string{}, KeepTags: []string{}}}, full)
+	var names []string
+	for field := range reflect.TypeFor[Policy]().Fields() {
+		if field.Name == "Pattern" || field.Name == "Generation" {
+			continue
+		}
+		name := strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(field.Name, "-$0"))
+		names = append(names, name)
+		only, without := Policy{Pattern: "a"}, full
+		rule := reflect.ValueOf(&without).Elem().FieldByIndex(field.Index)
+		if rule.IsZero() {
+			t.Fatalf("fullPolicy lacks %s", field.Name)
+		}
+		reflect.ValueOf(&only).Elem().FieldByIndex(field.Index).Set(rule)
+		rule.SetZero()
+		put(PutPolicy{Policy: Policy{Pattern: "a"}, Unset: []string{name}}, without)
+		put(PutPolicy{Policy: only}, full)
+	}
+	if _, err := do(t, s, PutPolicy{Policy: full, Unset: []string{"typo"}}); !errors.Is(err, ErrPolicyInvalid) {
+		t.Errorf("an unknown rule was dropped: %v", err)
+	}
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names})
+	if all, err := s.Policies(); err != nil || len(all) > 0 {
+		t.Errorf("a policy without rules stays: %+v, %v", all, err)
+	}
+}
+
+func TestPoliciesOfExplainsTheRules(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	must(t, s, PutPolicy{Policy: fullPolicy("**")})
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}})
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/a", Undo: 7}})
+	applied, rules, err := s.PoliciesOf("team/a")
+	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}
+	if err != nil || !reflect.DeepEqual(rules, want) {
+		t.Errorf("the rules are %+v, %v", rules, err)
+	}
+	for i, want := range []Policy{
+		{Pattern: "team/a", Undo: 7}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
+		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true},
+	} {
+		if want.Generation = applied[i].Generation; !reflect.DeepEqual(applied[i].Policy, want) {
+			t.Errorf("%+v applies, want %+v", applied[i].Policy, want)
+		}
+	}
 }

@@ -62,9 +62,9 @@ func (s *State) DeletedBody(r Repo, d digest.Digest) ([]byte, error) {
 }
 
 // RestoreManifest points tags at a manifest, and takes the manifest out of the trash if the repository lacks it. Pushed
-// is the push time for tags that don't point at this manifest yet, in ms since 1970, or 0 for now. TagsByTime sorts by
-// the push time. Body is the result of State.DeletedBody. Without it each node reads its own copy in the trash, and
-// stops if that is damaged.
+// is the push time for tags that don't point at this manifest yet, in ms since 1970, and TagsByTime sorts by it. If
+// it is 0, a tag from the trash keeps its push time, and other tags count as pushed now. Body is the result of
+// State.DeletedBody. Without it each node reads its own copy in the trash, and stops if that is damaged.
 //
 // It is refused with:
 //   - ErrManifestUnknown if the manifest is neither in the repository nor in its trash
@@ -107,9 +107,17 @@ func (m RestoreManifest) apply(c *change) (Answer, error) {
 			return nil, err
 		}
 	}
-	c.tagOrLease(r, h, m.Tags, min(cmp.Or(m.Pushed, c.now), c.now))
+	if len(m.Tags) == 0 {
+		c.tagOrLease(r, h, nil, c.now)
+	}
 	for _, t := range m.Tags {
-		if _, trashed := c.tag(r.trash(), t); trashed == h {
+		pushed := m.Pushed
+		_, trashed := c.tag(r.trash(), t)
+		if _, now := c.tag(r, t); trashed == h && now == "" {
+			pushed = cmp.Or(pushed, c.pushedAt(r.trash(), t))
+		}
+		c.tagOrLease(r, h, []Tag{t}, min(cmp.Or(pushed, c.now), c.now))
+		if trashed == h {
 			c.dropTrashedTag(r, t)
 		}
 	}

@@ -1,8 +1,12 @@
 package fsm
 
 import (
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/opencontainers/go-digest"
 )
 
 // Nodes report one pull a day. A policy must not delete an image that clients pull every hour.
@@ -25,7 +29,7 @@ func TestPulledTagsAreInUse(t *testing.T) {
 		if err != nil || len(tags) != 1 {
 			t.Fatal(tags, err)
 		}
-		if keeps, why := rules.Retention().Keeps(tags[0]); keeps != test.keeps {
+		if keeps, why := newRetention(rules, nil).Keeps(tags[0]); keeps != test.keeps {
 			t.Errorf("after %d more hours: %t, %s", test.hours, keeps, why)
 		}
 	}
@@ -51,5 +55,63 @@ func TestPushingAgainKeepsATag(t *testing.T) {
 	}
 	if err := s.Check(); err != nil {
 		t.Error(err)
+	}
+}
+
+// In each case, the newest image comes first, and = joins the tags of one image.
+func TestRetentionOfVersions(t *testing.T) {
+	for _, test := range []struct {
+		policy                  Policy
+		images, kept, inversion string
+	}{
+		{Policy{KeepLast: 3}, "1.9 1.8 1.7 1.12 1.11 1.10", "1.9 1.8 1.7", "1.12 1.9"},
+		{Policy{KeepVersions: 3}, "1.9 1.8 1.7 1.12 1.11 1.10", "1.12 1.11 1.10", ""},
+		{Policy{KeepVersions: 1, KeepLast: 1}, "main v9 v10=latest", "main v10 latest", ""},
+		{Policy{KeepVersions: 2}, "2.0-rc2 2.0-rc1 1.9 1.8 1.8-rc1 1.7", "2.0-rc2 2.0-rc1 1.9 1.8", ""},
+		{Policy{KeepVersions: 2}, "1.3.1=1.3=1 1.2.4=1.2 1.2.3", "1.3.1 1.3 1 1.2.4 1.2", ""},
+		{Policy{KeepVersions: 2}, "1.3-alpine 1.3 1.2-alpine 1.2 1.1", "1.3-alpine 1.3 1.2-alpine 1.2", ""},
+		{Policy{KeepVersions: 1}, "20261201 1234567 3f2a1bc 1.0", "1.0", ""},
+		{Policy{KeepVersions: 2}, "9 10 11", "10 11", ""},
+		{Policy{KeepVersions: 5}, "0.0.1-rc1 main", "0.0.1-rc1", ""},
+		{Policy{KeepLast: 1}, "1.2.3=1.2 1.2.2", "1.2.3 1.2", ""},
+		{Policy{KeepLast: 1}, "1234567 1.2", "1234567", ""},
+	} {
+		var tags []TagAt
+		for _, image := range strings.Fields(test.images) {
+			for name := range strings.SplitSeq(image, "=") {
+				tags = append(tags, TagAt{Tag: Tag(name), Digest: digest.FromString(image)})
+			}
+		}
+		retention := newRetention(test.policy, tags)
+		var kept []string
+		for _, tag := range tags {
+			if keeps, _ := retention.Keeps(TagInfo{Tag: tag.Tag, Move: Move{Digest: tag.Digest}}); keeps {
+				kept = append(kept, string(tag.Tag))
+			}
+		}
+		inversion := ""
+		if higher, lower, found := retention.Inversion(); found {
+			inversion = fmt.Sprint(higher, " ", lower)
+		}
+		if strings.Join(kept, " ") != test.kept || inversion != test.inversion {
+			t.Errorf("%+v keeps %q of %q, with the inversion %q", test.policy, kept, test.images, inversion)
+		}
+	}
+}
+
+func TestOrderOfVersions(t *testing.T) {
+	var last Version
+	for i, tag := range strings.Fields("9 10 20261201 0.1 1.0.0-alpha 1.0-beta.2 1.0-beta.11 1.0-rc9 1.0-rc10 1.0 " +
+		"v1.0.1 1.9-alpine 1.10b1 1.10 v2") {
+		v, ok := ParseVersion(Tag(tag))
+		if !ok || i > 0 && (v.Compare(last) <= 0 || last.Compare(v) >= 0) {
+			t.Errorf("%s is not above the version before it", tag)
+		}
+		last = v
+	}
+	for _, tag := range []Tag{"latest", "v", "3f2a1bc", "pr-12", "1.99999999999999999999"} {
+		if _, ok := ParseVersion(tag); ok {
+			t.Errorf("%s is a version", tag)
+		}
 	}
 }

@@ -115,12 +115,22 @@ func (c *change) removeTag(r repoID, t Tag) hash {
 
 // deleteTag moves a tag to the trash. If the trash has an older tag of that name, the new one replaces it.
 func (c *change) deleteTag(r repoID, t Tag) {
+	pushed := c.pushedAt(r, t)
 	h := c.removeTag(r, t)
-	c.addHistory(r, t, "", c.now)
+	c.addHistory(r, t, "", pushed)
 	c.dropTrashedTag(r, t)
 	c.putTag(r.trash(), t, h, c.now)
 	c.repo(r).Trash++
 	c.lease(item{r.trash(), kindTag, string(t)}, c.undoOf(r))
+}
+
+// pushedAt returns the time of the last push of a tag, which may be in the trash. It returns 0 if there is no such tag.
+func (c *change) pushedAt(r repoID, t Tag) uint64 {
+	var m move
+	if at, h := c.tag(r, t); h != "" {
+		c.record(bucketHistory, r.live().key(at.move(t)), &m)
+	}
+	return m.Pushed
 }
 
 // dropTrashedTag removes a tag from the trash, if it is there.

@@ -15,6 +15,7 @@ type Deleted struct {
 	Tag       Tag
 	Digest    digest.Digest
 	Time      time.Time
+	Pushed    time.Time // of a tag
 	By        string
 	ImageSize int64
 	Until     time.Time // when a sweep may remove it at the earliest
@@ -69,7 +70,7 @@ func deletedItem(tx *bolt.Tx, i item) (Deleted, error) {
 		if err != nil {
 			return out, err
 		}
-		out.Tag, out.Time, out.By = Tag(i.name), FromMillis(m.Time), m.By
+		out.Tag, out.Time, out.Pushed, out.By = Tag(i.name), FromMillis(m.Time), FromMillis(m.Pushed), m.By
 	}
 	out.Digest = h.digest()
 	for _, part := range []repoID{i.repo, live} {

@@ -11,7 +11,7 @@ import (
 // An image without a tag stays while it is pulled every day, also if deleted images are kept for only a day.
 func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy{Pattern: "**", Undo: 24}})
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Undo: 24}})
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	put := image("a", []digest.Digest{blobDigest(1)}, "", "x")
 	must(t, s, put)

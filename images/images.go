@@ -25,7 +25,7 @@ const (
 	changeCost = 128 << 10
 )
 
-// Config has the parts of a node that Images uses. All fields must be set.
+// Config has the parts of a node that Images uses. All fields but AuditRetention must be set.
 type Config struct {
 	ID    model.NodeID // of this node
 	State *fsm.State
@@ -33,7 +33,9 @@ type Config struct {
 	Log   Log
 	// FetchManifest returns another node's copy of a manifest. Images checks its digest.
 	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
-	Logger        *slog.Logger
+	// AuditRetention records the tags that a retention policy has deleted.
+	AuditRetention func(repo string, tags []string)
+	Logger         *slog.Logger
 }
 
 // Images is the cluster's images, as one node serves them. It is safe for concurrent use.
@@ -75,7 +77,7 @@ func New(cfg Config) *Images {
 		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},
 		Leases:    s.leases, Log: s.log, Parsing: parsing,
 		collector: collector{
-			state: cfg.State, log: cfg.Log, leases: s.leases, logger: cfg.Logger,
+			state: cfg.State, log: cfg.Log, leases: s.leases, audit: cfg.AuditRetention, logger: cfg.Logger,
 		},
 	}
 }

@@ -41,7 +41,10 @@ func (c *collector) retainIn(ctx context.Context, repo fsm.Repo) error {
 	if err != nil || !rules.HasRetention() {
 		return err
 	}
-	keep := rules.Retention()
+	keep, err := c.state.Retention(repo, rules)
+	if err != nil {
+		return err
+	}
 	for after := ""; ctx.Err() == nil; {
 		tags, next, err := c.state.TagsByTime(repo, after, retentionBatch)
 		if err != nil {
@@ -54,9 +57,7 @@ func (c *collector) retainIn(ctx context.Context, repo fsm.Repo) error {
 			}
 		}
 		if len(old.Tags) > 0 {
-			c.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(old.Tags))
-			by := "a policy" // has a space, unlike the names of users
-			_, err = c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: by, Command: old})
+			err = c.deleteTags(ctx, old)
 		}
 		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) || next == "" {
 			return err
@@ -64,4 +65,22 @@ func (c *collector) retainIn(ctx context.Context, repo fsm.Repo) error {
 		after = next
 	}
 	return ctx.Err()
+}
+
+// deleteTags deletes tags in the name of a policy, and reports them to the audit log.
+func (c *collector) deleteTags(ctx context.Context, old fsm.DeleteTags) error {
+	c.logger.Info("deleting tags that the policy does not keep", "repository", old.Repo, "tags", len(old.Tags))
+	answer, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: old})
+	if err != nil || c.audit == nil {
+		return err
+	}
+	all := answer.(fsm.DeleteTagsAnswer).Deleted == len(old.Tags)
+	var deleted []string
+	for _, t := range old.Tags {
+		if _, err := c.state.ResolveTag(old.Repo, t.Tag); all || err != nil { // a tag that was moved meanwhile stays
+			deleted = append(deleted, string(t.Tag))
+		}
+	}
+	c.audit(string(old.Repo), deleted)
+	return nil
 }

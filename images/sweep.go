@@ -16,6 +16,7 @@ type collector struct {
 	state  *fsm.State
 	log    Log
 	leases *Leases
+	audit  func(repo string, tags []string) // see Config.AuditRetention
 	logger *slog.Logger
 }
 

@@ -2,16 +2,20 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"pier/api/access"
+	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 )
 
 const (
-	testedTags   = 100_000 // testPolicy reads about this many tags
+	testedTags   = 100_000 // forecast reads about this many tags
 	shownResults = 1000
 )
 
@@ -23,9 +27,9 @@ type policies struct {
 func (ps policies) routes() []route {
 	return []route{
 		answer(client.ListPolicies, latest(ps.listPolicies)),
-		answer(client.SetPolicy, setPolicy),
-		answer(client.RemovePolicy, removePolicy),
-		answer(client.TestPolicy, ps.testPolicy),
+		answer(client.SetPolicy, ps.setPolicy),
+		answer(client.RemovePolicy, ps.removePolicy),
+		answer(client.TestPolicy, latest(ps.testPolicy)),
 		answer(client.ExplainPolicy, latest(ps.explainPolicy)),
 	}
 }
@@ -41,15 +45,21 @@ func stateHours(name, text string) (uint32, error) {
 	return uint32(d / time.Hour), nil
 }
 
-func statePolicy(in client.Policy) (fsm.Policy, error) {
-	out := fsm.Policy{
-		Pattern: in.Pattern, Immutable: in.Immutable, Quota: in.Quota, KeepLast: in.KeepLast, KeepTags: in.KeepTags,
+// policyCommand converts a request to change a policy.
+func policyCommand(in client.Policy) (out fsm.PutPolicy, err error) {
+	for _, name := range in.Unset {
+		if !slices.Contains(client.RuleNames, name) {
+			return out, invalid(fmt.Errorf("no rule %.40q; the rules are %s", name, strings.Join(client.RuleNames, ", ")))
+		}
 	}
-	var err error
-	if out.Undo, err = stateHours("undo", in.Undo); err == nil {
-		out.KeepUsed, err = stateHours("keep-used", in.KeepUsed)
+	p := fsm.Policy{
+		Pattern: in.Pattern, Immutable: in.Immutable, Quota: in.Quota, KeepLast: in.KeepLast,
+		KeepVersions: in.KeepVersions, KeepTags: in.KeepTags, SparseIndexes: in.SparseIndexes,
 	}
-	return out, err
+	if p.Undo, err = stateHours("undo", in.Undo); err == nil {
+		p.KeepUsed, err = stateHours("keep-used", in.KeepUsed)
+	}
+	return fsm.PutPolicy{Policy: p, Unset: in.Unset}, err
 }
 
 func hours(n uint32) string {
@@ -67,7 +77,8 @@ func clientPolicies(list []fsm.PolicyUse) []client.Policy {
 	for _, p := range list {
 		out = append(out, client.Policy{
 			Pattern: p.Pattern, Undo: hours(p.Undo), Immutable: p.Immutable, Quota: p.Quota, KeepLast: p.KeepLast,
-			KeepUsed: hours(p.KeepUsed), KeepTags: p.KeepTags, Used: p.Used,
+			KeepVersions: p.KeepVersions, KeepUsed: hours(p.KeepUsed), KeepTags: p.KeepTags,
+			SparseIndexes: p.SparseIndexes, Used: p.Used,
 		})
 	}
 	return out
@@ -83,48 +94,113 @@ func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client
 	return clientPolicies(all), err
 }
 
-func setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.None, error) {
-	p, err := statePolicy(in)
-	if err == nil {
-		_, err = s.Propose(ctx, fsm.PutPolicy{Policy: p})
-	}
-	return client.None{}, err
-}
-
-func removePolicy(ctx context.Context, s *access.Session, in client.Policy) (client.None, error) {
-	_, err := s.Propose(ctx, fsm.DeletePolicy{Pattern: in.Pattern})
-	return client.None{}, err
-}
-
-// testPolicy returns which tags of the pattern the policy would keep, and why.
-func (ps policies) testPolicy(
-	ctx context.Context, s *access.Session, in client.Policy,
-) (out client.PolicyTest, err error) {
-	p, err := statePolicy(in)
-	out.Results = []client.PolicyResult{}
+func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
+	cmd, err := policyCommand(in)
 	if err != nil {
-		return out, err
+		return client.PolicyEffect{}, err
 	}
-	err = s.EachRepository(ctx, in.Pattern, "", func(name fsm.Repo) (bool, error) {
-		rules := p.Retention()
-		for after := ""; ; {
-			tags, next, err := ps.state.TagsByTime(name, after, pageSize)
-			for _, t := range tags {
-				keep, reason := rules.Keeps(t)
-				if out.Tags++; !keep {
-					out.Deletes++
-				}
-				if len(out.Results) < shownResults {
-					out.Results = append(out.Results, client.PolicyResult{
-						Repository: string(name), Tag: string(t.Tag), Pushed: t.Pushed, Pulled: t.Pulled, Keep: keep,
-						Reason: reason,
-					})
-				}
+	answer, err := s.Propose(ctx, cmd)
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	return ps.effect(ctx, s, answer.(fsm.PolicyAnswer), false)
+}
+
+func (ps policies) removePolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
+	answer, err := s.Propose(ctx, fsm.DeletePolicy{Pattern: in.Pattern})
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	change := answer.(fsm.PolicyAnswer)
+	removed := apierr.Printable(clientPolicies([]fsm.PolicyUse{{Policy: change.Was}})[0].Describe())
+	s.Request.Object.Target = removed[:min(len(removed), maxTarget)]
+	return ps.effect(ctx, s, change, false)
+}
+
+func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
+	cmd, err := policyCommand(in)
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	change, err := ps.state.TryPolicy(cmd)
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	return ps.effect(ctx, s, change, true)
+}
+
+// effect returns how a change of a policy changes the rules for its pattern, and which tags retention then deletes. If
+// list is set, it also lists the tags.
+func (ps policies) effect(
+	ctx context.Context, s *access.Session, change fsm.PolicyAnswer, list bool,
+) (client.PolicyEffect, error) {
+	pattern := change.Now.Pattern
+	was, _, wasErr := ps.state.PoliciesWith(change.Was, pattern)
+	now, _, err := ps.state.PoliciesWith(change.Now, pattern)
+	if err = errors.Join(wasErr, err); err != nil {
+		return client.PolicyEffect{}, err
+	}
+	out := client.PolicyEffect{
+		RuleChange: client.CompareRules(clientPolicies(was), clientPolicies(now)), Results: []client.PolicyResult{},
+	}
+	err = s.EachRepository(ctx, pattern, "", func(name fsm.Repo) (bool, error) {
+		_, rules, err := ps.state.PoliciesWith(change.Now, string(name))
+		if err == nil && (list || rules.HasRetention()) {
+			err = ps.forecast(ctx, name, rules, list, &out)
+		}
+		if errors.Is(err, fsm.ErrNameUnknown) { // it was deleted meanwhile
+			err = nil
+		}
+		return err == nil && !out.Incomplete, err
+	})
+	if err != nil && !list { // the change was made, so the call must not fail
+		out.Incomplete, err = true, nil
+	}
+	return out, err
+}
+
+// forecast adds to out what rules do with the tags of a repository.
+func (ps policies) forecast(
+	ctx context.Context, name fsm.Repo, rules fsm.Policy, list bool, out *client.PolicyEffect,
+) error {
+	retention, err := ps.state.Retention(name, rules)
+	if err != nil {
+		return err
+	}
+	for after, more := "", true; more; more = after != "" {
+		if out.Incomplete = out.Tags >= testedTags || ctx.Err() != nil; out.Incomplete {
+			break
+		}
+		var tags []fsm.TagInfo
+		if tags, after, err = ps.state.TagsByTime(name, after, pageSize); err != nil {
+			return err
+		}
+		for _, t := range tags {
+			keep, reason := retention.Keeps(t)
+			out.Tags++
+			alike := out.Tags - out.Deletes
+			if !keep {
+				out.Deletes++
+				alike = out.Deletes
 			}
-			if after = next; err != nil || next == "" || out.Tags >= testedTags || ctx.Err() != nil {
-				return err == nil && out.Tags < testedTags, err
+			if list && alike <= shownResults {
+				out.Results = append(out.Results, client.PolicyResult{
+					Repository: string(name), Tag: string(t.Tag), Pushed: t.Pushed, Pulled: t.Pulled, Keep: keep,
+					Reason: reason,
+				})
 			}
 		}
-	})
-	return out, err
+	}
+	if deleted, kept, found := retention.Inversion(); found && len(out.Inversions) < shownResults {
+		out.Inversions = append(out.Inversions,
+			client.Inversion{Repository: string(name), Deleted: string(deleted), Kept: string(kept)})
+	}
+	return nil
+}
+
+// RulesAfterRename returns how a new name changes the rules for a repository.
+func (rs Repositories) RulesAfterRename(in client.RepositoryRequest) (client.RuleChange, error) {
+	was, _, wasErr := rs.state.PoliciesOf(fsm.Repo(in.Repository))
+	now, _, err := rs.state.PoliciesOf(fsm.Repo(in.To))
+	return client.CompareRules(clientPolicies(was), clientPolicies(now)), errors.Join(wasErr, err)
 }

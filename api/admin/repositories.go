@@ -97,7 +97,8 @@ func (rs Repositories) listTags(
 	out.Tags, out.Next = make([]client.Tag, 0, len(tags)), base64.RawURLEncoding.EncodeToString([]byte(next))
 	for _, t := range tags {
 		tag := client.Tag{
-			Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By, Pulled: t.Pulled,
+			Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
+			Pushed: t.Pushed, Pulled: t.Pulled,
 		}
 		if in.Platforms {
 			tag.Platforms = rs.Platforms(ctx, repo, t.Move)
@@ -277,27 +278,33 @@ func (rs Repositories) deleteRepository(
 
 func (rs Repositories) renameRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
-) (client.None, error) {
+) (client.RuleChange, error) {
 	if err := mayRename(s, in); err != nil {
-		return client.None{}, err
+		return client.RuleChange{}, err
 	}
 	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: fsm.Repo(in.Repository), To: fsm.Repo(in.To)})
-	return client.None{}, err
+	if err != nil {
+		return client.RuleChange{}, err
+	}
+	return rs.RulesAfterRename(in)
 }
 
 func (rs Repositories) restoreRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
-) (client.None, error) {
+) (client.RuleChange, error) {
 	if in.To == "" {
 		in.To = in.Repository
 	}
 	if in.To != in.Repository {
 		if err := mayRename(s, in); err != nil {
-			return client.None{}, err
+			return client.RuleChange{}, err
 		}
 	}
 	_, err := rs.changes.propose(ctx, s, fsm.RestoreRepository{Repo: fsm.Repo(in.Repository), As: fsm.Repo(in.To)})
-	return client.None{}, err
+	if err != nil {
+		return client.RuleChange{}, err
+	}
+	return rs.RulesAfterRename(in)
 }
 
 // mayRename checks the rights to rename a repository. The caller needs push on the new name. It also needs delete on
@@ -328,7 +335,7 @@ func (rs Repositories) listTrash(
 		for _, d := range list {
 			out.Deleted = append(out.Deleted, client.Deleted{
 				Repository: string(d.Repo), Tag: string(d.Tag), Digest: d.Digest.String(), Time: d.Time, By: d.By,
-				Bytes: d.ImageSize, Until: d.Until,
+				Bytes: d.ImageSize, Pushed: d.Pushed, Until: d.Until,
 			})
 		}
 		if next != "" {

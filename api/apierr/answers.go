@@ -71,7 +71,8 @@ var answers = []struct {
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},
-	{fsm.ErrPolicyInvalid, 400, Invalid, 0, "not a valid policy"},
+	{fsm.ErrPolicyInvalid, 400, Invalid, 0,
+		"not a valid policy; the pattern must be NAME, PREFIX/** or **, and patterns of tags look like v*"},
 	{fsm.ErrPolicyUnknown, 404, NameUnknown, 0, "no such policy; `pier policy ls` lists the policies"},
 
 	{fsm.ErrPrincipalUnknown, 404, NameUnknown, 0,

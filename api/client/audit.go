@@ -21,6 +21,9 @@ type AuditLine struct {
 	Status     int       `json:"status"`
 }
 
+// ActionRetention is the Action of the lines about tags that a retention policy has deleted. They have no request.
+const ActionRetention = "DELETE retention"
+
 // AuditPage has lines of all nodes that answered, oldest first.
 type AuditPage struct {
 	Lines []AuditLine `json:"lines"`

@@ -42,6 +42,7 @@ type Tag struct {
 	Bytes     int64     `json:"bytes"`
 	Platforms []string  `json:"platforms,omitempty"`
 	Moved     time.Time `json:"moved"`
+	Pushed    time.Time `json:"pushed"` // a restored tag keeps this time
 	By        string    `json:"by,omitempty"`
 	Pulled    time.Time `json:"pulled,omitzero"`
 }
@@ -72,8 +73,8 @@ type Move struct {
 }
 
 // SetTagsRequest points tags at an image of the repository, or only takes the image out of the trash. Replace allows
-// moving tags that point elsewhere. Pushed is the original push time of tags from a backup. Without it, policies treat
-// these tags as newly pushed.
+// moving tags that point elsewhere. Pushed is the original push time of the tags. Without it, a tag from the
+// trash keeps its push time, and policies treat other tags as newly pushed.
 type SetTagsRequest struct {
 	Repository string    `json:"repository"`
 	Digest     string    `json:"digest"`
@@ -137,6 +138,7 @@ type Deleted struct {
 	Tag        string    `json:"tag,omitempty"`
 	Digest     string    `json:"digest,omitempty"`
 	Time       time.Time `json:"time,omitzero"`
+	Pushed     time.Time `json:"pushed,omitzero"` // of a tag
 	By         string    `json:"by,omitempty"`
 	Bytes      int64     `json:"bytes"`
 	Until      time.Time `json:"until"`
@@ -168,13 +170,13 @@ var (
 		Path: "/repository/delete", Right: MayDelete, Repo: RepositoryRequest.repo, Target: RepositoryRequest.target,
 	}
 	// RenameRepository renames a repository. The caller also needs the right to push to the new name.
-	RenameRepository = Call[RepositoryRequest, None]{
+	RenameRepository = Call[RepositoryRequest, RuleChange]{
 		Path: "/repository/rename", Right: MayDelete, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
 	// RestoreRepository restores the most recently deleted repository with the name. If To is set, it becomes the new
 	// name, which needs the same rights as RenameRepository.
-	RestoreRepository = Call[RepositoryRequest, None]{
+	RestoreRepository = Call[RepositoryRequest, RuleChange]{
 		Path: "/repository/restore", Right: MayPush, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}

@@ -45,13 +45,14 @@ func (e Event) Tried() bool {
 
 // sentences say what a request did, by its action in the audit log.
 var sentences = map[string]string{
-	"PUT manifest":    "`who` pushed `what`",
-	"DELETE manifest": "`who` deleted `what`",
-	"DELETE blob":     "`who` deleted a layer of `what`",
-	"GET manifest":    "`who` pulled `what`",
-	"HEAD manifest":   "`who` pulled `what`",
-	"GET blob":        "`who` pulled `what`",
-	"HEAD blob":       "`who` pulled `what`",
+	"PUT manifest":     "`who` pushed `what`",
+	"DELETE manifest":  "`who` deleted `what`",
+	"DELETE retention": "A retention policy deleted `what`",
+	"DELETE blob":      "`who` deleted a layer of `what`",
+	"GET manifest":     "`who` pulled `what`",
+	"HEAD manifest":    "`who` pulled `what`",
+	"GET blob":         "`who` pulled `what`",
+	"HEAD blob":        "`who` pulled `what`",
 
 	"POST /api/v1/tag/set":               "`who` moved `what` to another image",
 	"POST /api/v1/images/delete":         "`who` deleted `what`",

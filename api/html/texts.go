@@ -281,6 +281,7 @@ var korean = map[string]string{
 	"%s at %s":       "%s, 노드 %s",
 	"Nodes record pulls if they run with --audit-pulls.": "노드를 --audit-pulls로 실행하면 pull도 기록합니다.",
 
+	"A retention policy deleted `what`":          "보존 정책: `what` 삭제",
 	"`who` pushed `what`":                        "`who`: `what` push",
 	"`who` deleted `what`":                       "`who`: `what` 삭제",
 	"`who` deleted a layer of `what`":            "`who`: `what` 레이어 삭제",

@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
-	"strconv"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -17,16 +17,16 @@ func newPolicy() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("policy", "Delete old tags by rules, and set quotas and immutable tags",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
-		newPolicySet(o), newPolicyTest(o), newPolicyExplain(o),
+		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o),
 		&cobra.Command{
 			Use: "ls", Short: "List the policies", Args: cobra.NoArgs, Example: "  pier policy ls",
 			RunE: fetch(o, client.ListPolicies, printPolicies),
 		},
 		&cobra.Command{
 			Use: "rm PATTERN", Short: "Remove a policy", Args: cobra.ExactArgs(1), Example: "  pier policy rm 'ci/**'",
-			RunE: act(o, client.RemovePolicy, func(args []string) (client.Policy, string) {
-				return client.Policy{Pattern: args[0]}, "removed the policy of " + args[0]
-			}),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return o.changePolicy(cmd, client.RemovePolicy, client.Policy{Pattern: args[0]}, "removed")
+			},
 		},
 	)
 }
@@ -43,18 +43,33 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	f.StringSliceVar(&p.Immutable, "immutable", nil, "tags that can't be moved and that policies keep, such as 'v*'")
 	f.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
 	f.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many newest images")
+	f.IntVar(&p.KeepVersions, "keep-versions", 0, "keep this many highest releases, by tags such as 1.12 or v2.0.1")
 	f.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
 	f.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
+	f.BoolVar(&p.SparseIndexes, "sparse-indexes", false, "accept an index with only some of its platforms")
 }
 
-func (p *policyFlags) policy(args []string) (client.Policy, error) {
-	p.Pattern = args[0]
+// request returns the change that the flags ask for. An empty value is an error, since an unset shell variable must not
+// drop a rule.
+func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy, error) {
+	p.Pattern = pattern
 	if p.quota != "" {
 		n, err := humanize.ParseBytes(p.quota)
-		if err != nil || n == 0 || n > 1<<62 {
+		if err != nil || n > 1<<62 {
 			return p.Policy, usageError("--quota %s: want a size above zero, such as 500GiB", p.quota)
 		}
 		p.Quota = int64(n)
+	}
+	rules := client.RulesOf(p.Policy)
+	for _, name := range client.RuleNames {
+		switch {
+		case !cmd.Flags().Changed(name) || slices.ContainsFunc(rules, func(r client.Rule) bool { return r.Name == name }):
+		case name == "sparse-indexes":
+			p.Unset = append(p.Unset, name)
+		default:
+			return p.Policy, usageError("--%s: want a value above zero or not empty; to drop the rule, run "+
+				"`pier policy unset '%s' %s`", name, pattern, name)
+		}
 	}
 	return p.Policy, nil
 }
@@ -63,21 +78,89 @@ const policyHelp = "PATTERN is NAME, PREFIX/** or **.\n\n" +
 	"Several policies can match one repository. Each rule then comes from the longest pattern that sets\n" +
 	"it. The --keep flags together count as one rule. Quotas are different: all of them apply.\n\n" +
 	"If a policy has --keep flags, Pier checks the tags every hour. It deletes each tag that matches none\n" +
-	"of these flags. Deleted tags can be restored."
+	"of these flags. Deleted tags can be restored.\n\n" +
+	"--keep-last goes by the time of the push, and --keep-versions by the number in the tag. Pre-releases\n" +
+	"such as 2.0-rc1 don't count as versions, and stay while they are above the lowest kept release."
 
 func newPolicySet(o *controlOptions) *cobra.Command {
 	p := &policyFlags{}
 	cmd := &cobra.Command{
-		Use: "set PATTERN", Short: "Add a policy, or replace the one with the same pattern", Args: cobra.ExactArgs(1),
+		Use: "set PATTERN", Short: "Set rules of a policy, and keep its other rules", Args: cobra.ExactArgs(1),
 		Long: policyHelp,
 		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --undo 1d\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			in, err := p.policy(args)
+			in, err := p.request(cmd, args[0])
 			if err != nil {
 				return err
 			}
-			_, err = call(cmd, o, client.SetPolicy, in, printLine("set the policy of "+args[0]))
+			if len(client.RulesOf(in))+len(in.Unset) == 0 {
+				return usageError("add a rule, such as --keep-last 10; `pier policy rm` removes a policy")
+			}
+			return o.changePolicy(cmd, client.SetPolicy, in, "set")
+		},
+	}
+	p.add(cmd)
+	return cmd
+}
+
+func newPolicyUnset(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use: "unset PATTERN RULE...", Short: "Drop rules from a policy", Args: cobra.MinimumNArgs(2),
+		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
+		Example: "  pier policy unset 'ci/**' quota keep-used",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			all, err := do(cmd, o, client.ListPolicies, client.None{})
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(all, func(p client.Policy) bool { return p.Pattern == args[0] }) {
+				return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", args[0])
+			}
+			return o.changePolicy(cmd, client.SetPolicy, client.Policy{Pattern: args[0], Unset: args[1:]}, "changed")
+		},
+	}
+}
+
+// changePolicy makes a call that changes a policy, and prints the rules that apply afterwards.
+func (o *controlOptions) changePolicy(
+	cmd *cobra.Command, c client.Call[client.Policy, client.PolicyEffect], in client.Policy, done string,
+) error {
+	effect, err := call(cmd, o, c, in, func(w io.Writer, e client.PolicyEffect) {
+		fmt.Fprintf(w, "%s the policy of %s\n", done, in.Pattern)
+		printRules(w, e.Policies)
+		printEnded(w, e.Ended)
+		if e.Deletes > 0 {
+			fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n", deletes(e), in.Pattern)
+		}
+	})
+	warnInversions(cmd, effect.Inversions)
+	return err
+}
+
+func newPolicyTest(o *controlOptions) *cobra.Command {
+	p := &policyFlags{}
+	cmd := &cobra.Command{
+		Use: "test PATTERN", Short: "Show which tags a policy would delete, without setting it", Args: cobra.ExactArgs(1),
+		Long: "The result is that of `pier policy set` with the same flags, together with the policies that exist.\n" +
+			"Without flags, it shows what the existing policies delete next.\n\n" + policyHelp,
+		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			in, err := p.request(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			effect, err := call(cmd, o, client.TestPolicy, in, func(w io.Writer, e client.PolicyEffect) {
+				fmt.Fprintln(w, "TAG\tPUSHED\tPULLED\t")
+				for _, v := range e.Results {
+					action := map[bool]string{true: "keep", false: "delete"}[v.Keep]
+					fmt.Fprintf(w, "%s:%s\t%s\t%s\t%s: %s\n", v.Repository, v.Tag, ago(v.Pushed), ago(v.Pulled), action,
+						v.Reason)
+				}
+				printEnded(w, e.Ended)
+				fmt.Fprintf(w, "%s would be deleted\n", deletes(e))
+			})
+			warnInversions(cmd, effect.Inversions)
 			return err
 		},
 	}
@@ -85,34 +168,26 @@ func newPolicySet(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func newPolicyTest(o *controlOptions) *cobra.Command {
-	p := &policyFlags{}
-	cmd := &cobra.Command{
-		Use: "test PATTERN", Short: "Show which tags a policy would delete, without setting it", Args: cobra.ExactArgs(1),
-		Long:    policyHelp,
-		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			in, err := p.policy(args)
-			if err != nil {
-				return err
-			}
-			if in.KeepLast == 0 && in.KeepUsed == "" && len(in.KeepTags) == 0 {
-				return usageError("add a rule for the tags to keep, such as --keep-last 10")
-			}
-			_, err = call(cmd, o, client.TestPolicy, in, func(w io.Writer, t client.PolicyTest) {
-				fmt.Fprintln(w, "TAG\tPUSHED\tPULLED\t")
-				for _, v := range t.Results {
-					action := map[bool]string{true: "keep", false: "delete"}[v.Keep]
-					fmt.Fprintf(w, "%s:%s\t%s\t%s\t%s: %s\n", v.Repository, v.Tag, ago(v.Pushed), ago(v.Pulled), action,
-						v.Reason)
-				}
-				fmt.Fprintf(w, "%d of %s would be deleted\n", t.Deletes, english.Plural(t.Tags, "tag", ""))
-			})
-			return err
-		},
+// deletes says how many tags retention deletes, such as "3 of 12 tags".
+func deletes(e client.PolicyEffect) string {
+	of := "of"
+	if e.Incomplete {
+		of = "of the first"
 	}
-	p.add(cmd)
-	return cmd
+	return fmt.Sprintf("%d %s %s", e.Deletes, of, english.Plural(e.Tags, "tag", ""))
+}
+
+func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
+	for _, i := range inversions {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the policy deletes %s:%s and keeps the lower version %s; "+
+			"--keep-versions N keeps the N highest\n", i.Repository, i.Deleted, i.Kept)
+	}
+}
+
+func printEnded(w io.Writer, ended []client.Rule) {
+	for _, r := range ended {
+		fmt.Fprintf(w, "no longer applies: %s (from %s)\n", r, r.Pattern)
+	}
 }
 
 func newPolicyExplain(o *controlOptions) *cobra.Command {
@@ -126,50 +201,34 @@ func newPolicyExplain(o *controlOptions) *cobra.Command {
 	}
 }
 
-// rules returns the rules of a policy by name.
-func rules(p client.Policy) [][2]string {
-	out := [][2]string{{"undo", p.Undo}, {"immutable", strings.Join(p.Immutable, " ")}, {"quota", ""},
-		{"keep-last", ""}, {"keep-used", p.KeepUsed}, {"keep-tags", strings.Join(p.KeepTags, " ")}}
-	if p.Quota > 0 {
-		out[2][1] = size(p.Quota) + " (" + size(p.Used) + " used)"
+// ruleValue returns the value of a policy's rule. For a quota, it adds how much is used.
+func ruleValue(p client.Policy, r client.Rule) string {
+	if r.Name == "quota" {
+		return r.Value() + " (" + size(p.Used) + " used)"
 	}
-	if p.KeepLast > 0 {
-		out[3][1] = strconv.Itoa(p.KeepLast)
-	}
-	return out
+	return r.Value()
 }
 
 func printPolicies(w io.Writer, policies []client.Policy) {
 	fmt.Fprintln(w, "PATTERN\tRULES")
 	for _, p := range policies {
 		var parts []string
-		for _, rule := range rules(p) {
-			if rule[1] != "" {
-				parts = append(parts, rule[0]+" "+rule[1])
-			}
+		for _, r := range client.RulesOf(p) {
+			parts = append(parts, r.Name+" "+ruleValue(p, r))
 		}
 		fmt.Fprintf(w, "%s\t%s\n", p.Pattern, strings.Join(parts, ", "))
 	}
 }
 
-func printRules(w io.Writer, policies []client.Policy) {
-	set := make(map[string]bool)
-	retention := "" // the pattern that the --keep rules come from
+// printRules prints an answer of client.ExplainPolicy.
+func printRules(w io.Writer, applied []client.Policy) {
 	fmt.Fprintln(w, "RULE\tVALUE\tFROM")
-	for _, p := range policies {
-		for _, rule := range rules(p) {
-			name, value := rule[0], rule[1]
-			keep := strings.HasPrefix(name, "keep")
-			if value == "" || set[name] && name != "quota" || keep && retention != "" && retention != p.Pattern {
-				continue
-			}
-			if set[name] = true; keep {
-				retention = p.Pattern
-			}
-			fmt.Fprintf(w, "%s\t%s\t%s\n", name, value, p.Pattern)
+	for _, p := range applied {
+		for _, r := range client.RulesOf(p) {
+			fmt.Fprintf(w, "%s\t%s\t%s\n", r.Name, ruleValue(p, r), p.Pattern)
 		}
 	}
-	if !set["undo"] {
+	if !slices.ContainsFunc(applied, func(p client.Policy) bool { return p.Undo != "" }) {
 		fmt.Fprintf(w, "undo\t%s\tdefault\n", defaultUndo)
 	}
 }

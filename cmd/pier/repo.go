@@ -20,13 +20,26 @@ func newRepo() *cobra.Command {
 		&cobra.Command{
 			Use: "mv REPOSITORY NAME", Short: "Rename a repository", Args: cobra.ExactArgs(2),
 			Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
-				"afterwards, those that match the new name apply.",
+				"afterwards, those that match the new name apply. The command prints the rules that change.",
 			Example: "  pier repo mv team/app apps/app",
-			RunE: act(o, client.RenameRepository, func(args []string) (client.RepositoryRequest, string) {
-				return client.RepositoryRequest{Repository: args[0], To: args[1]}, args[0] + " is " + args[1] + " now"
-			}),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				_, err := call(cmd, o, client.RenameRepository, client.RepositoryRequest{Repository: args[0], To: args[1]},
+					printRenamed(args[0]+" is "+args[1]+" now"))
+				return err
+			},
 		},
 	)
+}
+
+// printRenamed returns a function for call that prints the line, and the rules that a repository's new name changes.
+func printRenamed(line string) func(io.Writer, client.RuleChange) {
+	return func(w io.Writer, change client.RuleChange) {
+		fmt.Fprintln(w, line)
+		printEnded(w, change.Ended)
+		for _, r := range change.Began {
+			fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Pattern)
+		}
+	}
 }
 
 // repoOrders sort repositories for `pier repo ls`.

@@ -43,7 +43,7 @@ func newTagList(o *controlOptions) *cobra.Command {
 						}
 					}
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", t.Name, shortDigest(t.Digest), size(t.Bytes),
-						strings.Join(t.Platforms, " "), ago(t.Moved), userName(t.By), ago(t.Pulled), strings.Join(also, " "))
+						strings.Join(t.Platforms, " "), ago(t.Pushed), userName(t.By), ago(t.Pulled), strings.Join(also, " "))
 				}
 				if more {
 					fmt.Fprintln(w, "There are more tags; add --limit")

@@ -91,10 +91,10 @@ func (o *controlOptions) restore(cmd *cobra.Command, d client.Deleted, as string
 		if as == "" {
 			as = d.Repository
 		}
-		_, err := call(cmd, o, client.RestoreRepository, in, printLine(as+" is back"))
+		_, err := call(cmd, o, client.RestoreRepository, in, printRenamed(as+" is back"))
 		return err
 	}
-	in := client.SetTagsRequest{Repository: d.Repository, Digest: d.Digest}
+	in := client.SetTagsRequest{Repository: d.Repository, Digest: d.Digest, Pushed: d.Pushed}
 	if as != "" {
 		d.Tag = as
 	}

@@ -63,9 +63,13 @@ func (p *parts) openImages() error {
 	if err != nil {
 		return fmt.Errorf("set up replication: %w", err)
 	}
+	p.audit = audit.Open(audit.Config{
+		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
+		Space: p.disks.data.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
+	})
 	p.images = images.New(images.Config{
 		ID: p.cluster.ID(), State: p.state, Blobs: p.blobs, Log: p.log, FetchManifest: registry.ManifestFetcher(p.self()),
-		Logger: p.opts.Logger,
+		AuditRetention: p.audit.RecordRetention, Logger: p.opts.Logger,
 	})
 	return nil
 }
@@ -79,10 +83,6 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 		return fmt.Errorf("derive the keys for clients: %w", err)
 	}
 	p.keys.Store(keys)
-	p.audit = audit.Open(audit.Config{
-		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
-		Space: p.disks.data.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
-	})
 	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
 	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, members); err != nil {
 		return fmt.Errorf("set up the API: %w", err)

@@ -1,0 +1,45 @@
+package admin_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// Otherwise a restored tag would count as the newest, and retention would delete a newer one in its place.
+func TestRestoredTagKeepsItsAge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		n := f.Nodes[0]
+		want := func(order ...fsm.Tag) []fsm.TagInfo {
+			t.Helper()
+			tags, _, err := n.State.TagsByTime("a", "", 10)
+			if err != nil || !slices.EqualFunc(tags, order, func(a fsm.TagInfo, b fsm.Tag) bool { return a.Tag == b }) {
+				t.Fatalf("the tags are %v, want %v: %v", tags, order, err)
+			}
+			time.Sleep(time.Second)
+			return tags
+		}
+		f.PushImage(n, "a", "old", `,"annotations":{"v":"1"}`)
+		old := want("old")[0]
+		f.PushImage(n, "a", "new", "")
+		newer := want("new", "old")[0]
+		for _, deletion := range []fsm.Command{
+			fsm.DeleteTags{Repo: "a", Tags: []fsm.TagAt{{Tag: "old"}}}, fsm.DeleteManifest{Repo: "a", Digest: old.Digest},
+		} {
+			f.Propose(deletion)
+			want("new")
+			f.Propose(fsm.RestoreManifest{Repo: "a", Digest: old.Digest, Tags: []fsm.Tag{"old"}})
+			if got := want("new", "old")[1]; !got.Pushed.Equal(old.Pushed) {
+				t.Errorf("the tag was pushed at %v, and now says %v", old.Pushed, got.Pushed)
+			}
+		}
+		// A tag that is moved is in use now, and must not be the next to go.
+		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: newer.Digest, Tags: []fsm.Tag{"old"}, Replace: true})
+		want("old", "new")
+	})
+}
