@@ -254,3 +254,16 @@ func removeLeftovers(path string) error {
 	}
 	return err
 }
+
+// compactBytes is the size of a transaction of Compact, which it holds in memory.
+const compactBytes = 16 << 20
+
+// Compact copies the state to a new file. The copy has no free pages, which may contain removed manifests.
+func (s *State) Compact(path string) error {
+	to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
+	if err != nil {
+		return err
+	}
+	err = boltfile.Guard(s.cfg.Path, func() error { return bolt.Compact(to, s.db, compactBytes) })
+	return errors.Join(err, to.Close())
+}

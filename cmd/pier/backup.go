@@ -119,9 +119,10 @@ func newBackupList(o *controlOptions) *cobra.Command {
 func newBackupVerify(o *controlOptions) *cobra.Command {
 	keys := backup.Options{}
 	cmd := &cobra.Command{
-		Use: "verify TARGET", Short: "Read all backups, and report damaged and missing files",
+		Use: "verify TARGET", Short: "Try a restore of each backup, and report what would be lost",
 		Args: cobra.ExactArgs(1), Example: "  pier backup verify /backup",
-		Long: "The next `pier backup` copies damaged and missing layers again, if the cluster still has them.",
+		Long: "It needs temporary space for one state (TMPDIR chooses the directory), and none for layers.\n" +
+			"The next `pier backup` copies damaged and missing layers again, if the cluster still has them.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target, err := backup.Open(args[0], keys)
 			if err != nil {

@@ -219,7 +219,7 @@ func TestBackupWithoutALayer(t *testing.T) {
 		if len(p.Missing) != 1 || p.Missing[0] != lost {
 			t.Errorf("it lacks %v, not %v", p.Missing, lost)
 		}
-		if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) > 0 {
+		if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) != 1 {
 			t.Errorf("the backup has %+v, %v", found, err)
 		}
 		c.Must(x.Push(img)) // else the test waits at its end until the node drops what is lost

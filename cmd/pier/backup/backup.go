@@ -176,11 +176,14 @@ func (r *run) copy(ctx context.Context, from *client.Client, temp string, progre
 	r.point.Repositories, r.point.Tags = counts.Repositories, counts.Tags
 	var idErr error
 	r.point.Cluster, idErr = state.Setting(fsm.SettingClusterID)
-	if err := errors.Join(err, countErr, idErr, state.Close()); err != nil {
+	if err = errors.Join(err, countErr, idErr); err == nil {
+		err = state.Compact(filepath.Join(temp, "compact.db"))
+	}
+	if err := errors.Join(err, state.Close(), os.Remove(plain)); err != nil {
 		return err
 	}
 	return r.spool(ctx, r.to, temp, stateFile, func(w io.Writer) error {
-		return copyFile(ctx, w, directory(temp), "state.db")
+		return copyFile(ctx, w, directory(temp), "compact.db")
 	})
 }
 

@@ -30,17 +30,35 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 	return Point{}, fmt.Errorf("the oldest backup is from %s; choose a later time", points[0].Time.Format(time.RFC3339))
 }
 
-func writeState(ctx context.Context, from files, p Point, path string) error {
+// writeState writes the state of a point to a file, and opens it. It fails if the state isn't the one that the point's
+// summary describes.
+func writeState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
 	err := writeFile(path, func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
 			_, err := io.Copy(w, r)
 			return err
 		})
 	})
-	if err != nil {
-		return fmt.Errorf("restore the state: %w", err)
+	var state *fsm.State
+	if err == nil {
+		state, err = fsm.Open(fsm.Config{Path: path})
 	}
-	return nil
+	if err != nil {
+		return nil, fmt.Errorf("restore the state: %w", err)
+	}
+	counts, err := state.Counts()
+	switch {
+	case err != nil:
+	case state.AppliedIndex() == 0:
+		err = errors.New("it is empty")
+	case !p.Damaged && (counts.Repositories != p.Repositories || counts.Tags != p.Tags):
+		err = fmt.Errorf("it has %d repositories and %d tags, but the summary says %d and %d",
+			counts.Repositories, counts.Tags, p.Repositories, p.Tags)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("restore the state: %w", err), state.Close())
+	}
+	return state, nil
 }
 
 // Paths returns where to write a layer.
@@ -56,22 +74,14 @@ func (t *Target) Restore(
 	if err != nil {
 		return nil, err
 	}
-	if err := writeState(ctx, from, p, state); err != nil || blob == nil {
-		return nil, err
-	}
-	opened, err := fsm.Open(fsm.Config{Path: state})
+	opened, err := writeState(ctx, from, p, state)
 	if err != nil {
 		return nil, err
 	}
-	err = opened.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		lost = append(lost, m.Digest)
-		return nil
-	})
-	if err != nil {
-		return nil, errors.Join(err, opened.Close())
+	if blob == nil {
+		return nil, opened.Close()
 	}
-	var mu sync.Mutex
-	err = eachBlob(ctx, opened, copies, progress, func(ctx context.Context, b model.Blob) error {
+	lost, err = restoreBlobs(ctx, opened, progress, func(ctx context.Context, b model.Blob) error {
 		to := blob(b.Digest)
 		if info, err := os.Stat(to); err == nil && info.Size() == b.Size {
 			return nil
@@ -79,21 +89,40 @@ func (t *Target) Restore(
 		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 			return err
 		}
-		err := writeFile(to, verified(b.Digest, func(w io.Writer) error {
+		return writeFile(to, verified(b.Digest, func(w io.Writer) error {
 			return copyFile(ctx, w, from, blobFile(b.Digest))
 		}))
-		if errors.Is(err, ErrDamaged) || errors.Is(err, os.ErrNotExist) {
-			needed, err := isNeeded(opened, b.Digest)
-			mu.Lock()
-			defer mu.Unlock()
-			if needed {
-				lost = append(lost, b.Digest)
-			}
+	})
+	return lost, errors.Join(err, opened.Close())
+}
+
+// restoreBlobs calls restore for each blob of a state, several at a time. It returns the damaged manifests, and the
+// blobs that an image needs and for which restore returned ErrDamaged or os.ErrNotExist.
+func restoreBlobs(
+	ctx context.Context, state *fsm.State, progress Progress, restore func(context.Context, model.Blob) error,
+) (lost []digest.Digest, err error) {
+	err = state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
+		lost = append(lost, m.Digest)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	err = eachBlob(ctx, state, copies, progress, func(ctx context.Context, b model.Blob) error {
+		err := restore(ctx, b)
+		if !errors.Is(err, ErrDamaged) && !errors.Is(err, os.ErrNotExist) {
 			return err
+		}
+		needed, err := isNeeded(state, b.Digest)
+		mu.Lock()
+		defer mu.Unlock()
+		if needed {
+			lost = append(lost, b.Digest)
 		}
 		return err
 	})
-	if err := errors.Join(err, opened.Close()); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("restore the layers: %w", err)
 	}
 	return lost, nil

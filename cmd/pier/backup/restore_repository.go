@@ -88,11 +88,7 @@ func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, done
 	if err != nil {
 		return nil, nil, err
 	}
-	path := filepath.Join(temp, "state.db")
-	if err = writeState(ctx, from, p, path); err == nil {
-		state, err = fsm.Open(fsm.Config{Path: path})
-	}
-	if err != nil {
+	if state, err = writeState(ctx, from, p, filepath.Join(temp, "state.db")); err != nil {
 		return nil, nil, errors.Join(err, os.RemoveAll(temp))
 	}
 	return state, func() error { return errors.Join(state.Close(), os.RemoveAll(temp)) }, nil

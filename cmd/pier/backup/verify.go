@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"time"
 
+	"pier/internal/model"
+
 	"github.com/opencontainers/go-digest"
 )
 
@@ -36,41 +38,68 @@ type Verification struct {
 	Faults []string `json:"faults"`
 }
 
-// Verify reads every file of all points. It reports damaged and missing files in Faults, not as an error.
-func (t *Target) Verify(ctx context.Context) (out Verification, err error) {
+// Verify restores each point without writing its blobs: only the state goes to a temporary file. It also reads the
+// other files of each point. It reports what a restore would lose or fail at in Faults, not as an error.
+func (t *Target) Verify(ctx context.Context) (Verification, error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
-		return out, err
+		return Verification{}, err
 	}
 	points, err := t.Points(ctx)
-	seen := make(map[digest.Digest]bool)
-	note := func(what string, fault error) {
-		if fault != nil {
-			out.Faults = append(out.Faults, fmt.Sprintf("%s: %v", what, fault))
-		}
-	}
+	v := &verifier{target: t, from: from, checked: make(map[digest.Digest]bool)}
 	for _, p := range points {
-		name := p.Time.Format(time.RFC3339)
-		if p.Damaged {
-			note("the summary of "+name, ErrDamaged)
-		}
-		note("the state of "+name, decompress(ctx, from, p.file(stateFile), discard))
-		note(name, t.blobs(ctx, p, func(b digest.Digest, size int64) error {
-			if !seen[b] {
-				seen[b] = true
-				out.Files++
-				out.Bytes += size
-				note(b.String(), t.check(ctx, from, b))
-			}
-			return ctx.Err()
-		}))
+		v.point(ctx, p)
 	}
-	return out, errors.Join(err, ctx.Err())
+	return v.out, errors.Join(err, ctx.Err())
 }
 
-func discard(r io.Reader) error {
-	_, err := io.Copy(io.Discard, r)
-	return err
+// verifier reads each blob of a target once.
+type verifier struct {
+	target  *Target
+	from    files
+	checked map[digest.Digest]bool
+	out     Verification
+}
+
+func (v *verifier) note(what string, fault error) {
+	if fault != nil {
+		v.out.Faults = append(v.out.Faults, fmt.Sprintf("%s: %v", what, fault))
+	}
+}
+
+func (v *verifier) point(ctx context.Context, p Point) {
+	name := p.Time.Format(time.RFC3339)
+	if p.Damaged {
+		v.note("the summary of "+name, ErrDamaged)
+	}
+	listed := make(map[digest.Digest]bool)
+	badList := v.target.blobs(ctx, p, func(b digest.Digest, size int64) error {
+		listed[b] = true
+		if !v.checked[b] {
+			v.checked[b] = true
+			v.out.Files++
+			v.out.Bytes += size
+			v.note(b.String(), v.target.check(ctx, v.from, b))
+		}
+		return ctx.Err()
+	})
+	v.note(name, badList)
+	state, done, err := v.target.openState(ctx, p)
+	if err != nil {
+		v.note("the state of "+name, err)
+		return
+	}
+	// A blob that the list lacks is lost too: the expiry of other points would remove its file.
+	lost, err := restoreBlobs(ctx, state, func(_, _ int64) {}, func(_ context.Context, b model.Blob) error {
+		if badList == nil && !listed[b.Digest] {
+			return fs.ErrNotExist
+		}
+		return nil // the faults of listed blobs are noted above
+	})
+	for _, b := range lost {
+		v.note(b.String(), fmt.Errorf("an image of %s needs it, but that backup lacks it", name))
+	}
+	v.note("the state of "+name, errors.Join(err, done()))
 }
 
 // check compares a file with its digest.
