@@ -50,7 +50,7 @@ func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tag
 	var parts []digest.Digest
 	for _, i := range list {
 		parts = append(parts, blobDigest(i))
-		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1 << i})
+		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1 << (i % 10)})
 	}
 	m := image(r, parts, subject, tags...)
 	must(t, s, m)
@@ -462,7 +462,7 @@ func TestPolicies(t *testing.T) {
 	}
 	other.Tags = []Tag{Tag("sha256-" + first.Encoded()), "latest"}
 	must(t, s, other)
-	must(t, s, DeleteTags{Repo: "team/a", Tags: []TagAt{{Tag: "v1"}}})
+	must(t, s, DeleteTags{Repo: "team/a", Tags: []TagAt{{Tag: "v1"}}, Force: true})
 
 	must(t, s, LinkBlob{Repo: "team/b", Digest: blobDigest(4), Size: 1_600_000})
 	if _, err := do(t, s, LinkBlob{Repo: "team/c", Digest: blobDigest(3), Size: 800_000}); !errors.Is(err, ErrQuota) {

@@ -197,10 +197,7 @@ func (w *checker) tags() error {
 		}
 		_, now := readTag(w.tx, r, t)
 		_, deleted := readTag(w.tx, r.trash(), t)
-		if seen[string(r.key(string(t)))]++; seen[string(r.key(string(t)))] > maxHistory {
-			return errors.New("the history is too long")
-		}
-		if seen[string(r.key(string(t)))] == 1 && now != m.Digest {
+		if seen[string(r.key(string(t)))]++; seen[string(r.key(string(t)))] == 1 && now != m.Digest {
 			return fmt.Errorf("the tag points at %q, but the newest entry in its history is %q",
 				now.digest(), m.Digest.digest())
 		}

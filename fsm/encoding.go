@@ -17,7 +17,8 @@ type numbered []any
 
 var (
 	commandTypes = []numbered{
-		blobCommands, documentCommands, sweepCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
+		blobCommands, documentCommands, sweepCommands,
+		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 	}
 	answerTypes = []numbered{{

@@ -38,6 +38,7 @@ var (
 	ErrTooManyTags      = errors.New("the manifest has more than 10,000 tags; delete tags first")
 	ErrTagExists        = errors.New("the tag points at another image")
 	ErrTagImmutable     = errors.New("a policy makes this tag immutable")
+	ErrDeletesImmutable = errors.New("this would delete an immutable tag")
 	ErrRepoExists       = errors.New("a repository already has this name")
 	ErrMediaType        = errors.New("the repository has this manifest with another media type")
 	ErrQuota            = errors.New("the repository has reached a quota")
@@ -105,5 +106,5 @@ var numberedErrors = []error{
 	ErrInviteExpired, ErrStale, ErrIDInvalid, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged,
 	ErrGrantUnknown, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged, ErrDocumentTooBig, ErrAccessChanged,
 	ErrTooManyTags, ErrTagExists, ErrTagImmutable, ErrRepoExists, ErrQuota, ErrPolicyInvalid, ErrPolicyUnknown,
-	ErrHeld, ErrMediaType, ErrBlobReplaced,
+	ErrHeld, ErrMediaType, ErrBlobReplaced, ErrDeletesImmutable,
 }

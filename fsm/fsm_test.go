@@ -161,18 +161,34 @@ func TestMissingDigestsAreBounded(t *testing.T) {
 	}
 }
 
-func TestHistoryKeepsAHundred(t *testing.T) {
+func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
+	length := func() int {
+		h, err := s.History("a", "t", 1000)
+		if now, _ := s.ResolveTag("a", "t"); err != nil || h[0].Digest != now {
+			t.Fatalf("the newest entry isn't the first: %v", err)
+		}
+		return len(h)
+	}
 	for i := range 130 {
-		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(i), Size: 1})
-		must(t, s, image("a", []digest.Digest{blobDigest(i)}, "", "t"))
+		push(t, s, "a", []int{i}, "", "t")
 	}
-	h, err := s.History("a", "t", 1000)
-	if err != nil || len(h) != maxHistory {
-		t.Fatalf("%d entries, %v", len(h), err)
+	if n := length(); n != 130 {
+		t.Errorf("%d entries for 130 images", n)
 	}
-	if now, _ := s.ResolveTag("a", "t"); h[0].Digest != now {
-		t.Error("the newest entry isn't the first")
+	for i := range 300 {
+		push(t, s, "a", []int{200 + i%2}, "", "t")
+	}
+	if n := length(); n != 130+recentMoves {
+		t.Errorf("%d entries after 300 moves between two more images", n)
+	}
+	pass(t, s, defaultUndo-1)
+	if push(t, s, "a", []int{300}, "", "t"); length() < 130+recentMoves {
+		t.Errorf("only %d entries within the time to undo", length())
+	}
+	pass(t, s, 2)
+	if push(t, s, "a", []int{301}, "", "t"); length() != recentMoves {
+		t.Errorf("%d entries after the time to undo", length())
 	}
 }
 

@@ -68,8 +68,9 @@ func dueOf(tx *bolt.Tx, i item) []byte {
 }
 
 // lease keeps an item for some hours from now, or longer if it has a longer lease.
-func (c *change) lease(i item, hours uint32) {
-	hour := c.hour + hours
+func (c *change) lease(i item, hours uint32) { c.leaseUntil(i, c.hour+hours) }
+
+func (c *change) leaseUntil(i item, hour uint32) {
 	if old := dueOf(c.tx, i); old != nil {
 		if dueHour(old) >= hour {
 			return
@@ -140,16 +141,18 @@ var sweepCommands = numbered{12: Sweep{}}
 // next number begins the next hour.
 //
 // If Before isn't 0, the sweep ignores the hours, and ends all leases that were given before the log entry Before. Repo
-// limits this to one repository, and Trash to items in the trash.
+// limits this to the repositories of that name, deleted ones included. Trash limits it to items in the trash, and
+// removes their images as Purge does. Revoked limits it to the items that a Purge has left to sweeps.
 //
 // A Sweep is refused with ErrConditionFailed if Before is 0 and Hour is neither the current hour nor the next. It is
-// refused with ErrHeld if Before isn't 0 while a backup runs, and with ErrNameUnknown if Repo doesn't exist.
+// refused with ErrHeld if Before isn't 0 while a backup runs, and with ErrNameUnknown if there is no Repo.
 // Answer: SweepAnswer.
 type Sweep struct {
-	Hour   uint32
-	Before uint64
-	Repo   Repo
-	Trash  bool
+	Hour    uint32
+	Before  uint64
+	Repo    Repo
+	Trash   bool
+	Revoked bool
 }
 
 // SweepAnswer has what a sweep removed, and whether there is more to do.
@@ -190,7 +193,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 		if due := dueOf(c.tx, list[0]); due == nil || !s.takes(due, c.hour) {
 			continue // this command gave it a new lease
 		}
-		cost, gone := c.expire(list[0], n, s.Before == 0)
+		cost, gone := c.expire(list[0], n, s.modeFor(c.tx, list[0]))
 		n -= cost
 		if gone {
 			removed++
@@ -205,6 +208,25 @@ func (s Sweep) apply(c *change) (Answer, error) {
 	return SweepAnswer{Removed: removed, Freed: freed, More: more}, nil
 }
 
+// sweepMode says how much a sweep spares.
+type sweepMode int
+
+const (
+	sweepHourly sweepMode = iota
+	sweepNow              // `pier gc --now`
+	sweepPurge            // the parts of a removed image get no lease
+)
+
+func (s Sweep) modeFor(tx *bolt.Tx, i item) sweepMode {
+	switch {
+	case s.Trash || isRevoked(tx, i):
+		return sweepPurge
+	case s.Before != 0:
+		return sweepNow
+	}
+	return sweepHourly
+}
+
 // takes reports whether the sweep ends this encoded lease.
 func (s Sweep) takes(due []byte, now uint32) bool {
 	if s.Before != 0 {
@@ -215,14 +237,15 @@ func (s Sweep) takes(due []byte, now uint32) bool {
 
 // due lists items with a lease that the sweep ends, and reports whether there are more.
 func (c *change) due(s Sweep) (out []item, more bool, err error) {
-	r := findRepo(c.tx, s.Repo)
-	if r == 0 && s.Repo != "" {
+	named := reposNamed(c.tx, s.Repo)
+	if len(named) == 0 && s.Repo != "" {
 		return nil, false, ErrNameUnknown
 	}
 	cur := c.tx.Bucket(bucketDue).Cursor()
 	for k, _ := cur.First(); k != nil && (s.Before != 0 || s.takes(k, c.hour)); k, _ = cur.Next() {
 		i := parseItem(k[dueBytes:])
-		if !s.takes(k, c.hour) || r != 0 && i.repo.live() != r || s.Trash && i.repo == i.repo.live() {
+		spared := dueHour(k) != 0 && (s.Revoked || s.Trash && i.repo == i.repo.live())
+		if spared || !s.takes(k, c.hour) || s.Repo != "" && !named[i.repo.live()] {
 			continue
 		}
 		if len(out) == sweepSize {
@@ -234,12 +257,10 @@ func (c *change) due(s Sweep) (out []item, more bool, err error) {
 }
 
 // expire ends an item's lease, and removes the item unless something refers to it. It removes at most about n records,
-// and cost is their approximate number. gone reports whether the whole item was removed. hourly says that this is the
-// regular sweep, not `pier gc --now`.
-func (c *change) expire(i item, n int, hourly bool) (cost int, gone bool) {
-	h := hash(i.name)
+// and cost is their approximate number. gone reports whether the whole item was removed.
+func (c *change) expire(i item, n int, mode sweepMode) (cost int, gone bool) {
 	if i.kind == kindRepo {
-		if cost, gone = c.purge(i.repo, n); gone {
+		if cost, gone = c.removeContent(i.repo, n); gone {
 			c.endLease(i)
 		}
 		return cost + 1, gone
@@ -247,31 +268,43 @@ func (c *change) expire(i item, n int, hourly bool) (cost int, gone bool) {
 	c.endLease(i)
 	switch i.kind {
 	case kindTag:
+		if _, h := c.tag(i.repo, Tag(i.name)); mode == sweepPurge {
+			c.revoke(item{i.repo.live(), kindManifest, string(h)})
+		}
 		return 1, c.expireTag(i.repo, Tag(i.name))
 	case kindLink:
 		if !c.has(bucketLinks, i.repo.key(i.name)) || isKept(c.tx, i) {
 			return 1, false
 		}
-		c.unlink(i.repo, h)
+		c.unlink(i.repo, hash(i.name))
 		return 1, true
 	}
+	return c.expireManifest(i, mode)
+}
+
+// expireManifest removes a manifest after the end of its lease, unless it has another reason to stay.
+func (c *change) expireManifest(i item, mode sweepMode) (cost int, gone bool) {
+	h, r := hash(i.name), i.repo.live()
 	var rec manifestRecord
 	if !c.record(bucketManifests, i.repo.key(i.name), &rec) {
 		return 1, false
 	}
-	if i.repo == i.repo.live() {
+	if i.repo == r {
 		if isKept(c.tx, i) {
 			return 1, false
 		}
-		if c.isRestorable(i.repo) || hourly && c.wasRestored(i.repo) || c.staysWithSubject(i.repo, rec) {
-			c.lease(i, c.undoOf(i.repo))
+		if c.isRestorable(r) || mode == sweepHourly && c.wasRestored(r) || mode != sweepPurge && c.staysWithSubject(r, rec) {
+			c.lease(i, c.undoOf(r))
 			return 1, false
 		}
 	}
 	c.removeManifest(i.repo, h, rec)
-	c.release(i.repo.live(), rec.Needs)
-	if !c.hasManifest(i.repo, h) {
-		c.dropAttachments(i.repo.live(), h)
+	c.release(r, rec.Needs)
+	if !c.hasManifest(r, h) {
+		c.dropAttachments(r, h, mode)
+	}
+	if mode == sweepPurge {
+		c.revokeParts(r, h, rec)
 	}
 	return 1 + len(rec.Needs), true
 }

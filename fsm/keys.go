@@ -43,8 +43,8 @@ var (
 	bucketDocuments  = []byte("documents")  // kind, name → Document
 	bucketLarge      = []byte("large")      // bucket, key → bucket with a large value
 
-	// repoBuckets are the buckets from which purge removes a deleted repository's content. Its leases stay until they
-	// end.
+	// repoBuckets are the buckets with the content of a repository. When a deleted one is removed, its leases stay
+	// until they end.
 	repoBuckets = [][]byte{
 		bucketManifests, bucketBodies, bucketTags, bucketMoves, bucketTagged, bucketHistory, bucketPulls, bucketLinks,
 		bucketNeeds, bucketReferrers, bucketOrphaned, bucketKinds,

@@ -291,9 +291,11 @@ func (c *change) removeManifest(r repoID, h hash, rec manifestRecord) {
 // DeleteManifest moves a manifest and its tags to the trash. It is refused with ErrManifestUnknown if the repository
 // lacks the manifest, and with ErrTooManyTags if it has more than 10,000 tags. It is refused with a *ReferencedError
 // while an index lists the manifest. If the manifest has a subject, only indexes that also list the subject count.
+// Without Force, it is refused with ErrDeletesImmutable if one of the tags is immutable.
 type DeleteManifest struct {
 	Repo   Repo
 	Digest digest.Digest
+	Force  bool
 }
 
 // apply moves a manifest to the trash, with its tags. The blobs and manifests that it references stay in the repository
@@ -314,6 +316,9 @@ func (d DeleteManifest) apply(c *change) (Answer, error) {
 	tags := keysBelow[Tag](c.tx, bucketTagged, r.key(string(h)), maxTagsDeleted+1)
 	if len(tags) > maxTagsDeleted {
 		return nil, ErrTooManyTags
+	}
+	if !d.Force && c.anyImmutable(r, tags) {
+		return nil, ErrDeletesImmutable
 	}
 	for _, t := range tags {
 		c.deleteTag(r, t)

@@ -178,14 +178,19 @@ func (c *change) staysWithSubject(r repoID, rec manifestRecord) bool {
 
 // dropAttachments allows sweeps to remove the referrers of a removed manifest when their leases end. It also removes
 // the manifest's attachedTags.
-func (c *change) dropAttachments(r repoID, h hash) {
+func (c *change) dropAttachments(r repoID, h hash, mode sweepMode) {
 	if hasPrefix(c.tx, bucketReferrers, r.key(string(h))) {
 		c.put(bucketOrphaned, r.key(string(h)), nil)
 	}
 	for _, ending := range attachedTags {
 		t := attachedTag(h, ending)
-		if c.removeTag(r, t) != "" {
-			c.dropHistory(r, t, 0)
+		attached := c.removeTag(r, t)
+		if attached == "" {
+			continue
+		}
+		c.dropHistory(r, t)
+		if mode == sweepPurge {
+			c.revoke(item{r, kindManifest, string(attached)})
 		}
 	}
 }
@@ -195,4 +200,22 @@ var attachedTags = []string{"", ".sig", ".att", ".sbom"}
 
 func attachedTag(h hash, ending string) Tag {
 	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + ending)
+}
+
+// NamesUntagged reports whether a tag is named after an image of the repository that no tag leads to, as the tag of a
+// signature is. Such a tag reveals the digest of a deleted or replaced image.
+func (s *State) NamesUntagged(r Repo, t Tag) bool {
+	name, _, _ := strings.Cut(string(t), ".")
+	d := digest.Digest(strings.Replace(name, "-", ":", 1))
+	if hashOf(d) == noHash {
+		return false
+	}
+	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) {
+		i := item{findRepo(tx, r), kindManifest, string(hashOf(d))}
+		if !exists(tx, i) {
+			return exists(tx, item{i.repo.trash(), i.kind, i.name}), nil
+		}
+		return !slices.ContainsFunc(reasons(tx, r, i), func(why Reason) bool { return len(why.Tags) > 0 }), nil
+	})
+	return untagged || err != nil
 }

@@ -35,6 +35,18 @@ func findRepo(tx *bolt.Tx, name Repo) repoID {
 	return 0
 }
 
+// reposNamed returns the repository with a name, and the deleted ones that had it.
+func reposNamed(tx *bolt.Tx, name Repo) map[repoID]bool {
+	out := make(map[repoID]bool)
+	if r := findRepo(tx, name); r != 0 {
+		out[r] = true
+	}
+	for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), sweepSize) {
+		out[trailingRepo(k)] = true
+	}
+	return out
+}
+
 // addRepo returns the number of a repository, and adds the repository if there is none with the name. The command must
 // put something into it.
 func (c *change) addRepo(name Repo) repoID {
@@ -104,15 +116,19 @@ func (c *change) countTags(r repoID, n int) {
 var repositoryCommands = numbered{5: DeleteRepository{}, 7: RenameRepository{}}
 
 // DeleteRepository deletes a repository. It can be restored until its lease ends. The command is refused with
-// ErrNameUnknown if the repository doesn't exist.
+// ErrNameUnknown if the repository doesn't exist, and without Force with ErrDeletesImmutable if it has immutable tags.
 type DeleteRepository struct {
-	Repo Repo
+	Repo  Repo
+	Force bool
 }
 
 func (d DeleteRepository) apply(c *change) (Answer, error) {
 	r := findRepo(c.tx, d.Repo)
 	if r == 0 {
 		return nil, ErrNameUnknown
+	}
+	if !d.Force && c.hasImmutable(r) {
+		return nil, ErrDeletesImmutable
 	}
 	rec := c.repo(r)
 	rec.Deleted, rec.DeletedBy = max(c.now, 1), c.by
@@ -140,9 +156,11 @@ func (c *change) wasRestored(r repoID) bool {
 }
 
 // RenameRepository renames a repository. It is refused with ErrNameUnknown if Repo doesn't exist, with ErrRepoExists if
-// To exists, and with ErrQuota if a quota for the new name would be exceeded.
+// To exists, and with ErrQuota if a quota for the new name would be exceeded. Without Force, it is refused with
+// ErrDeletesImmutable if the repository has immutable tags.
 type RenameRepository struct {
 	Repo, To Repo
+	Force    bool
 }
 
 func (m RenameRepository) apply(c *change) (Answer, error) {
@@ -156,6 +174,9 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	if findRepo(c.tx, m.To) != 0 {
 		return nil, ErrRepoExists
 	}
+	if !m.Force && c.hasImmutable(r) {
+		return nil, ErrDeletesImmutable
+	}
 	if err := c.checkMove(r, m.To); err != nil {
 		return nil, err
 	}
@@ -165,8 +186,8 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// purge removes about n records of a deleted repository. It returns how many, and whether none are left.
-func (c *change) purge(r repoID, n int) (removed int, gone bool) {
+// removeContent removes about n records of a deleted repository. It returns how many, and whether none are left.
+func (c *change) removeContent(r repoID, n int) (removed int, gone bool) {
 	left := n
 	for _, part := range []repoID{r.live(), r.trash()} {
 		for _, h := range keysBelow[hash](c.tx, bucketLinks, part.key(), max(left, 0)) {

@@ -5,16 +5,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 )
-
-// maxHistory is how many moves of a tag are kept.
-const maxHistory = 100
 
 // move is a change of a tag. An empty digest is a deletion.
 type move struct {
@@ -46,16 +42,6 @@ func readTag(tx *bolt.Tx, r repoID, t Tag) (sortKey, hash) {
 		return "", ""
 	}
 	return sortKey(v[:sortKeyBytes]), hash(v[sortKeyBytes:])
-}
-
-// checkMoves refuses to move a tag that a policy makes immutable.
-func (c *change) checkMoves(r repoID, h hash, tags []Tag) error {
-	for _, t := range tags {
-		if _, now := c.tag(r, t); now != "" && now != h && c.policyOf(c.repo(r).Name).isImmutable(t) {
-			return ErrTagImmutable
-		}
-	}
-	return nil
 }
 
 // moveTag points a tag at a manifest of the repository. The argument pushed decides its position in TagsByTime.
@@ -151,46 +137,19 @@ func (c *change) dropTrashedTag(r repoID, t Tag) bool {
 // has a tag of that name again.
 func (c *change) expireTag(r repoID, t Tag) bool {
 	if _, now := c.tag(r.live(), t); now == "" {
-		c.dropHistory(r.live(), t, 0)
+		c.dropHistory(r.live(), t)
 	}
 	return c.dropTrashedTag(r, t)
-}
-
-// addHistory adds a move to the tag's history, and removes the oldest if there are too many.
-func (c *change) addHistory(r repoID, t Tag, h hash, pushed uint64) {
-	m := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
-	var manifest manifestRecord
-	if h != "" && c.record(bucketManifests, r.key(string(h)), &manifest) {
-		m.MediaType, m.Size, m.ImageSize = manifest.MediaType, manifest.Size, manifest.ImageSize
-	}
-	p := r.key(string(t), separator)
-	if k, v := c.tx.Bucket(bucketHistory).Cursor().Seek(p); bytes.HasPrefix(k, p) {
-		var last move
-		if err := decode(v, &last); err != nil && c.err == nil {
-			c.err = err
-		}
-		m.Time = notBefore(m.Time, last.Time+1)
-	}
-	c.putRecord(bucketHistory, append(p, number(^c.index)...), &m)
-	c.dropHistory(r, t, maxHistory)
-}
-
-// dropHistory removes the oldest moves of a tag from its history, so that at most keep moves stay.
-func (c *change) dropHistory(r repoID, t Tag, keep int) {
-	p := r.key(string(t), separator)
-	all := keysBelow[string](c.tx, bucketHistory, p, math.MaxInt)
-	for _, k := range all[min(keep, len(all)):] {
-		c.del(bucketHistory, append(bytes.Clone(p), k...))
-	}
 }
 
 var tagCommands = numbered{3: DeleteTags{}}
 
 // DeleteTags moves tags to the trash, at most 10,000 at a time. It is refused with ErrManifestUnknown if no tag
-// matches. Answer: DeleteTagsAnswer.
+// matches, and without Force with ErrDeletesImmutable if one of them is immutable. Answer: DeleteTagsAnswer.
 type DeleteTags struct {
-	Repo Repo
-	Tags []TagAt
+	Repo  Repo
+	Tags  []TagAt
+	Force bool
 }
 
 // TagAt selects a tag if it still points at Digest. If Digest is empty, it selects the tag wherever it points.
@@ -204,17 +163,24 @@ type DeleteTagsAnswer struct{ Deleted int }
 
 // apply deletes the tags that still match their TagAt.
 func (d DeleteTags) apply(c *change) (Answer, error) {
-	r, deleted := findRepo(c.tx, d.Repo), 0
+	r := findRepo(c.tx, d.Repo)
+	var tags []Tag
+	seen := make(map[Tag]bool)
 	for _, t := range d.Tags[:min(len(d.Tags), maxTagsDeleted)] {
-		if _, now := c.tag(r, t.Tag); now != "" && (t.Digest == "" || now == hashOf(t.Digest)) {
-			c.deleteTag(r, t.Tag)
-			deleted++
+		if _, now := c.tag(r, t.Tag); now != "" && (t.Digest == "" || now == hashOf(t.Digest)) && !seen[t.Tag] {
+			tags, seen[t.Tag] = append(tags, t.Tag), true
 		}
 	}
-	if deleted == 0 {
+	if len(tags) == 0 {
 		return nil, ErrManifestUnknown
 	}
-	return DeleteTagsAnswer{Deleted: deleted}, nil
+	if !d.Force && c.anyImmutable(r, tags) {
+		return nil, ErrDeletesImmutable
+	}
+	for _, t := range tags {
+		c.deleteTag(r, t)
+	}
+	return DeleteTagsAnswer{Deleted: len(tags)}, nil
 }
 
 // ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository
@@ -304,19 +270,6 @@ func (m move) public() Move {
 		Digest: m.Digest.digest(), Time: FromMillis(m.Time), By: m.By, MediaType: m.MediaType, Size: m.Size,
 		ImageSize: m.ImageSize,
 	}
-}
-
-// History returns at most n moves of a tag, the newest first. It works for deleted tags too, as long as they can be
-// restored.
-func (s *State) History(r Repo, t Tag, n int) ([]Move, error) {
-	return query(s, func(tx *bolt.Tx) ([]Move, error) {
-		all, err := recordsOf[move](tx, bucketHistory, findRepo(tx, r).key(string(t), separator))
-		out := make([]Move, 0, min(n, len(all)))
-		for _, m := range all[:min(n, len(all))] {
-			out = append(out, m.public())
-		}
-		return out, err
-	})
 }
 
 // TagInfo describes a tag and its image.

@@ -35,7 +35,7 @@ func (r Renew) apply(c *change) (Answer, error) {
 		if !u.Blob {
 			i.kind, hours = kindManifest, c.policyOf(u.Repo).untagged()
 		}
-		if repo == 0 || !exists(c.tx, i) {
+		if repo == 0 || !exists(c.tx, i) || isRevoked(c.tx, i) {
 			continue
 		}
 		if u.Pull {

@@ -31,6 +31,8 @@ type Rights interface {
 	Recheck() error
 	// MayPush reports whether the caller may push to a repository.
 	MayPush(repo fsm.Repo) bool
+	// MayAdmin reports whether the caller has the right admin on a repository.
+	MayAdmin(repo fsm.Repo) bool
 }
 
 // Request holds resources for a call, such as memory or a connection.
@@ -48,3 +50,4 @@ type allRights struct{}
 func (allRights) Version() (uint64, error) { return fsm.AnyAccess, nil }
 func (allRights) Recheck() error           { return nil }
 func (allRights) MayPush(fsm.Repo) bool    { return true }
+func (allRights) MayAdmin(fsm.Repo) bool   { return true }

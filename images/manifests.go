@@ -97,14 +97,15 @@ func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d diges
 }
 
 // Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrManifestUnknown,
-// fsm.ErrTooManyTags, and an *fsm.ReferencedError while an index references the manifest.
+// fsm.ErrTooManyTags, fsm.ErrDeletesImmutable, and an *fsm.ReferencedError while an index references the manifest.
 func (m *Manifests) Delete(ctx context.Context, who Caller, ref Reference) error {
 	// Without a quorum, refuse at once. Otherwise each deletion would wait until the one before it has timed out.
 	if err := m.log.waitLatest(ctx, who); err != nil {
 		return err
 	}
+	force := who.Rights.MayAdmin(ref.Repo)
 	if ref.Tag != "" {
-		return m.propose(ctx, who, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}})
+		return m.propose(ctx, who, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}, Force: force})
 	}
-	return m.propose(ctx, who, deleteCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest})
+	return m.propose(ctx, who, deleteCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
 }

@@ -264,7 +264,7 @@ func TestCollectionHidesOthersBlobs(t *testing.T) {
 		f.PushBlob(f.Nodes[0], "team/shared", shared)
 		f.PushBlob(f.Nodes[0], "team/own", own)
 		f.User("root")
-		f.User("alice", "push:team/**", "delete:team/**")
+		f.User("alice", "push:team/**", "admin:team/**")
 		collect := func(repo string) string {
 			return string(f.Want(f.Do("POST", "/api/v1/collection/now?repository="+repo, `{"repository":"`+repo+`"}`,
 				f.As("alice")), 200, "").Content)

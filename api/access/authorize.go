@@ -112,6 +112,12 @@ func (s *Session) MayPush(repo fsm.Repo) bool { return s.may(auth.Push, repo) }
 // MayDelete reports whether the caller may delete in the repository, regardless of its token's scopes.
 func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo) }
 
+// MayAdmin reports whether the caller has the right admin on the repository, regardless of its token's scopes. While
+// access control is off, every caller has it.
+func (s *Session) MayAdmin(repo fsm.Repo) bool {
+	return s.may(auth.Admin, repo) || s.by != nil && !s.by.Permissions.On()
+}
+
 // MayPullAll reports whether the caller may pull all repositories, regardless of its token's scopes.
 func (s *Session) MayPullAll() bool {
 	return s.IsOperator() || s.by != nil && s.by.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)

@@ -35,7 +35,7 @@ var calls = map[string]string{
 	"GET catalog": anyToken, "HEAD catalog": anyToken,
 	"GET tags": pullers, "HEAD tags": pullers,
 	"GET referrers": pullers, "HEAD referrers": pullers,
-	"GET history": pullers, "HEAD history": pullers,
+	"GET history": pushers, "HEAD history": pushers,
 	"GET manifest": pullers, "HEAD manifest": pullers, "PUT manifest": pushers, "DELETE manifest": deleters,
 	"GET blob": pullers, "HEAD blob": pullers, "DELETE blob": deleters,
 	"POST uploads": pushers,
@@ -54,9 +54,10 @@ var calls = map[string]string{
 	"POST /repository/restore": pushers,
 
 	"GET /trash":           anyToken,
-	"GET /tag/history":     pullers,
+	"GET /tag/history":     pushers,
 	"GET /collection":      admins,
-	"POST /collection/now": deleters,
+	"POST /collection/now": repoAdmins,
+	"POST /images/purge":   repoAdmins,
 
 	"GET /policies":       admins,
 	"GET /policy/explain": pullers,

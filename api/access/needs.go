@@ -24,11 +24,14 @@ const (
 	Push
 	// Delete needs the right to delete in the repository.
 	Delete
+	// Purge needs the right admin on the repository, and nothing while access control is off. It is for changes that
+	// can't be undone.
+	Purge
 	// Admin needs admin on **. While access control is off, only the operator has it.
 	Admin
 )
 
-// Permission is a Need. For Pull, Push and Delete, it also names a repository.
+// Permission is a Need. For Pull, Push, Delete and Purge, it also names a repository.
 type Permission struct {
 	Need Need
 	Repo fsm.Repo
@@ -48,6 +51,8 @@ func (p Permission) right() auth.Right {
 		return auth.Push
 	case Delete:
 		return auth.Delete
+	case Purge:
+		return auth.Admin
 	}
 	return 0
 }
@@ -65,6 +70,9 @@ func (p Permission) allows(perms *auth.Permissions, c auth.Caller) bool {
 		return !perms.On() || perms.IsAdmin(c)
 	case Admin:
 		return perms.IsAdmin(c)
+	case Purge:
+		_, ok := perms.Decide(c, auth.Admin, string(p.Repo))
+		return ok || !perms.On()
 	case Pull, Push, Delete:
 		_, ok := perms.Decide(c, p.right(), string(p.Repo))
 		return ok && (!p.mounts || mayMount(perms, c, p.MountFrom))
@@ -88,7 +96,7 @@ func (p Permission) scope() string {
 		return auth.ClusterScope().String()
 	case Catalog:
 		return auth.CatalogScope().String()
-	case Pull, Push, Delete:
+	case Pull, Push, Delete, Purge:
 		scope := auth.RepositoryScope(string(p.Repo), p.right()).String()
 		if p.MountFrom != "" && p.MountFrom != p.Repo {
 			scope = auth.RepositoryScope(string(p.MountFrom), auth.Pull).String() + " " + scope

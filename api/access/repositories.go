@@ -53,3 +53,9 @@ func Matches(pattern string, r fsm.Repo) bool {
 	prefix, all := strings.CutSuffix(pattern, "**")
 	return pattern == "" || string(r) == pattern || all && strings.HasPrefix(string(r), prefix)
 }
+
+// HidesTag reports whether lists must leave out a tag, because its name has the digest of a deleted or replaced image,
+// and the caller may not push. The caller can still pull the tag, to verify an image that it knows by digest.
+func (s *Session) HidesTag(repo fsm.Repo, t fsm.Tag) bool {
+	return strings.HasPrefix(string(t), "sha") && !s.MayPush(repo) && s.control.state.NamesUntagged(repo, t)
+}

@@ -167,7 +167,7 @@ func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out
 var needs = map[client.Right]access.Need{
 	client.Admin: access.Admin, client.AdminUnlessOpen: access.AdminUnlessOpen, client.Public: access.Admin,
 	client.LoggedIn: access.Catalog, client.MayPull: access.Pull, client.MayPush: access.Push,
-	client.MayDelete: access.Delete,
+	client.MayDelete: access.Delete, client.MayAdmin: access.Purge,
 }
 
 // permission returns the permission that a call requires. The repository comes from the query, so that the caller is

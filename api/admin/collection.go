@@ -25,6 +25,7 @@ func (c collection) routes() []route {
 	return []route{
 		answer(client.GetCollection, latest(c.getCollection)),
 		answer(client.Collect, c.collect),
+		answer(client.Purge, latest(c.purge)),
 		answer(client.Why, latest(c.why)),
 		answerPeer("/collect", func(r *http.Request) (client.None, error) {
 			_, err := c.removeFiles(r.Context())
@@ -75,18 +76,53 @@ func (c collection) getCollection(
 	return out, err
 }
 
-// maxRounds limits the sweeps of collect. While clients push, every sweep may find layers that have just arrived.
+// maxRounds limits the rounds of sweep. While clients push, every sweep may find layers that have just arrived.
 const maxRounds = 10
 
-// collect sweeps until a sweep removes nothing, since a layer can only be removed after the manifests that reference
-// it. Then all nodes remove the files.
 func (c collection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
-	var out client.Collected
+	return c.sweep(ctx, s, fsm.Sweep{Repo: fsm.Repo(in.Repository), Trash: in.Trash}, 0)
+}
+
+// maxShared limits the layers of a purged image that are checked for other uses.
+const maxShared = 20_000
+
+func (c collection) purge(ctx context.Context, s *access.Session, in client.PurgeRequest) (client.Collected, error) {
+	repo := fsm.Repo(in.Repository)
+	d, err := fsm.ParseDigest(in.Digest)
+	if err != nil {
+		return client.Collected{}, err
+	}
+	layers, err := c.state.LayersOf(repo, d, maxShared)
+	if err == nil {
+		_, err = c.changes.propose(ctx, s, fsm.Purge{Repo: repo, Digest: d})
+	}
+	if err != nil {
+		return client.Collected{}, err
+	}
+	out, err := c.sweep(ctx, s, fsm.Sweep{Repo: repo, Revoked: true}, 1)
+	for _, layer := range layers {
+		_, gone := c.state.Blob(repo, layer)
+		if s.MayPullAll() {
+			_, gone = c.state.BlobByDigest(layer)
+		}
+		if gone == nil {
+			out.Shared = append(out.Shared, layer.String())
+		}
+	}
+	return out, err
+}
+
+// sweep repeats a sweep until it removes nothing, since a layer can only be removed after the manifests that reference
+// it. Then all nodes remove the files. The call has already removed the given number of items.
+func (c collection) sweep(
+	ctx context.Context, s *access.Session, sweep fsm.Sweep, already int,
+) (client.Collected, error) {
+	out := client.Collected{Removed: already}
 	for round, removed := 0, -1; removed != 0 && round < maxRounds; round++ {
 		removed = 0
-		for sweep := (fsm.Sweep{Before: c.state.AppliedIndex() + 1, Repo: fsm.Repo(in.Repository), Trash: in.Trash}); ; {
+		for sweep.Before = c.state.AppliedIndex() + 1; ; {
 			answer, err := c.changes.propose(ctx, s, sweep)
 			if errors.Is(err, fsm.ErrNameUnknown) && out.Removed+removed > 0 {
 				break // an earlier sweep emptied and removed the repository
@@ -143,6 +179,9 @@ func (c collection) why(ctx context.Context, s *access.Session, in client.WhyReq
 	err = s.EachRepository(ctx, "", "", func(name fsm.Repo) (bool, error) {
 		reasons, err := c.state.WhyIn(name, d)
 		for _, r := range reasons {
+			if len(r.Tags) == 0 && !s.MayPush(name) { // a shared layer would lead to the digests of deleted images
+				continue
+			}
 			to := client.Reason{Repository: string(r.Repo), Until: r.Until}
 			for _, m := range r.Path {
 				to.Path = append(to.Path, m.String())

@@ -81,7 +81,7 @@ func (rs Repositories) List(
 }
 
 func (rs Repositories) listTags(
-	ctx context.Context, _ *access.Session, in client.ListRequest,
+	ctx context.Context, s *access.Session, in client.ListRequest,
 ) (out client.Tags, err error) {
 	repo, n := fsm.Repo(in.Repository), pageSize
 	if in.Platforms {
@@ -96,6 +96,9 @@ func (rs Repositories) listTags(
 	tags, next, err := rs.state.TagsByTime(repo, string(after), n)
 	out.Tags, out.Next = make([]client.Tag, 0, len(tags)), base64.RawURLEncoding.EncodeToString([]byte(next))
 	for _, t := range tags {
+		if s.HidesTag(repo, t.Tag) {
+			continue
+		}
 		tag := client.Tag{
 			Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
 			Pushed: t.Pushed, Pulled: t.Pulled,
@@ -168,7 +171,7 @@ func (rs Repositories) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move
 
 func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
 	repo := fsm.Repo(in.Repository)
-	moves, err := rs.state.History(repo, fsm.Tag(in.Tag), maxHistory)
+	moves, err := rs.state.History(repo, fsm.Tag(in.Tag), fsm.MaxHistory)
 	if err == nil && len(moves) == 0 {
 		err = fsm.ErrManifestUnknown
 	}
@@ -183,8 +186,6 @@ func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in clien
 	}
 	return out, err
 }
-
-const maxHistory = 100
 
 // setTags points tags at an image. If the image is in the trash, it first restores the manifests that the image
 // references.
@@ -253,12 +254,13 @@ func (rs Repositories) restore(ctx context.Context, s *access.Session, cmd fsm.R
 func (rs Repositories) deleteImages(
 	ctx context.Context, s *access.Session, in client.DeleteRequest,
 ) (out client.DeleteAnswer, err error) {
+	repo := fsm.Repo(in.Repository)
 	if in.Digest != "" {
-		cmd := fsm.DeleteManifest{Repo: fsm.Repo(in.Repository), Digest: digest.Digest(in.Digest)}
+		cmd := fsm.DeleteManifest{Repo: repo, Digest: digest.Digest(in.Digest), Force: s.MayAdmin(repo)}
 		_, err := rs.changes.propose(ctx, s, cmd)
 		return out, err
 	}
-	cmd := fsm.DeleteTags{Repo: fsm.Repo(in.Repository)}
+	cmd := fsm.DeleteTags{Repo: repo, Force: s.MayAdmin(repo)}
 	for _, t := range in.Tags {
 		cmd.Tags = append(cmd.Tags, fsm.TagAt{Tag: fsm.Tag(t.Tag), Digest: digest.Digest(t.Digest)})
 	}
@@ -272,7 +274,8 @@ func (rs Repositories) deleteImages(
 func (rs Repositories) deleteRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
 ) (client.None, error) {
-	_, err := rs.changes.propose(ctx, s, fsm.DeleteRepository{Repo: fsm.Repo(in.Repository)})
+	repo := fsm.Repo(in.Repository)
+	_, err := rs.changes.propose(ctx, s, fsm.DeleteRepository{Repo: repo, Force: s.MayAdmin(repo)})
 	return client.None{}, err
 }
 
@@ -282,7 +285,8 @@ func (rs Repositories) renameRepository(
 	if err := mayRename(s, in); err != nil {
 		return client.RuleChange{}, err
 	}
-	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: fsm.Repo(in.Repository), To: fsm.Repo(in.To)})
+	repo := fsm.Repo(in.Repository)
+	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: repo, To: fsm.Repo(in.To), Force: s.MayAdmin(repo)})
 	if err != nil {
 		return client.RuleChange{}, err
 	}
@@ -343,8 +347,11 @@ func (rs Repositories) listTrash(
 		}
 		return next == ""
 	}
-	mayList := func(name fsm.Repo) bool { return access.Matches(in.Pattern, name) && s.MayPull(name) }
+	mayList := func(name fsm.Repo) bool { return access.Matches(in.Pattern, name) && s.MayPush(name) }
 	addFrom := func(name fsm.Repo) (more bool, err error) {
+		if !s.MayPush(name) {
+			return true, nil
+		}
 		list, next, err := rs.state.Trash(name, position, pageSize-len(out.Deleted))
 		position = ""
 		return add(name, list, next), err

@@ -65,9 +65,13 @@ var answers = []struct {
 	{fsm.ErrTagExists, 409, Conflict, 0, "the tag points at another image; use another tag, or delete it first"},
 	{fsm.ErrTagImmutable, 403, Denied, 0,
 		"a policy makes this tag immutable; push to another tag (`pier policy explain` shows the policy)"},
+	{fsm.ErrDeletesImmutable, 403, Denied, 0,
+		"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
+			"shows the policy)"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
-		"the repository has reached its quota; delete images, then run `pier gc --now`, or raise the quota"},
+		"the repository has reached its quota; delete images and let an administrator run `pier gc --now`, or " +
+			"raise the quota"},
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},

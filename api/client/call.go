@@ -23,10 +23,12 @@ const (
 	// LoggedIn needs a login if access control is on. If the login is a token, its scope must include
 	// registry:catalog:*. The answer has only what the caller may pull.
 	LoggedIn
-	// MayPull, MayPush and MayDelete need that right on the call's repository, or admin if it names none.
+	// MayPull, MayPush, MayDelete and MayAdmin need that right on the call's repository, or admin on ** if it names
+	// none.
 	MayPull
 	MayPush
 	MayDelete
+	MayAdmin
 )
 
 // None is the request of a call that takes nothing, and the answer of a call that returns nothing.
@@ -40,8 +42,8 @@ type Call[In, Out any] struct {
 	// Read makes the call a GET, which changes nothing and has its request in the query. In JSON, all fields of the
 	// request must be strings.
 	Read bool
-	// Repo returns the repository on which the caller needs the right MayPull, MayPush or MayDelete. The client
-	// also sends it as the query parameter repository.
+	// Repo returns the repository on which the caller needs the right. The client also sends it as the query
+	// parameter repository.
 	Repo func(In) string
 	// To returns the repository's new name, on which the caller needs rights too. It may be nil.
 	To func(In) string

@@ -37,6 +37,16 @@ func (r CollectRequest) target() string {
 	return r.Repository
 }
 
+// PurgeRequest names an image of a repository or of its trash.
+type PurgeRequest struct {
+	Repository string `json:"repository"`
+	Digest     string `json:"digest"`
+}
+
+func (r PurgeRequest) repo() string { return r.Repository }
+
+func (r PurgeRequest) target() string { return r.Repository + "@" + r.Digest }
+
 // Collected is what a node or the cluster has removed. Freed counts the bytes of each blob once, not once for each
 // node. It is 0 for callers without pull on **, since it depends on the blobs of other repositories.
 type Collected struct {
@@ -44,6 +54,9 @@ type Collected struct {
 	Freed   int64 `json:"freed,omitempty"`
 	// Waiting lists nodes that didn't answer. They remove their files within an hour of their return.
 	Waiting []string `json:"waiting,omitempty"`
+	// Shared lists the layers of a purged image that stay, because other images have them too. Callers without pull on **
+	// learn only about images of the same repository.
+	Shared []string `json:"shared,omitempty"`
 }
 
 // Reason is one reason why a repository keeps a blob or a manifest. Path is a chain of manifests: the first refers to
@@ -63,11 +76,15 @@ type WhyRequest struct {
 var (
 	// GetCollection returns what was removed, and what will be.
 	GetCollection = Call[None, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
-	// Collect removes at once what nothing refers to. Without a repository it needs admin.
+	// Collect removes at once what nothing refers to. Without a repository it needs admin on **.
 	Collect = Call[CollectRequest, Collected]{
-		Path: "/collection/now", Right: MayDelete, Repo: CollectRequest.repo, Target: CollectRequest.target,
+		Path: "/collection/now", Right: MayAdmin, Repo: CollectRequest.repo, Target: CollectRequest.target,
+	}
+	// Purge removes an image for good, with the files that only this image needs.
+	Purge = Call[PurgeRequest, Collected]{
+		Path: "/images/purge", Right: MayAdmin, Repo: PurgeRequest.repo, Target: PurgeRequest.target,
 	}
 	// Why returns why a blob or a manifest is kept, in the first 1,000 repositories that have it and that the caller
-	// may pull.
+	// may pull. Images without a tag are listed only to callers that may push.
 	Why = Call[WhyRequest, []Reason]{Path: "/why", Right: LoggedIn, Read: true}
 )

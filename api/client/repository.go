@@ -155,8 +155,8 @@ var (
 	ListRepositories = Call[ListRequest, Repositories]{Path: "/repositories", Right: LoggedIn, Read: true}
 	// ListTags lists a repository's tags.
 	ListTags = Call[ListRequest, Tags]{Path: "/tags", Right: MayPull, Repo: ListRequest.repo, Read: true}
-	// TagHistory lists the moves of a tag, the newest first.
-	TagHistory = Call[TagRequest, []Move]{Path: "/tag/history", Right: MayPull, Repo: TagRequest.repo, Read: true}
+	// TagHistory lists the moves of a tag, the newest first. Only callers that may restore an image see the past.
+	TagHistory = Call[TagRequest, []Move]{Path: "/tag/history", Right: MayPush, Repo: TagRequest.repo, Read: true}
 	// SetTags points tags at an image.
 	SetTags = Call[SetTagsRequest, None]{
 		Path: "/tag/set", Right: MayPush, Repo: SetTagsRequest.repo, Target: SetTagsRequest.target,
@@ -180,6 +180,6 @@ var (
 		Path: "/repository/restore", Right: MayPush, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
-	// ListTrash lists what was deleted in the repositories that the caller may pull.
+	// ListTrash lists what was deleted in the repositories that the caller may push to.
 	ListTrash = Call[ListRequest, Trash]{Path: "/trash", Right: LoggedIn, Read: true}
 )

@@ -28,7 +28,7 @@ func (g *base) endpoints() map[kind]map[string]endpoint {
 		kindCatalog:   {"GET": {access.Catalog, repos}, "HEAD": {access.Catalog, repos}},
 		kindTags:      {"GET": {access.Pull, tags}, "HEAD": {access.Pull, tags}},
 		kindReferrers: {"GET": {access.Pull, referrers}, "HEAD": {access.Pull, referrers}},
-		kindHistory:   {"GET": {access.Pull, g.getHistory}, "HEAD": {access.Pull, g.getHistory}},
+		kindHistory:   {"GET": {access.Push, g.getHistory}, "HEAD": {access.Push, g.getHistory}},
 		kindManifest: {
 			"GET": {access.Pull, manifest.get}, "HEAD": {access.Pull, manifest.get},
 			"PUT": {access.Push, manifest.put}, "DELETE": {access.Delete, manifest.delete},

@@ -21,7 +21,7 @@ const (
 	annotationEvent = "org.opencontainers.distribution.tag.event"
 )
 
-// maxMoves limits the entries of a tag's history. It is more than the state keeps.
+// maxMoves limits the entries on a page of a tag's history.
 const maxMoves = 1000
 
 // historyQuery selects moves of a tag.
@@ -57,7 +57,7 @@ func (g *base) getHistory(w http.ResponseWriter, r *http.Request, rt route, s *a
 	if err != nil {
 		return err
 	}
-	moves, err := g.state.History(rt.repo, rt.tag, maxMoves)
+	moves, err := g.state.History(rt.repo, rt.tag, fsm.MaxHistory)
 	if err == nil && len(moves) == 0 {
 		err = fsm.ErrManifestUnknown
 	}

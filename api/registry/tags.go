@@ -14,14 +14,23 @@ type tagList struct {
 
 // getTags lists a repository's tags in byte order.
 func (g *base) getTags(
-	_ http.ResponseWriter, _ *http.Request, rt route, _ *access.Session, p page,
+	_ http.ResponseWriter, _ *http.Request, rt route, s *access.Session, p page,
 ) (answer any, next string, err error) {
-	tags, more, err := g.state.Tags(rt.repo, p.after, max(p.n, 1)) // even an empty page needs an existing repository
-	if p.n == 0 {
-		tags, more = nil, false
+	out := tagList{Name: rt.repo, Tags: []fsm.Tag{}}
+	for after, more := p.after, true; more; {
+		var tags []fsm.Tag
+		if tags, more, err = g.state.Tags(rt.repo, after, p.n+1); err != nil || p.n == 0 {
+			return out, "", err
+		}
+		for _, t := range tags {
+			if after = string(t); s.HidesTag(rt.repo, t) {
+				continue
+			}
+			if len(out.Tags) == p.n {
+				return out, string(out.Tags[p.n-1]), nil
+			}
+			out.Tags = append(out.Tags, t)
+		}
 	}
-	if more {
-		next = string(tags[len(tags)-1])
-	}
-	return tagList{Name: rt.repo, Tags: append([]fsm.Tag{}, tags...)}, next, err
+	return out, "", nil
 }

@@ -75,7 +75,9 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	if out.Platform == "" {
 		out.Type = cmp.Or(m.ArtifactType, m.Config.MediaType, info.MediaType)
 	}
-	im.compare(&out, ref.repo, append(out.Aliases, string(ref.tag)))
+	if s.MayPush(ref.repo) {
+		im.compare(&out, ref.repo, append(out.Aliases, string(ref.tag)))
+	}
 	return out, nil
 }
 

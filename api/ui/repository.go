@@ -51,7 +51,9 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	query := r.URL.Query()
 	out := html.Tags{
 		Name: string(repo), Count: info.Tags, Bytes: info.Bytes, Pulled: info.Pulled, Filter: query.Get("filter"),
-		History: p.images.history(s, repo, "latest"),
+	}
+	if s.MayPush(repo) {
+		out.History = p.images.history(s, repo, "latest")
 	}
 	if out.Policy, err = p.policy(repo); err != nil {
 		return nil, err
@@ -112,7 +114,8 @@ func (p repositoryPages) filterTags(
 		}
 		for _, name := range names {
 			after = string(name)
-			if !strings.Contains(strings.ToLower(after), strings.ToLower(text)) || len(found) == PageRows {
+			if !strings.Contains(strings.ToLower(after), strings.ToLower(text)) || len(found) == PageRows ||
+				s.HidesTag(repo, name) {
 				continue
 			}
 			if moves, err := p.state.History(repo, name, 1); err == nil && len(moves) > 0 {

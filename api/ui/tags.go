@@ -82,11 +82,14 @@ func (im imageViews) newestTags(repo fsm.Repo, after string, n int) (tags []fsm.
 	return tags, next, nil
 }
 
-// history returns the last moves of a tag, or nil if there are none.
+// history returns the last moves of a tag, or nil if there are none. A visitor that may not push gets only the last.
 func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *html.History {
 	moves, err := im.state.History(repo, tag, historyRows)
 	if err != nil || len(moves) == 0 {
 		return nil
+	}
+	if !s.MayPush(repo) {
+		moves = moves[:1]
 	}
 	out := &html.History{Repository: string(repo), Tag: string(tag)}
 	for _, m := range moves {

@@ -20,7 +20,7 @@ func (p trashPage) route() {
 	p.mux.Handle("POST /-/repository/restore", submit(p.UI, client.RestoreRepository, parseRestore))
 }
 
-// list shows what was deleted in the repositories that the visitor may pull.
+// list shows what was deleted in the repositories that the visitor may push to.
 func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
 		return nil, access.ErrLogin

@@ -38,7 +38,8 @@ func TestPageOfTrash(t *testing.T) {
 		f.User("bob", "pull:team/**")
 		alice, bob := logIn(f, n, "alice"), logIn(f, n, "bob")
 		f.See(n, "/-/trash", 401, "")
-		f.See(n, "/-/trash", 200, bob, "<b>:1</b>", "whole repository", "!secret", `!aria-label="Restore`)
+		f.See(n, "/-/trash", 200, bob, "Nothing.")
+		f.See(n, "/-/trash", 200, alice, "<b>:1</b>", "whole repository", "!secret")
 		f.See(n, "/-/trash?pattern=team/app", 200, alice, "<b>:2</b>", "!team/old", `aria-label="Restore team/app 1"`)
 		f.See(n, "/-/trash?pattern=%3Cscript%3E", 200, alice, "Nothing.", "!<script>")
 

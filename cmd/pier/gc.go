@@ -16,7 +16,8 @@ func newGC() *cobra.Command {
 		Use: "gc [REPOSITORY]", Short: "Show how much space deleted images will free, or free it now",
 		Args: cobra.MaximumNArgs(1),
 		Long: "Every node removes deleted and replaced images automatically, once they can no longer be restored.\n" +
-			"With --now, the nodes remove them immediately: in REPOSITORY, or in all repositories.",
+			"With --now, the nodes remove them immediately: in REPOSITORY, or in all repositories. That\n" +
+			"needs the right admin.",
 		Example: "  pier gc\n  pier gc --now team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !now {

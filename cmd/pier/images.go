@@ -179,16 +179,21 @@ func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
 }
 
 func newRm() *cobra.Command {
-	o, confirm, dry := &controlOptions{}, confirmFlags{}, false
+	o, confirm, dry, purge := &controlOptions{}, confirmFlags{}, false, false
 	cmd := &cobra.Command{
 		Use: "rm IMAGE...", Short: "Delete images", Args: cobra.MinimumNArgs(1),
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the repository and in the tag, * matches any\n" +
 			"characters. Deleting a tag keeps the other tags of the image. Deleting a digest deletes all of its\n" +
 			"tags.\n\n" +
 			"You can restore deleted images with `pier trash restore` for 14 days, or for the time that a policy\n" +
-			"sets with --undo. Then their space is freed. `pier gc --now` frees it at once.",
-		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run",
+			"sets with --undo. Then their space is freed.\n\n" +
+			"Use --purge after a secret has leaked. It removes the image with all its tags from all nodes at once,\n" +
+			"also if it is in the trash. That can't be undone, and needs the right admin.",
+		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run\n  pier rm --purge team/app:1.3",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if purge {
+				return o.purge(cmd, args, &confirm, dry)
+			}
 			var all []client.DeleteRequest
 			var repos []string
 			found := &deletion{o: o, cmd: cmd, images: make(map[string]int64)}
@@ -231,6 +236,7 @@ func newRm() *cobra.Command {
 	o.addFlags(cmd)
 	confirm.add(cmd)
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only list what would be deleted")
+	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their files at once, for good")
 	return cmd
 }
 

@@ -15,7 +15,7 @@ func newRollback(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rollback REPOSITORY:TAG", Short: "Point a tag at an image that it had before", Args: cobra.ExactArgs(1),
 		Long: "Without --to, the tag goes back to its previous image. A deleted tag is restored.\n" +
-			"Pier remembers the last 100 images of a tag.",
+			"Pier remembers the last 100 moves of a tag, and older ones while they can be undone.",
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := parseTag(args[0])

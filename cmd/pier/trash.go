@@ -109,8 +109,8 @@ func newEmptyTrash(o *controlOptions) *cobra.Command {
 	confirm := confirmFlags{}
 	cmd := &cobra.Command{
 		Use: "empty [REPOSITORY]", Short: "Empty the trash, so that deleted images can't be restored",
-		Long: "Images without a tag can still be pulled by digest until their space is freed. To free it at once,\n" +
-			"run `pier gc --now`.",
+		Long: "This removes the deleted tags, images and repositories of that name from all nodes, with the layers\n" +
+			"that no other image has. They can't be pulled by digest any more. It needs the right admin.",
 		Args: cobra.MaximumNArgs(1), Example: "  pier trash empty team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := confirm.ask(cmd, "Deleted images can't be restored after this. Go on?"); err != nil {

@@ -1,0 +1,105 @@
+package fsm
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// sweepAll repeats a sweep until it removes nothing, as the admin API does.
+func sweepAll(t *testing.T, s *State, sweep Sweep) {
+	t.Helper()
+	for {
+		sweep.Before = s.AppliedIndex() + 1
+		answer, err := do(t, s, sweep)
+		if err != nil || answer.(SweepAnswer).Removed == 0 {
+			checkWhole(t, s)
+			return
+		}
+	}
+}
+
+func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
+	removals := map[string]func(*testing.T, *State, digest.Digest){
+		"purge": func(t *testing.T, s *State, d digest.Digest) {
+			must(t, s, Purge{Repo: "a", Digest: d})
+			sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
+		},
+		"purge from the trash": func(t *testing.T, s *State, d digest.Digest) {
+			must(t, s, DeleteManifest{Repo: "a", Digest: d})
+			must(t, s, Purge{Repo: "a", Digest: d})
+			sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
+		},
+		"a purge that the leader finishes": func(t *testing.T, s *State, d digest.Digest) {
+			must(t, s, Purge{Repo: "a", Digest: d})
+			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(1), Blob: true}}})
+			pass(t, s, 2)
+		},
+		"a deleted tag": func(t *testing.T, s *State, _ digest.Digest) {
+			must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "leak"}}})
+			sweepAll(t, s, Sweep{Repo: "a", Trash: true})
+		},
+		"a deleted manifest": func(t *testing.T, s *State, d digest.Digest) {
+			must(t, s, DeleteManifest{Repo: "a", Digest: d})
+			sweepAll(t, s, Sweep{Trash: true})
+		},
+	}
+	for name, remove := range removals {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, filepath.Join(t.TempDir(), "s"))
+			push(t, s, "a", []int{0}, "", "other")
+			leak := push(t, s, "a", []int{0, 1}, "", "leak")
+			push(t, s, "a", []int{2}, leak)
+			push(t, s, "a", []int{3}, "", attachedTag(hashOf(leak), ".att"))
+			push(t, s, "a", []int{4}, "")                                   // deployed by digest
+			must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(5), Size: 1}) // a push under way
+			remove(t, s, leak)
+			if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 4, 5}) {
+				t.Errorf("the blobs %v are left", got)
+			}
+			if info, _ := s.RepoInfo("a"); info.Manifests != 2 || info.Tags != 1 {
+				t.Errorf("%+v is left", info)
+			}
+			if left, _, _ := s.Trash("a", "", 10); len(left) > 0 {
+				t.Errorf("the trash has %v", left)
+			}
+		})
+	}
+}
+
+func TestPurgedTagCanGoBack(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	good := push(t, s, "a", []int{0}, "", "latest")
+	leak := push(t, s, "a", []int{1}, "", "latest")
+	must(t, s, Hold{Hours: 1, Backup: "b"})
+	if _, err := do(t, s, Purge{Repo: "a", Digest: leak}); !errors.Is(err, ErrHeld) {
+		t.Errorf("during a backup: %v", err)
+	}
+	must(t, s, Hold{Backup: "b"})
+	must(t, s, Purge{Repo: "a", Digest: leak})
+	sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
+	if left, _, _ := s.Trash("a", "", 10); len(left) != 1 || left[0].Digest != good {
+		t.Errorf("the trash has %v", left)
+	}
+	if _, err := do(t, s, RestoreManifest{Repo: "a", Digest: leak}); !errors.Is(err, ErrManifestUnknown) {
+		t.Errorf("restore the purged image: %v", err)
+	}
+	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []Tag{"latest"}})
+	checkWhole(t, s)
+}
+
+func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	for i, name := range []Repo{"a", "a", "b"} {
+		push(t, s, name, []int{i}, "", "t")
+		must(t, s, DeleteRepository{Repo: name})
+	}
+	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
+	left, _, _ := s.DeletedRepositories("", 10, func(Repo) bool { return true })
+	if counts, _ := s.Counts(); len(left) != 1 || left[0].Repo != "b" || counts.Blobs != 1 {
+		t.Errorf("%v and %d blobs are left", left, counts.Blobs)
+	}
+}

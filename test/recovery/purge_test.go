@@ -1,0 +1,81 @@
+package recovery
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/fsm"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// filesWith returns the files below a directory that contain a text, compressed or not.
+func filesWith(c *harness.Cluster, dir string, text []byte) (found []string) {
+	z, err := zstd.NewReader(nil)
+	c.Must(err)
+	defer z.Close()
+	c.Must(filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return nil // running nodes remove files
+		}
+		data, _ := os.ReadFile(path)
+		if plain, err := z.DecodeAll(data, nil); err == nil {
+			data = plain
+		}
+		if bytes.Contains(data, text) {
+			found = append(found, path)
+		}
+		return nil
+	}))
+	return found
+}
+
+func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, kept := harness.StartWithImage(t, 3)
+		layer, note := []byte("a secret in a layer"), "a secret in a manifest "
+		c.Must(c.Nodes[0].PushBlob(kept.Repo, digest.FromBytes(layer), layer))
+		shared := kept.AnyBlob()
+		descriptor := func(data []byte) string {
+			return fmt.Sprintf(`{"mediaType":"a/b","digest":%q,"size":%d}`, digest.FromBytes(data), len(data))
+		}
+		body := fmt.Appendf(nil, `{"schemaVersion":2,"config":%s,"layers":[%s],"annotations":{"note":%q}}`,
+			descriptor(kept.Blobs[shared]), descriptor(layer), strings.Repeat(note, 10_000))
+		_, _, err := c.Nodes[0].Want(201, "PUT", "/v2/"+kept.Repo+"/manifests/leak", body,
+			"Content-Type", fsm.TypeOCIManifest)
+		c.Must(err)
+		for _, x := range c.Nodes {
+			c.Eventually("each node has the layer", func() bool { return len(filesWith(c, x.Dir, layer)) > 0 })
+		}
+		in := client.PurgeRequest{Repository: kept.Repo, Digest: digest.FromBytes(body).String()}
+		done, err := client.Purge.Do(t.Context(), c.Follower().Control(), in)
+		c.Must(err)
+		if len(done.Shared) != 1 || done.Shared[0] != shared.String() || len(done.Waiting) > 0 {
+			t.Errorf("the answer is %+v", done)
+		}
+		for _, x := range c.Nodes {
+			if found := filesWith(c, x.Dir, layer); len(found) > 0 {
+				t.Errorf("the layer is still in %v", found)
+			}
+			_, _, err := x.Want(404, "GET", "/v2/"+kept.Repo+"/manifests/"+in.Digest, nil)
+			c.Must(err)
+			c.Must(x.Pull(kept))
+		}
+		dir := filepath.Join(t.TempDir(), "saved")
+		_, err = open(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[1].Control(), noProgress)
+		c.Must(err)
+		if found := append(filesWith(c, dir, layer), filesWith(c, dir, []byte(note))...); len(found) > 0 {
+			t.Errorf("the backup has a secret in %v", found)
+		}
+	})
+}
