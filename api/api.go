@@ -89,6 +89,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,
 	})
+	a.metrics.registry.MustRegister(expiryCollector{control})
 	if !cfg.UI {
 		return a, nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"pier/api/access"
+	"pier/api/auth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -75,8 +76,8 @@ func (m *metrics) finished(x *request.Info, r *http.Request, took time.Duration)
 	m.bytes.WithLabelValues("out").Add(float64(x.Sent()))
 }
 
-// getMetrics shows the metrics to clients on this machine, to those that may pull everything, and with MetricsPublic
-// to all.
+// getMetrics shows the metrics to clients on this machine, to those that may monitor or pull everything, and with
+// MetricsPublic to all.
 func (a *API) getMetrics(w http.ResponseWriter, r *http.Request) error {
 	if err := a.authorizeMetrics(request.Of(w), r); err != nil {
 		return err
@@ -121,6 +122,37 @@ func (c poolCollector) Collect(ch chan<- prometheus.Metric) {
 		add("pier_limit_waiting", "Requests that wait for a place.", gauge, u.Waiting)
 		add("pier_limit_ended_total", "Idle holders that lost their place.", counter, u.Ended)
 		add("pier_limit_refused_total", "Requests that got no place.", counter, u.Refused)
+	}
+}
+
+// expiryCollector counts credentials near their end. It names none, since the metrics may be public.
+type expiryCollector struct{ access *access.Control }
+
+// Describe is part of prometheus.Collector. It describes nothing in advance.
+func (expiryCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect is part of prometheus.Collector.
+func (c expiryCollector) Collect(ch chan<- prometheus.Metric) {
+	s, err := c.access.Snapshot()
+	if err != nil {
+		return
+	}
+	robots, tokens := s.Permissions.Expiries()
+	for kind, all := range map[string][]auth.Expiry{"robot": robots, "token": tokens} {
+		var near, past float64
+		for _, e := range all {
+			if now := c.access.Now(); e.IsPast(now) {
+				past++
+			} else if e.IsNear(now) {
+				near++
+			}
+		}
+		add := func(name, help string, value float64) {
+			desc := prometheus.NewDesc(name, help, []string{"kind"}, nil)
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, kind)
+		}
+		add("pier_credentials_expiring", "Robots and personal tokens that expire within two weeks.", near)
+		add("pier_credentials_expired", "Robots and personal tokens that have expired.", past)
 	}
 }
 

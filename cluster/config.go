@@ -44,8 +44,8 @@ type Metadata interface {
 	Forget(ctx context.Context, id model.NodeID) error
 	// Mark records whether a node is away or draining.
 	Mark(ctx context.Context, id model.NodeID, away, draining bool) error
-	// CreateInvite stores the hash of an invite's key.
-	CreateInvite(ctx context.Context, hash []byte, expires time.Time) error
+	// CreateInvite stores the hash of an invite's key, and its maker.
+	CreateInvite(ctx context.Context, hash []byte, expires time.Time, by model.Inviter) error
 	// RedeemInvite uses an invite up. It returns ErrTokenExpired for an expired invite, and ErrTokenUsed for one that
 	// is unknown or was used.
 	RedeemInvite(ctx context.Context, hash []byte) error

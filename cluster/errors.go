@@ -50,7 +50,8 @@ var (
 	ErrTokenExpired = errors.New("the invite has expired; make a new one with `pier cluster invite`")
 	ErrOwnInvite    = errors.New("the invite names this node's own address; run `pier cluster join` on the new node; " +
 		"if this is the new node, restart the other one with --cluster-listen and --cluster-advertise, and make a new invite")
-	ErrTokenUsed = errors.New("the invite is unknown or was used; make a new one with `pier cluster invite`")
+	ErrTokenUsed = errors.New(
+		"the invite is unknown or was used, revoked, or ended with its maker's login; make a new one with `pier cluster invite`")
 )
 
 var (

@@ -18,6 +18,7 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/transport"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -81,9 +82,9 @@ func CheckToken(s string, now time.Time) error {
 	return err
 }
 
-// Invite returns a token that lets one node join until it expires or the secret is replaced. It returns
-// rotation.ErrRotating while the secret is being replaced, and the errors of ReadIndex.
-func (m *membership) Invite(ctx context.Context, ttl time.Duration) (string, time.Time, error) {
+// Invite returns a token that lets one node join until it expires, its maker's login ends, or the secret is replaced.
+// It returns rotation.ErrRotating while the secret is being replaced, and the errors of ReadIndex.
+func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inviter) (string, time.Time, error) {
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return "", time.Time{}, err
 	}
@@ -99,7 +100,7 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration) (string, tim
 		}
 	}
 	t := newToken(addresses, transport.Fingerprint(secrets[0]), expires)
-	if err := m.records.CreateInvite(ctx, keyHash(t.Key, secrets), expires); err != nil {
+	if err := m.records.CreateInvite(ctx, keyHash(t.Key, secrets), expires, by); err != nil {
 		return "", time.Time{}, err
 	}
 	return t.String(), expires, nil

@@ -15,6 +15,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -60,7 +61,7 @@ func (m *testNode) join(by *testNode) error {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	token, _, err := by.cluster.Invite(ctx, time.Minute)
+	token, _, err := by.cluster.Invite(ctx, time.Minute, model.Inviter{})
 	if err != nil {
 		return err
 	}
@@ -137,7 +138,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		startAll(first)
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		token, _, err := first.cluster.Invite(ctx, time.Minute)
+		token, _, err := first.cluster.Invite(ctx, time.Minute, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,7 +150,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("a second use: %v", err)
 		}
-		stale, _, err := first.cluster.Invite(ctx, -time.Second)
+		stale, _, err := first.cluster.Invite(ctx, -time.Second, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +270,7 @@ func TestMembershipChangesNeedAMajority(t *testing.T) {
 		nodes[2].kill()
 		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 		defer cancel()
-		_, _, invited := last.cluster.Invite(ctx, time.Hour)
+		_, _, invited := last.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		for what, err := range map[string]error{
 			"invite": invited, "remove": last.cluster.Remove(ctx, gone, false), "by force": last.cluster.Remove(ctx, gone, true),
 			"leave": last.cluster.Leave(ctx, func() {}),

@@ -10,6 +10,7 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -51,7 +52,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		away := others(nodes, ldr)[0]
 		rest := others(nodes, away)
 		ctx := t.Context()
-		token, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		token, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +61,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		if err := guest.use(token); err == nil {
 			t.Fatal("an invite from before is good while the secret is replaced")
 		}
-		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour); !errors.Is(err, rotation.ErrRotating) {
+		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour, model.Inviter{}); !errors.Is(err, rotation.ErrRotating) {
 			t.Fatalf("an invite while the secret is replaced: %v", err)
 		}
 		// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
@@ -91,7 +92,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("an invite from before, with the new authority's name: %v", err)
 		}
-		fresh, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		fresh, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -104,7 +105,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 			t.Errorf("the newcomer has %v", got.Fingerprints())
 		}
 		// A thief of the old secret can make an invite until the secret is dropped.
-		stolen, _, err := ldr.cluster.Invite(ctx, time.Hour)
+		stolen, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}

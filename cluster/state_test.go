@@ -360,7 +360,7 @@ func (r *mapRecords) Forget(ctx context.Context, id model.NodeID) error {
 func (r *mapRecords) Mark(ctx context.Context, id model.NodeID, away, draining bool) error {
 	return r.do(ctx, command{Op: "mark", Node: model.Node{ID: id}, Away: away, Draining: draining})
 }
-func (r *mapRecords) CreateInvite(ctx context.Context, hash []byte, expires time.Time) error {
+func (r *mapRecords) CreateInvite(ctx context.Context, hash []byte, expires time.Time, _ model.Inviter) error {
 	return r.do(ctx, command{Op: "invite", Hash: hash, Expires: expires})
 }
 func (r *mapRecords) RedeemInvite(ctx context.Context, hash []byte) error {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 
+	"pier/internal/model"
+
 	"github.com/opencontainers/go-digest"
 )
 
@@ -34,11 +36,18 @@ func goldens() []Command {
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},
 		BootNode{ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1},
 		ForgetNode{ID: "n1"}, MarkNode{ID: "n1", Away: true, Draining: true},
-		CreateInvite{Hash: []byte("h"), Lifetime: 3_600_000}, RedeemInvite{Hash: []byte("h")},
+		CreateInvite{Hash: []byte("h"), Lifetime: 3_600_000, By: model.Inviter{
+			Name: "a", Generation: 3, Groups: []string{"g"}, Provider: "p", ProviderGeneration: 2,
+		}},
+		RedeemInvite{Hash: []byte("h")},
+		PutToken{User: "a", Update: true, Token: PersonalToken{
+			ID: "i", Name: "n", Hash: []byte("h"), Expires: 1e12, ReadOnly: true, Groups: []string{"g"},
+		}},
+		DeleteToken{User: "a", Name: "n"},
 		SetSetting{Key: "k", Value: "v"},
 		PutPrincipal{Expected: 3, Principal: Principal{Name: "a", Robot: true, Password: []byte("h"),
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
-			Expires: 1e12, Generation: 3, Provider: "p"}, Grants: []Grant{firstGrant("a")}},
+			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},
 		DeletePrincipal{Name: "a"}, PutGrant{Grant: firstGrant("a")}, DeleteGrant{Grant: firstGrant("a")},
 		PutDocument{Document: Document{Kind: "k", Name: "n", Body: []byte("b"), Generation: 3}, Expected: 3,
 			Overwrite: true}, DeleteDocument{Kind: "k", Name: "n", Expected: 3},

@@ -15,18 +15,31 @@ type Document struct {
 	Generation uint64
 }
 
-// The kinds of documents. Providers and trust rules belong to Access.
+// The kinds of documents. All but KindACME and KindRotation belong to Access.
 const (
 	KindACME     = "acme"     // account, certificates and challenges of the ACME client
 	KindProvider = "provider" // an external provider of users
 	KindTrust    = "trust"    // a rule that maps ID tokens to a robot
+	KindProject  = "project"  // the permanent ID of the project that the trust rule with the same name is bound to
+	KindRemoved  = "removed"  // when a user or robot with this name was removed
 	KindRotation = "rotation" // progress of the rotation of the cluster's secret
 )
 
 const maxDocument = 256 << 10
 
-// changesAccess reports whether documents of a kind belong to Access.
-func changesAccess(kind string) bool { return kind == KindProvider || kind == KindTrust }
+// documentChanged ends what depends on a document that was replaced or removed.
+func (c *change) documentChanged(kind, name string) {
+	switch kind {
+	case KindProvider:
+		c.deleteTokensOf(name)
+	case KindTrust:
+		c.del(bucketDocuments, key(KindProject, name))
+	case KindProject:
+	default:
+		return
+	}
+	c.bumpAccessVersion()
+}
 
 var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
 
@@ -63,9 +76,7 @@ func (p PutDocument) apply(c *change) (Answer, error) {
 	}
 	d.Generation = c.index
 	c.putRecord(bucketDocuments, k, &d)
-	if changesAccess(d.Kind) {
-		c.bumpAccessVersion()
-	}
+	c.documentChanged(d.Kind, d.Name)
 	return DocumentAnswer{Generation: d.Generation}, nil
 }
 
@@ -86,9 +97,7 @@ func (d DeleteDocument) apply(c *change) (Answer, error) {
 		return nil, ErrDocumentChanged
 	}
 	c.del(bucketDocuments, k)
-	if changesAccess(d.Kind) {
-		c.bumpAccessVersion()
-	}
+	c.documentChanged(d.Kind, d.Name)
 	return Done{}, nil
 }
 

@@ -20,6 +20,7 @@ var (
 		blobCommands, documentCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
+		tokenCommands,
 	}
 	answerTypes = []numbered{{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},

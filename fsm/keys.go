@@ -36,7 +36,7 @@ var (
 	bucketNodes      = []byte("nodes")      // node → Node
 	bucketSenders    = []byte("proposers")  // node → sender
 	bucketAnswers    = []byte("answers")    // node, epoch+seq → answer
-	bucketInvites    = []byte("invites")    // hash → expiry in ms
+	bucketInvites    = []byte("invites")    // hash → Invite
 	bucketSettings   = []byte("settings")   // key → value
 	bucketPrincipals = []byte("principals") // name → Principal
 	bucketGrants     = []byte("grants")     // subject, right, pattern → Grant

@@ -1,10 +1,12 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"strings"
+	"time"
 
 	bolt "go.etcd.io/bbolt"
 )
@@ -22,6 +24,9 @@ type Principal struct {
 	Generation uint64
 	Former     uint64 // tokens of this older generation are valid too; 0: none
 	Provider   string // the external provider that checks the user's password; empty for local users
+	// ExternalID stands for the user's permanent ID at the provider. It is empty until the first login.
+	ExternalID string
+	Tokens     []PersonalToken // PutPrincipal ignores them
 }
 
 // RobotSecret is one of a robot's secrets, by its hash.
@@ -31,10 +36,11 @@ type RobotSecret struct {
 	Expires int64 // ms since 1970; 0: never
 }
 
-// Subjects of grants that aren't principals: anonymous callers, and the prefix of groups.
+// Subjects of grants that aren't principals: all callers, all that are logged in, and the prefix of groups.
 const (
-	SubjectAnonymous = "anonymous"
-	SubjectGroup     = "group:"
+	SubjectAnonymous     = "anonymous"
+	SubjectAuthenticated = "authenticated"
+	SubjectGroup         = "group:"
 )
 
 // Grant gives a subject a right on the repositories of a pattern.
@@ -52,6 +58,19 @@ type Access struct {
 	Grants     []Grant
 	Providers  []Document
 	Trusts     []Document
+	Projects   []Document
+	Removed    []Document
+}
+
+// HasRules reports whether there is a user, a robot, a grant, a provider or a trust rule.
+func (a Access) HasRules() bool {
+	return len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) > 0
+}
+
+// IsClosed reports whether clients must log in. The registry is open if access control was turned off. A new registry
+// is open on the nodes that don't start closed, until it has a rule. A node without any state is closed.
+func (a Access) IsClosed(startsClosed bool) bool {
+	return a.Mode != AccessOpen && (a.Mode != AccessNew || startsClosed || a.HasRules())
 }
 
 // The values of SettingAccess. Without a value clients must log in. That protects a new node, since its state is
@@ -66,7 +85,16 @@ const (
 // keyAccess is the key for the log index of the last change of Access.
 var keyAccess = []byte("access")
 
-func (c *change) bumpAccessVersion() { c.put(bucketMeta, keyAccess, number(c.index)) }
+// bumpAccessVersion follows each change of Access. It ends the invites of makers that may no longer invite.
+func (c *change) bumpAccessVersion() {
+	c.put(bucketMeta, keyAccess, number(c.index))
+	c.deleteInvites(func(i Invite) bool { return !c.mayInvite(i.By) })
+}
+
+// isCollective reports whether a subject stands for several callers.
+func isCollective(subject string) bool {
+	return subject == SubjectAnonymous || subject == SubjectAuthenticated || strings.HasPrefix(subject, SubjectGroup)
+}
 
 // Guarded is a command that a node authorized with one version of the permissions, given in Access. If the permissions
 // have changed since, the command is refused with ErrAccessChanged, so a node with outdated permissions can't use them.
@@ -92,7 +120,7 @@ func (g Guarded) apply(c *change) (Answer, error) {
 // checkPrincipal refuses invalid names, and reserved ones such as anonymous: a user with that name would get the grants
 // of all anonymous callers.
 func checkPrincipal(name string) error {
-	if name == SubjectAnonymous || strings.HasPrefix(name, SubjectGroup) {
+	if isCollective(name) {
 		return fmt.Errorf("%w: %.80q", ErrIDInvalid, name)
 	}
 	return checkID(name)
@@ -135,9 +163,10 @@ func (p PutPrincipal) apply(c *change) (Answer, error) {
 		}
 	}
 	next := p.Principal
-	next.Generation = c.index
+	next.Generation, next.Tokens = c.index, keptTokens(known, next)
 	c.putRecord(bucketPrincipals, []byte(next.Name), &next)
-	first := !next.Robot && c.startAccess(next.Name)
+	// A login at a provider adds its user too, and must not make that user the administrator.
+	first := !next.Robot && next.ExternalID == "" && known.Generation == 0 && c.startAccess(next.Name)
 	for _, g := range p.Grants {
 		c.putGrant(g)
 	}
@@ -145,8 +174,8 @@ func (p PutPrincipal) apply(c *change) (Answer, error) {
 	return PrincipalAnswer{Generation: next.Generation, First: first}, nil
 }
 
-// DeletePrincipal removes a user or robot and its grants. It is refused with ErrPrincipalUnknown if there is none with
-// this name.
+// DeletePrincipal removes a user or robot and its grants, and notes the time in a document of KindRemoved. It is
+// refused with ErrPrincipalUnknown if there is none with this name.
 type DeletePrincipal struct {
 	Name string
 }
@@ -156,6 +185,8 @@ func (d DeletePrincipal) apply(c *change) (Answer, error) {
 		return nil, ErrPrincipalUnknown
 	}
 	c.del(bucketPrincipals, []byte(d.Name))
+	note := Document{Kind: KindRemoved, Name: d.Name, Body: number(c.now), Generation: c.index}
+	c.putRecord(bucketDocuments, key(note.Kind, note.Name), &note)
 	p := prefix(d.Name)
 	for _, rest := range keysBelow[string](c.tx, bucketGrants, p, math.MaxInt) {
 		c.del(bucketGrants, append(p[:len(p):len(p)], rest...))
@@ -188,8 +219,7 @@ func (p PutGrant) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	// A later principal of the same name must not inherit the grant.
-	if s := p.Grant.Subject; s != SubjectAnonymous && !strings.HasPrefix(s, SubjectGroup) &&
-		!c.has(bucketPrincipals, []byte(s)) {
+	if s := p.Grant.Subject; !isCollective(s) && !c.has(bucketPrincipals, []byte(s)) {
 		return nil, ErrPrincipalUnknown
 	}
 	c.putGrant(p.Grant)
@@ -220,11 +250,24 @@ func (s *State) Access() (Access, error) {
 	return query(s, func(tx *bolt.Tx) (Access, error) {
 		out := Access{Version: readNumber(tx, keyAccess)}
 		out.Mode = string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess)))
-		var faults [4]error
+		var faults [6]error
 		out.Principals, faults[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
 		out.Grants, faults[1] = recordsOf[Grant](tx, bucketGrants, nil)
 		out.Providers, faults[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
 		out.Trusts, faults[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
+		out.Projects, faults[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
+		out.Removed, faults[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
 		return out, errors.Join(faults[:]...)
 	})
+}
+
+// RemovedAt returns when each name last belonged to a user or robot that was removed.
+func (a Access) RemovedAt() map[string]time.Time {
+	out := make(map[string]time.Time, len(a.Removed))
+	for _, d := range a.Removed {
+		if len(d.Body) == 8 {
+			out[d.Name] = time.UnixMilli(int64(binary.BigEndian.Uint64(d.Body)))
+		}
+	}
+	return out
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,7 @@ type Snapshot struct {
 	NoUser  bool
 	empty   bool // NoUser is set, and there is no robot, grant, provider or trust rule either
 	version uint64
+	removed map[string]time.Time // when a user or robot with the name was last removed
 }
 
 // New returns a Control for a state and its log.
@@ -56,10 +58,12 @@ func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logg
 	}
 	providers, issuers := &identity.Providers{Dial: cfg.Dial}, identity.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
-	return &Control{state: state, log: log, providers: providers, authenticator: authenticator{
+	c := &Control{state: state, log: log, providers: providers, authenticator: authenticator{
 		Config: cfg, logger: logger,
 		logins: auth.NewAuthenticator(cfg.Now, providers), issuers: issuers,
 	}}
+	c.bindings = bindings{c}
+	return c
 }
 
 // Snapshot returns the permissions of this node's state. It needs no quorum.
@@ -82,11 +86,17 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 	}
 	s = &Snapshot{
 		version:   a.Version,
-		NoUser:    a.Mode == fsm.AccessNew && c.Closed,
+		NoUser:    a.Mode == fsm.AccessNew && c.IsClosed(a),
+		removed:   a.RemovedAt(),
 		Providers: decodeAll(c.logger, a.Providers, identity.Decode),
 		Rules:     decodeAll(c.logger, a.Trusts, identity.DecodeRule),
 	}
-	s.empty = s.NoUser && len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) == 0
+	s.empty = s.NoUser && !a.HasRules()
+	for _, d := range a.Projects {
+		if i := slices.IndexFunc(s.Rules, func(r identity.Rule) bool { return r.Name == d.Name }); i >= 0 {
+			s.Rules[i].Project = string(d.Body)
+		}
+	}
 	c.providers.Set(s.Providers)
 	s.Permissions = newPermissions(a, c.IsClosed(a), s.Providers, s.Rules)
 	c.current.Store(s)
@@ -116,12 +126,18 @@ func newPermissions(a fsm.Access, closed bool, providers []identity.Provider, ru
 		to := auth.Principal{
 			Name: p.Name, Kind: auth.KindUser, Password: p.Password, Provider: p.Provider, Groups: p.Groups,
 			Disabled: p.Disabled, Expires: fsm.FromMillis(p.Expires), Generation: p.Generation, Former: p.Former,
+			ExternalID: p.ExternalID,
 		}
 		if p.Robot {
 			to.Kind = auth.KindRobot
 		}
 		for _, s := range p.Secrets {
 			to.Secrets = append(to.Secrets, auth.Secret{ID: s.ID, Hash: s.Hash, Expires: fsm.FromMillis(s.Expires)})
+		}
+		for _, t := range p.Tokens {
+			secret := auth.Secret{ID: t.ID, Hash: t.Hash, Expires: fsm.FromMillis(t.Expires)}
+			token := auth.PersonalToken{Secret: secret, Name: t.Name, ReadOnly: t.ReadOnly, Groups: t.Groups}
+			to.Tokens = append(to.Tokens, token)
 		}
 		principals = append(principals, to)
 	}

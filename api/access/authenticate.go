@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"time"
 
 	"pier/api/apierr"
 	"pier/api/auth"
@@ -17,9 +18,10 @@ import (
 // authenticator identifies the callers of requests.
 type authenticator struct {
 	Config
-	logger  *slog.Logger
-	logins  *auth.Authenticator
-	issuers *identity.Issuers
+	logger   *slog.Logger
+	logins   *auth.Authenticator
+	issuers  *identity.Issuers
+	bindings bindings
 }
 
 // authenticate identifies the caller by a token, a password or a client certificate. Without any of them, the caller is
@@ -32,7 +34,7 @@ func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapsh
 	case !x.Login:
 		return auth.AnonymousCaller(), nil
 	case len(given) == 0:
-		return a.byCertificate(r, s.Permissions)
+		return a.byCertificate(x, r, s)
 	case a.isExposed(r):
 		return auth.Caller{}, errPlaintext
 	case len(given) > 1:
@@ -82,7 +84,7 @@ func (a *authenticator) byToken(token string, perms *auth.Permissions) (auth.Cal
 	return today, nil
 }
 
-// byPassword checks a password. The password may also be a refresh token of Pier or the ID token of a CI job.
+// byPassword checks a password. The password may also be a refresh token, a personal token or a CI job's ID token.
 func (a *authenticator) byPassword(
 	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
 ) (auth.Caller, error) {
@@ -103,7 +105,20 @@ func (a *authenticator) byPassword(
 	if c, known, err := a.byJob(ctx, s, name, password); known {
 		return c, err
 	}
+	if c, known, err := a.logins.LoginWithToken(ctx, s.Permissions, name, password, x.Address); known {
+		return c, a.explain(err)
+	}
+	return a.byOwnPassword(ctx, x, s, name, password)
+}
+
+// byOwnPassword checks a user's password or a robot's secret. It accepts no token.
+func (a *authenticator) byOwnPassword(
+	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
+) (auth.Caller, error) {
 	c, err := a.logins.Login(ctx, s.Permissions, name, password, x.Address)
+	if err == nil {
+		c, err = a.bindings.bindUser(ctx, s, c)
+	}
 	return c, a.explain(err)
 }
 
@@ -125,7 +140,10 @@ func (a *authenticator) byRefreshToken(
 // If a provider doesn't respond, only the log names it.
 func (a *authenticator) explain(err error) error {
 	var many *auth.TooManyLoginsError
+	var expired *auth.ExpiredError
 	switch {
+	case errors.As(err, &expired):
+		return unauthorized("%s", expired.Error())
 	case errors.As(err, &many):
 		answer := apierr.New(429, apierr.TooManyRequests, "%s", many.Error())
 		answer.RetryAfter = many.RetryAfter
@@ -147,7 +165,7 @@ func (a *authenticator) hasClientCert(r *http.Request) bool {
 
 // byCertificate returns the user or robot that the client certificate names. An invalid certificate is an error, as a
 // wrong password is.
-func (a *authenticator) byCertificate(r *http.Request, perms *auth.Permissions) (auth.Caller, error) {
+func (a *authenticator) byCertificate(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
 	name, until, err := a.ClientCerts.Verify(r.Context(), r.TLS.PeerCertificates, HostOf(r.RemoteAddr), a.Now())
 	if err != nil && !errors.Is(err, auth.ErrCertificate) {
 		return auth.Caller{}, a.explain(err)
@@ -155,14 +173,26 @@ func (a *authenticator) byCertificate(r *http.Request, perms *auth.Permissions) 
 	if err != nil {
 		return auth.Caller{}, unauthorized("%s", apierr.OneLine(err.Error()))
 	}
-	c, ok := perms.Active(name, a.Now())
+	leaf := r.TLS.PeerCertificates[0]
+	if removed := s.removed[name]; leaf.NotBefore.Before(removed.Truncate(time.Second)) {
+		return auth.Caller{}, unauthorized("the client certificate is for an earlier %s, which was removed at %s; "+
+			"get a certificate that begins after that", name, removed.UTC().Format(time.RFC3339))
+	}
+	if err := s.Permissions.CheckExpiry(name, a.Now()); err != nil {
+		return auth.Caller{}, a.explain(err)
+	}
+	c, ok := s.Permissions.Active(name, a.Now())
 	if !ok {
 		return auth.Caller{}, unauthorized("the client certificate names %s, which is not an active user or robot", name)
 	}
 	if err := rejectCrossSite(r); err != nil {
 		return auth.Caller{}, err
 	}
-	c.Until = until
+	c.Until, c.Certificate = until, true
+	// Short-lived certificates are renewed later than auth.ExpiryNotice, so they need a shorter limit.
+	if until.Sub(a.Now()) < min(auth.ExpiryNotice, until.Sub(leaf.NotBefore)/4) {
+		x.Warn(auth.Expiry{What: "the client certificate", At: until, Remedy: "get a new one from its CA"}.Notice(a.Now()))
+	}
 	return c, nil
 }
 

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -60,7 +61,7 @@ func (c *Control) authorize(
 	if !perms.On() {
 		s.caller = auth.AnonymousCaller() // an open registry ignores credentials
 		x.Caller = s.caller
-		if p.Need == Admin {
+		if p.Need.isAdministrative() {
 			return nil, errSocketOnly
 		}
 		if err := c.CheckHost(r); err != nil {
@@ -72,6 +73,7 @@ func (c *Control) authorize(
 		return nil, err
 	}
 	x.Caller = s.caller
+	c.warnOfExpiry(x, s.caller)
 	if !p.allows(perms, s.caller) {
 		return nil, p.denial(perms, s.caller)
 	}
@@ -235,3 +237,21 @@ func (s *Session) Relay(h http.Header) {
 
 // SetOperator marks a request that this node sends to another node for itself, not for a client.
 func SetOperator(h http.Header) { h.Set(HeaderVersion, string(auth.KindOperator)) }
+
+// MayMonitor reports whether the caller may run the checks of `pier doctor`.
+func (s *Session) MayMonitor() bool {
+	return s.IsOperator() || s.by != nil && s.by.Permissions.HasOnCluster(s.caller, auth.Monitor)
+}
+
+// CheckPassword returns nil if password is the caller's own. A wrong one counts as a failed login, and is an
+// *apierr.Error with the status 403, since the caller stays logged in.
+func (s *Session) CheckPassword(ctx context.Context, password string) error {
+	if s.by == nil {
+		return errNoSession
+	}
+	_, err := s.control.logins.Login(ctx, s.by.Permissions, s.caller.Name, password, s.Request.Address)
+	if errors.Is(err, auth.ErrWrongLogin) {
+		return apierr.New(403, apierr.Denied, "the current password is wrong")
+	}
+	return s.control.explain(err)
+}

@@ -21,11 +21,14 @@ import (
 // Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.
 const (
 	admins     = "root "
+	monitors   = admins + "monitor "
+	backups    = admins + "backup "
+	users      = admins + "chief deleter pusher member person puller nothing neighbour "
 	repoAdmins = admins + "chief "
-	deleters   = repoAdmins + "deleter "
-	pushers    = repoAdmins + "pusher member robot job person "
-	pullers    = pushers + "deleter puller "
-	anyToken   = pullers + "nothing neighbour anonymous-token "
+	deleters   = repoAdmins + "deleter personal-token "
+	pushers    = repoAdmins + "pusher member robot job person personal-token "
+	pullers    = pushers + "deleter puller read-only-token "
+	anyToken   = pullers + "nothing neighbour monitor backup anonymous-token "
 	everybody  = anyToken + "nobody disabled expired forged "
 )
 
@@ -65,6 +68,12 @@ var calls = map[string]string{
 	"POST /policy/remove": admins,
 	"POST /policy/test":   admins,
 
+	"GET /account":               users,
+	"POST /account/password":     users,
+	"POST /account/token/add":    users,
+	"POST /account/token/revoke": users,
+
+	"POST /access/token/revoke":    admins,
 	"GET /access":                  admins,
 	"GET /access/explain":          admins,
 	"POST /access/grant":           admins,
@@ -85,8 +94,10 @@ var calls = map[string]string{
 	"POST /access/trust/remove":    admins,
 	"POST /access/trust/test":      admins,
 
-	"GET /cluster/status":         admins,
+	"GET /cluster/status":         monitors + backups,
 	"POST /cluster/invite":        admins,
+	"GET /cluster/invites":        admins,
+	"POST /cluster/invite/revoke": admins,
 	"POST /cluster/join":          admins,
 	"POST /cluster/leave":         admins,
 	"POST /cluster/remove":        admins,
@@ -97,13 +108,13 @@ var calls = map[string]string{
 	"POST /cluster/secret/drop":   admins,
 	"POST /acme/renew":            admins,
 	"GET /audit":                  admins,
-	"GET /doctor":                 admins,
-	"GET /scrub":                  admins,
+	"GET /doctor":                 monitors,
+	"GET /scrub":                  monitors,
 	"POST /scrub/now":             admins,
 
-	"POST /backup/hold":          admins,
-	"GET /backup/state":          admins,
-	"GET /backup/blobs/{digest}": admins,
+	"POST /backup/hold":          backups,
+	"GET /backup/state":          backups,
+	"GET /backup/blobs/{digest}": backups,
 }
 
 // registryPaths has a path for each kind of route of /v2.
@@ -140,7 +151,7 @@ func servedCalls(f *apitest.Fixture) (names []string) {
 // everyCaller returns the Authorization headers of each kind of caller: with its secret, and with a token.
 func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 	f, issuer := apitest.WithOIDCUsers(t, 1, nil)
-	scopes := []string{"repository:team/app:*", "registry:catalog:*", "cluster:pier:admin"}
+	scopes := []string{"repository:team/app:*", "registry:catalog:*", "cluster:pier:admin", "account:self:*"}
 	token := func(headers ...string) string {
 		got := f.Do("GET", "/token?"+url.Values{"scope": scopes}.Encode(), nil, headers...)
 		return "Authorization: Bearer " + f.IssuedToken(got).Token
@@ -154,6 +165,9 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 		"nobody": {"Accept: */*"}, "anonymous-token": {token()}, "forged": {token(f.As("root")) + "x"},
 		"root": both(f.As("root")), "robot": addRobot("robot", "", "push", "team/app"),
 		"expired": addRobot("expired", "1s", "admin", "**"),
+		"monitor": addRobot("monitor", "", "monitor", "**"), "backup": addRobot("backup", "", "backup", "**"),
+		"personal-token":  both(personalToken(f, "root", f.As("root"), client.TokenRequest{Name: "all"})),
+		"read-only-token": both(personalToken(f, "root", f.As("root"), client.TokenRequest{Name: "pull", ReadOnly: true})),
 	}
 	for name, grants := range map[string][]string{
 		"chief": {"admin:team/**"}, "deleter": {"pull:team/**", "delete:team/**"}, "pusher": {"push:team/**"},

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 
 	"pier/api/apierr"
@@ -52,6 +53,9 @@ func (a *authenticator) byJob(
 		return auth.Caller{}, false, nil
 	}
 	for _, result := range results {
+		if result.Err == nil {
+			result.Err = a.bindings.bindProject(ctx, result.Rule, result.claims)
+		}
 		if result.Err != nil {
 			if err == nil || !isRejection(result.Err) {
 				err = result.Err
@@ -62,7 +66,8 @@ func (a *authenticator) byJob(
 		found, ok := s.Permissions.WorkloadCaller(rule, result.claims.Expires, a.Now())
 		switch {
 		case !ok:
-			err = unauthorized("the ID token is for the robot %s, which is not active", result.Rule.Robot)
+			err = cmp.Or(s.Permissions.CheckExpiry(rule.Robot, a.Now()),
+				unauthorized("the ID token is for the robot %s, which is not active", rule.Robot))
 		case c.Name != "" && c.Name != found.Name:
 			return auth.Caller{}, true, apierr.New(400, apierr.Unsupported,
 				"trust rules accept the ID token for %s and for %s; send one of them as the username", c.Name, found.Name)

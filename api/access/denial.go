@@ -28,7 +28,10 @@ var errSocketOnly error = apierr.New(403, apierr.Denied,
 var errNotAdmin error = apierr.New(403, apierr.Denied, "this needs the right admin on **")
 
 var errNotPullAll error = apierr.New(403, apierr.Denied,
-	"this needs the right pull or admin on **; the setting metrics-public makes /metrics public")
+	"this needs the right monitor, pull or admin on **; the setting metrics-public makes /metrics public")
+
+var errNotAccount error = apierr.New(403, apierr.Denied,
+	"this needs a user that has logged in with a password or at a provider, not a robot, a token or a certificate")
 
 // denial returns why the caller lacks the permission. The status is 401 if another token or a login could give the
 // permission. The answer doesn't depend on whether the repository exists.
@@ -36,7 +39,19 @@ func (p Permission) denial(perms *auth.Permissions, c auth.Caller) error {
 	if c.Kind == auth.KindAnonymous || p.allows(perms, c.Unlimited()) {
 		return ErrLogin
 	}
+	if owner := c.Unlimited(); c.PersonalToken != "" && p.Need != Account {
+		if owner.PersonalToken = ""; p.allows(perms, owner) {
+			return apierr.New(403, apierr.Denied,
+				"a personal token can only pull, and push and delete unless it is read-only; log in as %s for this", c.Name)
+		}
+	}
 	switch p.Need {
+	case Account:
+		return errNotAccount
+	case Status, Monitor:
+		return apierr.New(403, apierr.Denied, "this needs the right monitor or admin on **")
+	case Backup:
+		return apierr.New(403, apierr.Denied, "this needs the right backup or admin on **")
 	case Admin, AdminUnlessOpen:
 		return errNotAdmin
 	case PullAll:

@@ -317,7 +317,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)
 					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
-					may := row == anyToken && header != "" && who != "a guess"
+					may := row == anyToken && header != "" && who != "a guess" || row == users && who == "alice"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
 						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)
 					}

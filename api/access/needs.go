@@ -15,10 +15,14 @@ const (
 	Catalog
 	// Pull needs the right to pull the repository.
 	Pull
-	// PullAll needs the right to pull **, or admin.
+	// PullAll needs pull or monitor on **.
 	PullAll
 	// AdminUnlessOpen needs admin on **, and nothing while access control is off.
 	AdminUnlessOpen
+	// Status needs monitor or backup on **, and nothing while access control is off.
+	Status
+	// Monitor needs monitor on **. While access control is off, only the operator has it.
+	Monitor
 	// Push needs the right to push to the repository. Only Push and the needs after it may change the replicated state,
 	// so the order matters.
 	Push
@@ -29,7 +33,16 @@ const (
 	Purge
 	// Admin needs admin on **. While access control is off, only the operator has it.
 	Admin
+	// Backup needs backup on **. While access control is off, only the operator has it.
+	Backup
+	// Account needs a user that may change its own password and tokens, see auth.Caller.OwnsAccount.
+	Account
 )
+
+// isAdministrative reports whether no client has the need while access control is off.
+func (n Need) isAdministrative() bool {
+	return n == Admin || n == Monitor || n == Backup || n == Account
+}
 
 // Permission is a Need. For Pull, Push, Delete and Purge, it also names a repository.
 type Permission struct {
@@ -65,7 +78,15 @@ func (p Permission) allows(perms *auth.Permissions, c auth.Caller) bool {
 	case Login, Catalog:
 		return true
 	case PullAll:
-		return perms.IsAdmin(c) || perms.HasOnAll(c, auth.Pull)
+		return perms.HasOnCluster(c, auth.Monitor) || perms.HasOnAll(c, auth.Pull)
+	case Status:
+		return !perms.On() || perms.HasOnCluster(c, auth.Monitor) || perms.HasOnCluster(c, auth.Backup)
+	case Monitor:
+		return perms.HasOnCluster(c, auth.Monitor)
+	case Backup:
+		return perms.HasOnCluster(c, auth.Backup)
+	case Account:
+		return perms.On() && c.OwnsAccount()
 	case AdminUnlessOpen:
 		return !perms.On() || perms.IsAdmin(c)
 	case Admin:
@@ -92,7 +113,9 @@ func mayMount(perms *auth.Permissions, c auth.Caller, from fsm.Repo) bool {
 // scope returns the token scope that allows the permission.
 func (p Permission) scope() string {
 	switch p.Need {
-	case Admin, AdminUnlessOpen:
+	case Account:
+		return auth.AccountScope().String()
+	case Admin, AdminUnlessOpen, Status, Monitor, Backup:
 		return auth.ClusterScope().String()
 	case Catalog:
 		return auth.CatalogScope().String()

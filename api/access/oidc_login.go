@@ -31,28 +31,44 @@ func (a *authenticator) byUserToken(
 		if claims, err = a.issuers.Verify(ctx, p.Issuer(), token); err != nil {
 			continue
 		}
-		if c, err = a.userFromClaims(s.Permissions, p, claims); err == nil {
+		if c, err = a.userFromClaims(ctx, s, p, claims); err == nil {
 			return c, true, nil
 		}
 	}
 	return auth.Caller{}, known, err
 }
 
-// userFromClaims returns the user that a provider authenticated, unless a local user has the name.
+// userFromClaims returns the user that a provider authenticated, unless another user has the name.
 func (a *authenticator) userFromClaims(
-	perms *auth.Permissions, p identity.Provider, claims identity.Claims,
+	ctx context.Context, s *Snapshot, p identity.Provider, claims identity.Claims,
 ) (auth.Caller, error) {
 	c, err := p.Person(claims)
 	if err != nil {
 		return auth.Caller{}, err
 	}
 	c.Until = a.Now().Add(oidcLoginLife)
-	today, ok := perms.FromProvider(c, a.Now())
+	today, ok := s.Permissions.FromProvider(c, a.Now())
 	if !ok {
-		return auth.Caller{}, unauthorized("the name %s belongs to another user here, or the user is disabled; "+
-			"an administrator can link it with `pier user add %s --provider %s`", c.Name, c.Name, p.Name)
+		return auth.Caller{}, nameTaken(s, c)
 	}
-	return today, nil
+	if today, err = a.bindings.bindUser(ctx, s, today); errors.Is(err, auth.ErrWrongLogin) {
+		return auth.Caller{}, nameTaken(s, c)
+	}
+	if err == nil {
+		c.Name = today.Name
+		a.bindings.updateTokens(ctx, s, c)
+	}
+	return today, err
+}
+
+// nameTaken refuses a user that its provider has authenticated.
+func nameTaken(s *Snapshot, c auth.Caller) error {
+	if p, _ := s.Permissions.Find(c.Name); p.Provider == c.Provider && p.ExternalID != c.ExternalID && !p.Disabled {
+		return unauthorized("the name %s belongs to another account at %s; if you are the same person, "+
+			"an administrator can run `pier user unbind %s`", c.Name, c.Provider, c.Name)
+	}
+	return unauthorized("the name %s belongs to another user here, or the user is disabled; "+
+		"an administrator can link it with `pier user add %s --provider %s`", c.Name, c.Name, c.Provider)
 }
 
 // byCode finishes a browser's login at a provider. This node exchanges the code, so that clients don't need the
@@ -73,7 +89,7 @@ func (a *authenticator) byCode(
 			"a login by code needs code, redirect_uri, code_verifier and nonce")
 	}
 	c, err := a.logins.LoginExternal(ctx, x.Address, func() (auth.Caller, error) {
-		c, err := a.redeem(ctx, s.Permissions, p, code, nonce)
+		c, err := a.redeem(ctx, s, p, code, nonce)
 		if isRejection(err) { // counts as a wrong password
 			err = fmt.Errorf("%w: %w", auth.ErrWrongLogin, err)
 		}
@@ -83,7 +99,7 @@ func (a *authenticator) byCode(
 }
 
 func (a *authenticator) redeem(
-	ctx context.Context, perms *auth.Permissions, p identity.Provider, code identity.Code, nonce string,
+	ctx context.Context, s *Snapshot, p identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
 	token, err := a.issuers.Redeem(ctx, p.Issuer(), p.OIDC.ClientID, p.OIDC.ClientSecret, code)
 	if err != nil {
@@ -96,7 +112,7 @@ func (a *authenticator) redeem(
 	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
 		return auth.Caller{}, &identity.RejectedError{Reason: "it belongs to another login"}
 	}
-	return a.userFromClaims(perms, p, claims)
+	return a.userFromClaims(ctx, s, p, claims)
 }
 
 // openIDProvider returns the provider with the name, or the only one if the name is empty.

@@ -16,7 +16,6 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/apitest"
 	"pier/test/bubble"
 	"pier/test/oidc"
@@ -126,16 +125,17 @@ func TestPeopleEnd(t *testing.T) {
 				"grant_type": {"refresh_token"}, "refresh_token": {got.RefreshToken},
 			}
 		}
-		linked := func(p fsm.Principal) { f.Propose(fsm.PutPrincipal{Principal: p}) }
 		yes := true
 		for name, end := range map[string]func(){
 			"the provider goes": func() {
 				f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 			},
-			"the provider changes":   func() { f.Provide(i, func(o *client.OIDC) { o.GroupsClaim = "roles" }) },
-			"the name is taken here": func() { f.User("jane.doe") },
+			"the provider changes": func() { f.Provide(i, func(o *client.OIDC) { o.GroupsClaim = "roles" }) },
+			"the name is taken here": func() {
+				f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 200, "")
+				f.User("jane.doe")
+			},
 			"she is kept out": func() {
-				linked(fsm.Principal{Name: "jane.doe", Provider: "corp"})
 				f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: &yes}), 200, "")
 			},
 		} {
@@ -163,7 +163,7 @@ func TestPeopleEnd(t *testing.T) {
 		}
 		// A linked user has her own grants as well as those of her groups.
 		f.Provide(i, nil)
-		linked(fsm.Principal{Name: "jane.doe", Provider: "corp"})
+		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane.doe", Provider: "corp"}), 200, "")
 		f.Grant("jane.doe", "push:own/**")
 		bearer := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0],
 			with(browser(f, f.Nodes[0]), "scope", "repository:own/x:push,pull repository:team/app:push,pull"))).Token
@@ -213,8 +213,8 @@ func TestIDTokensOfPeople(t *testing.T) {
 			"a long name":                  {"preferred_username": strings.Repeat("a", 65)},
 			"anonymous":                    {"preferred_username": "Anonymous"},
 			"plain in lower case alone":    {"preferred_username": "\u212aim"}, // the Kelvin sign
-			"a local user's":               {"preferred_username": "root"},
-			"a local user's, in capitals":  {"preferred_username": "ROOT"},
+			"a local user's":               {"preferred_username": "root", "sub": "2"},
+			"a local user's, in capitals":  {"preferred_username": "ROOT", "sub": "2"},
 			"expired":                      {"exp": time.Now().Add(-time.Minute).Unix()},
 		} {
 			if got := f.PostToken(f.Nodes[0], exchangeForm(token(changes))); got.StatusCode != 401 {
@@ -231,7 +231,7 @@ func TestIDTokensOfPeople(t *testing.T) {
 			}
 		}
 		got = f.IssuedToken(f.PostToken(f.Nodes[0],
-			exchangeForm(token(jwt.MapClaims{"email_verified": true}), "access_type", "offline")))
+			exchangeForm(token(jwt.MapClaims{"email_verified": true, "sub": "3"}), "access_type", "offline")))
 		if user, _ := (client.Login{Token: got.RefreshToken}).User(); user != "jane@example.org" {
 			t.Error(user)
 		}

@@ -31,6 +31,7 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 		return c.Challenge(r, err, Permission{})
 	}
 	x.Caller = caller
+	c.warnOfExpiry(x, caller)
 	password := params.Get("password")
 	if r.Method != http.MethodPost {
 		_, password, _ = r.BasicAuth()
@@ -145,7 +146,7 @@ func (c *Control) sendToken(
 	if params.Get("grant_type") == grantExchange {
 		answer.IssuedType, answer.Type = typeAccess, "Bearer"
 	}
-	if offline && caller.Kind == auth.KindUser { // robots keep using their secret, which has its own expiry
+	if offline && caller.OwnsAccount() { // robots and personal tokens keep their secret, which has its own expiry
 		// If the password is a refresh token, the client gets it back. A new one would stay valid after a rotation
 		// drops the old secret.
 		answer.RefreshToken = password

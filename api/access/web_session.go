@@ -62,9 +62,9 @@ func (c *Control) LogIn(w http.ResponseWriter, r *http.Request) error {
 	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
 		x.Claimed = p.Name
 	}
-	caller, err := c.logins.Login(r.Context(), s.Permissions, name, r.PostForm.Get("password"), x.Address)
+	caller, err := c.byOwnPassword(r.Context(), x, s, name, r.PostForm.Get("password"))
 	if err != nil {
-		return c.explain(err)
+		return err
 	}
 	return c.startSession(w, r, s, caller)
 }

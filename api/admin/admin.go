@@ -57,6 +57,7 @@ type Admin struct {
 	Doctor       Doctor
 
 	access *access.Control
+	rules  rules
 	turns  limits.Pool // calls that users may make without the right admin
 	routes []route
 }
@@ -70,23 +71,26 @@ func New(node access.Node, o Options, state *fsm.State, control *access.Control,
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
 		},
 		access: control,
+		rules:  rules{state: state, access: control},
 		turns:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
 	}
 	a.routes = slices.Concat(
 		a.Repositories.routes(),
 		a.Doctor.routes(),
+		accounts{state: state, now: control.Now}.routes(),
+		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
 		backup{state: state, openBlob: o.OpenBlob}.routes(),
 		collection{node: node, state: state, changes: changes, removeFiles: o.Collect}.routes(),
-		grants{state: state, access: control}.routes(),
+		grants{a.rules}.routes(),
 		policies{state: state}.routes(),
-		robots{state: state, now: control.Now}.routes(),
+		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),
-		trustRules{access: control}.routes(),
-		users{state: state, exposure: o.Exposure}.routes(),
+		trustRules{a.rules}.routes(),
+		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
-		providerRoutes(control),
+		providers{a.rules}.routes(),
 	)
 	return a
 }

@@ -36,12 +36,12 @@ func holdImages(ctx context.Context, s *access.Session, in client.HoldRequest) (
 	return client.None{}, err
 }
 
-// download returns the route of a call that answers an administrator with a file instead of JSON.
+// download returns the route of a call that answers a backup with a file instead of JSON.
 func download(path string, send func(http.ResponseWriter, *http.Request) error) route {
 	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
 		x := request.Of(w)
 		x.Object.Action = client.Prefix + path
-		p := access.Permission{Need: access.Admin}
+		p := access.Permission{Need: access.Backup}
 		s, err := a.access.Authorize(x, r, p)
 		if err == nil {
 			err = s.Wait(r.Context(), images.Latest)

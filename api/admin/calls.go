@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -85,7 +86,7 @@ func perform[In, Out any](
 	ctx context.Context, a *Admin, s *access.Session, call client.Call[In, Out], handle handler[In, Out],
 	decode func() (In, error),
 ) (out Out, err error) {
-	if call.Right >= client.LoggedIn || call.Right == client.AdminUnlessOpen {
+	if call.Right >= client.LoggedIn || call.Right == client.AdminUnlessOpen || call.Right == client.MayReadStatus {
 		turn, err := a.turns.Acquire(ctx, s.Request.Source, 1, nil)
 		if err != nil {
 			return out, err
@@ -113,7 +114,11 @@ func perform[In, Out any](
 			return out, err
 		}
 	}
-	return handle(ctx, s, in)
+	out, err = handle(ctx, s, in)
+	if err == nil && !call.Read && strings.HasPrefix(call.Path, "/access/") && call.Path != client.DisableAccess.Path {
+		a.rules.warnIfOpen(s)
+	}
+	return out, err
 }
 
 // CallFromPage makes a call for the visitor of a web page, with the permission and the audit line of the call itself.
@@ -167,7 +172,8 @@ func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out
 var needs = map[client.Right]access.Need{
 	client.Admin: access.Admin, client.AdminUnlessOpen: access.AdminUnlessOpen, client.Public: access.Admin,
 	client.LoggedIn: access.Catalog, client.MayPull: access.Pull, client.MayPush: access.Push,
-	client.MayDelete: access.Delete, client.MayAdmin: access.Purge,
+	client.MayDelete: access.Delete, client.MayAdmin: access.Purge, client.OwnAccount: access.Account,
+	client.MayReadStatus: access.Status, client.MayMonitor: access.Monitor, client.MayBackUp: access.Backup,
 }
 
 // permission returns the permission that a call requires. The repository comes from the query, so that the caller is

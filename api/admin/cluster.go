@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 // Cluster changes the cluster and its members. It refuses a call with an *apierr.Error, and returns
@@ -12,7 +13,7 @@ type Cluster interface {
 	// Status describes all members.
 	Status(ctx context.Context) (client.Status, error)
 	// Invite makes an invite for one node.
-	Invite(ctx context.Context, r client.InviteRequest) (client.Invite, error)
+	Invite(ctx context.Context, r client.InviteRequest, by model.Inviter) (client.Invite, error)
 	// Join makes this node a member of the cluster that an invite is for.
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	// Leave removes this node from its cluster.
@@ -36,14 +37,12 @@ type Cluster interface {
 func clusterRoutes(c Cluster) []route {
 	return []route{
 		answer(client.GetStatus, get(c.Status)),
-		answer(client.CreateInvite, do(c.Invite)),
 		answer(client.JoinCluster, do(c.Join)),
 		answer(client.LeaveCluster, run(func(ctx context.Context, _ client.None) error { return c.Leave(ctx) })),
 		answer(client.RemoveNode, run(c.Remove)),
 		answer(client.DrainNode, run(c.Drain)),
 		answer(client.TransferLeadership, run(c.Transfer)),
 		answer(client.GetSecretStatus, get(c.SecretStatus)),
-		answer(client.RotateSecret, do(c.RotateSecret)),
 		answer(client.DropSecret, get(c.DropSecret)),
 		answer(client.RenewCertificates, do(c.RenewCertificates)),
 	}

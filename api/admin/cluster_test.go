@@ -30,7 +30,7 @@ func (c *recordingCluster) Status(context.Context) (client.Status, error) {
 	return client.Status{ClusterID: "c", Quorum: true, Nodes: []client.NodeStatus{{ID: "i", Blobs: 7}}}, c.err
 }
 
-func (c *recordingCluster) Invite(_ context.Context, r client.InviteRequest) (client.Invite, error) {
+func (c *recordingCluster) Invite(_ context.Context, r client.InviteRequest, _ model.Inviter) (client.Invite, error) {
 	c.heard = r
 	return client.Invite{Token: "token", Expires: time.Unix(1, 0).UTC()}, c.err
 }

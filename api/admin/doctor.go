@@ -77,7 +77,7 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	own := found[len(nodes):]
 	var all sync.WaitGroup
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
-	all.Go(func() { own[1] = []client.Finding{checkQuorum(ctx, s), checkVersions(nodes)} })
+	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
 	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
 	for i, n := range nodes {
 		if n.ID != d.node.ID {

@@ -15,15 +15,12 @@ import (
 )
 
 // grants lists, changes and explains permissions, and turns access control on and off.
-type grants struct {
-	state  *fsm.State
-	access *access.Control
-}
+type grants struct{ rules }
 
 func (gs grants) routes() []route {
 	return []route{
 		answer(client.ListAccess, latest(gs.listAccess)),
-		answer(client.AddGrant, gs.addGrant),
+		answer(client.AddGrant, enforced(gs.rules, gs.addGrant)),
 		answer(client.RevokeGrant, revokeGrant),
 		answer(client.ExplainAccess, gs.explainAccess),
 		answer(client.DisableAccess, disableAccess),
@@ -41,7 +38,11 @@ func (gs grants) listAccess(context.Context, *access.Session, client.None) (clie
 	for _, p := range all.Principals {
 		to := client.Principal{
 			Name: p.Name, Kind: string(auth.KindUser), Groups: append([]string{}, p.Groups...), Disabled: p.Disabled,
-			Expires: fsm.FromMillis(p.Expires), Provider: p.Provider,
+			Expires: fsm.FromMillis(p.Expires), Provider: p.Provider, Bound: p.ExternalID != "",
+			State: stateOf(fsm.FromMillis(p.Expires), gs.access.Now()), Tokens: tokensOf(p, gs.access.Now()),
+		}
+		if p.Disabled {
+			to.State = client.StateDisabled
 		}
 		if p.Robot {
 			to.Kind = string(auth.KindRobot)
@@ -89,6 +90,9 @@ func (gs grants) explainAccess(
 	if err != nil {
 		return out, invalid(err)
 	}
+	if right > auth.Admin { // these rights are granted only on **, so any repository gives the same answer
+		in.Repository = "any"
+	}
 	repo, err := fsm.ParseRepo(in.Repository)
 	if err != nil {
 		return out, err
@@ -100,6 +104,8 @@ func (gs grants) explainAccess(
 	c := auth.AnonymousCaller()
 	if group, ok := strings.CutPrefix(in.Subject, fsm.SubjectGroup); ok {
 		c = auth.Caller{Kind: auth.KindUser, Groups: []string{group}}
+	} else if in.Subject == auth.Authenticated {
+		c = auth.Caller{Kind: auth.KindUser}
 	} else if in.Subject != auth.Anonymous {
 		var ok bool
 		if c, ok, err = gs.access.Lookup(ctx, now, in.Subject); err != nil {
@@ -109,8 +115,9 @@ func (gs grants) explainAccess(
 		}
 	}
 	g, ok := now.Permissions.Decide(c, right, string(repo))
+	ok = ok && (right <= auth.Admin || now.Permissions.HasOnCluster(c, right))
 	switch {
-	case !ok && now.Permissions.LacksPull(c, right, string(repo)):
+	case !ok && right == auth.Delete && now.Permissions.LacksPull(c, right, string(repo)):
 		return client.Explanation{Reason: "deleting needs the right to pull too"}, nil
 	case !ok:
 		return client.Explanation{Reason: "no grant allows it"}, nil

@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"slices"
 
 	"pier/api/access"
 	"pier/api/client"
@@ -11,14 +13,40 @@ import (
 	"pier/images"
 )
 
-func providerRoutes(control *access.Control) []route {
+// providers lists, changes and tests the providers of users.
+type providers struct{ rules }
+
+func (p providers) routes() []route {
 	return []route{
 		answer(client.ListProviders, listProviders),
-		answer(client.AddProvider, addProvider),
-		answer(client.RemoveProvider, removeDocument(fsm.KindProvider)),
-		answer(client.TestProvider, do(control.TryLogin)),
-		answer(client.StartLogin, do(control.StartLogin)),
+		answer(client.AddProvider, enforced(p.rules, addProvider)),
+		answer(client.RemoveProvider, p.removeProvider),
+		answer(client.TestProvider, do(p.access.TryLogin)),
+		answer(client.StartLogin, do(p.access.StartLogin)),
 	}
+}
+
+// removeProvider also removes the provider's users that have nothing but their name, so that the next provider can use
+// the names. It keeps users with grants or groups, and disabled ones.
+func (p providers) removeProvider(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
+	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
+		return client.None{}, err
+	}
+	all, err := p.state.Access()
+	for _, user := range all.Principals {
+		if user.Provider != in.Name || user.Disabled || len(user.Groups) > 0 ||
+			slices.ContainsFunc(all.Grants, func(g fsm.Grant) bool { return g.Subject == user.Name }) {
+			continue
+		}
+		_, err := s.Propose(ctx, fsm.DeletePrincipal{Name: user.Name})
+		if errors.Is(err, access.ErrLogin) { // the caller was a user of this provider
+			break
+		}
+		if err != nil && !errors.Is(err, fsm.ErrPrincipalUnknown) {
+			return client.None{}, err
+		}
+	}
+	return client.None{}, err
 }
 
 // listProviders returns the providers without their secrets.

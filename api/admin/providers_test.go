@@ -120,7 +120,7 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "bob", Password: &password}), 400, apierr.Invalid)
 		got := f.Want(f.Do("GET", "/api/v1/access", nil, f.As("root")), 200, "")
 		if !strings.Contains(string(got.Content),
-			`{"name":"bob","kind":"user","provider":"corp","groups":["dev"],"disabled":false}`) {
+			`{"name":"bob","kind":"user","provider":"corp","groups":["dev"],"disabled":false,"state":"active"}`) {
 			t.Errorf("%s", got.Content)
 		}
 	})

@@ -66,12 +66,12 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 }
 
 // Invite makes an invite for one node.
-func (c RaftCluster) Invite(ctx context.Context, r client.InviteRequest) (client.Invite, error) {
+func (c RaftCluster) Invite(ctx context.Context, r client.InviteRequest, by model.Inviter) (client.Invite, error) {
 	ttl, err := r.Lifetime()
 	if err != nil {
 		return client.Invite{}, refuse(http.StatusBadRequest, apierr.Invalid, err)
 	}
-	token, expires, err := c.Cluster.Invite(ctx, ttl)
+	token, expires, err := c.Cluster.Invite(ctx, ttl, by)
 	return client.Invite{Token: token, Expires: expires}, ClusterError(err)
 }
 

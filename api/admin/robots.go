@@ -13,13 +13,13 @@ import (
 
 // robots adds robots and replaces their secrets. The calls in users.go change and remove robots too.
 type robots struct {
-	state *fsm.State
-	now   func() time.Time
+	rules
+	now func() time.Time
 }
 
 func (r robots) routes() []route {
 	return []route{
-		answer(client.AddRobot, r.addRobot),
+		answer(client.AddRobot, enforced(r.rules, r.addRobot)),
 		answer(client.RotateRobot, r.rotateRobot),
 	}
 }
@@ -64,11 +64,12 @@ func (r robots) rotateRobot(
 		return client.RobotSecret{}, invalid(err)
 	}
 	text, next := auth.NewSecret()
-	now := r.now()
+	now, expires := r.now(), time.Time{}
 	err = editPrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
 			return errors.New("this is a user, which has a password; use `pier user password`")
 		}
+		expires = fsm.FromMillis(p.Expires)
 		secrets := []fsm.RobotSecret{{ID: next.ID, Hash: next.Hash}}
 		for _, old := range p.Secrets {
 			if end := now.Add(grace).UnixMilli(); old.Expires == 0 || old.Expires > end {
@@ -84,5 +85,8 @@ func (r robots) rotateRobot(
 		}
 		return nil
 	})
-	return client.RobotSecret{Name: in.Name, Secret: text}, err
+	if e := (auth.Principal{Name: in.Name, Expires: expires}).Expiry(); err == nil && e.IsNear(now) {
+		s.Request.Warn("a new secret doesn't extend a robot: " + e.Notice(now))
+	}
+	return client.RobotSecret{Name: in.Name, Secret: text, Expires: expires}, err
 }

@@ -19,14 +19,12 @@ import (
 const maxRules = 256
 
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
-type trustRules struct {
-	access *access.Control
-}
+type trustRules struct{ rules }
 
 func (t trustRules) routes() []route {
 	return []route{
 		answer(client.ListTrustRules, listTrustRules),
-		answer(client.AddTrustRule, addTrustRule),
+		answer(client.AddTrustRule, enforced(t.rules, addTrustRule)),
 		answer(client.RemoveTrustRule, removeDocument(fsm.KindTrust)),
 		answer(client.TestTrustRules, t.testTrustRules),
 	}

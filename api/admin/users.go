@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 type users struct {
 	state    *fsm.State
 	exposure func() string
+	now      func() time.Time
 }
 
 func (u users) routes() []route {
@@ -56,6 +58,9 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 		}
 	}
 	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p})
+	if errors.Is(err, fsm.ErrPrincipalExists) && in.Provider != "" {
+		return client.UserAdded{}, u.adopt(ctx, s, in)
+	}
 	if err != nil {
 		return client.UserAdded{}, err
 	}
@@ -65,6 +70,22 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 		out.Warning = u.exposure()
 	}
 	return out, nil
+}
+
+// adopt adds groups to a user that its first login has added. It returns fsm.ErrPrincipalExists for any other user.
+func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
+	now, err := s.Snapshot(ctx, images.Latest)
+	if err != nil {
+		return err
+	}
+	if p, _ := now.Permissions.Find(in.Name); p.Provider != in.Provider || p.ExternalID == "" {
+		return fsm.ErrPrincipalExists
+	}
+	s.Request.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
+	return editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+		p.Groups = slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.Groups, in.Groups))))
+		return nil
+	})
 }
 
 // checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an
@@ -166,6 +187,19 @@ func (u users) changePrincipal(
 				return err
 			}
 		}
+		if in.TTL != nil {
+			if err := u.extend(p, *in.TTL); err != nil {
+				return err
+			}
+			if in == (client.PrincipalChange{Name: in.Name, TTL: in.TTL}) {
+				p.Former = p.Generation // a push in progress can keep using its token
+			}
+		}
+		if in.Unbind && p.Provider == "" {
+			return fmt.Errorf("%s is no user of a provider, so it isn't bound to an account", p.Name)
+		} else if in.Unbind {
+			p.ExternalID = ""
+		}
 		if in.Password == nil {
 			return nil
 		}
@@ -173,12 +207,33 @@ func (u users) changePrincipal(
 			return errors.New("a robot has secrets, not a password; use `pier robot rotate`")
 		}
 		if p.Provider != "" {
-			return fmt.Errorf("the provider %s checks the password of %s; change it there", p.Provider, p.Name)
+			return errExternalPassword(p.Provider, p.Name)
 		}
 		hash, err := auth.HashPassword(*in.Password)
 		p.Password = hash
 		return err
 	})
+}
+
+func errExternalPassword(provider, user string) error {
+	return fmt.Errorf("the provider %s checks the password of %s; change it there", provider, user)
+}
+
+// extend gives a robot a new lifetime from now on. It keeps its secrets.
+func (u users) extend(p *fsm.Principal, ttl string) error {
+	if !p.Robot {
+		return errors.New("only robots expire; use `pier user disable` for a user")
+	}
+	if ttl == "never" {
+		p.Expires = 0
+		return nil
+	}
+	life, err := client.ParseLifetime(ttl)
+	if err != nil {
+		return fmt.Errorf("expires %w, or never", err)
+	}
+	p.Expires = u.now().Add(life).UnixMilli()
+	return nil
 }
 
 func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRequest) (client.None, error) {

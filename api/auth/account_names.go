@@ -13,9 +13,9 @@ const (
 // GroupSubject returns the subject for a group's grants.
 func GroupSubject(group string) string { return groupPrefix + group }
 
-// checkSubject accepts a name, group:NAME or anonymous.
+// checkSubject accepts a name, group:NAME, authenticated or anonymous.
 func checkSubject(s string) error {
-	if s == Anonymous {
+	if isEverybody(s) {
 		return nil
 	}
 	return CheckName(strings.TrimPrefix(s, groupPrefix))
@@ -31,7 +31,7 @@ func CheckName(s string) error {
 	if s == "" || len(s) > maxName {
 		return fmt.Errorf("name %.80q: want 1 to %d letters, digits and . _ @ -", s, maxName)
 	}
-	if strings.EqualFold(s, Anonymous) || strings.EqualFold(s, string(KindOperator)) {
+	if isEverybody(strings.ToLower(s)) || strings.EqualFold(s, string(KindOperator)) {
 		return fmt.Errorf("name %q is reserved", s)
 	}
 	for i := range len(s) {

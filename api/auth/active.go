@@ -15,6 +15,6 @@ func (d *Permissions) Active(name string, now time.Time) (Caller, bool) {
 	}
 	return Caller{
 		Kind: p.Kind, Name: p.Name, Groups: p.Groups, Generation: p.Generation, Provider: p.Provider,
-		ProviderGeneration: from.Generation,
+		ProviderGeneration: from.Generation, ExternalID: p.ExternalID,
 	}, true
 }

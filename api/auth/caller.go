@@ -24,8 +24,11 @@ type Principal struct {
 	Secrets  []Secret
 	// Provider is the identity provider that checks the user's password. If it is empty, the cluster checks it.
 	Provider string
-	Groups   []string
-	Disabled bool
+	// ExternalID is the Caller.ExternalID that the user is bound to. It is empty until the first login at the provider.
+	ExternalID string
+	Tokens     []PersonalToken
+	Groups     []string
+	Disabled   bool
 	// Expires is when a robot expires; zero means never.
 	Expires time.Time
 	// Generation grows with each change that invalidates earlier tokens.
@@ -51,8 +54,15 @@ type Caller struct {
 	// settings. Both are empty for the cluster's own users.
 	Provider           string `json:"provider,omitempty"`
 	ProviderGeneration uint64 `json:"pgen,omitempty"`
-	// Entry identifies the user in an LDAP directory. The name isn't enough: another user may get it later.
-	Entry string `json:"entry,omitempty"`
+	// ExternalID is a hash of the user's permanent ID at the provider. Another user may get the name later.
+	ExternalID string `json:"xid,omitempty"`
+	// ExternalName is the user's name at the provider, if it was changed there after the first login.
+	ExternalName string `json:"xname,omitempty"`
+	// PersonalToken is the ID of the personal token that the user logged in with, and ReadOnly is its limit.
+	PersonalToken string `json:"pat,omitempty"`
+	ReadOnly      bool   `json:"ro,omitempty"`
+	// Certificate says that the caller logged in with a client certificate.
+	Certificate bool `json:"cert,omitempty"`
 	// Until is when the caller's credentials expire, if they expire before the account; zero means never.
 	Until time.Time `json:"-"`
 	// Scope is what the token of the caller allows; nil means no limit.
@@ -68,5 +78,21 @@ func Operator() Caller { return Caller{Kind: KindOperator, Name: "operator"} }
 // Unlimited returns the caller without the limits of its token.
 func (c Caller) Unlimited() Caller {
 	c.Scope = nil
+	return c
+}
+
+// IsLoggedIn reports whether the caller is a user or a robot.
+func (c Caller) IsLoggedIn() bool { return c.Kind == KindUser || c.Kind == KindRobot }
+
+// OwnsAccount reports whether the caller may change its password and its personal tokens. A personal token must not
+// make credentials that outlive it. Neither must a client certificate: the cluster doesn't learn when it ends.
+func (c Caller) OwnsAccount() bool {
+	return c.Kind == KindUser && c.PersonalToken == "" && !c.Certificate && (c.Scope == nil || c.Scope.Account)
+}
+
+// withLimitsOf returns the caller with the limits of the credentials of an earlier login.
+func (c Caller) withLimitsOf(login Caller) Caller {
+	c.Scope, c.Until, c.Certificate = login.Scope, login.Until, login.Certificate
+	c.PersonalToken, c.ReadOnly = login.PersonalToken, login.ReadOnly
 	return c
 }

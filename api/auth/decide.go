@@ -10,17 +10,21 @@ import (
 type Permissions struct {
 	open       bool
 	principals map[string]Principal
+	bound      map[externalUser]string // the names of the users that have logged in at a provider
 	grants     map[string]*patterns
 	providers  map[string]Provider
 	passwords  bool // some provider checks passwords
 }
+
+// externalUser is a user's permanent ID at a provider.
+type externalUser struct{ provider, id string }
 
 // NewPermissions returns the permissions of a cluster. If on is false, access control is off and any caller may use all
 // repositories, but not change the cluster over the network.
 func NewPermissions(on bool, principals []Principal, grants []Grant, providers ...Provider) *Permissions {
 	d := &Permissions{
 		open: !on, principals: make(map[string]Principal, len(principals)), grants: make(map[string]*patterns),
-		providers: make(map[string]Provider, len(providers)),
+		providers: make(map[string]Provider, len(providers)), bound: make(map[externalUser]string),
 	}
 	for _, p := range providers {
 		d.providers[p.Name] = p
@@ -28,6 +32,9 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 	}
 	for _, p := range principals {
 		d.principals[p.Name] = p
+		if p.ExternalID != "" {
+			d.bound[externalUser{p.Provider, p.ExternalID}] = p.Name
+		}
 	}
 	for _, g := range grants {
 		tree, ok := d.grants[g.Subject]
@@ -50,13 +57,13 @@ func (d *Permissions) Find(name string) (Principal, bool) {
 }
 
 // Decide reports whether the caller has the right on the repository, and by which grant. It looks at the caller's own
-// grants first, then at those of its groups, then at those for anonymous. The grant is empty if access control is off
-// or the caller is the operator. Delete also requires Pull, because the answer reveals whether something exists.
+// grants first, then at those of its groups, of authenticated, and of anonymous. The grant is empty if access control
+// is off or the caller is the operator. Delete also requires Pull, because the answer reveals whether something exists.
 func (d *Permissions) Decide(c Caller, want Right, repo string) (Grant, bool) {
 	switch {
 	case c.Kind == KindOperator:
 		return Grant{}, true
-	case c.Kind == "" || c.Scope != nil && !c.Scope.allows(want, repo):
+	case c.Kind == "" || !c.permits(want) || c.Scope != nil && !c.Scope.allows(want, repo):
 		return Grant{}, false
 	case d.open:
 		return Grant{}, want != Admin
@@ -81,6 +88,9 @@ func (d *Permissions) find(c Caller, want Right, repo string) (Grant, bool) {
 				return g, true
 			}
 		}
+		if g, ok := d.granted(Authenticated, want, repo); ok {
+			return g, true
+		}
 	}
 	return d.granted(Anonymous, want, repo)
 }
@@ -97,7 +107,7 @@ func (d *Permissions) granted(subject string, want Right, repo string) (Grant, b
 // requires both). It returns false if the caller lacks the right itself.
 func (d *Permissions) LacksPull(c Caller, want Right, repo string) bool {
 	_, granted := d.find(c, want, repo)
-	return granted
+	return granted && c.permits(want)
 }
 
 // HasOnAll reports whether the caller has the right on every repository, including future ones.
@@ -114,18 +124,22 @@ func (d *Permissions) HasOnAll(c Caller, want Right) bool {
 }
 
 // IsAdmin reports whether the caller may change the cluster, which requires Admin on **.
-func (d *Permissions) IsAdmin(c Caller) bool {
+func (d *Permissions) IsAdmin(c Caller) bool { return d.HasOnCluster(c, Admin) }
+
+// HasOnCluster reports whether the caller has Admin, Backup or Monitor on **. While access control is off, only the
+// operator has them.
+func (d *Permissions) HasOnCluster(c Caller, want Right) bool {
 	if c.Kind == KindOperator {
 		return true
 	}
-	return !d.open && (c.Scope == nil || c.Scope.Cluster) && d.everywhere(c, Admin)
+	return !d.open && (c.Scope == nil || c.Scope.Cluster) && d.everywhere(c, want)
 }
 
-// subjects returns the subjects whose grants apply to the caller.
-func subjects(c Caller) []string {
+// Subjects returns the subjects of the grants that apply to the caller.
+func (c Caller) Subjects() []string {
 	all := []string{Anonymous}
-	if c.Kind == KindUser || c.Kind == KindRobot {
-		all = append(all, c.Name)
+	if c.IsLoggedIn() {
+		all = append(all, Authenticated, c.Name)
 		for _, g := range c.Groups {
 			all = append(all, GroupSubject(g))
 		}
@@ -134,7 +148,7 @@ func subjects(c Caller) []string {
 }
 
 func (d *Permissions) everywhere(c Caller, want Right) bool {
-	return slices.ContainsFunc(subjects(c), func(subject string) bool {
+	return c.permits(want) && slices.ContainsFunc(c.Subjects(), func(subject string) bool {
 		tree := d.grants[subject]
 		return tree != nil && tree.deep != nil &&
 			slices.ContainsFunc(tree.deep.grants, func(g Grant) bool { return g.Right.includes(want) })
@@ -148,7 +162,7 @@ func (d *Permissions) Prefixes(c Caller, want Right) []string {
 		return []string{""}
 	}
 	var all []string
-	for _, subject := range subjects(c) {
+	for _, subject := range c.Subjects() {
 		if tree := d.grants[subject]; tree != nil {
 			all = tree.prefixes(all, "", want)
 		}

@@ -10,23 +10,29 @@ import (
 // Right is what a grant allows on the repositories that match its pattern.
 type Right uint8
 
-// The rights. Push includes Pull, and Admin includes all. Admin on ** allows changing the cluster.
+// The rights. Push includes Pull, and Admin includes all. Admin on ** allows changing the cluster. Backup and
+// Monitor are rights on the cluster, and are granted only on **.
 const (
 	Pull Right = 1 << iota
 	Push
 	Delete
 	Admin
+	Backup
+	Monitor
 )
 
 // rightNames are the names in commands and in the API, in the order of the constants.
-var rightNames = []string{"pull", "push", "delete", "admin"}
+var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
 
-// ParseRight parses pull, push, delete or admin.
+// repositoryRights are the names of the rights on single repositories.
+var repositoryRights = []string{"pull", "push", "delete", "admin"}
+
+// ParseRight parses pull, push, delete, admin, backup or monitor.
 func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
 	}
-	return 0, fmt.Errorf("right %q: want pull, push, delete or admin", s)
+	return 0, fmt.Errorf("right %q: want pull, push, delete or admin, or on **, backup or monitor", s)
 }
 
 func (r Right) String() string {
@@ -44,12 +50,15 @@ const Everything = "**"
 // Anonymous is the subject of grants that apply to every caller, with or without credentials.
 const Anonymous = "anonymous"
 
+// Authenticated is the subject of grants that apply to every user and robot, also to the users of providers.
+const Authenticated = "authenticated"
+
 const (
 	maxPattern = 255
 )
 
-// Grant gives a subject a right on the repositories that match a pattern. The subject is a user, a robot, group:NAME
-// or anonymous.
+// Grant gives a subject a right on the repositories that match a pattern. The subject is a user, a robot, group:NAME,
+// authenticated or anonymous.
 type Grant struct {
 	Subject string
 	Right   Right
@@ -66,6 +75,12 @@ func (g Grant) Validate() error {
 	}
 	if g.Subject == Anonymous && g.Right == Admin {
 		faults = append(faults, errors.New("anonymous can't have admin: any client could change everything"))
+	}
+	if g.Subject == Authenticated && g.Right == Admin || g.Right == Backup && isEverybody(g.Subject) {
+		faults = append(faults, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
+	}
+	if g.Right > Admin && g.Pattern != Everything {
+		faults = append(faults, fmt.Errorf("%s is a right on the whole cluster; grant it on **", g.Right))
 	}
 	return errors.Join(append(faults, checkSubject(g.Subject), checkPattern(g.Pattern))...)
 }
@@ -95,3 +110,5 @@ func checkPattern(p string) error {
 	}
 	return nil
 }
+
+func isEverybody(subject string) bool { return subject == Anonymous || subject == Authenticated }

@@ -5,7 +5,6 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"strings"
@@ -71,7 +70,7 @@ func CheckHash(hash []byte) error {
 	return nil
 }
 
-// NewSecret returns a new robot secret and the record of it that the state stores.
+// NewSecret returns a new secret for a robot or a personal token, and the record of it that the state stores.
 func NewSecret() (text string, kept Secret) {
 	text = "pier_" + rand.Text() + rand.Text()
 	sum := sha256.Sum256([]byte(text))
@@ -139,6 +138,9 @@ func (l *Authenticator) loginLocal(ctx context.Context, d *Permissions, name, pa
 	if s, ok := l.secretOf(p, password); ok {
 		c.Until = s.Expires
 		return c, nil
+	}
+	if err := d.expiredSecret(name, password, l.now()); err != nil {
+		return Caller{}, err
 	}
 	account, from := accountKey(name), limits.SourceKey(source)
 	seen := l.digest(p, password, from)
@@ -246,9 +248,8 @@ func (l *Authenticator) secretOf(p Principal, text string) (found Secret, ok boo
 	if p.Kind != KindRobot {
 		return Secret{}, false
 	}
-	sum := sha256.Sum256([]byte(text))
 	for _, s := range p.Secrets {
-		if (s.Expires.IsZero() || l.now().Before(s.Expires)) && subtle.ConstantTimeCompare(sum[:], s.Hash) == 1 {
+		if (s.Expires.IsZero() || l.now().Before(s.Expires)) && s.matches(text) {
 			found, ok = s, true
 		}
 	}

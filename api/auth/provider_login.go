@@ -100,24 +100,28 @@ func (l *Authenticator) Revalidate(ctx context.Context, d *Permissions, c Caller
 	if !ok || today.Name != c.Name {
 		return Caller{}, ErrWrongLogin
 	}
-	today.Scope, today.Until = c.Scope, c.Until
-	return today, nil
+	return today.withLimitsOf(c), nil
 }
 
 // FromProvider returns the caller for a user that a provider authenticated: name, groups, provider and generation.
-// The user needs no principal in the state. If there is one with this name, it must belong to the provider and be
-// active, and its groups are added.
+// A user that is bound to the external ID keeps its name, even if the provider now has another one. Otherwise the name
+// must be free, or belong to a user of the provider that isn't bound yet. The principal must be active, and its groups
+// are added.
 func (d *Permissions) FromProvider(c Caller, now time.Time) (Caller, bool) {
 	from, known := d.providers[c.Provider]
 	if !known || from.Robot != "" || from.Generation != c.ProviderGeneration || CheckName(c.Name) != nil {
 		return Caller{}, false
 	}
 	c.Kind, c.Generation = KindUser, 0
+	if name, ok := d.bound[externalUser{c.Provider, c.ExternalID}]; ok && name != c.Name {
+		c.Name, c.ExternalName = name, c.Name
+	}
 	if _, ours := d.principals[c.Name]; !ours {
 		return c, true
 	}
 	today, ok := d.Active(c.Name, now)
-	if !ok || today.Kind != KindUser || today.Provider != c.Provider {
+	if !ok || today.Kind != KindUser || today.Provider != c.Provider ||
+		today.ExternalID != "" && today.ExternalID != c.ExternalID {
 		return Caller{}, false
 	}
 	groups := slices.Concat(c.Groups, today.Groups)

@@ -3,7 +3,7 @@ package auth
 import "time"
 
 // Renew returns the caller of a token as the permissions know it now. It fails if the principal or its provider was
-// removed, disabled or changed since the token was issued.
+// removed, disabled or changed since the token was issued, or if its personal token was revoked.
 func (d *Permissions) Renew(c Caller, now time.Time) (Caller, bool) {
 	var today Caller
 	ok := false
@@ -18,12 +18,15 @@ func (d *Permissions) Renew(c Caller, now time.Time) (Caller, bool) {
 	default:
 		today, ok = d.Active(c.Name, now)
 	}
-	if !ok || today.Kind != c.Kind || today.Provider != c.Provider {
+	if !ok || today.Kind != c.Kind || today.Provider != c.Provider || today.Name != c.Name {
 		return Caller{}, false
 	}
-	if former := d.principals[c.Name].Former; c.Generation != today.Generation && (former == 0 || c.Generation != former) {
+	p := d.principals[c.Name]
+	if _, ok := p.tokenOf(c); !ok && c.PersonalToken != "" {
 		return Caller{}, false
 	}
-	today.Scope, today.Until = c.Scope, c.Until
-	return today, true
+	if c.Generation != today.Generation && (p.Former == 0 || c.Generation != p.Former) {
+		return Caller{}, false
+	}
+	return today.withLimitsOf(c), true
 }

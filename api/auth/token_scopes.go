@@ -29,6 +29,9 @@ func CatalogScope() Scope {
 // ClusterScope returns the scope for the admin API.
 func ClusterScope() Scope { return Scope{Type: "cluster", Name: "pier", Actions: []string{"admin"}} }
 
+// AccountScope returns the scope for the calls about the user's own account.
+func AccountScope() Scope { return Scope{Type: "account", Name: "self", Actions: []string{allActions}} }
+
 // RepositoryScope returns the scope that a token needs to use a right on a repository.
 func RepositoryScope(repo string, right Right) Scope {
 	actions := []string{right.String()}
@@ -54,7 +57,7 @@ func ParseScopes(params []string) ([]Scope, error) {
 			s := Scope{Type: text[:first], Name: text[first+1 : last]}
 			for a := range strings.SplitSeq(text[last+1:], ",") {
 				// Unknown actions are dropped, because clients could make them long.
-				if (a == allActions || slices.Contains(rightNames, a)) && !slices.Contains(s.Actions, a) {
+				if (a == allActions || slices.Contains(repositoryRights, a)) && !slices.Contains(s.Actions, a) {
 					s.Actions = append(s.Actions, a)
 				}
 			}
@@ -69,6 +72,7 @@ type TokenScope struct {
 	Repositories map[string]Right
 	Catalog      bool
 	Cluster      bool // the admin API
+	Account      bool
 }
 
 func (l *TokenScope) allows(want Right, repo string) bool { return l.Repositories[repo]&want == want }
@@ -88,6 +92,8 @@ func tokenScopeOf(scopes []Scope) *TokenScope {
 			l.Catalog = true
 		case s.Type == "cluster":
 			l.Cluster = true
+		case s.Type == "account":
+			l.Account = true
 		}
 	}
 	return l
@@ -107,8 +113,10 @@ func (d *Permissions) FilterScopes(c Caller, asked []Scope) []Scope {
 			}
 		case s.Type == "registry" && s.Name == "catalog":
 			out = append(out, CatalogScope()) // the list shows only repositories that the caller may pull
-		case s.Type == "cluster" && d.IsAdmin(c):
+		case s.Type == "cluster" && (d.HasOnCluster(c, Backup) || d.HasOnCluster(c, Monitor)):
 			out = append(out, ClusterScope())
+		case s.Type == "account" && c.OwnsAccount():
+			out = append(out, AccountScope())
 		}
 	}
 	return out
@@ -116,7 +124,7 @@ func (d *Permissions) FilterScopes(c Caller, asked []Scope) []Scope {
 
 func (d *Permissions) filterScope(c Caller, s Scope) Scope {
 	got := Scope{Type: s.Type, Name: s.Name}
-	for i, name := range rightNames {
+	for i, name := range repositoryRights {
 		if !slices.Contains(s.Actions, name) && !slices.Contains(s.Actions, allActions) {
 			continue
 		}

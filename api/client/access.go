@@ -11,14 +11,26 @@ type Access struct {
 
 // Principal is a user or a robot, without its password or secrets.
 type Principal struct {
-	Name     string    `json:"name"`
-	Kind     string    `json:"kind"` // user or robot
-	Provider string    `json:"provider,omitempty"`
-	Groups   []string  `json:"groups"`
-	Disabled bool      `json:"disabled"`
-	Expires  time.Time `json:"expires,omitzero"`
-	Secrets  []Secret  `json:"secrets,omitempty"`
+	Name     string   `json:"name"`
+	Kind     string   `json:"kind"` // user or robot
+	Provider string   `json:"provider,omitempty"`
+	Groups   []string `json:"groups"`
+	Disabled bool     `json:"disabled"`
+	State    string   `json:"state"`
+	// Bound says that a user of a provider has logged in. No other account at the provider can use the name.
+	Bound   bool            `json:"bound,omitempty"`
+	Tokens  []PersonalToken `json:"tokens,omitempty"`
+	Expires time.Time       `json:"expires,omitzero"`
+	Secrets []Secret        `json:"secrets,omitempty"`
 }
+
+// The states of users, robots and personal tokens.
+const (
+	StateActive   = "active"
+	StateExpiring = "expiring" // within two weeks
+	StateExpired  = "expired"
+	StateDisabled = "disabled"
+)
 
 // Secret identifies one of a robot's secrets.
 type Secret struct {
@@ -26,8 +38,8 @@ type Secret struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// Grant gives a right (pull, push, delete, admin) on the repositories of a pattern to a user, a robot, group:NAME or
-// anonymous.
+// Grant gives a right (pull, push, delete, admin, backup, monitor) on the repositories of a pattern to a user, a robot,
+// group:NAME, authenticated or anonymous.
 type Grant struct {
 	Subject string `json:"subject"`
 	Right   string `json:"right"`

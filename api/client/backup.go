@@ -20,9 +20,9 @@ type HoldRequest struct {
 }
 
 // HoldImages keeps the cluster from removing images during a backup.
-var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold"}
+var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
 
-// The paths from which a backup reads the state and the blobs. They need admin, and their answers are not JSON.
+// The paths from which a backup reads the state and the blobs. They need the right backup, and don't answer JSON.
 const (
 	PathState = "/backup/state"
 	PathBlobs = "/backup/blobs/"

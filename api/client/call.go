@@ -18,11 +18,18 @@ const (
 	Admin Right = iota
 	// AdminUnlessOpen needs the right admin on **, and nothing while access control is off.
 	AdminUnlessOpen
+	// MayReadStatus needs the right monitor or backup on **, and nothing while access control is off.
+	MayReadStatus
+	// MayMonitor and MayBackUp need the right monitor or backup on **. While access control is off, they are as Admin.
+	MayMonitor
+	MayBackUp
 	// Public needs nothing.
 	Public
 	// LoggedIn needs a login if access control is on. If the login is a token, its scope must include
 	// registry:catalog:*. The answer has only what the caller may pull.
 	LoggedIn
+	// OwnAccount needs a user that has logged in with a password or at a provider.
+	OwnAccount
 	// MayPull, MayPush, MayDelete and MayAdmin need that right on the call's repository, or admin on ** if it names
 	// none.
 	MayPull
@@ -66,6 +73,9 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 	}
 	if call.To != nil && call.To(in) != "" {
 		scope += " repository:" + call.To(in) + ":*"
+	}
+	if call.Right == OwnAccount {
+		scope = accountScope
 	}
 	path := Prefix + call.Path
 	if len(query) > 0 {

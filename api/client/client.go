@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -24,6 +25,8 @@ type Options struct {
 	Login  Login // for Server
 	// Dial connects to the socket or the server; nil uses the machine's network.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Warn gets the text of each Warning header of an answer. It may be nil.
+	Warn func(text string)
 }
 
 // Client calls the API of one node. It is safe for concurrent use. Calls end with their context. If the node refuses a
@@ -34,6 +37,7 @@ type Client struct {
 	http   *http.Client
 	socket bool
 	login  *bearer // nil without a login
+	warn   func(text string)
 }
 
 // New makes a client; it connects with the first call.
@@ -48,7 +52,7 @@ func New(o Options) *Client {
 		if !strings.Contains(base, "://") {
 			base = "http://" + base
 		}
-		c := &Client{base: base, at: base, http: &http.Client{Transport: transport, CheckRedirect: stay}}
+		c := &Client{base: base, at: base, http: &http.Client{Transport: transport, CheckRedirect: stay}, warn: o.Warn}
 		if o.Login.Token != "" {
 			c.login = &bearer{login: o.Login, busy: make(chan struct{}, 1), tokens: make(map[string]accessToken)}
 		}
@@ -56,7 +60,7 @@ func New(o Options) *Client {
 	}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return o.Dial(ctx, "unix", o.Socket) }
 	socket := &http.Client{Transport: &http.Transport{DialContext: dial}}
-	return &Client{base: "http://pier", at: o.Socket, socket: true, http: socket}
+	return &Client{base: "http://pier", at: o.Socket, socket: true, http: socket, warn: o.Warn}
 }
 
 // stay refuses redirects: they could send a password or a token to another server, or from HTTPS to HTTP.
@@ -108,6 +112,11 @@ func (c *Client) send(
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.noAnswer(err)
+	}
+	for _, header := range resp.Header.Values("Warning") {
+		if text, err := strconv.Unquote(strings.TrimPrefix(header, "299 - ")); err == nil && c.warn != nil {
+			c.warn(text)
+		}
 	}
 	if resp.StatusCode/100 != 2 {
 		return nil, errorOf(resp)

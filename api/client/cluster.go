@@ -90,6 +90,14 @@ type Invite struct {
 	Expires time.Time `json:"expires"`
 }
 
+// OpenInvite is an invite that wasn't used yet. By is the user or robot that made it, or operator.
+type OpenInvite struct {
+	ID      string    `json:"id"`
+	By      string    `json:"by"`
+	Created time.Time `json:"created"`
+	Expires time.Time `json:"expires"`
+}
+
 // JoinRequest has the invite token of the cluster to join. Discard allows the loss of the node's images.
 type JoinRequest struct {
 	Token   string `json:"token"`
@@ -140,9 +148,13 @@ type Renewed struct {
 
 var (
 	// GetStatus returns the state of the cluster and its nodes.
-	GetStatus = Call[None, Status]{Path: "/cluster/status", Right: AdminUnlessOpen, Read: true}
+	GetStatus = Call[None, Status]{Path: "/cluster/status", Right: MayReadStatus, Read: true}
 	// CreateInvite returns a token with which one node can join.
 	CreateInvite = Call[InviteRequest, Invite]{Path: "/cluster/invite"}
+	// ListInvites returns the invites that can still be used, the oldest first.
+	ListInvites = Call[None, []OpenInvite]{Path: "/cluster/invites", Read: true}
+	// RevokeInvite ends the invite with an ID.
+	RevokeInvite = Call[NameRequest, None]{Path: "/cluster/invite/revoke", Target: NameRequest.target}
 	// JoinCluster makes the called node a member of another cluster.
 	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join"}
 	// LeaveCluster removes the called node from its cluster. It returns after the removal.

@@ -32,4 +32,4 @@ func Problem(check, message, remedy string) Finding {
 }
 
 // Diagnose has all nodes check themselves and each other.
-var Diagnose = Call[None, []Finding]{Path: "/doctor", Read: true}
+var Diagnose = Call[None, []Finding]{Path: "/doctor", Right: MayMonitor, Read: true}

@@ -1,6 +1,6 @@
 package client
 
-// NameRequest names a provider or a trust rule.
+// NameRequest names a provider, a trust rule, an invite or a personal token.
 type NameRequest struct {
 	Name string `json:"name"`
 }

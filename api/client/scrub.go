@@ -15,7 +15,7 @@ type Scrub struct {
 
 var (
 	// GetScrub returns how far each node's scrub is.
-	GetScrub = Call[None, []Scrub]{Path: "/scrub", Read: true}
+	GetScrub = Call[None, []Scrub]{Path: "/scrub", Right: MayMonitor, Read: true}
 	// StartScrub makes each node read all its files now.
 	StartScrub = Call[None, []Scrub]{Path: "/scrub/now"}
 )

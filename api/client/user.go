@@ -39,6 +39,10 @@ type PrincipalChange struct {
 	Password *string   `json:"password,omitempty"`
 	Groups   *[]string `json:"groups,omitempty"`
 	Disabled *bool     `json:"disabled,omitempty"`
+	// TTL is the new lifetime of a robot from now on, such as 90d, or never.
+	TTL *string `json:"ttl,omitempty"`
+	// Unbind lets the next account that logs in at the provider with this name become the user.
+	Unbind bool `json:"unbind,omitempty"`
 }
 
 func (r PrincipalChange) target() string {
@@ -51,6 +55,12 @@ func (r PrincipalChange) target() string {
 	}
 	if r.Disabled != nil {
 		out += " disabled=" + strconv.FormatBool(*r.Disabled)
+	}
+	if r.TTL != nil {
+		out += " expires=" + *r.TTL
+	}
+	if r.Unbind {
+		out += " unbound"
 	}
 	return out
 }

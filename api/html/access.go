@@ -9,11 +9,14 @@ type Grant struct{ Right, Pattern string }
 type Subject struct {
 	Name  string // as in grants, such as alice, group:dev or anonymous
 	Title string // the name alone
-	Kind  string // user, robot, group or public
+	Kind  string // user, robot, group or public; the last stands for anonymous and authenticated
 	Self  bool   // the subject is the visitor
 	// Provider checks the password of a user; it is empty if the cluster does.
 	Provider string
+	Bound    bool // the user has logged in at the provider
 	Disabled bool
+	State    string // of a robot: active, expiring or expired
+	Tokens   []Token
 	Expires  time.Time // of a robot
 	Secret   bool      // the robot has a secret
 	Groups   []string  // of a user
@@ -63,6 +66,7 @@ type SubjectPage struct {
 type Secret struct {
 	Name, Secret string
 	Robot        bool
+	Token        string // the name of a personal token
 }
 
 func (Access) page() string      { return "access" }
@@ -70,7 +74,19 @@ func (Open) page() string        { return "open" }
 func (SubjectPage) page() string { return "subject" }
 func (Secret) page() string      { return "secret" }
 
-// ExpiresSoon reports whether the subject expires within a week.
-func (s Subject) ExpiresSoon() bool {
-	return !s.Expires.IsZero() && time.Until(s.Expires) < 7*24*time.Hour
+// Token is a personal token. State is active, expiring or expired.
+type Token struct {
+	Name, State string
+	ReadOnly    bool
+	Expires     time.Time
 }
+
+// Account is the page on which users change their password and their personal tokens. Lifetimes are the choices for a
+// new token, in days. Changed says that the password was just changed.
+type Account struct {
+	Subject
+	Lifetimes          []int
+	MayChange, Changed bool
+}
+
+func (Account) page() string { return "account" }

@@ -16,6 +16,8 @@ type Frame struct {
 	Closed bool
 	// Admin says that the visitor may see the pages about the cluster.
 	Admin bool
+	// Monitor says that the visitor may see the page Cluster, and Account that it has the page Account.
+	Monitor, Account bool
 	// Stale says that there is no majority, so that the content may be old.
 	Stale bool
 	// Path is the local address to which a login or a form returns.

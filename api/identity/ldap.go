@@ -3,7 +3,6 @@ package identity
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -34,8 +33,8 @@ const (
 	maxLDAPGroups   = 1000
 )
 
-// entryIDs are the attributes that hold an entry's ID in RFC 4530 and in Active Directory.
-var entryIDs = []string{"entryUUID", "objectGUID"}
+// entryIDs are the attributes that hold an entry's ID in RFC 4530, Active Directory, 389 and eDirectory.
+var entryIDs = []string{"entryUUID", "objectGUID", "nsUniqueId", "GUID"}
 
 // rejectedError is a login that the directory rejected. The reason is for administrators and not for the client.
 type rejectedError struct {
@@ -219,18 +218,20 @@ func (d *ldapProvider) askServer(ctx context.Context, address string, q loginReq
 		return auth.Caller{}, asInconclusive(err)
 	}
 	return auth.Caller{
-		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: d.groups.mapped(theirs, q.note), Entry: entryID(entry),
+		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: d.groups.mapped(theirs, q.note),
+		ExternalID: entryID(entry),
 	}, nil
 }
 
-// entryID returns a short hash of the entry's ID, or "" if it has none. Directories never reuse an ID.
+// entryID returns the external ID of an entry. Directories never reuse an ID. If the bind user sees none, the DN has to
+// serve.
 func entryID(entry *ldap.Entry) string {
 	for _, name := range entryIDs {
-		if id := entry.GetRawAttributeValue(name); len(id) > 0 {
-			return fmt.Sprintf("%x", sha256.Sum256(id))[:16]
+		if id := entry.GetEqualFoldRawAttributeValue(name); len(id) > 0 {
+			return externalID(string(id))
 		}
 	}
-	return ""
+	return externalID(strings.ToLower(entry.DN))
 }
 
 // connect opens a connection that ends with ctx. It uses TLS unless the settings disable it.

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,8 @@ func (p *Providers) Revalidate(ctx context.Context, c auth.Caller) (auth.Caller,
 	if c.Provider == "" {
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
-	today, err := p.first(ctx, c.Provider, loginRequest{user: c.Name, lookUp: true})
-	if err == nil && today.Entry != c.Entry { // another user has the name now
+	today, err := p.first(ctx, c.Provider, loginRequest{user: cmp.Or(c.ExternalName, c.Name), lookUp: true})
+	if err == nil && today.ExternalID != c.ExternalID { // another user has the name now
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
 	return today, err

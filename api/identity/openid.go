@@ -37,7 +37,7 @@ func (p Provider) Scopes() []string {
 }
 
 // Person returns the caller for a verified token of the provider. It returns a *RejectedError if the token is for
-// another client, or has no usable user name.
+// another client, or has no ID or no usable name of its user.
 func (p Provider) Person(c Claims) (auth.Caller, error) {
 	party, several := c.values["azp"], len(c.texts("aud")) > 1
 	if !c.isFor(p.OIDC.ClientID) || party != nil && party != p.OIDC.ClientID || party == nil && several {
@@ -55,8 +55,11 @@ func (p Provider) Person(c Claims) (auth.Caller, error) {
 	if claim == emailClaim && !c.isTrue("email_verified") {
 		return auth.Caller{}, rejected("the provider has not verified the e-mail address")
 	}
+	if c.Text("sub") == "" {
+		return auth.Caller{}, rejected("it has no claim sub with the user's ID")
+	}
 	return auth.Caller{
 		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: p.groups(c),
-		Provider: p.Name, ProviderGeneration: p.Generation,
+		Provider: p.Name, ProviderGeneration: p.Generation, ExternalID: externalID(c.Issuer + " " + c.Text("sub")),
 	}, nil
 }

@@ -2,7 +2,9 @@ package identity
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -79,4 +81,10 @@ func rootsOf(pem string) (*x509.CertPool, error) {
 		return x509.NewCertPool(), fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
 	}
 	return pool, nil
+}
+
+// externalID returns a short hash of a user's permanent ID, since each token carries it.
+func externalID(id string) string {
+	sum := sha256.Sum256([]byte(id))
+	return base64.RawURLEncoding.EncodeToString(sum[:15])
 }

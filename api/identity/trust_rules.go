@@ -23,7 +23,9 @@ const (
 type Rule struct {
 	client.TrustRule
 	Generation uint64
-	claims     []claim
+	// Project is the result of ProjectOf for the first job that logged in. It is empty until then.
+	Project string
+	claims  []claim
 }
 
 // claim is a condition on a claim of the token.
@@ -146,5 +148,41 @@ func (r Rule) Admits(c Claims) error {
 			return no("its claim %s does not match %s", want.name, want.text)
 		}
 	}
+	if name, id, bound := strings.Cut(r.Project, "="); bound && c.identifier(name) != id {
+		return no("its claim %s is not %s, as for the first job: another project has the name now; "+
+			"if that is intended, add the rule again with --replace", name, id)
+	}
 	return nil
+}
+
+// projectClaims pairs the claims that name a project or its owner with those that have the permanent ID, for GitHub and
+// GitLab. A name can be registered again after a rename or a deletion.
+var projectClaims = [][2]string{
+	{"repository", "repository_id"}, {"project_path", "project_id"},
+	{"repository_owner", "repository_owner_id"}, {"namespace_path", "namespace_id"},
+}
+
+// ProjectOf returns CLAIM=ID for the token's project if the rule names that project, or else for its owner if the rule
+// names the owner. Otherwise it returns "".
+func (r Rule) ProjectOf(c Claims) string {
+	for _, pair := range projectClaims {
+		name, id := c.Text(pair[0]), c.identifier(pair[1])
+		names := func(want claim) bool {
+			text := ":" + want.text + ":" // the claim sub has the name between colons
+			return slices.Contains([]string{"sub", "repository", "project_path", pair[0]}, want.name) &&
+				(strings.Contains(text, ":"+name+":") || strings.Contains(text, ":"+name+"/"))
+		}
+		if name != "" && id != "" && slices.ContainsFunc(r.claims, names) {
+			return pair[1] + "=" + id
+		}
+	}
+	return ""
+}
+
+// identifier returns a claim that holds a string or a number, or "".
+func (c Claims) identifier(name string) string {
+	if n, ok := c.values[name].(json.Number); ok {
+		return n.String()
+	}
+	return c.Text(name)
 }

@@ -186,3 +186,6 @@ func WriteBody(w http.ResponseWriter, mediaType string, body []byte) error {
 	_, err := w.Write(body)
 	return err
 }
+
+// Warn adds a Warning header to the answer. The pier command prints its text.
+func (x *Info) Warn(text string) { x.Header().Add("Warning", "299 - "+strconv.QuoteToASCII(text)) }

@@ -31,6 +31,11 @@ func (p accessPages) route() {
 	p.mux.Handle("POST /-/access/remove", submit(p.UI, client.RemovePrincipal, parseRemoval))
 	p.mux.Handle("POST /-/access/grant", submit(p.UI, client.AddGrant, parseGrant))
 	p.mux.Handle("POST /-/access/revoke", submit(p.UI, client.RevokeGrant, parseGrant))
+	p.mux.Handle("POST /-/access/token/revoke", submit(p.UI, client.RevokeUserToken, parseToken))
+}
+
+func parseToken(form url.Values) client.UserTokenRequest {
+	return client.UserTokenRequest{User: form.Get("user"), Name: form.Get("name")}
 }
 
 func parseGrant(form url.Values) client.Grant {
@@ -42,7 +47,10 @@ func parseRemoval(form url.Values) client.RemovalRequest {
 }
 
 func parseChange(form url.Values) client.PrincipalChange {
-	out := client.PrincipalChange{Name: form.Get("name")}
+	out := client.PrincipalChange{Name: form.Get("name"), Unbind: form.Has("unbind")}
+	if form.Has("ttl") {
+		out.TTL = new(form.Get("ttl"))
+	}
 	if form.Has("groups") {
 		groups := splitNames(form.Get("groups"))
 		out.Groups = &groups
@@ -178,13 +186,16 @@ func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question)
 	return q, err
 }
 
-// subjects returns the users, robots, groups and anonymous, sorted by name.
+// subjects returns the users, robots, groups, anonymous and authenticated, sorted by name.
 func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]*html.Subject{auth.Anonymous: {Name: auth.Anonymous, Kind: "public"}}
+	found := map[string]*html.Subject{
+		auth.Anonymous:     {Name: auth.Anonymous, Kind: "public"},
+		auth.Authenticated: {Name: auth.Authenticated, Kind: "public"},
+	}
 	group := func(name string) *html.Subject {
 		subject := auth.GroupSubject(name)
 		if found[subject] == nil {
@@ -196,6 +207,7 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 		subject := &html.Subject{
 			Name: from.Name, Title: from.Name, Kind: from.Kind, Self: from.Name == s.Caller().Name, Provider: from.Provider,
 			Disabled: from.Disabled, Expires: from.Expires, Groups: from.Groups, Secret: len(from.Secrets) > 0,
+			Bound: from.Bound, State: from.State, Tokens: tokenRows(from.Tokens),
 		}
 		found[from.Name] = subject
 		for _, name := range from.Groups {

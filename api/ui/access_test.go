@@ -73,7 +73,7 @@ func TestPageOfAccess(t *testing.T) {
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 200, "")
 		secretOf(f, submit(f, n, "/-/access/secret", root, "name=ci", "kind=robot"))
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 401, apierr.Unauthorized)
-		f.See(n, "/-/access?kind=robot", 200, root, "<code>team/app</code>", "secret until", "!alice")
+		f.See(n, "/-/access?kind=robot", 200, root, "<code>team/app</code>", "secret, <span>until", "!alice")
 		f.WantHeader(submit(f, n, "/-/access/remove", root, "name=ci", "kind=robot", "to=/-/access"), "Location: /-/access")
 		f.See(n, "/-/access?kind=robot", 200, root, "None yet.")
 		f.See(n, "/-/access?kind=provider", 200, root, "pier provider add")

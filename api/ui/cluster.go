@@ -12,16 +12,16 @@ import (
 type clusterPage struct{ *UI }
 
 func (p clusterPage) route() {
-	p.mux.Handle("GET /-/cluster", p.page(needs(access.AdminUnlessOpen), p.nodes))
+	p.mux.Handle("GET /-/cluster", p.page(needs(access.Status), p.nodes))
 }
 
-// nodes shows the cluster. Administrators can also run the checks of `pier doctor`, which takes longer.
+// nodes shows the cluster. With the right monitor, visitors can also run the checks of `pier doctor`.
 func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error) {
 	status, err := p.cfg.Status(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	out := html.Cluster{TakesPushes: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.IsAdmin()}
+	out := html.Cluster{TakesPushes: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.MayMonitor()}
 	for _, n := range status.Nodes {
 		out.Nodes = append(out.Nodes, html.Node{
 			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",

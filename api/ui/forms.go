@@ -8,6 +8,7 @@ import (
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
+	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/request"
 )
@@ -21,7 +22,7 @@ func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) htt
 		}
 		if answer := apierr.From(err); err != nil && r.URL.Path == "/-/login" && answer.Status < 500 {
 			reason := answer.Message
-			if answer.Status == http.StatusUnauthorized {
+			if answer.Status == http.StatusUnauthorized && reason == auth.ErrWrongLogin.Error() {
 				reason = "Wrong name or password."
 			}
 			return p.showLogin(w, r, answer.Status, reason)

@@ -88,6 +88,7 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
+	accountPage{p}.route()
 	clusterPage{p}.route()
 	return p, nil
 }
@@ -197,6 +198,7 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 	if now, err := p.access.Snapshot(); err == nil {
 		f.Closed = now.Permissions.On()
 		f.Admin = !f.Closed || now.Permissions.IsAdmin(c)
+		f.Monitor, f.Account = now.Permissions.HasOnCluster(c, auth.Monitor), c.OwnsAccount()
 	}
 	f.Stale = s != nil && s.Stale != nil
 	return f

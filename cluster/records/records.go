@@ -57,9 +57,9 @@ func (r Records) Mark(ctx context.Context, id model.NodeID, away, draining bool)
 }
 
 // CreateInvite stores the hash of an invite's key.
-func (r Records) CreateInvite(ctx context.Context, hash []byte, expires time.Time) error {
+func (r Records) CreateInvite(ctx context.Context, hash []byte, expires time.Time, by model.Inviter) error {
 	lifetime := uint64(max(time.Until(expires).Milliseconds(), 0)) // the leader's clock may differ
-	_, err := r.Log.Propose(ctx, fsm.CreateInvite{Hash: hash, Lifetime: lifetime})
+	_, err := r.Log.Propose(ctx, fsm.CreateInvite{Hash: hash, Lifetime: lifetime, By: by})
 	return err
 }
 

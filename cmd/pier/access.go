@@ -43,12 +43,14 @@ func newAccess() *cobra.Command {
 func newGrant(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use: "grant SUBJECT RIGHT PATTERN", Short: "Grant a right on repositories", Args: cobra.ExactArgs(3),
-		Long: "SUBJECT is a user, a robot, group:NAME, or anonymous for clients without a login.\n" +
-			"RIGHT is pull, push (includes pull), delete, or admin (includes all rights).\n" +
+		Long: "SUBJECT is a user, a robot, group:NAME, authenticated for all that are logged in, or anonymous\n" +
+			"for all clients.\n" +
+			"RIGHT is pull, push (includes pull), delete, or admin (includes all rights). On **, it can also be\n" +
+			"backup (pier backup) or monitor (pier cluster status, pier doctor, /metrics).\n" +
 			"PATTERN matches repositories: * matches within a path segment, ** matches any segments. Quote it in\n" +
 			"the shell.",
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +
-			"  pier access grant group:dev pull '**'",
+			"  pier access grant authenticated pull '**'\n  pier access grant prometheus monitor '**'",
 		RunE: act(o, client.AddGrant, func(args []string) (client.Grant, string) {
 			return toGrant(args), fmt.Sprintf("granted %s on %s to %s", args[1], args[2], args[0])
 		}),

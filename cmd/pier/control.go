@@ -21,6 +21,7 @@ type controlOptions struct {
 	dataDir string
 	server  string
 	logins  logins // only with server
+	warn    func(text string)
 }
 
 func (o *controlOptions) addFlags(cmd *cobra.Command) {
@@ -29,6 +30,7 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 	cmd.PersistentFlags().StringVar(&o.server, "server", os.Getenv("PIER_SERVER"),
 		"URL of a node to talk to over the network, instead of --data-dir (PIER_SERVER)")
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		o.warn = printWarnings(cmd.ErrOrStderr())
 		if err := o.checkFormat(); err != nil {
 			return err
 		}
@@ -67,7 +69,7 @@ func (o *controlOptions) requireServer() error {
 func (o *controlOptions) client() *client.Client {
 	login := o.logins[o.server]
 	login.CA += "\n" + installedCA(o.server)
-	return client.New(client.Options{Socket: datadir.Socket(o.dataDir), Server: o.server, Login: login})
+	return client.New(client.Options{Socket: datadir.Socket(o.dataDir), Server: o.server, Login: login, Warn: o.warn})
 }
 
 // group returns a command that only has subcommands, which share the flags.

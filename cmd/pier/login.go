@@ -130,7 +130,7 @@ func (l *loginFlags) run(cmd *cobra.Command, o *controlOptions, provider string)
 		return err
 	}
 	l.cert.CA = pem + "\n" + installedCA(o.server)
-	c := client.New(client.Options{Server: o.server, Login: l.cert})
+	c := client.New(client.Options{Server: o.server, Login: l.cert, Warn: o.warn})
 	var user string
 	var login client.Login
 	switch {
@@ -236,10 +236,11 @@ func newLogout() *cobra.Command {
 func newToken() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
-		Use: "token", Short: "Print a token for docker login", Args: cobra.NoArgs,
+		Use: "token", Short: "Print a token for docker login, or manage personal tokens", Args: cobra.NoArgs,
 		Long: "Run `pier login` first. Then use the token as the password for docker login. The token expires with\n" +
 			"your login; at an OpenID provider, that is after 12 hours.\n\n" +
-			"For a robot, this command prints the secret that you logged in with.",
+			"For a robot, this command prints the secret that you logged in with.\n\n" +
+			"For a token that lasts longer and can be revoked alone, use `pier token add`.",
 		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
 			"registry.lan:5000",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -262,6 +263,7 @@ func newToken() *cobra.Command {
 			return o.show(cmd, answer, "%s", login.Token)
 		},
 	}
+	cmd.AddCommand(newAddToken(o), newListTokens(o), newRevokeToken(o))
 	o.addFlags(cmd)
 	return cmd
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"sync"
 	"text/tabwriter"
 	"time"
 
@@ -52,3 +53,17 @@ func (o *output) print(cmd *cobra.Command, v any, text func(w io.Writer)) error 
 func localTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
 func size(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
+
+// printWarnings returns a function that prints each warning of the registry once. It is safe for concurrent use.
+func printWarnings(w io.Writer) func(text string) {
+	var mu sync.Mutex
+	printed := map[string]bool{}
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if !printed[text] {
+			printed[text] = true
+			fmt.Fprintln(w, "warning:", text)
+		}
+	}
+}

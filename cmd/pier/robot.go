@@ -14,8 +14,8 @@ func newRobot() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("robot", "Manage robots: accounts for programs, such as CI jobs",
 		"  pier robot add ci --grant push:team/app --expires 90d",
-		newAddRobot(o), newRotateRobot(o), newRemovePrincipal(o, "robot"), newListPrincipals(o, "robot"),
-		newRobotTrust(o))
+		newAddRobot(o), newRotateRobot(o), newExtendRobot(o), newRemovePrincipal(o, "robot"),
+		newListPrincipals(o, "robot"), newRobotTrust(o))
 }
 
 func newAddRobot(o *controlOptions) *cobra.Command {
@@ -65,5 +65,23 @@ func newRotateRobot(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "", "how long the old secrets stay valid, such as 24h (default none)")
+	return cmd
+}
+
+func newExtendRobot(o *controlOptions) *cobra.Command {
+	ttl := ""
+	cmd := &cobra.Command{
+		Use: "extend NAME", Short: "Give a robot a new lifetime, with the same secret", Args: cobra.ExactArgs(1),
+		Long:    "This works for an expired robot too.",
+		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
+		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+			done := args[0] + " expires in " + ttl
+			if ttl == "never" {
+				done = args[0] + " never expires"
+			}
+			return client.PrincipalChange{Name: args[0], TTL: &ttl}, done
+		}),
+	}
+	cmd.Flags().StringVar(&ttl, "expires", "90d", "lifetime from now on, such as 12h or 365d, or never")
 	return cmd
 }

@@ -19,7 +19,8 @@ const trustHelp = "CI systems such as GitHub Actions and GitLab give each job an
 	"end matches all remaining text. A claim that is a list matches if one of its entries matches. Nested\n" +
 	"claims are not supported.\n\n" +
 	"Public issuers such as GitHub and GitLab.com give tokens to every project. For them, always name\n" +
-	"your project with the claim repository or project_path."
+	"your project with the claim repository or project_path. The first job binds the rule to that\n" +
+	"project's permanent ID, and --replace frees it again."
 
 func newRobotTrust(o *controlOptions) *cobra.Command {
 	return group(&cobra.Command{

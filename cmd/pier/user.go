@@ -17,7 +17,7 @@ import (
 func newUser() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
-		newAddUser(o), newChangePassword(o), newSetGroups(o),
+		newAddUser(o), newChangePassword(o), newSetGroups(o), newUnbind(o),
 		newSetDisabled(o, "disable", "Block a user or robot on every node and end its logins", true),
 		newSetDisabled(o, "enable", "Let a disabled user or robot log in again", false),
 		newRemovePrincipal(o, "user"), newListPrincipals(o, "user"), newImportUsers(o))
@@ -29,8 +29,8 @@ func newAddUser(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Add a user", Args: cobra.ExactArgs(1),
 		Long: "The first user becomes an administrator and turns access control on.\n\n" +
-			"Users of a provider (pier provider) can log in without being added. Add such a user with --provider\n" +
-			"only if you want to grant rights to that user, or to disable the user.",
+			"Users of a provider (pier provider) are added by their first login. Add such a user with --provider\n" +
+			"to grant rights to that user, or to disable the user, before that.",
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
 			"  pier user add carol --provider corp",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -64,9 +64,14 @@ func newAddUser(o *controlOptions) *cobra.Command {
 func newChangePassword(o *controlOptions) *cobra.Command {
 	p := passwordFlags{}
 	cmd := &cobra.Command{
-		Use: "password NAME", Short: "Change a user's password and end the user's logins", Args: cobra.ExactArgs(1),
-		Example: "  pier user password alice",
+		Use: "password [NAME]", Short: "Change a password and end the user's logins and personal tokens",
+		Long: "Without NAME, you change your own password after `pier login`. With --password-stdin, the input\n" +
+			"then has two lines: the current password and the new one.\n\nFor another user, this needs admin.",
+		Args: cobra.MaximumNArgs(1), Example: "  pier user password\n  pier user password alice",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || o.isOrdinaryUser(cmd, args[0]) {
+				return o.changeOwnPassword(cmd, p)
+			}
 			password, err := p.readNew(cmd)
 			if err != nil {
 				return err
@@ -85,6 +90,19 @@ func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra
 		Use: verb + " NAME", Short: short, Args: cobra.ExactArgs(1), Example: "  pier user " + verb + " alice",
 		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
+		}),
+	}
+}
+
+func newUnbind(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use: "unbind NAME", Short: "Let another account at the provider become this user", Args: cobra.ExactArgs(1),
+		Long: "The first login binds a provider's user to the account's permanent ID. Unbind the user if the\n" +
+			"person has got a new account. The next account that logs in with this name gets the user's grants.\n" +
+			"The user's logins and personal tokens end.",
+		Example: "  pier user unbind carol",
+		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
 	}
 }
@@ -130,16 +148,16 @@ func newListPrincipals(o *controlOptions, kind string) *cobra.Command {
 			return o.print(cmd, found, func(w io.Writer) {
 				fmt.Fprintln(w, "NAME\tSTATE\tGROUPS\t"+map[string]string{"user": "PROVIDER", "robot": "EXPIRES"}[kind])
 				for _, p := range found {
-					state, last := "active", p.Provider
-					if p.Disabled {
-						state = "disabled"
+					last := p.Provider
+					if last != "" && !p.Bound {
+						last += " (unbound)"
 					}
 					if !p.Expires.IsZero() {
 						last = localTime(p.Expires)
 					} else if kind == "robot" {
 						last = "never"
 					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, state, cmp.Or(strings.Join(p.Groups, ","), "-"),
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, p.State, cmp.Or(strings.Join(p.Groups, ","), "-"),
 						cmp.Or(last, "-"))
 				}
 			})
@@ -149,9 +167,10 @@ func newListPrincipals(o *controlOptions, kind string) *cobra.Command {
 
 func newImportUsers(o *controlOptions) *cobra.Command {
 	file := ""
+	var groups []string
 	cmd := &cobra.Command{
 		Use: "import --htpasswd FILE", Short: "Add the users of an htpasswd file (bcrypt)", Args: cobra.NoArgs,
-		Example: "  pier user import --htpasswd /etc/registry/htpasswd",
+		Example: "  pier user import --htpasswd /etc/registry/htpasswd --group dev",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
 				return usageError("add --htpasswd with the file to import")
@@ -160,15 +179,16 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return o.importUsers(cmd, data)
+			return o.importUsers(cmd, data, groups)
 		},
 	}
 	cmd.Flags().StringVar(&file, "htpasswd", "", "`FILE` with lines of NAME:HASH, as written by htpasswd -B")
+	cmd.Flags().StringSliceVar(&groups, "group", nil, "group of all imported users; repeatable")
 	return cmd
 }
 
 // importUsers adds the users of all valid lines, and returns an error that names the others.
-func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte) error {
+func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte, groups []string) error {
 	var failed []error
 	added := 0
 	for n, line := range strings.Split(string(data), "\n") {
@@ -179,7 +199,7 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte) error {
 		name, hash, ok := strings.Cut(text, ":")
 		err := errors.New("want NAME:HASH")
 		if ok {
-			err = client.AddUser.Run(cmd.Context(), o.client(), client.UserRequest{Name: name, Hash: hash})
+			err = client.AddUser.Run(cmd.Context(), o.client(), client.UserRequest{Name: name, Hash: hash, Groups: groups})
 		}
 		if err != nil {
 			failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))

@@ -10,7 +10,7 @@ import (
 // there is no problem.
 func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	access, err := state.Access()
-	closed := access.Mode == fsm.AccessOn || access.Mode == fsm.AccessNew && cfg.StartsClosed()
+	closed := access.Mode != "" && access.IsClosed(cfg.StartsClosed())
 	switch {
 	case closed && access.Mode == fsm.AccessNew && cfg.Access.AdminUser == "":
 		return "the registry is new and has no user, so this node refuses clients",
