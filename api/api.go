@@ -69,7 +69,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
-	cfg.Collect, cfg.EnsureSpace = blobs.Collect, blobs.EnsureSpace
+	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
 		return client.Scrub{

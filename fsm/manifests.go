@@ -38,7 +38,7 @@ type ManifestInfo struct {
 	Size      int64
 	ImageSize int64 // of the manifest and everything that it lists
 	Created   time.Time
-	Pulled    time.Time // exact to the day; zero if never
+	Pulled    time.Time // exact to ten minutes; zero if never
 }
 
 // maxImageSize is the size that is recorded for larger images. Nested indexes could overflow the number otherwise.

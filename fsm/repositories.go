@@ -15,7 +15,7 @@ type repoRecord struct {
 	Manifests, Tags, Links uint64
 	Trash                  uint64 // tags, manifests and blobs in the trash
 	Bytes                  int64  // of its blobs and manifests, also of those in the trash
-	Pushed, Pulled         uint64 // ms since 1970, to the minute and to the hour
+	Pushed, Pulled         uint64 // ms since 1970
 	Deleted                uint64 // ms since 1970; 0 if it isn't deleted
 	DeletedBy              string
 	Purging                bool   // a sweep has removed a part of it
@@ -24,8 +24,11 @@ type repoRecord struct {
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }
 
-// minute is a minute in ms, and the precision of the time of a repository's last push.
-const minute = 60_000
+// These are in ms. The time of a repository's last push is exact to the second.
+const (
+	second = 1000
+	minute = 60 * second
+)
 
 // findRepo returns the number of a repository, or 0 if there is none. Nothing is stored under 0.
 func findRepo(tx *bolt.Tx, name Repo) repoID {
@@ -89,7 +92,7 @@ const maxPurging = 100
 // notePush notes the time of a push to a repository.
 func (c *change) notePush(r repoID) {
 	rec := c.repo(r)
-	if rec.Pushed != 0 && rec.Pushed <= c.now && c.now < rec.Pushed+minute {
+	if rec.Pushed != 0 && rec.Pushed <= c.now && c.now < rec.Pushed+second {
 		return
 	}
 	rec.Pushed = c.now
@@ -230,7 +233,7 @@ type RepoInfo struct {
 	Name            Repo
 	Tags, Manifests uint64
 	Bytes           int64
-	Pushed, Pulled  time.Time // zero if never; to the minute and to the hour
+	Pushed, Pulled  time.Time // zero if never
 }
 
 // RepoInfo describes a repository. It returns ErrNameUnknown if the repository doesn't exist.

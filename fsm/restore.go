@@ -113,15 +113,28 @@ func (m RestoreManifest) apply(c *change) (Answer, error) {
 	for _, t := range m.Tags {
 		pushed := m.Pushed
 		_, trashed := c.tag(r.trash(), t)
-		if _, now := c.tag(r, t); trashed == h && now == "" {
+		_, was := c.tag(r, t)
+		if trashed == h && was == "" {
 			pushed = cmp.Or(pushed, c.pushedAt(r.trash(), t))
 		}
 		c.tagOrLease(r, h, []Tag{t}, min(cmp.Or(pushed, c.now), c.now))
+		if was != h {
+			c.markReturned(r, t)
+		}
 		if trashed == h {
 			c.dropTrashedTag(r, t)
 		}
 	}
 	return Done{}, nil
+}
+
+// markReturned notes that the last move of a tag was not a push, so that the next rollback can go further back.
+func (c *change) markReturned(r repoID, t Tag) {
+	var m move
+	if at, h := c.tag(r, t); h != "" && c.record(bucketHistory, r.key(at.move(t)), &m) {
+		m.Returned = true
+		c.putRecord(bucketHistory, r.key(at.move(t)), &m)
+	}
 }
 
 // restoreManifest moves a manifest out of the trash, with the blobs that were deleted since. If it is an index, the

@@ -9,7 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Nodes report one pull a day. A policy must not delete an image that clients pull every hour.
+// Nodes may report pulls late. A policy must not delete an image that clients pull every hour.
 func TestPulledTagsAreInUse(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", KeepUsed: 12}})

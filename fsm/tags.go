@@ -21,6 +21,7 @@ type move struct {
 	By              string // the user that asked for it; empty for anonymous callers
 	MediaType       string
 	Size, ImageSize int64
+	Returned        bool // see Move
 }
 
 // sortKey orders the tags in TagsByTime: by the time of a tag's last push, then by the log index of its last change.
@@ -263,12 +264,13 @@ type Move struct {
 	MediaType string
 	Size      int64 // of the manifest
 	ImageSize int64 // of the manifest and everything that it lists
+	Returned  bool  // RestoreManifest made the move, and not a push
 }
 
 func (m move) public() Move {
 	return Move{
 		Digest: m.Digest.digest(), Time: FromMillis(m.Time), By: m.By, MediaType: m.MediaType, Size: m.Size,
-		ImageSize: m.ImageSize,
+		ImageSize: m.ImageSize, Returned: m.Returned,
 	}
 }
 
@@ -277,14 +279,14 @@ type TagInfo struct {
 	Tag Tag
 	Move
 	Pushed time.Time // also if the tag pointed at the same image before
-	Pulled time.Time // exact to the day; zero if never
+	Pulled time.Time // exact to ten minutes; zero if never
 	// Unused is the number of hours since the tag was last pushed or pulled, or its repository was restored. Like leases,
 	// it counts only hours that the cluster has run, so a wrong clock can't make an image look old.
 	Unused uint32
 }
 
-// pullHours is how many hours after the recorded time a manifest may have been pulled again. Nodes report one pull a
-// day, and the record has only the hour.
+// pullHours is how many hours after the recorded time a manifest may have been pulled again. A node without a majority
+// reports its pulls late, and the record has only the hour.
 const pullHours = 25
 
 // TagsByTime lists at most n tags, the most recently pushed first. Pass an empty after for the first page, and then the

@@ -7,8 +7,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// pullLease is the minimum number of hours for which a manifest without a tag stays after a pull. Since nodes report
-// only one pull a day, it is two days.
+// pullLease is the minimum number of hours for which a manifest without a tag stays after a pull. It is two days, so
+// that an image stays if it is pulled once a day.
 const pullLease = 2*24 + 1
 
 var renewCommands = numbered{11: Renew{}}
@@ -65,12 +65,10 @@ func endsSoon(tx *bolt.Tx, i item, hour uint32) bool {
 	return due != nil && dueHour(due) < hour && !isKept(tx, i)
 }
 
-// notePull notes the time of a pull, to the hour.
+// notePull notes the time of a pull. That is the time of its report, up to ten minutes later.
 func (c *change) notePull(r repoID, manifest string) {
 	c.put(bucketPulls, r.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
-	if rec := c.repo(r); c.now < rec.Pulled || c.now > rec.Pulled+60*minute {
-		rec.Pulled = c.now
-	}
+	c.repo(r).Pulled = c.now
 }
 
 // EndsSoon reports whether a blob or manifest will be removed within half the length of a lease unless a client uses

@@ -66,7 +66,7 @@ type shared struct {
 func New(cfg Config) *Images {
 	s := &shared{
 		id: cfg.ID, state: cfg.State, sync: cfg.Blobs, log: NewGuardedLog(cfg.Log), logger: cfg.Logger,
-		leases:  &Leases{state: cfg.State, log: cfg.Log},
+		leases:  &Leases{state: cfg.State, log: cfg.Log, reporting: make(chan struct{}, 1)},
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	pullStep  = 24 * time.Hour // precision of the time of a manifest's last pull
-	maxPulls  = 100_000        // that wait to be reported
-	pullBatch = 1000           // in one command
+	pullStep  = time.Minute // a pull this soon after the recorded one isn't reported
+	maxPulls  = 100_000     // that wait to be reported
+	pullBatch = 1000        // in one command
 )
 
 // Leases tells the state what is in use, so that sweeps and retention policies keep it. That needs no permission, since
@@ -22,11 +22,19 @@ type Leases struct {
 	state *fsm.State
 	log   Log
 	pulls pulls
+	// reporting is a lock. A report waits for the one before it, which may have taken the pulls that it is meant for.
+	reporting chan struct{}
 }
 
-// ReportPulls tells the state which manifests were pulled. Images.Run calls it regularly, and a node calls it once more
-// before it stops. After model.ErrUnavailable, the next call reports the same pulls.
+// ReportPulls tells the state which manifests were pulled. Images.Run calls it regularly, the admin API before it shows
+// the times of pulls, and a node before it stops. After an error, the next call reports the same pulls.
 func (l *Leases) ReportPulls(ctx context.Context) error {
+	select {
+	case l.reporting <- struct{}{}:
+		defer func() { <-l.reporting }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	for uses := l.pulls.take(); len(uses) > 0; uses = l.pulls.take() {
 		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: uses}); err != nil {
 			l.pulls.putBack(uses)

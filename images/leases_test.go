@@ -10,7 +10,7 @@ import (
 // A policy deletes images that nobody has pulled for long. A wrong clock in the past must not hide pulls.
 func TestPullsAreNoted(t *testing.T) {
 	for ago, noted := range map[time.Duration]int{
-		time.Minute: 0, 2 * pullStep: 1, -365 * 24 * time.Hour: 1,
+		pullStep / 2: 0, 2 * pullStep: 1, -365 * 24 * time.Hour: 1,
 	} {
 		var p pulls
 		p.note("a", fsm.ManifestInfo{Pulled: time.Now().Add(-ago)})

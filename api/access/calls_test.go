@@ -49,6 +49,8 @@ var calls = map[string]string{
 
 	"GET /repositories":        anyToken,
 	"GET /why":                 anyToken,
+	"GET /host":                anyToken,
+	"GET /digest":              pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,
 	"POST /images/delete":      deleters,

@@ -49,6 +49,22 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 				t.Errorf("%s shows the past to a stranger: %s", path, a.Content)
 			}
 		}
+		f.User("bob", "pull:public/**")
+		bob, complete := f.As("bob"), "/api/v1/digest?repository=public/app&digest="
+		for _, past := range []string{deleted, replaced} {
+			f.Want(f.Do("GET", complete+past[:19], nil, alice), 200, "")
+			for _, path := range []string{
+				complete + past[:19], "/api/v1/why?digest=" + past[:19], "/api/v1/why?digest=" + apitest.DigestOf(base),
+				"/api/v1/tags?repository=public/app&fold=true", "/api/v1/tag/history?repository=public/app&tag=latest",
+			} {
+				if a := f.Do("GET", path, nil, bob); bytes.Contains(a.Content, []byte(past[19:])) {
+					t.Errorf("%s shows the past to a caller that may only pull: %s", path, a.Content)
+				}
+			}
+		}
+		f.Want(f.Do("GET", complete+replaced[:19], nil, bob), 404, "MANIFEST_UNKNOWN")
+		f.Want(f.Do("GET", complete+replaced, nil, bob), 200, "")
+		f.Want(f.Do("GET", complete+current[:19], nil, bob), 200, "")
 		for _, path := range []string{"/-/trash", "/public/app", "/public/app:latest", "/public/app?filter=sha", "/?q=sha"} {
 			page := string(f.See(f.Nodes[0], path, 200, "").Content)
 			if strings.Contains(page, deleted[7:15]) || strings.Contains(page, replaced[7:15]) {

@@ -46,6 +46,8 @@ type Options struct {
 	EnsureSpace func(ctx context.Context, n int64) error
 	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.
 	Scrub func(now bool) client.Scrub
+	// ReportPulls tells the state which manifests were pulled from this node.
+	ReportPulls func(ctx context.Context) error
 	// Collect removes the files of deleted images on this node.
 	Collect func(ctx context.Context) (int64, error)
 }
@@ -65,8 +67,11 @@ type Admin struct {
 // New returns an Admin.
 func New(node access.Node, o Options, state *fsm.State, control *access.Control, cluster Cluster) *Admin {
 	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
+	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
 	a := &Admin{
-		Repositories: Repositories{state: state, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace},
+		Repositories: Repositories{
+			Pulls: pulls, state: state, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
+		},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
 		},
@@ -83,7 +88,9 @@ func New(node access.Node, o Options, state *fsm.State, control *access.Control,
 		backup{state: state, openBlob: o.OpenBlob}.routes(),
 		collection{node: node, state: state, changes: changes, removeFiles: o.Collect}.routes(),
 		grants{a.rules}.routes(),
-		policies{state: state}.routes(),
+		names{state: state, access: control}.routes(),
+		policies{state: state, pulls: pulls}.routes(),
+		pulls.routes(),
 		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),
 		trustRules{a.rules}.routes(),

@@ -171,14 +171,15 @@ func (c collection) sweep(
 }
 
 func (c collection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
-	d, err := fsm.ParseDigest(in.Digest)
+	short, err := parseShortDigest(in.Digest)
 	if err != nil {
 		return nil, err
 	}
 	out := []client.Reason{}
 	err = s.EachRepository(ctx, "", "", func(name fsm.Repo) (bool, error) {
-		reasons, err := c.state.WhyIn(name, d)
+		reasons, err := c.reasons(name, short, s.MayPush(name))
 		for _, r := range reasons {
+			r.Tags = slices.DeleteFunc(r.Tags, func(t fsm.Tag) bool { return s.HidesTag(name, t) })
 			if len(r.Tags) == 0 && !s.MayPush(name) { // a shared layer would lead to the digests of deleted images
 				continue
 			}
@@ -193,5 +194,15 @@ func (c collection) why(ctx context.Context, s *access.Session, in client.WhyReq
 		}
 		return len(out) < pageSize, err
 	})
+	return out, err
+}
+
+// reasons returns why a repository has the content with a digest that may be short.
+func (c collection) reasons(name fsm.Repo, short fsm.ShortDigest, past bool) (out []fsm.Reason, err error) {
+	found, err := c.state.CompleteDigest(name, short, past)
+	for _, d := range found {
+		reasons, failed := c.state.WhyIn(name, d)
+		out, err = append(out, reasons...), errors.Join(err, failed)
+	}
 	return out, err
 }

@@ -22,7 +22,7 @@ func (gs grants) routes() []route {
 		answer(client.ListAccess, latest(gs.listAccess)),
 		answer(client.AddGrant, enforced(gs.rules, gs.addGrant)),
 		answer(client.RevokeGrant, revokeGrant),
-		answer(client.ExplainAccess, gs.explainAccess),
+		answer(client.ExplainAccess, latest(gs.explainAccess)),
 		answer(client.DisableAccess, disableAccess),
 		answer(client.EnableAccess, gs.enableAccess),
 	}

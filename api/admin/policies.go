@@ -12,6 +12,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 )
 
 const (
@@ -22,6 +23,7 @@ const (
 // policies lists, changes and tests the policies for retention, immutable tags and quotas.
 type policies struct {
 	state *fsm.State
+	pulls Pulls
 }
 
 func (ps policies) routes() []route {
@@ -29,7 +31,7 @@ func (ps policies) routes() []route {
 		answer(client.ListPolicies, latest(ps.listPolicies)),
 		answer(client.SetPolicy, ps.setPolicy),
 		answer(client.RemovePolicy, ps.removePolicy),
-		answer(client.TestPolicy, latest(ps.testPolicy)),
+		answer(client.TestPolicy, ps.testPolicy),
 		answer(client.ExplainPolicy, latest(ps.explainPolicy)),
 	}
 }
@@ -120,6 +122,10 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	cmd, err := policyCommand(in)
 	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	ps.pulls.Gather(ctx)
+	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
 		return client.PolicyEffect{}, err
 	}
 	change, err := ps.state.TryPolicy(cmd)

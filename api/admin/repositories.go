@@ -29,6 +29,8 @@ const (
 
 // Repositories lists and changes repositories, their tags and their trash.
 type Repositories struct {
+	Pulls Pulls
+
 	state       *fsm.State
 	changes     *changeQueue
 	openBlob    func(context.Context, model.Blob) (io.ReadCloser, error)
@@ -37,8 +39,8 @@ type Repositories struct {
 
 func (rs Repositories) routes() []route {
 	return []route{
-		answer(client.ListRepositories, latest(rs.List)),
-		answer(client.ListTags, latest(rs.listTags)),
+		answer(client.ListRepositories, withPulls(rs.Pulls, rs.List)),
+		answer(client.ListTags, withPulls(rs.Pulls, rs.listTags)),
 		answer(client.TagHistory, latest(rs.tagHistory)),
 		answer(client.SetTags, latest(rs.setTags)),
 		answer(client.DeleteImages, rs.deleteImages),
@@ -96,7 +98,7 @@ func (rs Repositories) listTags(
 	tags, next, err := rs.state.TagsByTime(repo, string(after), n)
 	out.Tags, out.Next = make([]client.Tag, 0, len(tags)), base64.RawURLEncoding.EncodeToString([]byte(next))
 	for _, t := range tags {
-		if s.HidesTag(repo, t.Tag) {
+		if s.HidesTag(repo, t.Tag) || in.Fold && rs.isFolded(repo, t.Tag) {
 			continue
 		}
 		tag := client.Tag{
@@ -105,6 +107,9 @@ func (rs Repositories) listTags(
 		}
 		if in.Platforms {
 			tag.Platforms = rs.Platforms(ctx, repo, t.Move)
+		}
+		if in.Fold {
+			tag.Attached = rs.attached(repo, t.Digest)
 		}
 		out.Tags = append(out.Tags, tag)
 	}
@@ -177,10 +182,11 @@ func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in clien
 	}
 	out := make([]client.Move, 0, len(moves))
 	for _, m := range moves {
-		move := client.Move{Digest: m.Digest.String(), Time: m.Time, By: m.By, Bytes: m.ImageSize}
+		move := client.Move{Digest: m.Digest.String(), Time: m.Time, By: m.By, Bytes: m.ImageSize, Returned: m.Returned}
 		if m.Digest != "" {
 			until, err := rs.state.KeptUntil(repo, m.Digest)
 			move.Until, move.Gone = until, errors.Is(err, fsm.ErrManifestUnknown)
+			move.Tags = rs.otherTags(repo, m.Digest, fsm.Tag(in.Tag))
 		}
 		out = append(out, move)
 	}

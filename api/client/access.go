@@ -38,6 +38,9 @@ type Secret struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
+// RightNames are the names of all rights.
+var RightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
+
 // Grant gives a right (pull, push, delete, admin, backup, monitor) on the repositories of a pattern to a user, a robot,
 // group:NAME, authenticated or anonymous.
 type Grant struct {

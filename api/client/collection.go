@@ -68,7 +68,7 @@ type Reason struct {
 	Until      time.Time `json:"until,omitzero"`
 }
 
-// WhyRequest names a blob or a manifest.
+// WhyRequest names a blob or a manifest. The digest may be short, see DigestRequest.
 type WhyRequest struct {
 	Digest string `json:"digest"`
 }

@@ -25,6 +25,8 @@ type ListRequest struct {
 	// These ask for Repository.Reclaimable and Tag.Platforms, which take longer to compute.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
 	Platforms   bool `json:"platforms,string,omitempty"`
+	// Fold leaves out tags such as sha256-….sig, and names them in Tag.Attached of their image.
+	Fold bool `json:"fold,string,omitempty"`
 }
 
 func (r ListRequest) repo() string { return r.Repository }
@@ -41,6 +43,7 @@ type Tag struct {
 	Digest    string    `json:"digest"`
 	Bytes     int64     `json:"bytes"`
 	Platforms []string  `json:"platforms,omitempty"`
+	Attached  []string  `json:"attached,omitempty"` // signature, attestation, sbom or referrers
 	Moved     time.Time `json:"moved"`
 	Pushed    time.Time `json:"pushed"` // a restored tag keeps this time
 	By        string    `json:"by,omitempty"`
@@ -67,6 +70,10 @@ type Move struct {
 	Time   time.Time `json:"time"`
 	By     string    `json:"by,omitempty"`
 	Bytes  int64     `json:"bytes,omitempty"`
+	// Tags has up to ten other tags that point at the image now.
+	Tags []string `json:"tags,omitempty"`
+	// Returned says that the move was a rollback or a restoration, and not a push.
+	Returned bool `json:"returned,omitempty"`
 	// Gone says that the image was removed for good. For an unreferenced image, Until is when that may happen.
 	Gone  bool      `json:"gone,omitempty"`
 	Until time.Time `json:"until,omitzero"`

@@ -37,13 +37,13 @@ func newAudit() *cobra.Command {
 			return o.printAudit(cmd, r, follow)
 		},
 	}
-	o.addFlags(cmd)
 	cmd.Flags().StringVar(&since, "since", "", "maximum age, such as 1h or 7d")
 	cmd.Flags().StringVar(&r.Principal, "user", "", "only this user or robot")
 	cmd.Flags().StringVar(&r.Repository, "repository", "", "only this repository")
 	cmd.Flags().StringVar(&r.Only, "only", "", "only changes, refusals or pulls")
 	cmd.Flags().IntVar(&r.Limit, "limit", 100, "maximum number of lines; the newest are shown")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for new lines")
+	o.addFlags(cmd) // last, so that --user and --repository get completion
 	return cmd
 }
 

@@ -28,29 +28,39 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 	o.output.addFlags(cmd)
 	addDataDir(cmd, &o.dataDir, "data directory of the node to talk to")
 	cmd.PersistentFlags().StringVar(&o.server, "server", os.Getenv("PIER_SERVER"),
-		"URL of a node to talk to over the network, instead of --data-dir (PIER_SERVER)")
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		"URL of a node to talk to over the network, instead of --data-dir (PIER_SERVER; default: the last login)")
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		o.warn = printWarnings(cmd.ErrOrStderr())
 		if err := o.checkFormat(); err != nil {
 			return err
 		}
-		if cmd.Flags().Changed("data-dir") {
-			if cmd.Flags().Changed("server") && o.server != "" {
-				return usageError("use either --server or --data-dir")
-			}
-			o.server = "" // the flag overrides PIER_SERVER
+		if err := o.chooseNode(cmd); err != nil {
+			return err
 		}
-		if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
-			return nil
-		}
-		if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
-			return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
-				"https://registry.lan:5000")
-		}
-		var err error
-		o.logins, err = readLogins()
-		return err
+		return o.removeHosts(cmd, args)
 	}
+	o.addCompletion(cmd)
+}
+
+// chooseNode decides which node a command talks to, and reads the logins if that is a server.
+func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
+	if cmd.Flags().Changed("data-dir") {
+		if cmd.Flags().Changed("server") && o.server != "" {
+			return usageError("use either --server or --data-dir")
+		}
+		o.server = "" // the flag overrides PIER_SERVER
+	} else if o.server == "" && o.usesLastLogin(cmd) {
+		o.server = lastServer()
+	}
+	if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
+		return nil
+	}
+	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
+		return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
+			"https://registry.lan:5000")
+	}
+	o.logins, err = readLogins()
+	return err
 }
 
 func addDataDir(cmd *cobra.Command, dir *string, usage string) {

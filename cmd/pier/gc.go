@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -67,9 +68,10 @@ func newWhy() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
 		Use: "why DIGEST", Short: "Show why a layer or an image is kept", Args: cobra.ExactArgs(1),
-		Example: "  pier why sha256:9f2c…",
+		Example: "  pier why sha256:9f2c41d07be3",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := call(cmd, o, client.Why, client.WhyRequest{Digest: args[0]}, printReasons)
+			in := client.WhyRequest{Digest: cmp.Or(parseImage(args[0]).digest, args[0])}
+			_, err := call(cmd, o, client.Why, in, printReasons)
 			return err
 		},
 	}

@@ -21,7 +21,9 @@ type image struct{ repo, tag, digest string }
 
 func parseImage(text string) image {
 	if repo, digest, ok := strings.Cut(text, "@"); ok {
-		return image{repo: repo, digest: digest}
+		i := parseImage(repo) // Kubernetes and Docker print NAME:TAG@DIGEST
+		i.digest = digest
+		return i
 	}
 	if i := strings.LastIndexByte(text, ':'); i > strings.LastIndexByte(text, '/') {
 		return image{repo: text[:i], tag: text[i+1:]}
@@ -54,6 +56,12 @@ func shortDigest(digest string) string {
 		return algorithm + ":" + hex[:12]
 	}
 	return digest
+}
+
+// hasDigest reports whether a digest begins with short, which may lack the algorithm.
+func hasDigest(digest, short string) bool {
+	_, hex, _ := strings.Cut(digest, ":")
+	return strings.HasPrefix(digest, short) || strings.HasPrefix(hex, short)
 }
 
 func ago(t time.Time) string {
@@ -115,9 +123,8 @@ func (o *controlOptions) repositories(cmd *cobra.Command, name string, reclaimab
 
 // tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.
 func (o *controlOptions) tags(
-	cmd *cobra.Command, repo string, platforms bool, limit int,
+	cmd *cobra.Command, in client.ListRequest, limit int,
 ) (out []client.Tag, more bool, err error) {
-	in := client.ListRequest{Repository: repo, Platforms: platforms}
 	for {
 		page, err := do(cmd, o, client.ListTags, in)
 		if err != nil {
@@ -260,7 +267,12 @@ func (d *deletion) bytes() (sum int64) {
 const deleteBatch = 200
 
 func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
-	if i.digest != "" {
+	if i.digest != "" && i.tag == "" {
+		var err error
+		in := client.DigestRequest{Repository: i.repo, Digest: i.digest}
+		if i.digest, err = do(d.cmd, d.o, client.CompleteDigest, in); err != nil {
+			return nil, fmt.Errorf("%s@%s: %w", in.Repository, in.Digest, err)
+		}
 		d.count++
 		d.names = append(d.names, i.String())
 		return []client.DeleteRequest{{Repository: i.repo, Digest: i.digest}}, nil
@@ -274,13 +286,13 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 	}
 	var out []client.DeleteRequest
 	for _, r := range repos {
-		tags, _, err := d.o.tags(d.cmd, r.Name, false, int(r.Tags)+deleteBatch)
+		tags, _, err := d.o.tags(d.cmd, client.ListRequest{Repository: r.Name}, int(r.Tags)+deleteBatch)
 		if err != nil {
 			return nil, err
 		}
 		var matching []client.TagAt
 		for _, t := range tags {
-			if ok, _ := path.Match(i.tag, t.Name); !ok {
+			if ok, _ := path.Match(i.tag, t.Name); !ok || !hasDigest(t.Digest, i.digest) {
 				continue
 			}
 			matching = append(matching, client.TagAt{Tag: t.Name, Digest: t.Digest})

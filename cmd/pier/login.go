@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -79,7 +78,8 @@ func newLogin() *cobra.Command {
 	l := &loginFlags{}
 	cmd := &cobra.Command{
 		Use: "login [--oidc [PROVIDER]]", Short: "Log in to a node over the network", Args: cobra.MaximumNArgs(1),
-		Long: "The login is saved. Other commands use it when you give them the same --server.\n\n" +
+		Long: "The login is saved. Other commands then talk to this server, unless you give them --server or\n" +
+			"--data-dir, set PIER_SERVER or PIER_DATA_DIR, or a node runs in ./data.\n\n" +
 			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
 			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
 			"any port. If it allows only one port, set that port with --port.",
@@ -147,7 +147,7 @@ func (l *loginFlags) run(cmd *cobra.Command, o *controlOptions, provider string)
 	}
 	login.CA = pem
 	o.logins[o.server] = login
-	if err := o.logins.save(); err != nil {
+	if err := errors.Join(o.logins.save(), saveLastServer(o.server)); err != nil {
 		return err
 	}
 	return o.show(cmd, map[string]string{"server": o.server, "user": user}, "logged in to %s as %s", o.server, user)
@@ -188,8 +188,7 @@ func isPrivate(server string) bool {
 	if err != nil {
 		return false
 	}
-	ip := net.ParseIP(u.Hostname())
-	return u.Scheme == "https" || u.Scheme == "http" && (u.Hostname() == "localhost" || ip != nil && ip.IsLoopback())
+	return u.Scheme == "https" || u.Scheme == "http" && isLoopback(u.Host)
 }
 
 // readCA returns the certificates in a file, or "" without a file.

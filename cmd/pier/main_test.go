@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 			return setPorts(e)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"code": exitCode, "await": await, "url": setURL,
-			"push":       pushImage,
+			"push": pushImage, "pull": pullImage,
 			"await-file": awaitFile, "certificates": certificates},
 	})
 }
@@ -141,7 +141,8 @@ func setURL(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv("ADDRESS", found[1])
 }
 
-// pushImage pushes a random image as the user root, and sets $DIGEST: `push REPOSITORY:TAG`.
+// pushImage pushes a random image as the user root, and sets $DIGEST, its $HEX digits and the first twelve as
+// $SHORT: `push REPOSITORY:TAG`.
 func pushImage(ts *testscript.TestScript, _ bool, args []string) {
 	ref, err := name.ParseReference(ts.Getenv("ADDRESS") + "/" + args[0])
 	ts.Check(err)
@@ -151,6 +152,20 @@ func pushImage(ts *testscript.TestScript, _ bool, args []string) {
 	digest, err := img.Digest()
 	ts.Check(err)
 	ts.Setenv("DIGEST", digest.String())
+	ts.Setenv("HEX", digest.Hex)
+	ts.Setenv("SHORT", digest.Hex[:12])
+}
+
+// pullImage pulls a manifest as the user root, and gives it further tags: `pull REPOSITORY:TAG [TAG…]`.
+func pullImage(ts *testscript.TestScript, _ bool, args []string) {
+	ref, err := name.ParseReference(ts.Getenv("ADDRESS") + "/" + args[0])
+	ts.Check(err)
+	root := remote.WithAuth(&authn.Basic{Username: "root", Password: "correct horse"})
+	manifest, err := remote.Get(ref, root)
+	ts.Check(err)
+	for _, tag := range args[1:] {
+		ts.Check(remote.Tag(ref.Context().Tag(tag), manifest, root))
+	}
 }
 
 // The command prints all lines, even with equal request IDs, and names unreachable nodes.

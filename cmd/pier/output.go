@@ -50,7 +50,9 @@ func (o *output) print(cmd *cobra.Command, v any, text func(w io.Writer)) error 
 	return t.Flush()
 }
 
-func localTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
+const timeLayout = "2006-01-02 15:04 MST"
+
+func localTime(t time.Time) string { return t.Local().Format(timeLayout) }
 
 func size(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
 

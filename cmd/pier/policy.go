@@ -53,6 +53,8 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 // drop a rule.
 func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy, error) {
 	p.Pattern = pattern
+	// `pier policy ls` separates patterns by spaces, and no tag has one.
+	p.Immutable, p.KeepTags = strings.Fields(strings.Join(p.Immutable, " ")), strings.Fields(strings.Join(p.KeepTags, " "))
 	if p.quota != "" {
 		n, err := humanize.ParseBytes(p.quota)
 		if err != nil || n > 1<<62 {
@@ -181,6 +183,18 @@ func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 	for _, i := range inversions {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the policy deletes %s:%s and keeps the lower version %s; "+
 			"--keep-versions N keeps the N highest\n", i.Repository, i.Deleted, i.Kept)
+	}
+}
+
+// warnOfRetention warns that a policy may delete a restored tag again.
+func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
+	applied, _ := do(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo}) // the tag is back anyway
+	for _, r := range client.RulesOf(applied...) {
+		if strings.HasPrefix(r.Name, "keep-") {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
+				"within an hour; `pier policy test '%s'` shows whether it does\n", r.Pattern, repo)
+			return
+		}
 	}
 }
 

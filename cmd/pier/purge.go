@@ -87,7 +87,7 @@ func (o *controlOptions) toPurge(cmd *cobra.Command, i image) (out []client.Purg
 		if d.Digest == "" {
 			continue
 		}
-		if ok, _ := path.Match(i.tag, d.Tag); ok {
+		if ok, _ := path.Match(i.tag, d.Tag); ok && hasDigest(d.Digest, i.digest) {
 			out = append(out, client.PurgeRequest{Repository: d.Repository, Digest: d.Digest})
 		}
 	}

@@ -18,7 +18,7 @@ func newRepo() *cobra.Command {
 	return o.group("repo", "Manage repositories", "  pier repo ls 'team/**'\n  pier repo rm team/old",
 		newRepoList(o), newRepoRemove(o),
 		&cobra.Command{
-			Use: "mv REPOSITORY NAME", Short: "Rename a repository", Args: cobra.ExactArgs(2),
+			Use: "mv REPOSITORY NEW-NAME", Short: "Rename a repository", Args: cobra.ExactArgs(2),
 			Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
 				"afterwards, those that match the new name apply. The command prints the rules that change.",
 			Example: "  pier repo mv team/app apps/app",
@@ -119,7 +119,7 @@ func newDu() *cobra.Command {
 			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
 			"  RECLAIMABLE  The size of images without a tag, such as deleted and replaced ones. Pier frees this\n" +
 			"               space when they can no longer be restored. `pier gc --now` frees it at once.\n" +
-			"  PULLED       The time of the last pull. A pull can take ten minutes to appear here.",
+			"  PULLED       The time of the last pull. It is exact to ten minutes.",
 		Example: "  pier du\n  pier du 'team/**' -o json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			repos, err := o.repositories(cmd, strings.Join(args, ""), true)

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,34 +18,21 @@ func newTag() *cobra.Command {
 }
 
 func newTagList(o *controlOptions) *cobra.Command {
-	limit := 0
+	limit, all := 0, false
 	cmd := &cobra.Command{
 		Use: "ls REPOSITORY", Short: "List tags, the most recently pushed first", Args: cobra.ExactArgs(1),
+		Long:    "Tags such as sha256-….sig are not listed. The column ATTACHED names them beside their image.",
 		Example: "  pier tag ls team/app\n  pier tag ls team/app --limit 1000 -o json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if limit < 1 {
 				return usageError("--limit: want at least 1")
 			}
-			tags, more, err := o.tags(cmd, args[0], true, limit)
+			tags, more, err := o.tags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, limit)
 			if err != nil {
 				return err
 			}
-			names := make(map[string][]string) // the tags of each digest
-			for _, t := range tags {
-				names[t.Digest] = append(names[t.Digest], t.Name)
-			}
 			return o.print(cmd, tags, func(w io.Writer) {
-				fmt.Fprintln(w, "TAG\tIMAGE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\tALSO")
-				for _, t := range tags {
-					var also []string
-					for _, name := range names[t.Digest] {
-						if name != t.Name {
-							also = append(also, name)
-						}
-					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", t.Name, shortDigest(t.Digest), size(t.Bytes),
-						strings.Join(t.Platforms, " "), ago(t.Pushed), userName(t.By), ago(t.Pulled), strings.Join(also, " "))
-				}
+				printTags(w, tags)
 				if more {
 					fmt.Fprintln(w, "There are more tags; add --limit")
 				}
@@ -52,7 +40,30 @@ func newTagList(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of tags")
+	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
 	return cmd
+}
+
+func printTags(w io.Writer, tags []client.Tag) {
+	names := make(map[string][]string) // the tags of each digest
+	for _, t := range tags {
+		names[t.Digest] = append(names[t.Digest], t.Name)
+	}
+	attached := slices.ContainsFunc(tags, func(t client.Tag) bool { return len(t.Attached) > 0 })
+	fmt.Fprint(w, "TAG\tIMAGE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\t")
+	if attached {
+		fmt.Fprint(w, "ATTACHED\t")
+	}
+	fmt.Fprintln(w, "ALSO")
+	for _, t := range tags {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t", t.Name, shortDigest(t.Digest), size(t.Bytes),
+			strings.Join(t.Platforms, " "), ago(t.Pushed), userName(t.By), ago(t.Pulled))
+		if attached {
+			fmt.Fprintf(w, "%s\t", strings.Join(t.Attached, " "))
+		}
+		also := slices.DeleteFunc(slices.Clone(names[t.Digest]), func(name string) bool { return name == t.Name })
+		fmt.Fprintln(w, strings.Join(also, " "))
+	}
 }
 
 func newHistory(o *controlOptions) *cobra.Command {
@@ -71,12 +82,12 @@ func newHistory(o *controlOptions) *cobra.Command {
 }
 
 func printHistory(w io.Writer, moves []client.Move) {
-	fmt.Fprintln(w, "WHEN\tBY\tIMAGE\tSIZE\t")
+	fmt.Fprintln(w, "WHEN\tBY\tIMAGE\tSIZE\tALSO\t")
 	for n, m := range moves {
 		status := "can come back"
 		switch {
 		case m.Digest == "":
-			fmt.Fprintf(w, "%s\t%s\tdeleted\t\t\n", localTime(m.Time), userName(m.By))
+			fmt.Fprintf(w, "%s\t%s\tdeleted\t\t\t\n", localTime(m.Time), userName(m.By))
 			continue
 		case n == 0:
 			status = "now"
@@ -85,7 +96,7 @@ func printHistory(w io.Writer, moves []client.Move) {
 		case !m.Until.IsZero():
 			status += " until " + day(m.Until)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", localTime(m.Time), userName(m.By), shortDigest(m.Digest), size(m.Bytes),
-			status)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", localTime(m.Time), userName(m.By), shortDigest(m.Digest),
+			size(m.Bytes), strings.Join(m.Tags, " "), status)
 	}
 }

@@ -74,7 +74,7 @@ func newRestore(o *controlOptions) *cobra.Command {
 			}
 			for _, d := range list {
 				if d.Tag == i.tag &&
-					(i.tag != "" || strings.HasPrefix(d.Digest, i.digest) && (d.Digest == "") == (i.digest == "")) {
+					(i.tag != "" || hasDigest(d.Digest, i.digest) && (d.Digest == "") == (i.digest == "")) {
 					return o.restore(cmd, d, as)
 				}
 			}
@@ -102,6 +102,9 @@ func (o *controlOptions) restore(cmd *cobra.Command, d client.Deleted, as string
 		in.Tags = []string{d.Tag}
 	}
 	_, err := call(cmd, o, client.SetTags, in, printLine(image{d.Repository, d.Tag, d.Digest}.String()+" is back"))
+	if err == nil && d.Tag != "" {
+		o.warnOfRetention(cmd, d.Repository)
+	}
 	return err
 }
 
