@@ -128,7 +128,9 @@ func CallFromPage[In, Out any](
 ) (out Out, err error) {
 	x.Object = request.Object{Action: client.Prefix + call.Path}
 	p := access.Permission{Need: needs[call.Right]}
-	if call.Repo != nil {
+	if call.Repo != nil && call.Repo(in) == "" {
+		p.Need = access.Admin
+	} else if call.Repo != nil {
 		if p.Repo, err = fsm.ParseRepo(call.Repo(in)); err != nil {
 			return out, err
 		}

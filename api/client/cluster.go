@@ -125,7 +125,12 @@ type DrainRequest struct {
 	End  bool   `json:"end,omitempty"`
 }
 
-func (r DrainRequest) target() string { return r.Node }
+func (r DrainRequest) target() string {
+	if r.End {
+		return r.Node + " end"
+	}
+	return r.Node
+}
 
 // TransferRequest names the new leader by its name or ID. If it is empty, the most up-to-date node becomes leader.
 type TransferRequest struct {

@@ -22,12 +22,14 @@ func (rd *Renderer) functions(language string) template.FuncMap {
 			}
 			return say(one)
 		},
+		"describe": func(e Event) []string { return e.sentence(language) },
+		"notice":   func(l Line) string { return l.text(say) },
 		"number":   number,
 		"bytes":    func(n int64) string { return humanize.IBytes(uint64(max(n, 0))) },
 		"ago":      func(t time.Time) string { return ago(say, time.Since(t)) },
 		"lasts":    func(d time.Duration) string { return lasts(say, d) },
 		"stamp":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
-		"short":    short,
+		"short":    Short,
 		"path":     Path,
 		"parts":    parts,
 		"elements": func(path string) []string { return strings.SplitAfter(path, "/") },
@@ -99,8 +101,8 @@ func lasts(say func(string, ...any) string, d time.Duration) string {
 	return say("%d hours", int(d/time.Hour))
 }
 
-// short returns the first 12 hex digits of a digest.
-func short(digest string) string {
+// Short returns the first 12 hex digits of a digest.
+func Short(digest string) string {
 	_, hex, _ := strings.Cut(digest, ":")
 	return hex[:min(len(hex), 12)]
 }

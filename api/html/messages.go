@@ -243,6 +243,14 @@ var messages = []struct{ format, korean string }{
 	// answers to forms
 	{"a policy makes this tag immutable; push to another tag (`pier policy explain` shows the policy)",
 		"정책 때문에 이 태그는 바꿀 수 없습니다. 다른 태그를 쓰세요. 정책은 `pier policy explain` 명령으로 볼 수 있습니다."},
+	{"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
+		"shows the policy)",
+		"변경 불가 태그를 없애려면 저장소에 대한 admin 권한이 필요합니다. 정책은 `pier policy explain` 명령으로 볼 수 있습니다."},
+	{"not a valid policy; the pattern must be NAME, PREFIX/** or **, and patterns of tags look like v*",
+		"정책이 잘못되었습니다. 패턴은 NAME, PREFIX/** 또는 **이어야 하고, 태그의 패턴은 v*처럼 씁니다."},
+	{"%s %s: at least 1h, such as 24h or 14d", "%s %s: 24h나 14d처럼 1h 이상의 기간을 쓰세요."},
+	{"%s %s: want a number above zero", "%s %s: 0보다 큰 수를 쓰세요."},
+	{"%s %s: want a size above zero, such as 500GiB", "%s %s: 500GiB처럼 0보다 큰 크기를 쓰세요."},
 	{"the tag points at another image; use another tag, or delete it first",
 		"태그가 다른 이미지를 가리킵니다. 다른 태그를 쓰거나 먼저 그 태그를 삭제하세요."},
 	{"a repository already has this name; use another name", "이 이름의 저장소가 이미 있습니다. 다른 이름을 쓰세요."},

@@ -20,6 +20,9 @@ type Frame struct {
 	Monitor, Account bool
 	// Stale says that there is no majority, so that the content may be old.
 	Stale bool
+	// Problem is what is wrong with the cluster, and Notice what the last form did.
+	Problem Problem
+	Notice  Notice
 	// Path is the local address to which a login or a form returns.
 	Path  string
 	Query string
@@ -64,6 +67,7 @@ type Repository struct {
 // Repositories lists repositories, all or those that a search found. First and Last are the positions of the first and
 // the last one on this page, counted from 1.
 type Repositories struct {
+	Prefix         string // such as team/, if the page lists what is below a name
 	Total, Tags    int
 	Bytes          int64
 	First, Last    int
@@ -115,7 +119,37 @@ type Tags struct {
 	History *History
 	Trash   []Deleted // that the visitor may restore
 	Policy  Policy
+	// Sort is the order of the tags: version, name, size, or empty for the newest first.
+	Sort        string
+	Description string
+	HasBelow    bool // other repositories have names below this one
+	MayDelete   bool // the visitor may delete tags, and rename or delete the repository
 }
+
+// Confirmation asks before a form deletes the tags of some images, or purges one image.
+type Confirmation struct {
+	Repository string
+	Purge      bool
+	Images     []Selected
+	Back       string // the address of the page that follows
+}
+
+// Selected is an image with its tags.
+type Selected struct {
+	Digest string
+	Tags   []string
+}
+
+// Count returns the number of tags.
+func (c Confirmation) Count() (n int) {
+	for _, image := range c.Images {
+		n += len(image.Tags)
+	}
+	return n
+}
+
+// Raw is a JSON document, such as a manifest. It is sent unchanged.
+type Raw []byte
 
 // Layer is a step of an image's history. A step without a digest added no files. Known says that the previous image has
 // the layer too.
@@ -155,6 +189,7 @@ type Image struct {
 	Previous      *Previous // nil if there is none
 	History       *History
 	MayDelete     bool // the visitor may delete the tag
+	MayPurge      bool
 }
 
 // Node is a member of the cluster.
@@ -171,6 +206,16 @@ type Node struct {
 
 // Runs reports whether the node answers.
 func (n Node) Runs() bool { return n.State != "down" && n.State != "left" }
+
+// Problem is what is wrong with the cluster. Only visitors that may see the page Cluster get the names of nodes.
+type Problem struct {
+	NoPushes bool
+	// These have the nodes that don't answer, can't write to their disks, and don't vote.
+	Down, Unwritable, NotVoting []string
+}
+
+// HasNodes reports whether the problem names a node.
+func (p Problem) HasNodes() bool { return len(p.Down)+len(p.Unwritable)+len(p.NotVoting) > 0 }
 
 // Finding is what a check found, and what to do about it.
 type Finding struct{ Node, Level, Message, Remedy string }
@@ -206,6 +251,8 @@ func (Repositories) page() string { return "repositories" }
 func (First) page() string        { return "first" }
 func (Tags) page() string         { return "tags" }
 func (Image) page() string        { return "image" }
+func (Confirmation) page() string { return "confirmation" }
+func (Raw) page() string          { return "" }
 func (Cluster) page() string      { return "cluster" }
 func (Login) page() string        { return "login" }
 func (Failure) page() string      { return "failure" }

@@ -69,6 +69,9 @@ func (rd *Renderer) Render(f Frame, b Body) (Page, error) {
 	if table, ok := b.(CSV); ok {
 		return table.encode()
 	}
+	if raw, ok := b.(Raw); ok {
+		return Page{Body: raw, mediaType: "application/json"}, nil
+	}
 	var page pageBuffer
 	err := rd.templates[f.Language].ExecuteTemplate(&page, b.page(), struct {
 		Frame

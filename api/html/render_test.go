@@ -24,7 +24,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 	} {
 		used[name] = true
 	}
-	for _, text := range sentences {
+	for _, text := range noticeTexts {
 		used[text] = true
 	}
 	call := regexp.MustCompile(`\bt ("(?:[^"\\]|\\.)*")|\bcount .*? ("(?:[^"\\]|\\.)*") ("(?:[^"\\]|\\.)*")`)

@@ -76,8 +76,7 @@ func eventsOf(lines []client.AuditLine) (out []html.Event, rest []client.AuditLi
 			continue // the push of the image's manifest is shown instead
 		}
 		i := slices.IndexFunc(out, func(e html.Event) bool {
-			return e.Sentence == next.Sentence && e.Who == next.Who && e.Repository == next.Repository &&
-				e.Target == next.Target && e.Time.Sub(next.Time) < eventGap
+			return isAlike(e, next) && e.Time.Sub(next.Time) < eventGap
 		})
 		if i < 0 && len(out) == PageRows {
 			break
@@ -90,6 +89,15 @@ func eventsOf(lines []client.AuditLine) (out []html.Event, rest []client.AuditLi
 		out[i].Tags = mergeTags(next.Tags, out[i].Tags)
 	}
 	return out, rest
+}
+
+// isAlike reports whether one event can stand for both. A push or a pull of one image has several digests.
+func isAlike(a, b html.Event) bool {
+	transfers := !strings.HasPrefix(a.Action, "POST /") && !strings.HasPrefix(a.Action, "DELETE ")
+	logins := a.Status == http.StatusUnauthorized && b.Status == a.Status
+	return a.Who == b.Who && a.Target == b.Target && (logins ||
+		a.Action == b.Action && a.Refused() == b.Refused() && a.Repository == b.Repository &&
+			(transfers || a.Digest == b.Digest))
 }
 
 // maxEventTags is how many tags an event shows. A call may have thousands.
@@ -111,7 +119,7 @@ func mergeTags(before, after []string) []string {
 
 func eventOf(l client.AuditLine) html.Event {
 	e := html.Event{
-		Sentence: html.SentenceOf(l.Action, l.Status, l.Claimed != ""), Time: l.Time, Who: cmp.Or(l.Principal, l.Address),
+		Time: l.Time, Who: cmp.Or(l.Principal, l.Address),
 		Repository: l.Repository, Digest: l.Digest, Target: cmp.Or(l.Target, l.Claimed), Action: l.Action,
 		Status: l.Status, Times: 1, Address: l.Address, Node: l.Node,
 	}
@@ -122,9 +130,10 @@ func eventOf(l client.AuditLine) html.Event {
 	if tags, ok := strings.CutPrefix(l.Target, l.Repository+":"); ok && l.Repository != "" {
 		e.Tags, e.Target = mergeTags(strings.Split(tags, ","), nil), ""
 	}
-	// The target of client.SetTags is REPOSITORY@DIGEST TAG TAG.
-	if image, tags, ok := strings.Cut(l.Target, " "); ok && strings.HasPrefix(image, l.Repository+"@") {
-		e.Tags, e.Target = mergeTags(strings.Fields(tags), nil), ""
+	// The target of other calls about an image is REPOSITORY@DIGEST, and for client.SetTags also TAG TAG.
+	if image, ok := strings.CutPrefix(l.Target, l.Repository+"@"); ok && l.Repository != "" {
+		digest, tags, _ := strings.Cut(image, " ")
+		e.Digest, e.Tags, e.Target = digest, mergeTags(strings.Fields(tags), nil), ""
 	}
 	return e
 }

@@ -51,8 +51,9 @@ func TestPageOfActivity(t *testing.T) {
 			return nil
 		})
 		f.See(f.Nodes[0], "/-/activity", 200, root, `>team/app:1.0</a><span class="soft">, latest</span>`,
-			"could not push to", "wrong password for",
-			`<b>alice pull other/**</b>`, "deleted", "on all nodes", "Refused:", "!<b><b>")
+			"could not push to", "could not log in as",
+			`granted <b>alice</b> the right <b>pull</b> on <b>other/**</b>`, "deleted", "on all nodes",
+			"could not grant", "!<b><b>")
 		f.See(f.Nodes[0], "/-/activity?only=refusals", 200, root, "could not push to", "!pushed")
 		f.See(f.Nodes[0], "/-/activity?who=root", 200, root, "granted", "!could not push to")
 		f.See(f.Nodes[0], "/-/activity?repository=other/app", 200, root, "could not push to", "!team/app")

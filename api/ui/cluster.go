@@ -21,6 +21,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	if err != nil {
 		return nil, err
 	}
+	p.health.note(status)
 	out := html.Cluster{TakesPushes: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.MayMonitor()}
 	for _, n := range status.Nodes {
 		out.Nodes = append(out.Nodes, html.Node{

@@ -10,6 +10,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/api/html"
 	"pier/api/request"
 )
 
@@ -42,6 +43,21 @@ func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) htt
 func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values) In) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {
 		_, err := admin.CallFromPage(p.admin, request.Of(w), r, call, parse(r.PostForm))
+		return err
+	})
+}
+
+// submitAndSay is like submit, and the next page says what the call did. To choose another page, say changes the
+// field "to".
+func submitAndSay[In, Out any](
+	p *UI, call client.Call[In, Out], parse func(url.Values) In, say func(url.Values, In, Out) html.Notice,
+) http.Handler {
+	return p.form(func(w http.ResponseWriter, r *http.Request) error {
+		in := parse(r.PostForm)
+		out, err := admin.CallFromPage(p.admin, request.Of(w), r, call, in)
+		if err == nil {
+			html.SetNotice(w, say(r.PostForm, in, out))
+		}
 		return err
 	})
 }

@@ -35,25 +35,33 @@ func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, e
 	if len(s.PullPrefixes()) == 0 {
 		return p.first(r, s)
 	}
+	list, err := p.list(r, s, "")
+	if err == nil && list.Total == 0 && strings.TrimSpace(r.URL.Query().Get("q")) == "" {
+		return p.first(r, s)
+	}
+	return list, err
+}
+
+// list returns a page of the repositories that begin with a prefix. Without a prefix, it applies the visitor's search.
+func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.Repositories, error) {
+	out, query := html.Repositories{Prefix: prefix}, ""
+	if prefix == "" {
+		query = strings.TrimSpace(r.URL.Query().Get("q"))
+	}
 	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
 	if err != nil {
-		return nil, err
+		return out, err
 	}
 	defer scan.Release()
-	query := strings.TrimSpace(r.URL.Query().Get("q"))
 	from, _ := strconv.Atoi(r.URL.Query().Get("from"))
 	from = min(max(from, 0), maxListing-PageRows)
-	var out html.Repositories
 	found, err := p.find(r.Context(), s, strings.ToLower(query), from+PageRows, &out)
 	if err != nil {
-		return nil, err
-	}
-	if len(found) == 0 && query == "" {
-		return p.first(r, s)
+		return out, err
 	}
 	if query != "" {
 		if out.Found, err = p.findTags(s, query); err != nil {
-			return nil, err
+			return out, err
 		}
 		out.More = len(out.Found) == maxFound
 	}
@@ -62,7 +70,7 @@ func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, e
 	to := len(found)
 	out.First, out.Last = min(from+1, to), to
 	address := func(from int) string {
-		return "/?" + url.Values{"q": {query}, "from": {strconv.Itoa(from)}}.Encode()
+		return html.Path(prefix, "") + "?" + url.Values{"q": {query}, "from": {strconv.Itoa(from)}}.Encode()
 	}
 	if from > 0 {
 		out.Previous = address(max(from-PageRows, 0))
@@ -87,12 +95,12 @@ func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, e
 	return out, nil
 }
 
-// find searches for repositories with text in their names. It returns the n most recently pushed ones, and adds the
-// totals of all matches to sum.
+// find searches below sum.Prefix for repositories with text in their names. It returns the n most recently pushed ones,
+// and adds the totals of all matches to sum.
 func (p homePage) find(
 	ctx context.Context, s *access.Session, text string, n int, sum *html.Repositories,
 ) (found []client.Repository, err error) {
-	for in := (client.ListRequest{}); ; {
+	for in := (client.ListRequest{Pattern: sum.Prefix + "**"}); ; {
 		page, err := p.admin.Repositories.List(ctx, s, in)
 		if err != nil {
 			return nil, err

@@ -51,6 +51,11 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 		out.History = im.history(s, ref.repo, ref.tag)
 		out.MayDelete = s.Stale == nil && s.MayDelete(ref.repo)
 	}
+	if r.URL.Query().Has("manifest") {
+		m, err := im.state.Manifest(ref.repo, ref.digest)
+		return html.Raw(m.Body), err
+	}
+	out.MayPurge = s.Stale == nil && s.MayAdmin(ref.repo)
 	info, err := im.state.StatManifest(ref.repo, ref.digest)
 	if err != nil {
 		return nil, err
@@ -79,6 +84,36 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 		im.compare(&out, ref.repo, append(out.Aliases, string(ref.tag)))
 	}
 	return out, nil
+}
+
+// maxDescription is how many characters of a description a page shows.
+const maxDescription = 500
+
+// description returns the standard annotation or label that describes the image latest, or else the newest image.
+func (im imageViews) description(ctx context.Context, repo fsm.Repo) string {
+	const key = "org.opencontainers.image.description"
+	d, err := im.state.ResolveTag(repo, "latest")
+	if err != nil {
+		newest, _, _ := im.newestTags(repo, "", 1)
+		if len(newest) == 0 {
+			return ""
+		}
+		d = newest[0].Digest
+	}
+	m := im.manifest(repo, d, MaxListed)
+	text := m.Annotations[key]
+	if text == "" && len(m.Manifests) > 0 {
+		m.Manifests = m.Manifests[:1]
+		m = im.choosePlatform(&html.Image{}, repo, m, "")
+		text = m.Annotations[key]
+	}
+	if text == "" {
+		text = im.configuration(ctx, repo, m).Config.Labels[key]
+	}
+	if runes := []rune(text); len(runes) > maxDescription {
+		return string(runes[:maxDescription]) + "…"
+	}
+	return text
 }
 
 // compare marks the layers that the previous image has too. The previous image is the last other image that any of the
@@ -124,9 +159,10 @@ func (im imageViews) compare(out *html.Image, repo fsm.Repo, tags []string) {
 
 // manifest has the parts of a manifest or an index that a page shows.
 type manifest struct {
-	ArtifactType string           `json:"artifactType"`
-	Config       fsm.Descriptor   `json:"config"`
-	Layers       []fsm.Descriptor `json:"layers"`
+	ArtifactType string            `json:"artifactType"`
+	Config       fsm.Descriptor    `json:"config"`
+	Layers       []fsm.Descriptor  `json:"layers"`
+	Annotations  map[string]string `json:"annotations"`
 	Manifests    []struct {
 		fsm.Descriptor
 		Platform admin.Platform `json:"platform"`
@@ -201,9 +237,8 @@ type configuration struct {
 	} `json:"history"`
 }
 
-// describe adds the layers and the configuration of one platform. Content without a configuration has only layers.
-func (im imageViews) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
-	var c configuration
+// configuration returns the configuration of a manifest. It is empty if it can't be read.
+func (im imageViews) configuration(ctx context.Context, repo fsm.Repo, m manifest) (c configuration) {
 	if blob, err := im.state.Blob(repo, m.Config.Digest); err == nil && blob.Size <= maxShownConfig {
 		if from, err := im.openBlob(ctx, blob); err == nil {
 			body, err := io.ReadAll(io.LimitReader(from, maxShownConfig))
@@ -213,6 +248,12 @@ func (im imageViews) describe(ctx context.Context, out *html.Image, repo fsm.Rep
 			}
 		}
 	}
+	return c
+}
+
+// describe adds the layers and the configuration of one platform. Content without a configuration has only layers.
+func (im imageViews) describe(ctx context.Context, out *html.Image, repo fsm.Repo, m manifest) {
+	c := im.configuration(ctx, repo, m)
 	if out.Platform == "" && c.OS != "" {
 		out.Platform = c.Platform.String()
 		out.Platforms = []string{out.Platform}

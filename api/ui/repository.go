@@ -6,15 +6,16 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/images"
 )
 
 // repositoryPages shows the tags of one repository, or one of its images.
@@ -26,24 +27,48 @@ type repositoryPages struct {
 func (p repositoryPages) route() {
 	p.mux.Handle("GET /{name...}", p.page(pullNamed, p.named))
 	p.mux.Handle("GET /-/r/{name...}", p.page(pullNamed, p.named))
-	p.mux.Handle("POST /-/tag/set", submit(p.UI, client.SetTags, parseTags))
-	p.mux.Handle("POST /-/tag/delete", submit(p.UI, client.DeleteImages, parseDeletion))
 }
 
-// named shows the repository or the image that the path names.
+// named shows the repository or the image that the path names. If the visitor sees no such repository, or if the path
+// ends with a slash, it lists the repositories below the name.
 func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, error) {
-	ref, err := parseReference(r.PathValue("name"))
+	name, slash := strings.CutSuffix(r.PathValue("name"), "/")
+	ref, err := parseReference(name)
 	if err != nil {
 		return nil, err
 	}
-	if ref.tag == "" && ref.digest == "" {
-		return p.repository(r, s, ref.repo)
+	if ref.tag != "" || ref.digest != "" {
+		return p.images.image(r, s, ref)
 	}
-	return p.images.image(r, s, ref)
+	if err = s.Also(access.Pull, ref.repo); err == nil {
+		_, err = p.state.RepoInfo(ref.repo)
+	}
+	if (slash || err != nil) && hasBelow(r.Context(), s, ref.repo) {
+		return homePage(p).list(r, s, name+"/")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.repository(r, s, ref.repo)
 }
 
-// repository shows the tags of a repository, the newest first. An image with several tags has one row.
+// hasBelow reports whether the visitor may pull a repository below a name.
+func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool) {
+	_ = s.EachRepository(ctx, string(name)+"/**", "", func(fsm.Repo) (bool, error) {
+		found = true
+		return false, nil
+	})
+	return found
+}
+
+// repository shows the tags of a repository. An image with several tags has one row.
 func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm.Repo) (html.Body, error) {
+	if s.Stale == nil {
+		p.admin.Repositories.Pulls.Gather(r.Context())
+		if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
+			return nil, err
+		}
+	}
 	info, err := p.state.RepoInfo(repo)
 	if err != nil {
 		return nil, err
@@ -51,6 +76,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	query := r.URL.Query()
 	out := html.Tags{
 		Name: string(repo), Count: info.Tags, Bytes: info.Bytes, Pulled: info.Pulled, Filter: query.Get("filter"),
+		HasBelow: hasBelow(r.Context(), s, repo), MayDelete: s.Stale == nil && s.MayDelete(repo),
 	}
 	if s.MayPush(repo) {
 		out.History = p.images.history(s, repo, "latest")
@@ -61,30 +87,46 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	if out.Trash, err = p.trash(s, repo); err != nil {
 		return nil, err
 	}
-	var tags []fsm.TagInfo
-	if out.Filter != "" {
-		tags, err = p.filterTags(r.Context(), s, repo, out.Filter)
-		out.More = len(tags) == PageRows
-	} else {
-		var next string
-		tags, next, err = p.images.newestTags(repo, query.Get("after"), PageRows)
-		if next != "" {
-			out.Next = html.Path(string(repo), "") + "?" + url.Values{"after": {next}}.Encode()
-		}
-	}
+	tags, err := p.rows(r, s, &out)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
 	defer cancel()
+	out.Description = p.images.description(ctx, repo)
 	shown := map[digest.Digest]bool{}
 	for _, t := range tags {
-		if !shown[t.Digest] && (query.Get("after") == "" || !p.hasNewerName(repo, t)) {
-			shown[t.Digest] = true
-			out.Tags = append(out.Tags, p.images.tag(ctx, repo, t))
+		if shown[t.Digest] || query.Get("after") != "" && p.hasNewerName(repo, t) {
+			continue
 		}
+		shown[t.Digest] = true
+		row := p.images.tag(ctx, repo, t)
+		if i := slices.Index(row.Aliases, string(t.Tag)); i >= 0 && out.Sort != "" { // the order must be visible
+			row.Name, row.Aliases[i] = row.Aliases[i], row.Name
+		}
+		out.Tags = append(out.Tags, row)
 	}
 	return out, nil
+}
+
+// rows returns the tags for one page, in the order that the visitor asks for. It notes in out how the list goes on.
+func (p repositoryPages) rows(r *http.Request, s *access.Session, out *html.Tags) (tags []fsm.TagInfo, err error) {
+	repo, query := fsm.Repo(out.Name), r.URL.Query()
+	switch order := query.Get("sort"); {
+	case tagOrders[order] != nil:
+		out.Sort = order
+		from, _ := strconv.Atoi(query.Get("from"))
+		return p.sortedTags(r.Context(), s, max(from, 0), out)
+	case out.Filter != "":
+		tags, err = p.filterTags(r.Context(), s, repo, out.Filter)
+		out.More = len(tags) == PageRows
+		return tags, err
+	}
+	tags, next, err := p.images.newestTags(repo, query.Get("after"), PageRows)
+	if next != "" {
+		out.Next = html.Path(out.Name, "") + "?" + url.Values{"after": {next}}.Encode()
+	}
+	return tags, err
 }
 
 // hasNewerName reports whether the image has a newer tag, under which it is already listed.
@@ -132,7 +174,7 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	all, rules, err := p.state.PoliciesOf(repo)
 	out := html.Policy{
 		Immutable: rules.Immutable, KeepLast: rules.KeepLast, KeepUsed: time.Duration(rules.KeepUsed) * time.Hour,
-		KeepTags: rules.KeepTags,
+		KeepTags: rules.KeepTags, KeepVersions: rules.KeepVersions, SparseIndexes: rules.SparseIndexes,
 	}
 	for _, policy := range all {
 		if policy.Quota > 0 {
@@ -162,18 +204,4 @@ func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) (out []html.Del
 		}
 	}
 	return out, err
-}
-
-// parseTags reads a form that rolls a tag back or restores it.
-func parseTags(form url.Values) client.SetTagsRequest {
-	return client.SetTagsRequest{
-		Repository: form.Get("repository"), Digest: form.Get("digest"), Tags: splitNames(form.Get("tag")),
-		Replace: form.Get("replace") != "",
-	}
-}
-
-func parseDeletion(form url.Values) client.DeleteRequest {
-	return client.DeleteRequest{
-		Repository: form.Get("repository"), Tags: []client.TagAt{{Tag: form.Get("tag"), Digest: form.Get("digest")}},
-	}
 }

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 
@@ -17,7 +18,8 @@ type trashPage struct{ *UI }
 
 func (p trashPage) route() {
 	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
-	p.mux.Handle("POST /-/repository/restore", submit(p.UI, client.RestoreRepository, parseRestore))
+	p.mux.Handle("POST /-/repository/restore", submitAndSay(p.UI, client.RestoreRepository, parseRepository, sayRestored))
+	p.mux.Handle("POST /-/trash/empty", submitAndSay(p.UI, client.Collect, parseEmptying, sayEmptied))
 }
 
 // list shows what was deleted in the repositories that the visitor may push to.
@@ -28,11 +30,13 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	in := client.ListRequest{Pattern: r.URL.Query().Get("pattern"), After: r.URL.Query().Get("after")}
 	page, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrash, in)
 	out := html.Trash{Pattern: in.Pattern}
+	one, invalid := fsm.ParseRepo(in.Pattern)
+	out.MayEmpty = s.Stale == nil && (in.Pattern == "" && s.IsAdmin() || invalid == nil && s.MayAdmin(one))
 	for _, d := range page.Deleted {
 		repo, taken := fsm.Repo(d.Repository), p.isTaken(d)
 		out.Items = append(out.Items, html.TrashItem{
 			Deleted: html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By},
-			Bytes:   d.Bytes, Until: d.Until, Taken: taken,
+			Bytes:   d.Bytes, Until: d.Until, Taken: taken, MayPurge: d.Digest != "" && s.MayAdmin(repo),
 			MayRestore: mayChange(s, repo) && (d.Digest != "" || !taken || s.MayDelete(repo)),
 		})
 	}
@@ -54,6 +58,14 @@ func (p trashPage) isTaken(d client.Deleted) bool {
 	return err == nil
 }
 
-func parseRestore(form url.Values) client.RepositoryRequest {
-	return client.RepositoryRequest{Repository: form.Get("repository"), To: form.Get("name")}
+func sayRestored(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
+	return append(html.Say(html.Restored, cmp.Or(in.To, in.Repository)), sayRules(out)...)
+}
+
+func parseEmptying(form url.Values) client.CollectRequest {
+	return client.CollectRequest{Repository: form.Get("repository"), Trash: true}
+}
+
+func sayEmptied(_ url.Values, _ client.CollectRequest, out client.Collected) html.Notice {
+	return append(html.Say(html.EmptiedTrash), sayLeft(out)...)
 }

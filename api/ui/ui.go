@@ -60,6 +60,7 @@ type UI struct {
 	admin  *admin.Admin
 	views  *html.Renderer
 	mux    *http.ServeMux
+	health healthCache
 	turns  limits.Pool // pages that are being rendered
 }
 
@@ -85,6 +86,8 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
+	repositoryForms{p}.route()
+	policyPages{p}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
@@ -154,6 +157,11 @@ func (p *UI) render(
 	if err != nil {
 		return html.Page{}, err
 	}
+	if s.Stale == nil && p.health.isDue() {
+		if status, err := p.cfg.Status(context.WithoutCancel(r.Context())); err == nil { // it has its own time limit
+			p.health.note(status)
+		}
+	}
 	return p.views.Render(p.frame(w, r, s), body)
 }
 
@@ -201,6 +209,10 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		f.Monitor, f.Account = now.Permissions.HasOnCluster(c, auth.Monitor), c.OwnsAccount()
 	}
 	f.Stale = s != nil && s.Stale != nil
+	if f.Problem = p.health.problem(); !f.Admin && !f.Monitor {
+		f.Problem = html.Problem{NoPushes: f.Problem.NoPushes}
+	}
+	f.Notice = html.TakeNotice(w, r)
 	return f
 }
 

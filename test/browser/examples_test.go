@@ -37,7 +37,7 @@ func examples() []example {
 	}
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin = "", false }
-	return []example{
+	return append(repositoryExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", html.Repositories{
 			Total: 128, Tags: 9431, Bytes: 214 << 30, First: 1, Last: 50, Next: "?page=2", Repositories: repositories(),
@@ -48,11 +48,13 @@ func examples() []example {
 		{"nothing-found", html.Repositories{}, func(f *html.Frame) { f.Query = "no-such-image" }},
 		{"repository", html.Tags{
 			Name: "platform/api", Count: 214, Bytes: 3400 * mega, Pulled: ago(4 * time.Minute), Tags: tags(), Next: "?before=7",
+			Description: "The public API of the shop: orders, payments and search.", HasBelow: true, MayDelete: true,
 			History: history(), Trash: []html.Deleted{{
 				Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), Time: ago(3 * day), By: "mira",
 			}},
 			Policy: html.Policy{
 				Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
+				KeepVersions: 10, SparseIndexes: true,
 				Quotas: []html.Quota{{Pattern: "platform/**", Used: 9 << 30, Limit: 50 << 30}},
 			},
 		}, nil},
@@ -87,7 +89,7 @@ func examples() []example {
 		{"missing", html.Failure{Missing: true, Request: "EJLU4VF24SZUXDHJSSUJPTOZ6Q"}, anonymous},
 		{"failure",
 			html.Failure{Message: "this node reaches no majority of the cluster", Request: "EJLU4VF24SZUXDHJSSUJPTOZ6Q"}, stale},
-	}
+	}...)
 }
 
 func repositories() (out []html.Repository) {
@@ -174,7 +176,7 @@ func history() *html.History {
 func image() html.Image {
 	out := html.Image{
 		Tag: tags()[0], Reference: ":2.14.0", Platform: "linux/amd64", Bytes: 48 * mega, Created: ago(time.Hour),
-		History: history(), MayDelete: true,
+		History: history(), MayDelete: true, MayPurge: true,
 		Previous: &html.Previous{Reference: ":2.13.9", Same: 34 * mega, New: 14 * mega},
 		Configuration: []html.Fact{{Name: "Command", Value: "/app/api serve"}, {Name: "User", Value: "10001"}, {
 			Name: "Ports", Value: "8080/tcp",
@@ -211,7 +213,7 @@ func image() html.Image {
 }
 
 func trash() html.Trash {
-	out := html.Trash{Next: "?after=7"}
+	out := html.Trash{Next: "?after=7", MayEmpty: true}
 	for i, d := range []html.Deleted{
 		{Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), By: "mira"},
 		{Repository: "platform/api", Tag: "nightly", Digest: digestOf("6"), By: "policy"},
@@ -225,6 +227,7 @@ func trash() html.Trash {
 		d.Time = ago(time.Duration(i*i) * day)
 		out.Items = append(out.Items, html.TrashItem{
 			Deleted: d, Bytes: int64(i*i*40+48) * mega, Until: d.Time.Add(14 * day), MayRestore: i != 3, Taken: i == 1,
+			MayPurge: i < 3,
 		})
 	}
 	return out
@@ -250,10 +253,13 @@ func activity() html.Activity {
 			Who: "maria.hernandez@example.org", Action: "PUT manifest",
 			Repository: "research/experiments/vision/segmentation-baseline", Digest: digestOf("9"), Address: "10.20.1.77",
 		},
+		{Who: "bob", Action: "POST /api/v1/access/change", Status: 403, Times: 2, Address: "10.20.1.4"},
+		{Who: "mira", Action: "POST /api/v1/policy/set", Target: "web/** (keep-versions 10, no quota)", Address: "@"},
+		{Who: "mira", Action: "POST /api/v1/repository/rename", Repository: "web/a", Target: "web/a web/b", Address: "@"},
+		{Action: "DELETE retention", Repository: "web/admin", Tags: []string{"pr-17", "pr-18"}},
 		{Who: "mira", Action: "POST /api/v1/cluster/drain", Target: "fir", Address: "@"},
 	} {
-		e.Sentence, e.Time, e.Node = html.SentenceOf(e.Action, e.Status, e.Target != ""),
-			ago(time.Duration(i*i*i)*9*time.Minute), "cedar"
+		e.Time, e.Node = ago(time.Duration(i*i*i)*9*time.Minute), "cedar"
 		out.Events = append(out.Events, e)
 	}
 	return out

@@ -46,7 +46,10 @@ func TestImages(t *testing.T) {
 			}
 		}
 
+		b.press("Roll back…")
+		b.see("Point " + repo + ":latest at 1.0 again?")
 		b.follow("Roll back")
+		b.see("Rolled back: " + repo + ":latest")
 		if got := alice.digest(host(second) + "/" + repo + ":latest"); got != old {
 			t.Errorf("after the rollback, latest is %s, not %s", got, old)
 		}

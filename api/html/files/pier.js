@@ -27,6 +27,12 @@ document.addEventListener('click', async event => {
   }
 })
 
+find('[data-all]')?.addEventListener('change', ({ target }) => {
+  for (const box of document.querySelectorAll('[form=selection]')) box.checked = target.checked
+})
+// Save stores what the preview shows. After another edit, a new preview is needed.
+find('#rules')?.addEventListener('input', () => { find('#preview').hidden = true })
+
 const pages = { r: '/', a: '/-/activity', p: '/-/access', c: '/-/cluster' }
 let previous = ''
 document.addEventListener('keydown', event => {

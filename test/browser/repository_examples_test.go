@@ -1,0 +1,43 @@
+//go:build browser
+
+package browser
+
+import "pier/api/html"
+
+// repositoryExamples are the pages that change repositories and their policies.
+func repositoryExamples() []example {
+	rules := []html.Rule{{Name: "immutable", Value: "v* 2.*"}, {Name: "keep-last", Value: "3"}}
+	images := []html.Selected{
+		{Digest: digestOf("1"), Tags: []string{"2.13.9", "2.13", "stable"}},
+		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
+	}
+	return []example{
+		{"below", html.Repositories{
+			Prefix: "platform/", Total: 1, Tags: 214, Bytes: 3400 * mega, Repositories: repositories()[:1],
+		}, func(f *html.Frame) {
+			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
+			f.Notice = append(html.Say(html.Renamed, "web/api", "platform/api"), html.Say(html.RulesEnded, "immutable v*")...)
+		}},
+		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
+		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
+		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
+			{Pattern: "**", Rules: []html.Rule{{Name: "undo", Value: "30d"}, {Name: "quota", Value: "2.0 TiB"}}},
+			{Pattern: "platform/**", Rules: rules},
+		}}, nil},
+		{"policy", html.PolicyForm{
+			Pattern: "platform/**", Values: map[string]string{"keep-last": "3", "quota": "50 GiB", "sparse-indexes": "allowed"},
+			Preview: &html.Preview{
+				Changes: map[string]string{"keep-last": "3", "immutable": ""}, Ended: rules[:1], Began: rules[1:],
+				Tags: 214, Deletes: 211, Inversions: []html.Inversion{{Repository: "platform/api", Deleted: "1.12", Kept: "1.9"}},
+				Going: []html.Going{
+					{Repository: "platform/api", Tag: "1.12", Pushed: ago(9 * day), Pulled: ago(2 * day)},
+					{Repository: "platform/worker", Tag: images[1].Tags[0], Pushed: ago(30 * day)},
+				},
+			},
+		}, nil},
+		{"policy-wrong", html.PolicyForm{
+			Pattern: "web/**", Values: map[string]string{"quota": "much"},
+			Failure: `quota "much": want a size above zero, such as 500GiB`,
+		}, nil},
+	}
+}
