@@ -1,7 +1,11 @@
 package access_test
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"net/url"
 	"strings"
 	"testing"
@@ -243,5 +247,30 @@ func TestRulesCloseAllNodes(t *testing.T) {
 		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindProvider, Name: "corp", Body: body}})
 		wantPush(f, "Accept: */*", 401)
 		wantPush(f, bearer(f, logInAs(f, issuer, "1", "jane", nil)), 403)
+	})
+}
+
+// A robot without a secret expires too, and so do the CAs of providers and trust rules.
+func TestExpiryOfJobsAndCAs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, issuer := withAccounts(t)
+		f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "ci", TTL: "1s", NoSecret: true}), 200, "")
+		rule := client.TrustRule{Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true}
+		trust(f, rule)
+		time.Sleep(time.Second)
+		job := apitest.BasicOf("ci", issuer.Token(time.Now(), nil))
+		wantText(t, string(wantPush(f, job, 401).Content), "the robot ci expired at")
+
+		public, key, err := ed25519.GenerateKey(nil)
+		f.Must(key, err)
+		template := &x509.Certificate{NotAfter: time.Now().Add(13 * 24 * time.Hour)}
+		der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+		f.Must(der, err)
+		rule.Name, rule.CA = "old", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+		trust(f, rule)
+		f.Provide(issuer, func(o *client.OIDC) { o.CA = rule.CA })
+		found := string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content)
+		wantText(t, found, "the CA of the trust rule old expires at")
+		wantText(t, found, "the CA of the provider corp expires at")
 	})
 }

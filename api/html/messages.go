@@ -257,16 +257,12 @@ var messages = []struct{ format, korean string }{
 	{"invalid repository name: use lower-case letters, digits and single . _ - between them, with parts " +
 		"separated by /, at most 255 characters",
 		"저장소 이름이 잘못되었습니다. 영문 소문자와 숫자를 쓰고, 그 사이에 . _ -를 하나씩 쓸 수 있습니다. /로 나누며 255자까지입니다."},
-	{"the robot %s expired at %s",
-		"로봇 %s: %s에 만료되었습니다."},
-	{"the robot %s expires at %s",
-		"로봇 %s: %s에 만료됩니다."},
-	{"the personal token %s expires at %s",
-		"개인 토큰 %s: %s에 만료됩니다."},
 	{"`pier robot extend %s --expires 90d` extends it, and `pier robot rm` removes it",
 		"`pier robot extend %s --expires 90d` 명령으로 연장하거나 `pier robot rm` 명령으로 삭제하세요."},
 	{"its user can make a new one with `pier token add`",
 		"토큰의 사용자가 `pier token add` 명령으로 새 토큰을 만들 수 있습니다."},
+	{"add it again with --replace, and give --ca the next CA certificate",
+		"--ca에 다음 CA 인증서를 지정하고 --replace로 다시 추가하세요."},
 	{"the current password is wrong",
 		"현재 비밀번호가 틀렸습니다."},
 	{"the new passwords differ",
@@ -315,4 +311,12 @@ var messages = []struct{ format, korean string }{
 		"지금은 로그인을 확인할 수 없습니다. 토큰과 다른 사용자의 로그인은 됩니다."},
 	{"the provider %s can't be reached now; tokens and other users still work",
 		"지금은 인증 제공자 %s에 연결할 수 없습니다. 토큰과 다른 사용자의 로그인은 됩니다."},
+
+	// expiry; these formats fit other messages too, so they come last
+	{"%s expired at %s", "%s: %s에 만료되었습니다."},
+	{"%s expires at %s", "%s: %s에 만료됩니다."},
+	{"the robot %s", "로봇 %s"},
+	{"the personal token %s", "개인 토큰 %s"},
+	{"the CA of the provider %s", "인증 제공자 %s의 CA"},
+	{"the CA of the trust rule %s", "신뢰 규칙 %s의 CA"},
 }

@@ -6,8 +6,10 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
+	"time"
 
 	"pier/api/auth"
 	"pier/api/client"
@@ -72,12 +74,12 @@ func checkMapping(mapped map[string]string, prefix string) []error {
 
 // rootsOf returns the CAs in a PEM text. For an empty text it returns nil, which stands for the system's CAs. With an
 // error it returns a pool that trusts nothing.
-func rootsOf(pem string) (*x509.CertPool, error) {
-	if pem == "" {
+func rootsOf(text string) (*x509.CertPool, error) {
+	if text == "" {
 		return nil, nil
 	}
 	pool := x509.NewCertPool()
-	if len(pem) > maxCA || !pool.AppendCertsFromPEM([]byte(pem)) {
+	if len(text) > maxCA || !pool.AppendCertsFromPEM([]byte(text)) {
 		return x509.NewCertPool(), fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
 	}
 	return pool, nil
@@ -87,4 +89,25 @@ func rootsOf(pem string) (*x509.CertPool, error) {
 func externalID(id string) string {
 	sum := sha256.Sum256([]byte(id))
 	return base64.RawURLEncoding.EncodeToString(sum[:15])
+}
+
+// CA returns the PEM of the provider's CA, or "" for the system's CAs.
+func (p Provider) CA() string {
+	switch {
+	case p.LDAP != nil:
+		return p.LDAP.CA
+	case p.OIDC != nil:
+		return p.OIDC.CA
+	}
+	return ""
+}
+
+// LastExpiry returns when the last certificate of a PEM text expires, or zero if there is none.
+func LastExpiry(text string) (end time.Time) {
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.NotAfter.After(end) {
+			end = c.NotAfter
+		}
+	}
+	return end
 }
