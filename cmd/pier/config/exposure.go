@@ -8,9 +8,9 @@ func (c Config) IsReachable() bool {
 }
 
 // StartsClosed reports whether clients must log in even before the registry has its first user. A node starts empty
-// if its disk isn't mounted, and must not be open to all clients then.
+// if its disk isn't mounted, and must not be open to all clients then. Settings for logins close it too.
 func (c Config) StartsClosed() bool {
-	return c.Access.AdminUser != "" || c.IsReachable() && !c.Access.Open
+	return c.Access.AdminUser != "" || c.Access.TLSClientCA != "" || c.IsReachable() && !c.Access.Open
 }
 
 // IsLoopback reports whether only this machine can connect to the address.
