@@ -230,6 +230,13 @@ type Cluster struct {
 	MayCheck, Checked bool
 	Findings          []Finding
 	Passed            int
+	Invites           []Invite // only for administrators
+}
+
+// Invite is an invite for a node that wasn't used yet. By is its maker.
+type Invite struct {
+	ID, By  string
+	Expires time.Time
 }
 
 // Login is the form to log in. Public says that anonymous visitors may see something.

@@ -212,6 +212,8 @@ var korean = map[string]string{
 	"Current password":           "현재 비밀번호",
 	"Repeat the new password":    "새 비밀번호 확인",
 	"Your password was changed.": "비밀번호를 변경했습니다.",
+	"Open invites":               "사용되지 않은 초대",
+	"Made by":                    "만든 사람",
 	"Your other logins and your personal tokens will end.": "" +
 		"다른 로그인과 개인 토큰은 모두 종료됩니다.",
 	"The first account that logs in with this name becomes this user.": "" +

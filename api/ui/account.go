@@ -20,10 +20,10 @@ func (p accountPage) route() {
 	p.mux.Handle("GET /-/account", p.page(needs(access.Account), p.account))
 	p.mux.Handle("POST /-/account/password", p.form(p.changePassword))
 	p.mux.Handle("POST /-/account/token", p.form(p.addToken))
-	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, func(f url.Values) client.NameRequest {
-		return client.NameRequest{Name: f.Get("name")}
-	}))
+	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, parseName))
 }
+
+func parseName(form url.Values) client.NameRequest { return client.NameRequest{Name: form.Get("name")} }
 
 func (p accountPage) account(r *http.Request, s *access.Session) (html.Body, error) {
 	own, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"pier/api/access"
+	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/html"
 )
@@ -13,6 +14,7 @@ type clusterPage struct{ *UI }
 
 func (p clusterPage) route() {
 	p.mux.Handle("GET /-/cluster", p.page(needs(access.Status), p.nodes))
+	p.mux.Handle("POST /-/cluster/invite/revoke", submit(p.UI, client.RevokeInvite, parseName))
 }
 
 // nodes shows the cluster. With the right monitor, visitors can also run the checks of `pier doctor`.
@@ -29,6 +31,13 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
 			NotVoting: n.NotVoting,
 		})
+	}
+	if s.IsAdmin() && s.Stale == nil {
+		// The page must show the nodes even if this call fails, as it does without a majority.
+		invites, _ := admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
+		for _, i := range invites {
+			out.Invites = append(out.Invites, html.Invite{ID: i.ID, By: i.By, Expires: i.Expires})
+		}
 	}
 	if !out.MayCheck || r.URL.Query().Get("check") == "" {
 		return out, nil
