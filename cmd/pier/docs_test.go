@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	spans = regexp.MustCompile("(?m)`((?:pier |--)[^`\n]+)`|^ *(pier [^#\n]+)")
+	spans = regexp.MustCompile("(?m)`((?:pier |--)[^`\n]+)`|^ *(pier [^#|\n]+)")
 	flags = regexp.MustCompile(`--[a-z][a-z-]*`)
 )
 
@@ -36,7 +36,9 @@ func TestSynonymsNameCommands(t *testing.T) {
 // The documents name only commands and flags that exist.
 func TestDocumentedCommandsExist(t *testing.T) {
 	all, found := known(newRoot(), map[string]bool{"--help": true}), 0
-	paths := []string{"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md"}
+	paths := []string{
+		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
+	}
 	for _, path := range paths {
 		text, err := os.ReadFile("../../" + path)
 		if err != nil {
