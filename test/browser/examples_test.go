@@ -36,7 +36,7 @@ func examples() []example {
 		found[i].Name = "platform/" + []string{"api", "api-gateway"}[i]
 	}
 	stale := func(f *html.Frame) { f.Stale = true }
-	anonymous := func(f *html.Frame) { f.User, f.Admin = "", false }
+	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
 	return append(repositoryExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", html.Repositories{
@@ -76,6 +76,13 @@ func examples() []example {
 		{"access-off", html.Open{New: true}, func(f *html.Frame) { f.User, f.Closed = "", false }},
 		{"user", html.SubjectPage{Subject: subjects()[1], MayChange: true}, nil},
 		{"robot", html.SubjectPage{Subject: subjects()[5], MayChange: true}, nil},
+		{"robot-expired", html.SubjectPage{Subject: subjects()[6], MayChange: true}, nil},
+		{"user-of-provider", html.SubjectPage{Subject: subjects()[2], MayChange: true}, nil},
+		{"account", html.Account{
+			Subject: subjects()[1], Lifetimes: []int{7, 30, 90, 365}, MayChange: true, Changed: true,
+		}, nil},
+		{"account-of-provider", html.Account{Subject: subjects()[0], Lifetimes: []int{7, 30}, MayChange: true}, nil},
+		{"token", html.Secret{Name: "mira", Secret: "pier_JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Token: "laptop"}, nil},
 		{"secret", html.Secret{Name: "ci-docs", Secret: "JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Robot: true}, nil},
 		{"cluster", cluster(), nil},
 		{"cluster-minority", html.Cluster{Nodes: []html.Node{
@@ -271,17 +278,21 @@ func subjects() []html.Subject {
 		{Name: "jun", Kind: "user", Groups: []string{"research"}, Provider: "corp-ldap"},
 		{Name: "mira", Kind: "user", Self: true, Groups: []string{"platform", "ops"}, Grants: []html.Grant{
 			{Right: "admin", Pattern: "**"}, {Right: "delete", Pattern: "platform/**"},
+		}, Tokens: []html.Token{
+			{Name: "laptop", State: "active", Expires: time.Now().Add(80 * day)},
+			{Name: "staging-cluster", State: "expiring", ReadOnly: true, Expires: time.Now().Add(3 * day)},
+			{Name: "old-laptop", State: "expired", Expires: ago(9 * day)},
 		}},
-		{Name: "maria.hernandez@example.org", Kind: "user", Provider: "corp-sso", Grants: []html.Grant{{
+		{Name: "maria.hernandez@example.org", Kind: "user", Provider: "corp-sso", Bound: true, Grants: []html.Grant{{
 			Right: "push", Pattern: "research/experiments/**",
 		}}},
 		{Name: "tomas", Kind: "user", Disabled: true, Grants: pull},
 		{Name: "visitor", Kind: "user"},
-		{Name: "ci-deploy", Kind: "robot", Secret: true, Expires: time.Now().Add(5 * day), Grants: []html.Grant{
+		{Name: "ci-deploy", Kind: "robot", Secret: true, State: "expiring", Expires: ago(-5 * day), Grants: []html.Grant{
 			{Right: "push", Pattern: "platform/**"}, {Right: "push", Pattern: "payments/**"},
 			{Right: "pull", Pattern: "infra/build-tools"},
 		}},
-		{Name: "ci-web", Kind: "robot", Secret: true, Expires: time.Now().Add(80 * day), Grants: []html.Grant{{
+		{Name: "ci-web", Kind: "robot", Secret: true, State: "expired", Expires: ago(2 * day), Grants: []html.Grant{{
 			Right: "push", Pattern: "web/**",
 		}}},
 		{Name: "nightly-backup", Kind: "robot", Secret: true, Grants: pull},
@@ -346,6 +357,7 @@ func cluster() html.Cluster {
 	}
 	c.Nodes[3].State, c.Nodes[3].Missing, c.Nodes[3].Started = "behind", 1238, ago(6*time.Minute)
 	c.Nodes[4].Free = 31 << 30
+	c.Invites = []html.Invite{{ID: "3f227cd1404b", By: "mira", Expires: time.Now().Add(time.Hour)}}
 	return c
 }
 
@@ -362,7 +374,7 @@ func serve(t *testing.T, all []example) *httptest.Server {
 		mux.HandleFunc("/"+e.name, func(w http.ResponseWriter, r *http.Request) {
 			frame := html.Frame{
 				Host: "registry.lan", Node: "cedar", Version: "0.9.0", User: "mira", Closed: true, Admin: true, Path: "/",
-				Preferences: html.PreferencesOf(r),
+				Account: true, Preferences: html.PreferencesOf(r),
 			}
 			if e.change != nil {
 				e.change(&frame)

@@ -208,6 +208,34 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 	}
 }
 
+// A new entry with the name of a removed one is another person.
+func TestUsersAreBoundToTheirEntry(t *testing.T) {
+	t.Parallel()
+	g := startRegistry(t)
+	ctx, x := t.Context(), g.Nodes[0]
+	g.Must(client.AddGrant.Run(ctx, x.Control(), client.Grant{Subject: "alice", Right: "pull", Pattern: "**"}))
+	_, body, err := x.As(basic("alice")).Do("POST", client.Prefix+client.AddToken.Path, []byte(`{"name":"laptop"}`))
+	g.Must(err)
+	var made client.PersonalToken
+	g.Must(json.Unmarshal(body, &made))
+	token := harness.Basic("alice", made.Secret)
+	g.everywhere("alice's token works", func(x *harness.Node) bool { return g.pull(x, token) == 200 })
+
+	g.dir.Remove("uid=alice," + People)
+	g.dir.Person("alice", secretOf("alice"))
+	g.ahead.Add(int64(time.Minute))
+	for _, x := range g.Nodes {
+		if newcomer, old := g.pull(x, basic("alice")), g.pull(x, token); newcomer != 401 || old != 401 {
+			t.Errorf("%s: the new alice gets %d, and the token of the old one %d", x.Name, newcomer, old)
+		}
+	}
+	g.Must(client.ChangePrincipal.Run(ctx, x.Control(), client.PrincipalChange{Name: "alice", Unbind: true}))
+	g.everywhere("the new alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
+	if got := g.pull(x, token); got != 401 {
+		t.Errorf("the token of the old alice, after the new one has logged in: %d", got)
+	}
+}
+
 // A change in the directory takes effect with the next token, and a change in the cluster at once.
 func TestRemovedUsersLoseAccess(t *testing.T) {
 	t.Parallel()
