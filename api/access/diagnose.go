@@ -18,12 +18,15 @@ import (
 // provider. It returns false if no login with the name is possible. The error is model.ErrUnavailable if a provider
 // doesn't answer.
 func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Caller, bool, error) {
-	if _, local := s.Permissions.Find(name); local || auth.CheckName(name) != nil {
-		caller, ok := s.Permissions.Active(name, c.Now())
-		return caller, ok, nil
+	p, known := s.Permissions.Find(name)
+	recorded, active := s.Permissions.Active(name, c.Now())
+	if known && (p.Provider == "" || !active) || auth.CheckName(name) != nil {
+		return recorded, active, nil
 	}
 	caller, err := c.providers.Find(ctx, name)
 	switch {
+	case known && (err != nil || caller.Provider != p.Provider): // the record has only the groups set in Pier
+		return recorded, true, nil
 	case errors.Is(err, auth.ErrWrongLogin):
 		return caller, false, nil
 	case err != nil:
