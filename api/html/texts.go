@@ -200,6 +200,7 @@ var korean = map[string]string{
 	"Everybody who is logged in": "로그인한 모든 사용자",
 	"expired":                    "만료됨",
 	"expired on %s":              "%s에 만료됨",
+	"expires on %s":              "%s에 만료 예정",
 	"until %s":                   "%s까지",
 	"Unbind":                     "연결 해제",
 	"Extend":                     "연장",
