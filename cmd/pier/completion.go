@@ -21,8 +21,10 @@ func (o *controlOptions) addCompletion(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		o.addCompletion(sub)
 	}
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
-		return o.complete(cmd, placeholder(cmd, len(args)), typed)
+	if cmd.ValidArgsFunction == nil {
+		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return o.complete(cmd, placeholder(cmd, len(args)), typed)
+		}
 	}
 	for flag, kind := range map[string]string{"repository": "REPOSITORY", "user": "ACCOUNT"} {
 		// This fails for a command without the flag, which then has nothing to complete.
