@@ -63,6 +63,8 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 			}
 		}
 		f.Want(f.Do("GET", complete+replaced[:19], nil, bob), 404, "MANIFEST_UNKNOWN")
+		f.See(f.Nodes[0], "/public/app@"+replaced[:19], 404, "")
+		f.See(f.Nodes[0], "/public/app@"+replaced, 200, "")
 		f.Want(f.Do("GET", complete+replaced, nil, bob), 200, "")
 		f.Want(f.Do("GET", complete+current[:19], nil, bob), 200, "")
 		for _, path := range []string{"/-/trash", "/public/app", "/public/app:latest", "/public/app?filter=sha", "/?q=sha"} {

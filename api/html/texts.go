@@ -365,6 +365,7 @@ var korean = map[string]string{
 
 	"Policies":                   "정책",
 	"Edit the policy":            "정책 편집",
+	"Edit":                       "편집",
 	"Add policy":                 "정책 추가",
 	"Rules":                      "규칙",
 	"Retention":                  "보존",

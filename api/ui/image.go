@@ -41,8 +41,13 @@ type imageViews struct {
 }
 
 func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
-	out := html.Image{Reference: "@" + ref.digest.String()}
 	var err error
+	if ref.digest != "" {
+		if ref.digest, err = admin.WholeDigest(im.state, ref.repo, string(ref.digest), s.MayPush(ref.repo)); err != nil {
+			return nil, err
+		}
+	}
+	out := html.Image{Reference: "@" + ref.digest.String()}
 	if ref.digest == "" {
 		out.Reference = ":" + string(ref.tag)
 		if ref.digest, err = im.state.ResolveTag(ref.repo, ref.tag); err != nil {

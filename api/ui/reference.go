@@ -15,7 +15,7 @@ import (
 type reference struct {
 	repo   fsm.Repo
 	tag    fsm.Tag
-	digest digest.Digest
+	digest digest.Digest // it may be short, until imageViews.image completes it
 }
 
 func parseReference(name string) (ref reference, err error) {
@@ -25,7 +25,8 @@ func parseReference(name string) (ref reference, err error) {
 		ref.tag, err = fsm.ParseTag(tag)
 	}
 	if err == nil && hasDigest {
-		ref.digest, err = fsm.ParseDigest(hash)
+		ref.digest = digest.Digest(hash)
+		_, err = fsm.ParseShortDigest(hash)
 	}
 	return ref, err
 }

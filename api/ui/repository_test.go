@@ -164,6 +164,7 @@ func TestNamesDescriptionsAndManifests(t *testing.T) {
 		f.See(n, "/team/app/", 200, "", "1 repository", `href="/team/app/cache"`)
 		f.See(n, "/team", 200, "", "3 repositories", "!teams")
 		f.See(n, "/tea", 404, "")
+		f.See(n, "/team/app@"+d.Encoded()[:12], 200, "", "/team/app@"+d.String()) // as pages print it
 		raw := "/team/app@" + d.String() + "?manifest"
 		f.See(n, "/team/app:1", 200, "", `href="`+raw+`"`)
 		a := f.Do("GET", raw, nil)

@@ -65,6 +65,9 @@ func TestRepository(t *testing.T) {
 	b.see("No tag would be deleted")
 	b.follow("Save")
 	b.see("Saved the policy of team/app", "keep-versions 2", "sparse-indexes allowed")
+	b.follow("Edit team/app")
+	b.follow("Remove all rules…")
+	b.see("Rules that end")
 
 	b.visit(first.URL() + "/team/app:1.9")
 	b.follow("Show as JSON")
