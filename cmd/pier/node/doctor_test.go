@@ -75,6 +75,9 @@ func TestDoctorFindsProblems(t *testing.T) {
 					Hostnames: []string{"registry.lan"}}
 			})
 			control := controlOf(n)
+			// With tls-client-ca, a registry without a user is closed, which is a finding too.
+			_, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
+			c.must(err)
 			faults := func() []client.Finding {
 				all, err := client.Diagnose.Do(t.Context(), control, client.None{})
 				c.must(err)
