@@ -26,12 +26,10 @@ var errNotBound error = &model.UnavailableError{
 // record proposes the command that decide returns for the latest permissions, unless it returns nil. The state refuses
 // the command if the permissions have changed meanwhile, and decide is then asked again.
 func (b bindings) record(ctx context.Context, name string, decide func(*Snapshot) fsm.Command) error {
-	log := b.control.log
+	// The login has no session yet. As a relayed one, this session doesn't repeat a command that the state refuses.
+	session := &Session{control: b.control, caller: auth.Caller{Name: name}, relayed: true}
 	for range maxBindAttempts {
-		if _, err := log.Wait(ctx, images.Caller{Rights: atVersion(0)}, images.Latest); err != nil {
-			return err
-		}
-		s, err := b.control.Snapshot()
+		s, err := session.Snapshot(ctx, images.Latest)
 		if err != nil {
 			return err
 		}
@@ -39,22 +37,14 @@ func (b bindings) record(ctx context.Context, name string, decide func(*Snapshot
 		if cmd == nil {
 			return nil
 		}
-		// With Relayed, the log doesn't repeat a command that was decided with outdated permissions.
-		_, err = log.Propose(ctx, images.Caller{Name: name, Rights: atVersion(s.version), Relayed: true}, cmd)
+		session.version = s.version
+		_, err = session.Propose(ctx, cmd)
 		if err != nil && !errors.Is(err, fsm.ErrAccessChanged) {
 			return err
 		}
 	}
 	return fsm.ErrAccessChanged
 }
-
-// atVersion implements images.Rights for a change that depends on one version of the permissions.
-type atVersion uint64
-
-func (v atVersion) Version() (uint64, error) { return uint64(v), nil }
-func (atVersion) Recheck() error             { return nil }
-func (atVersion) MayPush(fsm.Repo) bool      { return false }
-func (atVersion) MayAdmin(fsm.Repo) bool     { return false }
 
 // bindUser binds a user of a provider to its external ID at the first login, and adds the user if necessary. It returns
 // the caller as the permissions know it then. The error is auth.ErrWrongLogin if another ID was bound first.
