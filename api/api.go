@@ -42,6 +42,8 @@ type Config struct {
 	Figures func() Figures
 	// MetricsPublic shows /metrics to everyone, also while access control is on.
 	MetricsPublic bool
+	// CORSOrigins are the origins of web pages that may use /v2, or * for all.
+	CORSOrigins []string
 	// UI serves the web UI, which shows Version as the version of this node.
 	UI      bool
 	Version string
@@ -128,7 +130,10 @@ func (a *API) Peer() http.Handler {
 
 func (a *API) router(operator bool) http.Handler {
 	r := chi.NewRouter()
-	r.Use(func(next http.Handler) http.Handler { return a.track(operator, next) })
+	r.Use(func(next http.Handler) http.Handler { return a.track(operator, next) }, normalize)
+	if len(a.cfg.CORSOrigins) > 0 {
+		r.Use(allowOrigins(a.cfg.CORSOrigins))
+	}
 	for path, serve := range map[string]http.Handler{
 		"/healthz":       route("healthz", request.Handle(healthz)),
 		"/readyz":        route("readyz", request.Handle(a.readyz)),

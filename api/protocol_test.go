@@ -78,20 +78,24 @@ func TestMethods(t *testing.T) {
 	})
 }
 
-// A path with an extra slash is another path, and is refused.
-func TestStraySlashes(t *testing.T) {
+// Clients join and escape paths in wrong ways. The meaning counts, but dots never lead to another path.
+func TestPathsInWrongForms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		f.PushImage(f.Nodes[0], "a", "t", "")
-		for path, status := range map[string]int{
-			"//v2/": 404, "/v2//": 400, "/v2/_catalog/": 400, "/v2/a/tags/list/": 400, "/v2/a/manifests/t/": 400,
-			"/v2/a//manifests/t": 400,
-			"/v2//a/manifests/t": 400, "/v2/a/manifests//t": 400, "/v2/a/blobs//uploads/": 400, "/healthz/": 404,
-			"/v2/../v2/": 400, "/v2/./a/tags/list": 400, "/v2/a/blobs/uploads//": 400,
+		d, _ := f.PushImage(f.Nodes[0], "a/b", "t", "")
+		for status, paths := range map[int][]string{
+			200: {
+				"//v2/", "/v2//", "/v2/_catalog/", "/v2/a/b/tags/list/", "/v2/a/b/manifests/t/", "/v2/a//b//manifests//t",
+				"/v2/a%2Fb/manifests/t", "/v2/a%252fb/tags/list", "/v2/a/b/manifests/sha256%253A" + d.Encoded(),
+				"/v2/a/b/tags/list?n=&last=",
+			},
+			400: {"/v2/../v2/tags/list", "/v2/./a/b/tags/list", "/v2/c/%2e%2e/a/b/tags/list"},
+			404: {"/healthz/"},
 		} {
-			if got := f.Raw(f.Nodes[0], "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n"); got.StatusCode != status ||
-				got.Code() == "" {
-				t.Errorf("%s: %s %s", path, got.Status, got.Content)
+			for _, path := range paths {
+				if got := f.Raw(f.Nodes[0], "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n"); got.StatusCode != status {
+					t.Errorf("%s: %s %s", path, got.Status, got.Content)
+				}
 			}
 		}
 	})

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// secretGrace is the minimum time that a replaced secret stays valid. Access tokens expire before it ends.
+	// secretGrace is the minimum time that a replaced secret stays valid. Access tokens of the default lifetime
+	// expire before it ends. Clients replace older ones when they are refused.
 	secretGrace = 6 * time.Minute
 	// voterDelay is how long a node must be alive to become a voter. With fewer than three voters, or an even number, a
 	// new node needn't wait. A dead voter is replaced after the same time.

@@ -31,7 +31,7 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 	}
 	// Others may upload a manifest's bytes as a blob, and that holds up no index.
 	listed := image("a", []digest.Digest{blobDigest(0)}, "", "x")
-	body := fmt.Appendf(nil, `{"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
 		TypeOCIManifest, listed.Digest, len(listed.Body))
 	index := PutManifest{
 		Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Counted: s.AppliedIndex(),

@@ -91,8 +91,9 @@ func TestSweep(t *testing.T) {
 func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, m := range []struct{ mediaType, body string }{
-		{TypeOCIIndex, `{"manifests":[{"mediaType":"application/vnd.oci.image.layer.v1.tar+gzip","digest":%q,"size":1}]}`},
-		{TypeOCIManifest, `{"config":{"mediaType":"c","digest":%[1]q,"size":1},"layers":[
+		{TypeOCIIndex, `{"schemaVersion":2,"manifests":[
+			{"mediaType":"application/vnd.oci.image.layer.v1.tar+gzip","digest":%q,"size":1}]}`},
+		{TypeOCIManifest, `{"schemaVersion":2,"config":{"mediaType":"c","digest":%[1]q,"size":1},"layers":[
 			{"mediaType":"application/vnd.oci.image.layer.nondistributable.v1.tar","digest":%[1]q,"size":1}]}`},
 		{"application/vnd.oci.artifact.manifest.v1+json", `{"blobs":[{"digest":%q}]}`},
 	} {
@@ -205,7 +206,8 @@ func referrersOf(t *testing.T, s *State, r Repo, subject digest.Digest) (out []D
 func pushIndex(t *testing.T, s *State) digest.Digest {
 	t.Helper()
 	child := push(t, s, "a", []int{1}, "")
-	body := fmt.Appendf(nil, `{"manifests":[{"mediaType":%q,"digest":%q,"size":1}]}`, TypeOCIManifest, child)
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":1}]}`,
+		TypeOCIManifest, child)
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: []Tag{"x"}}
 	must(t, s, put)
 	return put.Digest
@@ -383,20 +385,18 @@ func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 	}
 }
 
-// The same bytes name more digests as a manifest of an unknown type than as an image.
+// The same bytes name more digests as a manifest of an unknown type than as an index.
 func TestSameBytesUnderAnotherType(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	body := fmt.Appendf(nil, `{"config":{"mediaType":"c","digest":%q,"size":1},"annotations":{"base":%q}}`,
-		blobDigest(0), blobDigest(1))
-	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, Tags: []Tag{"x"}}
-	for _, put.MediaType = range []string{"x/y", TypeOCIManifest} {
+	for _, put.MediaType = range []string{"x/y", TypeOCIIndex} {
 		must(t, s, put)
 		must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 		pass(t, s, uploadLease+1)
 	}
-	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0}) {
+	if got := blobs(t, s, "a"); len(got) > 0 {
 		t.Errorf("it has %v", got)
 	}
 }
@@ -404,7 +404,7 @@ func TestSameBytesUnderAnotherType(t *testing.T) {
 // A backup copies what was there when it began, whatever clients delete meanwhile.
 func TestBackupKeepsDeletedBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	body := fmt.Appendf(nil, `{"manifests":[],"annotations":{"base":%q}}`, blobDigest(1))
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, MediaType: "x/y"}
 	for i := range 3 {
 		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(i), Size: 1})

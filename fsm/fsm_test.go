@@ -290,7 +290,7 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 		image("a", []digest.Digest{blobDigest(0), blobDigest(0)}, "")
 	must(t, s, own)
 	must(t, s, plain)
-	index := fmt.Appendf(nil, `{"manifests":[
+	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[
 		{"mediaType":"m","digest":%q,"size":3,"artifactType":"x/y"},{"mediaType":"m","digest":%q,"size":4}]}`,
 		plain.Digest, own.Digest)
 	fallback := Tag("sha256-" + blobDigest(9).Encoded())
@@ -318,24 +318,23 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 func TestMediaTypeStays(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
-	body := fmt.Appendf(nil, `{"config":{"mediaType":"c","digest":%q,"size":1},"subject":{"digest":%q}}`, blobDigest(0),
-		blobDigest(9))
+	body := fmt.Appendf(nil, `{"artifactType":"c","base":%q,"subject":{"digest":%q}}`, blobDigest(0), blobDigest(9))
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []Tag{"t"}}
 	must(t, s, put)
-	put.MediaType = TypeOCIManifest
+	put.MediaType = "x/z"
 	if _, err := do(t, s, put); !errors.Is(err, ErrMediaType) {
 		t.Errorf("another type: %v", err)
 	}
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	must(t, s, put)
-	if m, err := s.StatManifest("a", put.Digest); err != nil || m.MediaType != TypeOCIManifest {
+	if m, err := s.StatManifest("a", put.Digest); err != nil || m.MediaType != "x/z" {
 		t.Errorf("%+v, %v", m, err)
 	}
 	var needed *ReferencedError
 	if _, err := do(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)}); !errors.As(err, &needed) {
 		t.Errorf("a referenced blob was deleted: %v", err)
 	}
-	if got := referrers(t, s, blobDigest(9), "c"); len(got) != 1 || got[0].MediaType != TypeOCIManifest {
+	if got := referrers(t, s, blobDigest(9), "c"); len(got) != 1 || got[0].MediaType != "x/z" {
 		t.Errorf("referrers: %+v", got)
 	}
 	if c, err := s.Counts(); err != nil || c.Manifests != 1 || c.Tags != 1 {

@@ -169,7 +169,8 @@ func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
 	case 0:
 		p = image(repo, []digest.Digest{blob}, blobDigest(0))
 	case 1: // the same bytes under three types
-		body := fmt.Appendf(nil, `{"config":{"mediaType":"c","digest":%q,"size":1},"subject":{"digest":%q}}`, blob,
+		body := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1},`+
+			`"subject":{"digest":%q}}`, blob,
 			blobDigest(0))
 		p = PutManifest{Repo: repo, Digest: digest.FromBytes(body), Body: body,
 			MediaType: one(h, TypeOCIManifest, TypeDockerManifest, "x/y")}
@@ -181,7 +182,7 @@ func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
 					one(h, "", "x/y")))
 			}
 		}
-		body := fmt.Appendf(nil, `{"manifests":[%s]}`, strings.Join(list, ","))
+		body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[%s]}`, strings.Join(list, ","))
 		p = PutManifest{Repo: repo, Digest: digest.FromBytes(body), Body: body,
 			MediaType: one(h, TypeOCIIndex, TypeOCIIndex, TypeDockerList, "x/y")}
 	default:

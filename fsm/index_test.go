@@ -17,7 +17,7 @@ func index(repo Repo, mediaType string, list []digest.Digest, tags ...Tag) PutMa
 	for _, d := range list {
 		entries = append(entries, fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":1}`, mediaType, d))
 	}
-	body := []byte(`{"manifests":[` + strings.Join(entries, ",") + `]}`)
+	body := []byte(`{"schemaVersion":2,"manifests":[` + strings.Join(entries, ",") + `]}`)
 	return PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: tags}
 }
 

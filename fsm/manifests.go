@@ -15,7 +15,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
-	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -44,7 +43,7 @@ type ManifestInfo struct {
 // maxImageSize is the size that is recorded for larger images. Nested indexes could overflow the number otherwise.
 const maxImageSize = 1 << 60
 
-type manifestRecord struct { // imageSize relies on the order of the first fields
+type manifestRecord struct { // decodeSummary relies on the order of the first fields
 	MediaType       string
 	Size, ImageSize int64
 	Created         uint64
@@ -106,7 +105,7 @@ func (p PutManifest) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	r, h := findRepo(c.tx, p.Repo), hashOf(p.Digest)
-	if missing := missing(c.tx, r, parsed, false); len(missing) > 0 {
+	if missing := missing(c.tx, r, required(parsed, c.policyOf(p.Repo)), false); len(missing) > 0 {
 		return nil, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	if p.Counted > 0 && c.anyNewer(r, parsed.Needs, p.Counted) {
@@ -135,32 +134,6 @@ func (p PutManifest) apply(c *change) (Answer, error) {
 	c.tagOrLease(r, h, p.Tags, c.now)
 	c.notePush(r)
 	return PutManifestAnswer{Digest: p.Digest, Subject: parsed.Subject}, nil
-}
-
-// missing lists the digests that a manifest requires and the repository lacks, each once, in the manifest's order. With
-// restore, blobs in the trash don't count as missing, since they are restored with the manifest.
-func missing(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
-	var out []digest.Digest
-	seen := make(map[digest.Digest]bool)
-	has := func(bucket []byte, h hash) bool { return tx.Bucket(bucket).Get(r.key(string(h))) != nil }
-	add := func(ds []Descriptor, blob, manifest bool) {
-		for _, d := range ds {
-			if seen[d.Digest] {
-				continue
-			}
-			seen[d.Digest] = true
-			h := hashOf(d.Digest)
-			if blob && has(bucketLinks, h) || manifest && has(bucketManifests, h) ||
-				blob && restore && tx.Bucket(bucketLinks).Get(r.trash().key(string(h))) != nil {
-				continue
-			}
-			out = append(out, d.Digest)
-		}
-	}
-	add(p.Blobs, true, false)
-	add(p.Manifests, false, true)
-	add(p.Others, true, true)
-	return out
 }
 
 // anyNewer reports whether the repository has one of the blobs in needs that was created after the log index: uploaded
@@ -219,24 +192,30 @@ func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte) {
 	}
 }
 
-// imageSize returns the ImageSize of a manifest, or 0 if there is no such manifest. It decodes only the first fields of
-// the record, for speed: an index has thousands of references, and another index can list thousands of such indexes.
-func (c *change) imageSize(r repoID, h hash) (size int64) {
+// imageSize returns the ImageSize of a manifest, or 0 if there is no such manifest.
+func (c *change) imageSize(r repoID, h hash) int64 {
 	record := c.get(bucketManifests, r.key(string(h)))
 	if record == nil {
 		return 0
 	}
+	rec, err := decodeSummary(record)
+	c.keep(err)
+	return rec.ImageSize
+}
+
+// decodeSummary decodes only the media type and the sizes of a record, for speed: an index has thousands of references,
+// and another index can list thousands of such indexes.
+func decodeSummary(record []byte) (rec manifestRecord, err error) {
 	dec := msgpack.GetDecoder()
 	defer msgpack.PutDecoder(dec)
 	dec.Reset(bytes.NewReader(record))
-	_, err := dec.DecodeArrayLen()
-	if err = errors.Join(err, dec.Skip(), dec.Skip()); err == nil { // MediaType and Size
-		size, err = dec.DecodeInt64()
+	if _, err = dec.DecodeArrayLen(); err == nil {
+		err = dec.DecodeMulti(&rec.MediaType, &rec.Size, &rec.ImageSize)
 	}
-	if err != nil && c.err == nil {
-		c.err = fmt.Errorf("decode the size of an image: %w", err)
+	if err != nil {
+		err = fmt.Errorf("decode the record of a manifest: %w", err)
 	}
-	return size
+	return rec, err
 }
 
 // storeManifest stores a manifest in a repository or in its trash.
@@ -517,28 +496,4 @@ func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
 		out.Pulled = FromMillis(binary.BigEndian.Uint64(pulled))
 	}
 	return out, nil
-}
-
-// BlobsOf returns the blobs of a repository that a manifest references. If the repository lacks something that the
-// manifest requires, the error is a *MissingError.
-func (s *State) BlobsOf(name Repo, p Parsed) (map[digest.Digest]model.Blob, error) {
-	return query(s, func(tx *bolt.Tx) (map[digest.Digest]model.Blob, error) {
-		r := findRepo(tx, name)
-		if missing := missing(tx, r, p, false); len(missing) > 0 {
-			return nil, &MissingError{Digests: missing}
-		}
-		links, records := tx.Bucket(bucketLinks), tx.Bucket(bucketBlobs)
-		blobs := make(map[digest.Digest]model.Blob)
-		for _, d := range p.Needs {
-			h := hashOf(d)
-			if links.Get(r.key(string(h))) == nil {
-				continue
-			}
-			var err error
-			if blobs[d], err = blobOf(d, records.Get([]byte(h))); err != nil {
-				return nil, err
-			}
-		}
-		return blobs, nil
-	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestBadManifests(t *testing.T) {
-	config := fmt.Sprintf(`"config":{"mediaType":"c","digest":%q,"size":1}`, blobDigest(0))
+	config := fmt.Sprintf(`"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1}`, blobDigest(0))
 	deep, nines := bytes.Repeat([]byte("["), 100), strings.Repeat("9", 1<<20)
 	for name, body := range map[string]string{
 		"not JSON":      "hello",
@@ -21,16 +21,18 @@ func TestBadManifests(t *testing.T) {
 		"twice":         `{` + config + `,` + config + `}`,
 		"deep":          `{"a":` + string(deep) + string(bytes.Repeat([]byte("]"), 100)) + `,` + config + `}`,
 		"other type":    `{"mediaType":"application/x",` + config + `}`,
-		"no config":     `{"layers":[]}`,
+		"no config":     `{"schemaVersion":2,"layers":[]}`,
 		"both":          `{` + config + `,"manifests":[{"digest":"` + string(blobDigest(1)) + `"}]}`,
-		"bad digest":    `{"config":{"digest":"sha256:12","size":1}}`,
+		"bad digest":    `{"schemaVersion":2,"config":{"digest":"sha256:12","size":1}}`,
 		"bad subject":   `{` + config + `,"subject":{"digest":"x"}}`,
 		"more behind":   `{` + config + `} {}`,
-		"negative size": `{"config":{"digest":"` + string(blobDigest(1)) + `","size":-1}}`,
-		"huge number":   `{"config":{"digest":"` + string(blobDigest(1)) + `","size":` + nines + `}}`,
-		"fraction":      `{"config":{"digest":"` + string(blobDigest(1)) + `","size":1.5}}`,
+		"negative size": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":-1}}`,
+		"huge number":   `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":` + nines + `}}`,
+		"fraction":      `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":1.5}}`,
 		"long type":     `{"mediaType":"` + strings.Repeat("x", 1<<20) + `",` + config + `}`,
-		"NUL in digest": `{"config":{"digest":"` + string(blobDigest(1)[:70]) + `\u0000","size":1}}`,
+		"NUL in digest": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)[:70]) + `\u0000","size":1}}`,
+		"no version":    `{` + strings.TrimPrefix(config, `"schemaVersion":2,`) + `}`,
+		"wrong data":    `{` + config + `,"layers":[{"digest":"` + string(blobDigest(1)) + `","size":1,"data":"eA=="}]}`,
 		"comma":         `{` + config + `,}`,
 		"no colon":      `{"a" 1,` + config + `}`,
 		"not UTF-8": `{` + config + `,"subject":{"digest":"` + string(blobDigest(1)) + `"},"annotations":{"a":"` +
@@ -40,7 +42,7 @@ func TestBadManifests(t *testing.T) {
 		"layers, Layers":   `{` + config + `,"layers":[],"Layers":[{"digest":"` + string(blobDigest(1)) + `"}]}`,
 		"layerſ":           `{` + config + `,"layerſ":[]}`,
 		"Digest":           `{` + config + `,"layers":[{"Digest":"` + string(blobDigest(1)) + `","size":1}]}`,
-		"SIZE in a config": `{"config":{"digest":"` + string(blobDigest(1)) + `","size":1,"SIZE":2}}`,
+		"SIZE in a config": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":1,"SIZE":2}}`,
 	} {
 		_, err := ParseManifest(TypeOCIManifest, []byte(body))
 		if !errors.Is(err, ErrManifestInvalid) {
@@ -65,11 +67,11 @@ func TestOtherTypesAreTakenAsTheyAre(t *testing.T) {
 	for body, want := range map[string]digest.Digest{
 		`{}`: "",
 		`{"schemaVersion":"1.0","config":"none","layers":{"a":1},"LAYERS":2,` + subject + `}`: blobDigest(1),
-		`{"subject":[{"name":"x"}]}`:           "",
-		`{"subject":{"name":"x"}}`:             "",
-		`{"subject":{"digest":"sha256:12"}}`:   "",
-		`{"annotations":{"a":{"b":1}}}`:        "",
-		`{"manifests":[{"digest":"no such"}]}`: "",
+		`{"subject":[{"name":"x"}]}`:         "",
+		`{"subject":{"name":"x"}}`:           "",
+		`{"subject":{"digest":"sha256:12"}}`: "",
+		`{"annotations":{"a":{"b":1}}}`:      "",
+		`{"manifests":{"digest":"no such"}}`: "",
 	} {
 		p, err := ParseManifest("application/vnd.example+json", []byte(body))
 		if err != nil || p.Subject != want || len(p.Blobs)+len(p.Manifests) > 0 {
@@ -88,9 +90,9 @@ func TestOtherTypesAreObjects(t *testing.T) {
 }
 
 func TestUnknownFieldsOfImages(t *testing.T) {
-	body := fmt.Sprintf(`{"config":{"mediaType":"c","digest":%q,"size":1,"platform":{"OS":"x","os":"y"}},
+	body := fmt.Sprintf(`{"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1,"platform":{"OS":"x","os":"y"}},
 		"annotations":{"digest":"1","Digest":"2"},
-		"layers":[{"digest":%q,"size":1e0,"data":"eA==","annotations":{"Size":"1","size":"2"}},
+		"layers":[{"digest":%q,"size":1e0,"blob":"eA==","annotations":{"Size":"1","size":"2"}},
 			{"mediaType":"l","digest":%q,"size":1,"urls":["x"]}],
 		"x":{"Layers":[],"layers":[]}}`, blobDigest(0), blobDigest(1), blobDigest(2))
 	if _, err := ParseManifest(TypeOCIManifest, []byte(body)); !errors.Is(err, ErrManifestInvalid) {
@@ -128,7 +130,7 @@ func TestManifestWithTooManyLayers(t *testing.T) {
 		t.Error(err)
 	}
 	_, err := ParseManifest(TypeOCIManifest, image("a", append(layers, blobDigest(0)), "").Body)
-	if err == nil || !strings.Contains(err.Error(), "more than 2000 layers") {
+	if err == nil || !strings.Contains(err.Error(), "more than 12000 layers") {
 		t.Errorf("one more: %v", err)
 	}
 }
@@ -136,7 +138,7 @@ func TestManifestWithTooManyLayers(t *testing.T) {
 // A manifest of 4 MiB of empty descriptors would take half a gigabyte of memory on every node. It is refused before it
 // is decoded, and of unknown types only the common fields are decoded.
 func TestManifestsThatNeedMuchMemory(t *testing.T) {
-	many := func(n int) []byte { return []byte(`{"layers":[` + strings.Repeat("{},", n) + `{}]}`) }
+	many := func(n int) []byte { return []byte(`{"config":{},"layers":[` + strings.Repeat("{},", n) + `{}]}`) }
 	for _, kind := range []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, TypeDockerList, ""} {
 		if _, err := ParseManifest(kind, many(maxObjects)); err == nil || !strings.Contains(err.Error(), "objects") {
 			t.Errorf("%q: %v", kind, err)
@@ -147,7 +149,7 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 		t.Errorf("too many URLs: %v", err)
 	}
 	p, err := ParseManifest(TypeOCIManifest,
-		[]byte(`{"config":{"digest":"`+string(blobDigest(0))+`","annotations":{"a":"b"}}}`))
+		[]byte(`{"schemaVersion":2,"config":{"digest":"`+string(blobDigest(0))+`","annotations":{"a":"b"}}}`))
 	if err != nil || p.Blobs[0].Annotations != nil {
 		t.Errorf("a push waits for copies with %+v, %v", p.Blobs, err)
 	}
@@ -159,7 +161,7 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 	if _, err := ParseManifest("application/x", keys); err == nil || !strings.Contains(err.Error(), "keys") {
 		t.Errorf("too many keys: %v", err)
 	}
-	body := many(MaxManifest/3 - 100)
+	body := bytes.Replace(many(MaxManifest/3-100), []byte(`"config":{},`), nil, 1)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := ParseManifest("application/x", body); err != nil {

@@ -92,10 +92,12 @@ func TestListedReferrerCantBeDeleted(t *testing.T) {
 	img := push(t, s, "a", []int{0}, "")
 	attestation := push(t, s, "a", []int{1}, img)
 	for i := range 20 { // older indexes of a fallback tag, which don't prevent the deletion
-		list := fmt.Appendf(nil, `{"manifests":[{"digest":%q,"size":1}],"annotations":{"n":"%d"}}`, attestation, i)
+		list := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1}],"annotations":{"n":"%d"}}`,
+			attestation, i)
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(list), MediaType: TypeOCIIndex, Body: list})
 	}
-	index := fmt.Appendf(nil, `{"manifests":[{"digest":%q,"size":1},{"digest":%q,"size":1}]}`, img, attestation)
+	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1},{"digest":%q,"size":1}]}`,
+		img, attestation)
 	must(t, s,
 		PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: TypeOCIIndex, Body: index, Tags: []Tag{"1"}})
 	for _, d := range []digest.Digest{img, attestation} {

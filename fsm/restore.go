@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -164,7 +165,13 @@ func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
 	if err != nil {
 		return err
 	}
-	if missing := missing(c.tx, r, parsed, true); len(missing) > 0 {
+	needed := parsed
+	if c.policyOf(c.repo(r).Name).SparseIndexes { // the index still needs those of its manifests that can be restored
+		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(d Descriptor) bool {
+			return !c.hasManifest(r, hashOf(d.Digest))
+		})
+	}
+	if missing := missing(c.tx, r, needed, true); len(missing) > 0 {
 		return &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	c.removeManifest(r.trash(), h, rec)

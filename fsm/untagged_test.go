@@ -37,7 +37,7 @@ func TestPulledPlatformStays(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	child := image("a", []digest.Digest{blobDigest(1)}, "")
 	must(t, s, child)
-	body := fmt.Appendf(nil, `{"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
 		TypeOCIManifest, child.Digest, len(child.Body))
 	must(t, s,
 		PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: []Tag{"x"}})

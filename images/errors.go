@@ -42,16 +42,6 @@ func (e *DigestError) Error() string {
 	return fmt.Sprintf("the manifest's bytes have the digest %s, not the one in the path", e.Actual)
 }
 
-// SizeError says that a manifest gives a blob the wrong size. Sizes are in bytes.
-type SizeError struct {
-	Digest          digest.Digest
-	Claimed, Actual int64
-}
-
-func (e *SizeError) Error() string {
-	return fmt.Sprintf("the manifest gives %s a size of %d bytes, but it has %d", e.Digest, e.Claimed, e.Actual)
-}
-
 // IsUnknown reports whether err says that a repository, a manifest or a blob doesn't exist.
 func IsUnknown(err error) bool {
 	return errors.Is(err, fsm.ErrManifestUnknown) || errors.Is(err, fsm.ErrNameUnknown) ||

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -32,7 +30,7 @@ const (
 
 // Push is a manifest to store.
 type Push struct {
-	// MediaType may be empty if the manifest names its own.
+	// MediaType may be empty or generic, see fsm.ParseManifest.
 	MediaType string
 	Body      []byte
 	// Tags are set besides the tag of the reference.
@@ -43,7 +41,7 @@ type Push struct {
 
 // Put stores a manifest once enough nodes have synced the blobs that it references. That can take minutes.
 //
-// A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, a *SizeError, or an
+// A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, an *fsm.SizeError, or an
 // *fsm.MissingError if the repository lacks something that it references, or no node has its bytes.
 // Rules refuse with fsm.ErrConditionFailed,
 // fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
@@ -143,23 +141,15 @@ func (m *Manifests) references(
 	ctx context.Context, who Caller, repo fsm.Repo, p fsm.Parsed,
 ) (blobs []model.Blob, at uint64, err error) {
 	at = m.state.AppliedIndex()
-	found, err := m.state.BlobsOf(repo, p)
+	found, err := m.state.References(repo, p)
 	// What is missing may have been pushed through another node.
-	if _, missing := errors.AsType[*fsm.MissingError](err); missing || len(p.Optional) > 0 {
+	if err != nil || found.Partial {
 		if err = m.log.waitLatest(ctx, who); err == nil {
 			at = m.state.AppliedIndex()
-			found, err = m.state.BlobsOf(repo, p)
+			found, err = m.state.References(repo, p)
 		}
 	}
-	if err != nil {
-		return nil, 0, err
-	}
-	for _, d := range slices.Concat(p.Blobs, p.Others) {
-		if b, isBlob := found[d.Digest]; isBlob && d.Size != b.Size {
-			return nil, 0, &SizeError{Digest: d.Digest, Claimed: d.Size, Actual: b.Size}
-		}
-	}
-	return slices.Collect(maps.Values(found)), at, nil
+	return found.Blobs, at, err
 }
 
 // ensureCopies waits until enough nodes have the blobs. It stops when there is no quorum, without which the push

@@ -23,7 +23,9 @@ type Config struct {
 	ClientCerts *auth.ClientCertVerifier
 	// Closed requires a login even before the first user exists.
 	Closed bool
-	Now    func() time.Time // default time.Now
+	// TokenTTL is how long an access token is valid; 0 means five minutes.
+	TokenTTL time.Duration
+	Now      func() time.Time // default time.Now
 	// Dial connects to OpenID issuers and LDAP servers; nil uses the machine's network.
 	Dial identity.DialFunc
 }

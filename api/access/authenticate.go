@@ -42,9 +42,12 @@ func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapsh
 			"the request has %d Authorization headers; send one", len(given))
 	case hasScheme(r, "Bearer"):
 		_, token, _ := strings.Cut(given[0], " ")
-		return a.byToken(strings.TrimSpace(token), s.Permissions)
+		if token = strings.TrimSpace(token); auth.IsSecret(token) {
+			return a.byPassword(r.Context(), x, s, "", token)
+		}
+		return a.byToken(token, s.Permissions)
 	case hasScheme(r, "Basic"):
-		name, password, ok := r.BasicAuth()
+		name, password, ok := parseBasic(given[0])
 		if !ok {
 			return auth.Caller{}, unauthorized("the Authorization header is not NAME:PASSWORD in base64")
 		}
@@ -88,6 +91,7 @@ func (a *authenticator) byToken(token string, perms *auth.Permissions) (auth.Cal
 func (a *authenticator) byPassword(
 	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
 ) (auth.Caller, error) {
+	name = a.accountOf(s, name, password)
 	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
 		x.Claimed = p.Name
 	}

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// accessLife is how long an access token is valid.
+	// accessLife is the default of Config.TokenTTL.
 	accessLife = 5 * time.Minute
-	// refreshLife is how long `docker login` and `pier login` last.
+	// refreshLife is how long `pier login` lasts.
 	refreshLife = 30 * 24 * time.Hour
 	// sessionLife is how long a browser stays logged in.
 	sessionLife = 12 * time.Hour

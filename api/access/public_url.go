@@ -30,6 +30,16 @@ func (n Network) origin(r *http.Request) string {
 	return scheme + "://" + host
 }
 
+// ClaimedOrigin returns the scheme and host at which the client reached the registry, by the headers of any proxy. A
+// client can forge them, so use the result only in an answer to this client that no cache stores.
+func (n Network) ClaimedOrigin(r *http.Request) string {
+	if n.PublicURL != "" {
+		return n.origin(r)
+	}
+	scheme, host := forwardedOrigin(r, true, true)
+	return scheme + "://" + host
+}
+
 // HostName returns the host of a Host header or an address in lower case, without its port.
 func HostName(address string) string {
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(HostOf(address), "[]"), "."))

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -10,18 +11,35 @@ import (
 // requested returns the scheme and host of the client's own request, before a trusted proxy forwarded it. The scheme is
 // also accepted from an untrusted proxy on this machine: a client that forges the scheme exposes only its own password.
 func (n Network) requested(r *http.Request) (scheme, host string) {
+	trusted := n.IsProxy(r.RemoteAddr)
+	return forwardedOrigin(r, trusted || fromLoopback(r), trusted)
+}
+
+// forwardedOrigin returns the scheme and host of a request. The arguments say whether the headers of proxies count.
+func forwardedOrigin(r *http.Request, trustScheme, trustHost bool) (scheme, host string) {
 	scheme, host = "http", r.Host
 	if r.TLS != nil {
 		scheme = "https"
 	}
-	trusted := n.IsProxy(r.RemoteAddr)
-	if s := firstForwarded(r, "X-Forwarded-Proto"); (s == "http" || s == "https") && (trusted || fromLoopback(r)) {
+	s := strings.ToLower(cmp.Or(firstForwarded(r, "X-Forwarded-Proto"), forwardedParameter(r, "proto")))
+	if trustScheme && (s == "http" || s == "https") {
 		scheme = s
 	}
-	if h := firstForwarded(r, "X-Forwarded-Host"); h != "" && trusted {
-		host = h
+	if !trustHost {
+		return scheme, host
 	}
+	host = cmp.Or(firstForwarded(r, "X-Forwarded-Host"), forwardedParameter(r, "host"), host)
 	return scheme, host
+}
+
+// forwardedParameter returns a parameter that the first proxy has put into the header Forwarded (RFC 7239).
+func forwardedParameter(r *http.Request, name string) string {
+	for pair := range strings.SplitSeq(firstForwarded(r, "Forwarded"), ";") {
+		if key, value, _ := strings.Cut(strings.TrimSpace(pair), "="); strings.EqualFold(key, name) {
+			return strings.Trim(value, `"`)
+		}
+	}
+	return ""
 }
 
 // firstForwarded returns what the first of several proxies added to a header.

@@ -148,7 +148,7 @@ func TestWrongJobs(t *testing.T) {
 					t.Errorf("%s: the answer shows a part of the rule: %s", name, got.Content)
 				}
 			}
-			if got := f.DoOn(f.Nodes[1], "GET", "/token?scope=repository:team/app:push", nil,
+			if got := f.DoOn(f.Nodes[1], "GET", "/token?account=ci", nil,
 				apitest.BasicOf("ci", token)); got.StatusCode != 401 && got.StatusCode != 429 && got.StatusCode != 431 {
 				t.Errorf("%s as a password: %d %s", name, got.StatusCode, got.Content)
 			}

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"time"
@@ -34,18 +35,19 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	c.warnOfExpiry(x, caller)
 	password := params.Get("password")
 	if r.Method != http.MethodPost {
-		_, password, _ = r.BasicAuth()
+		_, password, _ = parseBasic(r.Header.Get("Authorization"))
 	} else if params.Get("grant_type") == "refresh_token" {
 		password = params.Get("refresh_token")
 	}
 	return c.sendToken(w, keys, caller, params, offline, password)
 }
 
-// tokenCaller returns the caller and the parameters of a request, and whether it asks for a refresh token too.
+// tokenCaller returns the caller and the parameters of a request, and whether it gets a refresh token too.
 func (c *Control) tokenCaller(
 	w http.ResponseWriter, r *http.Request, x *request.Info,
 ) (caller auth.Caller, params url.Values, offline bool, err error) {
 	if r.Method == http.MethodPost {
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // some clients send none
 		if err := ReadForm(w, r); err != nil {
 			return caller, nil, false, err
 		}
@@ -57,19 +59,30 @@ func (c *Control) tokenCaller(
 	if s.empty { // a token would allow nothing, and the client couldn't show why
 		return caller, nil, false, ErrLogin
 	}
-	if r.Method == http.MethodPost {
-		form := r.PostForm
-		caller, err = c.byForm(x, r, s, form)
-		return caller, form, form.Get("access_type") == "offline" && form.Get("grant_type") != "refresh_token", err
+	switch {
+	case r.Method == http.MethodPost:
+		params = tokenForm(r)
+		caller, err = c.byForm(x, r, s, params)
+	case hasScheme(r, "Bearer"):
+		err = unauthorized("an access token can't be used to log in; send a name and a password")
+	default:
+		params = r.URL.Query()
+		caller, err = c.authenticate(x, r, s)
 	}
-	if hasScheme(r, "Bearer") {
-		return caller, nil, false, unauthorized("an access token can't be used to log in; send a name and a password")
+	if err == nil && caller.Kind == auth.KindAnonymous && params.Get("scope") == "" &&
+		params.Get("account")+params.Get("username") != "" { // the client would report a successful login
+		err = unauthorized("the password is empty")
 	}
-	caller, err = c.authenticate(x, r, s)
-	// A refresh token replaces a password. A client with a certificate gets no refresh token: the token would stay
-	// valid after this node stops accepting the CA.
-	params = r.URL.Query()
-	return caller, params, params.Get("offline_token") == "true" && r.Header.Get("Authorization") != "", err
+	return caller, params, r.Method == http.MethodPost && wantsRefreshToken(params), err
+}
+
+// wantsRefreshToken reports whether a form asks for a refresh token, and should get one. Docker and other clients would
+// store it in place of the password, where many programs don't look for it. So only `pier login` trades a password
+// for one.
+func wantsRefreshToken(form url.Values) bool {
+	grant := form.Get("grant_type")
+	return form.Get("access_type") == "offline" && grant != "refresh_token" &&
+		(grant != "password" || form.Get("client_id") == client.ID)
 }
 
 // ReadForm reads the form of a POST. It returns an *apierr.Error if reading takes longer than formTime, or if the form
@@ -92,6 +105,10 @@ func (c *Control) byForm(x *request.Info, r *http.Request, s *Snapshot, form url
 	x.Login = true
 	if c.isExposed(r) {
 		return auth.Caller{}, errPlaintext
+	}
+	if form.Get("grant_type") == "password" && form.Get("password") == "" {
+		r.Header.Del("Authorization")
+		return c.authenticate(x, r, s) // as without credentials
 	}
 	switch form.Get("grant_type") {
 	case "password":
@@ -123,7 +140,7 @@ func (c *Control) sendToken(
 	if err != nil {
 		return err
 	}
-	now := c.Now()
+	now, life := c.Now(), cmp.Or(c.TokenTTL, accessLife)
 	scopes = s.Permissions.FilterScopes(caller, scopes)
 	groups := caller.Groups
 	caller.Groups = s.Permissions.Granted(groups)
@@ -134,7 +151,7 @@ func (c *Control) sendToken(
 	if noRefresh == nil {
 		signer = keys.ThatSigned(password)
 	}
-	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedLife(accessLife, caller, now))
+	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedLife(life, caller, now))
 	if err != nil {
 		return err
 	}

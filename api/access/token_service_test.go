@@ -55,10 +55,12 @@ func TestTokensEndWithAnOldSecret(t *testing.T) {
 		for name, got := range map[string]apitest.Answer{
 			"Basic": f.DoOn(f.Nodes[0], "GET", "/token?offline_token=true", nil, apitest.BasicOf("root", forged.Text)),
 			"refresh_token": f.PostToken(f.Nodes[0],
-				url.Values{"grant_type": {"refresh_token"}, "refresh_token": {forged.Text}, "access_type": {"offline"}}),
+				url.Values{"grant_type": {"refresh_token"}, "refresh_token": {forged.Text}, "access_type": {"offline"},
+					"client_id": {"pier"}}),
 			"password": f.PostToken(f.Nodes[0], url.Values{
 				"grant_type": {"password"}, "username": {"root"}, "password": {forged.Text}, "refresh_token": {"x"},
 				"access_type": {"offline"},
+				"client_id":   {"pier"},
 			}),
 		} {
 			tokens := f.IssuedToken(got)
@@ -139,15 +141,16 @@ func TestRefreshTokensAreAskedFor(t *testing.T) {
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").Content,
 			&ci))
 		password := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}}
-		offline := f.IssuedToken(f.PostToken(f.Nodes[0], with(password, "access_type", "offline")))
+		offline := f.IssuedToken(f.PostToken(f.Nodes[0], with(with(password, "access_type", "offline"), "client_id", "pier")))
 		refresh := url.Values{
 			"grant_type": {"refresh_token"}, "refresh_token": {offline.RefreshToken}, "access_type": {"offline"},
+			"client_id": {"pier"},
 		}
 		for name, x := range map[string]struct {
 			got  apitest.Answer
 			want bool
 		}{
-			"offline":   {f.Do("GET", "/token?offline_token=true", nil, root), true},
+			"offline":   {f.Do("GET", "/token?offline_token=true", nil, root), false},
 			"not said":  {f.Do("GET", "/token", nil, root), false},
 			"no":        {f.Do("GET", "/token?offline_token=false", nil, root), false},
 			"a form":    {f.PostToken(f.Nodes[0], with(password, "access_type", "online")), false},
@@ -255,7 +258,8 @@ func TestTokenForms(t *testing.T) {
 		}
 		form := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}, "service": {
 			"pier",
-		}, "access_type": {"offline"}, "scope": {"repository:a:pull"}}
+		}, "access_type": {"offline"},
+			"client_id": {"pier"}, "scope": {"repository:a:pull"}}
 		var first, second apitest.TokenAnswer
 		f.Must(nil, json.Unmarshal(f.Want(post(form), 200, "").Content, &first))
 		if first.RefreshToken == "" {
@@ -278,7 +282,7 @@ func TestTokenForms(t *testing.T) {
 		}
 		f.Want(post(url.Values{"grant_type": {"magic"}}), 400, apierr.Unsupported)
 		f.Want(post(url.Values{"grant_type": {strings.Repeat("x", 32<<10)}}), 400, apierr.Unsupported)
-		f.Want(f.Do("GET", "/token?scope=nonsense", nil), 400, apierr.Unsupported)
+		f.Want(f.Do("GET", "/token?scope=nonsense", nil), 200, "")
 		f.Want(f.Do("GET", "/token", nil, "Authorization: "+"Bearer "+first.Token), 401, apierr.Unauthorized)
 	})
 }
@@ -294,7 +298,8 @@ func TestTokensDontOutliveTheirSecret(t *testing.T) {
 			Name: "ci", Robot: true,
 			Secrets: []fsm.RobotSecret{{ID: kept.ID, Hash: kept.Hash, Expires: time.Now().Add(time.Hour).UnixMilli()}},
 		}})
-		secret := url.Values{"grant_type": {"password"}, "username": {"ci"}, "password": {text}, "access_type": {"offline"}}
+		secret := url.Values{"grant_type": {"password"}, "username": {"ci"}, "password": {text}, "access_type": {"offline"},
+			"client_id": {"pier"}}
 		if first := f.IssuedToken(f.PostToken(f.Nodes[0], secret)); first.ExpiresIn != 270 || first.RefreshToken != "" {
 			t.Errorf("%+v", first)
 		}
@@ -315,6 +320,7 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		f.User("alice", "push:a")
 		login := url.Values{
 			"grant_type": {"password"}, "username": {"alice"}, "password": {"alice's-password"}, "access_type": {"offline"},
+			"client_id": {"pier"},
 		}
 		first := f.IssuedToken(f.PostToken(f.Nodes[0], login))
 		own := apitest.BasicOf("alice", first.RefreshToken)
@@ -329,10 +335,10 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		}
 		said(f.Do("GET", "/v2/", nil, apitest.BasicOf("root", first.RefreshToken)), "another user")
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", first.Token)), 401, apierr.Unauthorized)
-		// Clients get the same refresh token again. A new one would outlive a secret of the cluster that was replaced.
-		if docker.RefreshToken != first.RefreshToken {
-			t.Error("a refresh token is exchanged for another one")
+		if docker.RefreshToken != "" {
+			t.Error("Docker would drop the token from the field that other programs read")
 		}
+		// A form gets the same refresh token again. A new one would outlive a secret of the cluster that was replaced.
 		login.Set("password", first.RefreshToken)
 		if form := f.IssuedToken(f.DoOn(f.Nodes[0], "POST", "/token", []byte(login.Encode()),
 			"Content-Type: application/x-www-form-urlencoded",
@@ -341,10 +347,9 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		}
 		f.StopCopying()
 		time.Sleep(29 * 24 * time.Hour)
-		again := f.IssuedToken(f.DoOn(f.Nodes[1], "GET", "/token?offline_token=true", nil,
-			apitest.BasicOf("alice", docker.RefreshToken)))
+		again := f.IssuedToken(f.PostToken(f.Nodes[1], login))
 		time.Sleep(24*time.Hour + time.Second)
-		for _, text := range []string{first.RefreshToken, docker.RefreshToken, again.RefreshToken} {
+		for _, text := range []string{first.RefreshToken, again.RefreshToken} {
 			said(f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", text)), "has expired")
 		}
 		login.Set("password", "alice's-password")

@@ -17,7 +17,8 @@ import (
 func TestPlatformsOfAnAttacker(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		index := `{"manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],"padding":"%*s"}`
+		index := `{"schemaVersion":2,"manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],` +
+			`"padding":"%*s"}`
 		f.Want(f.Do("PUT", "/v2/a/manifests/small", fmt.Appendf(nil, index, 1, ""), "Content-Type: x/y"), 201, "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/large", fmt.Appendf(nil, index, 1<<17, ""), "Content-Type: x/y"), 201, "")
 		var got client.Tags
@@ -38,7 +39,7 @@ func TestPlatformsOfAnotherRepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		hidden := f.PushBlob(f.Nodes[0], "hidden", []byte(`{"os":"secret"}`))
-		index := fmt.Appendf(nil, `{"config":{"digest":%q,"size":1}}`, hidden)
+		index := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"digest":%q,"size":1}}`, hidden)
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 		body := f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content
 		if bytes.Contains(body, []byte("secret")) {

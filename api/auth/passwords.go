@@ -70,9 +70,17 @@ func CheckHash(hash []byte) error {
 	return nil
 }
 
+const secretPrefix = "pier_"
+
+// IsSecret reports whether text has the form of the secrets that NewSecret returns.
+func IsSecret(text string) bool {
+	random, ok := strings.CutPrefix(text, secretPrefix)
+	return ok && len(random) >= 52 && random == strings.ToUpper(random) // unlike the name of an account
+}
+
 // NewSecret returns a new secret for a robot or a personal token, and the record of it that the state stores.
 func NewSecret() (text string, kept Secret) {
-	text = "pier_" + rand.Text() + rand.Text()
+	text = secretPrefix + rand.Text() + rand.Text()
 	sum := sha256.Sum256([]byte(text))
 	return text, Secret{ID: rand.Text()[:8], Hash: sum[:]}
 }

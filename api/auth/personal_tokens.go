@@ -78,3 +78,16 @@ func (d *Permissions) LongestToken(c Caller) time.Duration {
 	}
 	return tokenLife
 }
+
+// OwnerOf returns the name of the robot or user that has a secret, or "". It ignores the expiry.
+func (d *Permissions) OwnerOf(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	same := func(s Secret) bool { return subtle.ConstantTimeCompare(sum[:], s.Hash) == 1 }
+	for name, p := range d.principals {
+		if slices.ContainsFunc(p.Secrets, same) ||
+			slices.ContainsFunc(p.Tokens, func(t PersonalToken) bool { return same(t.Secret) }) {
+			return name
+		}
+	}
+	return ""
+}

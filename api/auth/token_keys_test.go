@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -303,11 +304,22 @@ func TestGrantable(t *testing.T) {
 	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes)}); err != nil {
 		t.Error(err)
 	}
-	for _, bad := range []string{
-		"repository", "repository:", ":x:pull", "repository::pull", strings.Repeat("repository:a:pull ", maxScopes+1),
+	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes+1)}); err == nil {
+		t.Error("too many scopes are accepted")
+	}
+}
+
+func TestOlderFormsOfScopes(t *testing.T) {
+	for text, want := range map[string]string{
+		"repository(plugin):a/b:pull":                     "[repository:a/b:pull]",
+		"repository%3Aa%2Fb%3Apull%2Cpush":                "[repository:a/b:pull,push]",
+		"repository:a:pull,repository:b:push,pull":        "[repository:a:pull repository:b:push,pull]",
+		"repository:/a/b/:pull":                           "[repository:a/b:pull]",
+		"repository repository: :x:pull repository::pull": "[]",
+		"openid repository:a:pull":                        "[repository:a:pull]",
 	} {
-		if _, err := ParseScopes([]string{bad}); err == nil {
-			t.Errorf("scope %.40q is accepted", bad)
+		if got, err := ParseScopes([]string{text}); err != nil || fmt.Sprint(got) != want {
+			t.Errorf("%s: %v, %v, want %s", text, got, err, want)
 		}
 	}
 }

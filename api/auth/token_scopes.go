@@ -2,6 +2,8 @@ package auth
 
 import (
 	"fmt"
+	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -41,20 +43,25 @@ func RepositoryScope(repo string, right Right) Scope {
 	return Scope{Type: "repository", Name: repo, Actions: actions}
 }
 
-// ParseScopes parses scope parameters. Each may hold several scopes, separated by spaces. The type ends at the first
-// colon and the actions begin after the last, because a name can contain the port of a host.
+// ParseScopes parses scope parameters. Each may hold several scopes, separated by spaces or commas. The type ends at
+// the first colon and the actions begin after the last, because a name can contain the port of a host. A scope in
+// another form is left out, as a scope without rights is. The error says that there are too many.
 func ParseScopes(params []string) ([]Scope, error) {
 	var out []Scope
 	for _, param := range params {
-		for text := range strings.FieldsSeq(param) {
+		if plain, err := url.QueryUnescape(param); err == nil { // some clients escape twice
+			param = plain
+		}
+		for text := range strings.FieldsSeq(nextScope.ReplaceAllString(param, " $1")) {
 			first, last := strings.IndexByte(text, ':'), strings.LastIndexByte(text, ':')
 			if first <= 0 || last <= first+1 {
-				return nil, fmt.Errorf("scope %.120q: want TYPE:NAME:ACTION,ACTION", text)
+				continue
 			}
 			if len(out) == maxScopes {
 				return nil, fmt.Errorf("more than %d scopes", maxScopes)
 			}
-			s := Scope{Type: text[:first], Name: text[first+1 : last]}
+			kind, _, _ := strings.Cut(text[:first], "(") // old clients add a class, as in repository(plugin)
+			s := Scope{Type: kind, Name: strings.Trim(text[first+1:last], "/")}
 			for a := range strings.SplitSeq(text[last+1:], ",") {
 				// Unknown actions are dropped, because clients could make them long.
 				if (a == allActions || slices.Contains(repositoryRights, a)) && !slices.Contains(s.Actions, a) {
@@ -66,6 +73,9 @@ func ParseScopes(params []string) ([]Scope, error) {
 	}
 	return out, nil
 }
+
+// nextScope finds a comma that begins another scope, not another action.
+var nextScope = regexp.MustCompile(`,((?:repository|registry)[:(])`)
 
 // TokenScope limits what a token allows. The limit stays even if the caller gains more rights later.
 type TokenScope struct {

@@ -35,6 +35,9 @@ type accessToken struct {
 	ends time.Time
 }
 
+// ID is the client_id of this client at the token service.
+const ID = "pier"
+
 // controlScope is the token scope that the admin API needs, besides those of repositories.
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
@@ -71,7 +74,7 @@ type TokenAnswer struct {
 
 func (c *Client) token(ctx context.Context, form url.Values, scope string) (out TokenAnswer, err error) {
 	form.Set("service", "pier")
-	form.Set("client_id", "pier")
+	form.Set("client_id", ID)
 	form.Set("scope", scope)
 	body := strings.NewReader(form.Encode())
 	resp, err := c.send(ctx, http.MethodPost, "/token", "", "application/x-www-form-urlencoded", body)

@@ -72,7 +72,7 @@ func TestTags(t *testing.T) {
 			"?n=1e9":                           "",
 			"?n=-1":                            "",
 			"?n=x":                             "",
-			"?n=":                              "",
+			"?n=&last=t23":                     `{"name":"a","tags":["t24"]}`,
 			"?n=2&last=t10":                    `{"name":"a","tags":["t11","t12"]}`,
 			"?n=2&last=t09zz":                  `{"name":"a","tags":["t11","t12"]}`,
 			"?last=t23":                        `{"name":"a","tags":["t24"]}`,
@@ -185,14 +185,14 @@ const noReferrers = `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","
 func TestReferrers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		subject, _ := f.PushImage(f.Nodes[0], "a", "t", "")
+		subject, manifest := f.PushImage(f.Nodes[0], "a", "t", "")
 		path := "/v2/a/referrers/" + subject.String()
 		config := []byte("{}")
 		attach := func(i int, kind, note string) {
 			f.Helper()
 			extra := fmt.Sprintf(
-				`,"artifactType":%q,"annotations":{"i":"%d","note":%q},"subject":{"mediaType":%q,"digest":%q,"size":1}`,
-				kind, i, note, fsm.TypeOCIManifest, subject)
+				`,"artifactType":%q,"annotations":{"i":"%d","note":%q},"subject":{"mediaType":%q,"digest":%q,"size":%d}`,
+				kind, i, note, fsm.TypeOCIManifest, subject, len(manifest))
 			got := f.Want(f.Do("PUT", fmt.Sprintf("/v2/a/manifests/ref-%d", i), apitest.Image(extra, config),
 				apitest.TypeManifest), 201, "")
 			f.WantHeader(got, "OCI-Subject: "+subject.String())

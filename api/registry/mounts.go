@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"pier/api/access"
+	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
 )
@@ -15,12 +16,9 @@ import (
 func (g *uploads) mount(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session,
 ) (mounted bool, err error) {
-	d, err := fsm.ParseDigest(r.URL.Query().Get("mount"))
-	if err != nil {
-		return false, err
-	}
+	d, err := digestParameter(r, "mount")
 	from, ok := mountSource(r)
-	if !ok {
+	if err != nil || !ok {
 		return false, nil
 	}
 	allowed, err := s.ForMount(from)
@@ -49,6 +47,6 @@ func mountSource(r *http.Request) (fsm.Repo, bool) {
 	if query.Get("from") == "" {
 		return "", true
 	}
-	from, err := fsm.ParseRepo(query.Get("from"))
+	from, err := fsm.ParseRepo(request.Unescape(query.Get("from")))
 	return from, err == nil
 }

@@ -27,7 +27,7 @@ type page struct {
 // parsePage parses the parameters n and last. It reduces n to limit.
 func parsePage(query url.Values, limit int) (page, error) {
 	p := page{after: query.Get("last"), n: limit}
-	if !query.Has("n") {
+	if query.Get("n") == "" {
 		return p, nil
 	}
 	n, ok := parseOffset(query.Get("n"))

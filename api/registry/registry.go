@@ -52,6 +52,7 @@ func New(node access.Node, state *fsm.State, all *images.Images, ac *access.Cont
 func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	x.Route = "invalid"
+	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0") // old clients look for it
 	rt, err := parseRoute(r.URL.EscapedPath())
 	if errors.Is(err, fsm.ErrTagInvalid) && r.Method != http.MethodPut {
 		return fsm.ErrManifestUnknown // no manifest has an invalid tag
@@ -60,9 +61,6 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	x.Route = string(rt.kind)
-	if rt.kind == kindRoot {
-		w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0") // for old clients
-	}
 	if err := g.checkNamespace(r); err != nil {
 		return err
 	}

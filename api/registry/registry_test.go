@@ -35,7 +35,7 @@ func TestBadNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for _, name := range []string{
-			"UPPER", "a//b", "a/../b", "..", "%61", "a%2Fb", "-a", "a-", "a..b", "a___b", "ä", strings.Repeat("x", 300),
+			"UPPER", "a/../b", "..", "%41", "a%2F..", "-a", "a-", "a..b", "a___b", "ä", strings.Repeat("x", 300),
 		} {
 			for _, c := range []struct{ method, rest string }{
 				{"GET", "/tags/list"}, {"GET", "/manifests/t"}, {"PUT", "/manifests/t"}, {"DELETE", "/manifests/t"},

@@ -177,6 +177,7 @@ func (g *base) relayOnce(
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
 	}
+	g.addUploadURL(resp.Header, r)
 	return true, g.copyAnswer(w, resp, answer, body)
 }
 

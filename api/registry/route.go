@@ -3,7 +3,6 @@ package registry
 import (
 	"cmp"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -44,26 +43,30 @@ type route struct {
 const Prefix = "/v2"
 
 const (
-	maxPath  = 1024 // more than the longest valid path
+	maxPath  = 2048 // more than the longest valid path, escaped
 	maxOwner = 64
 	maxID    = 128
 )
 
-// parseRoute parses the escaped path of a request, from the right, since repository names contain slashes. Names need
-// no escaping, so a % in one is an error. The last segment may be escaped: some clients escape the colon of a digest.
+// parseRoute parses the escaped path of a request, from the right, since repository names contain slashes. No valid
+// path needs escaping, but clients escape slashes and colons, even twice. Repeated and trailing slashes don't count.
 func parseRoute(escaped string) (route, error) {
-	rest, ok := strings.CutPrefix(escaped, Prefix)
+	if len(escaped) > maxPath {
+		return route{}, fmt.Errorf("%w: the path has %d bytes", fsm.ErrNameInvalid, len(escaped))
+	}
+	rest, ok := strings.CutPrefix(request.Unescape(escaped), Prefix)
 	if !ok || rest != "" && rest[0] != '/' {
 		return route{}, ErrNoEndpoint
 	}
-	if rest == "" || rest == "/" {
+	for strings.Contains(rest, "//") {
+		rest = strings.ReplaceAll(rest, "//", "/")
+	}
+	rest = strings.TrimSuffix(rest, "/")
+	if rest == "" {
 		return route{kind: kindRoot}, nil
 	}
 	if rest == "/_catalog" {
 		return route{kind: kindCatalog}, nil
-	}
-	if len(escaped) > maxPath {
-		return route{}, fmt.Errorf("%w: the path has %d bytes", fsm.ErrNameInvalid, len(escaped))
 	}
 	return parseNamed(rest[1:])
 }
@@ -74,16 +77,12 @@ var ErrNoEndpoint error = apierr.New(404, apierr.Unsupported,
 
 // parseNamed parses what follows /v2/, which begins with a repository.
 func parseNamed(path string) (route, error) {
-	head, last := cutLast(path)
-	if name, ok := strings.CutSuffix(strings.TrimSuffix(path, "/"), "/blobs/uploads"); ok {
+	head, ref := cutLast(path)
+	if name, ok := strings.CutSuffix(path, "/blobs/uploads"); ok {
 		return named(kindUploads, name)
 	}
 	if name, ok := strings.CutSuffix(path, "/tags/list"); ok {
 		return named(kindTags, name)
-	}
-	ref, err := url.PathUnescape(last)
-	if err != nil {
-		return route{}, fmt.Errorf("%w: %.80q", fsm.ErrNameInvalid, last)
 	}
 	if name, ok := strings.CutSuffix(head, "/blobs/uploads"); ok {
 		return parseUpload(name, ref)

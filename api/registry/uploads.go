@@ -13,6 +13,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
@@ -51,10 +52,10 @@ func (g *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *acc
 		if err != nil {
 			return err
 		}
-		g.describe(w, rt.repo, up)
+		g.describe(w, r, rt.repo, up)
 		return accepted(w)
 	}
-	d, err := fsm.ParseDigest(query.Get("digest"))
+	d, err := digestParameter(r, "digest")
 	if err == nil {
 		err = g.images.Blobs.Put(r.Context(), s.Who(), rt.repo, d, r.Body)
 	}
@@ -62,6 +63,10 @@ func (g *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *acc
 		return err
 	}
 	return created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
+}
+
+func digestParameter(r *http.Request, name string) (digest.Digest, error) {
+	return fsm.ParseDigest(request.Unescape(r.URL.Query().Get(name)))
 }
 
 // uploadHandler answers a request for an upload that exists.
@@ -79,16 +84,25 @@ func (g *uploads) find(serve uploadHandler) handler {
 }
 
 // describe sets the upload's location and range. The range of an empty upload is 0-0, as in other registries.
-func (g *uploads) describe(w http.ResponseWriter, repo fsm.Repo, up images.Upload) {
+func (g *uploads) describe(w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload) {
 	rt := route{kind: kindUpload, repo: repo, owner: g.node.ID, upload: up.ID()}
 	h := w.Header()
 	h.Set("Location", rt.path())
 	h.Set("Range", "0-"+strconv.FormatInt(max(up.Size()-1, 0), 10))
 	h.Set("Docker-Upload-UUID", string(rt.owner)+"."+rt.upload)
+	g.addUploadURL(h, r)
 }
 
-func (g *uploads) get(w http.ResponseWriter, _ *http.Request, rt route, _ *access.Session, up images.Upload) error {
-	g.describe(w, rt.repo, up)
+// addUploadURL repeats the Location of an upload as a whole URL, which Ollama needs. Location itself stays a path, so
+// that other clients work behind any proxy.
+func (g *base) addUploadURL(h http.Header, r *http.Request) {
+	if h.Get("Docker-Upload-UUID") != "" {
+		h.Set("Docker-Upload-Location", g.access.ClaimedOrigin(r)+h.Get("Location"))
+	}
+}
+
+func (g *uploads) get(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up images.Upload) error {
+	g.describe(w, r, rt.repo, up)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -108,15 +122,15 @@ func (g *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *acc
 		err = up.Append(r.Context(), chunk)
 	}
 	if err != nil {
-		return g.explainOffset(w, rt.repo, up, err)
+		return g.explainOffset(w, r, rt.repo, up, err)
 	}
-	g.describe(w, rt.repo, up)
+	g.describe(w, r, rt.repo, up)
 	return accepted(w)
 }
 
 // put finishes an upload. Its body is the last chunk, and may be empty.
 func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up images.Upload) error {
-	d, err := fsm.ParseDigest(r.URL.Query().Get("digest"))
+	d, err := digestParameter(r, "digest")
 	if err != nil {
 		return err
 	}
@@ -125,7 +139,7 @@ func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *acces
 		err = up.Commit(r.Context(), s.Who(), d, last)
 	}
 	if err != nil {
-		return g.explainOffset(w, rt.repo, up, err)
+		return g.explainOffset(w, r, rt.repo, up, err)
 	}
 	return created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
 }
@@ -144,7 +158,7 @@ func created(w http.ResponseWriter, rt route) error {
 // The header has the distribution spec's form (START-END) or HTTP's (bytes START-END/SIZE).
 func parseChunk(r *http.Request) (at, length int64, err error) {
 	header := r.Header.Get("Content-Range")
-	if header == "" {
+	if header == "" || r.ContentLength == 0 && strings.HasSuffix(header, "--1") { // an empty blob ends before it begins
 		return -1, -1, nil
 	}
 	s := strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(header), "bytes "), "bytes=")
@@ -200,10 +214,12 @@ func (b *rangeBody) Read(p []byte) (int, error) {
 
 // explainOffset tells the client where the upload ends, if err says that a chunk begins elsewhere. It returns other
 // errors as they are.
-func (g *uploads) explainOffset(w http.ResponseWriter, repo fsm.Repo, up images.Upload, err error) error {
+func (g *uploads) explainOffset(
+	w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload, err error,
+) error {
 	if !errors.Is(err, blobsync.ErrOffset) {
 		return err
 	}
-	g.describe(w, repo, up)
+	g.describe(w, r, repo, up)
 	return apierr.New(416, apierr.UploadInvalid, "the upload has %d bytes; the next chunk must start there", up.Size())
 }

@@ -382,7 +382,7 @@ func TestMount(t *testing.T) {
 			{"mount=" + d.String() + "&from=elsewhere", 202, ""},
 			{"mount=" + d.String() + "&from=UPPER", 202, ""},
 			{"mount=" + apitest.SomeDigest + "&from=from", 202, ""},
-			{"mount=nonsense&from=from", 400, apierr.DigestInvalid},
+			{"mount=nonsense&from=from", 202, ""},
 		} {
 			repo := fmt.Sprintf("to/%d", i)
 			got := f.Want(f.Do("POST", "/v2/"+repo+"/blobs/uploads/?"+c.query, nil), c.status, c.code)

@@ -148,7 +148,7 @@ func TestListsReadLittle(t *testing.T) {
 func TestPageOfAnOddManifest(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
-		body := []byte(`{"manifests":[{}` + strings.Repeat(",{}", 300<<10) + `]}`)
+		body := []byte(`{"schemaVersion":2,"manifests":[{}` + strings.Repeat(",{}", 300<<10) + `]}`)
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", body, "Content-Type: x/y"), 201, "")
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

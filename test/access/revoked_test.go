@@ -87,7 +87,8 @@ func (g *securedCluster) logIn(x *harness.Node, s *testUser) {
 	g.Eventually(x.Name+" gives "+s.name+" tokens", func() bool {
 		var err error
 		s.token, s.refresh, err = tokens(x.Client, "pull",
-			url.Values{"grant_type": {"password"}, "username": {s.name}, "password": {s.secret}, "access_type": {"offline"}})
+			url.Values{"grant_type": {"password"}, "username": {s.name}, "password": {s.secret}, "access_type": {"offline"},
+				"client_id": {"pier"}})
 		return err == nil
 	})
 }

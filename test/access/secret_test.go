@@ -109,6 +109,7 @@ func (r *rotating) token(x *harness.Client, form url.Values) (access, refresh st
 func (r *rotating) password() url.Values {
 	return url.Values{
 		"grant_type": {"password"}, "username": {r.root.name}, "password": {r.root.secret}, "access_type": {"offline"},
+		"client_id": {"pier"},
 	}
 }
 

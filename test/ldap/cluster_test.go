@@ -99,7 +99,8 @@ func (g *registry) tokens(x *harness.Node, form url.Values) (status int, access,
 func (g *registry) logIn(x *harness.Node, name string) (access, refresh string) {
 	g.T.Helper()
 	status, access, refresh := g.tokens(x,
-		url.Values{"grant_type": {"password"}, "username": {name}, "password": {secretOf(name)}, "access_type": {"offline"}})
+		url.Values{"grant_type": {"password"}, "username": {name}, "password": {secretOf(name)}, "access_type": {"offline"},
+			"client_id": {"pier"}})
 	if status != http.StatusOK || refresh == "" {
 		g.T.Fatalf("%s gets no tokens: %d", name, status)
 	}

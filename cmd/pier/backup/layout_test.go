@@ -36,7 +36,7 @@ func TestDeepManifests(t *testing.T) {
 	dir, state := begin(t)
 	const depth = 2000
 	var d digest.Digest
-	body, entries := []byte(`{"manifests":[]}`), []*raft.Log(nil)
+	body, entries := []byte(`{"schemaVersion":2,"manifests":[]}`), []*raft.Log(nil)
 	for i := range uint64(depth) {
 		d = digest.FromBytes(body)
 		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIIndex, Body: body, Tags: []fsm.Tag{"1"}}
@@ -45,7 +45,7 @@ func TestDeepManifests(t *testing.T) {
 			t.Fatal(err)
 		}
 		entries = append(entries, &raft.Log{Index: i + 1, Term: 1, Type: raft.LogCommand, Data: data, AppendedAt: time.Now()})
-		body = fmt.Appendf(nil, `{"manifests":[{"digest":%q,"size":%d}]}`, d, len(body))
+		body = fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":%d}]}`, d, len(body))
 	}
 	state.ApplyBatch(entries)
 	if err := state.Commit(); err != nil {
@@ -66,7 +66,7 @@ func TestDeletedSignature(t *testing.T) {
 		}
 	}
 	signature := put("b", "application/x", fmt.Sprintf(`{"subject":{"digest":%q}}`, digest.FromString("an image")))
-	index := put("a", fsm.TypeOCIIndex, fmt.Sprintf(`{"manifests":[{"digest":%q}]}`, signature.Digest))
+	index := put("a", fsm.TypeOCIIndex, fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"digest":%q}]}`, signature.Digest))
 	signature.Tags = nil
 	other, same := signature, index
 	other.Repo, same.Repo = "a", "b"

@@ -78,6 +78,8 @@ type Access struct {
 	AdminUser         string
 	AdminPasswordFile string
 	MetricsPublic     bool
+	TokenTTL          time.Duration
+	CORSOrigins       []string
 }
 
 // LetsEncrypt is the default of the setting acme-directory.

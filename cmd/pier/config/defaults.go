@@ -16,6 +16,6 @@ func Default() Config {
 		MaxVoters: 7, RaftTimeout: time.Second, RepairDelay: 15 * time.Minute,
 		DiskReserve: Reserve{Share: 0.05}, UploadTTL: 24 * time.Hour,
 		LogFormat: "text", LogLevel: "info", AccessLog: true,
-		UI: true, ControlSocket: true, Access: Access{ACMEDirectory: LetsEncrypt},
+		UI: true, ControlSocket: true, Access: Access{ACMEDirectory: LetsEncrypt, TokenTTL: 5 * time.Minute},
 	}
 }

@@ -68,10 +68,10 @@ func (p *parts) apiConfig(n *Node) api.Config {
 				Names: p.cfg.CertificateNames, RequireHTTPS: !settings.InsecureHTTP,
 			},
 			Keys: p.keys.Load, ClientCerts: p.certs.Clients, Closed: p.cfg.StartsClosed(),
-			Now: p.opts.Clock, Dial: p.opts.dialer(),
+			Now: p.opts.Clock, Dial: p.opts.dialer(), TokenTTL: settings.TokenTTL,
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
-		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version,
+		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
 	}
 	if p.cfg.AccessLog {
 		cfg.AccessLog = p.opts.Logger

@@ -1,0 +1,108 @@
+package registry_test
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/apierr"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+const typeIndex = "Content-Type: " + fsm.TypeOCIIndex
+
+func descriptor(mediaType string, content []byte, sizeError int) string {
+	return fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d}`, mediaType, apitest.DigestOf(content),
+		len(content)+sizeError)
+}
+
+func indexOf(descriptors ...string) string {
+	return `{"schemaVersion":2,"manifests":[` + strings.Join(descriptors, ",") + `]}`
+}
+
+// A generic Content-Type skips no check, and doesn't stand in the way of the right push.
+func TestContentTellsTheType(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		for i, generic := range []string{
+			"application/json", "application/json; charset=utf-8", "application/octet-stream", "TEXT/plain", "*/*",
+			"application/x-www-form-urlencoded",
+		} {
+			layer := []byte(strconv.Itoa(i))
+			named := apitest.Image("", layer)
+			unnamed := bytes.Replace(named, []byte(`"mediaType":"`+fsm.TypeOCIManifest+`",`), nil, 1)
+			for _, body := range [][]byte{named, unnamed} {
+				f.Want(f.Do("PUT", "/v2/a/manifests/t", body, "Content-Type: "+generic), 400, apierr.ManifestBlobUnknown)
+			}
+			f.PushBlob(f.Nodes[0], "a", layer)
+			for body, right := range map[string]string{string(named): apitest.TypeManifest,
+				string(unnamed): apitest.TypeManifest, indexOf(): typeIndex} {
+				f.Want(f.Do("PUT", "/v2/a/manifests/t", body, "Content-Type: "+generic), 201, "")
+				f.WantHeader(f.Do("GET", "/v2/a/manifests/t", nil), right)
+				f.Want(f.Do("PUT", "/v2/a/manifests/t", body, right), 201, "")
+			}
+		}
+	})
+}
+
+func TestManifestsThatNoClientCouldPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		_, image := f.PushImage(f.Nodes[0], "a", "t", "")
+		layer := []byte("layer")
+		f.PushBlob(f.Nodes[0], "a", layer)
+		config := `{"schemaVersion":2,"config":` + descriptor("c", layer, 0)
+		const schema1 = `{"schemaVersion":1,"name":"a","tag":"t","fsLayers":[],"history":[]}`
+		foreign := strings.Replace(descriptor("foreign", layer, 1), "{", `{"urls":["https://elsewhere.lan"],`, 1)
+		for _, c := range []struct{ mediaType, body, says string }{
+			{"application/vnd.docker.distribution.manifest.v1+prettyjws", schema1, "schema 1"},
+			{"application/json", schema1, "schema 1"},
+			{fsm.TypeDockerManifest, schema1, "schema 1"},
+			{"application/json", `{"a":1}`, "doesn't show its type"},
+			{"application/vnd.oci.image.manifest.v2+json", config + "}", "no client could pull it"},
+			{fsm.TypeDockerManifest, config + "}", "Docker needs"},
+			{fsm.TypeOCIIndex, `{"manifests":[]}`, "schemaVersion"},
+			{fsm.TypeOCIIndex, indexOf(descriptor(fsm.TypeOCIManifest, image, 1)), "a size of"},
+			{fsm.TypeOCIIndex, indexOf(descriptor(fsm.TypeOCIIndex, image, 0)), "the media type"},
+			{fsm.TypeOCIIndex, indexOf(descriptor("x/y", image, 0)), "the media type"},
+			{fsm.TypeOCIIndex, indexOf(descriptor("x/y", layer, -1)), "a size of"},
+			{fsm.TypeOCIManifest, config + `,"layers":[` + descriptor("l", layer, 1) + `]}`, "a size of"},
+			{fsm.TypeOCIManifest, config + `,"layers":[` + foreign + `]}`, "a size of"},
+			{fsm.TypeOCIManifest, config + `,"subject":` + descriptor(fsm.TypeOCIManifest, image, 1) + `}`, "a size of"},
+		} {
+			got := f.Do("PUT", "/v2/a/manifests/bad", c.body, "Content-Type: "+c.mediaType)
+			if got.StatusCode != 400 || !strings.Contains(string(got.Content), c.says) {
+				t.Errorf("%s as %s: %s %s, want %q", c.body, c.mediaType, got.Status, got.Content, c.says)
+			}
+		}
+	})
+}
+
+// With the policy, an index may lack platforms. Those that it has are kept and restored with it.
+func TestSparseIndex(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		_, here := f.PushImage(f.Nodes[0], "a", "amd64", "")
+		absent := apitest.Image(`,"annotations":{"arch":"arm64"}`, []byte("{}"))
+		index := indexOf(descriptor(fsm.TypeOCIManifest, here, 0), descriptor(fsm.TypeOCIManifest, absent, 0))
+		f.Want(f.Do("PUT", "/v2/a/manifests/t", index, typeIndex), 400, apierr.ManifestBlobUnknown)
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", SparseIndexes: true}})
+		f.Want(f.Do("PUT", "/v2/a/manifests/t", index, typeIndex), 201, "")
+		f.Want(f.Do("GET", "/v2/a/manifests/"+apitest.DigestOf(absent), nil), 404, apierr.ManifestUnknown)
+		f.Want(f.Do("DELETE", "/v2/a/manifests/"+apitest.DigestOf(here), nil), 405, apierr.Unsupported)
+
+		f.Want(f.Do("DELETE", "/v2/a/manifests/"+apitest.DigestOf([]byte(index)), nil), 202, "")
+		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: digest.FromString(index), Tags: []fsm.Tag{"t"}, Body: []byte(index)})
+		f.Want(f.Do("GET", "/v2/a/manifests/t", nil), 200, "")
+
+		f.PushBlob(f.Nodes[0], "a", []byte("{}"))
+		f.Want(f.Do("PUT", "/v2/a/manifests/"+apitest.DigestOf(absent), absent, apitest.TypeManifest), 201, "")
+		f.Want(f.Do("DELETE", "/v2/a/manifests/"+apitest.DigestOf(absent), nil), 405, apierr.Unsupported)
+	})
+}
