@@ -17,7 +17,7 @@ import (
 func TestPlatformsOfAnAttacker(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		index := `{"schemaVersion":2,"manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],` +
+		index := `{"mediaType":"x/y","manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],` +
 			`"padding":"%*s"}`
 		f.Want(f.Do("PUT", "/v2/a/manifests/small", fmt.Appendf(nil, index, 1, ""), "Content-Type: x/y"), 201, "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/large", fmt.Appendf(nil, index, 1<<17, ""), "Content-Type: x/y"), 201, "")

@@ -84,7 +84,7 @@ func TestAudit(t *testing.T) {
 		f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/", nil, apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
 		f.Want(f.Do("POST", "/token", []byte("grant_type=password&username=alice&password=wrong"),
 			"Content-Type: application/x-www-form-urlencoded"), 401, apierr.Unauthorized)
-		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("my-password", "")), 401, apierr.Unauthorized)
+		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("my-password", "alice")), 401, apierr.Unauthorized)
 		apitest.Eventually(t, func() error {
 			read("?after=" + url.QueryEscape(after))
 			if said := names(lines); said != "alice alice  " {

@@ -68,8 +68,8 @@ func TestPagesOfImages(t *testing.T) {
 			"Content-Type: "+fsm.TypeOCIManifest), 201, "")
 		f.PushBlob(n, "team/app", []byte("{}"))
 		signature := apitest.Image(fmt.Sprintf(
-			`,"artifactType":"application/<b>sig","subject":{"mediaType":%q,"digest":%q,"size":1}`,
-			fsm.TypeOCIManifest, d), []byte("{}"))
+			`,"artifactType":"application/<b>sig","subject":{"mediaType":%q,"digest":%q,"size":%d}`,
+			fsm.TypeOCIManifest, d, len(f.Do("GET", "/v2/team/app/manifests/1.1", nil).Content)), []byte("{}"))
 		f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(signature).String(), signature,
 			"Content-Type: "+fsm.TypeOCIManifest), 201, "")
 		f.PushConfigured("v2/taken", "1", imageConfig, "{}", "x")
@@ -148,7 +148,7 @@ func TestListsReadLittle(t *testing.T) {
 func TestPageOfAnOddManifest(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
-		body := []byte(`{"schemaVersion":2,"manifests":[{}` + strings.Repeat(",{}", 300<<10) + `]}`)
+		body := []byte(`{"mediaType":"x/y","manifests":[{}` + strings.Repeat(",{}", 300<<10) + `]}`)
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", body, "Content-Type: x/y"), 201, "")
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
