@@ -14,6 +14,8 @@ type PersonalToken struct {
 	Expires  int64 // ms since 1970
 	ReadOnly bool
 	Groups   []string // that an OpenID provider named at the user's last login
+	// ExternalName is the user's name at its provider, if it was changed there.
+	ExternalName string
 }
 
 // MaxTokens is how many personal tokens a user may have.

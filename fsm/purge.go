@@ -23,10 +23,14 @@ func isRevoked(tx *bolt.Tx, i item) bool {
 }
 
 // revokeParts revokes the leases of all that a removed manifest kept: its layers, its manifests and its referrers.
+// A signature that an index lists goes with its subject, not with the index.
 func (c *change) revokeParts(r repoID, h hash, rec manifestRecord) {
 	for _, need := range rec.Needs {
 		c.revoke(item{r, kindLink, string(need)})
-		c.revoke(item{r, kindManifest, string(need)})
+		var part manifestRecord
+		if c.record(bucketManifests, r.key(string(need)), &part) && !c.staysWithSubject(r, part) {
+			c.revoke(item{r, kindManifest, string(need)})
+		}
 	}
 	if c.hasManifest(r, h) { // it was pushed again after its deletion
 		c.revoke(item{r, kindManifest, string(h)})

@@ -103,3 +103,15 @@ func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
 		t.Errorf("%v and %d blobs are left", left, counts.Blobs)
 	}
 }
+
+func TestEmptyTrashKeepsSignaturesOfOtherImages(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	signed := push(t, s, "a", []int{0}, "", "t")
+	signature := push(t, s, "a", []int{1}, signed)
+	must(t, s, index("a", TypeOCIManifest, []digest.Digest{signature}, "list"))
+	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "list"}}})
+	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
+	if got := referrersOf(t, s, "a", signed); len(got) != 1 {
+		t.Errorf("the referrers are %v", got)
+	}
+}

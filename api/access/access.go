@@ -139,6 +139,7 @@ func newPermissions(a fsm.Access, closed bool, providers []identity.Provider, ru
 		for _, t := range p.Tokens {
 			secret := auth.Secret{ID: t.ID, Hash: t.Hash, Expires: fsm.FromMillis(t.Expires)}
 			token := auth.PersonalToken{Secret: secret, Name: t.Name, ReadOnly: t.ReadOnly, Groups: t.Groups}
+			token.ExternalName = t.ExternalName
 			to.Tokens = append(to.Tokens, token)
 		}
 		principals = append(principals, to)

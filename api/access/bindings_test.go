@@ -92,7 +92,9 @@ func TestRemovedProviderFreesNames(t *testing.T) {
 		f, issuer := withAccounts(t)
 		bearer(f, logInAs(f, issuer, "1", "jane", nil))
 		bearer(f, logInAs(f, issuer, "2", "joe", nil))
-		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane", Provider: "corp"}), 200, "")
+		// The account that took the name first doesn't get the groups that are meant for jane.
+		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane", Provider: "corp", Groups: []string{"admins"}}),
+			409, apierr.Conflict)
 		f.Grant("jane", "push:team/app")
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "joe", Password: "long enough"}), 200, "")

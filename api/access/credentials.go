@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"encoding/base64"
 	"net/http"
 	"net/url"
@@ -44,19 +45,20 @@ var placeholderNames = []string{
 // accountOf returns the account that a login is for. If the name is a placeholder, the token in the password tells the
 // account. The result is empty for a CI job's ID token, since the trust rules tell its robot.
 func (a *authenticator) accountOf(s *Snapshot, name, password string) string {
-	if _, exists := s.Permissions.Find(name); exists || !slices.Contains(placeholderNames, name) {
+	if !slices.Contains(placeholderNames, name) {
 		return name
 	}
 	if c, err := a.Keys().Verify(auth.UseRefresh, password, a.Now()); err == nil {
 		return c.Name
 	}
 	if auth.IsSecret(password) {
-		return s.Permissions.OwnerOf(password)
+		return cmp.Or(s.Permissions.OwnerOf(password), name)
 	}
-	if _, isToken := identity.IssuerOf(password); isToken {
+	p, _ := s.Permissions.Find(name)
+	if _, isToken := identity.IssuerOf(password); isToken && p.Kind != auth.KindRobot {
 		return ""
 	}
-	return name // a directory may have a user with this name
+	return name // a user may have this name
 }
 
 // tokenForm returns the fields of a POST to the token service. Clients leave out the grant type, put the scope into the

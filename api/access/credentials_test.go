@@ -27,6 +27,7 @@ func TestCredentialsInOtherPlaces(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		f.User("alice", "push:team/*")
+		f.User("oauth2accesstoken") // doesn't take the placeholder from others
 		secret := apitest.Decode[client.RobotSecret](f, f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "ci"})).Secret
 		f.Grant("ci", "push:team/*")
 		refresh := f.IssuedToken(f.PostToken(f.Nodes[0], url.Values{"username": {"alice"}, "password": {"alice's-password"},

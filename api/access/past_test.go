@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/test/apitest"
@@ -124,4 +125,20 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRenameGivesNoRightToPurge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.PushImage(f.Nodes[0], "team/app", "t", "")
+		f.User("root")
+		f.User("alice", "pull:team/**", "delete:team/**", "admin:alice/**", "push:prod/**")
+		for _, c := range []struct {
+			to, code string
+			status   int
+		}{{"alice/app", apierr.Denied, 403}, {"prod/app", "", 200}} {
+			f.Want(f.Do("POST", "/api/v1/repository/rename?repository=team/app",
+				`{"repository":"team/app","to":"`+c.to+`"}`, f.As("alice")), c.status, c.code)
+		}
+	})
 }

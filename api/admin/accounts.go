@@ -118,7 +118,8 @@ func (a accounts) addToken(
 	text, secret := auth.NewSecret()
 	token := fsm.PersonalToken{
 		ID: secret.ID, Name: in.Name, Hash: secret.Hash, ReadOnly: in.ReadOnly, Groups: now.Permissions.ProviderGroups(c),
-		Expires: a.now().Add(cmp.Or(life, min(usualTokenLife, longest))).UnixMilli(),
+		ExternalName: c.ExternalName,
+		Expires:      a.now().Add(cmp.Or(life, min(usualTokenLife, longest))).UnixMilli(),
 	}
 	switch _, err = s.Propose(ctx, fsm.PutToken{User: c.Name, Token: token}); {
 	case errors.Is(err, fsm.ErrDocumentExists):

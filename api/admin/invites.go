@@ -55,12 +55,19 @@ func (v invites) create(ctx context.Context, s *access.Session, in client.Invite
 	if c.Provider != "" || c.Certificate {
 		longest = min(longest, externalInviteLife)
 	}
-	if p, _ := now.Permissions.Find(c.Name); !p.Expires.IsZero() {
-		longest = min(longest, p.Expires.Sub(v.now()).Truncate(time.Second))
+	p, _ := now.Permissions.Find(c.Name)
+	ends := []time.Time{p.Expires}
+	for _, secret := range p.Secrets { // the caller may have used a secret that is being replaced
+		ends = append(ends, secret.Expires)
+	}
+	for _, end := range ends {
+		if left := end.Sub(v.now()); left > 0 {
+			longest = min(longest, max(left.Truncate(time.Second), time.Second))
+		}
 	}
 	if longest < life {
 		in.TTL = longest.String()
-		s.Request.Warn("the invite lasts only " + in.TTL + ", so that it doesn't outlive your login")
+		s.Request.Warn("the invite lasts only " + in.TTL + ", since your login may end by then")
 	}
 	return v.cluster.Invite(ctx, in, model.Inviter{
 		Name: c.Name, Generation: c.Generation, Groups: c.Groups, Provider: c.Provider,

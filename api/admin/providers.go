@@ -66,7 +66,11 @@ func addProvider(ctx context.Context, s *access.Session, in client.ProviderReque
 	if err := identity.Check(in.Provider); err != nil {
 		return client.None{}, invalid(err)
 	}
-	return client.None{}, putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace)
+	err := putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace)
+	if err == nil && in.Replace {
+		s.Request.Warn("the users of " + in.Provider.Name + " must log in again, and make new personal tokens")
+	}
+	return client.None{}, err
 }
 
 // putDocument stores a provider or a trust rule.

@@ -318,7 +318,7 @@ func (rs Repositories) restoreRepository(
 }
 
 // mayRename checks the rights to rename a repository. The caller needs push on the new name. It also needs delete on
-// the old name, because other users can no longer pull from there.
+// the old name, because other users can no longer pull from there. The new name must not give it the right to purge.
 func mayRename(s *access.Session, in client.RepositoryRequest) error {
 	to, err := fsm.ParseRepo(in.To)
 	if err == nil {
@@ -326,6 +326,9 @@ func mayRename(s *access.Session, in client.RepositoryRequest) error {
 	}
 	if err == nil {
 		err = s.Also(access.Push, to)
+	}
+	if err == nil && s.MayAdmin(to) && !s.MayAdmin(fsm.Repo(in.Repository)) {
+		return apierr.New(403, apierr.Denied, "you have the right admin on %s, so this needs it on %s too", to, in.Repository)
 	}
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -59,7 +58,8 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 	}
 	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p})
 	if errors.Is(err, fsm.ErrPrincipalExists) && in.Provider != "" {
-		return client.UserAdded{}, u.adopt(ctx, s, in)
+		return client.UserAdded{}, apierr.New(409, apierr.Conflict, "the user %s exists, perhaps through a first login; "+
+			"if that was the right person, use `pier user groups`, else `pier user unbind` first", in.Name)
 	}
 	if err != nil {
 		return client.UserAdded{}, err
@@ -70,22 +70,6 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 		out.Warning = u.exposure()
 	}
 	return out, nil
-}
-
-// adopt adds groups to a user that its first login has added. It returns fsm.ErrPrincipalExists for any other user.
-func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
-	now, err := s.Snapshot(ctx, images.Latest)
-	if err != nil {
-		return err
-	}
-	if p, _ := now.Permissions.Find(in.Name); p.Provider != in.Provider || p.ExternalID == "" {
-		return fsm.ErrPrincipalExists
-	}
-	s.Request.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
-	return editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
-		p.Groups = slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.Groups, in.Groups))))
-		return nil
-	})
 }
 
 // checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an

@@ -9,7 +9,8 @@ import (
 // ErrWrongLogin (also for an unknown name), a *TooManyLoginsError, or ErrNoAnswer if the user's provider doesn't
 // answer.
 func (l *Authenticator) Login(ctx context.Context, d *Permissions, name, password, source string) (Caller, error) {
-	if provider, there, ok := d.providerFor(name); ok {
+	// A revoked token is no password. A directory would count it as a failure, and lock the account.
+	if provider, there, ok := d.providerFor(name); ok && !IsSecret(password) {
 		return l.loginAtProvider(ctx, d, provider, there, password, source)
 	}
 	return l.loginLocal(ctx, d, name, password, source)

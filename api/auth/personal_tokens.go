@@ -15,6 +15,8 @@ type PersonalToken struct {
 	Name     string
 	ReadOnly bool     // it only pulls
 	Groups   []string // that an OpenID provider named at the user's last login
+	// ExternalName is that of the caller that made the token.
+	ExternalName string
 }
 
 // permits reports whether the caller's credentials can carry a right.
@@ -53,6 +55,7 @@ func (l *Authenticator) LoginWithToken(
 		return Caller{}, true, err
 	}
 	c.PersonalToken, c.ReadOnly, c.Until, c.Groups = t.ID, t.ReadOnly, t.Expires, t.Groups
+	c.ExternalName = t.ExternalName
 	c, err = l.Revalidate(ctx, d, c, source)
 	return c, true, err
 }

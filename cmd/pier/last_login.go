@@ -43,7 +43,8 @@ func lastServer() string {
 }
 
 // usesLastLogin reports whether a command without --server and --data-dir talks to the server of the last login. A node
-// on this machine comes first. Commands about "this node" never go to another machine unless the user names it.
+// on this machine comes first, also a stopped one. Commands about "this node" never go to another machine unless the
+// user names it.
 func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
 	switch cmd.CommandPath() {
 	case "pier login", "pier logout", "pier token":
@@ -52,5 +53,6 @@ func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
 		return false
 	}
 	_, err := os.Lstat(datadir.Socket(o.dataDir))
-	return os.IsNotExist(err) && os.Getenv("PIER_DATA_DIR") == "" && !cmd.Flags().Changed("server")
+	return os.IsNotExist(err) && !disk.DataMark.IsIn(o.dataDir) && os.Getenv("PIER_DATA_DIR") == "" &&
+		!cmd.Flags().Changed("server")
 }

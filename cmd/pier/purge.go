@@ -64,7 +64,7 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confi
 			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier why DIGEST` names them):\n  %s\n",
 				strings.Join(sum.Shared, "\n  "))
 		}
-		fmt.Fprintln(w, "Earlier backups and pulled copies are unchanged, so revoke any secret that has leaked.")
+		fmt.Fprintln(w, "Other repositories, earlier backups and pulled copies are unchanged. Revoke any leaked secret.")
 	})
 }
 

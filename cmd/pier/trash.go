@@ -116,7 +116,7 @@ func newEmptyTrash(o *controlOptions) *cobra.Command {
 			"that no other image has. They can't be pulled by digest any more. It needs the right admin.",
 		Args: cobra.MaximumNArgs(1), Example: "  pier trash empty team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := confirm.ask(cmd, "Deleted images can't be restored after this. Go on?"); err != nil {
+			if err := confirm.ask(cmd, "Deleted images can't be restored or pulled by digest after this. Go on?"); err != nil {
 				return err
 			}
 			_, err := call(cmd, o, client.Collect,

@@ -256,7 +256,7 @@ func (l *leakTest) usersAndRobots() {
 		for name, secret := range map[string]string{"alice": alice, "ci": robot.Secret} {
 			form := url.Values{"grant_type": {"password"}, "username": {name}, "password": {secret}, "access_type": {
 				"offline",
-			}, "scope": {"repository:team/app:pull,push"}}
+			}, "client_id": {"pier"}, "scope": {"repository:team/app:pull,push"}}
 			tokens := l.tokens(n, form)
 			l.get(n, "GET", "/v2/team/app/tags/list", nil, nil, "Authorization", "Bearer "+tokens.Token)
 			l.get(n, "GET", "/v2/other/tags/list", nil, nil, "Authorization", "Bearer "+tokens.Token)

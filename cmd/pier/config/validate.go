@@ -107,7 +107,7 @@ func (a Access) problems() problems {
 				"%q is not a name or an address; leave out the scheme, the port and the path", name)
 		}
 	}
-	p.require(a.TokenTTL >= time.Minute && a.TokenTTL <= 24*time.Hour, "token-ttl", "want 1m to 24h")
+	p.require(a.TokenTTL == 0 || a.TokenTTL >= time.Minute && a.TokenTTL <= 24*time.Hour, "token-ttl", "want 1m to 24h")
 	for _, origin := range a.CORSOrigins {
 		p.require(origin == "*" || IsOrigin(origin) && !strings.Contains(origin, "*"), "cors-origins",
 			"%q is not an origin such as https://ui.lan, or *", origin)
