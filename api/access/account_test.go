@@ -274,3 +274,13 @@ func TestExpiryOfJobsAndCAs(t *testing.T) {
 		wantText(t, found, "the CA of the provider corp expires at")
 	})
 }
+
+func TestAdministratorCantDisableItself(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+		disabled := true
+		f.Want(f.Admin(client.ChangePrincipal.Path, client.PrincipalChange{Name: "root", Disabled: &disabled}),
+			400, apierr.Invalid)
+	})
+}

@@ -143,7 +143,8 @@ func (rs Repositories) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move
 	var image struct {
 		Config    fsm.Descriptor `json:"config"`
 		Manifests []struct {
-			Platform Platform `json:"platform"`
+			Digest   digest.Digest `json:"digest"`
+			Platform Platform      `json:"platform"`
 		} `json:"manifests"`
 	}
 	if json.Unmarshal(m.Body, &image) != nil {
@@ -153,6 +154,9 @@ func (rs Repositories) Platforms(ctx context.Context, repo fsm.Repo, to fsm.Move
 	for _, part := range image.Manifests {
 		if len(out) == maxPlatforms {
 			break
+		}
+		if _, err := rs.state.StatManifest(repo, part.Digest); err != nil && part.Digest != "" {
+			continue // a sparse index
 		}
 		if p := part.Platform; p.OS != "" && p.OS != "unknown" && !slices.Contains(out, p.String()) {
 			out = append(out, p.String())

@@ -162,7 +162,9 @@ func (u users) changePrincipal(
 	ctx context.Context, s *access.Session, in client.PrincipalChange,
 ) (client.None, error) {
 	return client.None{}, editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
-		if in.Disabled != nil {
+		if in.Disabled != nil && *in.Disabled && p.Name == s.Caller().Name {
+			return errors.New("this would lock you out; ask another administrator, or run the command on a node")
+		} else if in.Disabled != nil {
 			p.Disabled = *in.Disabled
 		}
 		if in.Groups != nil {

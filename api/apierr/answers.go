@@ -174,8 +174,8 @@ func fromTyped(err error) *Error {
 		return New(400, ManifestInvalid, "invalid manifest: %s", manifest.Reason)
 	case errors.As(err, &missing):
 		return &Error{Status: 400, Code: ManifestBlobUnknown, Detail: digestDetail("digests", missing.Digests),
-			Message: "the manifest references content that this repository doesn't have; push it first, or allow " +
-				"an index without some of its platforms with `pier policy set --sparse-indexes`"}
+			Message: "the manifest references content that this repository doesn't have; push it first (an index " +
+				"may lack platforms after `pier policy set PATTERN --sparse-indexes`)"}
 	case errors.As(err, &referenced):
 		return &Error{Status: 405, Code: Unsupported, Detail: digestDetail("manifests", referenced.Manifests),
 			Message: "images in this repository contain this blob or manifest; delete those images first"}

@@ -24,7 +24,7 @@ var ErrWrongLogin = errors.New("unknown user or wrong password")
 type TooManyLoginsError struct{ RetryAfter time.Duration }
 
 func (e *TooManyLoginsError) Error() string {
-	return fmt.Sprintf("too many logins; try again in %s", e.RetryAfter)
+	return fmt.Sprintf("too many logins; try again in %s", max(e.RetryAfter.Round(time.Second), time.Second))
 }
 
 const (

@@ -62,6 +62,9 @@ func newRepoList(o *controlOptions) *cobra.Command {
 				return usageError("--sort %s: want name, size, tags, pushed or pulled", order)
 			}
 			repos, err := o.repositories(cmd, strings.Join(args, ""), false)
+			if err == nil && len(repos) == 0 && len(args) == 1 && !strings.Contains(args[0], "*") {
+				repos, err = o.repositories(cmd, strings.TrimSuffix(args[0], "/")+"/**", false)
+			}
 			if err != nil {
 				return err
 			}

@@ -78,6 +78,11 @@ func newRestore(o *controlOptions) *cobra.Command {
 					return o.restore(cmd, d, as)
 				}
 			}
+			for _, d := range list { // the trash lists an image with tags under each tag
+				if i.tag == "" && i.digest != "" && hasDigest(d.Digest, i.digest) {
+					return o.restore(cmd, d, as)
+				}
+			}
 			return fmt.Errorf("%s is not in the trash; `pier trash ls` shows its content", i)
 		},
 	}

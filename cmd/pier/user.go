@@ -108,17 +108,25 @@ func newUnbind(o *controlOptions) *cobra.Command {
 }
 
 func newSetGroups(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
-		Use: "groups NAME [GROUP…]", Short: "Replace a user's groups", Args: cobra.MinimumNArgs(1),
-		Long: "The user leaves all other groups. Without GROUP, the user is in no group. This ends the user's\n" +
-			"logins, including those of docker login.",
-		Example: "  pier user groups alice dev ops",
+	none := false
+	cmd := &cobra.Command{
+		Use: "groups NAME [GROUP…]", Short: "Replace a user's groups",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 || none != (len(args) == 1) {
+				return usageError("name a user and its new groups, or a user and --none; `pier user ls` shows the groups")
+			}
+			return nil
+		},
+		Long:    "The user leaves all other groups. This ends the user's sessions and the logins of pier login.",
+		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			groups := append([]string{}, args[1:]...)
 			return client.PrincipalChange{Name: args[0], Groups: &groups}, fmt.Sprintf("%s is in %s", args[0],
 				english.Plural(len(groups), "group", ""))
 		}),
 	}
+	cmd.Flags().BoolVar(&none, "none", false, "take the user out of all groups")
+	return cmd
 }
 
 func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {

@@ -275,9 +275,10 @@ func TestAuthorizationOverridesCertificate(t *testing.T) {
 		c.want(c.ask(alice, "GET", "/api/v1/access", "", password("root")), 200)
 		c.want(c.ask(root, "GET", "/api/v1/access", "", password("alice")), 403)
 		for _, header := range []string{"Authorization: Basic cm9vdDp3cm9uZw==", "Authorization: Bearer x.y.z",
-			"Authorization: Digest x", "Authorization: "} {
+			"Authorization: Digest x"} {
 			c.want(c.ask(root, "GET", "/v2/", "", header), 401)
 		}
+		c.want(c.ask(root, "GET", "/v2/", "", "Authorization: "), 200) // an empty header is none
 	})
 }
 
