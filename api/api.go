@@ -22,6 +22,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -66,7 +67,9 @@ type API struct {
 }
 
 // New checks cfg and returns an API.
-func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images, cluster admin.Cluster) (*API, error) {
+func New(
+	cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images, m *mirror.Mirror, cluster admin.Cluster,
+) (*API, error) {
 	if !request.IsToken(string(cfg.ID), maxNodeID) {
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
@@ -81,7 +84,7 @@ func New(cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images,
 	cfg.OpenBlob = func(ctx context.Context, b model.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
-		registry: registry.New(cfg.Node, state, all, control, cfg.Resources),
+		registry: registry.New(cfg.Node, state, all, m, control, cfg.Resources),
 		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),

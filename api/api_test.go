@@ -242,7 +242,7 @@ func TestMetricsCountBytes(t *testing.T) {
 
 func TestConfigValidate(t *testing.T) {
 	t.Parallel()
-	if _, err := api.New(api.Config{Node: access.Node{ID: "no/id"}}, nil, nil, nil, nil); err == nil ||
+	if _, err := api.New(api.Config{Node: access.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
 		t.Errorf("%v", err)
 	}

@@ -25,7 +25,8 @@ type cluster struct {
 	index Index
 	peers Peers
 	// leaving is true when this node is about to leave the cluster: neither pushes nor other nodes may rely on its copies.
-	leaving atomic.Bool
+	leaving   atomic.Bool
+	upstreams atomic.Pointer[Upstreams]
 }
 
 // eachPage calls fn for all blobs of the state, a page at a time.

@@ -6,5 +6,6 @@
 // range requests are answered from a verified file, on this node or another. One download of a digest serves all
 // requests for it. A lost notification costs time, never data, since the comparison is repeated.
 //
-// It knows no repositories and no Raft: the state is an Index, the other nodes are Peers, a backup is a Source.
+// It knows no Raft: the state is an Index, the other nodes are Peers, a backup is a Source, and other registries are
+// Upstreams.
 package blobsync

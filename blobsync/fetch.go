@@ -249,7 +249,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	} else {
 		err = cmp.Or(d.partial.Flush(), err)
 	}
-	if isDamaged(err) {
+	if isDamaged(err) && !isUnlinked(d.blob) { // else the peers have only passed on what the upstream sent
 		for _, id := range from {
 			f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
 			f.failed.Store(id, time.Now().Add(failedFor))
@@ -291,11 +291,12 @@ func (f *fetcher) suppliers(b model.Blob) []supplier {
 	if f.usesSource(b.Digest) {
 		all = append(all, supplier{id: sourceID})
 	}
+	all = f.withUpstream(b, all, nodes)
 	all = slices.DeleteFunc(all, func(src supplier) bool {
 		until, failed := f.failed.Load(src.id)
 		failed = failed && time.Now().Before(until.(time.Time))
 		isUp := func(n model.Node) bool { return n.ID == src.id && n.Up }
-		if !failed && (src.id == sourceID || slices.ContainsFunc(nodes, isUp)) {
+		if src.id == upstreamID || !failed && (src.id == sourceID || slices.ContainsFunc(nodes, isUp)) {
 			return false
 		}
 		last = append(last, src)
@@ -340,7 +341,11 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID
 		if disk.IsRefused(err) || errors.Is(err, ErrLost) || ctx.Err() != nil {
 			return from, err
 		}
-		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) {
+		if src.id == upstreamID && d.partial.Size()-before >= minProgress {
+			i-- // the connection broke; ask for the rest
+			continue
+		}
+		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) && !isUnlinked(d.blob) {
 			f.failed.Store(src.id, time.Now().Add(failedFor))
 		}
 		failed = append(failed, fmt.Errorf("%s: %w", src.id, err))

@@ -43,8 +43,8 @@ type peerReader struct {
 	progress int           // bytes since the idle timeout began
 }
 
-// supplier is a peer to read from, or the Source. If join is set, a peer that lacks the blob may begin to download it
-// itself.
+// supplier is a peer to read from, the Source, or the upstream. If join is set, a peer that lacks the blob may begin
+// to download it itself.
 type supplier struct {
 	id   model.NodeID
 	join bool
@@ -53,14 +53,19 @@ type supplier struct {
 
 // read requests the bytes of a blob from an offset to an end.
 func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, end int64) (*peerReader, error) {
+	if src.id == upstreamID {
+		return c.readUpstream(ctx, b, offset)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout}
 	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	url := fmt.Sprintf("http://%s/blobs/%s", src.id, b.Digest)
 	if src.join {
+		url += "?" + joinQuery(b)
+	}
+	if src.join && !isUnlinked(b) { // an upstream may take longer, and no other node has the blob
 		first := time.AfterFunc(joinTimeout, func() { cancel(errNotHeld) })
 		defer first.Stop()
-		url += "?join=1"
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

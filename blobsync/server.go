@@ -3,9 +3,11 @@ package blobsync
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -98,6 +100,10 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 // joinDownload joins or starts the download of a blob that this node should hold. It returns nil if no byte arrives.
 func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
 	b, err := s.index.Blob(d)
+	if b.CopyIn = r.URL.Query().Get("copy"); b.CopyIn != "" && errors.Is(err, ErrUnwanted) {
+		b.Digest = d
+		b.Size, err = strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
+	}
 	if r.URL.Query().Get("join") == "" || err != nil || !s.holdsHere(d, s.peers.Nodes()) {
 		return nil
 	}

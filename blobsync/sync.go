@@ -210,7 +210,9 @@ func (s *Sync) dropUnwantedFetches() {
 		_, err := s.index.Blob(d)
 		_, absent := s.store.Stat(d)
 		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.ID())
-		return !errors.Is(err, ErrUnwanted) && (s.fetches.downloads[d] != nil || placed && absent != nil)
+		running := s.fetches.downloads[d]
+		return running != nil && isUnlinked(running.blob) ||
+			!errors.Is(err, ErrUnwanted) && (running != nil || placed && absent != nil)
 	})
 	if err != nil {
 		s.cfg.Logger.Warn("can't remove unfinished downloads", "err", err)

@@ -84,6 +84,7 @@ func (m MountBlob) apply(c *change) (Answer, error) {
 // link links a blob to a repository, with a new lease, and stores the blob's record.
 func (c *change) link(name Repo, h hash, rec blobRecord) {
 	r := c.addRepo(name)
+	c.repo(r).Upstream = ""
 	switch {
 	case c.has(bucketLinks, r.key(string(h))):
 	case c.repo(r).Trash > 0 && c.has(bucketLinks, r.trash().key(string(h))):

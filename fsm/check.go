@@ -126,7 +126,7 @@ func (w *checker) manifests() error {
 			return err
 		}
 		parsed.Manifests, parsed.Others = nil, nil // an index may list attached manifests that were deleted
-		if lacks := missing(w.tx, r.live(), parsed, r != r.live()); len(lacks) > 0 {
+		if lacks := missing(w.tx, r.live(), parsed, r != r.live()); len(lacks) > 0 && !rec.Partial {
 			return fmt.Errorf("the repository lacks %v, which the manifest needs", lacks)
 		}
 		w.repo(r).Bytes += rec.Size

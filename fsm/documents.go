@@ -15,13 +15,16 @@ type Document struct {
 	Generation uint64
 }
 
-// The kinds of documents. All but KindACME and KindRotation belong to Access.
+// The kinds of documents. The first four belong to Access.
 const (
-	KindACME     = "acme"     // account, certificates and challenges of the ACME client
 	KindProvider = "provider" // an external provider of users
 	KindTrust    = "trust"    // a rule that maps ID tokens to a robot
 	KindProject  = "project"  // the permanent ID of the project that the trust rule with the same name is bound to
 	KindRemoved  = "removed"  // when a user or robot with this name was removed
+	KindACME     = "acme"     // account, certificates and challenges of the ACME client
+	KindUpstream = "upstream" // a registry that repositories are copied from; a change counts as one of Access
+	KindSync     = "sync"     // the last copy ahead from the upstream with the same name
+	KindWaiting  = "waiting"  // a tag that has moved at an upstream with a delay
 	KindRotation = "rotation" // progress of the rotation of the cluster's secret
 )
 
@@ -34,7 +37,7 @@ func (c *change) documentChanged(kind, name string) {
 		c.deleteTokensOf(name)
 	case KindTrust:
 		c.del(bucketDocuments, key(KindProject, name))
-	case KindProject:
+	case KindProject, KindUpstream:
 	default:
 		return
 	}

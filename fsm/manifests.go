@@ -49,6 +49,7 @@ type manifestRecord struct { // decodeSummary relies on the order of the first f
 	Created         uint64
 	Subject         hash
 	Needs           []hash // see Parsed
+	Partial         bool   // the repository may lack what it references: it is a copy, or a sparse index
 }
 
 var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
@@ -88,37 +89,41 @@ type PutManifestAnswer struct {
 	Digest, Subject digest.Digest
 }
 
-func (p PutManifest) apply(c *change) (Answer, error) {
+func (p PutManifest) apply(c *change) (Answer, error) { return p.store(c, false, c.now) }
+
+// store stores the manifest, with pushed as the time of its tags. A copy requires nothing that it references.
+func (p PutManifest) store(c *change, isCopy bool, pushed uint64) (none PutManifestAnswer, err error) {
 	if err := checkNames(p.Repo, "", p.Digest); err != nil {
-		return nil, err
+		return none, err
 	}
 	for _, t := range p.Tags {
 		if _, err := ParseTag(string(t)); err != nil {
-			return nil, err
+			return none, err
 		}
 	}
 	if p.Digest.Algorithm().FromBytes(p.Body) != p.Digest {
-		return nil, ErrDigestInvalid
+		return none, ErrDigestInvalid
 	}
 	parsed, err := ParseManifest(p.MediaType, p.Body)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	r, h := findRepo(c.tx, p.Repo), hashOf(p.Digest)
-	if missing := missing(c.tx, r, required(parsed, c.policyOf(p.Repo)), false); len(missing) > 0 {
-		return nil, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
+	rules := c.policyOf(p.Repo)
+	if missing := missing(c.tx, r, required(parsed, rules), false); len(missing) > 0 && !isCopy {
+		return none, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	if p.Counted > 0 && c.anyNewer(r, parsed.Needs, p.Counted) {
-		return nil, ErrBlobReplaced
+		return none, ErrBlobReplaced
 	}
 	if err := c.checkCondition(r, p); err != nil {
-		return nil, err
+		return none, err
 	}
 	if err := c.checkMoves(r, h, p.Tags); err != nil {
-		return nil, err
+		return none, err
 	}
 	if err := c.quotas.checkNewTags(p.Repo, r, p.Tags); err != nil {
-		return nil, err
+		return none, err
 	}
 	var old manifestRecord
 	if !c.record(bucketManifests, r.key(string(h)), &old) {
@@ -127,11 +132,12 @@ func (p PutManifest) apply(c *change) (Answer, error) {
 		err = ErrMediaType
 	}
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	r = c.addRepo(p.Repo)
-	c.putManifest(r, h, parsed, p.Body)
-	c.tagOrLease(r, h, p.Tags, c.now)
+	c.repo(r).Upstream = ""
+	c.putManifest(r, h, parsed, p.Body, isCopy || rules.SparseIndexes && len(parsed.Manifests) > 0)
+	c.tagOrLease(r, h, p.Tags, pushed)
 	c.notePush(r)
 	return PutManifestAnswer{Digest: p.Digest, Subject: parsed.Subject}, nil
 }
@@ -168,11 +174,11 @@ func (c *change) tagOrLease(r repoID, h hash, tags []Tag, pushed uint64) {
 }
 
 // putManifest stores a manifest in a repository, unless it is there.
-func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte) {
+func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte, partial bool) {
 	if c.has(bucketManifests, r.key(string(h))) {
 		return
 	}
-	rec := manifestRecord{MediaType: p.MediaType, Size: p.Size, ImageSize: p.Size, Created: c.now}
+	rec := manifestRecord{MediaType: p.MediaType, Size: p.Size, ImageSize: p.Size, Created: c.now, Partial: partial}
 	if p.Subject != "" {
 		rec.Subject = hashOf(p.Subject)
 	}

@@ -202,12 +202,28 @@ func attachedTag(h hash, ending string) Tag {
 	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + ending)
 }
 
+// AttachedTags returns the tags with which clients attach signatures and other referrers to an image.
+func AttachedTags(d digest.Digest) (tags []Tag) {
+	for _, ending := range attachedTags {
+		if t, err := ParseTag(string(attachedTag(hashOf(d), ending))); err == nil { // a sha512 is too long for a tag
+			tags = append(tags, t)
+		}
+	}
+	return tags
+}
+
+// SubjectOfTag returns the digest in a tag such as sha256-….sig, and whether it has one.
+func SubjectOfTag(t Tag) (digest.Digest, bool) {
+	name, _, _ := strings.Cut(string(t), ".")
+	d := digest.Digest(strings.Replace(name, "-", ":", 1))
+	return d, hashOf(d) != noHash
+}
+
 // NamesUntagged reports whether a tag is named after an image of the repository that no tag leads to, as the tag of a
 // signature is. Such a tag reveals the digest of a deleted or replaced image.
 func (s *State) NamesUntagged(r Repo, t Tag) bool {
-	name, _, _ := strings.Cut(string(t), ".")
-	d := digest.Digest(strings.Replace(name, "-", ":", 1))
-	if hashOf(d) == noHash {
+	d, ok := SubjectOfTag(t)
+	if !ok {
 		return false
 	}
 	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) {

@@ -20,6 +20,7 @@ type repoRecord struct {
 	DeletedBy              string
 	Purging                bool   // a sweep has removed a part of it
 	Restored               uint32 // number of hours that the cluster had run at the last restoration, see Sweep
+	Upstream               string // that it is a copy of; see copies.go
 }
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }
@@ -183,7 +184,7 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	if err := c.checkMove(r, m.To); err != nil {
 		return nil, err
 	}
-	c.repo(r).Name = m.To
+	c.repo(r).Name, c.repo(r).Upstream = m.To, ""
 	c.del(bucketNames, []byte(m.Repo))
 	c.put(bucketNames, []byte(m.To), r.key())
 	return Done{}, nil
@@ -234,6 +235,9 @@ type RepoInfo struct {
 	Tags, Manifests uint64
 	Bytes           int64
 	Pushed, Pulled  time.Time // zero if never
+	// Upstream is the name of the upstream that has filled the repository, which may have been removed since. It is
+	// empty after a push.
+	Upstream string
 }
 
 // RepoInfo describes a repository. It returns ErrNameUnknown if the repository doesn't exist.
@@ -242,7 +246,7 @@ func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
 		rec, err := repoOf(tx, findRepo(tx, name))
 		return RepoInfo{
 			Name: name, Tags: rec.Tags, Manifests: rec.Manifests, Bytes: rec.Bytes, Pushed: FromMillis(rec.Pushed),
-			Pulled: FromMillis(rec.Pulled),
+			Pulled: FromMillis(rec.Pulled), Upstream: rec.Upstream,
 		}, err
 	})
 }

@@ -40,6 +40,9 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	c.del(bucketDeleted, deletedKey(rec, r))
+	if m.As != rec.Name {
+		rec.Upstream = ""
+	}
 	rec.Name, rec.Deleted, rec.DeletedBy, rec.Restored = m.As, 0, "", c.hour
 	c.put(bucketNames, []byte(m.As), r.key())
 	c.counts.Repositories++
@@ -166,7 +169,8 @@ func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
 		return err
 	}
 	needed := parsed
-	if c.policyOf(c.repo(r).Name).SparseIndexes { // the index still needs those of its manifests that can be restored
+	if rec.Partial { // an index still needs those of its manifests that can be restored
+		needed.Blobs, needed.Others = nil, nil
 		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(d Descriptor) bool {
 			return !c.hasManifest(r, hashOf(d.Digest))
 		})
@@ -180,6 +184,6 @@ func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
 			c.moveLink(r.trash(), r, need)
 		}
 	}
-	c.putManifest(r, h, parsed, body)
+	c.putManifest(r, h, parsed, body, rec.Partial)
 	return nil
 }

@@ -103,6 +103,9 @@ func (c *change) removeTag(r repoID, t Tag) hash {
 // deleteTag moves a tag to the trash. If the trash has an older tag of that name, the new one replaces it.
 func (c *change) deleteTag(r repoID, t Tag) {
 	pushed := c.pushedAt(r, t)
+	if _, h := c.tag(r, t); c.repo(r).Upstream != "" {
+		c.endLease(item{r, kindManifest, string(h)}) // see cacheLease
+	}
 	h := c.removeTag(r, t)
 	c.addHistory(r, t, "", pushed)
 	c.dropTrashedTag(r, t)

@@ -69,11 +69,23 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, er
 	if err != nil {
 		return nil, err
 	}
-	switch cmd.(type) {
-	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
+	if changesLocalAnswers(cmd) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, at)
 	}
 	return answer, nil
+}
+
+// changesLocalAnswers reports whether a command changes what nodes answer without waiting for the latest state.
+func changesLocalAnswers(cmd fsm.Command) bool {
+	switch c := cmd.(type) {
+	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
+		return true
+	case fsm.PutDocument:
+		return c.Document.Kind == fsm.KindUpstream
+	case fsm.DeleteDocument:
+		return c.Kind == fsm.KindUpstream
+	}
+	return false
 }
 
 // checkLevel returns an error unless all members can apply commands of a level. A member stops at a command that it

@@ -14,6 +14,7 @@ import (
 	"pier/cluster"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -68,6 +69,9 @@ var answers = []struct {
 	{fsm.ErrDeletesImmutable, 403, Denied, 0,
 		"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
 			"shows the policy)"},
+	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
+	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
+	{fsm.ErrNotCopy, 503, Unavailable, soon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
 		"the repository has reached its quota; delete images and let an administrator run `pier gc --now`, or " +
@@ -160,7 +164,13 @@ func fromTyped(err error) *Error {
 	var damaged *fsm.DamagedManifestError
 	var wrongDigest *images.DigestError
 	var wrongSize *fsm.SizeError
+	var isCopy *mirror.CopyError
+	var setting *mirror.SettingError
 	switch {
+	case errors.As(err, &isCopy):
+		return New(405, Unsupported, "%v", isCopy)
+	case errors.As(err, &setting):
+		return New(400, Invalid, "%v", setting)
 	case errors.As(err, &wrongDigest):
 		return New(400, DigestInvalid, "%v", wrongDigest)
 	case errors.As(err, &wrongSize):

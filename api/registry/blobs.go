@@ -36,13 +36,9 @@ func writeBlobHeader(w http.ResponseWriter, size int64) {
 	w.WriteHeader(http.StatusOK)
 }
 
-// get sends a blob or ranges of it. A HEAD asks whether the client can rely on the blob.
+// get sends a blob or ranges of it.
 func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	find := g.images.Blobs.Stat
-	if r.Method == http.MethodHead {
-		find = g.images.Blobs.Confirm
-	}
-	b, err := find(r.Context(), s.Who(), rt.repo, rt.digest)
+	b, open, err := g.findBlob(r, rt, s)
 	if err != nil {
 		return err
 	}
@@ -66,7 +62,7 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 	}
 	defer done()
 	ranges := r.Header.Get("Range") != ""
-	src, err := g.images.Blobs.Open(r.Context(), b, ranges)
+	src, stored, err := open(r.Context(), b, ranges)
 	if err != nil {
 		return err
 	}
@@ -75,7 +71,7 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 		err = sendRanges(w, r, src, b.Size)
 	} else {
 		writeBlobHeader(w, b.Size)
-		_, err = src.Send(w, b.Size)
+		err = sendBlob(w, src, b.Size, stored)
 	}
 	if err == nil {
 		return nil
@@ -84,6 +80,19 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 		return fmt.Errorf("%w: %w", apierr.ErrClientGone, err)
 	}
 	return fmt.Errorf("send a blob: %w", err)
+}
+
+// sendBlob sends a whole blob. It calls stored before the last byte, unless stored is nil.
+func sendBlob(w io.Writer, src *blobsync.Reader, size int64, stored func()) error {
+	if stored != nil && size > 0 {
+		if _, err := src.Send(w, size-1); err != nil {
+			return err
+		}
+		stored()
+		size = 1
+	}
+	_, err := src.Send(w, size)
+	return err
 }
 
 // sendRanges answers with the ranges that the request asks for.

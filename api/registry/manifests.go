@@ -36,7 +36,7 @@ func (rt route) reference() images.Reference {
 
 // get sends a manifest with the bytes that were pushed, or for a HEAD only its headers.
 func (g *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	found, err := g.images.Manifests.Resolve(r.Context(), s.Who(), rt.reference())
+	found, err := g.resolve(w, r, rt, s)
 	if err != nil {
 		return err
 	}

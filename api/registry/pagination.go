@@ -9,6 +9,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 const (
@@ -20,8 +21,9 @@ const (
 
 // page is the part of a listing that a request asks for.
 type page struct {
-	after string
-	n     int
+	after  string
+	n      int
+	remote remoteList
 }
 
 // parsePage parses the parameters n and last. It reduces n to limit.
@@ -53,6 +55,9 @@ func (g *base) pages(mediaType string, limit int, collect collector) handler {
 		if err != nil {
 			return err
 		}
+		if p.remote = g.listRemote(r, rt, s); p.remote.err != nil {
+			warnUnconfirmed(w, p.remote.err.Error())
+		}
 		memory, err := g.reserveMemory(r.Context(), s, maxListing)
 		if err != nil {
 			return err
@@ -65,7 +70,10 @@ func (g *base) pages(mediaType string, limit int, collect collector) handler {
 		}
 		defer turn.Release()
 		answer, next, err := collect(w, r, rt, s, p)
-		if err != nil {
+		if p.remote.err != nil && images.IsUnknown(err) {
+			w.Header().Del("Warning")
+			return p.remote.err
+		} else if err != nil {
 			return orStale(w, s, err)
 		}
 		if next != "" {

@@ -1,10 +1,14 @@
 package registry
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
 	"pier/api/request"
@@ -49,8 +53,10 @@ func (g *base) collectReferrers(
 	}
 	size, last := 0, ""
 	var failed error
-	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
-	err = g.state.Referrers(rt.repo, rt.digest, query, func(d fsm.Descriptor) bool {
+	add := func(d fsm.Descriptor) bool {
+		if string(d.Digest) == last { // the upstream has it too
+			return true
+		}
 		entry, err := request.EncodeJSON(d)
 		if err != nil {
 			failed = fmt.Errorf("encode a referrer: %w", err)
@@ -62,6 +68,25 @@ func (g *base) collectReferrers(
 		}
 		list, last = append(list, entry), d.Digest.String()
 		return true
+	}
+	remote := slices.DeleteFunc(slices.Clone(p.remote.referrers), func(d fsm.Descriptor) bool {
+		return string(d.Digest) <= p.after || artifactType != "" && d.ArtifactType != artifactType
 	})
+	slices.SortFunc(remote, func(a, b fsm.Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
+	addRemote := func(before digest.Digest) bool {
+		for ; len(remote) > 0 && (before == "" || remote[0].Digest < before); remote = remote[1:] {
+			if !add(remote[0]) {
+				return false
+			}
+		}
+		return true
+	}
+	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
+	err = g.state.Referrers(rt.repo, rt.digest, query, func(d fsm.Descriptor) bool {
+		return addRemote(d.Digest) && add(d)
+	})
+	if next == "" {
+		addRemote("")
+	}
 	return list, next, errors.Join(err, failed)
 }

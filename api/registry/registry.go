@@ -14,6 +14,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/limits"
 )
 
@@ -27,6 +28,7 @@ type base struct {
 	node   access.Node
 	state  *fsm.State // only for lists
 	images *images.Images
+	mirror *mirror.Mirror
 	access *access.Control
 	memory limits.Pool // for manifests and lists
 }
@@ -38,9 +40,11 @@ type Registry struct {
 }
 
 // New returns a Registry.
-func New(node access.Node, state *fsm.State, all *images.Images, ac *access.Control, r limits.Resources) *Registry {
+func New(
+	node access.Node, state *fsm.State, all *images.Images, m *mirror.Mirror, ac *access.Control, r limits.Resources,
+) *Registry {
 	b := &base{
-		node: node, state: state, images: all, access: ac,
+		node: node, state: state, images: all, mirror: m, access: ac,
 		memory: limits.Pool{
 			Size: r.Part(8, maxMemory), Patience: request.Patience, Queue: maxWaiting, Wait: limits.QueueWait,
 		},
@@ -84,6 +88,12 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 
 // dispatch answers an authorized request, or relays it to the node that has its upload.
 func (g *Registry) dispatch(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, e endpoint) error {
+	if e.needs == access.Push && (r.Method == http.MethodPost || r.Method == http.MethodPut) {
+		if err := g.mirror.CheckPush(r.Context(), rt.repo); err != nil {
+			w.Header().Set("Allow", "GET, HEAD")
+			return err
+		}
+	}
 	if rt.kind == kindUpload || rt.kind == kindUploads {
 		done, err := s.Request.BeginTransfer(r.Context(), r.ContentLength)
 		if err != nil {

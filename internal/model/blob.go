@@ -8,4 +8,6 @@ type Blob struct {
 	Size   int64         `json:"size"`   // in bytes
 	Origin NodeID        `json:"origin"` // the node that received the last upload
 	Since  uint64        `json:"since"`  // log index of the last upload
+	// CopyIn names a repository with an upstream that has the blob too. Since is 0 if the blob isn't in the state yet.
+	CopyIn string `json:"-"`
 }

@@ -23,6 +23,7 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/model"
 )
 
@@ -43,6 +44,7 @@ type Node struct {
 	Cluster admin.Cluster
 	API     *api.API
 	Images  *images.Images
+	Mirror  *mirror.Mirror
 	// Access has the API's permissions and keys, but counts failed logins apart from it.
 	Access *access.Control
 
@@ -52,10 +54,11 @@ type Node struct {
 	handlers   atomic.Pointer[handlers]
 	peerServer *http.Server
 	stopBlobs  func()
+	stopMirror func()
 	stop       func() // returns when all of the node has ended
 }
 
-type handlers struct{ clients, peers http.Handler }
+type handlers struct{ clients, peers, mirror http.Handler }
 
 func (f *Fixture) start(id model.NodeID, change func(*api.Config)) *Node {
 	f.Helper()
@@ -102,11 +105,29 @@ func (n *Node) Renew() {
 		ID: n.ID, State: n.State, Blobs: n.blobs, Log: n.log, FetchManifest: registry.ManifestFetcher(n.Config.Node),
 		Logger: n.Config.Logger,
 	})
+	n.renewMirror()
 	var err error
-	n.API, err = api.New(n.Config, n.State, n.blobs, n.Images, n.Cluster)
+	n.API, err = api.New(n.Config, n.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
 	n.Access = access.New(n.Config.Access, n.State, n.Images.Log, n.Config.Logger)
-	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer()})
+	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer(), mirror: n.Mirror.Handler()})
+}
+
+func (n *Node) renewMirror() {
+	if n.stopMirror != nil {
+		n.stopMirror()
+	}
+	m := mirror.New(mirror.Config{
+		State: n.State, Log: n.log, Images: n.Images, Blobs: n.blobs, Peers: statePeers{n},
+		Dial: mirror.DialFunc(n.Config.Access.Dial), Logger: n.Config.Logger,
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var work sync.WaitGroup
+	work.Go(func() { _ = m.Run(ctx) })
+	n.Mirror, n.stopMirror = m, func() {
+		cancel()
+		work.Wait()
+	}
 }
 
 // UseLog gives the node an API with another log, such as a wrapper of Log.
@@ -135,6 +156,7 @@ func (n *Node) run() {
 	var work sync.WaitGroup
 	work.Go(func() { _ = blobs.Run(ctx) })
 	n.stopBlobs = func() {
+		n.stopMirror()
 		cancel()
 		work.Wait()
 	}
@@ -148,6 +170,9 @@ func (n *Node) run() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { n.handlers.Load().peers.ServeHTTP(w, r) })
 	mux.Handle("/blobs/", blobs.Handler())
+	mux.HandleFunc(mirror.PeerPrefix, func(w http.ResponseWriter, r *http.Request) {
+		n.handlers.Load().mirror.ServeHTTP(w, r)
+	})
 	n.peerServer = &http.Server{
 		Handler: requests.count(mux.ServeHTTP), Protocols: PeerProtocols(),
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo),

@@ -22,6 +22,7 @@ import (
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/boltfile"
 	"pier/internal/disk"
 	"pier/internal/limits"
@@ -273,6 +274,9 @@ func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }
 
 // Images returns the images of the cluster, as this node serves them.
 func (n *Node) Images() *images.Images { return n.parts.images }
+
+// Mirror returns the upstreams of the cluster, as this node uses them.
+func (n *Node) Mirror() *mirror.Mirror { return n.parts.mirror }
 
 // Exposure returns the security problem of this node's access from other machines, or "" if there is none.
 func (n *Node) Exposure() string {

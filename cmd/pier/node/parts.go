@@ -22,6 +22,7 @@ import (
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/internal/disk"
 )
 
@@ -36,6 +37,7 @@ type parts struct {
 	audit   *audit.Log
 	log     *images.Proposer
 	images  *images.Images
+	mirror  *mirror.Mirror
 	certs   *certs.Set
 	keys    atomic.Pointer[auth.Keys]
 	api     *api.API
@@ -113,7 +115,8 @@ func (p *parts) doctor() *doctor.Doctor {
 // run runs the parts until ctx ends or one fails.
 func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for _, run := range append(p.disks.workers(), p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.addFirstUser) {
+	for _, run := range append(p.disks.workers(),
+		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.mirror.Run, p.addFirstUser) {
 		group.Go(func() error { return run(ctx) })
 	}
 	if err := group.Wait(); !errors.Is(err, context.Canceled) {

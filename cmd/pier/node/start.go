@@ -22,6 +22,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 )
 
 // open opens the parts. The caller closes them, also after an error.
@@ -46,6 +47,7 @@ func (p *parts) open(n *Node) error {
 		return err
 	}
 	peerMux.Handle("/blobs/", p.blobs.Handler())
+	peerMux.Handle(mirror.PeerPrefix, p.mirror.Handler())
 	peerMux.Handle("/", p.api.Peer())
 	return nil
 }
@@ -71,6 +73,10 @@ func (p *parts) openImages() error {
 		ID: p.cluster.ID(), State: p.state, Blobs: p.blobs, Log: p.log, FetchManifest: registry.ManifestFetcher(p.self()),
 		AuditRetention: p.audit.RecordRetention, Logger: p.opts.Logger,
 	})
+	p.mirror = mirror.New(mirror.Config{
+		State: p.state, Log: p.log, Images: p.images, Blobs: p.blobs, Peers: p.cluster, Dial: p.opts.dialer(),
+		Version: p.opts.Version, Logger: p.opts.Logger,
+	})
 	return nil
 }
 
@@ -84,7 +90,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
 	}
 	p.keys.Store(keys)
 	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
-	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, members); err != nil {
+	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, p.mirror, members); err != nil {
 		return fmt.Errorf("set up the API: %w", err)
 	}
 	return nil

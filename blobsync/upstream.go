@@ -1,0 +1,77 @@
+package blobsync
+
+import (
+	"context"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"pier/internal/disk"
+	"pier/internal/model"
+)
+
+// Upstreams are the registries that repositories are copied from. A blob with CopyIn is downloaded along the chain as
+// any other, and a node that finds no node before it asks the upstream. So the cluster downloads the blob once.
+type Upstreams interface {
+	// OpenBlob returns the bytes of a blob from an offset on. The caller checks the digest, and closes the reader.
+	OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error)
+}
+
+// upstreamID stands for the upstream among the nodes to download from. No node has such an ID.
+const upstreamID model.NodeID = "the upstream"
+
+// UseUpstreams sets where blobs with CopyIn come from.
+func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
+
+// Fetch returns nil once a blob is on this disk. The download goes on if ctx ends. The error is a *DamagedError for
+// wrong bytes, or ErrNoHolder with the errors of all that were asked.
+func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
+	if err := s.fetches.waitToStart(ctx, b.Digest, maxStarted); err != nil {
+		return err
+	}
+	return s.fetches.fetch(ctx, b, func() {})
+}
+
+// Usage measures the disk of the blobs.
+func (s *Sync) Usage() (disk.Usage, error) { return s.store.Space.Usage() }
+
+// isUnlinked reports whether a blob is on its way from an upstream. No node has it, unless it is downloading it too.
+func isUnlinked(b model.Blob) bool { return b.CopyIn != "" && b.Since == 0 }
+
+// withUpstream adds the upstream to the nodes that may have a blob. For a new blob, only those count that will download
+// it for this node.
+func (f *fetcher) withUpstream(b model.Blob, all []supplier, nodes []model.Node) []supplier {
+	if isUnlinked(b) {
+		holders := f.holders(b.Digest, nodes)
+		all = slices.DeleteFunc(all, func(s supplier) bool { return !s.join || !slices.Contains(holders, s.id) })
+	}
+	if b.CopyIn != "" && f.upstreams.Load() != nil {
+		all = append(all, supplier{id: upstreamID})
+	}
+	return all
+}
+
+// joinQuery returns the query that asks a peer to download a blob if it lacks it.
+func joinQuery(b model.Blob) string {
+	if b.CopyIn == "" {
+		return "join=1"
+	}
+	return url.Values{"join": {"1"}, "copy": {b.CopyIn}, "size": {strconv.FormatInt(b.Size, 10)}}.Encode()
+}
+
+// readUpstream requests the bytes of a blob from an offset on, with the idle timeout of a peer.
+func (c *cluster) readUpstream(ctx context.Context, b model.Blob, offset int64) (*peerReader, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout, fill: true}
+	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
+	r.timer.Stop() // OpenBlob has its own timeout
+	body, err := (*c.upstreams.Load()).OpenBlob(ctx, b, offset)
+	if err != nil {
+		r.stop()
+		return nil, err
+	}
+	r.Closer, r.from = body, body
+	return r, nil
+}

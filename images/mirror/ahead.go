@@ -1,0 +1,178 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"time"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/wait"
+)
+
+const (
+	// aheadPause is how often the leader looks whether a pass is due.
+	aheadPause = 250 * time.Millisecond
+	// retryTime is the longest time between a pass that met an outage and the next one.
+	retryTime = time.Minute
+)
+
+// Sync is the state of the copies that an upstream makes ahead.
+type Sync struct {
+	// Last is the last pass that has ended, at the time Ended. Both are zero before the first one.
+	Last  Progress
+	Ended time.Time
+	// Due says that a pass was asked for or the settings have changed, and no pass that began after that has ended.
+	Due bool
+}
+
+// syncRecord is a Sync in the state.
+type syncRecord struct {
+	Sync
+	Settings   uint64 // the generation of the upstream at the last pass
+	Retry      bool   // see pass
+	generation uint64 // of the document
+}
+
+// Ahead copies repositories before clients ask for them. The leader does it, and a new leader begins again: a pass
+// skips what is here.
+type Ahead struct {
+	m       *Mirror
+	running sync.Map // name of an upstream → *pass
+}
+
+func (a *Ahead) record(u Upstream) (r syncRecord, err error) {
+	d, found, err := a.m.cfg.State.Document(fsm.KindSync, u.Name)
+	if found {
+		err = json.Unmarshal(d.Body, &r)
+	}
+	r.Due, r.generation = len(u.Ahead) > 0 && (r.Due || r.Settings != u.Generation), d.Generation
+	return r, err
+}
+
+// put returns the command that replaces the record, unless it has changed.
+func (r syncRecord) put(upstream string) fsm.PutDocument {
+	body, _ := json.Marshal(r) // can't fail
+	return fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindSync, Name: upstream, Body: body}, Expected: r.generation}
+}
+
+// Request asks for a pass now. Status.Sync.Due is true until that pass has ended. The error is ErrUnknown, a
+// *SettingError if the upstream copies nothing ahead, or one of images.GuardedLog.
+func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) error {
+	for {
+		u, err := a.m.latest(ctx, who, name)
+		if err != nil {
+			return err
+		}
+		if len(u.Ahead) == 0 {
+			return &SettingError{errors.New(name + " copies nothing ahead; use `pier upstream set` with --ahead")}
+		}
+		r, err := a.record(u)
+		if err != nil {
+			return err
+		}
+		r.Due = true
+		if _, err = a.m.cfg.Images.Log.Propose(ctx, who, r.put(name)); !fsm.IsDocumentConflict(err) {
+			return err
+		}
+	}
+}
+
+// Plan returns what a pass would copy with the given settings, which need not be stored. It reads manifests, and
+// changes nothing. If ctx ends first, the result has an Error and the counts so far.
+func (a *Ahead) Plan(ctx context.Context, u Upstream) Progress {
+	c := newClient(u, &health{}, a.m.cfg)
+	defer c.transport.CloseIdleConnections()
+	c.Generation = uint64(time.Now().UnixNano()) // so that it shares no task with the stored upstream
+	p := a.m.newPass(c)
+	p.dryRun = true
+	return p.run(ctx)
+}
+
+// progress returns the progress of the pass that this node is making, or nil.
+func (a *Ahead) progress(name string) *Progress {
+	if p, ok := a.running.Load(name); ok {
+		return new(p.(*pass).snapshot())
+	}
+	return nil
+}
+
+// run starts the passes that are due while this node leads, and ends those that no longer apply.
+func (a *Ahead) run(ctx context.Context) {
+	var work sync.WaitGroup
+	defer work.Wait()
+	stops := make(map[*client]context.CancelFunc)
+	for {
+		changed, clients, copies := a.m.cfg.State.Changed(), a.m.settings().clients, false
+		for c, stop := range stops {
+			if _, runs := a.running.Load(c.Name); !runs || clients[c.Name] != c || !a.m.cfg.Log.Leading() {
+				stop()
+				delete(stops, c)
+			}
+		}
+		for name, c := range clients {
+			copies = copies || len(c.Ahead) > 0
+			if _, runs := a.running.Load(name); runs || len(c.Ahead) == 0 || !a.m.cfg.Log.Leading() || !a.isDue(c) {
+				continue
+			}
+			p := a.m.newPass(c)
+			a.running.Store(name, p)
+			ctx, stop := context.WithCancel(ctx)
+			stops[c] = stop
+			work.Go(func() {
+				defer a.running.Delete(name)
+				a.copy(ctx, p)
+			})
+		}
+		var tick <-chan time.Time // without copies ahead, only a change of the state can bring work
+		if copies {
+			tick = time.After(20 * aheadPause)
+		}
+		select {
+		case <-changed:
+		case <-tick:
+		case <-ctx.Done():
+		}
+		if wait.Sleep(ctx, aheadPause) != nil {
+			return
+		}
+	}
+}
+
+func (a *Ahead) isDue(c *client) bool {
+	r, err := a.record(c.Upstream)
+	every := c.Every
+	if r.Retry {
+		every = min(every, retryTime)
+	}
+	return err == nil && (r.Due || time.Since(r.Ended).Abs() >= every && c.health.resting(kindManifests, true) == nil)
+}
+
+// copy makes a pass, and records its result. If another pass was asked for meanwhile, that stays due.
+func (a *Ahead) copy(ctx context.Context, p *pass) {
+	u := p.upstream.Upstream
+	if a.m.cfg.Log.Current(ctx) != nil || !a.isDue(p.upstream) {
+		return
+	}
+	r, err := a.record(u)
+	if err != nil {
+		return
+	}
+	if r.Settings == u.Generation && r.Last.Error == "" && r.Last.Failed == 0 {
+		p.notBefore = r.Last.Began // a tag that the last pass didn't see is new, even if its image is old
+	}
+	r.Last = p.run(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	if r.Last.Error != "" || r.Last.Failed > 0 {
+		a.m.cfg.Logger.Warn("can't copy all images of an upstream", "upstream", u.Name, "failed", r.Last.Failed,
+			"err", r.Last.Error)
+	}
+	r.Ended, r.Due, r.Settings, r.Retry = time.Now().UTC(), false, u.Generation, p.retry
+	if _, err := a.m.cfg.Log.Propose(ctx, r.put(u.Name)); err != nil && !fsm.IsDocumentConflict(err) {
+		_ = wait.Sleep(ctx, retryTime) // else the next pass would begin at once
+	}
+}

@@ -1,0 +1,223 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
+)
+
+const (
+	// smallBlob is the size up to which a client gets a blob only after its download. It then learns of wrong bytes
+	// from an error, and not from a broken connection.
+	smallBlob = 256 << 10
+	// linkWait is how long the last byte of a blob waits until the state has the blob.
+	linkWait = 2 * time.Second
+	// blobsAtOnce is how many blobs of one image are fetched at a time, besides those that clients ask for.
+	blobsAtOnce = 3
+)
+
+// Stat is images.Blobs.Stat for a copy. If only the upstream has the blob, the result has CopyIn. If the upstream
+// fails, the error is an *Error.
+func (c *Copy) Stat(ctx context.Context, who images.Caller, d digest.Digest) (model.Blob, error) {
+	b, err := c.m.cfg.Images.Blobs.Stat(ctx, who, c.name, d)
+	if !images.IsUnknown(err) {
+		return b, err
+	}
+	if b, err = c.statRemote(ctx, d); err == errNotFound {
+		err = fsm.ErrBlobUnknown
+	}
+	return b, err
+}
+
+// blobCheck is what the upstream said about a blob.
+type blobCheck struct {
+	size int64
+	err  error
+}
+
+func (c *Copy) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
+	key := c.key("blob", d)
+	check, _, ok := cached[blobCheck](c.upstream.answers, key)
+	if !ok || isPatient(ctx) && check.err != nil {
+		check.size, check.err = share(ctx, &c.m.tasks, key, func(ctx context.Context) (int64, error) {
+			size, err := c.upstream.statBlob(ctx, c.name, d)
+			c.upstream.answers.put(key, blobCheck{size, err}, min(c.upstream.lifeOf(err), notFoundTime), 0)
+			return size, err
+		})
+	}
+	return model.Blob{Digest: d, Size: check.size, CopyIn: string(c.name)}, check.err
+}
+
+// Open opens a blob that Stat has returned. If only the upstream has it, the client follows its download, and the rest
+// of its image is fetched too. Unless stored is nil, call it before the client gets the last byte: it waits a moment
+// until the blob is in the state, so that a finished pull needs the upstream no more.
+func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error) {
+	blobs := c.m.cfg.Images.Blobs
+	if b.CopyIn == "" {
+		if r, err = blobs.Open(ctx, b, ranges); !errors.Is(err, blobsync.ErrNoHolder) {
+			c.upstream.health.count(true, b.Size)
+			return r, nil, err
+		}
+		b.CopyIn = string(c.name) // the nodes that have it are down
+		r, err = blobs.Open(ctx, b, ranges)
+		c.upstream.health.count(false, 0)
+		return r, nil, c.explain(b.Digest, err)
+	}
+	known, err := c.prepare(ctx, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.upstream.health.count(known, b.Size)
+	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
+	c.prefetch(b.Digest)
+	if known || b.Size <= smallBlob {
+		if err := fill.wait(ctx); err != nil {
+			return nil, nil, err
+		}
+		if b, err = c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
+			return nil, nil, err
+		}
+	}
+	r, err = blobs.Open(ctx, b, ranges)
+	return r, func() {
+		ctx, cancel := context.WithTimeout(ctx, linkWait)
+		defer cancel()
+		_ = fill.wait(ctx)
+	}, c.explain(b.Digest, err)
+}
+
+// prepare checks that a blob of the upstream may be stored, and makes room for it. It reports whether the cluster has
+// the bytes already.
+func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error) {
+	if err := c.m.cfg.State.CheckQuota(c.name, func(func(fsm.Repo) bool) int64 { return b.Size }); err != nil {
+		return false, err
+	}
+	if other, err := c.m.cfg.State.BlobByDigest(b.Digest); err == nil {
+		if other.Size != b.Size {
+			return false, &Error{Upstream: c.Upstream(), Reason: "it gives a wrong size for the layer " + b.Digest.String()}
+		}
+		return true, nil
+	}
+	return false, c.m.evictor.makeRoom(ctx, b.Size)
+}
+
+// fill links a blob to the repository. It downloads the blob first, unless the cluster has it.
+func (c *Copy) fill(ctx context.Context, b model.Blob) error {
+	cmd := fsm.CopyBlob{Upstream: c.Upstream(), Link: fsm.LinkBlob{Repo: c.name, Digest: b.Digest, Size: b.Size}}
+	if _, err := c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
+		if err := c.m.cfg.Blobs.Fetch(ctx, b); err != nil {
+			return c.explain(b.Digest, err)
+		}
+		cmd.Link.Origin = c.m.cfg.Peers.ID()
+	}
+	if _, err := c.m.cfg.State.Blob(c.name, b.Digest); err == nil { // another node was faster
+		return nil
+	}
+	return c.propose(ctx, 0, cmd)
+}
+
+// explain turns the error of a download into an *Error if the upstream is the cause. It remembers wrong bytes, so that
+// the client learns the reason when it tries again.
+func (c *Copy) explain(d digest.Digest, err error) error {
+	if failure, ok := errors.AsType[*Error](err); ok {
+		return failure
+	}
+	failure := &Error{Upstream: c.Upstream(), RetryAfter: restTime}
+	if _, damaged := errors.AsType[*blobsync.DamagedError](err); damaged {
+		failure.Reason = "it sent wrong bytes for the layer " + d.String()
+		c.upstream.answers.put(c.key("blob", d), blobCheck{err: failure}, c.upstream.lifeOf(failure), 0)
+	} else if errors.Is(err, errNotFound) {
+		return fsm.ErrBlobUnknown
+	} else if errors.Is(err, blobsync.ErrNoHolder) {
+		failure.Reason = "it didn't send the whole layer " + d.String()
+	} else {
+		return err
+	}
+	return failure
+}
+
+// fetchBlob makes sure that the repository has a blob.
+func (c *Copy) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fetched bool, err error) {
+	if b, err = c.m.cfg.State.Blob(c.name, d); err == nil {
+		return b, false, nil
+	}
+	if b, err = c.statRemote(ctx, d); err == errNotFound {
+		return b, false, &Error{Upstream: c.Upstream(), Status: 404, Reason: "it lacks the layer " + d.String()}
+	}
+	known := false
+	if err == nil {
+		known, err = c.prepare(ctx, b)
+	}
+	if err == nil {
+		_, err = share(ctx, &c.m.tasks, c.key("fill", d), func(ctx context.Context) (any, error) {
+			return nil, c.fill(ctx, b)
+		})
+	}
+	if err == nil {
+		b, err = c.m.cfg.State.BlobByDigest(d)
+	}
+	return b, !known, err
+}
+
+// prefetch fetches the rest of the image that a client pulls a blob of, and then its signatures. A client skips the
+// layers that it has, and the next client must get them also when the upstream is down.
+func (c *Copy) prefetch(blob digest.Digest) {
+	image, _ := c.m.cfg.State.NewestParent(c.name, blob)
+	if image == "" {
+		return
+	}
+	c.m.tasks.start(c.key("prefetch", image), func(ctx context.Context) (any, error) {
+		release, err := acquire(ctx, c.m.prefetches)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+		if err := c.complete(patiently(ctx), image); err != nil && ctx.Err() == nil {
+			c.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", c.name, "digest", image, "err", err)
+		}
+		return nil, nil
+	})
+}
+
+func (c *Copy) complete(ctx context.Context, image digest.Digest) error {
+	m, err := c.load(ctx, image)
+	if err != nil {
+		return err
+	}
+	var blobs errgroup.Group
+	blobs.SetLimit(blobsAtOnce)
+	for _, b := range m.Blobs {
+		blobs.Go(func() error {
+			_, _, err := c.fetchBlob(ctx, b.Digest)
+			return err
+		})
+	}
+	if err := blobs.Wait(); err != nil || m.Subject != "" {
+		return err
+	}
+	index, _ := c.m.cfg.State.NewestParent(c.name, image)
+	return errors.Join(c.fetchAttachments(ctx, image), c.fetchAttachments(ctx, index))
+}
+
+// fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it.
+func (c *Copy) fetchAttachments(ctx context.Context, subject digest.Digest) error {
+	if subject == "" {
+		return nil
+	}
+	w := newWalk(c, nil)
+	err := w.referrers(ctx, subject, 0)
+	for _, tag := range fsm.AttachedTags(subject) {
+		if _, failed := w.copyTag(ctx, tag, time.Time{}); failed != errNotFound {
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}

@@ -1,0 +1,75 @@
+package mirror
+
+import (
+	"context"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// listed is the upstream's answer to a request for a list.
+type listed[T any] struct {
+	entries []T
+	err     error
+}
+
+// list returns a list of the upstream, which it remembers as it does a tag. get also returns the list's size in bytes.
+func list[T any](ctx context.Context, c *Copy, key string, get func(context.Context) ([]T, int, error)) ([]T, error) {
+	if old, _, ok := cached[listed[T]](c.upstream.answers, key); ok {
+		return old.entries, old.err
+	}
+	return share(ctx, &c.m.tasks, key, func(ctx context.Context) ([]T, error) {
+		release, err := acquire(ctx, c.m.fetches)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+		entries, bytes, err := get(ctx)
+		if err != nil {
+			entries, bytes = nil, 0
+		}
+		c.upstream.answers.put(key, listed[T]{entries, err}, c.upstream.lifeOf(err), bytes)
+		return entries, err
+	})
+}
+
+func (c *Copy) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
+	return list(ctx, c, c.key("tags", ""), func(ctx context.Context) (tags []fsm.Tag, bytes int, err error) {
+		tags, err = c.upstream.tags(ctx, c.name)
+		for _, t := range tags {
+			bytes += len(t) + 16
+		}
+		return tags, bytes, err
+	})
+}
+
+// Tags returns the tags that the upstream has, in byte order. The caller must not change them. The error is
+// fsm.ErrNameUnknown or an *Error.
+func (c *Copy) Tags(ctx context.Context) ([]fsm.Tag, error) {
+	tags, err := c.remoteTags(ctx)
+	if err == errNotFound {
+		err = fsm.ErrNameUnknown
+	}
+	return tags, err
+}
+
+// Referrers returns the referrers that the upstream has for a digest. The caller must not change them. The error is an
+// *Error.
+func (c *Copy) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
+	all, err := list(ctx, c, c.key("referrers", subject), func(ctx context.Context) ([]fsm.Descriptor, int, error) {
+		all, err := c.upstream.referrers(ctx, c.name, subject, true)
+		bytes := 0
+		for _, d := range all {
+			bytes += answerBytes + len(d.MediaType) + len(d.ArtifactType)
+			for name, value := range d.Annotations {
+				bytes += len(name) + len(value) + 64
+			}
+		}
+		return all, bytes, err
+	})
+	if err == errNotFound {
+		err = nil
+	}
+	return all, err
+}

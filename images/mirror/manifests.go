@@ -1,0 +1,308 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+)
+
+// fallbackMoves is how many earlier images of a tag are looked at when the upstream fails.
+const fallbackMoves = 10
+
+// Found describes the manifest that a client gets from a copy.
+type Found struct {
+	images.Resolved
+	// Warning says why the upstream has not confirmed a tag, or is empty.
+	Warning string
+}
+
+// Resolve is images.Manifests.Resolve for a copy. If fetch is set, the manifest is in the repository afterwards.
+// Otherwise the result may describe one that only the upstream has. If the upstream fails, a tag resolves to its newest
+// image that is whole here; without such a tag the error is an *Error.
+func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
+	local := c.m.cfg.Images.Manifests
+	here, err := local.Resolve(ctx, who, ref)
+	if err != nil && !images.IsUnknown(err) {
+		return Found{}, err
+	}
+	known := err == nil
+	if known && (ref.Tag == "" || here.Stale != nil) {
+		return c.counted(Found{Resolved: here}, true, fetch), nil
+	}
+	a := c.ask(ctx, question{Repo: c.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}, here.Digest)
+	switch {
+	case ctx.Err() != nil:
+		return Found{}, ctx.Err()
+	case a.err() != nil && known:
+		return c.fallBack(ctx, who, ref.Tag, here, a.err(), fetch)
+	case a.NotFound:
+		return Found{}, fsm.ErrManifestUnknown
+	case a.Failure != nil:
+		return Found{}, a.Failure
+	case a.Digest == here.Digest:
+		return c.counted(Found{Resolved: here}, true, fetch), nil
+	case !a.Stored:
+		info := fsm.ManifestInfo{Digest: a.Digest, MediaType: a.MediaType, Size: a.Size}
+		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
+	}
+	here, err = local.Resolve(ctx, who, images.Reference{Repo: c.name, Digest: a.Digest})
+	return c.counted(Found{Resolved: here}, false, fetch && err == nil), err
+}
+
+func (c *Copy) counted(f Found, hit, fetch bool) Found {
+	if fetch {
+		c.upstream.health.count(hit, f.Size)
+	}
+	return f
+}
+
+// fallBack returns the newest image of a tag that is whole here. If there is none, it returns the current one: the
+// client may have the layers.
+func (c *Copy) fallBack(
+	ctx context.Context, who images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
+) (Found, error) {
+	found := Found{Resolved: current, Warning: cause.Error()}
+	if cause == errNotFound {
+		found.Warning = "the upstream " + c.Upstream() + " no longer has this tag"
+	}
+	moves, err := c.m.cfg.State.History(c.name, tag, fallbackMoves)
+	for _, move := range moves {
+		if move.Digest == "" { // earlier images were deleted
+			break
+		}
+		if c.m.cfg.State.IsWhole(c.name, move.Digest) {
+			found.Resolved, err = c.m.cfg.Images.Manifests.Resolve(ctx, who, images.Reference{Repo: c.name, Digest: move.Digest})
+			break
+		}
+	}
+	return c.counted(found, true, fetch), err
+}
+
+// question asks the node that is in charge of a repository for a manifest: by Tag, or by Digest if Tag is empty.
+type question struct {
+	Repo   fsm.Repo      `json:"repo"`
+	Tag    fsm.Tag       `json:"tag,omitempty"`
+	Digest digest.Digest `json:"digest,omitempty"`
+	Fetch  bool          `json:"fetch,omitempty"` // store the manifest, and move the tag
+}
+
+func (q question) ref() string { return cmp.Or(string(q.Tag), string(q.Digest)) }
+
+// answer says which manifest a client should get.
+type answer struct {
+	manifest
+	Stored   bool          `json:"stored,omitempty"` // the repository has it
+	NotFound bool          `json:"notFound,omitempty"`
+	Failure  *Error        `json:"failure,omitempty"`
+	Valid    time.Duration `json:"valid"` // for how much longer
+}
+
+func (a answer) err() error {
+	if a.NotFound {
+		return errNotFound
+	}
+	if a.Failure != nil {
+		return a.Failure
+	}
+	return nil
+}
+
+// answerOf returns the answer for the result of a request or a change.
+func (c *Copy) answerOf(m manifest, err error) answer {
+	a := answer{manifest: m, NotFound: err == errNotFound, Valid: c.upstream.lifeOf(err)}
+	if err != nil && !a.NotFound && !errors.As(err, &a.Failure) {
+		a.Failure = &Error{Upstream: c.Upstream(), Reason: "its image can't be stored here: " + reasonOf(err)}
+	}
+	return a
+}
+
+// ask returns the answer of the node in charge. It uses an earlier answer if that agrees with current, the digest that
+// the tag has here.
+func (c *Copy) ask(ctx context.Context, q question, current digest.Digest) answer {
+	key := c.key("answer", q.ref())
+	if a, _, ok := cached[answer](c.upstream.answers, key); ok && (a.err() != nil || a.Digest == current) {
+		return a
+	}
+	task := c.key("ask", fmt.Sprint(q.ref(), q.Fetch))
+	a, err := share(ctx, &c.m.tasks, task, func(ctx context.Context) (answer, error) {
+		a, ok := c.askOwner(ctx, q)
+		if !ok {
+			a = c.answer(ctx, q)
+		}
+		c.upstream.answers.put(key, a, a.Valid, 0)
+		return a, nil
+	})
+	if err != nil {
+		return c.answerOf(manifest{}, err)
+	}
+	return a
+}
+
+// tagCheck is what the upstream said about a tag, while the tag had the digest was here.
+type tagCheck struct {
+	answer
+	was digest.Digest
+}
+
+// answer answers a question on the node in charge.
+func (c *Copy) answer(ctx context.Context, q question) answer {
+	if _, err := c.m.cfg.Images.Log.Wait(ctx, c.upstream.self(), images.LatestOrStale); err != nil {
+		return c.answerOf(manifest{}, err)
+	}
+	if q.Tag == "" && q.Fetch {
+		return c.answerDigest(ctx, q.Digest)
+	}
+	current, _ := c.m.cfg.State.ResolveTag(c.name, q.Tag)
+	a := c.check(ctx, q.ref(), current)
+	if a.err() != nil || q.Tag == "" {
+		return a
+	}
+	left, err := c.m.Moves.hold(ctx, c, q.Tag, current, a.Digest)
+	if err != nil {
+		return c.answerOf(manifest{}, err)
+	}
+	if left > 0 || a.Digest == current {
+		return answer{manifest: manifest{Digest: current}, Stored: true, Valid: min(a.Valid, cmp.Or(left, a.Valid))}
+	}
+	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch {
+		// The client will ask for the digest next, if it needs the image.
+		c.upstream.answers.put(c.key("tag of", a.Digest), tagMove{q.Tag, current}, notFoundTime, 0)
+		return a
+	}
+	if err := c.cache(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
+		return c.answerOf(manifest{}, err)
+	}
+	a.Stored = true
+	return a
+}
+
+// check asks the upstream about a tag or a digest, unless it has answered lately.
+func (c *Copy) check(ctx context.Context, ref string, current digest.Digest) answer {
+	key := c.key("check", ref)
+	// If something else has moved the tag meanwhile, the old answer must not move it back.
+	if old, left, ok := cached[tagCheck](c.upstream.answers, key); ok && (current == old.was || current == old.Digest) {
+		old.Valid = left
+		return old.answer
+	}
+	a, err := share(ctx, &c.m.tasks, key, func(ctx context.Context) (answer, error) {
+		m, err := c.upstream.statManifest(ctx, c.name, ref)
+		m.Body = nil
+		a := c.answerOf(m, err)
+		c.upstream.answers.put(key, tagCheck{a, current}, a.Valid, 0)
+		return a, nil
+	})
+	if err != nil {
+		return c.answerOf(manifest{}, err)
+	}
+	return a
+}
+
+// answerDigest stores a manifest. If a client has just learned its digest from a tag, that tag moves too.
+func (c *Copy) answerDigest(ctx context.Context, d digest.Digest) answer {
+	if old, left, ok := cached[tagCheck](c.upstream.answers, c.key("check", d)); ok && old.err() != nil {
+		old.Valid = left
+		return old.answer
+	}
+	move, _, _ := cached[tagMove](c.upstream.answers, c.key("tag of", d))
+	err := c.cache(ctx, d, move)
+	if errors.Is(err, fsm.ErrTagImmutable) {
+		err = c.cache(ctx, d, tagMove{})
+	}
+	a := c.answerOf(manifest{Digest: d}, err)
+	if a.Stored = err == nil; !a.Stored {
+		c.upstream.answers.put(c.key("check", d), tagCheck{answer: a}, a.Valid, 0)
+	}
+	return a
+}
+
+// tagMove names a tag, and the digest that it must still have. The zero value moves no tag.
+type tagMove struct {
+	tag  fsm.Tag
+	from digest.Digest // empty for a new tag
+}
+
+// cache stores a manifest for a client, and moves a tag to it.
+func (c *Copy) cache(ctx context.Context, d digest.Digest, move tagMove) error {
+	_, err := share(ctx, &c.m.tasks, c.key("cache", string(d)+string(move.tag)), func(ctx context.Context) (any, error) {
+		m, err := c.load(ctx, d)
+		if err != nil {
+			return nil, err
+		}
+		ahead := c.upstream.selects(c.upstream.Ahead, c.name)
+		var pushed time.Time
+		if ahead && move.tag != "" && move.from == "" { // as if the copy ahead had come first
+			pushed = c.created(ctx, m)
+		}
+		err = c.store(ctx, m, move, pushed, !ahead)
+		if errors.Is(err, fsm.ErrConditionFailed) { // another request has moved the tag
+			err = c.store(ctx, m, tagMove{}, time.Time{}, false)
+		}
+		return nil, err
+	})
+	return err
+}
+
+// parsedManifest is a manifest with its body.
+type parsedManifest struct {
+	fsm.Parsed
+	digest digest.Digest
+	body   []byte
+	here   bool // the repository had it
+}
+
+// load returns a manifest from the repository, or else from the upstream.
+func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
+	local, err := c.m.cfg.State.Manifest(c.name, d)
+	m, here := manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
+	if !here {
+		m, err = share(ctx, &c.m.tasks, c.key("get", d), func(ctx context.Context) (manifest, error) {
+			release, err := acquire(ctx, c.m.fetches)
+			if err != nil {
+				return manifest{}, err
+			}
+			defer release()
+			return c.upstream.getManifest(ctx, c.name, d.String())
+		})
+	}
+	if err != nil {
+		return parsedManifest{}, err
+	}
+	turn, err := c.m.cfg.Images.Parsing.Acquire(ctx, c.upstream.self().Source, int64(len(m.Body)), nil)
+	if err != nil {
+		return parsedManifest{}, err
+	}
+	defer turn.Release()
+	p, err := fsm.ParseManifest(m.MediaType, m.Body)
+	if err != nil {
+		return parsedManifest{}, &Error{Upstream: c.Upstream(), Reason: "what it sent is " + reasonOf(err)}
+	}
+	return parsedManifest{Parsed: p, digest: d, body: m.Body, here: here}, nil
+}
+
+// store stores a manifest and moves a tag, which gets the time pushed unless that is zero. For cached, see
+// fsm.CopyManifest. It returns fsm.ErrConditionFailed if the tag has changed.
+func (c *Copy) store(ctx context.Context, m parsedManifest, move tagMove, pushed time.Time, cached bool) error {
+	cmd := fsm.CopyManifest{Upstream: c.Upstream(), Cached: cached, Put: fsm.PutManifest{
+		Repo: c.name, Digest: m.digest, MediaType: m.MediaType, Body: m.body,
+	}}
+	if move.tag != "" {
+		cmd.Put.Tags, cmd.Put.If = []fsm.Tag{move.tag}, fsm.Condition{Absent: move.from == "", Digest: move.from}
+	} else if m.here {
+		return nil
+	}
+	if pushed.Unix() > 0 {
+		cmd.Pushed = uint64(pushed.UnixMilli())
+	}
+	err := c.propose(ctx, 4*m.Size, cmd)
+	if err == nil && move.from != "" {
+		err = c.m.Moves.forget(ctx, c.name, move.tag)
+	}
+	return err
+}

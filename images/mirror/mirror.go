@@ -1,0 +1,225 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
+)
+
+const (
+	// maxFetches is how many manifests this node gets from upstreams at a time. Each can take 4 MiB.
+	maxFetches = 16
+	// maxPrefetches is how many images this node completes at a time.
+	maxPrefetches = 4
+)
+
+// Config has the parts of a node that a Mirror uses. All fields but Dial must be set.
+type Config struct {
+	State   *fsm.State
+	Log     images.Log
+	Images  *images.Images
+	Blobs   *blobsync.Sync
+	Peers   blobsync.Peers
+	Dial    DialFunc // connects to upstreams; nil uses the machine's network
+	Version string   // for the User-Agent
+	Logger  *slog.Logger
+}
+
+// Mirror is the cluster's upstreams, as one node uses them. It is safe for concurrent use.
+type Mirror struct {
+	// Ahead copies repositories before clients ask for them, and Moves has the tags that wait for the end of a delay.
+	Ahead *Ahead
+	Moves *Moves
+
+	cfg        Config
+	tasks      tasks
+	evictor    *evictor
+	fetches    chan struct{} // has an element for each manifest that is being fetched
+	prefetches chan struct{} // the same for images that are being completed
+
+	current atomic.Pointer[settings]
+	mu      sync.Mutex // for loading the settings
+	health  map[string]*health
+}
+
+// settings are the upstreams at one version of the state.
+type settings struct {
+	version   uint64
+	upstreams Upstreams
+	clients   map[string]*client // by name; none for an offline upstream
+}
+
+// New returns a Mirror, and tells cfg.Blobs to use it. It fetches nothing until Run.
+func New(cfg Config) *Mirror {
+	m := &Mirror{
+		cfg: cfg, health: make(map[string]*health),
+		fetches: make(chan struct{}, maxFetches), prefetches: make(chan struct{}, maxPrefetches),
+	}
+	m.Ahead, m.Moves = &Ahead{m: m}, &Moves{m: m}
+	m.evictor = &evictor{m: m, turn: make(chan struct{}, 1)}
+	cfg.Blobs.UseUpstreams(blobSource{m})
+	return m
+}
+
+// Run serves pulls from upstreams and evicts layers until ctx ends. While this node leads, it also copies ahead. It
+// logs failures, tries again later, and returns nil.
+func (m *Mirror) Run(ctx context.Context) error {
+	waitForTasks := m.tasks.allow(ctx)
+	var work sync.WaitGroup
+	work.Go(func() { m.Ahead.run(ctx) })
+	work.Go(func() { m.evictor.run(ctx) })
+	work.Wait()
+	waitForTasks()
+	for _, c := range m.settings().clients {
+		c.transport.CloseIdleConnections()
+	}
+	return nil
+}
+
+// Upstreams returns the upstreams in the local state. The caller must not change them.
+func (m *Mirror) Upstreams() Upstreams { return m.settings().upstreams }
+
+func (m *Mirror) settings() *settings {
+	version := m.cfg.State.AccessVersion()
+	if s := m.current.Load(); s != nil && s.version == version {
+		return s
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := m.current.Load()
+	if old == nil {
+		old = &settings{}
+	}
+	documents, err := m.cfg.State.Documents(fsm.KindUpstream)
+	if err != nil { // the state is closed or has stopped
+		return old
+	}
+	s := &settings{version: version, clients: make(map[string]*client)}
+	for _, d := range documents {
+		u := Upstream{Generation: d.Generation}
+		if err := json.Unmarshal(d.Body, &u); err != nil {
+			m.cfg.Logger.Error("can't read the settings of an upstream", "upstream", d.Name, "err", err)
+			continue
+		}
+		if s.upstreams = append(s.upstreams, u); !u.Offline {
+			s.clients[u.Name] = m.clientFor(u, old.clients[u.Name])
+		}
+	}
+	for name, c := range old.clients {
+		if s.clients[name] != c {
+			c.transport.CloseIdleConnections()
+		}
+		if s.clients[name] == nil {
+			delete(m.health, name)
+		}
+	}
+	m.current.Store(s)
+	return s
+}
+
+// clientFor returns the old client if the upstream is unchanged, since it has tokens and answers. The caller holds mu.
+func (m *Mirror) clientFor(u Upstream, old *client) *client {
+	if old != nil && old.Generation == u.Generation {
+		return old
+	}
+	if m.health[u.Name] == nil {
+		m.health[u.Name] = &health{}
+	}
+	m.health[u.Name].wake()
+	return newClient(u, m.health[u.Name], m.cfg)
+}
+
+// Copy returns the copy with a name, which may not exist yet. It returns nil for an ordinary repository: one that no
+// upstream covers, one of an offline upstream, or one that was pushed here.
+func (m *Mirror) Copy(name fsm.Repo) *Copy {
+	s := m.settings()
+	u, ok := s.upstreams.Covering(name)
+	if !ok || u.Offline {
+		return nil
+	}
+	info, err := m.cfg.State.RepoInfo(name)
+	if !errors.Is(err, fsm.ErrNameUnknown) && info.Upstream != u.Name {
+		return nil
+	}
+	return &Copy{m: m, upstream: s.clients[u.Name], name: name, exists: err == nil}
+}
+
+// Copy is a repository that comes from an upstream. Use it for one request.
+type Copy struct {
+	m        *Mirror
+	upstream *client
+	name     fsm.Repo
+	exists   bool
+}
+
+// Upstream returns the name of the upstream.
+func (c *Copy) Upstream() string { return c.upstream.Name }
+
+// Home returns the name of the repository at the upstream, with its host.
+func (c *Copy) Home() string { return c.upstream.Host() + "/" + c.upstream.remoteName(c.name) }
+
+// CheckPush returns a *CopyError if a name belongs to an upstream, so that no other content may get it. An upstream
+// without a prefix leaves the names that it says it doesn't have. Otherwise it would take all names.
+func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
+	c := m.Copy(name)
+	if c == nil {
+		return nil
+	}
+	if !c.exists && c.upstream.As == "" {
+		if _, err := c.remoteTags(ctx); err == errNotFound {
+			return nil
+		}
+	}
+	return &CopyError{Repo: name, Home: c.Home()}
+}
+
+// key returns the key of a task or an answer.
+func (c *Copy) key(kind string, ref any) string {
+	return fmt.Sprintf("%s %d %s %s", kind, c.upstream.Generation, c.name, ref)
+}
+
+// self is the caller of the changes that the upstream makes.
+func (c *client) self() images.Caller { return images.Internal("upstream " + c.Name) }
+
+// propose makes a change for the upstream, if the disks have space for that many more bytes of state.
+func (c *Copy) propose(ctx context.Context, bytes int64, cmd fsm.Command) error {
+	if err := c.m.cfg.Blobs.EnsureSpace(ctx, bytes); err != nil {
+		return err
+	}
+	_, err := c.m.cfg.Images.Log.Propose(ctx, c.upstream.self(), cmd)
+	return err
+}
+
+// blobSource implements blobsync.Upstreams.
+type blobSource struct{ m *Mirror }
+
+func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error) {
+	c := s.m.Copy(fsm.Repo(b.CopyIn))
+	if c == nil {
+		return nil, fsm.ErrNotCopy
+	}
+	if err := c.upstream.health.resting(kindBlobs, true); err != nil {
+		return nil, err
+	}
+	return c.upstream.openBlob(ctx, c.name, b.Digest, offset)
+}
+
+// acquire takes a place in a semaphore.
+func acquire(ctx context.Context, places chan struct{}) (release func(), err error) {
+	select {
+	case places <- struct{}{}:
+		return func() { <-places }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}

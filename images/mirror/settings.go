@@ -1,0 +1,178 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"pier/fsm"
+	"pier/images"
+)
+
+// maxUpstreams bounds the upstreams of a cluster.
+const maxUpstreams = 100
+
+// latest returns an upstream of the latest state, or ErrUnknown.
+func (m *Mirror) latest(ctx context.Context, who images.Caller, name string) (Upstream, error) {
+	if _, err := m.cfg.Images.Log.Wait(ctx, who, images.Latest); err != nil {
+		return Upstream{}, err
+	}
+	if u, ok := m.Upstreams().Named(name); ok {
+		return u, nil
+	}
+	return Upstream{}, ErrUnknown
+}
+
+// Complete sets the Network of an upstream, and adds the scheme if its URL has none. That is https, unless a server on
+// a private network answers with plain HTTP; a login is sent that way only to this machine. Call it for a new upstream
+// and for a new URL. The error is a *SettingError.
+func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
+	host, guess := u.URL, !strings.Contains(u.URL, "://")
+	if guess {
+		u.URL = "https://" + host
+	}
+	if u.URL = strings.TrimRight(u.URL, "/"); u.Offline {
+		u.URL = ""
+	}
+	if err := u.Check(); err != nil {
+		return u, &SettingError{err}
+	}
+	if u.Offline {
+		return u, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, u.Timeout)
+	defer cancel()
+	parsed, _ := url.Parse(u.URL)                        // Check has parsed it
+	u.Network, _ = lookUpNetwork(ctx, parsed.Hostname()) // behind a proxy, public names may not resolve
+	if u.Network == Metadata {
+		return u, &SettingError{fmt.Errorf("%s is a link-local or metadata address, not a registry", parsed.Hostname())}
+	}
+	if !guess || u.Network == Public {
+		return u, nil
+	}
+	anonymous := u
+	anonymous.User = ""
+	c := newClient(anonymous, &health{}, m.cfg)
+	defer c.transport.CloseIdleConnections()
+	if errors.Is(c.ping(ctx), http.ErrSchemeMismatch) {
+		if u.User != "" && u.Network != Loopback {
+			return u, &SettingError{fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", host)}
+		}
+		u.URL = "http://" + parsed.Host
+	}
+	return u, nil
+}
+
+// Test asks whether an upstream answers and accepts its login, and returns how long that took. The settings need not be
+// stored. If they are, the result becomes the upstream's state on this node. The error is an *Error.
+func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
+	h := &health{}
+	if stored := m.settings().clients[u.Name]; stored != nil && stored.Generation == u.Generation {
+		h = stored.health
+	}
+	c := newClient(u, h, m.cfg) // without tokens and connections, so that the login is tested
+	defer c.transport.CloseIdleConnections()
+	began := time.Now()
+	if err := c.ping(ctx); err != nil {
+		failure := &Error{Upstream: u.Name, Status: statusOf(err), Reason: reasonOf(err), general: true}
+		h.failed(kindManifests, failure, true)
+		return 0, failure
+	}
+	h.wake()
+	h.answered(kindManifests)
+	return time.Since(began), nil
+}
+
+// Put stores an upstream that Complete has returned: a new one if its Generation is 0, else in place of that
+// generation. The error is a *SettingError, fsm.ErrDocumentExists, fsm.ErrDocumentChanged, or one of images.GuardedLog.
+func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
+	if _, err := m.latest(ctx, who, u.Name); err != nil && !errors.Is(err, ErrUnknown) {
+		return err
+	}
+	if err := errors.Join(u.Check(), m.Upstreams().admit(u)); err != nil {
+		return &SettingError{err}
+	}
+	body, err := json.Marshal(u)
+	if err != nil {
+		return err
+	}
+	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
+	_, err = m.cfg.Images.Log.Propose(ctx, who, fsm.PutDocument{Document: document, Expected: u.Generation})
+	return err
+}
+
+// admit returns an error if an upstream doesn't fit to the others.
+func (all Upstreams) admit(u Upstream) error {
+	for _, other := range all {
+		switch {
+		case other.Name == u.Name && other.As != u.As && u.Generation != 0:
+			return errors.New("the prefix of an upstream can't change, since its copies have it; remove it and add it again")
+		case other.Name != u.Name && other.As == u.As && !other.Offline && !u.Offline &&
+			(len(other.Allow) == 0 || len(u.Allow) == 0):
+			return fmt.Errorf("%s has the same prefix; use another --as, or separate the two with --allow", other.Name)
+		}
+	}
+	if u.Generation == 0 && len(all) >= maxUpstreams {
+		return fmt.Errorf("a cluster can have %d upstreams; remove one first", maxUpstreams)
+	}
+	return nil
+}
+
+// Collisions returns at most n repositories that an upstream covers, but never changes because they were pushed here.
+// Without a prefix that holds for all repositories, so it asks the upstream which of them it has too.
+func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm.Repo, err error) {
+	if u.Offline {
+		return nil, nil
+	}
+	c := newClient(u, &health{}, m.cfg)
+	defer c.transport.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(ctx, patience/2)
+	defer cancel()
+	err = m.eachRepository(u, func(info fsm.RepoInfo) error {
+		if info.Upstream == u.Name || !u.allows(info.Name) || len(names) == n {
+			return nil
+		}
+		if u.As == "" {
+			if _, err := c.tags(ctx, info.Name); err != nil {
+				return nil
+			}
+		}
+		names = append(names, info.Name)
+		return nil
+	})
+	return names, err
+}
+
+// Remove removes an upstream. Its copies become ordinary repositories. Without force, an upstream that copies ahead is
+// removed only if no pass is due and the last one copied all; see Ahead.Request. The error is ErrUnknown, a
+// *SettingError, or one of images.GuardedLog.
+func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, force bool) error {
+	u, err := m.latest(ctx, who, name)
+	if err != nil {
+		return err
+	}
+	r, err := m.Ahead.record(u)
+	if err != nil {
+		return err
+	}
+	if !force && len(u.Ahead) > 0 && (r.Due || r.Last.Error != "" || r.Last.Failed > 0) {
+		return &SettingError{fmt.Errorf("not all images of %s are here; `pier upstream ls %[1]s` shows why, and "+
+			"--force removes it anyway", name)}
+	}
+	log := m.cfg.Images.Log
+	if _, err := log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindUpstream, Name: name}); err != nil {
+		return err
+	}
+	// What a failure leaves here is harmless: it applies to no upstream.
+	_, _ = log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindSync, Name: name})
+	moves, _ := m.Moves.List(name)
+	for _, move := range moves {
+		_ = m.Moves.forget(ctx, move.Repo, move.Tag)
+	}
+	return nil
+}

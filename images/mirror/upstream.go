@@ -1,0 +1,242 @@
+package mirror
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"pier/fsm"
+)
+
+// DockerHub is the name of the upstream that clients mean if an image names no registry.
+const DockerHub = "docker.io"
+
+// Upstream is a registry, or a part of one, that repositories are copied from. The state stores it as JSON.
+//
+// Allow and Ahead have patterns of repositories, with or without the prefix As: * matches within a segment, and a final
+// ** matches any segments.
+type Upstream struct {
+	// Name is a host, such as docker.io or old.lan:5000. A path can follow, as in hq.example.org/hq: then only the
+	// repositories below that path are copied, without it.
+	Name string `json:"name"`
+	// URL is the scheme and the host of the registry. Mirror.Complete adds a missing scheme.
+	URL      string `json:"url,omitempty"`
+	User     string `json:"user,omitempty"`
+	Password string `json:"password,omitempty"`
+	CA       string `json:"ca,omitempty"` // certificates (PEM) to trust besides those of the system
+	// Network is where the URL led when it was set. The upstream can't redirect to a network further inside.
+	Network Network `json:"network,omitempty"`
+	// As is the prefix of the copies here. It is empty if they keep their names.
+	As string `json:"as"`
+	// Offline means that nothing is fetched. The upstream only maps names, and its repositories take pushes.
+	Offline bool     `json:"offline,omitempty"`
+	Allow   []string `json:"allow,omitempty"` // the repositories that may be copied; empty for all
+
+	Fresh   time.Duration `json:"fresh"`           // how long an answer about a tag is used
+	Delay   time.Duration `json:"delay,omitempty"` // how long a moved tag keeps its old image here
+	Timeout time.Duration `json:"timeout"`         // how long a client's pull waits for each answer
+	Limit   int64         `json:"limit,omitempty"` // bytes of copies above which layers are evicted; 0 for no limit
+
+	// Ahead selects the repositories that are copied at the interval Every. Tags (patterns such as v*) and Platforms (such
+	// as linux/amd64) narrow that.
+	Ahead     []string      `json:"ahead,omitempty"`
+	Tags      []string      `json:"tags,omitempty"`
+	Platforms []string      `json:"platforms,omitempty"`
+	Every     time.Duration `json:"every"`
+
+	// Generation is the log index of the last change, or 0 for a new upstream.
+	Generation uint64 `json:"-"`
+}
+
+// NewUpstream returns an upstream with the default settings. The name may begin with http:// or https://.
+func NewUpstream(name string) Upstream {
+	scheme, rest, ok := strings.Cut(name, "://")
+	if !ok {
+		rest = name
+	}
+	u := Upstream{
+		Name: strings.ToLower(strings.Trim(rest, "/")), Fresh: time.Minute, Timeout: 3 * time.Second, Every: time.Hour,
+	}
+	u.URL, u.As = u.Host(), strings.NewReplacer(":", "-", "[", "", "]", "").Replace(u.Name)
+	if ok {
+		u.URL = scheme + "://" + u.URL
+	} else if u.Host() == DockerHub {
+		u.URL = "https://registry-1.docker.io"
+	}
+	return u
+}
+
+// Host returns the name without its path.
+func (u Upstream) Host() string {
+	host, _, _ := strings.Cut(u.Name, "/")
+	return host
+}
+
+// Check returns an error that names an invalid setting.
+func (u Upstream) Check() error {
+	_, below, hasPath := strings.Cut(u.Name, "/")
+	if _, err := fsm.ParseRepo(below); !isOrigin("https://"+u.Host()) || hasPath && err != nil || len(u.Name) > 200 {
+		return fmt.Errorf("%.80q is not a registry; want a name such as docker.io, old.lan:5000 or hq.lan/team", u.Name)
+	}
+	if _, err := fsm.ParseRepo(u.As); u.As != "" && err != nil {
+		return fmt.Errorf("--as %.80q: want the beginning of a repository's name, such as docker.io, or /", u.As)
+	}
+	switch {
+	case u.Offline && (u.User != "" || len(u.Ahead) > 0 || u.Delay > 0 || u.Limit > 0):
+		return errors.New("an offline upstream fetches nothing; leave out --user, --ahead, --delay and --limit")
+	case !u.Offline && !isOrigin(u.URL):
+		return errors.New("--url: want a URL without a path or a login, such as https://old.lan:5000")
+	case (u.User == "") != (u.Password == ""):
+		return errors.New("a login needs a user and a password")
+	case u.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(u.CA)):
+		return errors.New("--ca: the file has no PEM certificate")
+	case u.Fresh < 0 || u.Delay < 0 || u.Limit < 0:
+		return errors.New("--fresh, --delay and --limit can't be negative")
+	case u.Timeout < time.Second || u.Timeout > patience:
+		return fmt.Errorf("--timeout: want 1s to %s", patience)
+	case u.Every < time.Second:
+		return errors.New("--every: want a time such as 10m or 1d")
+	case len(u.Ahead) == 0 && len(u.Tags)+len(u.Platforms) > 0:
+		return errors.New("--tags and --platform narrow --ahead; add that too")
+	}
+	return u.checkPatterns()
+}
+
+func (u Upstream) checkPatterns() error {
+	for _, p := range slices.Concat(u.Allow, u.Ahead) {
+		if _, err := fsm.ParseRepo(strings.ReplaceAll(p, "*", "x")); err != nil ||
+			strings.Contains(strings.TrimSuffix(p, "**"), "**") {
+			return fmt.Errorf("%.80q is not a pattern of repositories; want NAME, PREFIX/*, PREFIX/** or **", p)
+		}
+	}
+	for _, p := range u.Tags {
+		if _, err := path.Match(p, ""); err != nil || p == "" {
+			return fmt.Errorf("%.80q is not a pattern of tags; want one such as v*", p)
+		}
+	}
+	for _, p := range u.Platforms {
+		if parts := strings.Split(p, "/"); len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
+			return fmt.Errorf("%.80q is not a platform; want one such as linux/amd64 or linux/arm/v7", p)
+		}
+	}
+	return nil
+}
+
+func isOrigin(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
+		text == u.Scheme+"://"+u.Host
+}
+
+// below returns a name without a prefix, and whether it has the prefix. Every name has the empty prefix.
+func below(prefix, name string) (string, bool) {
+	if prefix == "" {
+		return name, true
+	}
+	return strings.CutPrefix(name, prefix+"/")
+}
+
+// official adds library/ to a name of one segment on Docker Hub, as clients do.
+func (u Upstream) official(name string) string {
+	if u.Name == DockerHub && !strings.Contains(name, "/") {
+		return "library/" + name
+	}
+	return name
+}
+
+// remoteName returns the upstream's name for a repository that is below As.
+func (u Upstream) remoteName(repo fsm.Repo) string {
+	_, prefix, _ := strings.Cut(u.Name, "/")
+	name, _ := below(u.As, string(repo))
+	return path.Join(prefix, u.official(name))
+}
+
+// localName returns the name here for a repository of the upstream's host. It reports false if there is none.
+func (u Upstream) localName(remote string) (fsm.Repo, bool) {
+	_, prefix, _ := strings.Cut(u.Name, "/")
+	name, ok := below(prefix, remote)
+	repo, err := fsm.ParseRepo(strings.TrimPrefix(u.As+"/"+name, "/"))
+	return repo, ok && err == nil
+}
+
+// selects reports whether one of the patterns matches a repository that is below As.
+func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
+	name, _ := below(u.As, string(repo))
+	return slices.ContainsFunc(patterns, func(p string) bool {
+		return matches(p, name) || matches(p, string(repo)) || matches(u.official(p), name)
+	})
+}
+
+func matches(pattern, name string) bool {
+	if prefix, all := strings.CutSuffix(pattern, "**"); all {
+		segments := strings.Split(name, "/")
+		pattern, name = prefix+"*", path.Join(segments[:min(strings.Count(prefix, "/")+1, len(segments))]...)
+	}
+	ok, _ := path.Match(pattern, name)
+	return ok
+}
+
+func (u Upstream) allows(repo fsm.Repo) bool { return len(u.Allow) == 0 || u.selects(u.Allow, repo) }
+
+// Upstreams are all upstreams of a cluster, ordered by name.
+type Upstreams []Upstream
+
+// Named returns the upstream with a name.
+func (all Upstreams) Named(name string) (Upstream, bool) {
+	if i := slices.IndexFunc(all, func(u Upstream) bool { return u.Name == name }); i >= 0 {
+		return all[i], true
+	}
+	return Upstream{}, false
+}
+
+// Covering returns the upstream that a repository's name belongs to. The longest prefix decides, so a name that
+// docker.io doesn't allow is never looked for at an upstream without a prefix. The repository may be one that was
+// pushed here; see Mirror.Copy.
+func (all Upstreams) Covering(repo fsm.Repo) (found Upstream, ok bool) {
+	longest := -1
+	for _, u := range all {
+		if _, isBelow := below(u.As, string(repo)); !isBelow || len(u.As) < longest {
+			continue
+		}
+		if len(u.As) > longest {
+			longest, ok = len(u.As), false
+		}
+		if u.allows(repo) && (!ok || found.Offline) {
+			found, ok = u, true
+		}
+	}
+	return found, ok
+}
+
+// Resolve returns the repository that a client means by a name. ns is the registry that the client uses Pier as a
+// mirror of, or empty. Resolve reports false if no upstream stands for ns and that name.
+func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
+	if ns = strings.ToLower(ns); ns == "index.docker.io" || ns == "registry-1.docker.io" {
+		ns = DockerHub
+	}
+	if ns == "" {
+		if hub, ok := all.Named(DockerHub); ok && hub.As != "" {
+			if rest, ok := below(hub.As, string(name)); ok {
+				repo, _ := fsm.ParseRepo(hub.As + "/" + hub.official(rest))
+				return cmp.Or(repo, name), true
+			}
+		}
+		return name, true
+	}
+	for _, u := range slices.Backward(all) { // a name with a path comes after its host
+		if repo, ok := u.localName(string(name)); ok && u.Host() == ns {
+			return all.Resolve("", repo)
+		}
+	}
+	if slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns }) {
+		repo, err := fsm.ParseRepo(ns + "/" + string(name))
+		return repo, err == nil
+	}
+	return "", false
+}
