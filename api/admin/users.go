@@ -58,8 +58,7 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 	}
 	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p})
 	if errors.Is(err, fsm.ErrPrincipalExists) && in.Provider != "" {
-		return client.UserAdded{}, apierr.New(409, apierr.Conflict, "the user %s exists, perhaps through a first login; "+
-			"if that was the right person, use `pier user groups`, else `pier user unbind` first", in.Name)
+		return client.UserAdded{}, u.adopt(ctx, s, in)
 	}
 	if err != nil {
 		return client.UserAdded{}, err
@@ -70,6 +69,24 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 		out.Warning = u.exposure()
 	}
 	return out, nil
+}
+
+// adopt adds a user that its first login has already recorded. It gives no groups, since a stranger may have taken the
+// name first. It returns fsm.ErrPrincipalExists for any other user.
+func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
+	now, err := s.Snapshot(ctx, images.Latest)
+	if err != nil {
+		return err
+	}
+	if p, _ := now.Permissions.Find(in.Name); p.Provider != in.Provider || p.ExternalID == "" {
+		return fsm.ErrPrincipalExists
+	}
+	if len(in.Groups) > 0 {
+		return apierr.New(409, apierr.Conflict, "%s has logged in before; if that was the right person, use "+
+			"`pier user groups`, else `pier user unbind` first", in.Name)
+	}
+	s.Request.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
+	return editPrincipal(ctx, s, u.state, in.Name, func(*fsm.Principal) error { return nil })
 }
 
 // checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an

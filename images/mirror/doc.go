@@ -5,6 +5,4 @@
 // that the repository has it. An upstream never changes a repository that was pushed to. One node asks the upstream
 // about the manifests of a repository, and one node downloads each blob; if that node is down, another one does.
 // Eviction removes only layers, and only those that the upstream still has.
-//
-// DESIGN.md gives the reasons.
 package mirror
