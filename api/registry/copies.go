@@ -63,6 +63,9 @@ type remoteList struct {
 
 // listRemote asks the upstream of a copy for its part of a listing. Without a majority, it lists only what is here.
 func (g *base) listRemote(r *http.Request, rt route, s *access.Session) (list remoteList) {
+	if rt.repo == "" { // the catalog shows only what is here
+		return list
+	}
 	c := g.mirror.Copy(rt.repo)
 	switch {
 	case c == nil || s.Stale != nil:
