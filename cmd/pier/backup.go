@@ -12,7 +12,6 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
-	"golang.org/x/time/rate"
 
 	"pier/cmd/pier/backup"
 )
@@ -51,7 +50,9 @@ func newBackup() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p, err := target.RunAndExpire(cmd.Context(), o.client(), rule, showProgress(cmd))
+		bar := newProgress(cmd)
+		p, err := target.RunAndExpire(cmd.Context(), o.client(), rule, bar.bytes)
+		bar.clear()
 		if err != nil {
 			return err
 		}
@@ -149,20 +150,4 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 func addIdentity(cmd *cobra.Command, keys *backup.Options) {
 	cmd.Flags().StringVar(&keys.Identity, "identity", "",
 		"the file with the age identity that can read an encrypted backup")
-}
-
-// showProgress prints how much of a backup is copied. On a terminal it updates one line; otherwise it prints a new line
-// each minute.
-func showProgress(cmd *cobra.Command) backup.Progress {
-	interval, end := time.Minute, "\n"
-	if term.IsTerminal(int(os.Stderr.Fd())) {
-		interval, end = 200*time.Millisecond, "\r"
-	}
-	sometimes := rate.Sometimes{Interval: interval}
-	sometimes.Do(func() {}) // starts the interval, so that a short backup prints nothing
-	return func(done, total int64) {
-		sometimes.Do(func() {
-			fmt.Fprintf(cmd.ErrOrStderr(), "%3d %% of %s%s", done*100/max(total, 1), size(total), end)
-		})
-	}
 }

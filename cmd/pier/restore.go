@@ -107,7 +107,9 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p b
 		if o.withoutLayers {
 			blob = nil
 		}
-		lost, err = from.Restore(cmd.Context(), p, state, blob, showProgress(cmd))
+		bar := newProgress(cmd)
+		defer bar.clear()
+		lost, err = from.Restore(cmd.Context(), p, state, blob, bar.bytes)
 		return err
 	})
 	if err != nil {
@@ -137,7 +139,9 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p b
 func (o *restoreOptions) restoreRepositories(
 	cmd *cobra.Command, from *backup.Target, p backup.Point, pattern string,
 ) error {
-	r, err := from.RestoreRepositories(cmd.Context(), p, pattern, o.as, o.client(), showProgress(cmd))
+	bar := newProgress(cmd)
+	r, err := from.RestoreRepositories(cmd.Context(), p, pattern, o.as, o.client(), bar.bytes)
+	bar.clear()
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,23 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestProgress(t *testing.T) {
+	for columns, want := range map[int]string{
+		0: " 25 %  1 of 4 tags?[2J\n100 %  all\n",
+		40: "\r[=====               ]  25 %  1 of 4 ta\r[====================] 100 %  all      \r" +
+			strings.Repeat(" ", 39) + "\r",
+	} {
+		var out strings.Builder
+		p := &progress{to: &out, columns: columns}
+		p.update(1, 4, "1 of 4 tags\x1b[2J")
+		p.update(5, 4, "all")
+		p.clear()
+		if out.String() != want {
+			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
+		}
+	}
+}
