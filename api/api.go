@@ -85,7 +85,7 @@ func New(
 	a := &API{
 		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
 		registry: registry.New(cfg.Node, state, all, m, control, cfg.Resources),
-		admin:    admin.New(cfg.Node, cfg.Options, state, control, cluster),
+		admin:    admin.New(cfg.Node, cfg.Options, state, m, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}

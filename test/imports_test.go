@@ -34,7 +34,7 @@ var arrows = map[string][]string{
 	"api/registry":      {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror"},
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
-		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images",
+		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
 	},
 	"api/html": {},
 	"api/ui": {

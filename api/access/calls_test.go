@@ -70,6 +70,16 @@ var calls = map[string]string{
 	"POST /policy/remove": admins,
 	"POST /policy/test":   admins,
 
+	"GET /upstreams":        admins,
+	"GET /upstream":         admins,
+	"POST /upstream/add":    admins,
+	"POST /upstream/set":    admins,
+	"POST /upstream/plan":   admins,
+	"POST /upstream/test":   admins,
+	"POST /upstream/sync":   admins,
+	"POST /upstream/accept": admins,
+	"POST /upstream/remove": admins,
+
 	"GET /account":               users,
 	"POST /account/password":     users,
 	"POST /account/token/add":    users,

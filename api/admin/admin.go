@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -65,12 +66,14 @@ type Admin struct {
 }
 
 // New returns an Admin.
-func New(node access.Node, o Options, state *fsm.State, control *access.Control, cluster Cluster) *Admin {
+func New(
+	node access.Node, o Options, state *fsm.State, m *mirror.Mirror, control *access.Control, cluster Cluster,
+) *Admin {
 	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
 	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
 	a := &Admin{
 		Repositories: Repositories{
-			Pulls: pulls, state: state, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
+			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
 		},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
@@ -94,6 +97,7 @@ func New(node access.Node, o Options, state *fsm.State, control *access.Control,
 		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),
 		trustRules{a.rules}.routes(),
+		upstreams{m}.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),

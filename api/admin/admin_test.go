@@ -12,7 +12,7 @@ import (
 // Each Call in the source of package client has exactly one handler.
 func TestEachCallHasAHandler(t *testing.T) {
 	handlers := map[string]int{}
-	for _, e := range New(access.Node{}, Options{}, nil, &access.Control{}, struct{ Cluster }{}).routes {
+	for _, e := range New(access.Node{}, Options{}, nil, nil, &access.Control{}, struct{ Cluster }{}).routes {
 		if e.handle != nil {
 			handlers[e.path]++
 		}

@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/internal/model"
 )
 
@@ -32,6 +33,7 @@ type Repositories struct {
 	Pulls Pulls
 
 	state       *fsm.State
+	mirror      *mirror.Mirror
 	changes     *changeQueue
 	openBlob    func(context.Context, model.Blob) (io.ReadCloser, error)
 	ensureSpace func(context.Context, int64) error
@@ -295,6 +297,9 @@ func (rs Repositories) renameRepository(
 	if err := mayRename(s, in); err != nil {
 		return client.RuleChange{}, err
 	}
+	if err := rs.mirror.CheckPush(ctx, fsm.Repo(in.To)); err != nil {
+		return client.RuleChange{}, err
+	}
 	repo := fsm.Repo(in.Repository)
 	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: repo, To: fsm.Repo(in.To), Force: s.MayAdmin(repo)})
 	if err != nil {
@@ -313,6 +318,9 @@ func (rs Repositories) restoreRepository(
 		if err := mayRename(s, in); err != nil {
 			return client.RuleChange{}, err
 		}
+	}
+	if err := rs.mirror.CheckPush(ctx, fsm.Repo(in.To)); err != nil {
+		return client.RuleChange{}, err
 	}
 	_, err := rs.changes.propose(ctx, s, fsm.RestoreRepository{Repo: fsm.Repo(in.Repository), As: fsm.Repo(in.To)})
 	if err != nil {

@@ -83,6 +83,35 @@ var predicates = map[string]predicate{
 	},
 	"/policy/test": {"test", "tested", "a policy for `1`|a policy", "`1` 정책을 시험|정책을 시험"},
 
+	"/upstream/add": {
+		"add", "added", "the upstream `1`|an upstream",
+		"`1` 업스트림을 추가|업스트림을 추가",
+	},
+	"/upstream/set": {
+		"change", "changed", "the upstream `1`|an upstream",
+		"`1` 업스트림을 변경|업스트림을 변경",
+	},
+	"/upstream/plan": {
+		"try", "tried", "settings for the upstream `1`|settings for an upstream",
+		"`1` 업스트림의 설정을 시험|업스트림의 설정을 시험",
+	},
+	"/upstream/test": {
+		"test", "tested", "the upstream `1`|an upstream",
+		"`1` 업스트림을 시험|업스트림을 시험",
+	},
+	"/upstream/sync": {
+		"start", "started", "a copy from the upstream `1`|a copy from an upstream",
+		"`1` 업스트림의 복사를 시작|업스트림의 복사를 시작",
+	},
+	"/upstream/accept": {
+		"accept", "accepted", "the waiting move of `1`|a waiting move",
+		"`1` 태그의 대기 중인 이동을 승인|대기 중인 이동을 승인",
+	},
+	"/upstream/remove": {
+		"remove", "removed", "the upstream `1`|an upstream",
+		"`1` 업스트림을 제거|업스트림을 제거",
+	},
+
 	"/access/grant": {
 		"grant", "granted", "`1` the right `2` on `3`|a right",
 		"`1`에게 `3`에 대한 `2` 권한을 부여|권한을 부여",

@@ -50,6 +50,8 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 	cmd.SetContext(ctx)
 	var names []string
 	switch group := cmd.Parent().Name(); {
+	case group == "upstream" && kind != "":
+		names = o.upstreamArguments(cmd, kind)
 	case kind == "IMAGE" && group == "trash":
 		deleted, _ := o.trash(cmd, "")
 		for _, d := range deleted {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 )
 
@@ -55,6 +56,9 @@ const timeLayout = "2006-01-02 15:04 MST"
 func localTime(t time.Time) string { return t.Local().Format(timeLayout) }
 
 func size(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
+
+// counted returns a number with its noun, such as "1 tag" or "2 tags".
+func counted(n int, noun string) string { return english.Plural(n, noun, "") }
 
 // printWarnings returns a function that prints each warning of the registry once. It is safe for concurrent use.
 func printWarnings(w io.Writer) func(text string) {

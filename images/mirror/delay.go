@@ -99,6 +99,14 @@ func (v *Moves) List(upstream string) ([]Move, error) {
 // Accept ends the wait of a tag, and moves it to the image that List shows. The error is ErrNotWaiting, an *Error, or
 // one of images.GuardedLog.
 func (v *Moves) Accept(ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag) (Move, error) {
+	return v.AcceptOnly(ctx, who, repo, tag, "")
+}
+
+// AcceptOnly is like Accept. The digest that the tag waits for must begin with to, since the upstream may have moved
+// the tag again after the caller looked.
+func (v *Moves) AcceptOnly(
+	ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag, to digest.Digest,
+) (Move, error) {
 	if _, err := v.m.cfg.Images.Log.Wait(ctx, who, images.Latest); err != nil {
 		return Move{}, err
 	}
@@ -106,6 +114,9 @@ func (v *Moves) Accept(ctx context.Context, who images.Caller, repo fsm.Repo, ta
 	c := v.m.Copy(repo)
 	if err != nil || !found || c == nil {
 		return move, errors.Join(err, ErrNotWaiting)
+	}
+	if !strings.HasPrefix(move.To.String(), to.String()) {
+		return move, &SettingError{errors.New("the tag waits for another image now: " + move.To.String())}
 	}
 	current, _ := v.m.cfg.State.ResolveTag(repo, tag)
 	if err = c.cache(patiently(ctx), move.To, tagMove{tag, current}); err == errNotFound {

@@ -47,6 +47,11 @@ type RateLimit struct {
 	Window           time.Duration // in which Limit applies; 0 if unknown
 }
 
+// Applies reports whether the upstream has named a limit, and its window has not passed since.
+func (l RateLimit) Applies() bool {
+	return !l.Time.IsZero() && time.Since(l.Time) < cmp.Or(l.Window, maxRest)
+}
+
 // health is what this node knows of an upstream. It outlasts changes of the settings.
 type health struct {
 	hits, misses, hitBytes, fetched atomic.Int64

@@ -94,8 +94,8 @@ func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 	if _, err := m.latest(ctx, who, u.Name); err != nil && !errors.Is(err, ErrUnknown) {
 		return err
 	}
-	if err := errors.Join(u.Check(), m.Upstreams().admit(u)); err != nil {
-		return &SettingError{err}
+	if err := m.Check(u); err != nil {
+		return err
 	}
 	body, err := json.Marshal(u)
 	if err != nil {
@@ -104,6 +104,14 @@ func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
 	_, err = m.cfg.Images.Log.Propose(ctx, who, fsm.PutDocument{Document: document, Expected: u.Generation})
 	return err
+}
+
+// Check returns a *SettingError if an upstream is invalid, or doesn't fit to the others in the local state.
+func (m *Mirror) Check(u Upstream) error {
+	if err := errors.Join(u.Check(), m.Upstreams().admit(u)); err != nil {
+		return &SettingError{err}
+	}
+	return nil
 }
 
 // admit returns an error if an upstream doesn't fit to the others.
