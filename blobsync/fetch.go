@@ -64,13 +64,15 @@ type fetcher struct {
 	running   context.Context // ends all downloads; nil: none may begin
 	work      sync.WaitGroup
 	downloads map[digest.Digest]*download
+	// interrupted has the time at which a download from an upstream has failed. The state doesn't know such a blob.
+	interrupted map[digest.Digest]time.Time
 }
 
 // start allows downloads until ctx ends.
 func (f *fetcher) start(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.running = ctx
+	f.running, f.interrupted = ctx, make(map[digest.Digest]time.Time)
 }
 
 // stop waits for the downloads to end. The context passed to start must have ended.
@@ -261,6 +263,9 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	f.mu.Lock()
 	d.partial.End(err) // under the lock, since the next download of this blob continues with the hash that End keeps
 	delete(f.downloads, d.blob.Digest)
+	if delete(f.interrupted, d.blob.Digest); err != nil && isUnlinked(d.blob) && d.partial.Size() >= largeBlob {
+		f.interrupted[d.blob.Digest] = time.Now()
+	}
 	f.mu.Unlock()
 	d.err = err
 	close(d.done)

@@ -70,7 +70,7 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 	download := !ranges && s.fetches.mayStart(b.Digest, maxStarted)
 	if download {
 		f, err := s.fetches.follow(ctx, b, unverifiedTail)
-		if !disk.IsRefused(err) {
+		if !disk.IsRefused(err) || isUnlinked(b) {
 			return f, err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -206,12 +207,14 @@ func (s *Sync) dropUnwantedFetches() {
 	nodes := s.peers.Nodes()
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
+	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, at time.Time) bool { return time.Since(at) > resumeTime })
 	err := s.store.Partials.Remove(func(d digest.Digest) bool {
 		_, err := s.index.Blob(d)
 		_, absent := s.store.Stat(d)
 		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.ID())
 		running := s.fetches.downloads[d]
-		return running != nil && isUnlinked(running.blob) ||
+		_, interrupted := s.fetches.interrupted[d]
+		return interrupted || running != nil && isUnlinked(running.blob) ||
 			!errors.Is(err, ErrUnwanted) && (running != nil || placed && absent != nil)
 	})
 	if err != nil {

@@ -22,6 +22,9 @@ type Upstreams interface {
 // upstreamID stands for the upstream among the nodes to download from. No node has such an ID.
 const upstreamID model.NodeID = "the upstream"
 
+// resumeTime is how long a large part of a blob is kept after its download from an upstream has failed.
+const resumeTime = time.Hour
+
 // UseUpstreams sets where blobs with CopyIn come from.
 func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 
@@ -31,11 +34,39 @@ func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
 	if err := s.fetches.waitToStart(ctx, b.Digest, maxStarted); err != nil {
 		return err
 	}
-	return s.fetches.fetch(ctx, b, func() {})
+	for tries := 1; !s.store.Has(b.Digest, b.Size); tries++ {
+		d, err := s.fetches.joinOrStart(b)
+		if err != nil {
+			return err
+		}
+		resumed := d.partial.Found() > 0 // the wrong bytes may be those of an earlier download
+		if err = d.wait(ctx, ensureTimeout, func() {}); err == nil && d.blob.Size != b.Size {
+			return &DamagedError{Digest: b.Digest} // the download of another repository has shown the real size
+		}
+		if !isDamaged(err) || !resumed || tries > 1 {
+			return err
+		}
+	}
+	return nil
 }
 
-// Usage measures the disk of the blobs.
-func (s *Sync) Usage() (disk.Usage, error) { return s.store.Space.Usage() }
+// Usage measures the disk of the blobs. What the running downloads still need doesn't count as free.
+func (s *Sync) Usage() (disk.Usage, error) {
+	var arriving int64
+	s.fetches.mu.Lock()
+	for _, d := range s.fetches.downloads {
+		arriving += d.blob.Size - d.partial.Size()
+	}
+	s.fetches.mu.Unlock()
+	usage, err := s.store.Space.Usage()
+	usage.Free = max(usage.Free-arriving, 0)
+	return usage, err
+}
+
+// IsArriving reports whether a blob is being downloaded to this disk, or is there.
+func (s *Sync) IsArriving(b model.Blob) bool {
+	return s.fetches.isRunning(b.Digest) || s.store.Has(b.Digest, b.Size)
+}
 
 // isUnlinked reports whether a blob is on its way from an upstream. No node has it, unless it is downloading it too.
 func isUnlinked(b model.Blob) bool { return b.CopyIn != "" && b.Since == 0 }

@@ -144,8 +144,8 @@ type StoredImage struct {
 	Digest digest.Digest // empty for the blobs that no manifest references
 	Tags   []Tag
 	Blobs  []model.Blob
-	// Used is the last time that one of its manifests was stored or pulled.
-	Used time.Time
+	// Stored is the last time that one of its manifests was stored, and Used the last time that one was stored or pulled.
+	Stored, Used time.Time
 }
 
 // StoredImages returns the images of a repository. Images can share blobs.
@@ -184,6 +184,9 @@ func (img *StoredImage) add(tx *bolt.Tx, r repoID, h hash, seen map[hash]bool) e
 	}
 	rec, _, err := read[manifestRecord](tx, bucketManifests, r.key(string(h)))
 	used := rec.Created
+	if at := FromMillis(used); at.After(img.Stored) {
+		img.Stored = at
+	}
 	if pulled := tx.Bucket(bucketPulls).Get(r.key(string(h))); pulled != nil {
 		used = max(used, binary.BigEndian.Uint64(pulled))
 	}

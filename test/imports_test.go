@@ -78,6 +78,7 @@ var arrows = map[string][]string{
 	"test/faultnet": {},
 	"test/oidc":     {},
 	"test/ports":    {},
+	"test/upstream": {},
 	"test/wait":     {},
 	"test":          {"*"},
 }
@@ -85,7 +86,7 @@ var arrows = map[string][]string{
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
 	"test/bubble", "test/testca", "test/faultnet", "test/oidc", "test/ports",
-	"test/stranger", "test/wait",
+	"test/stranger", "test/upstream", "test/wait",
 }
 
 // The table itself points down, so that no new line in it can turn an import round.

@@ -85,6 +85,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		if b, err = c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
 			return nil, nil, err
 		}
+		b.CopyIn = string(c.name) // it can be evicted, or the nodes that have it can be down
 	}
 	r, err = blobs.Open(ctx, b, ranges)
 	return r, func() {
@@ -106,7 +107,7 @@ func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error
 		}
 		return true, nil
 	}
-	return false, c.m.evictor.makeRoom(ctx, b.Size)
+	return false, c.m.evictor.makeRoom(ctx, b)
 }
 
 // fill links a blob to the repository. It downloads the blob first, unless the cluster has it.

@@ -359,6 +359,9 @@ func (c *client) ask(ctx context.Context, k kind, do func(context.Context) error
 	if err != nil && ctx.Err() == nil {
 		err = cmp.Or(context.Cause(bounded), err)
 	}
+	if k == kindLists && errors.Is(err, io.ErrUnexpectedEOF) { // the library stops reading at its limit
+		err = invalidContent(fmt.Sprintf("its list breaks off, or is larger than %d MiB", maxListBytes>>20))
+	}
 	return c.judge(ctx, k, err)
 }
 

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -25,8 +27,9 @@ const (
 // and manifests stay, so that a delay still knows what a tag pointed at. Each node makes room on its own disk, and the
 // leader keeps the limits of upstreams.
 type evictor struct {
-	m    *Mirror
-	turn chan struct{} // full during an eviction
+	m      *Mirror
+	turn   chan struct{} // full during an eviction
+	futile atomic.Bool   // the last eviction for the disk has freed too little
 }
 
 func (e *evictor) run(ctx context.Context) {
@@ -53,16 +56,20 @@ func (e *evictor) run(ctx context.Context) {
 	})
 }
 
-// makeRoom evicts layers if a blob doesn't fit on this disk. It returns disk.ErrNoSpace if it still doesn't fit.
-func (e *evictor) makeRoom(ctx context.Context, size int64) error {
-	usage, err := e.m.cfg.Blobs.Usage()
-	if err != nil || usage.Fits(size) {
+// makeRoom evicts layers if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob still
+// doesn't fit.
+func (e *evictor) makeRoom(ctx context.Context, b model.Blob) error {
+	blobs := e.m.cfg.Blobs
+	usage, err := blobs.Usage()
+	if err != nil || usage.Fits(b.Size+usage.Reserve/4) || blobs.IsArriving(b) {
 		return nil
 	}
-	if size < usage.Size-usage.Reserve {
-		_ = e.keepFree(ctx, size) // what counts is whether the blob fits
+	// Without a candidate, each try asks the upstream about all images. A blob that fits doesn't wait for that.
+	futile := usage.Fits(b.Size) && e.futile.Load()
+	if b.Size < usage.Size-usage.Reserve && !futile {
+		_ = e.keepFree(ctx, b.Size) // what counts is whether the blob fits
 	}
-	if usage, err = e.m.cfg.Blobs.Usage(); err == nil && !usage.Fits(size) {
+	if usage, err = blobs.Usage(); err == nil && !usage.Fits(b.Size) && !blobs.IsArriving(b) {
 		return disk.ErrNoSpace
 	}
 	return nil
@@ -92,6 +99,7 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 			return err
 		}
 		if usage, err = e.m.cfg.Blobs.Usage(); err != nil || usage.Fits(size) || short != nil {
+			e.futile.Store(short != nil)
 			return cmp.Or(err, short)
 		}
 		short = e.evict(ctx, all, size+usage.Reserve-usage.Free)
@@ -125,7 +133,9 @@ func (e *evictor) evict(ctx context.Context, from []*client, bytes int64) error 
 	if err != nil {
 		return err
 	}
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return a.Used.Compare(b.Used) })
+	slices.SortStableFunc(candidates, func(a, b candidate) int { // pulls that were reported together have the same time
+		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))
+	})
 	down := make(map[string]bool)
 	for _, img := range candidates {
 		if down[img.copy.Upstream()] || len(img.Blobs) == 0 {

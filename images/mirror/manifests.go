@@ -33,8 +33,13 @@ func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Refere
 		return Found{}, err
 	}
 	known := err == nil
-	if known && (ref.Tag == "" || here.Stale != nil) {
+	if known && ref.Tag == "" {
 		return c.counted(Found{Resolved: here}, true, fetch), nil
+	}
+	if known && here.Stale != nil {
+		found, err := c.fallBack(ctx, who, ref.Tag, here, here.Stale, fetch)
+		found.Stale, found.Warning = here.Stale, ""
+		return found, err
 	}
 	a := c.ask(ctx, question{Repo: c.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}, here.Digest)
 	switch {
@@ -47,6 +52,10 @@ func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Refere
 	case a.Failure != nil:
 		return Found{}, a.Failure
 	case a.Digest == here.Digest:
+		// The upstream may have failed since it confirmed the tag, and before it sent all layers.
+		if err := c.upstream.health.resting(kindBlobs, false); err != nil && !c.m.cfg.State.IsWhole(c.name, a.Digest) {
+			return c.fallBack(ctx, who, ref.Tag, here, err, fetch)
+		}
 		return c.counted(Found{Resolved: here}, true, fetch), nil
 	case !a.Stored:
 		info := fsm.ManifestInfo{Digest: a.Digest, MediaType: a.MediaType, Size: a.Size}

@@ -1,0 +1,228 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+func copyAll(u *mirror.Upstream) { u.Ahead = []string{"**"} }
+
+// sync asks for a pass, and returns its result.
+func (s *site) sync() mirror.Progress {
+	s.T.Helper()
+	s.Must(s.Leader().Mirror().Ahead.Request(s.T.Context(), admin(), hubName))
+	s.Leader().State()
+	s.Eventually("the pass has ended", func() bool { return !s.status().Sync.Due })
+	return s.status().Sync.Last
+}
+
+// tags returns the tags of a repository here, the newest first.
+func (s *site) tags(repo fsm.Repo) (names []string) {
+	tags, _, err := s.Leader().State().TagsByTime(repo, "", 100)
+	s.Must(err)
+	for _, t := range tags {
+		names = append(names, string(t.Tag))
+	}
+	return names
+}
+
+func TestMoveIn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		index, parts := s.publishIndex("team/app", "1", "amd64", "arm64")
+		sbom := s.attach(parts[1])
+		signature := s.publish("team/app", "sha256-"+index.Digest.Encoded()+".sig", 100)
+		all := append(parts, index, sbom, s.attach(sbom), signature, s.publish("other", "latest", 300_000))
+		broken := s.publish("team/old", "1", 1000)
+		s.hub.Delete("team/old", largest(broken).String())
+
+		u := s.status().Upstream
+		copyAll(&u)
+		plan := s.Nodes[1].Mirror().Ahead.Plan(t.Context(), u)
+		if plan.Repositories != 3 || plan.Tags != 4 || plan.Bytes < 306_000 || plan.Bytes > 310_000 {
+			t.Errorf("the plan: %+v", plan)
+		}
+		if s.status().Repositories > 0 || s.hub.Count("GET", "/blobs/") > 0 {
+			t.Error("the plan has copied something")
+		}
+
+		s.set(copyAll)
+		last := s.sync()
+		if last.Failed != 1 || last.Failures[0].Image != "hub/team/old:1" ||
+			!strings.Contains(last.Failures[0].Reason, "lacks the layer") {
+			t.Errorf("the pass: %+v", last)
+		}
+		downloads := s.hub.Count("GET", "/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
+		if again := s.sync(); again.Changed > 0 ||
+			s.hub.Count("GET", "/blobs/")+s.hub.Count("GET", "/team/app/manifests/") > downloads {
+			t.Errorf("the next pass copied again: %+v", again)
+		}
+		m := s.Nodes[0].Mirror()
+		if err := m.Remove(t.Context(), admin(), hubName, false); err == nil || !strings.Contains(err.Error(), "--force") {
+			t.Errorf("removal with a missing image: %v", err)
+		}
+		s.Must(m.Remove(t.Context(), admin(), hubName, true))
+		s.hub.Fail(upstream.Silence)
+		for _, img := range all {
+			s.Must(s.Nodes[2].PullDigests(img))
+		}
+		s.Must(s.Nodes[2].Pull(index))
+		s.Must(s.Nodes[2].Pull(signature))
+		s.Must(s.Nodes[1].Push(harness.NewImage("hub/team/app", "2", 10)))
+	})
+}
+
+func TestCopiedTagsKeepTheirAge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		time.Sleep(time.Minute)
+		for i, tag := range []string{"m", "z", "a"} {
+			s.put(edit(harness.NewImage("dated", tag, 10), func(m *v1.Manifest) {
+				created := time.Now().Add(time.Duration(i-10) * time.Second)
+				m.Annotations = map[string]string{v1.AnnotationCreated: created.Format(time.RFC3339)}
+			}))
+		}
+		for i := 8; i <= 11; i++ {
+			s.publish("undated", fmt.Sprint("1.", i), 10)
+		}
+		s.set(copyAll)
+		s.sync()
+		if got := s.tags("hub/dated"); !slices.Equal(got, []string{"a", "z", "m"}) {
+			t.Errorf("by the images' times: %v", got)
+		}
+		if got := s.tags("hub/undated"); !slices.Equal(got, []string{"1.11", "1.10", "1.9", "1.8"}) {
+			t.Errorf("without times: %v", got)
+		}
+	})
+}
+
+func TestTagsAndPlatformsNarrow(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		index, parts := s.publishIndex("app", "v1", "amd64", "arm64")
+		dev := s.publish("app", "dev", 10)
+		signature := s.publish("app", "sha256-"+index.Digest.Encoded()+".sig", 10)
+		devSignature := s.publish("app", "sha256-"+dev.Digest.Encoded()+".sig", 10)
+		other := s.publish("other", "v1", 10)
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "_catalog")) // as Docker Hub
+		s.set(func(u *mirror.Upstream) {
+			u.Ahead, u.Tags, u.Platforms = []string{"app"}, []string{"v*"}, []string{"linux/arm64"}
+		})
+		if last := s.sync(); last.Failed > 0 || last.Error != "" {
+			t.Errorf("%+v", last)
+		}
+		if !s.has(index) || !s.has(parts[1]) || !s.has(signature) {
+			t.Error("something that was selected is missing")
+		}
+		if s.has(parts[0]) || s.has(dev) || s.has(devSignature) || s.has(other) {
+			t.Error("something that wasn't selected was copied")
+		}
+		s.set(copyAll)
+		if last := s.sync(); !strings.Contains(last.Error, "name each of them") {
+			t.Errorf("without a catalog: %+v", last)
+		}
+	})
+}
+
+func TestCopyGoesOnAfterOutageAndLeaderChange(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		large := s.publish("app", "1", 4<<20)
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		s.set(func(u *mirror.Upstream) { u.Ahead, u.Every = []string{"**"}, 3*time.Minute })
+		if last := s.sync(); !strings.Contains(last.Error, "502") {
+			t.Errorf("during the outage: %+v", last)
+		}
+		var sent atomic.Int64
+		s.hub.Fail(slow(&sent))
+		s.Within(time.Minute, "half of the layer is here", func() bool { return sent.Load() >= 2<<20 })
+		if s.status().Copying == nil {
+			t.Error("the status shows no copy")
+		}
+		leader := s.Leader()
+		leader.Kill()
+		s.Eventually("the image is here", func() bool { return s.has(large) })
+		leader.Start()
+		later := s.publish("new", "1", 10)
+		s.Within(3*time.Minute, "the next pass has copied a new image", func() bool { return s.has(later) })
+	})
+}
+
+func TestCopyResumesByByte(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		large := s.publish("app", "1", 12<<20)
+		var sent atomic.Int64
+		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			ctx, cut := context.WithTimeout(r.Context(), 8*time.Second)
+			defer cut()
+			if slow(&sent)(w, r.WithContext(ctx), next); ctx.Err() != nil {
+				s.hub.Fail(upstream.Status(http.StatusBadGateway))
+			}
+		})
+		s.set(copyAll)
+		if last := s.sync(); last.Failed == 0 && last.Error == "" {
+			t.Fatalf("the outage had no effect: %+v", last)
+		}
+		s.Must(client.Collect.Run(t.Context(), s.Nodes[0].Control(), client.CollectRequest{}))
+		s.hub.Fail(slow(&sent))
+		if s.sync(); !s.has(large) || sent.Load() > 13<<20 {
+			t.Errorf("the upstream sent %d bytes for a layer of 12 MiB", sent.Load())
+		}
+	})
+}
+
+func TestDeletedTagDoesNotComeBackWithEachPass(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, copyAll)
+		for i := range 4 {
+			s.publish("app", fmt.Sprint("1.", i), 10)
+		}
+		s.sync()
+		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepLast: 2}))
+		s.passDays(3)
+		if s.sync(); !slices.Equal(s.tags("hub/app"), []string{"1.3", "1.2"}) {
+			t.Errorf("tags: %v", s.tags("hub/app"))
+		}
+	})
+}
+
+func TestTwoSitesFollowEachOther(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := harness.Start(t, 1)
+		sites := map[string]*harness.Node{"a": a.Nodes[0], "b": a.StartAlone()}
+		pushed := map[string]harness.Image{}
+		for name, x := range sites {
+			pushed[name] = harness.NewImage(name+"/app", "1", 1000)
+			a.Must(x.PushPatiently(pushed[name]))
+		}
+		for here, there := range map[string]string{"a": "b", "b": "a"} {
+			u := mirror.NewUpstream(there + ".example/" + there)
+			u.URL, u.As, u.Network, u.Ahead = sites[there].URL(), there, mirror.Loopback, []string{"**"}
+			a.Must(sites[here].Mirror().Put(t.Context(), admin(), u))
+			a.Eventually(here+" has the other site's image", func() bool {
+				_, err := sites[here].State().ResolveTag(fsm.Repo(there+"/app"), "1")
+				return err == nil
+			})
+		}
+		sites["b"].Kill()
+		a.Must(sites["a"].Mirror().Remove(t.Context(), admin(), "b.example/b", true))
+		a.Must(sites["a"].Pull(pushed["b"]))
+		a.Must(sites["a"].Push(harness.NewImage("b/app", "2", 10)))
+	})
+}

@@ -1,0 +1,109 @@
+package mirror
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+const delay = 5 * time.Minute
+
+func delayed(u *mirror.Upstream) { u.Delay = delay }
+
+func TestDelay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, delayed)
+		old := s.publish("app", "latest", 1000)
+		s.Must(s.Nodes[0].Pull(old)) // a new tag doesn't wait
+		next := s.put(edit(harness.NewImage("app", "latest", 1000), func(m *v1.Manifest) {
+			m.Annotations = map[string]string{v1.AnnotationCreated: "1999-01-01T00:00:00Z"} // the image's date doesn't count
+		}))
+		expire()
+		seen := time.Now()
+		for _, x := range s.Nodes {
+			s.Must(x.Pull(old))
+			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(old), nil)
+			if s.Must(err); resp.Header.Get("Docker-Content-Digest") != old.Digest.String() {
+				t.Errorf("%s answers a HEAD with %v", x.Name, resp.Header)
+			}
+			s.Must(x.PullDigests(next)) // a digest doesn't wait, and doesn't move the tag
+		}
+		moves, err := s.Leader().Mirror().Moves.List(hubName)
+		if s.Must(err); len(moves) != 1 || moves[0].To != next.Digest || moves[0].Tag != "latest" {
+			t.Fatalf("waiting: %+v", moves)
+		}
+		for _, x := range s.Nodes { // the wait survives restarts
+			x.Stop()
+			x.Start()
+			s.WaitReady()
+		}
+		time.Sleep(time.Until(seen.Add(delay - 5*time.Second)))
+		s.Must(s.Nodes[1].Pull(old))
+		time.Sleep(10 * time.Second)
+		s.Must(s.Nodes[1].Pull(next))
+		if n := s.status().Waiting; n != 0 {
+			t.Errorf("%d moves still wait", n)
+		}
+	})
+}
+
+func TestImageThatIsTakenBackNeverArrives(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, delayed)
+		good := harness.NewImage("app", "latest", 1000)
+		old := s.put(good)
+		s.Must(s.Nodes[0].Pull(old))
+		hijacked := harness.NewImage("app", "latest", 1000)
+		for _, img := range []harness.Image{hijacked, good, hijacked, harness.NewImage("app", "latest", 1000)} {
+			s.put(img)
+			time.Sleep(delay - time.Minute)
+			s.Must(s.Nodes[0].Pull(old))
+		}
+	})
+}
+
+func TestAcceptEndsTheWait(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, delayed)
+		old := s.publish("app", "latest", 1000)
+		s.Must(s.Nodes[0].Pull(old))
+		moves := s.Nodes[1].Mirror().Moves
+		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest"); !errors.Is(err, mirror.ErrNotWaiting) {
+			t.Errorf("before the move: %v", err)
+		}
+		next := s.publish("app", "latest", 1000)
+		expire()
+		for _, x := range s.Nodes {
+			s.Must(x.Pull(old))
+		}
+		s.publish("app", "latest", 1000) // the administrator hasn't seen this one
+		_, err := moves.Accept(t.Context(), admin(), "hub/app", "latest")
+		s.Must(err)
+		for _, x := range s.Nodes {
+			s.Must(x.Pull(next))
+		}
+	})
+}
+
+func TestDelayHoldsForCopiesAhead(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Delay, u.Ahead = delay, []string{"**"} })
+		old := s.publish("app", "latest", 1000)
+		s.sync()
+		next := s.publish("app", "latest", 1000)
+		s.sync()
+		s.Must(s.Nodes[0].Pull(old))
+		time.Sleep(delay)
+		if s.sync(); !s.has(next) {
+			t.Error("the image hasn't arrived")
+		}
+		s.Must(s.Nodes[0].Pull(next))
+	})
+}

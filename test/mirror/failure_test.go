@@ -1,0 +1,236 @@
+package mirror
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/fsm"
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/upstream"
+)
+
+func TestUpstreamSays404(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		img := s.publish("app", "1", 1000)
+		s.Must(s.Nodes[0].Pull(img))
+		s.hub.Delete("app", img.Digest.String())
+		for d := range img.Blobs {
+			s.hub.Delete("app", d.String())
+		}
+		expire()
+		s.wantStale(img, "no longer has this tag")
+
+		for _, x := range s.Nodes {
+			_, _, err := x.Want(http.StatusNotFound, http.MethodGet, "/v2/hub/app/manifests/2", nil)
+			s.Must(err)
+		}
+		late := s.publish("app", "2", 1000)
+		s.get(tagPath(late), http.StatusNotFound, "MANIFEST_UNKNOWN")
+		if n := s.hub.Count("/manifests/2"); n != 1 {
+			t.Errorf("the upstream was asked %d times within a minute", n)
+		}
+		expire()
+		s.Must(s.Nodes[0].Pull(late))
+	})
+}
+
+func TestUpstreamFails(t *testing.T) {
+	hangUp := func(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
+	for name, tc := range map[string]struct {
+		fault  upstream.Fault
+		reason string
+		rest   time.Duration
+	}{
+		"401":             {upstream.Status(401), "401", 30 * time.Second},
+		"403":             {upstream.Status(403), "403", 30 * time.Second},
+		"429":             {upstream.Status(429), "429", 30 * time.Second},
+		"429 with a time": {upstream.Status(429, "Retry-After", "100"), "429", 100 * time.Second},
+		"500":             {upstream.Status(500), "500", 30 * time.Second},
+		"503 with a time": {upstream.Status(503, "Retry-After", "50"), "503", 50 * time.Second},
+		"silence":         {upstream.Silence, "sent nothing for 3s", 30 * time.Second},
+		"hangs up":        {hangUp, "EOF", 30 * time.Second},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = time.Second })
+			known, unknown := s.publish("app", "1", 1000), s.publish("app", "2", 1000)
+			s.Must(s.Nodes[0].Pull(known))
+			time.Sleep(2 * time.Second)
+			s.hub.Fail(tc.fault)
+			began := time.Now()
+			s.wantStale(known, tc.reason)
+			if took := time.Since(began); took > 4*time.Second { // on the fake clock
+				t.Errorf("three pulls took %s", took)
+			}
+			asked := s.hub.Count()
+			if s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason).Header.Get("Retry-After") == "" {
+				t.Error("the 503 has no Retry-After")
+			}
+			if failure := s.status().Contact.Failure; !strings.Contains(failure, tc.reason) {
+				t.Errorf("the status says %q", failure)
+			}
+			s.hub.Fail(nil)
+			time.Sleep(tc.rest - 2*time.Second)
+			s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason)
+			if n := s.hub.Count() - asked; n > 0 {
+				t.Errorf("%d requests while the upstream rests", n)
+			}
+			time.Sleep(3 * time.Second)
+			s.Must(s.Nodes[0].Pull(unknown))
+			if failure := s.status().Contact.Failure; failure != "" {
+				t.Errorf("afterwards the status says %q", failure)
+			}
+		})
+	}
+}
+
+// Docker Hub answers 401 for a repository that doesn't exist.
+func TestRefusedNameStopsNoOtherPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "/typo/"))
+		s.get("/v2/hub/typo/manifests/1", http.StatusServiceUnavailable, "doesn't exist, or needs another login")
+		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10)))
+	})
+}
+
+func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		old := s.publish("app", "latest", 1000)
+		s.Must(s.Nodes[0].Pull(old))
+		next := s.publish("app", "latest", 1000)
+		expire()
+		s.get(tagPath(next), http.StatusOK, string(next.Manifest))
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		for _, x := range s.Nodes {
+			_, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(next, largest(next)), nil)
+			s.Must(err)
+		}
+		s.wantStale(old, "502") // although the answer about the tag is still fresh
+		expire()
+		s.wantStale(old, "502")
+		s.hub.Fail(nil)
+		expire()
+		s.Must(s.Nodes[1].Pull(next))
+	})
+}
+
+func TestCopiesAreServedWithoutMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		img, other := s.publish("app", "1", 1000), s.publish("app", "2", 1000)
+		s.Must(s.Nodes[0].Pull(img))
+		s.Whole(img)
+		s.publish("app", "1", 1000)
+		expire()
+		s.get(tagPath(img), http.StatusOK, "") // the tag moves to an image without layers here
+		s.Nodes[1].Kill()
+		s.Nodes[2].Kill()
+		expire()
+		s.get(tagPath(img), http.StatusOK, string(img.Manifest))
+		s.Must(s.Nodes[0].PullDigests(img))
+		s.get(tagPath(other), http.StatusServiceUnavailable, "")
+		s.Nodes[1].Start()
+		s.Nodes[2].Start()
+	})
+}
+
+// replace is the fault that answers a GET with other content.
+func replace(body []byte, parts ...string) upstream.Fault {
+	return upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Content-Type", fsm.TypeOCIManifest)
+		_, _ = w.Write(body)
+	}, append(parts, "GET")...)
+}
+
+// endless is the fault that answers a GET with a body that begins with head, and repeats more.
+func endless(head, more string, pause time.Duration, parts ...string) upstream.Fault {
+	return upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		w.Header().Set("Content-Type", fsm.TypeOCIIndex)
+		_, err := fmt.Fprint(w, head)
+		for ; err == nil && r.Context().Err() == nil; time.Sleep(pause) {
+			_, err = fmt.Fprint(w, more)
+			w.(http.Flusher).Flush()
+		}
+	}, append(parts, "GET")...)
+}
+
+func TestHostileManifestsAndLists(t *testing.T) {
+	pages := upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		w.Header().Set("Link", fmt.Sprintf(`<%s?last=x>; rel="next"`, r.URL.Path))
+		_, _ = fmt.Fprint(w, `{"tags":[`+strings.Repeat(`"a",`, 9999)+`"a"]}`)
+	}, "/tags/list")
+	loop := func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		http.Redirect(w, r, r.URL.Path, http.StatusTemporaryRedirect)
+	}
+	kilobytes := strings.Repeat(`"a",`, 16<<10)
+	for name, tc := range map[string]struct {
+		fault        upstream.Fault
+		path, reason string
+	}{
+		"wrong manifest":   {replace([]byte("{}"), "/manifests/"), "manifests/1", "wrong bytes"},
+		"endless manifest": {endless("{", kilobytes, 0, "/manifests/"), "manifests/1", "larger than 4 MiB"},
+		"dripping":         {endless("{", " ", 2*time.Second, "/manifests/"), "manifests/1", "doesn't end"},
+		"not a manifest":   {nil, "manifests/junk", "what it sent is"},
+		"endless tags":     {endless(`{"tags":[`, kilobytes, 0, "/tags/"), "tags/list", "larger than 8 MiB"},
+		"endless pages":    {pages, "tags/list", "more than 100000 entries"},
+		"redirect loop":    {loop, "manifests/1", "redirects"},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := start(t, 1, nil)
+			img := s.publish("app", "1", 1000)
+			s.hub.Put("app", "junk", []byte(`{"mediaType":"`+fsm.TypeOCIManifest+`","layers":7}`), nil)
+			s.hub.Fail(tc.fault)
+			s.get("/v2/hub/app/"+tc.path, http.StatusServiceUnavailable, tc.reason)
+			if _, err := s.Nodes[0].State().RepoInfo("hub/app"); !errors.Is(err, fsm.ErrNameUnknown) {
+				t.Errorf("the repository exists: %v", err)
+			}
+			s.hub.Fail(nil)
+			expire()
+			s.Must(s.Nodes[0].Pull(img))
+		})
+	}
+}
+
+func TestHostileLayers(t *testing.T) {
+	for name, fault := range map[string]func(size int) upstream.Fault{
+		"wrong":   func(size int) upstream.Fault { return replace(bytes.Repeat([]byte("x"), size), "/blobs/") },
+		"short":   func(int) upstream.Fault { return replace([]byte("x"), "/blobs/") },
+		"endless": func(int) upstream.Fault { return endless("", strings.Repeat("x", 64<<10), 0, "/blobs/") },
+	} {
+		for _, size := range []int{1000, 1 << 20} {
+			bubble.Run(t, fmt.Sprint(name, " ", size), func(t *testing.T) {
+				s := start(t, 3, nil)
+				img := s.publish("app", "1", size)
+				layer := largest(img)
+				s.hub.Fail(fault(size))
+				for _, x := range s.Nodes {
+					resp, got, err := x.Do(http.MethodGet, blobPath(img, layer), nil)
+					if err == nil && resp.StatusCode != http.StatusServiceUnavailable {
+						t.Errorf("%s answers %s with %d bytes", x.Name, resp.Status, len(got))
+					}
+					// A client that has got a part learns the reason when it tries again.
+					got, _, err = x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(img, layer), nil)
+					if err != nil || !bytes.Contains(got, []byte("the upstream hub.example fails")) {
+						t.Errorf("%s: %.200s, %v", x.Name, got, err)
+					}
+				}
+				for _, x := range s.Nodes {
+					if _, err := x.State().BlobByDigest(layer); err == nil || x.Holds(layer) {
+						t.Errorf("%s has stored the layer", x.Name)
+					}
+				}
+				s.hub.Fail(nil)
+				expire()
+				s.Must(s.Nodes[0].Pull(img))
+			})
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package mirror
+
+import (
+	"encoding/json"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/cmd/pier/config"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/mirror"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// site is a cluster with the upstream hub.example. Its copies have the prefix hub.
+type site struct {
+	*harness.Cluster
+	hub *upstream.Registry
+	url string // of the upstream
+}
+
+const hubName = "hub.example"
+
+func admin() images.Caller { return images.Internal("test") }
+
+// start starts n nodes and an upstream. change sets the upstream's settings, and may be nil.
+func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {
+	return withHub(harness.StartConfigured(t, n, calm), change)
+}
+
+// calm makes an idle cluster cheaper, since minutes pass in most tests.
+func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Second }
+
+func withHub(c *harness.Cluster, change func(*mirror.Upstream)) *site {
+	s := &site{Cluster: c, hub: &upstream.Registry{}}
+	s.url = s.serve(s.hub)
+	s.set(change)
+	return s
+}
+
+// serve starts a server in the cluster's network, and returns its URL.
+func (s *site) serve(h http.Handler) string {
+	listener, err := s.Net.Of("elsewhere").Listen(s.Net.Address())
+	s.Must(err)
+	server := &http.Server{Handler: h}
+	go func() { _ = server.Serve(listener) }()
+	s.T.Cleanup(func() { _ = server.Close() })
+	return "http://" + listener.Addr().String()
+}
+
+// set adds the upstream or changes it, and waits until all nodes know.
+func (s *site) set(change func(*mirror.Upstream)) {
+	s.T.Helper()
+	m := s.Leader().Mirror()
+	u, ok := m.Upstreams().Named(hubName)
+	if !ok {
+		u = mirror.NewUpstream(hubName)
+		u.URL, u.As, u.Network = s.url, "hub", mirror.Loopback
+	}
+	if change != nil {
+		change(&u)
+	}
+	s.Must(m.Put(s.T.Context(), admin(), u))
+	s.Eventually("all nodes know the upstream", func() bool {
+		return !slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool {
+			now, _ := x.Mirror().Upstreams().Named(hubName)
+			return now.Generation <= u.Generation
+		})
+	})
+}
+
+// publish puts a new image into the upstream, and returns it with its name here.
+func (s *site) publish(repo, tag string, sizes ...int) harness.Image {
+	return s.put(harness.NewImage(repo, tag, sizes...))
+}
+
+func (s *site) put(img harness.Image) harness.Image {
+	s.hub.Put(img.Repo, img.Tag, img.Manifest, img.Blobs)
+	img.Repo = "hub/" + img.Repo
+	return img
+}
+
+// edit changes the manifest of an image.
+func edit(img harness.Image, change func(*v1.Manifest)) harness.Image {
+	var m v1.Manifest
+	_ = json.Unmarshal(img.Manifest, &m)
+	change(&m)
+	img.Manifest, _ = json.Marshal(m)
+	img.Digest = digest.FromBytes(img.Manifest)
+	return img
+}
+
+func describe(img harness.Image) v1.Descriptor {
+	return v1.Descriptor{MediaType: fsm.TypeOCIManifest, Digest: img.Digest, Size: int64(len(img.Manifest))}
+}
+
+// attach puts a referrer of an image into the upstream.
+func (s *site) attach(subject harness.Image) harness.Image {
+	img := harness.NewImage(strings.TrimPrefix(subject.Repo, "hub/"), "", 100)
+	return s.put(edit(img, func(m *v1.Manifest) { m.Subject, m.ArtifactType = new(describe(subject)), "text/sbom" }))
+}
+
+// publishIndex puts an index with an image for each architecture into the upstream.
+func (s *site) publishIndex(repo, tag string, architectures ...string) (harness.Image, []harness.Image) {
+	index := v1.Index{MediaType: fsm.TypeOCIIndex}
+	index.SchemaVersion = 2
+	var parts []harness.Image
+	for _, name := range architectures {
+		part := s.publish(repo, "", 1000, 2000)
+		d := describe(part)
+		d.Platform = &v1.Platform{OS: "linux", Architecture: name}
+		parts, index.Manifests = append(parts, part), append(index.Manifests, d)
+	}
+	body, _ := json.Marshal(index)
+	return s.put(harness.Image{Repo: repo, Tag: tag, Manifest: body, Digest: digest.FromBytes(body)}), parts
+}
+
+func tagPath(img harness.Image) string { return "/v2/" + img.Repo + "/manifests/" + img.Tag }
+
+func blobPath(img harness.Image, d digest.Digest) string {
+	return "/v2/" + img.Repo + "/blobs/" + d.String()
+}
+
+// largest returns the digest of an image's largest layer.
+func largest(img harness.Image) digest.Digest {
+	return slices.MaxFunc(slices.Collect(maps.Keys(img.Blobs)), func(a, b digest.Digest) int {
+		return len(img.Blobs[a]) - len(img.Blobs[b])
+	})
+}
+
+// get sends a GET to the first node, and ends the test unless the answer has the status and contains the text.
+func (s *site) get(path string, status int, text string) *http.Response {
+	s.T.Helper()
+	body, resp, err := s.Nodes[0].Want(status, http.MethodGet, path, nil)
+	s.Must(err)
+	if !strings.Contains(string(body), text) {
+		s.T.Fatalf("GET %s: want %q in %.300s", path, text, body)
+	}
+	return resp
+}
+
+// wantStale checks that all nodes serve an image for its tag, with a warning that contains the text.
+func (s *site) wantStale(img harness.Image, text string) {
+	s.T.Helper()
+	for _, x := range s.Nodes {
+		body, resp, err := x.Want(http.StatusOK, http.MethodGet, tagPath(img), nil)
+		s.Must(err)
+		if warning := resp.Header.Get("Warning"); digest.FromBytes(body) != img.Digest || !strings.Contains(warning, text) {
+			s.T.Fatalf("%s serves %s with the warning %q; want %s with %q", x.Name, digest.FromBytes(body), warning,
+				img.Digest, text)
+		}
+		s.Must(x.PullDigests(img))
+	}
+}
+
+// has reports whether the leader's state has the whole image.
+func (s *site) has(img harness.Image) bool {
+	return s.Leader().State().IsWhole(fsm.Repo(img.Repo), img.Digest)
+}
+
+func (s *site) status() mirror.Status {
+	all, err := s.Leader().Mirror().Status(s.T.Context())
+	s.Must(err)
+	return all[0]
+}

@@ -1,0 +1,192 @@
+package mirror
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/repair"
+	"pier/fsm"
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+// passDays lets the leader apply the policies, and then begins the hours of some days at once, so that leases end.
+func (s *site) passDays(days int) {
+	s.T.Helper()
+	time.Sleep(time.Hour + 2*time.Minute)
+	x := s.Leader()
+	for range 24 * days {
+		hour, err := x.State().Hour()
+		s.Must(err)
+		sweep, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
+		s.Must(err)
+		_, _, err = x.Cluster().Propose(s.T.Context(), sweep)
+		s.Must(err)
+	}
+}
+
+// pullInOrder pulls the images, with a pause after each: the state knows the time of a pull to the minute.
+func (s *site) pullInOrder(all ...harness.Image) {
+	s.T.Helper()
+	for i, img := range all {
+		x := s.Nodes[i%len(s.Nodes)]
+		s.Must(errors.Join(x.Pull(img), x.Images().Leases.ReportPulls(s.T.Context())))
+		expire()
+	}
+}
+
+func TestLimitEvictsLeastRecentlyPulled(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, func(u *mirror.Upstream) { u.Ahead = []string{"pinned"} })
+		pinned, deleted := s.publish("pinned", "1", 100_000), s.publish("deleted", "1", 100_000)
+		busy, idle, recent := s.publish("app", "busy", 100_000), s.publish("app", "idle", 100_000),
+			s.publish("other", "1", 100_000)
+		s.pullInOrder(pinned, deleted, busy, idle, recent, busy)
+		s.hub.Delete("deleted", "1")
+
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		s.set(func(u *mirror.Upstream) { u.Limit = 450_000 })
+		expire()
+		if !s.has(idle) {
+			t.Error("an image was evicted while the upstream fails")
+		}
+		s.hub.Fail(nil)
+		s.Within(10*time.Minute, "the copies fit", func() bool { return s.status().Bytes <= 450_000 })
+		if s.has(idle) || !s.has(pinned) || !s.has(deleted) || !s.has(busy) || !s.has(recent) {
+			t.Errorf("still here: idle %v, pinned %v, deleted %v, busy %v, recent %v",
+				s.has(idle), s.has(pinned), s.has(deleted), s.has(busy), s.has(recent))
+		}
+		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
+		s.Must(s.Nodes[1].Pull(idle))
+	})
+}
+
+func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, delayed)
+		first, second := harness.NewImage("app", "1", 100_000, 50_000), harness.NewImage("app", "2", 50_000)
+		base := largest(first)
+		second.Blobs[base] = first.Blobs[base]
+		second = s.put(edit(second, func(m *v1.Manifest) {
+			m.Layers = append(m.Layers, v1.Descriptor{MediaType: v1.MediaTypeImageLayer, Digest: base, Size: 100_000})
+		}))
+		first = s.put(first)
+		s.pullInOrder(first, second)
+		s.set(func(u *mirror.Upstream) { u.Limit = 160_000 })
+		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
+		if !s.has(second) {
+			t.Error("the second image has lost a layer")
+		}
+		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
+		s.publish("app", "1", 10)
+		s.Must(s.Nodes[0].Pull(first))
+	})
+}
+
+func TestCollectionKeepsCopiesUntilAPolicyDeletesThem(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		tagged, byDigest := s.publish("app", "1", 1000), s.publish("app", "", 1000)
+		index, parts := s.publishIndex("app", "multi", "amd64", "arm64")
+		expired, kept := s.publish("policed", "1", 1000), s.publish("policed", "2", 1000)
+		x := s.Nodes[0]
+		s.pullInOrder(tagged, index, expired, kept)
+		s.Must(errors.Join(x.PullDigests(byDigest), x.PullDigests(parts[0])))
+		s.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "hub/policed", KeepLast: 1, Undo: "1d"}))
+		s.hub.Fail(upstream.Status(http.StatusNotFound))
+		s.passDays(30)
+		for _, img := range []harness.Image{tagged, byDigest, index, parts[0], kept} {
+			s.Must(x.PullDigests(img))
+		}
+		if _, err := x.State().BlobByDigest(largest(expired)); err == nil {
+			t.Error("the layer of an expired image is still here")
+		}
+		findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
+		s.Must(err)
+		for _, f := range findings {
+			if strings.Contains(f.Message, "lost") || strings.Contains(f.Message, "missing") {
+				t.Errorf("doctor takes a partial copy for damage: %+v", f)
+			}
+		}
+	})
+}
+
+func TestQuotaAndImmutableTagsHoldForCopies(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		policy := client.Policy{Pattern: "hub/**", Quota: 100_000, Immutable: []string{"v*"}}
+		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), policy))
+		old, large := s.publish("app", "v1", 1000), s.publish("app", "large", 200_000)
+		s.Must(s.Nodes[0].Pull(old))
+		if err := s.Nodes[0].Pull(large); err == nil || !strings.Contains(err.Error(), "quota") {
+			t.Errorf("above the quota: %v", err)
+		}
+		if n := s.hub.Count("GET", largest(large).String()); n > 0 {
+			t.Errorf("%d downloads of a layer above the quota", n)
+		}
+		s.publish("app", "v1", 1000)
+		expire()
+		s.wantStale(old, "immutable")
+	})
+}
+
+func TestBackupHasCopiesAndUpstreams(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		index, parts := s.publishIndex("app", "1", "amd64", "arm64")
+		unpulled := s.publish("app", "2", 1000)
+		x := s.Nodes[0]
+		s.Must(errors.Join(x.Pull(index), x.PullDigests(parts[0])))
+		s.get(tagPath(unpulled), http.StatusOK, "")
+		target, err := backup.Open(filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		s.Must(err)
+		quiet := func(int64, int64) {}
+		point, err := target.Run(t.Context(), x.Control(), quiet)
+		s.Must(err)
+		if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
+			t.Errorf("verify: %v, %v", found.Faults, err)
+		}
+		x.Kill()
+		x.Wipe()
+		s.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
+			lost, err := target.Restore(t.Context(), point, state, blob, quiet)
+			if len(lost) > 0 {
+				t.Errorf("lost: %v", lost)
+			}
+			return err
+		}))
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		x.Start()
+		s.WaitReady()
+		s.wantStale(index, "502")
+		s.Must(x.PullDigests(parts[0]))
+		s.hub.Fail(nil)
+		expire()
+		s.Must(errors.Join(x.PullDigests(parts[1]), x.Pull(unpulled)))
+	})
+}
+
+func TestLostLayerComesFromUpstreamAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.publish("app", "1", 1<<20)
+		x := s.Nodes[0]
+		s.Must(x.Pull(img))
+		x.Stop()
+		s.Must(os.Remove(x.BlobPath(largest(img))))
+		x.Start()
+		s.WaitReady()
+		s.Must(x.Pull(img))
+	})
+}

@@ -1,0 +1,189 @@
+package mirror
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+// An attacker knows the digest of a private layer, and publishes a manifest with it.
+func TestPrivateLayerStaysPrivate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		private := harness.NewImage("secret/app", "1", 1000)
+		s.Must(s.Nodes[0].Push(private))
+		bait := private
+		bait.Repo, bait.Blobs = "attacker/bait", nil
+		bait = s.put(bait)
+		s.get(tagPath(bait), http.StatusOK, string(private.Manifest))
+		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
+
+		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+		if last := s.sync(); last.Failed != 1 {
+			t.Errorf("the copy ahead: %+v", last)
+		}
+		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
+
+		s.get("/v2/hub/attacker/other/manifests/"+private.Digest.String(), http.StatusNotFound, "")
+	})
+}
+
+func TestLayerThatIsHereIsNotDownloaded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		img := harness.NewImage("app", "1", 1<<20)
+		s.Must(s.Nodes[0].Push(img))
+		s.Must(s.Nodes[1].Pull(s.put(img)))
+		if n := s.hub.Count("GET", "/blobs/"); n > 0 {
+			t.Errorf("%d downloads", n)
+		}
+	})
+}
+
+// tokenService makes an upstream require tokens, and gives them to the user acme.
+type tokenService struct {
+	realm  string
+	valid  sync.Map
+	issued atomic.Int64
+}
+
+func (a *tokenService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if user, password, _ := r.BasicAuth(); user != "acme" || password != "hunter2" {
+		http.Error(w, "wrong password "+password, http.StatusUnauthorized)
+		return
+	}
+	token := rand.Text()
+	a.valid.Store("Bearer "+token, true)
+	a.issued.Add(1)
+	_ = json.NewEncoder(w).Encode(map[string]any{"token": token, "expires_in": 300})
+}
+
+func (a *tokenService) guard(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if _, ok := a.valid.Load(r.Header.Get("Authorization")); ok {
+		next.ServeHTTP(w, r)
+		return
+	}
+	w.Header().Set("WWW-Authenticate", fmt.Sprintf(`Bearer realm=%q,service="hub"`, a.realm))
+	w.WriteHeader(http.StatusUnauthorized)
+}
+
+func TestTokensAreReusedUntilTheyEnd(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
+		tokens := &tokenService{}
+		tokens.realm = s.serve(tokens)
+		s.hub.Fail(tokens.guard)
+		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10, 20, 30)))
+		s.Must(s.Nodes[0].Pull(s.publish("app", "2", 10, 20, 30)))
+		if n := tokens.issued.Load(); n != 1 {
+			t.Errorf("%d tokens for two pulls", n)
+		}
+		tokens.valid.Clear()
+		s.Must(s.Nodes[0].Pull(s.publish("app", "3", 10)))
+
+		s.set(func(u *mirror.Upstream) { u.Password = "hunter3" })
+		body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet, "/v2/hub/app/manifests/4", nil)
+		if s.Must(err); !strings.Contains(string(body), "401") || strings.Contains(string(body), "hunter") {
+			t.Errorf("with a wrong password: %s", body)
+		}
+		if s.Nodes[0].Logged("hunter") > 0 {
+			t.Error("the log has the password")
+		}
+	})
+}
+
+func TestLoginFollowsNoRedirect(t *testing.T) {
+	for _, scheme := range []string{"Basic", "Bearer"} {
+		bubble.Run(t, scheme, func(t *testing.T) {
+			s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
+			img := s.publish("app", "1", 1000)
+			tokens := &tokenService{}
+			tokens.realm = s.serve(tokens)
+			var challenge atomic.Bool
+			var storage string
+			storage = s.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if login := r.Header.Get("Authorization"); login != "" {
+					t.Errorf("%s: another server got %q at %s", scheme, login, r.URL.Path)
+				}
+				if challenge.Load() {
+					w.Header().Set("WWW-Authenticate", fmt.Sprintf(`%s realm="%s/token"`, scheme, storage))
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				_, _ = w.Write(img.Blobs[digest.Digest(r.URL.Path[1:])])
+			}))
+			redirect := upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+				_, d, _ := strings.Cut(r.URL.Path, "/blobs/")
+				http.Redirect(w, r, storage+"/"+d+"?signature=hunter4", http.StatusTemporaryRedirect)
+			}, "GET", "/blobs/")
+			s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				behind := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { redirect(w, r, next) })
+				if scheme == "Bearer" {
+					tokens.guard(w, r, behind)
+				} else if _, password, _ := r.BasicAuth(); password == "hunter2" {
+					behind(w, r)
+				} else {
+					upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", `Basic realm="hub"`)(w, r, next)
+				}
+			})
+			s.Must(s.Nodes[0].Pull(img))
+
+			challenge.Store(true)
+			other := s.publish("app", "2", 1000)
+			body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(other, largest(other)), nil)
+			if s.Must(err); strings.Contains(string(body), "hunter") || s.Nodes[0].Logged("hunter") > 0 {
+				t.Errorf("%s: a secret is in the log or in the answer %s", scheme, body)
+			}
+		})
+	}
+}
+
+func TestRedirectsToInsideAreRefused(t *testing.T) {
+	for _, target := range []string{"http://169.254.169.254/latest/meta-data", "http://[fd00:ec2::254]/"} {
+		bubble.Run(t, target, func(t *testing.T) {
+			s := start(t, 1, nil)
+			s.hub.Fail(upstream.Status(http.StatusTemporaryRedirect, "Location", target))
+			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "inside address")
+			expire()
+			s.hub.Fail(upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", fmt.Sprintf("Bearer realm=%q", target)))
+			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "inside address")
+		})
+	}
+}
+
+// An upstream that is removed while it fetches, or one that meets a pushed repository, changes nothing.
+func TestStateRefusesCopiesOverOtherContent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		img := harness.NewImage("hub/ours", "1", 10)
+		c.Must(c.Nodes[0].Push(img))
+		s := withHub(c, nil)
+		for name, repo := range map[string]fsm.Repo{hubName: "hub/ours", "removed.example": "hub/new"} {
+			for _, cmd := range []fsm.Command{
+				fsm.CopyManifest{Upstream: name, Put: fsm.PutManifest{
+					Repo: repo, Digest: img.Digest, MediaType: fsm.TypeOCIManifest, Body: img.Manifest, Tags: []fsm.Tag{"2"},
+				}},
+				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
+				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},
+			} {
+				if _, err := s.Nodes[0].Images().Log.Propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotCopy) {
+					t.Errorf("%T of %s in %s: %v", cmd, name, repo, err)
+				}
+			}
+		}
+	})
+}
