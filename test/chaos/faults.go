@@ -268,6 +268,11 @@ func flipByte(path string, at int64) error {
 func (w *workload) chaos(o options) {
 	pool := choose(o.faults)
 	counts := map[string]int{}
+	var err error
+	if w.cache, err = startCache(w); !w.must(err) {
+		return
+	}
+	defer w.cache.stop()
 	end := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
 	for round := 1; time.Now().Before(end) && w.cluster.ctx.Err() == nil; round++ {
 		w.during(o.clients, func() {
@@ -289,6 +294,7 @@ func (w *workload) chaos(o options) {
 			break
 		}
 		w.check(!time.Now().Before(end))
+		w.cache.check()
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		report("%4d × %s", counts[name], name)

@@ -35,6 +35,7 @@ type workload struct {
 	requests atomic.Int64
 	seed     atomic.Uint64
 	rest     sync.RWMutex // held for writing while the clients rest
+	cache    *cache       // nil if the cluster has no upstream
 
 	mu         sync.Mutex
 	images     []*image
@@ -128,6 +129,10 @@ func (w *workload) during(n int, do func()) {
 func (w *workload) step() {
 	w.rest.RLock()
 	defer w.rest.RUnlock()
+	if w.cache != nil && rand.IntN(10) == 0 {
+		w.cache.pull(w.pick(), rand.IntN(cachedTags))
+		return
+	}
 	switch p := rand.IntN(100); {
 	case p < 40:
 		w.push()
