@@ -89,6 +89,10 @@ bench-peers: build $(BIN)/registry ## compare the speed of one node with other r
 bench-fleet: build $(BIN)/registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
 	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -fleet
 
+.PHONY: bench-cache
+bench-cache: build $(BIN)/registry ## compare pulls through an upstream with distribution's proxy mode, as root
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -cache -rounds 5
+
 $(BIN)/registry:
 	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
 

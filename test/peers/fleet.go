@@ -135,14 +135,9 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, 
 	if err != nil {
 		return nil, err
 	}
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pid))
-	if err != nil {
-		return nil, err
-	}
-	var peak int
-	_, err = fmt.Sscanf(string(regexp.MustCompile(`VmHWM:.*`).Find(status)), "VmHWM: %d", &peak)
+	peak, err := s.peakMemory()
 	fmt.Printf("| %-50s | %-12s | %6d | %8.1f | %6.1f | %5.1f | %7d |\n", fmt.Sprint(f.machines, " ", f.name), p.name,
-		len(failed), took[len(took)/2].Seconds(), took[len(took)-1].Seconds(), (after - before).Seconds(), peak>>10)
+		len(failed), took[len(took)/2].Seconds(), took[len(took)-1].Seconds(), (after - before).Seconds(), peak>>20)
 	return failed, err
 }
 

@@ -26,6 +26,7 @@ func main() {
 	rounds := flag.Int("rounds", 3, "how often each server does everything")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
+	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
 	flag.Parse()
 	share := 1
 	if *quick {
@@ -38,6 +39,8 @@ func main() {
 	}
 	if err == nil && *fleet {
 		err = runFleets(ctx, *pier, work, share)
+	} else if err == nil && *cache {
+		err = runCache(ctx, *pier, work, *rounds, share)
 	} else if err == nil {
 		err = run(ctx, programs(*pier, *old, *nodes), work, *rounds, share)
 	}
@@ -68,17 +71,16 @@ func run(ctx context.Context, all []program, dir string, rounds, share int) erro
 	}
 	var rows []row
 	for round := range rounds {
+		var repos []repository
+		for _, s := range servers {
+			repos = append(repos, repository{s, fmt.Sprintf("bench/round%d", round)})
+		}
 		for i, w := range newWork(share, len(servers[0].urls) > 1) {
 			if round == 0 {
-				rows = append(rows, row{w.name, make([][]result, len(servers))})
+				rows = append(rows, row{})
 			}
-			for j := range servers {
-				at := (round + j) % len(servers) // another one goes first in each round
-				r, err := w.run(repository{servers[at], fmt.Sprintf("bench/round%d", round)})
-				if err != nil {
-					return err
-				}
-				rows[i].results[at] = append(rows[i].results[at], r)
+			if err := rows[i].add(w.name, w, round, repos...); err != nil {
+				return err
 			}
 		}
 	}
@@ -90,6 +92,22 @@ func run(ctx context.Context, all []program, dir string, rounds, share int) erro
 type row struct {
 	name    string
 	results [][]result
+}
+
+// add does the work in each repository, and adds the results to the row. Another one goes first in each round.
+func (r *row) add(name string, w work, round int, all ...repository) error {
+	if r.name = name; r.results == nil {
+		r.results = make([][]result, len(all))
+	}
+	for j := range all {
+		at := (round + j) % len(all)
+		result, err := w.run(all[at])
+		if err != nil {
+			return err
+		}
+		r.results[at] = append(r.results[at], result)
+	}
+	return nil
 }
 
 func printTable(servers []*server, rows []row) {

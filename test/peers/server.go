@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -26,6 +27,7 @@ type program struct {
 	nodes               int            // on successive ports
 	roots               *x509.CertPool // nil without HTTPS
 	login               *login         // nil if the registry is open
+	readOnly            bool           // it takes no pushes
 }
 
 type login struct{ name, password string }
@@ -128,6 +130,9 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	}
 	for {
 		_, _, err := s.do(http.MethodPost, s.url()+"/v2/ready/blobs/uploads/", blob{}, http.StatusAccepted)
+		if p.readOnly {
+			_, _, err = s.do(http.MethodGet, s.url()+"/v2/", blob{}, http.StatusOK)
+		}
 		if err == nil {
 			return s, nil
 		}
@@ -167,6 +172,17 @@ func (s *server) cpu() (time.Duration, error) {
 	var t unix.Timespec
 	err := unix.ClockGettime(int32(^s.pid<<3|2), &t) // as clock_getcpuclockid(3) does
 	return time.Duration(t.Nano()), err
+}
+
+// peakMemory returns the most bytes of memory that the server has had.
+func (s *server) peakMemory() (int64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pid))
+	if err != nil {
+		return 0, err
+	}
+	var kibibytes int64
+	_, err = fmt.Sscanf(string(regexp.MustCompile(`VmHWM:.*`).Find(status)), "VmHWM: %d", &kibibytes)
+	return kibibytes << 10, err
 }
 
 // settledCPU waits until the server has nothing left to do, such as copying layers to other nodes, and returns cpu.
