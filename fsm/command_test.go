@@ -29,7 +29,7 @@ func goldens() []Command {
 		RestoreRepository{Repo: "a", As: "b"}, RenameRepository{Repo: "a", To: "b"},
 		Renew{Uses: []Use{{Repo: "a", Digest: d, Blob: true}, {Repo: "a", Digest: d, Pull: true}}},
 		Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, DeletePolicy{Pattern: "**"},
-		CopyManifest{Upstream: "docker.io", Put: PutManifest{Repo: "a", Digest: d}, Pushed: 1e12, Cached: true},
+		CopyManifest{Upstream: "docker.io", Put: PutManifest{Repo: "a", Digest: d, Pushed: 1e12}, Cached: true},
 		CopyBlob{Upstream: "docker.io", Link: LinkBlob{Repo: "a", Digest: d, Size: 1}},
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},
 		Purge{Repo: "a", Digest: "sha256:ab"}, Hold{Hours: 2, Backup: "a"},

@@ -32,13 +32,12 @@ func (c *change) checkCopy(upstream string, name Repo) error {
 	return nil
 }
 
-// CopyManifest is a PutManifest for a copy. It requires nothing that the manifest references. Pushed is the time of its
-// tags in ms since 1970, or 0 for now. With Cached, the manifest stays without a tag unless the repository has a policy
-// for retention or undo. It is refused as PutManifest is, and with ErrNotCopy.
+// CopyManifest is a PutManifest for a copy. It requires nothing that the manifest references. With Cached, the manifest
+// stays without a tag unless the repository has a policy for retention or undo. It is refused as PutManifest is, and
+// with ErrNotCopy.
 type CopyManifest struct {
 	Upstream string
 	Put      PutManifest
-	Pushed   uint64
 	Cached   bool
 }
 
@@ -46,7 +45,7 @@ func (m CopyManifest) apply(c *change) (Answer, error) {
 	if err := c.checkCopy(m.Upstream, m.Put.Repo); err != nil {
 		return nil, err
 	}
-	answer, err := m.Put.store(c, true, min(cmp.Or(m.Pushed, c.now), c.now))
+	answer, err := m.Put.store(c, true)
 	if err != nil {
 		return nil, err
 	}

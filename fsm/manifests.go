@@ -59,6 +59,10 @@ var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
 // pushing node had applied before it counted the copies of the blobs. The push is refused if one of the blobs was
 // deleted and uploaded again after that index, unless Counted is 0. Answer: PutManifestAnswer.
 //
+// Pushed is the original time of the tags in ms since 1970, or 0 for now. It only places them in TagsByTime: leases and
+// the time since the last use begin now. It is never later than now, and never makes an existing tag older. Otherwise a
+// caller that may only push could have a policy delete the tag.
+//
 // It is refused with:
 //   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest refuses Body
 //   - ErrDigestInvalid if Body doesn't match Digest
@@ -75,6 +79,7 @@ type PutManifest struct {
 	Tags      []Tag
 	If        Condition
 	Counted   uint64
+	Pushed    uint64
 }
 
 // Condition allows a change of a tag only if the tag is absent, or only if it points at Digest. The zero value allows
@@ -89,10 +94,10 @@ type PutManifestAnswer struct {
 	Digest, Subject digest.Digest
 }
 
-func (p PutManifest) apply(c *change) (Answer, error) { return p.store(c, false, c.now) }
+func (p PutManifest) apply(c *change) (Answer, error) { return p.store(c, false) }
 
-// store stores the manifest, with pushed as the time of its tags. A copy requires nothing that it references.
-func (p PutManifest) store(c *change, isCopy bool, pushed uint64) (none PutManifestAnswer, err error) {
+// store stores the manifest. A copy requires nothing that it references.
+func (p PutManifest) store(c *change, isCopy bool) (none PutManifestAnswer, err error) {
 	if err := checkNames(p.Repo, "", p.Digest); err != nil {
 		return none, err
 	}
@@ -137,7 +142,11 @@ func (p PutManifest) store(c *change, isCopy bool, pushed uint64) (none PutManif
 	r = c.addRepo(p.Repo)
 	c.repo(r).Upstream = ""
 	c.putManifest(r, h, parsed, p.Body, isCopy || rules.SparseIndexes && len(parsed.Manifests) > 0)
-	c.tagOrLease(r, h, p.Tags, pushed)
+	if p.Pushed == 0 || len(p.Tags) == 0 {
+		c.tagOrLease(r, h, p.Tags, c.now)
+	} else {
+		c.setOldTags(r, h, p.Tags, p.Pushed)
+	}
 	c.notePush(r)
 	return PutManifestAnswer{Digest: p.Digest, Subject: parsed.Subject}, nil
 }
@@ -170,6 +179,15 @@ func (c *change) tagOrLease(r repoID, h hash, tags []Tag, pushed uint64) {
 	}
 	if len(tags) == 0 {
 		c.lease(item{r, kindManifest, string(h)}, c.policyOf(c.repo(r).Name).untagged())
+	}
+}
+
+// setOldTags points tags at a manifest with their original time. A tag that points there already stays as it is.
+func (c *change) setOldTags(r repoID, h hash, tags []Tag, pushed uint64) {
+	for _, t := range tags {
+		if at, old := c.tag(r, t); old != h {
+			c.moveTag(r, t, h, min(max(pushed, at.time()), c.now))
+		}
 	}
 }
 

@@ -34,6 +34,14 @@ const sortKeyBytes = 16
 // move returns the key of the tag's last move in bucketHistory, without the repository.
 func (p sortKey) move(t Tag) string { return string(t) + separator + string(p[8:]) }
 
+// time returns the time in the key, or 0 for the empty key.
+func (p sortKey) time() uint64 {
+	if p == "" {
+		return 0
+	}
+	return ^binary.BigEndian.Uint64([]byte(p))
+}
+
 // tag returns the sortKey of a tag and its manifest, or an empty hash if there is no such tag.
 func (c *change) tag(r repoID, t Tag) (sortKey, hash) { return readTag(c.tx, r, t) }
 
@@ -55,7 +63,7 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 	c.countTags(r, 1)
 	if pushed == c.now {
 		c.putTag(r, t, h, c.latest)
-	} else { // a restored tag
+	} else { // a restored or imported tag
 		c.putTag(r, t, h, pushed)
 	}
 	c.addHistory(r, t, h, pushed)

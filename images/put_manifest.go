@@ -37,6 +37,8 @@ type Push struct {
 	Tags []fsm.Tag
 	// If is a condition, or nil. It gets the digest that the reference resolves to now, or "" if there is none.
 	If func(current digest.Digest) bool
+	// Pushed is the original time of the tags, or zero for now. See fsm.PutManifest.
+	Pushed time.Time
 }
 
 // Put stores a manifest once enough nodes have synced the blobs that it references. That can take minutes.
@@ -65,6 +67,9 @@ func (m *Manifests) parse(
 	ctx context.Context, who Caller, ref Reference, push Push,
 ) (cmd fsm.PutManifest, parsed fsm.Parsed, err error) {
 	cmd = fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: push.Tags, Body: push.Body}
+	if !push.Pushed.IsZero() {
+		cmd.Pushed = uint64(max(push.Pushed.UnixMilli(), 1))
+	}
 	if ref.Tag != "" {
 		cmd.Digest, cmd.Tags = digest.FromBytes(push.Body), append([]fsm.Tag{ref.Tag}, push.Tags...)
 	} else if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {

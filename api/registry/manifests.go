@@ -131,6 +131,12 @@ func readPush(r *http.Request, rt route, s *access.Session) (push images.Push, e
 			return (match == "" || matches(match, current)) && !matches(none, current)
 		}
 	}
+	if pushed := r.Header.Get(model.HeaderPushed); pushed != "" {
+		if push.Pushed, err = time.Parse(time.RFC3339, pushed); err != nil {
+			return push, apierr.New(400, apierr.ManifestInvalid, "invalid %s: want a time such as 2026-12-18T09:30:00Z",
+				model.HeaderPushed)
+		}
+	}
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
 	push.MediaType = strings.TrimSpace(mediaType)
 	push.Body, err = readBounded(r)

@@ -307,7 +307,7 @@ func (c *Copy) store(ctx context.Context, m parsedManifest, move tagMove, pushed
 		return nil
 	}
 	if pushed.Unix() > 0 {
-		cmd.Pushed = uint64(pushed.UnixMilli())
+		cmd.Put.Pushed = uint64(pushed.UnixMilli())
 	}
 	err := c.propose(ctx, 4*m.Size, cmd)
 	if err == nil && move.from != "" {

@@ -1,0 +1,44 @@
+package moves
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"pier/internal/model"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// A tag gets the time that its push names, but none in the future, and none before the time that the tag has. Its
+// history and its time without use begin now.
+func TestTagsKeepTheirAge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		put := func(status int, tag, note, pushed string) {
+			t.Helper()
+			body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"note":%q}}`, note)
+			_, _, err := c.Nodes[0].Want(status, "PUT", "/v2/a/manifests/"+tag, body, model.HeaderPushed, pushed)
+			c.Must(err)
+		}
+		put(http.StatusBadRequest, "bad", "", "yesterday")
+		for _, push := range [][3]string{
+			{"future", "1", "2999-01-01T00:00:00Z"},
+			{"old", "2", "1980-01-01T00:00:00Z"}, {"old", "2", "1999-01-01T00:00:00Z"},
+			{"moved", "3", "1990-01-01T00:00:00Z"}, {"moved", "4", "1960-01-01T00:00:00Z"},
+		} {
+			put(http.StatusCreated, push[0], push[1], push[2])
+		}
+		_, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/v2/a/tags/list", nil) // brings the state up to date
+		c.Must(err)
+		tags, _, err := c.Nodes[0].State().TagsByTime("a", "", 10)
+		var got []string
+		for _, tag := range tags {
+			got = append(got, fmt.Sprint(tag.Tag, " ", tag.Pushed.UTC().Year(), " ", tag.Time.UTC().Year(), " ", tag.Unused))
+		}
+		if want := "future 2025 2025 0, moved 1990 2025 0, old 1980 2025 0"; strings.Join(got, ", ") != want {
+			t.Errorf("got %q, want %q; %v", got, want, err)
+		}
+	})
+}
