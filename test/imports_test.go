@@ -51,6 +51,7 @@ var arrows = map[string][]string{
 		"api/request", "api/ui", "blobsync", "fsm", "images", "images/mirror",
 	},
 	"images":          {"blobsync", "cluster", "fsm"},
+	"images/layout":   {"fsm", "images/mirror"},
 	"images/mirror":   {"blobsync", "fsm", "images"},
 	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
 	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
@@ -60,7 +61,7 @@ var arrows = map[string][]string{
 		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/repair", "fsm", "images", "images/mirror",
 	},
-	"cmd/pier/backup":  {"api/client", "fsm"},
+	"cmd/pier/backup":  {"api/client", "fsm", "images/layout"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
@@ -70,7 +71,7 @@ var arrows = map[string][]string{
 	"cmd/pier/repair": {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier": {
 		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
-		"cmd/pier/node", "cmd/pier/repair",
+		"cmd/pier/node", "cmd/pier/repair", "images/layout",
 	},
 	"test/bubble":   {},
 	"test/stranger": {},

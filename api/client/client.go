@@ -16,7 +16,11 @@ import (
 	"strings"
 )
 
-const maxAnswer = 16 << 20
+const (
+	maxAnswer = 16 << 20
+	// maxIdle is how many connections stay open between requests. An import makes up to 24 requests at a time.
+	maxIdle = 32
+)
 
 // Options locate the node: by its control socket, or by the URL of its API.
 type Options struct {
@@ -47,7 +51,7 @@ func New(o Options) *Client {
 	}
 	if o.Server != "" {
 		transport := o.Login.transport()
-		transport.DialContext = o.Dial
+		transport.DialContext, transport.MaxIdleConnsPerHost = o.Dial, maxIdle
 		base := strings.TrimSuffix(o.Server, "/")
 		if !strings.Contains(base, "://") {
 			base = "http://" + base
@@ -59,7 +63,7 @@ func New(o Options) *Client {
 		return c
 	}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return o.Dial(ctx, "unix", o.Socket) }
-	socket := &http.Client{Transport: &http.Transport{DialContext: dial}}
+	socket := &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle}}
 	return &Client{base: "http://pier", at: o.Socket, socket: true, http: socket, warn: o.Warn}
 }
 
@@ -109,6 +113,11 @@ func (c *Client) send(
 	if mediaType != "" {
 		req.Header.Set("Content-Type", mediaType)
 	}
+	return c.do(req)
+}
+
+// do makes an authorized request. The caller closes the answer's body. If the node refuses, the error is an *Error.
+func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.noAnswer(err)
@@ -186,3 +195,6 @@ type Error struct {
 }
 
 func (e *Error) Error() string { return e.Message }
+
+// StatusCode returns Status, for packages that don't import this one.
+func (e *Error) StatusCode() int { return e.Status }

@@ -168,7 +168,7 @@ func (p *pass) list(ctx context.Context, c *Copy) []fsm.Tag {
 			return ok
 		})
 	})
-	slices.SortStableFunc(tags, compareTags)
+	slices.SortStableFunc(tags, CompareTags)
 	p.update(func(s *Progress) {
 		if s.Tags += len(tags); s.Tags > 10*maxListed {
 			p.stop(fmt.Errorf("%s has more than %d tags; narrow --ahead or --tags", c.Upstream(), 10*maxListed))
@@ -182,8 +182,8 @@ func isAttached(t fsm.Tag) bool {
 	return attached
 }
 
-// compareTags orders versions before other tags, such as latest, and those before attached tags.
-func compareTags(a, b fsm.Tag) int {
+// CompareTags orders versions before other tags, such as latest, and those before attached tags.
+func CompareTags(a, b fsm.Tag) int {
 	rank := func(t fsm.Tag) (fsm.Version, int) {
 		if v, ok := fsm.ParseVersion(t); ok {
 			return v, 0

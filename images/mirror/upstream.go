@@ -110,8 +110,7 @@ func (u Upstream) Check() error {
 
 func (u Upstream) checkPatterns() error {
 	for _, p := range slices.Concat(u.Allow, u.Ahead) {
-		if _, err := fsm.ParseRepo(strings.ReplaceAll(p, "*", "x")); err != nil ||
-			strings.Contains(strings.TrimSuffix(p, "**"), "**") {
+		if !IsPattern(p) {
 			return fmt.Errorf("%.80q is not a pattern of repositories; want NAME, PREFIX/*, PREFIX/** or **", p)
 		}
 	}
@@ -169,11 +168,19 @@ func (u Upstream) localName(remote string) (fsm.Repo, bool) {
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name, _ := below(u.As, string(repo))
 	return slices.ContainsFunc(patterns, func(p string) bool {
-		return matches(p, name) || matches(p, string(repo)) || matches(u.official(p), name)
+		return Matches(p, name) || Matches(p, string(repo)) || Matches(u.official(p), name)
 	})
 }
 
-func matches(pattern, name string) bool {
+// IsPattern reports whether a text is a pattern of repositories: * matches within a segment, and a final ** matches any
+// segments.
+func IsPattern(text string) bool {
+	_, err := fsm.ParseRepo(strings.ReplaceAll(text, "*", "x"))
+	return err == nil && !strings.Contains(strings.TrimSuffix(text, "**"), "**")
+}
+
+// Matches reports whether a pattern of repositories matches a name.
+func Matches(pattern, name string) bool {
 	if prefix, all := strings.CutSuffix(pattern, "**"); all {
 		segments := strings.Split(name, "/")
 		pattern, name = prefix+"*", path.Join(segments[:min(strings.Count(prefix, "/")+1, len(segments))]...)

@@ -145,7 +145,7 @@ func (r *run) copy(ctx context.Context, from *client.Client, temp string, progre
 		return err
 	}
 	err = state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		body, err := from.PullManifest(ctx, string(m.Repo), m.Digest) // perhaps another node has it
+		_, body, err := from.PullManifest(ctx, string(m.Repo), m.Digest) // perhaps another node has it
 		if file := blobFile(m.Digest); err != nil && r.have[file] > 0 {
 			var stored bytes.Buffer // by an earlier backup
 			err = copyFile(ctx, &stored, r.to, file)

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/images/layout"
+)
+
+const importHelp = "SOURCE is one of these. The command only reads it.\n\n" +
+	"  the directory of distribution (registry:2), Harbor, GitLab or zot\n" +
+	"  an OCI layout, as a directory or a tar archive\n" +
+	"  a file of `docker save` or `pier export`, also with gzip; - for standard input\n" +
+	"  a registry, as a URL or as HOST:PORT\n\n" +
+	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. The default is all.\n\n" +
+	"Digests stay the same, signatures and other referrers come along, and tags keep their age. An image\n" +
+	"that fails doesn't stop the others; the exit code is then 1. After an interruption, run the command\n" +
+	"again: it sends only what is still missing."
+
+// importOptions are the flags of `pier import`.
+type importOptions struct {
+	controlOptions
+	copy                 layout.ImportOptions
+	open                 layout.OpenOptions
+	passwordFile, caFile string
+}
+
+func newImport() *cobra.Command {
+	o := &importOptions{}
+	cmd := &cobra.Command{
+		Use: "import SOURCE [PATTERN...]", Short: "Copy images from a directory, a file or another registry",
+		Args: cobra.MinimumNArgs(1), Long: importHelp,
+		Example: "  pier import /var/lib/registry --dry-run\n" +
+			"  pier import tuesday.tar\n" +
+			"  pier import https://old.lan 'team/**' --as legacy --user alice --password-file old.txt\n" +
+			"  docker save alpine:3 | pier import - --full-names",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.copy.Patterns = args[1:]
+			if err := o.check(cmd, args[0]); err != nil {
+				return err
+			}
+			return o.run(cmd, args[0])
+		},
+	}
+	o.addFlags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&o.copy.As, "as", "", "prefix for the names here; with one PATTERN, it replaces the part before the *")
+	f.BoolVar(&o.open.FullNames, "full-names", false,
+		"keep the registry in the names of a saved file, as in docker.io/library/alpine")
+	f.BoolVar(&o.copy.DryRun, "dry-run", false, "count what would be copied; change nothing")
+	f.BoolVar(&o.copy.Replace, "replace", false, "move a tag also if a newer image has it here")
+	f.BoolVar(&o.copy.ByCreation, "by-creation", false,
+		"date tags by their images; use it if a copy of the directory has lost the times of its files")
+	f.BoolVar(&o.copy.AnyOrder, "any-order", false, "import a bundle also if the one before it is missing")
+	f.StringVar(&o.open.User, "user", "", "user to log in with at the source")
+	f.StringVar(&o.passwordFile, "password-file", "", "file with the password or token of --user; - for standard input")
+	f.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
+	return cmd
+}
+
+// check refuses wrong flags, and reads the files that they name.
+func (o *importOptions) check(cmd *cobra.Command, source string) (err error) {
+	switch err := o.copy.Check(); {
+	case err != nil:
+		return usageError("%w", err)
+	case o.open.User+o.passwordFile+o.caFile != "" && !layout.IsRegistry(source):
+		return usageError("--user, --password-file and --ca are for a registry; name it by its URL, such as https://old.lan")
+	case (o.open.User == "") != (o.passwordFile == ""):
+		return usageError("use --user and --password-file together")
+	}
+	if o.caFile != "" {
+		ca, err := os.ReadFile(o.caFile)
+		if o.open.CA = string(ca); err != nil {
+			return err
+		}
+	}
+	if o.passwordFile != "" {
+		o.open.Password, err = readSecret(cmd, o.passwordFile)
+	}
+	return err
+}
+
+func (o *importOptions) run(cmd *cobra.Command, name string) error {
+	if o.open.Version = versionText(); name == "-" {
+		name = "/dev/stdin"
+	}
+	source, err := layout.Open(cmd.Context(), name, o.open)
+	if err != nil {
+		return orInterrupted(cmd, err, "nothing was changed")
+	}
+	defer func() { _ = source.Close() }()
+	bar := newProgress(cmd)
+	o.copy.Progress, o.copy.Warn = copyProgress(bar), o.warn
+	r, err := layout.Import(cmd.Context(), source, o.client(), o.copy)
+	bar.clear()
+	if _, refused := errors.AsType[*layout.OrderError](err); refused {
+		return fmt.Errorf("%w, or add --any-order", err)
+	} else if err != nil {
+		printFailures(cmd.ErrOrStderr(), r)
+		return orInterrupted(cmd, err, "run the command again to copy the rest")
+	}
+	return exitUnless(r.Failed == 0, 1, o.print(cmd, r, func(w io.Writer) { o.summarize(w, r) }))
+}
+
+func (o *importOptions) summarize(w io.Writer, r layout.Result) {
+	tags := []string{counted(r.Added, "tag") + " added"}
+	if r.Moved > 0 {
+		tags = append(tags, fmt.Sprint(r.Moved, " moved"))
+	}
+	if r.Unchanged > 0 {
+		tags = append(tags, fmt.Sprint(r.Unchanged, " unchanged"))
+	}
+	if r.Referrers > 0 {
+		tags = append(tags, counted(r.Referrers, "referrer")+" added")
+	}
+	fmt.Fprintf(w, "%s: %s; %s copied\n", counted(r.Repositories, "repository"), strings.Join(tags, ", "), size(r.Bytes))
+	if printFailures(w, r); o.copy.DryRun {
+		fmt.Fprintln(w, "nothing was changed (--dry-run)")
+	}
+}
+
+func copyProgress(bar *progress) func(layout.Result) {
+	return func(r layout.Result) {
+		text := fmt.Sprintf("%d of %s, %s", r.Done, counted(r.Images, "image"), size(r.Bytes))
+		bar.update(int64(r.Fraction()*1000), 1000, text)
+	}
+}
+
+func printFailures(w io.Writer, r layout.Result) {
+	if r.Failed > 0 {
+		fmt.Fprintf(w, "%d could not be copied:\n", r.Failed)
+	}
+	for _, f := range r.Failures {
+		fmt.Fprintln(w, strings.NewReplacer("\n", " ", "\t", " ").Replace("  "+f.Image+": "+f.Reason))
+	}
+	if more := r.Failed - len(r.Failures); more > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
+}
+
+// orInterrupted returns err, or the error for Ctrl-C if that was its cause.
+func orInterrupted(cmd *cobra.Command, err error, advice string) error {
+	if cmd.Context().Err() != nil {
+		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}
+	}
+	return err
+}

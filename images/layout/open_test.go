@@ -1,0 +1,59 @@
+package layout
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+)
+
+// FuzzImport replaces one file of a source, or with an empty name all bytes of an archive. A dry run reads all that the
+// source then names.
+func FuzzImport(f *testing.F) {
+	empty := digest.FromString("{}")
+	config := `{"rootfs":{"diff_ids":["` + string(empty) + `"]}}`
+	manifest := `{"schemaVersion":2,"config":{"digest":"` + string(empty) + `","size":2},"layers":[]}`
+	f.Fuzz(func(t *testing.T, name string, data []byte) {
+		a, err := readArchive(bytes.NewReader(data), int64(len(data)))
+		if name != "" {
+			files := map[string]string{
+				"config": config, blobPath("", empty): "{}", blobPath("", digest.FromString(manifest)): manifest,
+			}
+			if name != savedFile {
+				files["index.json"] = "{}"
+			}
+			files[name] = string(data)
+			a, err = archiveOf(files), nil
+		}
+		if err != nil {
+			return
+		}
+		if source, err := detect(t.Context(), a, OpenOptions{FullNames: len(data)%2 == 0}); err == nil {
+			o := ImportOptions{Options: Options{DryRun: true}, AnyOrder: len(data)%3 > 0}
+			_, _ = Import(t.Context(), source, emptyRegistry{}, o)
+		}
+	})
+}
+
+func archiveOf(files map[string]string) *archive {
+	var content []byte
+	entries := make(map[string]entry)
+	for name, data := range files {
+		entries[name] = entry{offset: int64(len(content)), size: int64(len(data))}
+		content = append(content, data...)
+	}
+	return &archive{Closer: io.NopCloser(nil), content: bytes.NewReader(content), entries: entries}
+}
+
+// emptyRegistry answers the calls of a dry run.
+type emptyRegistry struct{ Destination }
+
+func (emptyRegistry) Tags(context.Context, string) ([]model.Tag, error)            { return nil, nil }
+func (emptyRegistry) HasBlob(context.Context, string, digest.Digest) (bool, error) { return false, nil }
+func (emptyRegistry) HasManifest(context.Context, string, digest.Digest) (bool, error) {
+	return false, nil
+}

@@ -1,0 +1,152 @@
+package moves
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pier/api/client"
+	"pier/images/layout"
+	"pier/test/harness"
+)
+
+// exports writes a bundle of factory/** into a directory.
+func (s site) exports(dir, name, since string, failures ...string) (string, layout.Exported) {
+	s.T.Helper()
+	o := layout.ExportOptions{Patterns: []string{"factory/**"}, Since: since, DryRun: true}
+	file := filepath.Join(dir, name)
+	planned, err := layout.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
+	s.Must(err)
+	o.DryRun = false
+	out, err := layout.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
+	s.Must(err)
+	wantFailures(s.T, out.Result, failures...)
+	if len(failures) == 0 && (planned.Bytes != out.Bytes || planned.Referrers != out.Referrers) {
+		s.T.Errorf("%s: %+v\nthe dry run: %+v", name, out, planned)
+	}
+	return file, out
+}
+
+func TestBundlesCarryChanges(t *testing.T) {
+	inBubble(t, func(t *testing.T, home site) {
+		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sample()
+		home.imports(tree{}.layout("", images).write(t), selecting("factory/app"))
+		home.push("office", map[string]object{"1": image(2020, layer())})
+		monday, out := home.exports(dir, "monday.tar", "")
+		if out.Added != 4 || out.Referrers != 3 || out.Blobs != 12 || out.After != "" {
+			t.Errorf("monday: %+v", out)
+		}
+
+		// A moved tag, a second tag for an index, and an old image in a new repository.
+		images["1.9"], images["latest"] = image(2022, images["1.9"].parts[0], layer()), images["1.10"]
+		home.push("factory/app", map[string]object{"1.9": images["1.9"], "latest": images["latest"]})
+		released := map[string]object{"1": images["1.10"]}
+		home.push("factory/released", released)
+		tuesday, out := home.exports(dir, "tuesday.tar", monday)
+		if out.Added != 2 || out.Moved != 1 || out.Referrers != 0 || out.Blobs != 2 || out.After != "monday.tar" {
+			t.Errorf("tuesday: %+v", out)
+		}
+		quiet, _ := home.exports(dir, "quiet.tar", tuesday)
+
+		// Only a signature of an old platform.
+		images["@new"] = signature(images["amd64"])
+		home.push("factory/app", map[string]object{"@": images["@new"]})
+		friday, out := home.exports(dir, "friday.tar", quiet)
+		if out.Added+out.Moved != 0 || out.Referrers != 1 || out.Blobs != 1 || out.After != "tuesday.tar" {
+			t.Errorf("friday: %+v", out)
+		}
+
+		refused := func(file, needs string) {
+			t.Helper()
+			_, err := away.tryImport(file, layout.ImportOptions{})
+			if order, ok := errors.AsType[*layout.OrderError](err); !ok || order.Needs != needs {
+				t.Errorf("%s needs %s: %v", file, needs, err)
+			}
+		}
+		refused(tuesday, "monday.tar")
+		away.hasTags("factory/app", "")
+		early := layout.ImportOptions{Options: selecting("early", "factory/app:1.9"), AnyOrder: true}
+		r, err := away.tryImport(tuesday, early)
+		away.Must(err)
+		wantFailures(t, r, "factory/app:1.9 came with monday.tar")
+		away.imports(monday, layout.Options{})
+		refused(friday, "tuesday.tar")
+		for _, file := range []string{tuesday, quiet, friday, tuesday} {
+			away.imports(file, layout.Options{})
+		}
+		away.has("factory/app", images)
+		away.has("factory/released", released)
+		away.lacks("factory/released", images["@new"])
+		away.hasTags("factory/app", "latest=2030 1.9=2030 amd64=2021 1.10=2021")
+		away.hasTags("office", "")
+	})
+}
+
+// A policy of the receiver may have deleted tags of the predecessor.
+func TestBundleAfterAPartialOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir := t.TempDir()
+		s.push("factory/app", map[string]object{"1": image(2020, layer()), "2": image(2020, layer())})
+		monday, _ := s.exports(dir, "monday.tar", "")
+		s.push("factory/app", map[string]object{"3": image(2020, layer())})
+		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		s.imports(monday, selecting("away"))
+		s.Must(client.DeleteImages.Run(t.Context(), s.Nodes[0].Control(),
+			client.DeleteRequest{Repository: "away/factory/app", Tags: []client.TagAt{{Tag: "1"}}}))
+		_, err := s.tryImport(tuesday, layout.ImportOptions{Options: selecting("away"), Warn: func(text string) {
+			wantError(t, errors.New(text), "only 1 of the 2 changes of monday.tar")
+			monday = ""
+		}})
+		if err != nil || monday != "" {
+			t.Errorf("no warning; %v", err)
+		}
+		s.hasTags("away/factory/app", "3=2030 2=2030")
+	})
+}
+
+// An image that can't be read is left out, and the next bundle has all of it.
+func TestExportOfADamagedImage(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir := t.TempDir()
+		images := map[string]object{"bad": image(2020, layer(), layer()), "good": image(2020, layer())}
+		s.push("factory/app", images)
+		s.Must(os.Remove(s.Nodes[0].BlobPath(images["bad"].parts[1].Digest)))
+		monday, _ := s.exports(dir, "monday.tar", "", "factory/app:bad ")
+		s.push("factory/app", map[string]object{"bad": images["bad"]})
+		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		s.imports(monday, selecting("away"))
+		s.imports(tuesday, selecting("away"))
+		s.has("away/factory/app", images)
+	})
+}
+
+func TestUnfinishedBundles(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir := t.TempDir()
+		s.push("factory/app", sample())
+		ctx, interrupt := context.WithCancel(t.Context())
+		o := layout.ExportOptions{Patterns: []string{"**"}, Progress: func(r layout.Result) {
+			if r.Blobs == 3 {
+				interrupt()
+			}
+		}}
+		_, err := layout.Export(ctx, s.Nodes[0].Control(), filepath.Join(dir, "monday.tar"), o)
+		if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
+			t.Errorf("an interrupted export left %v; %v", left, err)
+		}
+
+		monday, _ := s.exports(dir, "monday.tar", "")
+		o.Since = monday
+		_, err = layout.Export(t.Context(), s.Nodes[0].Control(), monday, o)
+		wantError(t, err, "can't replace it")
+		data, err := os.ReadFile(monday)
+		s.Must(err)
+		for size := len(data) - 1024 - 512; size > 512; size -= 256 { // the end is empty
+			s.Must(os.Truncate(monday, int64(size)))
+			_, err := s.tryImport(monday, layout.ImportOptions{})
+			wantError(t, err, "cut short")
+		}
+	})
+}

@@ -1,0 +1,291 @@
+package moves
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/images/layout"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// object is a blob, or a manifest with what it references.
+type object struct {
+	v1.Descriptor
+	data       []byte
+	parts      []object
+	isManifest bool
+}
+
+func blob(mediaType string, data []byte) object {
+	d := v1.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(data), Size: int64(len(data))}
+	return object{Descriptor: d, data: data}
+}
+
+func layer() object { return blob(v1.MediaTypeImageLayer, []byte(strings.Repeat(rand.Text(), 100))) }
+
+func marshal(v any) []byte {
+	data, _ := json.Marshal(v) // maps, strings and numbers
+	return data
+}
+
+func manifest(mediaType string, fields map[string]any, parts ...object) object {
+	fields["schemaVersion"], fields["mediaType"] = 2, mediaType
+	o := blob(mediaType, marshal(fields))
+	o.parts, o.isManifest = parts, true
+	return o
+}
+
+func descriptors(all []object) []v1.Descriptor {
+	list := []v1.Descriptor{}
+	for _, o := range all {
+		list = append(list, o.Descriptor)
+	}
+	return list
+}
+
+func date(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
+
+// image returns an image that was created in a year. Its last part is its configuration.
+func image(year int, layers ...object) object {
+	config := v1.Image{Created: new(date(year))}
+	for _, l := range layers {
+		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, l.Digest)
+	}
+	c := blob(v1.MediaTypeImageConfig, marshal(config))
+	return manifest(v1.MediaTypeImageManifest, map[string]any{"config": c.Descriptor, "layers": descriptors(layers)},
+		append(layers, c)...)
+}
+
+func index(images ...object) object {
+	return manifest(v1.MediaTypeImageIndex, map[string]any{"manifests": descriptors(images)}, images...)
+}
+
+func signature(subject object) object {
+	c := blob("application/example.signature", []byte(rand.Text()))
+	return manifest(v1.MediaTypeImageManifest,
+		map[string]any{"config": c.Descriptor, "layers": []any{}, "subject": subject.Descriptor}, c)
+}
+
+func signatureTag(subject object) string { return "sha256-" + subject.Digest.Encoded() + ".sig" }
+
+// all returns an object after all that it references.
+func (o object) all() (all []object) {
+	for _, part := range o.parts {
+		all = append(all, part.all()...)
+	}
+	return append(all, o)
+}
+
+// tree has files by their name.
+type tree map[string][]byte
+
+// layout adds an OCI layout in a directory. Names that begin with @ stand for no name.
+func (files tree) layout(dir string, images map[string]object) tree {
+	var list []v1.Descriptor
+	for _, name := range slices.Sorted(maps.Keys(images)) {
+		d := images[name].Descriptor
+		if name[0] != '@' {
+			d.Annotations = map[string]string{v1.AnnotationRefName: name}
+		}
+		list = append(list, d)
+		for _, o := range images[name].all() {
+			files[path.Join(dir, "blobs/sha256", o.Digest.Encoded())] = o.data
+		}
+	}
+	files[path.Join(dir, "oci-layout")] = []byte(`{"imageLayoutVersion":"1.0.0"}`)
+	files[path.Join(dir, "index.json")] = marshal(map[string]any{"schemaVersion": 2, "manifests": list})
+	return files
+}
+
+const top = "docker/registry/v2/"
+
+func dataFile(o object) string {
+	return top + "blobs/sha256/" + o.Digest.Encoded()[:2] + "/" + o.Digest.Encoded() + "/data"
+}
+
+func tagFile(repo, tag string) string {
+	return top + "repositories/" + repo + "/_manifests/tags/" + tag + "/current/link"
+}
+
+// distribution adds a repository as distribution stores it. Tags that begin with @ stand for no tag.
+func (files tree) distribution(repo string, images map[string]object) tree {
+	for tag, image := range images {
+		if tag[0] != '@' {
+			files[tagFile(repo, tag)] = []byte(image.Digest)
+		}
+		for _, o := range image.all() {
+			links := map[bool]string{false: "_layers", true: "_manifests/revisions"}[o.isManifest]
+			files[path.Join(top, "repositories", repo, links, "sha256", o.Digest.Encoded(), "link")] = []byte(o.Digest)
+			files[dataFile(o)] = o.data
+		}
+	}
+	return files
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// write writes the files to a new directory, with the time 2010.
+func (files tree) write(t testing.TB) string {
+	dir := t.TempDir()
+	for name, data := range files {
+		name = filepath.Join(dir, name)
+		must(t, os.MkdirAll(filepath.Dir(name), 0o755))
+		must(t, os.WriteFile(name, data, 0o644))
+		must(t, os.Chtimes(name, date(2010), date(2010)))
+	}
+	return dir
+}
+
+// tar returns an archive with the files, and then further entries without content.
+func (files tree) tar(t testing.TB, more ...tar.Header) []byte {
+	var out bytes.Buffer
+	w := tar.NewWriter(&out)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		must(t, w.WriteHeader(&tar.Header{Name: "./" + name, Size: int64(len(files[name]))}))
+		_, err := w.Write(files[name])
+		must(t, err)
+	}
+	for _, h := range more {
+		must(t, w.WriteHeader(&h))
+	}
+	must(t, w.Close())
+	return out.Bytes()
+}
+
+func writeFile(t testing.TB, data []byte) string {
+	return filepath.Join(tree{"file": data}.write(t), "file")
+}
+
+// site is a cluster of one node.
+type site struct{ *harness.Cluster }
+
+// inBubble runs a test with a site in the year 2030.
+func inBubble(t *testing.T, test func(t *testing.T, s site)) {
+	bubble.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(date(2030)))
+		test(t, site{harness.Start(t, 1)})
+	})
+}
+
+func (s site) tryImport(name string, o layout.ImportOptions) (layout.Result, error) {
+	source, err := layout.Open(s.T.Context(), name, layout.OpenOptions{})
+	if err != nil {
+		return layout.Result{}, err
+	}
+	defer func() { s.Must(source.Close()) }()
+	return layout.Import(s.T.Context(), source, s.Nodes[0].Control(), o)
+}
+
+// imports imports a source, and checks its failures. Each is the name of an image, a space, and a part of the reason.
+func (s site) imports(name string, o layout.Options, failures ...string) layout.Result {
+	s.T.Helper()
+	r, err := s.tryImport(name, layout.ImportOptions{Options: o})
+	s.Must(err)
+	wantFailures(s.T, r, failures...)
+	return r
+}
+
+func wantFailures(t testing.TB, r layout.Result, failures ...string) {
+	t.Helper()
+	if !slices.EqualFunc(r.Failures, failures, func(got layout.Failure, want string) bool {
+		image, reason, _ := strings.Cut(want, " ")
+		return got.Image == image && strings.Contains(got.Reason, reason)
+	}) {
+		t.Errorf("failures: %v\nwant %q", r.Failures, failures)
+	}
+}
+
+func wantError(t testing.TB, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got the error %v, want %q", err, text)
+	}
+}
+
+// has checks the bytes of an image and of all its parts. The reference is a tag, or begins with @ for the digest.
+func (s site) has(repo string, images map[string]object) {
+	s.T.Helper()
+	get := func(path string, want object) {
+		s.T.Helper()
+		if got, _, err := s.Nodes[0].Want(200, "GET", "/v2/"+repo+path, nil); err != nil || !bytes.Equal(got, want.data) {
+			s.T.Errorf("%s%s has other bytes: %v", repo, path, err)
+		}
+	}
+	for tag, image := range images {
+		if tag[0] != '@' {
+			get("/manifests/"+tag, image)
+		}
+		for _, o := range image.all() {
+			get(map[bool]string{false: "/blobs/", true: "/manifests/"}[o.isManifest]+o.Digest.String(), o)
+		}
+	}
+}
+
+// hasTags checks the tags of a repository, the newest first, each with its year. It leaves out signatures.
+func (s site) hasTags(repo, want string) {
+	s.T.Helper()
+	tags, err := s.Nodes[0].Control().Tags(s.T.Context(), repo)
+	var got []string
+	for _, tag := range tags {
+		if !strings.HasPrefix(tag.Name, "sha256-") {
+			got = append(got, fmt.Sprint(tag.Name, "=", tag.Pushed.UTC().Year()))
+		}
+	}
+	if strings.Join(got, " ") != want || err != nil {
+		s.T.Errorf("%s has the tags %q, want %q; %v", repo, got, want, err)
+	}
+}
+
+func (s site) lacks(repo string, o object) {
+	s.T.Helper()
+	if _, _, err := s.Nodes[0].Want(404, "GET", "/v2/"+repo+"/manifests/"+o.Digest.String(), nil); err != nil {
+		s.T.Error(err)
+	}
+}
+
+// push pushes images as a client does.
+func (s site) push(repo string, images map[string]object) {
+	s.T.Helper()
+	put := func(reference string, o object) {
+		_, _, err := s.Nodes[0].Want(201, "PUT", "/v2/"+repo+"/manifests/"+reference, o.data)
+		s.Must(err)
+	}
+	for _, tag := range slices.Sorted(maps.Keys(images)) {
+		for _, o := range images[tag].all() {
+			if o.isManifest {
+				put(o.Digest.String(), o)
+			} else {
+				s.Must(s.Nodes[0].PushBlob(repo, o.Digest, o.data))
+			}
+		}
+		if tag[0] != '@' {
+			put(tag, images[tag])
+		}
+	}
+}
+
+func selecting(as string, patterns ...string) layout.Options {
+	return layout.Options{Selection: layout.Selection{Patterns: patterns, As: as}}
+}

@@ -1,0 +1,235 @@
+package moves
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"pier/api/client"
+	"pier/images/layout"
+)
+
+// sample has an index, signatures as tags and as referrers, and a referrer of a referrer.
+func sample() map[string]object {
+	base := layer()
+	amd, arm, old := image(2021, base, layer()), image(2021, base, layer()), image(2019, base, layer())
+	multi, sbom := index(amd, arm), signature(arm)
+	return map[string]object{
+		"1.10": multi, "1.9": old, "amd64": amd, signatureTag(old): image(1970, layer()),
+		"@1": signature(multi), "@2": sbom, "@3": signature(sbom),
+	}
+}
+
+func gzipped(t testing.TB, data []byte) []byte {
+	var out bytes.Buffer
+	w := gzip.NewWriter(&out)
+	_, err := w.Write(data)
+	must(t, errors.Join(err, w.Close()))
+	return out.Bytes()
+}
+
+func TestImportEachFormat(t *testing.T) {
+	images := sample()
+	const byImage = "amd64=2021 1.10=2021 1.9=2019"
+	dir, oci := tree{}.distribution("app", images).write(t), tree{}.layout("", images)
+	must(t, os.Chtimes(filepath.Join(dir, tagFile("app", "1.9")), date(2012), date(2012)))
+	inBubble(t, func(t *testing.T, s site) {
+		for _, test := range []struct {
+			source, as, repo, tags string
+			byCreation             bool
+		}{
+			{dir, "a", "a/app", "1.9=2012 amd64=2010 1.10=2010", false},
+			{filepath.Join(dir, top), "b", "b/app", byImage, true},
+			{tree{}.layout("team/app", images).write(t), "zot", "zot/team/app", byImage, false},
+			{oci.write(t), "dir", "dir", byImage, false},
+			{writeFile(t, oci.tar(t)), "tar", "tar", byImage, false},
+			{writeFile(t, gzipped(t, oci.tar(t))), "gzip", "gzip", byImage, false},
+		} {
+			o := selecting(test.as)
+			o.ByCreation, o.DryRun = test.byCreation, true
+			planned := s.imports(test.source, o)
+			s.hasTags(test.repo, "")
+			o.DryRun = false
+			r := s.imports(test.source, o)
+			if r.Added != 4 || r.Referrers != 3 || r.Blobs != 12 || fmt.Sprint(r) != fmt.Sprint(planned) {
+				t.Errorf("%s: %+v\nthe dry run: %+v", test.as, r, planned)
+			}
+			s.has(test.repo, images)
+			s.hasTags(test.repo, test.tags)
+			if r := s.imports(test.source, o); r.Unchanged != 4 || r.Added+r.Referrers > 0 || r.Bytes > 0 {
+				t.Errorf("%s again: %+v", test.as, r)
+			}
+			s.hasTags(test.repo, test.tags)
+		}
+	})
+}
+
+// The image keeps its ID. Docker writes a layer that it has twice as a link, and Crane compresses layers.
+func TestImportDockerSave(t *testing.T) {
+	plain, packed := layer(), layer()
+	config := image(2020, plain, plain, packed).parts[3]
+	name := config.Digest.Encoded() + ".json"
+	file := writeFile(t, tree{
+		name: config.data, "a/layer.tar": plain.data, "c.tar.gz": gzipped(t, packed.data),
+		"manifest.json": marshal([]any{map[string]any{
+			"Config": name, "Layers": []string{"a/layer.tar", "b/layer.tar", "c.tar.gz"},
+			"RepoTags": []string{"alpine:3", "old.lan:5000/team/app:1"},
+		}}),
+	}.tar(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "b/layer.tar", Linkname: "../a/layer.tar"}))
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(file, layout.Options{})
+		source, err := layout.Open(t.Context(), file, layout.OpenOptions{FullNames: true})
+		s.Must(err)
+		_, err = layout.Copy(t.Context(), source, s.Nodes[0].Control(), layout.Options{})
+		s.Must(errors.Join(err, source.Close()))
+		for repo, tag := range map[string]string{
+			"alpine": "3", "team/app": "1", "docker.io/library/alpine": "3", "old.lan-5000/team/app": "1",
+		} {
+			s.hasTags(repo, tag+"=2020")
+			s.has(repo, map[string]object{"@1": config, "@2": plain, "@3": blob("", gzipped(t, packed.data))})
+		}
+	})
+}
+
+func TestImportSelects(t *testing.T) {
+	images := sample()
+	dir := tree{}.distribution("team/app", images).distribution("other", images).write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(dir, selecting("new", "team/*:1.9"))
+		s.hasTags("new/app", "1.9=2010")
+		s.has("new/app", map[string]object{signatureTag(images["1.9"]): images[signatureTag(images["1.9"])]})
+		s.lacks("new/app", images["@1"])
+		s.imports(dir, selecting("renamed", "team/app:amd*"))
+		s.hasTags("renamed", "amd64=2010")
+		s.lacks("renamed", images[signatureTag(images["1.9"])])
+		s.imports(dir, selecting("/", "team/**"))
+		s.has("app", images)
+		s.hasTags("other", "")
+		_, err := s.tryImport(dir, layout.ImportOptions{Options: selecting("", "nothing/**")})
+		wantError(t, err, "no images that match")
+		s.imports(tree{}.layout("", images).write(t), layout.Options{}, "layout give it one with --as")
+	})
+}
+
+// A layer of several repositories is sent once, also if an interrupted import has sent it.
+func TestImportCanBeInterrupted(t *testing.T) {
+	base, files := layer(), tree{}
+	all := map[string]map[string]object{}
+	for i := range 20 {
+		repo := fmt.Sprint("app", i)
+		all[repo] = map[string]object{"1": image(2020, base, layer()), "2": image(2020, base, layer())}
+		files.distribution(repo, all[repo])
+	}
+	dir := files.write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		source, err := layout.Open(t.Context(), dir, layout.OpenOptions{})
+		s.Must(err)
+		ctx, interrupt := context.WithCancel(t.Context())
+		first, err := layout.Copy(ctx, source, s.Nodes[0].Control(), layout.Options{Progress: func(r layout.Result) {
+			if r.Added == 5 {
+				interrupt()
+			}
+		}})
+		if s.Must(source.Close()); !errors.Is(err, context.Canceled) || first.Failed > 0 || first.Added == 40 {
+			t.Fatalf("%+v, %v", first, err)
+		}
+		if r := s.imports(dir, layout.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
+			t.Errorf("%+v\nafter %+v", r, first)
+		}
+		for repo, images := range all {
+			s.has(repo, images)
+		}
+	})
+}
+
+func TestImportKeepsNewerTags(t *testing.T) {
+	theirs, ours := map[string]object{"1": image(2020, layer())}, map[string]object{"1": image(2001, layer())}
+	dir := tree{}.distribution("app", theirs).write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		s.push("app", ours)
+		s.imports(dir, layout.Options{}, "app:1 --replace")
+		s.has("app", ours)
+		s.imports(dir, layout.Options{Replace: true})
+		s.has("app", theirs)
+	})
+}
+
+// Each bad image is named and gets no tag. The others arrive, and nothing outside the directory is read.
+func TestImportFromABrokenDirectory(t *testing.T) {
+	images := map[string]object{}
+	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
+		images[tag] = image(2020, layer())
+	}
+	images["sparse"], images["@"] = index(image(2020, layer()), image(2020, layer())), signature(images["good"])
+	deep := images["good"]
+	for range 10 {
+		deep = index(deep)
+	}
+	files := tree{}.distribution("app", images).distribution("deep", map[string]object{"1": deep}).
+		distribution("UPPER", images).distribution("private", map[string]object{"1": images["other"]})
+	layerOf := func(tag string) string { return dataFile(images[tag].parts[0]) }
+	for _, name := range []string{
+		layerOf("missing"), layerOf("link"), layerOf("pipe"), dataFile(images["sparse"].parts[1]),
+		dataFile(images["@"].parts[0]),
+		top + "repositories/app/_layers/sha256/" + images["other"].parts[0].Digest.Encoded() + "/link",
+	} {
+		delete(files, name)
+	}
+	files[layerOf("short")], files[layerOf("wrong")] = []byte("short"), bytes.ToLower(files[layerOf("wrong")])
+	files[dataFile(images["wrong-manifest"])] = images["good"].data
+	files[tagFile("app", "path")] = []byte("sha256:../../../../../../etc/passwd")
+	files[layerOf("link")+"x"], files[layerOf("pipe")+"x"] = nil, nil // for their directories
+	dir, outside := files.write(t), writeFile(t, images["link"].parts[0].data)
+	must(t, os.Symlink(outside, filepath.Join(dir, layerOf("link"))))
+	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(dir, top, "repositories/elsewhere")))
+	must(t, syscall.Mkfifo(filepath.Join(dir, layerOf("pipe")), 0o600))
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(dir, layout.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
+			"app:other lacks the layer", "app:path has no digest", "app:pipe not a regular file", "app:short wrong bytes",
+			"app:sparse --sparse-indexes", "app:wrong wrong bytes", "app:wrong-manifest wrong bytes",
+			"app@"+images["@"].Digest.String()+" lacks the layer", "deep:1 levels", "elsewhere escapes")
+		s.hasTags("app", "good=2010")
+		s.has("app", map[string]object{"good": images["good"]})
+		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "app", SparseIndexes: true}))
+		s.imports(dir, selecting("", "app:sparse"))
+		s.hasTags("app", "sparse=2010 good=2010")
+	})
+}
+
+func TestOpenRefusesBrokenArchives(t *testing.T) {
+	files := tree{}.layout("", sample())
+	whole := files.tar(t)
+	link := func(kind byte, to string) []byte {
+		return files.tar(t, tar.Header{Typeflag: kind, Name: "blobs/link", Linkname: to})
+	}
+	for _, test := range []struct {
+		data []byte
+		want string
+	}{
+		{nil, "not a tar archive"},
+		{whole[:len(whole)/2|1], "cut short"},
+		{gzipped(t, whole)[:1000], "cut short"},
+		{files.tar(t, tar.Header{Name: "a/../../b"}), "leads outside"},
+		{files.tar(t, tar.Header{Name: "/etc/passwd"}), "leads outside"},
+		{link(tar.TypeSymlink, "../../etc/passwd"), "leads outside"},
+		{link(tar.TypeSymlink, "/etc/passwd"), "leads outside"},
+		{link(tar.TypeLink, "../etc/passwd"), "leads outside"},
+		{tree{"notes.txt": nil}.tar(t), "is no bundle"},
+		{tree{"index.json": []byte("{")}.tar(t), "index.json is invalid"},
+		{tree{"index.json": []byte(`{"manifests":[` + strings.Repeat("{},", 2_100_000) + "{}]}")}.tar(t), "more than"},
+		{bytes.Repeat(gzipped(t, make([]byte, 16<<20)), 40), "times its size"},
+	} {
+		_, err := layout.Open(t.Context(), writeFile(t, test.data), layout.OpenOptions{})
+		wantError(t, err, test.want)
+	}
+	_, err := layout.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), layout.OpenOptions{})
+	wantError(t, err, "no directory of distribution or zot")
+}
