@@ -73,6 +73,7 @@ func New(
 	if !request.IsToken(string(cfg.ID), maxNodeID) {
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
+	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
 	cfg.Scrub = func(now bool) client.Scrub {
@@ -133,7 +134,7 @@ func (a *API) Peer() http.Handler {
 
 func (a *API) router(operator bool) http.Handler {
 	r := chi.NewRouter()
-	r.Use(func(next http.Handler) http.Handler { return a.track(operator, next) }, normalize)
+	r.Use(func(next http.Handler) http.Handler { return a.track(operator, next) }, normalize, namespaceFromPath)
 	if len(a.cfg.CORSOrigins) > 0 {
 		r.Use(allowOrigins(a.cfg.CORSOrigins))
 	}
@@ -160,12 +161,16 @@ func (a *API) router(operator bool) http.Handler {
 		}
 		a.admin.Route(r)
 	})
-	r.NotFound(func(w http.ResponseWriter, r *http.Request) { request.Of(w).Fail(r, registry.ErrNoEndpoint) })
+	r.NotFound(noEndpoint)
 	if a.ui != nil && !operator {
 		r.NotFound(a.limitConcurrency(request.Handle(a.servePage)).ServeHTTP)
 	}
 	r.MethodNotAllowed(methodNotAllowed(r, v2))
 	return r
+}
+
+func noEndpoint(w http.ResponseWriter, r *http.Request) {
+	request.Of(w).Fail(r, registry.ErrNoEndpoint)
 }
 
 // servePage answers the paths that no other endpoint has.
@@ -198,7 +203,7 @@ func adminRoute(next http.Handler) http.Handler {
 // here, even for paths that don't exist.
 func methodNotAllowed(routes chi.Routes, v2 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == registry.Prefix || strings.HasPrefix(r.URL.Path, registry.Prefix+"/") {
+		if isRegistryPath(r.URL.Path) {
 			v2.ServeHTTP(w, r)
 			return
 		}

@@ -48,7 +48,8 @@ type connections struct {
 // That address is the first to lose idle connections when others need room.
 func newConnections(open, headers int64) *connections {
 	return &connections{
-		open: limits.Pool{Size: open, Share: open, Patience: answeredPatience, Queue: 1, Wait: math.MaxInt64},
+		// Each of two listeners can have a connection that waits.
+		open: limits.Pool{Size: open, Share: open, Patience: answeredPatience, Queue: 2, Wait: math.MaxInt64},
 		headers: limits.Pool{
 			Size: headers, Share: headers - headers/8, Patience: answeredPatience, Queue: int(open), Wait: headerTimeout,
 		},

@@ -11,8 +11,8 @@ import (
 
 // exposedHeaders are the headers of answers that scripts of other origins may read.
 const exposedHeaders = "Accept-Ranges, Content-Range, Docker-Content-Digest, Docker-Distribution-Api-Version, " +
-	"Docker-Upload-UUID, ETag, Link, Location, OCI-Filters-Applied, OCI-Subject, OCI-Tag, Range, Retry-After, " +
-	"Warning, WWW-Authenticate, X-Request-Id"
+	"Docker-Upload-UUID, ETag, Link, Location, OCI-Filters-Applied, OCI-Namespace, OCI-Subject, OCI-Tag, Range, " +
+	"Retry-After, Warning, WWW-Authenticate, X-Request-Id"
 
 // allowOrigins lets web pages of other origins use /v2 and the token service (CORS). Pages of a listed origin may do
 // all that their login allows. The origin * allows only requests to which the browser adds no credentials.

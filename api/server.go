@@ -19,7 +19,16 @@ const (
 // Server returns the server for clients, and the listener that it must serve in place of l. When the node has as many
 // connections as its resources allow, the listener closes idle ones, or else accepts new ones later.
 func (a *API) Server(l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
-	s := NewServer(a.Handler(), a.cfg.Logger)
+	return a.server(a.Handler(), l, config)
+}
+
+// HubMirrorServer is like Server, for HubMirror. Both share the limits.
+func (a *API) HubMirrorServer(l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
+	return a.server(a.HubMirror(), l, config)
+}
+
+func (a *API) server(h http.Handler, l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
+	s := NewServer(h, a.cfg.Logger)
 	s.TLSConfig = config
 	return s, a.conns.listener(l, config != nil)
 }

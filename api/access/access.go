@@ -28,14 +28,15 @@ type Config struct {
 	Now      func() time.Time // default time.Now
 	// Dial connects to OpenID issuers and LDAP servers; nil uses the machine's network.
 	Dial identity.DialFunc
+	// Namespaces returns the registries that this one mirrors now; nil means none.
+	Namespaces func() Namespaces
 }
 
 // Control authenticates and authorizes requests. It is safe for concurrent use.
 type Control struct {
 	authenticator
-	state     *fsm.State
-	log       *images.GuardedLog
-	providers *identity.Providers
+	state *fsm.State
+	log   *images.GuardedLog
 
 	current atomic.Pointer[Snapshot]
 	making  sync.Mutex // held while the next snapshot is made
@@ -60,9 +61,9 @@ func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logg
 	}
 	providers, issuers := &identity.Providers{Dial: cfg.Dial}, identity.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
-	c := &Control{state: state, log: log, providers: providers, authenticator: authenticator{
+	c := &Control{state: state, log: log, authenticator: authenticator{
 		Config: cfg, logger: logger,
-		logins: auth.NewAuthenticator(cfg.Now, providers), issuers: issuers,
+		logins: auth.NewAuthenticator(cfg.Now, providers), providers: providers, issuers: issuers,
 	}}
 	c.bindings = bindings{c}
 	return c

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -18,10 +19,11 @@ import (
 // authenticator identifies the callers of requests.
 type authenticator struct {
 	Config
-	logger   *slog.Logger
-	logins   *auth.Authenticator
-	issuers  *identity.Issuers
-	bindings bindings
+	logger    *slog.Logger
+	logins    *auth.Authenticator
+	providers *identity.Providers
+	issuers   *identity.Issuers
+	bindings  bindings
 }
 
 // authenticate identifies the caller by a token, a password or a client certificate. Without any of them, the caller is
@@ -111,6 +113,9 @@ func (a *authenticator) byPassword(
 	}
 	if c, known, err := a.logins.LoginWithToken(ctx, s.Permissions, name, password, x.Address); known {
 		return c, a.explain(err)
+	}
+	if foreign, err := a.isForeign(ctx, x, s, name); foreign {
+		return auth.Caller{}, cmp.Or(err, a.explain(auth.ErrWrongLogin))
 	}
 	return a.byOwnPassword(ctx, x, s, name, password)
 }

@@ -34,8 +34,12 @@ type Session struct {
 
 // Authorize returns a session if the caller has the permission. Call it before reading the request's body. A refusal is
 // an *apierr.Error, such as ErrLogin. The error is model.ErrUnavailable if a provider or an issuer doesn't answer.
-func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (*Session, error) {
-	s, err := c.authorize(x, r, p, c.authenticate)
+func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (s *Session, err error) {
+	if p.Namespace == "" {
+		s, err = c.authorize(x, r, p, c.authenticate)
+	} else if s, err = c.authorizeAtMirror(x, r, p); c.isExposed(r) {
+		return s, err // a challenge would make the client send its password for the mirrored registry without TLS
+	}
 	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Permissions.On() && needsToken(r, s.caller, p.Need) {
 		return nil, p.denial(s.by.Permissions, s.caller)
 	}

@@ -3,6 +3,7 @@ package access
 import (
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"pier/api/apierr"
@@ -83,7 +84,7 @@ func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	// Clients show no message of a 401 without a challenge, but they show the refusal of the token service. Over HTTP
 	// there is a challenge only while the registry has no secret that a client could expose.
 	if s.empty && out.Challenge == "" && p != (Permission{}) {
-		out.Challenge = c.bearerChallenge(r)
+		out.Challenge = c.bearerChallenge(r, p)
 	}
 	return out
 }
@@ -105,7 +106,7 @@ func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 	if login && c.ClientCerts != nil && r.Header.Get("Authorization") == "" {
 		out = *errNoCertificate // Go's clients silently send no certificate if its CA isn't accepted here
 	}
-	out.Challenge = c.bearerChallenge(r)
+	out.Challenge = c.bearerChallenge(r, p)
 	if scope := p.scope(); scope != "" {
 		out.Challenge += ",scope=" + quote(scope)
 	}
@@ -117,8 +118,12 @@ func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 	return &out
 }
 
-func (c *Control) bearerChallenge(r *http.Request) string {
-	return "Bearer realm=" + quote(c.origin(r)+TokenPath) + ",service=" + quote(auth.Service)
+func (c *Control) bearerChallenge(r *http.Request, p Permission) string {
+	realm := c.origin(r) + TokenPath
+	if p.Namespace != "" {
+		realm += "?ns=" + url.QueryEscape(p.Namespace)
+	}
+	return "Bearer realm=" + quote(realm) + ",service=" + quote(auth.Service)
 }
 
 // quote returns a quoted string for a header. It drops characters that such a string can't have.

@@ -48,6 +48,8 @@ func (n Need) isAdministrative() bool {
 type Permission struct {
 	Need Need
 	Repo fsm.Repo
+	// Namespace is the registry that the client uses this one as a mirror of, or empty.
+	Namespace string
 	// MountFrom is the repository that a push wants to mount a blob from. The 401 answer then asks for a token that
 	// also allows pulling from there.
 	MountFrom fsm.Repo

@@ -26,8 +26,13 @@ const (
 func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	x := request.Of(w)
 	// Get the keys first. If a rotation drops the key of a refresh token during the login, the new token must end too.
-	keys := c.Keys()
+	keys, ns := c.Keys(), c.mirrored(r)
+	x.Mirror = ns != ""
 	caller, params, offline, err := c.tokenCaller(w, r, x)
+	if err != nil && x.Mirror {
+		offline = false
+		caller, err = c.tokenCallerWithoutLogin(x, r, params["scope"], err)
+	}
 	if err != nil {
 		return c.Challenge(r, err, Permission{})
 	}
@@ -39,7 +44,11 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	} else if params.Get("grant_type") == "refresh_token" {
 		password = params.Get("refresh_token")
 	}
-	return c.sendToken(w, keys, caller, params, offline, password)
+	scopes, err := auth.ParseScopes(params["scope"])
+	if err != nil {
+		return apierr.New(400, apierr.Unsupported, "%v", err)
+	}
+	return c.sendToken(w, keys, caller, c.resolveScopes(ns, scopes), params, offline, password)
 }
 
 // tokenCaller returns the caller and the parameters of a request, and whether it gets a refresh token too.
@@ -127,14 +136,11 @@ func (c *Control) byForm(x *request.Info, r *http.Request, s *Snapshot, form url
 // sendToken signs a token for the requested scopes that the caller has rights for. Missing rights are not an error
 // here: the client is refused when it uses the token.
 func (c *Control) sendToken(
-	w http.ResponseWriter, keys *auth.Keys, caller auth.Caller, params url.Values, offline bool, password string,
+	w http.ResponseWriter, keys *auth.Keys, caller auth.Caller, scopes []auth.Scope, params url.Values, offline bool,
+	password string,
 ) error {
 	if keys == nil {
 		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
-	}
-	scopes, err := auth.ParseScopes(params["scope"])
-	if err != nil {
-		return apierr.New(400, apierr.Unsupported, "%v", err)
 	}
 	s, err := c.Snapshot()
 	if err != nil {

@@ -80,7 +80,14 @@ func (l *Log) Record(x *request.Info, r *http.Request) {
 	if x.Route == request.RoutePeer {
 		return // the relaying node records the request
 	}
-	status, o := x.Status(), x.Object
+	if x.LoginIgnored && x.Claimed != "" { // the answer doesn't show that the login has failed
+		l.record(x, r, http.StatusUnauthorized)
+	}
+	l.record(x, r, x.Status())
+}
+
+func (l *Log) record(x *request.Info, r *http.Request, status int) {
+	o := x.Object
 	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 	refused := status == http.StatusForbidden || status == http.StatusUnauthorized && x.Login
 	// An incomplete upload changes nothing yet. Clients could send any number of empty chunks, and fill the disk with

@@ -2,7 +2,10 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"strings"
+
+	"pier/internal/limits"
 )
 
 // Login returns the caller with this name and password. source is the client's address without a port. The error is
@@ -14,6 +17,27 @@ func (l *Authenticator) Login(ctx context.Context, d *Permissions, name, passwor
 		return l.loginAtProvider(ctx, d, provider, there, password, source)
 	}
 	return l.loginLocal(ctx, d, name, password, source)
+}
+
+// HasAccount reports whether a user or robot has a name, here or in a directory. find looks a name up in the
+// directories. The error is a *TooManyLoginsError or ErrNoAnswer.
+func (l *Authenticator) HasAccount(
+	ctx context.Context, d *Permissions, name, source string, find func(context.Context, string) (Caller, error),
+) (bool, error) {
+	_, there, atProvider := d.providerFor(name)
+	_, local := d.principals[name]
+	if _, known := d.principals[there]; local || known || !atProvider {
+		return local || known, nil
+	}
+	lease, err := enter(ctx, &l.asks, limits.SourceKey(source))
+	if err != nil {
+		return false, err
+	}
+	defer lease.Release()
+	if _, err = find(ctx, there); errors.Is(err, ErrWrongLogin) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // providerFor reports whether a provider checks the password for this name. It also returns the provider and the name

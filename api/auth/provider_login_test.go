@@ -531,3 +531,20 @@ func TestNameCantPauseAnotherAddress(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A name that only the directory knows is an account too, so guesses at its password must count.
+func TestHasAccountAsksTheDirectory(t *testing.T) {
+	l, _, _ := withFakeProvider(t)
+	find := func(_ context.Context, name string) (Caller, error) {
+		if name != "alice" {
+			return Caller{}, ErrWrongLogin
+		}
+		return Caller{Name: name}, nil
+	}
+	d := NewPermissions(true, []Principal{{Name: "off", Kind: KindUser, Disabled: true}}, nil, corp())
+	for name, want := range map[string]bool{"alice": true, "Alice": true, "off": true, "hub-user": false, "a b": false} {
+		if got, err := l.HasAccount(t.Context(), d, name, "192.0.2.1", find); got != want || err != nil {
+			t.Errorf("%s: %v, %v", name, got, err)
+		}
+	}
+}

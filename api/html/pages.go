@@ -287,6 +287,9 @@ var taken = []string{"v2", "api/v1", "token", "metrics", "healthz", "readyz"}
 
 // IsTaken reports whether a repository's name collides with the path of an API.
 func IsTaken(repository string) bool {
+	if host, rest, _ := strings.Cut(repository, "/"); strings.Contains(host, ".") && strings.HasPrefix(rest+"/", "v2/") {
+		return true // the path of a mirror
+	}
 	return slices.ContainsFunc(taken, func(name string) bool {
 		return repository == name || strings.HasPrefix(repository, name+"/")
 	})

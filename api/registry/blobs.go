@@ -45,7 +45,7 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 	if done, err := describe(w, r, rt, s, typeBytes, b.Digest); done || err != nil {
 		return err
 	}
-	w.Header().Set("Location", rt.path()) // Ollama expects a redirect, and reads this header also after a 200
+	w.Header().Set("Location", rt.link(nil)) // Ollama expects a redirect, and reads this header also after a 200
 	if r.Method == http.MethodHead {
 		writeBlobHeader(w, b.Size)
 		return nil

@@ -83,7 +83,7 @@ func (g *base) getHistory(w http.ResponseWriter, r *http.Request, rt route, s *a
 				query := r.URL.Query()
 				query.Set("n", strconv.Itoa(q.n))
 				query.Set("before", index.Manifests[q.n-1].Annotations[annotationTime])
-				w.Header().Set("Link", "<"+rt.path()+"?"+query.Encode()+`>; rel="next"`)
+				w.Header().Set("Link", "<"+rt.link(query)+`>; rel="next"`)
 			}
 			break
 		}

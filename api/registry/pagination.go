@@ -80,7 +80,7 @@ func (g *base) pages(mediaType string, limit int, collect collector) handler {
 			query := r.URL.Query()
 			query.Set("last", next)
 			query.Set("n", strconv.Itoa(p.n))
-			w.Header().Set("Link", "<"+rt.path()+"?"+query.Encode()+`>; rel="next"`)
+			w.Header().Set("Link", "<"+rt.link(query)+`>; rel="next"`)
 		}
 		body, err := request.EncodeJSON(answer)
 		if err != nil {

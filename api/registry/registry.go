@@ -65,7 +65,7 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	x.Route = string(rt.kind)
-	if err := g.checkNamespace(r); err != nil {
+	if rt, err = g.resolveName(w, r, rt); err != nil {
 		return err
 	}
 	x.Object = request.Object{
@@ -75,7 +75,7 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	p := access.Permission{Need: e.needs, Repo: rt.repo}
+	p := access.Permission{Need: e.needs, Repo: rt.repo, Namespace: rt.ns}
 	if rt.kind == kindUploads {
 		p.MountFrom, _ = mountSource(r)
 	}

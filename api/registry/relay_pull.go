@@ -55,6 +55,7 @@ func (g *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *ac
 	for _, name := range hopHeaders {
 		resp.Header.Del(name)
 	}
+	rt.relink(resp.Header)
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	if _, err := io.Copy(w, body); err != nil {

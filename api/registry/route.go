@@ -37,6 +37,10 @@ type route struct {
 	digest digest.Digest // kindBlob, kindReferrers, kindManifest by digest
 	owner  model.NodeID  // kindUpload: the node that has the upload
 	upload string        // kindUpload: the upload's ID at that node
+
+	// See resolveName.
+	asked fsm.Repo // the name in the request
+	ns    string   // the registry that the client uses this one as a mirror of
 }
 
 // Prefix is the path below which the registry answers.

@@ -41,7 +41,10 @@ type Info struct {
 	// Login says that the client sent credentials. Claimed is the name in them, if that user or robot exists.
 	Login   bool
 	Claimed string
-	Object  Object
+	// Mirror says that the client uses Pier as a mirror of another registry. LoginIgnored says that its login has failed,
+	// and that it was served as if it had sent none.
+	Mirror, LoginIgnored bool
+	Object               Object
 	// Fault is the error behind a 5xx answer, which the client doesn't see.
 	Fault error
 }

@@ -224,10 +224,7 @@ func (all Upstreams) Covering(repo fsm.Repo) (found Upstream, ok bool) {
 // Resolve returns the repository that a client means by a name. ns is the registry that the client uses Pier as a
 // mirror of, or empty. Resolve reports false if no upstream stands for ns and that name.
 func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
-	if ns = strings.ToLower(ns); ns == "index.docker.io" || ns == "registry-1.docker.io" {
-		ns = DockerHub
-	}
-	if ns == "" {
+	if ns = canonicalHost(ns); ns == "" {
 		if hub, ok := all.Named(DockerHub); ok && hub.As != "" {
 			if rest, ok := below(hub.As, string(name)); ok {
 				repo, _ := fsm.ParseRepo(hub.As + "/" + hub.official(rest))
@@ -246,4 +243,17 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 		return repo, err == nil
 	}
 	return "", false
+}
+
+// Mirrors reports whether an upstream stands for a registry, or for a part of it.
+func (all Upstreams) Mirrors(ns string) bool {
+	ns = canonicalHost(ns)
+	return ns != "" && slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == ns || u.As == ns })
+}
+
+func canonicalHost(ns string) string {
+	if ns = strings.ToLower(ns); ns == "index.docker.io" || ns == "registry-1.docker.io" {
+		return DockerHub
+	}
+	return ns
 }

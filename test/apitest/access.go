@@ -191,6 +191,12 @@ func (f *Fixture) Admin(path string, in any) Answer {
 	return f.Do("POST", "/api/v1"+path, body, f.As("root"))
 }
 
+// AddUpstream adds an upstream as the user root.
+func (f *Fixture) AddUpstream(name string, settings client.UpstreamSettings) {
+	f.Helper()
+	f.Want(f.Admin(client.AddUpstream.Path, client.UpstreamRequest{Name: name, Settings: settings}), 200, "")
+}
+
 // PostToken sends a form to the token service.
 func (f *Fixture) PostToken(n *Node, form url.Values) Answer {
 	f.Helper()

@@ -25,6 +25,7 @@ type Config struct {
 	DataDir           string
 	BlobDir           string
 	Listen            string
+	MirrorListen      string
 	ClusterListen     string
 	ClusterAdvertise  string
 	Join              []string

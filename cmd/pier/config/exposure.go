@@ -4,7 +4,12 @@ import "net"
 
 // IsReachable reports whether clients on other machines may reach the node, directly or through a proxy.
 func (c Config) IsReachable() bool {
-	return !IsLoopback(c.Listen) || c.Access.PublicURL != "" || len(c.Access.TrustedProxies) > 0
+	return !c.ListensOnLoopback() || c.Access.PublicURL != "" || len(c.Access.TrustedProxies) > 0
+}
+
+// ListensOnLoopback reports whether only this machine can connect to the ports for clients.
+func (c Config) ListensOnLoopback() bool {
+	return IsLoopback(c.Listen) && (c.MirrorListen == "" || IsLoopback(c.MirrorListen))
 }
 
 // StartsClosed reports whether clients must log in even before the registry has its first user. A node starts empty

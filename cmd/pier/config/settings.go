@@ -63,6 +63,10 @@ func (c *Config) Sections() []Section {
 			"trusted-proxies. Each node with the setting open serves it to everyone.\n\n" +
 			"The common name of a client certificate is the user or robot, so the CAs must issue a name only to its\n" +
 			"owner. Without the control socket, set admin-user to create the first user."},
+		{"Mirror", []Setting{
+			{"mirror-listen", &c.MirrorListen, "address of a mirror of Docker Hub, for Docker before 24.0.8"},
+		}, "Other clients need no port of their own; see [Cache and mirror](mirror.md). The port has the same HTTPS and\n" +
+			"access control as listen, and serves only pulls."},
 		{"Limits", []Setting{
 			{"max-in-flight", &c.MaxInFlight, "requests served at once, without transfers of layers; 0 means up to 1024"},
 		}, "The limits for clients derive from the memory and the open files that the process may have.\n" +

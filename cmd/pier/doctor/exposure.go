@@ -16,7 +16,7 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 		return "the registry is new and has no user, so this node refuses clients",
 			"run `pier user add NAME`, or restart it with --open to let everyone push and delete. If it had data " +
 				"before, check that the disk of its data directory is mounted"
-	case !cfg.IsReachable() || err != nil || closed && (cfg.Access.Secure() || config.IsLoopback(cfg.Listen)),
+	case !cfg.IsReachable() || err != nil || closed && (cfg.Access.Secure() || cfg.ListensOnLoopback()),
 		closed && !cfg.Access.InsecureHTTP && len(cfg.Access.TrustedProxies) > 0: // others use an HTTPS proxy
 		return "", ""
 	case closed && !cfg.Access.InsecureHTTP:

@@ -98,3 +98,21 @@ func (n *Node) openRedirect() error {
 
 // HTTPAddress returns the address of the setting http-listen, for tests.
 func (n *Node) HTTPAddress() string { return n.redirect.address() }
+
+// openHubMirror binds the port for clients that can't name the registry that they want a mirror of.
+func (n *Node) openHubMirror() error {
+	if n.cfg.MirrorListen == "" {
+		return nil
+	}
+	lis, err := n.listen(n.cfg.MirrorListen)
+	if err != nil {
+		return fmt.Errorf("listen for the mirror's clients: %w%s", err, portInUseHint(err, "mirror-listen"))
+	}
+	n.hub = &httpServer{}
+	n.hub.server, n.hub.lis = n.parts.api.HubMirrorServer(lis, n.parts.certs.TLS())
+	n.servers = append(n.servers, n.hub)
+	return nil
+}
+
+// MirrorAddress returns the address of the setting mirror-listen, for tests.
+func (n *Node) MirrorAddress() string { return n.hub.address() }

@@ -84,6 +84,7 @@ type Node struct {
 	resolver *transport.Resolver
 	public   *httpServer
 	redirect *httpServer // nil without a port for HTTP beside HTTPS
+	hub      *httpServer // nil without the setting mirror-listen
 	servers  []*httpServer
 	parts    *parts
 	ended    context.Context         // ends when the node must stop by itself
@@ -131,6 +132,9 @@ func (n *Node) open() error {
 	}
 	n.public.server, n.public.lis = n.parts.api.Server(lis, n.parts.certs.TLS())
 	if err := n.openSocket(); err != nil {
+		return err
+	}
+	if err := n.openHubMirror(); err != nil {
 		return err
 	}
 	return n.openRedirect()

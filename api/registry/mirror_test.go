@@ -1,0 +1,20 @@
+package registry
+
+import (
+	"net/http"
+	"testing"
+)
+
+// The leader, which answers for a node that lags, knows only the resolved name.
+func TestRelayedLinksGetTheClientsName(t *testing.T) {
+	rt := route{kind: kindTags, repo: "docker.io/library/alpine", asked: "library/alpine", ns: "docker.io"}
+	h := http.Header{
+		"Link":     {`</v2/docker.io/library/alpine/tags/list?last=1&ns=docker.io>; rel="next"`},
+		"Location": {"/v2/docker.io/library/alpine/tags/list"},
+	}
+	rt.relink(h)
+	if h.Get("Link") != `</v2/library/alpine/tags/list?last=1&ns=docker.io>; rel="next"` ||
+		h.Get("Location") != "/v2/library/alpine/tags/list?ns=docker.io" {
+		t.Errorf("got %v", h)
+	}
+}
