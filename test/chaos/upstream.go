@@ -34,7 +34,7 @@ type cache struct {
 
 	mu        sync.Mutex
 	published [cachedTags][]digest.Digest
-	pulled    map[digest.Digest]*image // whole, while the cluster had no fault
+	pulled    map[digest.Digest]*image // by checks; the upstream has deleted them
 	outages   int
 	pulls     int
 }
@@ -155,6 +155,8 @@ func (c *cache) check() {
 	for tag, began := 0, time.Now(); tag < cachedTags && w.cluster.ctx.Err() == nil; {
 		if img := c.pull(w.pick(), tag); img != nil && img.digest == c.published[tag][len(c.published[tag])-1] {
 			c.pulled[img.digest] = img
+			c.registry.Delete(cachedRepo(tag), img.digest.String()) // so not even a full disk may evict it
+			c.publish(tag)
 			tag++
 		} else if w.cluster.pause(300 * time.Millisecond); time.Since(began) > restTime+requestTime {
 			w.violate("the newest image of hub/%s doesn't arrive, although the upstream answers", cachedRepo(tag))
