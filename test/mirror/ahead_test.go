@@ -167,6 +167,7 @@ func TestCopyResumesByByte(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		large := s.publish("app", "1", 12<<20)
+		time.Sleep(55 * time.Minute) // once an hour a node removes the parts that it doesn't need
 		var sent atomic.Int64
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			ctx, cut := context.WithTimeout(r.Context(), 8*time.Second)
@@ -179,7 +180,7 @@ func TestCopyResumesByByte(t *testing.T) {
 		if last := s.sync(); last.Failed == 0 && last.Error == "" {
 			t.Fatalf("the outage had no effect: %+v", last)
 		}
-		s.Must(client.Collect.Run(t.Context(), s.Nodes[0].Control(), client.CollectRequest{}))
+		time.Sleep(10 * time.Minute)
 		s.hub.Fail(slow(&sent))
 		if s.sync(); !s.has(large) || sent.Load() > 13<<20 {
 			t.Errorf("the upstream sent %d bytes for a layer of 12 MiB", sent.Load())

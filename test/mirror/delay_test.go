@@ -60,8 +60,8 @@ func TestImageThatIsTakenBackNeverArrives(t *testing.T) {
 		good := harness.NewImage("app", "latest", 1000)
 		old := s.put(good)
 		s.Must(s.Nodes[0].Pull(old))
-		hijacked := harness.NewImage("app", "latest", 1000)
-		for _, img := range []harness.Image{hijacked, good, hijacked, harness.NewImage("app", "latest", 1000)} {
+		hijacked, other := harness.NewImage("app", "latest", 1000), harness.NewImage("app", "latest", 1000)
+		for _, img := range []harness.Image{hijacked, good, hijacked, other, hijacked} {
 			s.put(img)
 			time.Sleep(delay - time.Minute)
 			s.Must(s.Nodes[0].Pull(old))
