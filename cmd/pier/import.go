@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"pier/images/layout"
@@ -110,10 +111,10 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 func (o *importOptions) summarize(w io.Writer, r layout.Result) {
 	tags := []string{counted(r.Added, "tag") + " added"}
 	if r.Moved > 0 {
-		tags = append(tags, fmt.Sprint(r.Moved, " moved"))
+		tags = append(tags, humanize.Comma(int64(r.Moved))+" moved")
 	}
 	if r.Unchanged > 0 {
-		tags = append(tags, fmt.Sprint(r.Unchanged, " unchanged"))
+		tags = append(tags, humanize.Comma(int64(r.Unchanged))+" unchanged")
 	}
 	if r.Referrers > 0 {
 		tags = append(tags, counted(r.Referrers, "referrer")+" added")
@@ -126,7 +127,7 @@ func (o *importOptions) summarize(w io.Writer, r layout.Result) {
 
 func copyProgress(bar *progress) func(layout.Result) {
 	return func(r layout.Result) {
-		text := fmt.Sprintf("%d of %s, %s", r.Done, counted(r.Images, "image"), size(r.Bytes))
+		text := fmt.Sprintf("%s of %s, %s", humanize.Comma(int64(r.Done)), counted(r.Images, "image"), size(r.Bytes))
 		bar.update(int64(r.Fraction()*1000), 1000, text)
 	}
 }

@@ -33,7 +33,7 @@ func (r *repository) copyBlob(ctx context.Context, d fsm.Descriptor) error {
 			}
 			return r.as
 		})
-		if first || holder == r.as || holder != "" && r.DryRun {
+		if first || holder == r.as {
 			return err
 		}
 		return r.addBlob(ctx, d, holder)
@@ -46,20 +46,42 @@ func (r *repository) addBlob(ctx context.Context, d fsm.Descriptor, holder strin
 		return err
 	}
 	defer r.blobs.Release(1)
+	if r.Thorough {
+		if err := r.checkSource(ctx, d.Digest); err != nil {
+			return err
+		}
+	}
 	if has, err := r.to.HasBlob(ctx, r.as, d.Digest); has || err != nil {
 		return judge(err)
 	}
 	if holder == "" {
 		holder = r.findHolder(ctx, d.Digest)
 	}
-	if holder != "" && r.DryRun {
-		return nil
-	} else if holder != "" {
+	if holder != "" {
+		if err := r.checkSource(ctx, d.Digest); err != nil || r.DryRun {
+			return err
+		}
 		if mounted, err := r.to.MountBlob(ctx, r.as, holder, d.Digest); mounted || err != nil {
 			return judge(err)
 		}
 	}
 	return r.sendBlob(ctx, d)
+}
+
+// checkSource returns an error unless the source's repository has a blob. Without this check, a manifest that names the
+// digest of a private layer would get that layer from another repository.
+func (r *repository) checkSource(ctx context.Context, d digest.Digest) (err error) {
+	if source, ok := r.from.(BlobChecker); ok {
+		err = source.CheckBlob(ctx, r.name, d)
+	} else if content, _, failed := r.from.Blob(ctx, r.name, d); failed == nil {
+		return content.Close()
+	} else if _, borrowed := errors.AsType[*earlierError](failed); !borrowed {
+		err = failed
+	}
+	if isAbsent(err) {
+		return absentError("the layer " + d)
+	}
+	return err
 }
 
 // findHolder returns another repository of the destination that has a blob, and that the caller may pull, or "".

@@ -41,6 +41,9 @@ type delivery struct {
 type delivered struct {
 	Tags      map[string]digest.Digest `json:"tags"`
 	Manifests []digest.Digest          `json:"manifests"` // sorted
+	// Lacking has, sorted, what the manifests name and the repository doesn't have, such as foreign layers. The bundle
+	// may have that for another repository.
+	Lacking []digest.Digest `json:"lacking,omitempty"`
 }
 
 // origin names the bundle that has a blob, and up to maxMounts repositories that have it after the import.
@@ -90,7 +93,22 @@ func (b *bundle) Referrers(context.Context, string, digest.Digest) ([]digest.Dig
 	return nil, nil
 }
 
+func (b *bundle) lacks(repo string, d digest.Digest) bool {
+	_, found := slices.BinarySearch(b.list.Repositories[repo].Lacking, d)
+	return found
+}
+
+func (b *bundle) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
+	if b.lacks(repo, digest.Digest(reference)) {
+		return "", nil, fs.ErrNotExist
+	}
+	return b.ociLayout.Manifest(ctx, repo, reference)
+}
+
 func (b *bundle) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
+	if b.lacks(repo, d) {
+		return nil, 0, fs.ErrNotExist
+	}
 	content, size, err := b.ociLayout.Blob(ctx, repo, d)
 	if from, borrowed := b.list.Borrowed[d]; borrowed && errors.Is(err, fs.ErrNotExist) {
 		err = &earlierError{d, from.Bundle}

@@ -3,6 +3,7 @@ package layout
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,7 +38,8 @@ type bundleWriter struct {
 // exportedRepository is what the writer has seen of a repository.
 type exportedRepository struct {
 	manifests map[digest.Digest]exportedManifest
-	tags      []Image // that have changed
+	blobs     map[digest.Digest]bool // that the source has in this repository
+	tags      []Image                // that have changed
 }
 
 type exportedManifest struct {
@@ -58,16 +60,21 @@ func newBundleWriter(f *os.File, name string, earlier bundleList) (*bundleWriter
 func (w *bundleWriter) Tags(_ context.Context, repo string) (all []model.Tag, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.repos[repo] = &exportedRepository{manifests: make(map[digest.Digest]exportedManifest)}
+	w.repos[repo] = &exportedRepository{
+		manifests: make(map[digest.Digest]exportedManifest), blobs: make(map[digest.Digest]bool),
+	}
 	for tag, d := range w.earlier.Repositories[repo].Tags {
 		all = append(all, model.Tag{Name: tag, Digest: d})
 	}
 	return all, nil
 }
 
-func (w *bundleWriter) HasBlob(_ context.Context, _ string, d digest.Digest) (bool, error) {
+func (w *bundleWriter) HasBlob(_ context.Context, repo string, d digest.Digest) (bool, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.repos[repo].blobs[d] = true
 	_, delivered := w.earlier.Blobs[d]
-	return delivered || w.has(d), nil
+	return delivered || w.written[d], nil
 }
 
 func (w *bundleWriter) has(d digest.Digest) bool {
@@ -219,17 +226,17 @@ func (w *bundleWriter) addRepository(list *bundleList, repo string) {
 		}
 	}
 	manifests, blobs := r.reach(roots)
-	list.Repositories[repo] = delivered{Tags: tags, Manifests: manifests}
+	content := delivered{Tags: tags, Manifests: manifests}
 	for _, d := range blobs {
-		o, known := list.Blobs[d]
-		if earlier, delivered := w.earlier.Blobs[d]; delivered {
-			o.Bundle = earlier.Bundle
-		} else if o.Bundle = w.name; !known && !w.written[d] {
-			continue // a foreign layer, or a platform that the index lacks
+		if !r.blobs[d] {
+			content.Lacking = append(content.Lacking, d)
+			continue
 		}
-		o.Repositories = append(o.Repositories, repo)[:min(len(o.Repositories)+1, maxMounts)]
-		list.Blobs[d] = o
+		holders := append(list.Blobs[d].Repositories, repo)
+		list.Blobs[d] = origin{cmp.Or(w.earlier.Blobs[d].Bundle, w.name), holders[:min(len(holders), maxMounts)]}
 	}
+	slices.Sort(content.Lacking)
+	list.Repositories[repo] = content
 	roots = nil
 	for _, i := range changes {
 		roots, list.Changes[repo] = append(roots, i.Digest), changes

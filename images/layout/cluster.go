@@ -17,6 +17,7 @@ type Cluster interface {
 	Repositories(ctx context.Context) ([]string, error)
 	Tags(ctx context.Context, repo string) ([]model.Tag, error)
 	PullManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
+	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
 	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
 	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
 }
@@ -43,6 +44,14 @@ func (c clusterSource) Manifest(ctx context.Context, repo, reference string) (st
 func (c clusterSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	content, size, err := c.PullBlob(ctx, repo, d)
 	return content, size, judgeContent(err)
+}
+
+func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
+	has, err := c.HasBlob(ctx, repo, d)
+	if err == nil && !has {
+		return fs.ErrNotExist
+	}
+	return judgeContent(err)
 }
 
 func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {

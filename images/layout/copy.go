@@ -49,7 +49,7 @@ type Options struct {
 	Replace bool
 	// ByCreation gives tags the time at which their image was created, instead of their time in the source.
 	ByCreation bool
-	// Thorough looks at each manifest and blob of an image also if the destination has the image.
+	// Thorough looks for each manifest and blob of an image on both sides, also if the destination has the image.
 	Thorough bool
 	// Holders returns repositories of the destination that may have a blob. It may be nil.
 	Holders func(digest.Digest) []string

@@ -7,6 +7,7 @@
 // Invariants:
 //   - A source is only read, and only below its root.
 //   - A manifest keeps its bytes. It is stored after all that it references, and its tag is set last.
+//   - A repository gets only the layers that it has in the source.
 //   - An image that fails doesn't stop the others.
 //   - Copy keeps no state between calls. A repeated call sends what the destination still lacks.
 //   - Each list and each tree of manifests in a source has a limit.

@@ -54,3 +54,7 @@ func (r registry) Referrers(ctx context.Context, repo string, d digest.Digest) (
 	all, err := r.Reader.Referrers(ctx, repo, d)
 	return all, endIfDown(err)
 }
+
+func (r registry) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
+	return endIfDown(r.Reader.CheckBlob(ctx, repo, d))
+}

@@ -56,8 +56,8 @@ func (r *repository) list(ctx context.Context) (err error) {
 			r.selected = append(r.selected, i)
 		}
 	}
-	if len(r.selected) == 0 && !r.selectsAll() {
-		r.attached = nil
+	if _, isBundle := r.from.(*bundle); len(r.selected) == 0 && !r.selectsAll() && !isBundle {
+		r.attached = nil // only a bundle has signatures without their images
 	}
 	// Tags without a time get the present one, so they come last.
 	slices.SortStableFunc(r.selected, func(a, b Image) int { return compareAge(a.Pushed, b.Pushed) })
@@ -103,7 +103,7 @@ func (r *repository) copyAll(ctx context.Context) {
 		}
 		next = nil
 		r.attached = slices.DeleteFunc(r.attached, func(i Image) bool {
-			wanted := r.selectsAll() || r.whole.has(i.subject())
+			wanted := r.wants(ctx, i.subject())
 			if wanted {
 				next = append(next, i)
 			}
@@ -114,6 +114,15 @@ func (r *repository) copyAll(ctx context.Context) {
 		}
 	}
 	r.skip(len(r.attached))
+}
+
+// wants reports whether what is attached to an image is selected: with all tags, or if the destination has the image.
+func (r *repository) wants(ctx context.Context, subject digest.Digest) bool {
+	if r.selectsAll() || r.whole.has(subject) {
+		return true
+	}
+	there, err := r.hasManifest(ctx, subject)
+	return there || err != nil // the copy reports the error
 }
 
 func (r *repository) skip(images int) { r.update(func(s *Result) { s.Images -= images }) }

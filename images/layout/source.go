@@ -31,6 +31,11 @@ type Source interface {
 	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
 }
 
+// BlobChecker is a Source that can check for a blob without opening it. Its errors are those of Source.Blob.
+type BlobChecker interface {
+	CheckBlob(ctx context.Context, repo string, d digest.Digest) error
+}
+
 // Image is a tag of a source, or a manifest without a tag.
 type Image struct {
 	Tag    string        `json:"tag,omitempty"`

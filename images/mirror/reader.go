@@ -106,6 +106,12 @@ func (r *Reader) Blob(ctx context.Context, repo string, d digest.Digest) (io.Rea
 	return resp.Body, resp.ContentLength, nil
 }
 
+// CheckBlob returns nil if the repository has a blob.
+func (r *Reader) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
+	_, err := r.client.statBlob(patiently(ctx), fsm.Repo(repo), d)
+	return r.explain(ctx, err)
+}
+
 // Referrers returns the referrers of a manifest. A registry without the endpoint has none: its clients use tags.
 func (r *Reader) Referrers(ctx context.Context, repo string, d digest.Digest) (found []digest.Digest, err error) {
 	if _, known := r.noReferrers.Load(repo); known {

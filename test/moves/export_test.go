@@ -3,6 +3,7 @@ package moves
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -81,6 +82,10 @@ func TestBundlesCarryChanges(t *testing.T) {
 		away.lacks("factory/released", images["@new"])
 		away.hasTags("factory/app", "latest=2030 1.9=2030 amd64=2021 1.10=2021")
 		away.hasTags("office", "")
+		for _, file := range []string{monday, tuesday, friday} {
+			away.imports(file, selecting("narrow", "factory/app:amd64"))
+		}
+		away.has("narrow", map[string]object{"amd64": images["amd64"], "@": images["@new"]})
 	})
 }
 
@@ -147,6 +152,31 @@ func TestUnfinishedBundles(t *testing.T) {
 			s.Must(os.Truncate(monday, int64(size)))
 			_, err := s.tryImport(monday, layout.ImportOptions{})
 			wantError(t, err, "cut short")
+		}
+	})
+}
+
+// A manifest can name the digest of a layer that its repository doesn't have. No copy must give it that layer.
+func TestPrivateLayersStayPrivate(t *testing.T) {
+	secret := layer()
+	private := map[string]object{"1": image(2020, secret)}
+	secret.URLs = []string{"https://example.org/foreign"}
+	thief := image(2020, secret)
+	thief.parts = thief.parts[1:]
+	public := map[string]object{"1": thief}
+	files := tree{}.distribution("factory/private", private)
+	for i := range 10 { // more than are copied at a time, so that some come after the private one
+		files.distribution(fmt.Sprint("factory/public", i), public)
+	}
+	dir := files.write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(dir, layout.Options{})
+		monday, _ := s.exports(t.TempDir(), "monday.tar", "")
+		s.imports(monday, selecting("away"))
+		for _, repo := range []string{"factory/public9", "away/factory/public9"} {
+			s.has(repo, public)
+			_, _, err := s.Nodes[0].Want(404, "HEAD", "/v2/"+repo+"/blobs/"+secret.Digest.String(), nil)
+			s.Must(err)
 		}
 	})
 }

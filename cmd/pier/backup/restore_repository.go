@@ -183,11 +183,18 @@ func (s pointSource) Manifest(_ context.Context, repo, reference string) (string
 	return m.MediaType, m.Body, err
 }
 
+func (s pointSource) CheckBlob(_ context.Context, repo string, d digest.Digest) error {
+	_, err := s.state.Blob(fsm.Repo(repo), d)
+	if errors.Is(err, fsm.ErrBlobUnknown) {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
+// Blob is called after CheckBlob, since the copy is thorough.
 func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	b, err := s.state.Blob(fsm.Repo(repo), d)
-	if errors.Is(err, fsm.ErrBlobUnknown) {
-		return nil, 0, fs.ErrNotExist
-	} else if err != nil {
+	if err != nil {
 		return nil, 0, err
 	}
 	r, w := io.Pipe()
