@@ -93,6 +93,10 @@ bench-fleet: build $(BIN)/registry ## let up to 1,000 machines pull at once, fro
 bench-cache: build $(BIN)/registry ## compare pulls through an upstream with distribution's proxy mode, as root
 	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -cache -rounds 5
 
+.PHONY: bench-import
+bench-import: build $(BIN)/registry ## compare pier import with skopeo sync, as root
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -import -rounds 5
+
 $(BIN)/registry:
 	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
 
@@ -101,7 +105,7 @@ conformance: ## run the official conformance suite: one node, three, three with 
 	go run ./test/conformance
 
 .PHONY: clients
-clients: ## install crane, oras, regctl and Compose v5 at their pinned versions into .build/bin
+clients: ## install the Go programs of the Docker tests, at their pinned versions, into .build/bin
 	@.ci/clients
 
 .PHONY: test-docker

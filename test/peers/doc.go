@@ -3,6 +3,7 @@
 //	make bench-peers                                 compares with distribution, and with zot and olareg if installed
 //	make bench-fleet                                 lets up to 1,000 machines pull at once, also from distribution
 //	make bench-cache                                 pulls through Pier and through distribution's proxy mode
+//	make bench-import                                copies repositories with pier import and with skopeo sync
 //	go run ./test/peers -quick -rounds 1             checks this program in seconds
 //	go run ./test/peers -old PROGRAM                 compares bin/pier with an earlier build
 //	go run ./test/peers -old PROGRAM -nodes 3        does so with three nodes

@@ -27,6 +27,7 @@ func main() {
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
+	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
 	flag.Parse()
 	share := 1
 	if *quick {
@@ -41,6 +42,8 @@ func main() {
 		err = runFleets(ctx, *pier, work, share)
 	} else if err == nil && *cache {
 		err = runCache(ctx, *pier, work, *rounds, share)
+	} else if err == nil && *imports {
+		err = runImport(ctx, *pier, work, *rounds, share)
 	} else if err == nil {
 		err = run(ctx, programs(*pier, *old, *nodes), work, *rounds, share)
 	}
