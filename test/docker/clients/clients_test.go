@@ -62,12 +62,22 @@ func registries(t *testing.T) []string {
 		list := strings.Split(given, ",")
 		return []string{list[0], list[1%len(list)], list[2%len(list)]}
 	}
+	var addresses []string
+	for _, u := range startCluster(t, 3).URLs() {
+		addresses = append(addresses, strings.TrimPrefix(u, "http://"))
+	}
+	return addresses
+}
+
+// startCluster builds the program, and starts nodes that run until the test ends.
+func startCluster(t *testing.T, nodes int) *process.Cluster {
+	t.Helper()
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "pier")
 	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", binary, "pier/cmd/pier")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c, err := process.Start(ctx, process.Config{Binary: binary, Dir: filepath.Join(dir, "cluster"), Nodes: 3})
+	c, err := process.Start(ctx, process.Config{Binary: binary, Dir: filepath.Join(dir, "cluster"), Nodes: nodes})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,11 +86,7 @@ func registries(t *testing.T) []string {
 			t.Error(err)
 		}
 	})
-	var addresses []string
-	for _, u := range c.URLs() {
-		addresses = append(addresses, strings.TrimPrefix(u, "http://"))
-	}
-	return addresses
+	return c
 }
 
 // sample writes an image of five layers as an OCI layout with the tag 1 and returns its directory and digest.

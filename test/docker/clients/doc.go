@@ -6,6 +6,8 @@
 // engine and containerd. So `pier ca install` can write to /etc, and nothing is left behind. The test's log contains
 // the clients' messages.
 //
+// TestMoveIn and TestAirGap follow their pages of the manual, with distribution, cosign, Helm and Skopeo.
+//
 // The tests have the build tag docker. They need root, skopeo, podman, containerd and iproute2 from the system, and the
 // programs that .ci/clients installs. To find out whether a client or Pier is at fault, set PIER_TEST_REGISTRIES to the
 // addresses of another registry (host:port, separated by commas). TestClients then uses that one.
