@@ -95,7 +95,7 @@ func New(
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,
 	})
-	a.metrics.registry.MustRegister(expiryCollector{control})
+	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m})
 	if !cfg.UI {
 		return a, nil
 	}

@@ -77,6 +77,7 @@ func New(
 		},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
+			upstreams: upstreams{m},
 		},
 		access: control,
 		rules:  rules{state: state, access: control},

@@ -34,6 +34,7 @@ type Doctor struct {
 	state     *fsm.State
 	access    *access.Control
 	cluster   Cluster
+	upstreams upstreams
 	checkSelf func(context.Context) []client.Finding
 	shared    map[string]string // see Options.SharedSettings
 }
@@ -53,7 +54,12 @@ type diagnosis struct {
 }
 
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
-	remote := d.access.Diagnose(ctx)
+	var remote, upstreams []client.Finding
+	var both sync.WaitGroup
+	both.Go(func() { remote = d.access.Diagnose(ctx) })
+	both.Go(func() { upstreams = d.upstreams.checkReach(ctx) })
+	both.Wait()
+	remote = append(remote, upstreams...)
 	slices.SortFunc(remote, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
 	findings := append(d.checkSelf(ctx), remote...)
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared}
@@ -73,12 +79,13 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 		d.node.Logger.Warn("checking only this node, which knows no members", "request", s.Request.ID, "err", err)
 		return findingsOf(d.node.Name, d.diagnose(ctx).Findings), nil
 	}
-	found := make([][]client.Finding, len(nodes)+3)
+	found := make([][]client.Finding, len(nodes)+4)
 	own := found[len(nodes):]
 	var all sync.WaitGroup
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
 	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
 	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
+	all.Go(func() { own[3] = d.upstreams.checkPasses(ctx) })
 	for i, n := range nodes {
 		if n.ID != d.node.ID {
 			all.Go(func() { found[i] = d.checkPeer(ctx, s, n) })

@@ -84,6 +84,15 @@ func (rs Repositories) List(
 	return out, err
 }
 
+// Origin returns the upstream of a copy, which need not exist yet, and its name there. Both are empty for an ordinary
+// repository.
+func (rs Repositories) Origin(repo fsm.Repo) (upstream, home string) {
+	if c := rs.mirror.Copy(repo); c != nil {
+		return c.Upstream(), c.Home()
+	}
+	return "", ""
+}
+
 func (rs Repositories) listTags(
 	ctx context.Context, s *access.Session, in client.ListRequest,
 ) (out client.Tags, err error) {
@@ -205,6 +214,9 @@ func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client
 	d, err := fsm.ParseDigest(in.Digest)
 	if err == nil && len(in.Tags) > maxTags {
 		err = apierr.New(413, apierr.TagInvalid, "at most %d tags can be set at once", maxTags)
+	}
+	if err == nil && in.Replace { // in a copy, the upstream would move the tag again
+		err = rs.mirror.CheckPush(ctx, fsm.Repo(in.Repository))
 	}
 	if err != nil {
 		return client.None{}, err

@@ -299,6 +299,30 @@ var messages = []struct{ format, korean string }{
 	{"anonymous can't have admin: any client could change everything",
 		"모든 사람에게 admin 권한을 줄 수는 없습니다. 누구나 모든 것을 바꿀 수 있게 됩니다."},
 
+	// upstreams
+	{"the upstream %s fails: %s",
+		"%s 업스트림이 실패합니다: %s"},
+	{"it answers %s %s",
+		"%s %s 응답을 보냅니다."},
+	{"only images that are here can be pulled; check the network and the login, then run `pier upstream test %s`",
+		"이곳에 있는 이미지만 pull할 수 있습니다. 네트워크와 로그인을 확인한 뒤 `pier upstream test %s` 명령을 실행하세요."},
+	{"the last copy from the upstream %s is incomplete",
+		"%s 업스트림의 마지막 복사가 불완전합니다."},
+	{"`pier upstream ls %s` shows which images are missing, and why",
+		"빠진 이미지와 그 이유는 `pier upstream ls %s` 명령으로 볼 수 있습니다."},
+	{"%s is an upstream already; `pier upstream set` changes it",
+		"%s 업스트림이 이미 있습니다. `pier upstream set` 명령으로 바꾸세요."},
+	{"%s is not a registry; want a name such as docker.io, old.lan:5000 or hq.lan/team",
+		"레지스트리의 이름이 아닙니다: %s. 예: docker.io, old.lan:5000, hq.lan/team"},
+	{"%s has the same prefix; use another --as, or separate the two with --allow",
+		"%s 업스트림과 접두사가 같습니다. 다른 접두사를 쓰거나 허용 범위로 둘을 나누세요."},
+	{"a login needs a user and a password",
+		"로그인에는 사용자와 비밀번호가 모두 필요합니다."},
+	{"a new user or URL needs the password again",
+		"사용자나 URL을 바꾸려면 비밀번호를 다시 입력하세요."},
+	{"%s is a copy of %s; push there, or use another name",
+		"%s 저장소는 %s의 복사본입니다. 그쪽에 push하거나 다른 이름을 쓰세요."},
+
 	// answers to a login
 	{"logins need HTTPS, since HTTP exposes passwords; start the node with --tls auto, or let your HTTPS proxy set " +
 		"X-Forwarded-Proto and add its address to --trusted-proxies",

@@ -35,11 +35,17 @@ const (
 	LayersStay        = "These layers stay, since other images have them too: %s."
 	NodesWillCatchUp  = "These nodes remove their files when they return: %s."
 	SomeTagsHaveMoved = "Tags that were moved or deleted meanwhile were left alone."
+	SavedUpstream     = "Saved the upstream %s."
+	RemovedUpstream   = "Removed the upstream %s. Its repositories stay."
+	UpstreamAnswers   = "%s answers in %s ms."
+	AcceptedMove      = "%s points at %s now."
+	NotCopied         = "These repositories were pushed here, so they are not copied: %s."
 )
 
 var noticeTexts = []string{
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
-	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved,
+	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
+	NotCopied,
 }
 
 const (

@@ -119,6 +119,7 @@ type Tags struct {
 	History *History
 	Trash   []Deleted // that the visitor may restore
 	Policy  Policy
+	Origin  *Origin // nil unless the repository is a copy
 	// Sort is the order of the tags: version, name, size, or empty for the newest first.
 	Sort        string
 	Description string

@@ -419,4 +419,114 @@ var korean = map[string]string{
 	"Immutable":           "변경 불가",
 	"Quota":               "할당량",
 	"%s of %s":            "%s / %s",
+
+	// upstreams
+	"Upstreams":               "업스트림",
+	"Upstream":                "업스트림",
+	"Add upstream":            "업스트림 추가",
+	"Prefix here":             "이곳의 접두사",
+	"Hit rate":                "적중률",
+	"offline":                 "오프라인",
+	"fails":                   "실패",
+	"copying":                 "복사 중",
+	"about to copy":           "복사 대기",
+	"incomplete":              "불완전",
+	"copied %s":               "%s 복사함",
+	"not asked yet":           "아직 요청 없음",
+	"answers":                 "응답함",
+	"%s of %s pulls left":     "pull %[2]s회 중 %[1]s회 남음",
+	"1 pull left":             "pull 1회 남음",
+	"%s pulls left":           "pull %s회 남음",
+	"1 waiting move":          "대기 중인 이동 1개",
+	"%s waiting moves":        "대기 중인 이동 %s개",
+	"Waiting moves":           "대기 중인 이동",
+	"Remove %s?":              "%s 업스트림을 제거할까요?",
+	"Here":                    "이곳",
+	"Served from here":        "이곳에서 제공",
+	"Downloaded":              "내려받음",
+	"New image":               "새 이미지",
+	"Moves after":             "이동 시각",
+	"Accept":                  "승인",
+	"Last copy":               "마지막 복사",
+	"Not copied":              "복사하지 못함",
+	"Reason":                  "이유",
+	"Settings":                "설정",
+	"Allowed":                 "허용 범위",
+	"Delay":                   "지연",
+	"Size limit":              "크기 한도",
+	"Copy ahead":              "미리 복사",
+	"Interval":                "주기",
+	"Test":                    "시험",
+	"Copy now":                "지금 복사",
+	"Registry":                "레지스트리",
+	"More settings":           "설정 더 보기",
+	"Tags to copy ahead":      "미리 복사할 태그",
+	"Platforms to copy ahead": "미리 복사할 플랫폼",
+	"Time between questions":  "확인 간격",
+	"Timeout":                 "제한 시간",
+	"CA certificate (PEM)":    "CA 인증서(PEM)",
+	"Copy of":                 "원본",
+	"About %d min to go.":     "약 %d분 남았습니다.",
+	"The copy ended early:":   "복사가 중단되었습니다:",
+	"Its repositories stay.":  "저장소는 그대로 남습니다.",
+	"Saved the upstream %s.":  "%s 업스트림을 저장했습니다.",
+	"%s answers in %s ms.":    "%s 업스트림이 %s ms 만에 응답합니다.",
+	"%s points at %s now.":    "이제 %s 태그는 %s 이미지를 가리킵니다.",
+
+	"Removed the upstream %s. Its repositories stay.": "" +
+		"%s 업스트림을 제거했습니다. 저장소는 그대로 남습니다.",
+	"Other registries that this one caches or copies.": "" +
+		"이 레지스트리가 캐시하거나 복사하는 다른 레지스트리입니다.",
+	"While access control is off, change upstreams on a node:": "" +
+		"접근 제어가 꺼져 있는 동안에는 노드에서 업스트림을 바꾸세요:",
+	"Pier copies once more before it removes the upstream. Stop the pushes to it now.": "" +
+		"업스트림을 제거하기 전에 한 번 더 복사합니다. 지금 그쪽으로의 push를 멈추세요.",
+	"Its copies become ordinary repositories. What is missing here stays missing.": "" +
+		"복사본은 일반 저장소가 됩니다. 이곳에 없는 것은 더 이상 가져오지 않습니다.",
+	"Remove although images are missing": "" +
+		"빠진 이미지가 있어도 제거",
+	"Nothing is fetched. Push or import the images that clients should get.": "" +
+		"아무것도 가져오지 않습니다. 클라이언트가 받을 이미지를 push하거나 import하세요.",
+	"The first failure was %s. Images that are here can still be pulled.": "" +
+		"첫 실패: %s. 이곳에 있는 이미지는 계속 pull할 수 있습니다.",
+	"%s of %s tags are done, and %s were downloaded.": "" +
+		"태그 %[2]s개 중 %[1]s개를 마쳤고, 내려받은 양은 %[3]s입니다.",
+	"%s of %s tags changed, and %s were downloaded.": "" +
+		"태그 %[2]s개 중 %[1]s개가 바뀌었고, 내려받은 양은 %[3]s입니다.",
+	"These tags have moved at the upstream. They keep their old images here until the delay ends.": "" +
+		"업스트림에서 이동한 태그입니다. 지연이 끝날 때까지 이곳에서는 이전 이미지를 가리킵니다.",
+	"These repositories were pushed here, so they are not copied: %s.": "" +
+		"이곳에 push된 저장소는 복사하지 않습니다: %s.",
+	"A host such as docker.io or old.lan:5000. A path can follow.": "" +
+		"호스트입니다. 뒤에 경로를 붙일 수 있습니다. 예: docker.io, old.lan:5000",
+	"Empty for the registry's name. With /, the copies keep their names.": "" +
+		"비워 두면 레지스트리의 이름을 씁니다. /로 하면 복사본의 이름이 원본과 같습니다.",
+	"Everyone that may pull the copies sees all that this user sees.": "" +
+		"복사본을 pull할 수 있는 사람은 이 사용자가 보는 것을 모두 볼 수 있습니다.",
+	"Use a token that can only pull.": "" +
+		"pull만 할 수 있는 토큰을 쓰세요.",
+	"Empty keeps the password. A new user or URL needs it again.": "" +
+		"비워 두면 비밀번호를 유지합니다. 사용자나 URL을 바꾸면 다시 입력해야 합니다.",
+	"How long a tag that moves upstream keeps its old image here, such as 3d.": "" +
+		"업스트림에서 이동한 태그가 이곳에서 이전 이미지를 유지하는 기간입니다. 예: 3d",
+	"Above this size, such as 500GiB, the least recently pulled copies are evicted.": "" +
+		"이 크기를 넘으면 가장 오래전에 pull한 복사본부터 제거합니다. 예: 500GiB",
+	"Repositories to copy before clients ask, such as ** or team/*.": "" +
+		"클라이언트가 요청하기 전에 복사할 저장소입니다. 예: **, team/*",
+	"Empty for all, or a list such as linux/amd64 linux/arm64.": "" +
+		"비워 두면 모두 복사합니다. 예: linux/amd64 linux/arm64",
+	"How often to copy ahead. The default is 1h.": "" +
+		"미리 복사하는 주기입니다. 기본값: 1h",
+	"Empty for all repositories, or patterns such as library/*.": "" +
+		"비워 두면 모든 저장소를 허용합니다. 예: library/*",
+	"How long an answer about a tag is used. The default is 1m.": "" +
+		"태그에 대한 응답을 다시 쓰는 기간입니다. 기본값: 1m",
+	"How long a pull waits for each answer. The default is 3s.": "" +
+		"pull이 각 응답을 기다리는 시간입니다. 기본값: 3s",
+	"Only if the registry isn't at the host in its name.": "" +
+		"레지스트리가 이름의 호스트에 있지 않을 때만 입력하세요.",
+	"Offline: fetch nothing, and take pushes": "" +
+		"오프라인: 가져오지 않고 push를 받음",
+	"This repository comes from the upstream %s, and takes no pushes. The list shows only the tags that are here.": "" +
+		"이 저장소는 %s 업스트림의 복사본이며 push를 받지 않습니다. 목록에는 이곳에 있는 태그만 나옵니다.",
 }

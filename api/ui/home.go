@@ -153,7 +153,7 @@ func (p homePage) first(r *http.Request, s *access.Session) (html.Body, error) {
 	out := html.First{CA: scheme == "https" && err == nil}
 	for _, prefix := range s.PullPrefixes() {
 		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
-			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) {
+			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) && !p.isCopy(repo) {
 				out.Repository = name
 			}
 		}

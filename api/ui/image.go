@@ -38,6 +38,7 @@ type imageViews struct {
 	state     *fsm.State
 	openBlob  func(context.Context, model.Blob) (io.ReadCloser, error)
 	platforms func(context.Context, fsm.Repo, fsm.Move) []string
+	isCopy    func(fsm.Repo) bool
 }
 
 func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {

@@ -78,6 +78,9 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		Name: string(repo), Count: info.Tags, Bytes: info.Bytes, Pulled: info.Pulled, Filter: query.Get("filter"),
 		HasBelow: hasBelow(r.Context(), s, repo), MayDelete: s.Stale == nil && s.MayDelete(repo),
 	}
+	if upstream, home := p.admin.Repositories.Origin(repo); upstream != "" {
+		out.Origin = &html.Origin{Upstream: upstream, Home: home}
+	}
 	if s.MayPush(repo) {
 		out.History = p.images.history(s, repo, "latest")
 	}

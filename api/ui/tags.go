@@ -98,7 +98,7 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *htm
 		if i := slices.IndexFunc(names, func(name string) bool { return name != string(tag) }); m.Digest != "" && i >= 0 {
 			move.Tag = names[i]
 		}
-		if m.Digest != "" && m.Digest != moves[0].Digest && mayChange(s, repo) {
+		if m.Digest != "" && m.Digest != moves[0].Digest && mayChange(s, repo) && !im.isCopy(repo) {
 			_, err := im.state.KeptUntil(repo, m.Digest)
 			move.CanReturn = err == nil
 		}

@@ -83,11 +83,12 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 		return nil
 	}))
 	p.routeLogin()
-	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms}
+	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms, isCopy: p.isCopy}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
 	repositoryForms{p}.route()
 	policyPages{p}.route()
+	upstreamPages{p}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
