@@ -462,7 +462,7 @@ var korean = map[string]string{
 	"More settings":           "설정 더 보기",
 	"Tags to copy ahead":      "미리 복사할 태그",
 	"Platforms to copy ahead": "미리 복사할 플랫폼",
-	"Time between questions":  "확인 간격",
+	"Tags stay fresh for":     "확인 간격",
 	"Timeout":                 "제한 시간",
 	"CA certificate (PEM)":    "CA 인증서(PEM)",
 	"Copy of":                 "원본",

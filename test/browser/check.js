@@ -34,7 +34,7 @@
   }
 
   // Targets need 24 pixels, or no other target within 12 pixels of their center. Links within a sentence are exempt.
-  const targets = [...part.querySelectorAll('a, button, input, select, summary')].filter(e => shown(e) && e.type !== 'hidden')
+  const targets = [...part.querySelectorAll('a, button, input, textarea, select, summary')].filter(e => shown(e) && e.type !== 'hidden')
   const distance = (a, b) => {
     const x = a.x + a.width / 2, y = a.y + a.height / 2
     return Math.hypot(Math.max(b.left - x, 0, x - b.right), Math.max(b.top - y, 0, y - b.bottom))

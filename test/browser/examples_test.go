@@ -5,6 +5,7 @@ package browser
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ func examples() []example {
 	}
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
-	return append(repositoryExamples(), []example{
+	return slices.Concat(repositoryExamples(), upstreamExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", html.Repositories{
 			Total: 128, Tags: 9431, Bytes: 214 << 30, First: 1, Last: 50, Next: "?page=2", Repositories: repositories(),
@@ -96,7 +97,7 @@ func examples() []example {
 		{"missing", html.Failure{Missing: true, Request: "EJLU4VF24SZUXDHJSSUJPTOZ6Q"}, anonymous},
 		{"failure",
 			html.Failure{Message: "this node reaches no majority of the cluster", Request: "EJLU4VF24SZUXDHJSSUJPTOZ6Q"}, stale},
-	}...)
+	})
 }
 
 func repositories() (out []html.Repository) {

@@ -100,7 +100,7 @@ func (b *tab) unnamedControls() (faults []string) {
 func (b *tab) focusFaults() []string {
 	b.Helper()
 	stops := evaluate[int](b, `(() => {
-		const stops = [...document.querySelectorAll('a, button, input, select, summary, code')]
+		const stops = [...document.querySelectorAll('a, button, input, textarea, select, summary, code')]
 			.filter(e => e.type !== 'hidden' && e.checkVisibility() &&
 			(e.localName !== 'code' || e.scrollWidth > e.clientWidth))
 		window.left = stops.slice(stops.indexOf(document.activeElement) + 1) // a field may have the focus from the start
