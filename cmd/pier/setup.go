@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,7 @@ type setupOptions struct {
 	fingerprint string
 	root        string
 	mirrors     []string
+	mirrorPort  uint16
 }
 
 func newSetup() *cobra.Command {
@@ -49,6 +51,7 @@ func newSetup() *cobra.Command {
 	cmd.Flags().StringSliceVar(&o.mirrors, "mirror", nil,
 		"registries to pull through Pier, such as docker.io,quay.io; replaces the last list")
 	completeFlag(cmd, "mirror", "docker.io", "quay.io", "ghcr.io", "registry.k8s.io")
+	cmd.Flags().Uint16Var(&o.mirrorPort, "mirror-port", 0, "port of the nodes' --mirror-listen, for Docker before 24.0.8")
 	cmd.Flags().BoolVar(&o.undo, "undo", false, "remove the files that pier wrote on this machine")
 	return cmd
 }
@@ -75,6 +78,17 @@ func (e endpoint) url() string {
 	return "https://" + e.address
 }
 
+// atPort returns the nodes with another port, which has the same certificate. It returns none for the port 0.
+func atPort(nodes []endpoint, port uint16) (out []endpoint) {
+	for _, n := range nodes {
+		if port != 0 {
+			n.address = net.JoinHostPort(hostName(n.address), strconv.Itoa(int(port)))
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
 // registryHost matches a host with an optional port. Such a name is safe in a path, and in quotes in TOML and YAML.
 var registryHost = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?$`)
 
@@ -91,9 +105,12 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 			return usageError("--mirror %q: want the host of a registry, such as docker.io", m)
 		}
 	}
+	if o.mirrorPort != 0 && !slices.Contains(o.mirrors, "docker.io") {
+		return usageError("--mirror-port is for Docker Hub; add --mirror docker.io")
+	}
 	nodes, err := o.endpoints(cmd, args)
 	if err == nil {
-		err = o.installCAs(cmd, files, nodes)
+		err = o.installCAs(cmd, files, slices.Concat(nodes, atPort(nodes, o.mirrorPort)))
 	}
 	if err != nil || len(o.mirrors) == 0 {
 		return err
@@ -200,7 +217,7 @@ func (o *setupOptions) installMirrors(out io.Writer, files *clientFiles, nodes [
 	if err != nil {
 		return err
 	}
-	m.printHints(out)
+	m.printHints(out, o.mirrorPort)
 	if len(skipped) > 0 {
 		return fmt.Errorf("pier didn't write %s, or it was edited since; add the lines above by hand",
 			strings.Join(skipped, ", "))

@@ -87,17 +87,21 @@ func (m mirrorConfig) list(item func(endpoint) string) string {
 }
 
 // printHints prints the lines for files that have other settings too.
-func (m mirrorConfig) printHints(out io.Writer) {
+func (m mirrorConfig) printHints(out io.Writer, mirrorPort uint16) {
 	fmt.Fprintln(out, "\nPodman pulls through Pier now. Restart k3s or CRI-O.")
 	if !slices.ContainsFunc(m.nodes, func(n endpoint) bool { return n.ca != nil }) {
 		fmt.Fprintln(out, containerdHint)
 	}
 	if slices.Contains(m.registries, "docker.io") {
+		mirrors, note := mirrorConfig{nodes: atPort(m.nodes, mirrorPort)}.list(endpoint.url), ""
+		if mirrorPort == 0 {
+			mirrors = m.list(func(n endpoint) string { return n.url() + "/docker.io" })
+			note = "Before 24.0.8, Docker accepts no path there: start the nodes with --mirror-listen, and add --mirror-port.\n"
+		}
 		fmt.Fprintf(out, `
 For Docker without containerd's image store, add this to /etc/docker/daemon.json, and restart it:
   "registry-mirrors": %s
-Before 24.0.8, Docker accepts no path there: start the nodes with --mirror-listen, and name that port.
-`, m.list(func(n endpoint) string { return n.url() + "/docker.io" }))
+%s`, mirrors, note)
 	}
 	fmt.Fprintln(out, "\nFor BuildKit, add this to buildkitd.toml:")
 	for _, registry := range m.registries {
