@@ -34,6 +34,8 @@ const (
 type Options struct {
 	// CA returns the cluster's own CA, which signs the HTTPS certificates of --tls auto.
 	CA func() (*certs.CA, error)
+	// URL is where clients reach the registry.
+	URL string
 	// Exposure returns a warning if access from other machines is insecure.
 	Exposure func() string
 	// Doctor returns this node's findings about itself.
@@ -77,7 +79,7 @@ func New(
 		},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
-			upstreams: upstreams{m},
+			upstreams: upstreams{m, o.URL},
 		},
 		access: control,
 		rules:  rules{state: state, access: control},
@@ -98,7 +100,7 @@ func New(
 		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),
 		trustRules{a.rules}.routes(),
-		upstreams{m}.routes(),
+		upstreams{m, o.URL}.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),

@@ -19,7 +19,10 @@ import (
 const maxCollisions = 100
 
 // upstreams lists, changes and tests the registries that repositories are copied from.
-type upstreams struct{ mirror *mirror.Mirror }
+type upstreams struct {
+	mirror   *mirror.Mirror
+	registry string // see Options.URL
+}
 
 func (us upstreams) routes() []route {
 	return []route{
@@ -148,7 +151,7 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 
 // inspect tests an upstream and looks for collisions.
 func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.UpstreamChange, error) {
-	out := client.UpstreamChange{Name: u.Name, Settings: settingsOf(u)}
+	out := client.UpstreamChange{Name: u.Name, Settings: settingsOf(u), Registry: us.registry}
 	if !u.Offline {
 		out.Failure = us.ping(ctx, u).Failure
 	}

@@ -176,6 +176,8 @@ func (r MoveRequest) target() string { return r.Repository + ":" + r.Tag }
 type UpstreamChange struct {
 	Name     string           `json:"name"`
 	Settings UpstreamSettings `json:"settings"`
+	// Registry is the URL at which clients reach this registry, as far as the node knows.
+	Registry string `json:"registry,omitempty"`
 	// Failure says why the upstream failed the test that follows each change. The change is made anyway.
 	Failure string `json:"failure,omitempty"`
 	// Collisions has at most 100 repositories that the upstream covers, but never changes because they were pushed here.

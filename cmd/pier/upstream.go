@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -96,7 +97,7 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r, New: true})
 			}
 			change, err := call(cmd, o, client.AddUpstream, r, func(w io.Writer, c client.UpstreamChange) {
-				fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(cmd, c))
+				fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(c))
 			})
 			o.warnOfUpstream(change)
 			return err
@@ -107,12 +108,13 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 }
 
 // upstreamEffect says what a new upstream does for clients.
-func (o *controlOptions) upstreamEffect(cmd *cobra.Command, c client.UpstreamChange) string {
+func (o *controlOptions) upstreamEffect(c client.UpstreamChange) string {
 	example := "NAME"
 	if c.Name == "docker.io" {
 		example = "library/alpine"
 	}
-	here := o.registryHost(cmd) + "/" + strings.TrimLeft(c.Settings["as"]+"/"+example, "/")
+	host := strings.TrimPrefix(strings.TrimPrefix(cmp.Or(o.server, c.Registry), "http://"), "https://")
+	here := strings.TrimSuffix(host, "/") + "/" + strings.TrimLeft(c.Settings["as"]+"/"+example, "/")
 	switch {
 	case c.Settings["offline"] != "":
 		return fmt.Sprintf("clients that use this mirror get %s/%s from %s; push or import it there", c.Name, example, here)
@@ -120,17 +122,6 @@ func (o *controlOptions) upstreamEffect(cmd *cobra.Command, c client.UpstreamCha
 		return "its images can be pulled here from now on, and are being copied. Push there until you remove it."
 	}
 	return fmt.Sprintf("%s/%s is now also %s", c.Name, example, here)
-}
-
-// registryHost returns a host and port at which clients reach the registry.
-func (o *controlOptions) registryHost(cmd *cobra.Command) string {
-	if o.server != "" {
-		return strings.TrimPrefix(strings.TrimPrefix(o.server, "http://"), "https://")
-	}
-	if status, err := do(cmd, o, client.GetStatus, client.None{}); err == nil && len(status.Nodes) > 0 {
-		return status.Nodes[0].API
-	}
-	return "REGISTRY"
 }
 
 func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {

@@ -55,9 +55,9 @@ func upstreamState(u client.Upstream) string {
 	case u.LastPass != nil && u.LastPass.Error != "":
 		add("the last copy ended early")
 	case u.LastPass != nil && u.LastPass.Failed > 0:
-		add("copied %s; %s failed", ago(u.LastPass.Ended), counted(u.LastPass.Failed, "tag"))
+		add("last copy %s; %s failed", ago(u.LastPass.Ended), counted(u.LastPass.Failed, "tag"))
 	case u.LastPass != nil:
-		add("copied %s", ago(u.LastPass.Ended))
+		add("last copy %s", ago(u.LastPass.Ended))
 	case u.Asked.IsZero():
 		add("not asked yet")
 	default:

@@ -19,7 +19,7 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "sync NAME", Short: "Copy what --ahead selects now, and show the progress", Args: cobra.ExactArgs(1),
 		Long: "The cluster makes the copy, so it goes on if you interrupt this command. What is here already is\n" +
-			"not copied again.\n\n" +
+			"not copied again. If a copy is under way, another one follows it, and the summary is about that.\n\n" +
 			"Exit code: 0 all images are here, 1 some are missing.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -57,6 +57,8 @@ func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (u client
 			return u, fmt.Errorf("%s no longer copies ahead", name)
 		case !u.Due && u.LastPass != nil:
 			return u, nil
+		case p != nil && p.Tags == 0:
+			bar.update(0, 1, "listing the tags")
 		case p != nil:
 			bar.update(int64(p.Done), int64(p.Tags),
 				fmt.Sprintf("%d of %s, %s%s", p.Done, counted(p.Tags, "tag"), size(p.Bytes), timeLeft(*p)))

@@ -120,3 +120,12 @@ func TestHostnames(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorPortBeyondLoopbackStartsClosed(t *testing.T) {
+	for address, want := range map[string]bool{"": false, "127.0.0.1:5001": false, "0.0.0.0:5001": true} {
+		c := Default()
+		if c.MirrorListen = address; c.StartsClosed() != want {
+			t.Errorf("mirror-listen %q: closed is %v", address, !want)
+		}
+	}
+}

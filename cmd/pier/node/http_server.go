@@ -108,11 +108,7 @@ func (n *Node) openHubMirror() error {
 	if err != nil {
 		return fmt.Errorf("listen for the mirror's clients: %w%s", err, portInUseHint(err, "mirror-listen"))
 	}
-	n.hub = &httpServer{}
-	n.hub.server, n.hub.lis = n.parts.api.HubMirrorServer(lis, n.parts.certs.TLS())
-	n.servers = append(n.servers, n.hub)
+	server, lis := n.parts.api.HubMirrorServer(lis, n.parts.certs.TLS())
+	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil
 }
-
-// MirrorAddress returns the address of the setting mirror-listen, for tests.
-func (n *Node) MirrorAddress() string { return n.hub.address() }

@@ -84,7 +84,6 @@ type Node struct {
 	resolver *transport.Resolver
 	public   *httpServer
 	redirect *httpServer // nil without a port for HTTP beside HTTPS
-	hub      *httpServer // nil without the setting mirror-listen
 	servers  []*httpServer
 	parts    *parts
 	ended    context.Context         // ends when the node must stop by itself

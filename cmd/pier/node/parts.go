@@ -63,6 +63,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Node: p.self(),
 		Options: admin.Options{
 			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.cfg.Shared(), Audit: p.audit, Exposure: n.Exposure,
+			URL: n.uiURL(),
 		},
 		Access: access.Config{
 			Network: access.Network{

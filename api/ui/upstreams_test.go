@@ -1,0 +1,37 @@
+package ui_test
+
+import (
+	"testing"
+
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+func TestUpstreamPages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root", "admin:**")
+		f.User("alice", "push:hub/**")
+		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
+		f.See(n, "/", 200, alice, "docker push", "!/-/upstream")
+
+		const name, secret = "127.0.0.1:1", "tangerine"
+		form := []string{"name=http://" + name, "as=hub", "user=acme", "password=" + secret}
+		f.Seen(submit(f, n, "/-/upstream/add", alice, form...), 403)
+		f.Seen(submit(f, n, "/-/upstream/add", root, append(form, "limit=much")...), 400,
+			"want a size", `value="acme"`, "!"+secret)
+		follow(f, submit(f, n, "/-/upstream/add", root, form...), root, "Saved the upstream", "The first failure was")
+		for _, path := range []string{"/-/upstreams", "/-/upstream?name=" + name, "/-/upstream/edit?name=" + name} {
+			f.See(n, path, 403, alice, "!acme")
+			f.See(n, path, 200, root, name, "!"+secret)
+		}
+		f.See(n, "/", 200, alice, "!docker push") // all her names are copies now
+
+		set := func(url string) apitest.Answer {
+			return submit(f, n, "/-/upstream/set", root, "name="+name, "user=acme", "password=", "delay=3d", "url="+url)
+		}
+		follow(f, set("http://"+name), root, "<dd>3d</dd>")
+		f.Seen(set("http://127.0.0.1:2"), 400, "needs the password again")
+	})
+}
