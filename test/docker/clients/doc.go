@@ -8,6 +8,9 @@
 //
 // TestMoveIn and TestAirGap follow their pages of the manual, with distribution, cosign, Helm and Skopeo.
 //
+// TestMirror runs in the same namespaces. There Docker, containerd and Podman pull from a real distribution through
+// the cluster, with the files of `pier setup`.
+//
 // The tests have the build tag docker. They need root, skopeo, podman, containerd and iproute2 from the system, and the
 // programs that .ci/clients installs. To find out whether a client or Pier is at fault, set PIER_TEST_REGISTRIES to the
 // addresses of another registry (host:port, separated by commas). TestClients then uses that one.
