@@ -8,7 +8,7 @@
 //
 // TestMoveIn and TestAirGap follow their pages of the manual, with distribution, cosign, Helm and Skopeo.
 //
-// TestMirror runs in the same namespaces. There Docker, containerd and Podman pull from a real distribution through
+// TestMirror has namespaces as TestSecure does. Docker, containerd and Podman pull from a real distribution through
 // the cluster, with the files of `pier setup`.
 //
 // The tests have the build tag docker. They need root, skopeo, podman, containerd and iproute2 from the system, and the
