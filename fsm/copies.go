@@ -100,6 +100,14 @@ func (e EvictBlobs) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
+// WasDeleted reports whether a tag of a copy pointed at a digest when it was deleted here, and hasn't been set since.
+// The state knows that also after the time to undo the deletion, until the repository is empty.
+func (s *State) WasDeleted(name Repo, t Tag, d digest.Digest) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		return hash(tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(t)))) == hashOf(d), nil
+	})
+}
+
 // IsWhole reports whether a client can pull an image: the repository has its manifest with all layers, or an index with
 // at least one such manifest.
 func (s *State) IsWhole(name Repo, d digest.Digest) bool {

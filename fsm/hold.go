@@ -59,3 +59,10 @@ func isHeld(tx *bolt.Tx, hour uint32, now uint64) bool {
 		return hour < min(h.End, h.Begin+maxBackup) && now < h.Renewed+maxRenewal
 	})
 }
+
+// IsHeld reports whether a backup runs. Meanwhile no node removes the files of blobs.
+func (s *State) IsHeld() (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		return isHeld(tx, uint32(readNumber(tx, keyHour)), readNumber(tx, keyTime)), nil
+	})
+}

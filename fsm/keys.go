@@ -23,6 +23,7 @@ var (
 	bucketMoves      = []byte("moves")      // repo, sortKey, tag → nothing
 	bucketTagged     = []byte("tagged")     // repo, digest, tag → nothing
 	bucketHistory    = []byte("history")    // repo, tag, 0, ^index → move
+	bucketUnwanted   = []byte("unwanted")   // repo, tag that was deleted in a copy → its digest
 	bucketPulls      = []byte("pulls")      // repo, digest of a manifest → time and hour of the last pull
 	bucketBlobs      = []byte("blobs")      // digest → blobRecord
 	bucketLinks      = []byte("links")      // repo, digest → lease, or nothing
@@ -47,7 +48,7 @@ var (
 	// until they end.
 	repoBuckets = [][]byte{
 		bucketManifests, bucketBodies, bucketTags, bucketMoves, bucketTagged, bucketHistory, bucketPulls, bucketLinks,
-		bucketNeeds, bucketReferrers, bucketOrphaned, bucketKinds,
+		bucketNeeds, bucketReferrers, bucketOrphaned, bucketKinds, bucketUnwanted,
 	}
 	// sharedBuckets are all other buckets.
 	sharedBuckets = [][]byte{

@@ -3,6 +3,7 @@ package fsm
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -68,6 +69,9 @@ func (c *change) addRepo(name Repo) repoID {
 // removeRepo removes the record and the name of an empty repository.
 func (c *change) removeRepo(r repoID, rec repoRecord) {
 	c.del(bucketRepos, r.key())
+	for _, t := range keysBelow[string](c.tx, bucketUnwanted, r.key(), math.MaxInt) {
+		c.del(bucketUnwanted, r.key(t))
+	}
 	if rec.Deleted != 0 {
 		c.del(bucketDeleted, deletedKey(&rec, r))
 		return

@@ -60,6 +60,7 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 		return
 	}
 	c.removeTag(r, t)
+	c.del(bucketUnwanted, r.key(string(t)))
 	c.countTags(r, 1)
 	if pushed == c.now {
 		c.putTag(r, t, h, c.latest)
@@ -113,6 +114,7 @@ func (c *change) deleteTag(r repoID, t Tag) {
 	pushed := c.pushedAt(r, t)
 	if _, h := c.tag(r, t); c.repo(r).Upstream != "" {
 		c.endLease(item{r, kindManifest, string(h)}) // see cacheLease
+		c.put(bucketUnwanted, r.key(string(t)), []byte(h))
 	}
 	h := c.removeTag(r, t)
 	c.addHistory(r, t, "", pushed)

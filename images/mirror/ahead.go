@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,9 +32,39 @@ type Sync struct {
 // syncRecord is a Sync in the state.
 type syncRecord struct {
 	Sync
-	Settings   uint64 // the generation of the upstream at the last pass
-	Retry      bool   // see pass
+	Settings uint64 // the generation of the upstream at the last pass
+	Retry    bool   // see pass
+	// Listed is the beginning of the last pass with these settings that looked at all tags.
+	Listed     time.Time
 	generation uint64 // of the document
+}
+
+// notBefore returns the earliest time for a tag that isn't here. A tag that an earlier pass didn't see is new, even if
+// its image is old. Otherwise a policy could delete it as the oldest.
+func (r syncRecord) notBefore(c *Copy, tag fsm.Tag) time.Time {
+	if r.Settings != c.upstream.Generation || slices.ContainsFunc(r.Last.Failures, func(f Failure) bool {
+		return f.Image == string(c.name) || f.Image == string(c.name)+":"+string(tag)
+	}) {
+		return time.Time{}
+	}
+	return r.Listed
+}
+
+// lacks says why an image of the upstream may not be here, or returns "".
+func (s Sync) lacks(waitingMoves int) string {
+	switch {
+	case s.Due:
+		return "a copy is under way"
+	case s.Last.Error != "" || s.Last.Failed > 0:
+		return "some of its images can't be copied, and `pier upstream ls NAME` lists them"
+	case len(s.Last.Collisions) > 0:
+		return "repositories such as " + string(s.Last.Collisions[0]) + " were not copied, since they were pushed here"
+	case waitingMoves > 0:
+		return "some tags wait for the end of --delay, and `pier upstream accept` moves them"
+	case s.Last.Repositories == 0:
+		return "it lists no repositories, which can mean that it needs a login"
+	}
+	return ""
 }
 
 // Ahead copies repositories before clients ask for them. The leader does it, and a new leader begins again: a pass
@@ -160,12 +191,14 @@ func (a *Ahead) copy(ctx context.Context, p *pass) {
 	if err != nil {
 		return
 	}
-	if r.Settings == u.Generation && r.Last.Error == "" && r.Last.Failed == 0 {
-		p.notBefore = r.Last.Began // a tag that the last pass didn't see is new, even if its image is old
-	}
-	r.Last = p.run(ctx)
-	if ctx.Err() != nil {
+	p.before = r
+	if r.Last = p.run(ctx); ctx.Err() != nil {
 		return
+	}
+	if r.Last.Error == "" && r.Last.Failed <= maxFailures && !p.retry {
+		r.Listed = r.Last.Began
+	} else if r.Settings != u.Generation {
+		r.Listed = time.Time{}
 	}
 	if r.Last.Error != "" || r.Last.Failed > 0 {
 		a.m.cfg.Logger.Warn("can't copy all images of an upstream", "upstream", u.Name, "failed", r.Last.Failed,

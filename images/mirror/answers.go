@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,26 @@ func newAnswerCache() *answerCache {
 func (c *answerCache) put(key string, value any, life time.Duration, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.replace(key, value, life, bytes)
+}
+
+// addMove adds a move to the list under a key, which keeps the newest ones.
+func (c *answerCache) addMove(key string, move tagMove) {
+	const maxMoves = 32
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	found, _ := c.all.Get(key)
+	old, _ := found.(cachedAnswer)
+	moves, _ := old.value.([]tagMove)
+	moves = slices.DeleteFunc(slices.Clone(moves), func(m tagMove) bool {
+		return m.tag == move.tag || time.Now().After(old.until)
+	})
+	moves = append(moves[max(len(moves)-maxMoves, 0):], move)
+	c.replace(key, moves, notFoundTime, 256*len(moves))
+}
+
+// replace is put for a caller that holds mu.
+func (c *answerCache) replace(key string, value any, life time.Duration, bytes int) {
 	c.all.Remove(key)
 	c.bytes += bytes + answerBytes
 	c.all.Add(key, cachedAnswer{value, time.Now().Add(life), bytes + answerBytes})

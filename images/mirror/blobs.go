@@ -213,7 +213,7 @@ func (c *Copy) fetchAttachments(ctx context.Context, subject digest.Digest) erro
 	if subject == "" {
 		return nil
 	}
-	w := newWalk(c, nil)
+	w := newWalk(c)
 	err := w.referrers(ctx, subject, 0)
 	for _, tag := range fsm.AttachedTags(subject) {
 		if _, failed := w.copyTag(ctx, tag, time.Time{}); failed != errNotFound {

@@ -35,6 +35,8 @@ const (
 	maxReferrers        = 1000
 	// maxListBytes bounds one page of tags or repositories. distribution sends all tags at once.
 	maxListBytes = 8 << 20
+	// maxFetches is how many manifests and lists this node reads from one upstream at a time.
+	maxFetches = 16
 )
 
 const acceptedTypes = fsm.TypeOCIIndex + ", " + fsm.TypeOCIManifest + ", " + fsm.TypeDockerList + ", " +
@@ -47,10 +49,12 @@ type client struct {
 	transport *http.Transport
 	http      *auth.Client
 	answers   *answerCache
+	fetches   chan struct{} // has an element for each manifest or list that is being read
 }
 
 func newClient(u Upstream, h *health, cfg Config) *client {
 	c := &client{Upstream: u, health: h, transport: newTransport(u, cfg.Dial), answers: newAnswerCache()}
+	c.fetches = make(chan struct{}, maxFetches)
 	_, host, _ := strings.Cut(u.URL, "://")
 	c.http = &auth.Client{
 		Client: &http.Client{Transport: c}, Cache: auth.NewCache(), ClientID: "pier-mirror",
@@ -199,7 +203,7 @@ func (c *client) statManifest(ctx context.Context, repo fsm.Repo, ref string) (m
 
 // getManifest gets a manifest. If ref is a digest, the bytes must match it.
 func (c *client) getManifest(ctx context.Context, repo fsm.Repo, ref string) (m manifest, err error) {
-	err = c.ask(ctx, kindManifests, func(ctx context.Context) error {
+	err = c.fetch(ctx, kindManifests, func(ctx context.Context) error {
 		resp, err := c.send(ctx, http.MethodGet, repo, "/manifests/"+ref, http.Header{"Accept": {acceptedTypes}})
 		if err != nil {
 			return err
@@ -292,7 +296,7 @@ func collect[T any](all *[]T, parse func(string) (T, bool)) func([]string) error
 
 // tags returns the tags of a repository in byte order.
 func (c *client) tags(ctx context.Context, repo fsm.Repo) (all []fsm.Tag, err error) {
-	err = c.ask(ctx, kindLists, func(ctx context.Context) error {
+	err = c.fetch(ctx, kindLists, func(ctx context.Context) error {
 		lister := c.repository(repo)
 		lister.MaxMetadataBytes = maxListBytes
 		return lister.Tags(ctx, "", collect(&all, func(text string) (fsm.Tag, bool) {
@@ -306,7 +310,7 @@ func (c *client) tags(ctx context.Context, repo fsm.Repo) (all []fsm.Tag, err er
 
 // catalog returns the names here of all repositories of the upstream.
 func (c *client) catalog(ctx context.Context) (all []fsm.Repo, err error) {
-	err = c.ask(ctx, kindLists, func(ctx context.Context) error {
+	err = c.fetch(ctx, kindLists, func(ctx context.Context) error {
 		lister := remote.Registry{RepositoryOptions: remote.RepositoryOptions{Client: c.http, MaxMetadataBytes: maxListBytes}}
 		scheme, host, _ := strings.Cut(c.URL, "://")
 		lister.Reference.Registry, lister.PlainHTTP = host, scheme == "http"
@@ -320,7 +324,7 @@ func (c *client) catalog(ctx context.Context) (all []fsm.Repo, err error) {
 func (c *client) referrers(
 	ctx context.Context, repo fsm.Repo, d digest.Digest, fallback bool,
 ) (all []fsm.Descriptor, err error) {
-	err = c.ask(ctx, kindLists, func(ctx context.Context) error {
+	err = c.fetch(ctx, kindLists, func(ctx context.Context) error {
 		lister, size := c.repository(repo), 0
 		if !fallback {
 			_ = lister.SetReferrersCapability(true)
@@ -346,6 +350,16 @@ func (c *client) referrers(
 		return err
 	})
 	return all, err
+}
+
+// fetch is ask for requests with large answers. It waits for its turn, so that their memory is bounded.
+func (c *client) fetch(ctx context.Context, k kind, do func(context.Context) error) error {
+	release, err := acquire(ctx, c.fetches)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return c.ask(ctx, k, do)
 }
 
 // ask makes the requests of do, unless the upstream rests.

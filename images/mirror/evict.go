@@ -89,6 +89,10 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 	if err != nil || usage.Fits(size+usage.Reserve/4) {
 		return nil
 	}
+	least := size + usage.Reserve - usage.Free // evicting less than this is of no use to the blob
+	if size == 0 {
+		least = 0
+	}
 	size += usage.Reserve / 2
 	var all []*client
 	for _, c := range e.m.settings().clients {
@@ -102,7 +106,7 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 			e.futile.Store(short != nil)
 			return cmp.Or(err, short)
 		}
-		short = e.evict(ctx, all, size+usage.Reserve-usage.Free)
+		short, least = e.evict(ctx, all, size+usage.Reserve-usage.Free, least), 0
 	}
 }
 
@@ -113,7 +117,7 @@ func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 		if err != nil || bytes <= c.Limit {
 			return err
 		}
-		if err := e.evict(ctx, []*client{c}, bytes-c.Limit); err != nil {
+		if err := e.evict(ctx, []*client{c}, bytes-c.Limit, 0); err != nil {
 			return err
 		}
 	}
@@ -126,12 +130,27 @@ type candidate struct {
 	users map[digest.Digest]int // of each blob: the images of the repository that stay
 }
 
-// evict unlinks layers of at least that many bytes. It returns errNothingToEvict if there are fewer.
-func (e *evictor) evict(ctx context.Context, from []*client, bytes int64) error {
+// evict unlinks layers of at least that many bytes. It returns errNothingToEvict if there are fewer, and then unlinks
+// none if there are fewer than least. It returns fsm.ErrHeld during a backup, when unlinking frees nothing.
+func (e *evictor) evict(ctx context.Context, from []*client, bytes, least int64) error {
+	if held, err := e.m.cfg.State.IsHeld(); err != nil || held {
+		return cmp.Or(err, fsm.ErrHeld)
+	}
 	e.m.reportPulls(ctx)
 	candidates, err := e.candidates(from)
 	if err != nil {
 		return err
+	}
+	counted := make(map[digest.Digest]bool)
+	for _, img := range candidates {
+		for _, b := range img.Blobs {
+			if !counted[b.Digest] {
+				least, counted[b.Digest] = least-b.Size, true
+			}
+		}
+	}
+	if least > 0 {
+		return errNothingToEvict
 	}
 	slices.SortStableFunc(candidates, func(a, b candidate) int { // pulls that were reported together have the same time
 		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))

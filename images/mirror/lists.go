@@ -20,11 +20,6 @@ func list[T any](ctx context.Context, c *Copy, key string, get func(context.Cont
 		return old.entries, old.err
 	}
 	return share(ctx, &c.m.tasks, key, func(ctx context.Context) ([]T, error) {
-		release, err := acquire(ctx, c.m.fetches)
-		if err != nil {
-			return nil, err
-		}
-		defer release()
 		entries, bytes, err := get(ctx)
 		if err != nil {
 			entries, bytes = nil, 0

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -180,9 +181,10 @@ func (c *Copy) answer(ctx context.Context, q question) answer {
 	if left > 0 || a.Digest == current {
 		return answer{manifest: manifest{Digest: current}, Stored: true, Valid: min(a.Valid, cmp.Or(left, a.Valid))}
 	}
-	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch {
+	remember := c.upstream.Delay > 0 && current == "" // else the tag's next image would count as its first
+	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch && !remember {
 		// The client will ask for the digest next, if it needs the image.
-		c.upstream.answers.put(c.key("tag of", a.Digest), tagMove{q.Tag, current}, notFoundTime, 0)
+		c.upstream.answers.addMove(c.key("tags of", a.Digest), tagMove{q.Tag, current})
 		return a
 	}
 	if err := c.cache(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
@@ -213,16 +215,18 @@ func (c *Copy) check(ctx context.Context, ref string, current digest.Digest) ans
 	return a
 }
 
-// answerDigest stores a manifest. If a client has just learned its digest from a tag, that tag moves too.
+// answerDigest stores a manifest. If clients have just learned its digest from tags, those move too.
 func (c *Copy) answerDigest(ctx context.Context, d digest.Digest) answer {
 	if old, left, ok := cached[tagCheck](c.upstream.answers, c.key("check", d)); ok && old.err() != nil {
 		old.Valid = left
 		return old.answer
 	}
-	move, _, _ := cached[tagMove](c.upstream.answers, c.key("tag of", d))
-	err := c.cache(ctx, d, move)
-	if errors.Is(err, fsm.ErrTagImmutable) {
-		err = c.cache(ctx, d, tagMove{})
+	moves, _, _ := cached[[]tagMove](c.upstream.answers, c.key("tags of", d))
+	var err error
+	for _, move := range slices.Concat(moves, []tagMove{{}}) { // the last one stores the manifest if no tag may move
+		if err = c.cache(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
+			break
+		}
 	}
 	a := c.answerOf(manifest{Digest: d}, err)
 	if a.Stored = err == nil; !a.Stored {
@@ -247,7 +251,8 @@ func (c *Copy) cache(ctx context.Context, d digest.Digest, move tagMove) error {
 		ahead := c.upstream.selects(c.upstream.Ahead, c.name)
 		var pushed time.Time
 		if ahead && move.tag != "" && move.from == "" { // as if the copy ahead had come first
-			pushed = c.created(ctx, m)
+			record, _ := c.m.Ahead.record(c.upstream.Upstream)
+			pushed = c.age(ctx, m, record.notBefore(c, move.tag))
 		}
 		err = c.store(ctx, m, move, pushed, !ahead)
 		if errors.Is(err, fsm.ErrConditionFailed) { // another request has moved the tag
@@ -272,11 +277,6 @@ func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error
 	m, here := manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
 	if !here {
 		m, err = share(ctx, &c.m.tasks, c.key("get", d), func(ctx context.Context) (manifest, error) {
-			release, err := acquire(ctx, c.m.fetches)
-			if err != nil {
-				return manifest{}, err
-			}
-			defer release()
 			return c.upstream.getManifest(ctx, c.name, d.String())
 		})
 	}

@@ -16,12 +16,8 @@ import (
 	"pier/internal/model"
 )
 
-const (
-	// maxFetches is how many manifests this node gets from upstreams at a time. Each can take 4 MiB.
-	maxFetches = 16
-	// maxPrefetches is how many images this node completes at a time.
-	maxPrefetches = 4
-)
+// maxPrefetches is how many images this node completes at a time.
+const maxPrefetches = 4
 
 // Config has the parts of a node that a Mirror uses. All fields but Dial must be set.
 type Config struct {
@@ -44,8 +40,7 @@ type Mirror struct {
 	cfg        Config
 	tasks      tasks
 	evictor    *evictor
-	fetches    chan struct{} // has an element for each manifest that is being fetched
-	prefetches chan struct{} // the same for images that are being completed
+	prefetches chan struct{} // has an element for each image that is being completed
 
 	current atomic.Pointer[settings]
 	mu      sync.Mutex // for loading the settings
@@ -63,7 +58,7 @@ type settings struct {
 func New(cfg Config) *Mirror {
 	m := &Mirror{
 		cfg: cfg, health: make(map[string]*health),
-		fetches: make(chan struct{}, maxFetches), prefetches: make(chan struct{}, maxPrefetches),
+		prefetches: make(chan struct{}, maxPrefetches),
 	}
 	m.Ahead, m.Moves = &Ahead{m: m}, &Moves{m: m}
 	m.evictor = &evictor{m: m, turn: make(chan struct{}, 1)}
@@ -173,7 +168,7 @@ func (c *Copy) Home() string { return c.upstream.Host() + "/" + c.upstream.remot
 func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 	c := m.Copy(name)
 	if c == nil {
-		return nil
+		return m.checkReserved(name)
 	}
 	if !c.exists && c.upstream.As == "" {
 		if _, err := c.remoteTags(ctx); err == errNotFound {
@@ -181,6 +176,23 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 		}
 	}
 	return &CopyError{Repo: name, Home: c.Home()}
+}
+
+// checkReserved refuses a new repository that looks like a copy, such as docker.io/bitnami/redis if docker.io doesn't
+// allow it. Clients would take it for the image of that registry.
+func (m *Mirror) checkReserved(name fsm.Repo) error {
+	all := m.Upstreams()
+	if u, ok := all.Covering(name); ok && u.Offline {
+		return nil
+	}
+	for _, u := range all {
+		if _, isBelow := below(u.As, string(name)); isBelow && !u.Offline && u.As == NewUpstream(u.Name).As {
+			if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
+				return &CopyError{Repo: name, Home: u.Host() + "/" + u.remoteName(name)}
+			}
+		}
+	}
+	return nil
 }
 
 // key returns the key of a task or an answer.

@@ -35,7 +35,8 @@ type Progress struct {
 	Began        time.Time
 	Repositories int
 	// Tags counts the tags that the upstream has listed so far. Done counts those that were looked at. Of those, Changed
-	// were set here, and Failed could not be copied. A repository that can't be listed counts as one tag.
+	// were set here, and Failed could not be copied. A repository that can't be listed counts as one tag, and so
+	// does a referrer that can't be copied.
 	Tags, Done, Changed, Failed int
 	Bytes                       int64     // of the downloaded layers
 	Failures                    []Failure // at most 100
@@ -45,17 +46,17 @@ type Progress struct {
 	Error string
 }
 
-// Failure names an image that could not be copied, as REPOSITORY:TAG or REPOSITORY.
+// Failure names an image that could not be copied, as REPOSITORY:TAG, REPOSITORY@DIGEST or REPOSITORY.
 type Failure struct{ Image, Reason string }
 
 // pass copies all that an upstream's settings select, once.
 type pass struct {
-	m         *Mirror
-	upstream  *client
-	dryRun    bool
-	notBefore time.Time // see walk.fetchTag
-	places    chan struct{}
-	stop      context.CancelCauseFunc
+	m        *Mirror
+	upstream *client
+	dryRun   bool
+	before   syncRecord // of the pass before this one
+	places   chan struct{}
+	stop     context.CancelCauseFunc
 
 	mu       sync.Mutex
 	progress Progress
@@ -204,13 +205,18 @@ func CompareTags(a, b fsm.Tag) int {
 // copyTags copies the images of a batch at once, and then sets their tags in the order of the list. That order decides
 // the age of tags if their images have equal times, or none.
 func (p *pass) copyTags(ctx context.Context, c *Copy, tags []fsm.Tag) {
-	w := newWalk(c, func(b model.Blob) {
+	w := newWalk(c)
+	w.count = func(b model.Blob) {
 		p.update(func(s *Progress) {
 			if !p.counted[b.Digest] {
 				s.Bytes, p.counted[b.Digest] = s.Bytes+b.Size, true
 			}
 		})
-	})
+	}
+	w.broken = func(d digest.Digest, err error) {
+		p.update(func(s *Progress) { s.Tags++ })
+		p.finish(ctx, string(c.name)+"@"+d.String(), false, err)
+	}
 	w.dryRun = p.dryRun
 	first := slices.IndexFunc(append(tags, ""), func(t fsm.Tag) bool { return t == "" || isAttached(t) })
 	for _, part := range [][]fsm.Tag{tags[:first], tags[first:]} {
@@ -243,7 +249,7 @@ func (p *pass) fetchTag(ctx context.Context, w *walk, tag fsm.Tag) (t pendingTag
 	subject, attached := fsm.SubjectOfTag(tag)
 	_, copied := w.done.Load(subject)
 	if narrowed := len(w.upstream.Tags)+len(w.upstream.Platforms) > 0; !attached || !narrowed || copied {
-		t, err = w.fetchTag(ctx, tag, p.notBefore)
+		t, err = w.fetchTag(ctx, tag, p.before.notBefore(w.Copy, tag))
 	}
 	if err == errNotFound { // the tag was deleted since the list, or its manifest is missing
 		if now, failed := w.upstream.tags(ctx, w.name); failed == nil && !slices.Contains(now, tag) {

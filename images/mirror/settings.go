@@ -157,7 +157,7 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm
 }
 
 // Remove removes an upstream. Its copies become ordinary repositories. Without force, an upstream that copies ahead is
-// removed only if no pass is due and the last one copied all; see Ahead.Request. The error is ErrUnknown, a
+// removed only if no pass is due and all its images are here; see Ahead.Request. The error is ErrUnknown, a
 // *SettingError, or one of images.GuardedLog.
 func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, force bool) error {
 	u, err := m.latest(ctx, who, name)
@@ -168,9 +168,12 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	if err != nil {
 		return err
 	}
-	if !force && len(u.Ahead) > 0 && (r.Due || r.Last.Error != "" || r.Last.Failed > 0) {
-		return &SettingError{fmt.Errorf("not all images of %s are here; `pier upstream ls %[1]s` shows why, and "+
-			"--force removes it anyway", name)}
+	moves, err := m.Moves.List(name)
+	if err != nil {
+		return err
+	}
+	if why := r.lacks(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
+		return &SettingError{fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
 	}
 	log := m.cfg.Images.Log
 	if _, err := log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindUpstream, Name: name}); err != nil {
@@ -178,7 +181,6 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	}
 	// What a failure leaves here is harmless: it applies to no upstream.
 	_, _ = log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindSync, Name: name})
-	moves, _ := m.Moves.List(name)
 	for _, move := range moves {
 		_ = m.Moves.forget(ctx, move.Repo, move.Tag)
 	}

@@ -92,6 +92,8 @@ func (u Upstream) Check() error {
 		return errors.New("an offline upstream fetches nothing; leave out --user, --ahead, --delay and --limit")
 	case !u.Offline && !isOrigin(u.URL):
 		return errors.New("--url: want a URL without a path or a login, such as https://old.lan:5000")
+	case u.Name == DockerHub && u.As == "" && !u.Offline:
+		return errors.New("--as /: anyone could then publish a name of yours on Docker Hub; use a prefix, or --offline")
 	case (u.User == "") != (u.Password == ""):
 		return errors.New("a login needs a user and a password")
 	case u.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(u.CA)):
@@ -235,14 +237,12 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 	}
 	for _, u := range slices.Backward(all) { // a name with a path comes after its host
 		if repo, ok := u.localName(string(name)); ok && u.Host() == ns {
-			return all.Resolve("", repo)
+			repo, _ = all.Resolve("", repo)
+			return repo, u.allows(repo)
 		}
 	}
-	if slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns }) {
-		repo, err := fsm.ParseRepo(ns + "/" + string(name))
-		return repo, err == nil
-	}
-	return "", false
+	repo, err := fsm.ParseRepo(ns + "/" + string(name))
+	return repo, err == nil && slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns && u.allows(repo) })
 }
 
 // Mirrors reports whether an upstream stands for a registry, or for a part of it.

@@ -32,8 +32,10 @@ const (
 // safe for concurrent use.
 type walk struct {
 	*Copy
-	// count is called for each blob that is downloaded. With dryRun, nothing is downloaded or stored.
+	// count is called for each blob that is downloaded, and broken for each referrer that the upstream can't send. With
+	// dryRun, nothing is downloaded or stored.
 	count  func(model.Blob)
+	broken func(digest.Digest, error)
 	dryRun bool
 
 	done        sync.Map // digests of manifests that are whole here
@@ -42,11 +44,8 @@ type walk struct {
 	noReferrers atomic.Bool // the upstream lacks the endpoint
 }
 
-func newWalk(c *Copy, count func(model.Blob)) *walk {
-	if count == nil {
-		count = func(model.Blob) {}
-	}
-	return &walk{Copy: c, count: count}
+func newWalk(c *Copy) *walk {
+	return &walk{Copy: c, count: func(model.Blob) {}, broken: func(digest.Digest, error) {}}
 }
 
 // pendingTag is a tag that can be set, since its image is whole here.
@@ -66,8 +65,7 @@ func (w *walk) fetchTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (
 		return pendingTag{}, err
 	}
 	// What a policy or a user has deleted here doesn't come back with each copy.
-	moves, err := w.m.cfg.State.History(w.name, tag, 2)
-	if err != nil || len(moves) == 2 && moves[0].Digest == "" && moves[1].Digest == remote.Digest {
+	if deleted, err := w.m.cfg.State.WasDeleted(w.name, tag, remote.Digest); err != nil || deleted {
 		return pendingTag{}, err
 	}
 	if !w.dryRun {
@@ -84,9 +82,7 @@ func (w *walk) fetchTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (
 	}
 	pending := pendingTag{tagMove: tagMove{tag, current}, to: remote.Digest}
 	if current == "" && !w.dryRun {
-		if pending.pushed = w.created(ctx, m); !pending.pushed.IsZero() && pending.pushed.Before(notBefore) {
-			pending.pushed = notBefore
-		}
+		pending.pushed = w.age(ctx, m, notBefore)
 	}
 	return pending, nil
 }
@@ -200,10 +196,11 @@ func (w *walk) referrers(ctx context.Context, subject digest.Digest, depth int) 
 		return nil
 	}
 	for _, r := range all {
-		if err == nil {
-			if _, err = w.image(ctx, r.Digest, depth+1); err == errNotFound { // it was deleted a moment ago
-				err = nil
-			}
+		_, failed := w.image(ctx, r.Digest, depth+1)
+		if failure, _ := failed.(*Error); failure != nil && !failure.general { // its subject is still of use
+			w.broken(r.Digest, failed)
+		} else if failed != nil && failed != errNotFound { // it can have been deleted a moment ago
+			return failed
 		}
 	}
 	return err
@@ -235,6 +232,14 @@ func (w *walk) platforms(m parsedManifest) (selected []digest.Digest) {
 		}
 	}
 	return selected
+}
+
+// age returns the time for a new tag: that of its image, but not one before notBefore. The zero time means now.
+func (c *Copy) age(ctx context.Context, m parsedManifest, notBefore time.Time) time.Time {
+	if at := c.created(ctx, m); at.IsZero() || at.After(notBefore) {
+		return at
+	}
+	return notBefore
 }
 
 // created returns when an image was made, by its annotation or its configuration. It returns the zero time if the image

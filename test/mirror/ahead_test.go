@@ -108,6 +108,19 @@ func TestCopiedTagsKeepTheirAge(t *testing.T) {
 		if got := s.tags("hub/undated"); !slices.Equal(got, []string{"1.11", "1.10", "1.9", "1.8"}) {
 			t.Errorf("without times: %v", got)
 		}
+
+		s.hub.Delete("broken", largest(s.publish("broken", "1", 1000)).String())
+		s.sync()
+		old := edit(harness.NewImage("dated", "", 10), func(m *v1.Manifest) {
+			m.Annotations = map[string]string{v1.AnnotationCreated: "2020-01-01T00:00:00Z"}
+		})
+		old.Tag = "pulled"
+		s.Must(s.Nodes[0].Pull(s.put(old)))
+		old.Tag = "copied"
+		s.put(old)
+		if s.sync(); !slices.Equal(s.tags("hub/dated")[2:], []string{"a", "z", "m"}) {
+			t.Errorf("new tags on an old image aren't the newest: %v", s.tags("hub/dated"))
+		}
 	})
 }
 
@@ -196,9 +209,12 @@ func TestDeletedTagDoesNotComeBackWithEachPass(t *testing.T) {
 		}
 		s.sync()
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepLast: 2}))
-		s.passDays(3)
+		s.passDays(30) // longer than the time to undo
 		if s.sync(); !slices.Equal(s.tags("hub/app"), []string{"1.3", "1.2"}) {
 			t.Errorf("tags: %v", s.tags("hub/app"))
+		}
+		if moved := s.publish("app", "1.0", 10); s.sync().Changed != 1 || !s.has(moved) {
+			t.Error("a deleted tag doesn't come back with a new image")
 		}
 	})
 }
@@ -225,5 +241,42 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 		a.Must(sites["a"].Mirror().Remove(t.Context(), admin(), "b.example/b", true))
 		a.Must(sites["a"].Pull(pushed["b"]))
 		a.Must(sites["a"].Push(harness.NewImage("b/app", "2", 10)))
+	})
+}
+
+func TestBrokenSignatureLeavesItsImage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, copyAll)
+		img := s.publish("app", "1", 10)
+		signature := s.attach(img)
+		s.hub.Delete("app", largest(signature).String())
+		if last := s.sync(); last.Failed != 1 || last.Failures[0].Image != "hub/app@"+signature.Digest.String() {
+			t.Errorf("%+v", last)
+		}
+		s.hub.Fail(upstream.Status(http.StatusNotFound))
+		s.wantStale(img, "no longer")
+	})
+}
+
+func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		c.Must(c.Nodes[0].Push(harness.NewImage("hub/ours", "1", 10)))
+		s := withHub(c, func(u *mirror.Upstream) { u.Ahead, u.Delay = []string{"**"}, time.Hour })
+		refused := func(why string) {
+			t.Helper()
+			s.sync()
+			err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
+			if err == nil || !strings.Contains(err.Error(), why) {
+				t.Fatalf("want %q: %v", why, err)
+			}
+		}
+		refused("lists no repositories")
+		s.publish("app", "1", 10)
+		s.sync()
+		s.publish("app", "1", 10)
+		refused("--delay")
+		s.publish("ours", "1", 10)
+		refused("hub/ours")
 	})
 }

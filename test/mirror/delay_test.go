@@ -107,3 +107,16 @@ func TestDelayHoldsForCopiesAhead(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(next))
 	})
 }
+
+// A client that has the image asks only by HEAD.
+func TestDelayHoldsForTagsThatWereOnlyChecked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, delayed)
+		old := s.publish("app", "latest", 1000)
+		_, _, err := s.Nodes[0].Want(http.StatusOK, http.MethodHead, tagPath(old), nil)
+		s.Must(err)
+		s.publish("app", "latest", 1000)
+		expire()
+		s.Must(s.Nodes[0].Pull(old))
+	})
+}

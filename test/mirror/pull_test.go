@@ -325,3 +325,22 @@ func TestCounters(t *testing.T) {
 		}
 	})
 }
+
+func TestTagsOfOneImageAllArrive(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := harness.NewImage("app", "3", 10)
+		three := s.put(img)
+		img.Tag = "latest"
+		latest := s.put(img)
+		for _, img := range []harness.Image{three, latest} {
+			_, _, err := s.Nodes[0].Want(http.StatusOK, http.MethodHead, tagPath(img), nil)
+			s.Must(err)
+		}
+		s.Must(s.Nodes[0].PullDigests(three))
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		expire()
+		s.wantStale(three, "502")
+		s.wantStale(latest, "502")
+	})
+}

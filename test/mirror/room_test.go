@@ -94,6 +94,19 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 	})
 }
 
+func TestNothingIsEvictedDuringBackup(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.publish("app", "1", 100_000)
+		s.Must(s.Nodes[0].Pull(img))
+		s.Must(client.HoldImages.Run(t.Context(), s.Nodes[0].Control(), client.HoldRequest{Backup: "b", Hours: 1}))
+		s.set(func(u *mirror.Upstream) { u.Limit = 1000 })
+		if expire(); !s.has(img) {
+			t.Error("the image was evicted, although that frees nothing")
+		}
+	})
+}
+
 func TestCollectionKeepsCopiesUntilAPolicyDeletesThem(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)

@@ -187,3 +187,23 @@ func TestStateRefusesCopiesOverOtherContent(t *testing.T) {
 		}
 	})
 }
+
+// Clients must not take a pushed image for one of the upstream.
+func TestNamesOutsideAllowCannotBeForged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
+		x := s.Nodes[0]
+		s.Must(x.Push(harness.NewImage("hub/team/redis", "1", 10))) // the administrator has chosen this prefix
+		s.get("/v2/team/redis/manifests/1?ns=hub.example", http.StatusNotFound, "")
+
+		u := mirror.NewUpstream(mirror.DockerHub)
+		u.URL, u.Network, u.Allow = s.url, mirror.Loopback, []string{"library/*"}
+		s.Must(x.Mirror().Put(t.Context(), admin(), u))
+		if err := x.Push(harness.NewImage("docker.io/team/redis", "1", 10)); !strings.Contains(fmt.Sprint(err), "405") {
+			t.Errorf("a push to a name of Docker Hub: %v", err)
+		}
+		if u.As = ""; u.Check() == nil {
+			t.Error("bare names may be looked for on Docker Hub")
+		}
+	})
+}

@@ -44,10 +44,10 @@ func TestFullDiskEvictsCopies(t *testing.T) {
 		}
 		c.Must(errors.Join(x.PullDigests(all[0]), x.Pull(pushed), x.Pull(all[1])))
 
-		huge := harness.NewImage("hub/app", "huge", 100<<20)
+		huge := harness.NewImage("hub/app", "huge", 70<<20)
 		hub.Put("app", huge.Tag, huge.Manifest, huge.Blobs)
 		if err := x.Pull(huge); err == nil || !strings.Contains(err.Error(), "full") {
-			t.Errorf("a layer that is larger than the disk: %v", err)
+			t.Errorf("a layer that fits only on an empty disk: %v", err)
 		}
 		hub.Fail(upstream.Status(http.StatusBadGateway))
 		c.Must(x.PullDigests(all[1])) // it wasn't evicted in vain
