@@ -20,7 +20,8 @@ type image struct {
 	blobs     []blob
 
 	acknowledged bool // the manifest's PUT was answered with 201
-	deleting     bool // a client has begun to delete it, so it may be there or not
+	replaced     bool // a later push to its tag was acknowledged
+	deleting     bool // a client has begun to delete it, or the tag that may point at it; so it may be there or not
 	deleted      bool // its deletion was answered with 202
 	blobsDeleted bool // and that of its blobs, which no other image uses
 	shared       bool // its blobs are in other images too
@@ -41,6 +42,7 @@ type workload struct {
 	images     []*image
 	histories  map[string]*history // by repo:tag
 	generation map[string]int      // by repo/slot: the tag in use
+	deletions  map[*history]int    // of a tag, that may still have their effect
 	violations []string
 	kinds      map[string]int // violations by their text
 	failures   map[string]int
@@ -57,7 +59,7 @@ const (
 func newWorkload(c *cluster) *workload {
 	return &workload{
 		cluster: c, began: time.Now(), histories: map[string]*history{}, generation: map[string]int{},
-		failures: map[string]int{}, kinds: map[string]int{},
+		failures: map[string]int{}, kinds: map[string]int{}, deletions: map[*history]int{},
 	}
 }
 
@@ -199,7 +201,8 @@ func (w *workload) push() {
 	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
 	img.digest = digest.FromBytes(body)
 	w.mu.Lock()
-	w.images = append(w.images, img)
+	earlier := slices.DeleteFunc(w.imagesOf(h), func(old *image) bool { return !old.acknowledged })
+	w.images, img.deleting = append(w.images, img), w.deletions[h] > 0
 	w.mu.Unlock()
 	op := h.begin(w.now(), opPush, img.digest.String())
 	a := w.pick().putManifest(h.repo, h.tag, body)
@@ -208,6 +211,9 @@ func (w *workload) push() {
 	case a.ok(201):
 		w.mu.Lock()
 		img.acknowledged = true
+		for _, old := range earlier {
+			old.replaced = true
+		}
 		w.mu.Unlock()
 		h.end(op, w.now(), "")
 	case a.unsure():
@@ -298,11 +304,29 @@ func (w *workload) judge(x *node, img *image, d digest.Digest, a answer) {
 	}
 }
 
+// imagesOf returns the images that a tag may point at. The caller holds mu.
+func (w *workload) imagesOf(h *history) []*image {
+	return slices.DeleteFunc(slices.Clone(w.images), func(img *image) bool {
+		return img.replaced || img.tag != h.tag || img.repo != h.repo
+	})
+}
+
+// deleteTag moves a tag to the trash. Emptying the trash then removes the tag's image.
 func (w *workload) deleteTag() {
 	h := w.tag()
+	w.mu.Lock()
+	w.deletions[h]++
+	for _, img := range w.imagesOf(h) {
+		img.deleting = true
+	}
+	w.mu.Unlock()
 	op := h.begin(w.now(), opDelete, "")
 	a := w.pick().delete(h.repo, "manifests/"+h.tag)
-	w.note("delete tag", a)
+	if w.note("delete tag", a); a.ok(202) || a.ok(404) || !a.unsure() {
+		w.mu.Lock()
+		w.deletions[h]--
+		w.mu.Unlock()
+	}
 	switch {
 	case a.ok(202):
 		h.end(op, w.now(), "was there")
