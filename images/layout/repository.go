@@ -178,7 +178,11 @@ func (r *repository) copyImage(ctx context.Context, i Image) (none model.Manifes
 	if i.Pushed.IsZero() || r.ByCreation {
 		i.Pushed = r.created(ctx, m, 0)
 	}
-	if !r.Replace && there.Digest != i.Replaces && compareAge(i.Pushed, there.Pushed) < 0 && there.Digest != "" {
+	switch {
+	case r.Replace || there.Digest == i.Replaces || there.Digest == "":
+	case i.Pushed.IsZero():
+		return none, errors.New("another image has this tag here, and this one has no date; add --replace to move the tag")
+	case i.Pushed.Before(there.Pushed):
 		return none, errors.New("a newer image has this tag here; add --replace to move the tag")
 	}
 	if err := w.copyParts(ctx, m, false, 0); err != nil {

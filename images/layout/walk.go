@@ -77,11 +77,7 @@ func (w *walk) copyParts(ctx context.Context, m manifest, there bool, depth int)
 			return err
 		}
 	}
-	if there && !w.Thorough {
-		for _, b := range m.Blobs {
-			w.holder.offer(b.Digest, w.as)
-		}
-	} else if err := w.copyBlobs(ctx, m, depth); err != nil {
+	if err := w.copyBlobs(ctx, m, depth); err != nil { // also if it is there, since a former cache can lack layers
 		return err
 	}
 	if w.lacking = lacking; lacking != nil && w.DryRun && !there {

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
 	"pier/images/layout"
 )
 
@@ -159,6 +161,36 @@ func TestImportKeepsNewerTags(t *testing.T) {
 		s.has("app", ours)
 		s.imports(dir, layout.Options{Replace: true})
 		s.has("app", theirs)
+	})
+}
+
+// Reproducible builds date their images 1970.
+func TestImageWithoutDateMovesNoTag(t *testing.T) {
+	theirs, ours := map[string]object{"1": image(1970, layer())}, map[string]object{"1": image(2020, layer())}
+	dir := tree{}.distribution("app", theirs).write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		s.push("app", ours)
+		s.imports(dir, layout.Options{ByCreation: true}, "app:1 --replace")
+		s.has("app", ours)
+	})
+}
+
+func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
+	img := image(2020, layer())
+	dir := tree{}.distribution("hub/app", map[string]object{"1": img}).write(t)
+	inBubble(t, func(t *testing.T, s site) {
+		x := s.Nodes[0]
+		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
+			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
+		}))
+		_, err := x.Images().Log.Propose(t.Context(), images.Internal("test"), fsm.CopyManifest{
+			Upstream: "hub", Put: fsm.PutManifest{
+				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []fsm.Tag{"1"},
+			},
+		})
+		s.Must(err)
+		s.imports(dir, layout.Options{})
+		s.has("hub/app", map[string]object{"1": img})
 	})
 }
 
