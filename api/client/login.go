@@ -134,7 +134,7 @@ func (l Login) transport() *http.Transport {
 		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{},
 		TLSHandshakeTimeout: connectWait,
 	}
-	if l.CA != "" {
+	if strings.TrimSpace(l.CA) != "" { // reading the system's CAs takes longer than most commands
 		roots, err := x509.SystemCertPool()
 		if err != nil {
 			roots = x509.NewCertPool()

@@ -74,11 +74,13 @@ type DialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // newTransport returns a transport that trusts the upstream's CA, uses the proxy of the environment, and refuses inside
 // addresses. It checks the address of each connection, so a name can't change its meaning after the check.
 func newTransport(u Upstream, dial DialFunc) *http.Transport {
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
+	var roots *x509.CertPool // nil reads the system's CAs only when a connection needs them
+	if u.CA != "" {
+		if roots, _ = x509.SystemCertPool(); roots == nil {
+			roots = x509.NewCertPool()
+		}
+		roots.AppendCertsFromPEM([]byte(u.CA))
 	}
-	roots.AppendCertsFromPEM([]byte(u.CA))
 	var proxies sync.Map // host names, which the operator has chosen
 	return &http.Transport{
 		Proxy: func(r *http.Request) (*url.URL, error) {
