@@ -88,7 +88,7 @@ func formatSize(n int64) string {
 			return text
 		}
 	}
-	return strconv.FormatInt(n, 10)
+	return strconv.FormatInt(n, 10) + " B"
 }
 
 func parseSetting(field any, text string) (err error) {
@@ -111,7 +111,7 @@ func parseSetting(field any, text string) (err error) {
 		}
 	case *int64:
 		n, err := humanize.ParseBytes(cmp.Or(text, "0"))
-		if err != nil || n > 1<<62 {
+		if _, bare := strconv.Atoi(text); err != nil || n > 1<<62 || bare == nil && 0 < n && n < 1<<20 {
 			return errors.New("want a size such as 500GiB")
 		}
 		*f = int64(n)

@@ -205,7 +205,7 @@ func (us upstreams) accept(ctx context.Context, s *access.Session, in client.Mov
 		return client.WaitingMove{}, err
 	}
 	repo, _ = us.mirror.Upstreams().Resolve("", repo)
-	move, err := us.mirror.Moves.AcceptOnly(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
+	move, err := us.mirror.Moves.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
 	s.Request.Object.Repository, s.Request.Object.Digest = string(repo), move.To.String()
 	return us.waitingMove(move), err
 }

@@ -320,6 +320,8 @@ var messages = []struct{ format, korean string }{
 		"로그인에는 사용자와 비밀번호가 모두 필요합니다."},
 	{"a new user or URL needs the password again",
 		"사용자나 URL을 바꾸려면 비밀번호를 다시 입력하세요."},
+	{"%s is a copy from an upstream, and takes no pushes; use another name",
+		"%s 저장소는 업스트림의 사본이므로 push할 수 없습니다. 다른 이름을 쓰세요."},
 	{"%s is a copy of %s; push there, or use another name",
 		"%s 저장소는 %s의 복사본입니다. 그쪽에 push하거나 다른 이름을 쓰세요."},
 

@@ -25,6 +25,7 @@ func (g *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 	}
 	if ns != "" && all.Mirrors(ns) {
 		rt.ns = ns
+		w.Header().Set(headerNamespace, ns)
 	}
 	if rt.repo == "" { // a client shows the reason for a missing image, but not that for a failed ping
 		return rt, nil
@@ -39,7 +40,6 @@ func (g *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 			w.Header().Set("Allow", "GET, HEAD")
 			return rt, apierr.New(405, apierr.Unsupported, "a mirror only serves pulls; send this to %s itself", ns)
 		}
-		w.Header().Set(headerNamespace, ns)
 	}
 	rt.asked, rt.repo = rt.repo, repo
 	return rt, nil

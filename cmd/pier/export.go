@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -25,6 +26,10 @@ func newExport() *cobra.Command {
 				return usageError("%w", err)
 			} else if args[0] == "-" {
 				return usageError("a bundle can't go to standard output; name a file")
+			} else if strings.Contains(args[0], "*") {
+				return usageError("name the file first, and then the patterns")
+			} else if strings.HasSuffix(args[0], "gz") {
+				return usageError("a bundle isn't compressed, since its layers are; name it *.tar")
 			}
 			bar := newProgress(cmd)
 			export.Progress = copyProgress(bar)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -67,6 +68,8 @@ func newImport() *cobra.Command {
 // check refuses wrong flags, and reads the files that they name.
 func (o *importOptions) check(cmd *cobra.Command, source string) (err error) {
 	switch err := o.copy.Check(); {
+	case slices.ContainsFunc(o.copy.Patterns, isArchive):
+		return usageError("import one file at a time")
 	case err != nil:
 		return usageError("%w", err)
 	case o.open.User+o.passwordFile+o.caFile != "" && !layout.IsRegistry(source):
@@ -84,6 +87,12 @@ func (o *importOptions) check(cmd *cobra.Command, source string) (err error) {
 		o.open.Password, err = readSecret(cmd, o.passwordFile)
 	}
 	return err
+}
+
+// isArchive reports whether an argument names an existing tar archive.
+func isArchive(arg string) bool {
+	info, err := os.Stat(arg)
+	return err == nil && info.Mode().IsRegular() && strings.Contains(arg, ".tar")
 }
 
 func (o *importOptions) run(cmd *cobra.Command, name string) error {

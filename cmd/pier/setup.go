@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -115,7 +116,13 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil || len(o.mirrors) == 0 {
 		return err
 	}
-	return o.installMirrors(cmd.OutOrStdout(), files, nodes)
+	if err := o.installMirrors(cmd.OutOrStdout(), files, nodes); err != nil {
+		return err
+	}
+	for _, warning := range mirrorWarnings(cmd.Context(), nodes, o.mirrors) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+	}
+	return nil
 }
 
 // endpoints parses the addresses of the nodes, and fetches their CAs.
@@ -131,6 +138,9 @@ func (o *setupOptions) endpoints(cmd *cobra.Command, args []string) (nodes []end
 		}
 		if !e.plain {
 			e.ca, e.fingerprint, err = checkedCA(cmd, e.address, o.fingerprint)
+			if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
+				err = fmt.Errorf("%s has no TLS; write http://%[1]s", e.address)
+			}
 		} else if len(o.mirrors) == 0 {
 			err = usageError("%s has no CA to install; add --mirror to pull through it", arg)
 		}

@@ -88,7 +88,7 @@ func (m mirrorConfig) list(item func(endpoint) string) string {
 
 // printHints prints the lines for files that have other settings too.
 func (m mirrorConfig) printHints(out io.Writer, mirrorPort uint16) {
-	fmt.Fprintln(out, "\nPodman pulls through Pier now. Restart k3s or CRI-O.")
+	fmt.Fprintln(out, "\nPodman needs no more than its file. Restart k3s or CRI-O.")
 	if !slices.ContainsFunc(m.nodes, func(n endpoint) bool { return n.ca != nil }) {
 		fmt.Fprintln(out, containerdHint)
 	}

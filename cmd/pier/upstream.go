@@ -97,6 +97,10 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r, New: true})
 			}
 			change, err := call(cmd, o, client.AddUpstream, r, func(w io.Writer, c client.UpstreamChange) {
+				if c.Failure != "" {
+					fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
+					return
+				}
 				fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(c))
 			})
 			o.warnOfUpstream(change)

@@ -76,7 +76,8 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 		Use: "rm NAME", Short: "Remove an upstream, and keep its copies as ordinary repositories", Args: cobra.ExactArgs(1),
 		Long: "An upstream with --ahead first copies once more, and stays if an image is missing. Stop the pushes\n" +
 			"to it before you run this. If you interrupt the command, the upstream stays.\n\n" +
-			"Other upstreams copy nothing more, so platforms and layers that were never pulled stay missing.",
+			"Other upstreams copy nothing more. They need --force if a tag's layers were evicted or never pulled.\n" +
+			"Platforms that were never pulled stay missing.",
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			u, err := do(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]})

@@ -209,6 +209,9 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte, groups []s
 		if ok {
 			err = client.AddUser.Run(cmd.Context(), o.client(), client.UserRequest{Name: name, Hash: hash, Groups: groups})
 		}
+		if err != nil && ok {
+			err = fmt.Errorf("%.40q: %w", name, err)
+		}
 		if err != nil {
 			failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
 			continue

@@ -51,6 +51,12 @@ func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Dige
 	if err == nil && !has {
 		return fs.ErrNotExist
 	}
+	if statusOf(err) >= http.StatusInternalServerError { // only the answer to a GET has the reason
+		var content io.ReadCloser
+		if content, _, err = c.PullBlob(ctx, repo, d); err == nil {
+			return content.Close()
+		}
+	}
 	return judgeContent(err)
 }
 

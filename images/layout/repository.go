@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -87,8 +88,11 @@ func (r *repository) copyAll(ctx context.Context) {
 		return
 	}
 	tags, err := r.to.Tags(ctx, r.as)
+	if err = judge(err); statusOf(err) == http.StatusForbidden { // the refusal names only the right pull
+		err = fmt.Errorf("you need the right push on %s; `pier access grant` gives it", r.as)
+	}
 	if err != nil {
-		r.fail(ctx, cmp.Or(r.name, r.as), judge(err))
+		r.fail(ctx, cmp.Or(r.name, r.as), err)
 		r.skip(len(r.selected) + len(r.attached))
 		return
 	}

@@ -96,23 +96,25 @@ func (v *Moves) List(upstream string) ([]Move, error) {
 	return all, err
 }
 
-// Accept ends the wait of a tag, and moves it to the image that List shows. The error is ErrNotWaiting, an *Error, or
-// one of images.GuardedLog.
-func (v *Moves) Accept(ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag) (Move, error) {
-	return v.AcceptOnly(ctx, who, repo, tag, "")
-}
-
-// AcceptOnly is like Accept. The digest that the tag waits for must begin with to, since the upstream may have moved
-// the tag again after the caller looked.
-func (v *Moves) AcceptOnly(
+// Accept ends the wait of a tag, and moves it to the image that List shows. That image's digest must begin with to,
+// since the upstream may have moved the tag again after the caller looked. The error is ErrNotWaiting, a *SettingError,
+// an *Error, or one of images.GuardedLog.
+func (v *Moves) Accept(
 	ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag, to digest.Digest,
 ) (Move, error) {
 	if _, err := v.m.cfg.Images.Log.Wait(ctx, who, images.Latest); err != nil {
 		return Move{}, err
 	}
-	move, found, err := v.find(repo, tag)
 	c := v.m.Copy(repo)
-	if err != nil || !found || c == nil {
+	if c == nil {
+		return Move{}, ErrNotWaiting
+	}
+	move, found, err := v.find(repo, tag)
+	if _, unknown := v.m.cfg.State.ResolveTag(repo, tag); err == nil && !found && unknown == nil {
+		c.answer(patiently(ctx), question{Repo: repo, Tag: tag}) // no client may have asked since the move
+		move, found, err = v.find(repo, tag)
+	}
+	if err != nil || !found {
 		return move, errors.Join(err, ErrNotWaiting)
 	}
 	if !strings.HasPrefix(move.To.String(), to.String()) {

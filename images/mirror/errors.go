@@ -52,6 +52,9 @@ type CopyError struct {
 }
 
 func (e *CopyError) Error() string {
+	if string(e.Repo) == e.Home {
+		return fmt.Sprintf("%s is a copy from an upstream, and takes no pushes; use another name", e.Repo)
+	}
 	return fmt.Sprintf("%s is a copy of %s; push there, or use another name", e.Repo, e.Home)
 }
 

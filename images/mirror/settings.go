@@ -156,8 +156,8 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm
 	return names, err
 }
 
-// Remove removes an upstream. Its copies become ordinary repositories. Without force, an upstream that copies ahead is
-// removed only if no pass is due and all its images are here; see Ahead.Request. The error is ErrUnknown, a
+// Remove removes an upstream. Its copies become ordinary repositories. Without force, all their tags must have their
+// layers, and an upstream that copies ahead must have copied all; see Ahead.Request. The error is ErrUnknown, a
 // *SettingError, or one of images.GuardedLog.
 func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, force bool) error {
 	u, err := m.latest(ctx, who, name)
@@ -175,6 +175,11 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	if why := r.lacks(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
 		return &SettingError{fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
 	}
+	if !force && !u.Offline {
+		if err := m.checkWhole(u); err != nil {
+			return err
+		}
+	}
 	log := m.cfg.Images.Log
 	if _, err := log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindUpstream, Name: name}); err != nil {
 		return err
@@ -185,4 +190,26 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 		_ = m.Moves.forget(ctx, move.Repo, move.Tag)
 	}
 	return nil
+}
+
+// checkWhole returns a *SettingError if a tag of an upstream's copies can't be pulled without the upstream.
+func (m *Mirror) checkWhole(u Upstream) error {
+	var lacking []string
+	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
+		if info.Upstream != u.Name {
+			return nil
+		}
+		stored, err := m.cfg.State.StoredImages(info.Name)
+		for _, img := range stored {
+			if len(img.Tags) > 0 && len(lacking) < 5 && !m.cfg.State.IsWhole(info.Name, img.Digest) {
+				lacking = append(lacking, string(info.Name)+":"+string(img.Tags[0]))
+			}
+		}
+		return err
+	})
+	if err != nil || len(lacking) == 0 {
+		return err
+	}
+	return &SettingError{fmt.Errorf("%s stays: images such as %s have no layers here, and could no longer be pulled; "+
+		"--force removes it anyway", u.Name, strings.Join(lacking, ", "))}
 }

@@ -75,7 +75,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old))
 		moves := s.Nodes[1].Mirror().Moves
-		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest"); !errors.Is(err, mirror.ErrNotWaiting) {
+		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", ""); !errors.Is(err, mirror.ErrNotWaiting) {
 			t.Errorf("before the move: %v", err)
 		}
 		next := s.publish("app", "latest", 1000)
@@ -84,11 +84,17 @@ func TestAcceptEndsTheWait(t *testing.T) {
 			s.Must(x.Pull(old))
 		}
 		s.publish("app", "latest", 1000) // the administrator hasn't seen this one
-		_, err := moves.Accept(t.Context(), admin(), "hub/app", "latest")
+		_, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", "")
 		s.Must(err)
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(next))
 		}
+		fix := s.publish("other", "latest", 1000)
+		s.Must(s.Nodes[0].Pull(fix))
+		fix = s.publish("other", "latest", 1000) // no client asks for it
+		expire()
+		_, err = moves.Accept(t.Context(), admin(), "hub/other", "latest", "")
+		s.Must(errors.Join(err, s.Nodes[0].Pull(fix)))
 	})
 }
 

@@ -88,6 +88,10 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 		if !s.has(second) {
 			t.Error("the second image has lost a layer")
 		}
+		err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
+		if err == nil || !strings.Contains(err.Error(), "hub/app:1 have no layers") {
+			t.Fatalf("removal with an evicted image: %v", err)
+		}
 		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
 		s.publish("app", "1", 10)
 		s.Must(s.Nodes[0].Pull(first))
