@@ -76,6 +76,7 @@ func New(
 	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
+	cfg.Signatures = all.Signatures
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
 		return client.Scrub{

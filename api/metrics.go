@@ -63,6 +63,9 @@ func newMetrics(cfg Config) *metrics {
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "pier_audit_dropped_total", Help: "Lines that the audit log dropped.",
 		}, func() float64 { return float64(cfg.Audit.Dropped()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "pier_unsigned_refused_total", Help: "Requests for manifests that were refused for lack of a signature.",
+		}, func() float64 { return float64(cfg.Signatures.Refused()) }),
 		figureCollector(cfg.Figures))
 	return m
 }

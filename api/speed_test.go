@@ -154,3 +154,29 @@ func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
 		n.State.ApplyBatch(logs)
 	}
 }
+
+// BenchmarkSignedPull measures the pull of a manifest by its tag over a connection, by a caller that may only pull:
+// without a policy, and with one that demands the signature that the image has in one of the two formats.
+func BenchmarkSignedPull(b *testing.B) {
+	for _, name := range []string{"no-policy", "bundle", "tag"} {
+		b.Run(name, func(b *testing.B) {
+			f := apitest.WithAccess(b, 1, nil)
+			key, d := f.AddSigner("release"), f.PushArtifact("prod/app", apitest.Runnable("1"))
+			if name == "tag" {
+				f.PushArtifact("prod/app", key.SignWithTag(d))
+			} else {
+				f.PushArtifact("prod/app", key.Sign(d))
+			}
+			if name != "no-policy" {
+				f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "prod/**", Signers: []string{"release"}}})
+			}
+			f.User("root")
+			f.User("puller", "pull:prod/**")
+			token := "Authorization: Bearer " + f.Token(f.Nodes[0], "puller", "repository:prod/app:pull")
+			b.ReportAllocs()
+			for b.Loop() {
+				f.Want(f.Do("GET", "/v2/prod/app/manifests/1", nil, token), 200, "")
+			}
+		})
+	}
+}

@@ -34,6 +34,7 @@ func goldens() []Command {
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},
 		Purge{Repo: "a", Digest: "sha256:ab"}, Hold{Hours: 2, Backup: "a"},
 		PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 24, Immutable: []string{"v*"}, Quota: 1 << 40, KeepLast: 10,
+			Signers: []string{"release"}, SignedTags: []string{"v*"},
 			KeepVersions: 3, KeepUsed: 720, KeepTags: []string{"release-*"}, SparseIndexes: true}, Unset: []string{"undo"}},
 		LinkBlob{Repo: "team/app", Digest: d, Size: 1 << 40, Origin: "n1"}, MountBlob{Repo: "a", From: "b", Digest: d},
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},

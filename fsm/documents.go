@@ -25,6 +25,8 @@ const (
 	KindUpstream = "upstream" // a registry that repositories are copied from; a change counts as one of Access
 	KindSync     = "sync"     // the last copy ahead from the upstream with the same name
 	KindWaiting  = "waiting"  // a tag that has moved at an upstream with a delay
+	KindSigner   = "signer"   // public keys whose signatures a policy can demand
+	KindInUse    = "in-use"   // the images that run in a cluster or on a host
 	KindRotation = "rotation" // progress of the rotation of the cluster's secret
 )
 

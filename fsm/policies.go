@@ -29,6 +29,10 @@ type Policy struct {
 	KeepTags     []string
 	// SparseIndexes accepts an index although the repository lacks some of the manifests that it lists.
 	SparseIndexes bool
+	// Signers must all have signed an image, or only callers that may push can pull it. SignedTags has patterns of tags
+	// that may point only at such images. Package images enforces both, since the state doesn't read blobs.
+	Signers    []string
+	SignedTags []string
 	// Generation is the log index of the last change.
 	Generation uint64
 }
@@ -45,7 +49,7 @@ func (p Policy) check() error {
 	if _, err := ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil && p.Pattern != "**" {
 		return ErrPolicyInvalid
 	}
-	for _, list := range [][]string{p.Immutable, p.KeepTags} {
+	for _, list := range [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags} {
 		if len(list) > maxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
@@ -63,7 +67,8 @@ func (p Policy) check() error {
 
 // isEmpty reports whether the policy sets no rule.
 func (p Policy) isEmpty() bool {
-	return p.Undo == 0 && len(p.Immutable) == 0 && p.Quota == 0 && !p.HasRetention() && !p.SparseIndexes
+	return p.Undo == 0 && len(p.Immutable) == 0 && p.Quota == 0 && !p.HasRetention() && !p.SparseIndexes &&
+		len(p.Signers) == 0 && len(p.SignedTags) == 0
 }
 
 // with returns p with the rules that other sets.
@@ -76,6 +81,12 @@ func (p Policy) with(other Policy) Policy {
 	}
 	if len(other.KeepTags) > 0 {
 		p.KeepTags = other.KeepTags
+	}
+	if len(other.Signers) > 0 {
+		p.Signers = other.Signers
+	}
+	if len(other.SignedTags) > 0 {
+		p.SignedTags = other.SignedTags
 	}
 	return p
 }
@@ -99,6 +110,10 @@ func (p *Policy) unset(name string) bool {
 		p.KeepTags = nil
 	case "sparse-indexes":
 		p.SparseIndexes = false
+	case "signers":
+		p.Signers = nil
+	case "signed-tags":
+		p.SignedTags = nil
 	default:
 		return false
 	}
@@ -158,6 +173,12 @@ func merge(policies []PolicyUse) Policy {
 		}
 		if rules.SparseIndexes {
 			p.SparseIndexes = false
+		}
+		if len(rules.Signers) > 0 {
+			p.Signers = nil
+		}
+		if len(rules.SignedTags) > 0 {
+			p.SignedTags = nil
 		}
 		rules = rules.with(*p)
 	}
@@ -279,20 +300,22 @@ func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error
 // PoliciesWith is like PoliciesOf, but p takes the place of the stored policy with its pattern. The name is a
 // repository, or a pattern that stands for its repositories.
 func (s *State) PoliciesWith(p Policy, name string) (applied []PolicyUse, rules Policy, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
-		for _, pattern := range slices.Compact(patternsOf(Repo(name))) {
-			rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(pattern))
-			if err != nil {
-				return err
-			}
-			if pattern == p.Pattern {
-				rec.Policy = p
-			}
-			if !rec.isEmpty() {
-				applied = append(applied, rec)
-			}
-		}
-		return nil
-	})
+	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesWith(tx, p, name) })
 	return applied, merge(applied), err
+}
+
+func policiesWith(tx *bolt.Tx, p Policy, name string) (matching []PolicyUse, err error) {
+	for _, pattern := range slices.Compact(patternsOf(Repo(name))) {
+		rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(pattern))
+		if err != nil {
+			return nil, err
+		}
+		if pattern == p.Pattern {
+			rec.Policy = p
+		}
+		if !rec.isEmpty() {
+			matching = append(matching, rec)
+		}
+	}
+	return matching, nil
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
@@ -43,6 +44,8 @@ type Images struct {
 	Blobs     *Blobs
 	Manifests *Manifests
 	Leases    *Leases
+	// Signatures verifies signatures. Manifests asks it about each pull and each tag.
+	Signatures *Signatures
 	// Log reads and changes the rest of the state for a Caller, such as users and policies.
 	Log *GuardedLog
 	// Parsing limits how many bytes are parsed at a time. Other work that keeps a core busy can share it.
@@ -70,12 +73,15 @@ func New(cfg Config) *Images {
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}
+	manifests := &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest}
+	results, _ := lru.New(maxCached) // fails only for a size below 1
+	manifests.signatures = &Signatures{shared: s, manifests: manifests, results: results}
 	return &Images{
 		Blobs: &Blobs{shared: s, open: limits.Pool{
 			Size: maxUploads, Patience: uploadPatience, Queue: maxWaiting, Wait: limits.QueueWait,
 		}},
-		Manifests: &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest},
-		Leases:    s.leases, Log: s.log, Parsing: parsing,
+		Manifests: manifests, Signatures: manifests.signatures,
+		Leases: s.leases, Log: s.log, Parsing: parsing,
 		collector: collector{
 			state: cfg.State, log: cfg.Log, leases: s.leases, audit: cfg.AuditRetention, logger: cfg.Logger,
 		},

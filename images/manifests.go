@@ -19,9 +19,10 @@ const deleteCost = fsm.MaxManifest
 // those of GuardedLog.
 type Manifests struct {
 	*shared
-	parsing *limits.Pool
-	fetch   func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
-	storing atomic.Int64 // bytes of manifests on their way into the Raft log; the disk must have space for all
+	parsing    *limits.Pool
+	signatures *Signatures
+	fetch      func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
+	storing    atomic.Int64 // bytes of manifests on their way into the Raft log; the disk must have space for all
 }
 
 // Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.
@@ -36,13 +37,23 @@ type Resolved struct {
 	fsm.ManifestInfo
 	// Stale is set if a tag was resolved without a quorum, and may have moved. It holds the reason.
 	Stale error
+	// Unsigned is set if the caller gets the manifest only because it may push.
+	Unsigned *UnsignedError
 }
 
-// Resolve finds a manifest, and counts that as a pull: clients that already have the image ask no more than this. A tag
-// is resolved by the latest state, or without a quorum by the local one. A digest needs a quorum only if the local
-// state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and
-// ErrBehind if this node lags behind a majority that it reaches.
-func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
+// Resolve is Find and Admit: it answers a pull from an ordinary repository.
+func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
+	found, err := m.Find(ctx, who, ref)
+	if err != nil {
+		return Resolved{}, err
+	}
+	return m.Admit(ctx, who, ref, found, nil)
+}
+
+// Find finds a manifest. A tag is resolved by the latest state, or without a quorum by the local one. A digest needs a
+// quorum only if the local state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't
+// exist, and ErrBehind if this node lags behind a majority that it reaches.
+func (m *Manifests) Find(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
 	if ref.Tag != "" {
 		out, err = m.resolveTag(ctx, who, ref)
 	} else {
@@ -53,11 +64,23 @@ func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (out
 	if err != nil {
 		return Resolved{}, err
 	}
-	m.leases.pulls.note(ref.Repo, out.ManifestInfo)
+	return out, nil
+}
+
+// Admit checks the signatures of the manifest that was found for ref, if a policy demands that. Then it counts a pull:
+// clients that already have the image ask no more than this. upstream is nil unless the repository is a copy. The
+// errors are an *UnsignedError, ErrBehind, and model.ErrUnavailable if a signature may exist but can't be read now.
+func (m *Manifests) Admit(
+	ctx context.Context, who Caller, ref Reference, found Resolved, upstream Upstream,
+) (_ Resolved, err error) {
+	if found.Unsigned, err = m.signatures.admit(ctx, who, ref, found.Digest, upstream); err != nil {
+		return Resolved{}, err
+	}
+	m.leases.pulls.note(ref.Repo, found.ManifestInfo)
 	if ref.Tag == "" {
 		err = m.leases.renew(ctx, who, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
 	}
-	return out, err
+	return found, err
 }
 
 func (m *Manifests) resolveTag(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
@@ -69,7 +92,7 @@ func (m *Manifests) resolveTag(ctx context.Context, who Caller, ref Reference) (
 	if stale != nil && IsUnknown(err) {
 		err = stale
 	}
-	return Resolved{info, stale}, err
+	return Resolved{ManifestInfo: info, Stale: stale}, err
 }
 
 // statTag resolves a tag. It tries twice, since the tag may move and its old manifest be deleted in between.

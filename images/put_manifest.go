@@ -45,7 +45,7 @@ type Push struct {
 //
 // A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, an *fsm.SizeError, or an
 // *fsm.MissingError if the repository lacks something that it references, or no node has its bytes.
-// Rules refuse with fsm.ErrConditionFailed,
+// Rules refuse with an *UnsignedError, fsm.ErrConditionFailed,
 // fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
 // *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
@@ -55,6 +55,9 @@ func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Pus
 	cmd, parsed, err := m.parse(ctx, who, ref, push)
 	if err == nil && push.If != nil {
 		cmd.If, err = m.condition(ctx, who, ref, push.If)
+	}
+	if err == nil {
+		err = m.signatures.CheckTags(ctx, who, cmd.Repo, cmd.Digest, cmd.Tags)
 	}
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err

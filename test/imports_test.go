@@ -35,6 +35,7 @@ var arrows = map[string][]string{
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
 		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
+		"images/signature",
 	},
 	"api/html": {},
 	"api/ui": {
@@ -50,11 +51,12 @@ var arrows = map[string][]string{
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "fsm", "images", "images/mirror",
 	},
-	"images":          {"blobsync", "cluster", "fsm"},
-	"images/layout":   {"fsm", "images/mirror"},
-	"images/mirror":   {"blobsync", "fsm", "images"},
-	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
-	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
+	"images":           {"blobsync", "cluster", "fsm", "images/signature"},
+	"images/signature": {},
+	"images/layout":    {"fsm", "images/mirror"},
+	"images/mirror":    {"blobsync", "fsm", "images", "images/signature"},
+	"cluster/records":  {"cluster", "cluster/rotation", "fsm"},
+	"api/certs":        {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
 	"cmd/pier/node": {
 		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
@@ -74,6 +76,7 @@ var arrows = map[string][]string{
 		"cmd/pier/node", "cmd/pier/repair", "images/layout",
 	},
 	"test/bubble":   {},
+	"test/cosign":   {},
 	"test/stranger": {},
 	"test/testca":   {},
 	"test/faultnet": {},
@@ -87,7 +90,7 @@ var arrows = map[string][]string{
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
 	"test/bubble", "test/testca", "test/faultnet", "test/oidc", "test/ports",
-	"test/stranger", "test/upstream", "test/wait",
+	"test/cosign", "test/stranger", "test/upstream", "test/wait",
 }
 
 // The table itself points down, so that no new line in it can turn an import round.

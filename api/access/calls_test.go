@@ -70,6 +70,12 @@ var calls = map[string]string{
 	"POST /policy/remove": admins,
 	"POST /policy/test":   admins,
 
+	"GET /signers":        admins,
+	"POST /signer/add":    admins,
+	"POST /signer/set":    admins,
+	"POST /signer/remove": admins,
+	"GET /verify":         pullers,
+
 	"GET /upstreams":        admins,
 	"GET /upstream":         admins,
 	"POST /upstream/add":    admins,

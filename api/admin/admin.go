@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -51,6 +52,8 @@ type Options struct {
 	Scrub func(now bool) client.Scrub
 	// ReportPulls tells the state which manifests were pulled from this node.
 	ReportPulls func(ctx context.Context) error
+	// Signatures verifies images.
+	Signatures *images.Signatures
 	// Collect removes the files of deleted images on this node.
 	Collect func(ctx context.Context) (int64, error)
 }
@@ -73,13 +76,15 @@ func New(
 ) *Admin {
 	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
 	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
+	signers := signers{state: state, signatures: o.Signatures}
 	a := &Admin{
 		Repositories: Repositories{
 			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
+			Signatures: o.Signatures,
 		},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
-			upstreams: upstreams{m, o.URL},
+			upstreams: upstreams{m, o.URL}, signers: signers,
 		},
 		access: control,
 		rules:  rules{state: state, access: control},
@@ -95,7 +100,8 @@ func New(
 		collection{node: node, state: state, changes: changes, removeFiles: o.Collect}.routes(),
 		grants{a.rules}.routes(),
 		names{state: state, access: control}.routes(),
-		policies{state: state, pulls: pulls}.routes(),
+		policies{rules: a.rules, pulls: pulls, signers: signers}.routes(),
+		signers.routes(),
 		pulls.routes(),
 		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),

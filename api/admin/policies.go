@@ -20,10 +20,11 @@ const (
 	shownResults = 1000
 )
 
-// policies lists, changes and tests the policies for retention, immutable tags and quotas.
+// policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
 type policies struct {
-	state *fsm.State
-	pulls Pulls
+	rules
+	pulls   Pulls
+	signers signers
 }
 
 func (ps policies) routes() []route {
@@ -57,6 +58,7 @@ func policyCommand(in client.Policy) (out fsm.PutPolicy, err error) {
 	p := fsm.Policy{
 		Pattern: in.Pattern, Immutable: in.Immutable, Quota: in.Quota, KeepLast: in.KeepLast,
 		KeepVersions: in.KeepVersions, KeepTags: in.KeepTags, SparseIndexes: in.SparseIndexes,
+		Signers: in.Signers, SignedTags: in.SignedTags,
 	}
 	if p.Undo, err = stateHours("undo", in.Undo); err == nil {
 		p.KeepUsed, err = stateHours("keep-used", in.KeepUsed)
@@ -80,7 +82,7 @@ func clientPolicies(list []fsm.PolicyUse) []client.Policy {
 		out = append(out, client.Policy{
 			Pattern: p.Pattern, Undo: hours(p.Undo), Immutable: p.Immutable, Quota: p.Quota, KeepLast: p.KeepLast,
 			KeepVersions: p.KeepVersions, KeepUsed: hours(p.KeepUsed), KeepTags: p.KeepTags,
-			SparseIndexes: p.SparseIndexes, Used: p.Used,
+			SparseIndexes: p.SparseIndexes, Signers: p.Signers, SignedTags: p.SignedTags, Used: p.Used,
 		})
 	}
 	return out
@@ -97,7 +99,17 @@ func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client
 }
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
+	if len(in.Signers)+len(in.SignedTags) > 0 { // in an open registry everyone may push, and so pull unsigned images
+		return enforced(ps.rules, ps.putPolicy)(ctx, s, in)
+	}
+	return ps.putPolicy(ctx, s, in)
+}
+
+func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	cmd, err := policyCommand(in)
+	if err == nil {
+		err = ps.signers.checkPolicy(cmd)
+	}
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
@@ -129,6 +141,9 @@ func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.
 		return client.PolicyEffect{}, err
 	}
 	change, err := ps.state.TryPolicy(cmd)
+	if err == nil {
+		err = ps.signers.checkPolicy(cmd)
+	}
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
@@ -150,9 +165,9 @@ func (ps policies) effect(
 		RuleChange: client.CompareRules(clientPolicies(was), clientPolicies(now)), Results: []client.PolicyResult{},
 	}
 	err = s.EachRepository(ctx, pattern, "", func(name fsm.Repo) (bool, error) {
-		_, rules, err := ps.state.PoliciesWith(change.Now, string(name))
-		if err == nil && (list || rules.HasRetention()) {
-			err = ps.forecast(ctx, name, rules, list, &out)
+		applied, rules, err := ps.state.PoliciesWith(change.Now, string(name))
+		if err == nil && (list || rules.HasRetention() || len(rules.Signers) > 0) {
+			err = ps.forecast(ctx, name, rules, fsm.SignerRuleOf(applied), list, &out)
 		}
 		if errors.Is(err, fsm.ErrNameUnknown) { // it was deleted meanwhile
 			err = nil
@@ -167,7 +182,7 @@ func (ps policies) effect(
 
 // forecast adds to out what rules do with the tags of a repository.
 func (ps policies) forecast(
-	ctx context.Context, name fsm.Repo, rules fsm.Policy, list bool, out *client.PolicyEffect,
+	ctx context.Context, name fsm.Repo, rules fsm.Policy, signed fsm.SignerRule, list bool, out *client.PolicyEffect,
 ) error {
 	retention, err := ps.state.Retention(name, rules)
 	if err != nil {
@@ -182,6 +197,7 @@ func (ps policies) forecast(
 			return err
 		}
 		for _, t := range tags {
+			ps.signers.forecast(ctx, name, t, signed, out)
 			keep, reason := retention.Keeps(t)
 			out.Tags++
 			alike := out.Tags - out.Deletes

@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/model"
 )
@@ -30,7 +31,8 @@ const (
 
 // Repositories lists and changes repositories, their tags and their trash.
 type Repositories struct {
-	Pulls Pulls
+	Pulls      Pulls
+	Signatures *images.Signatures
 
 	state       *fsm.State
 	mirror      *mirror.Mirror
@@ -230,6 +232,9 @@ func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client
 	}
 	for _, t := range in.Tags {
 		cmd.Tags = append(cmd.Tags, fsm.Tag(t))
+	}
+	if err := rs.Signatures.CheckTags(ctx, s.Who(), cmd.Repo, d, cmd.Tags); err != nil {
+		return client.None{}, err
 	}
 	if err = rs.restore(ctx, s, cmd, maxDepth); isDamaged(err) { // not 503: nodes don't repair manifests in the trash
 		err = apierr.New(409, apierr.Conflict,

@@ -166,7 +166,10 @@ func fromTyped(err error) *Error {
 	var wrongSize *fsm.SizeError
 	var isCopy *mirror.CopyError
 	var setting *mirror.SettingError
+	var unsigned *images.UnsignedError
 	switch {
+	case errors.As(err, &unsigned):
+		return New(403, Denied, "%v", unsigned)
 	case errors.As(err, &isCopy):
 		return New(405, Unsupported, "%v", isCopy)
 	case errors.As(err, &setting):

@@ -28,6 +28,10 @@ type Policy struct {
 	KeepTags     []string `json:"keep_tags,omitempty"`
 	// SparseIndexes accepts an index although the repository lacks some of its platforms.
 	SparseIndexes bool `json:"sparse_indexes,omitempty"`
+	// Signers must all have signed an image, or only callers that may push can pull it.
+	Signers []string `json:"signers,omitempty"`
+	// SignedTags has patterns of tags that may point only at images with those signatures.
+	SignedTags []string `json:"signed_tags,omitempty"`
 	// Unset has the names of rules to drop, see RuleNames. It is only in requests.
 	Unset []string `json:"unset,omitempty"`
 	// Used is how many bytes the repositories use. It is only in answers.
@@ -37,12 +41,13 @@ type Policy struct {
 // RuleNames are the names of all rules, in the order in which they are shown.
 var RuleNames = []string{
 	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",
+	"signers", "signed-tags",
 }
 
 // Rule is one rule of a policy, as text for people.
 type Rule struct {
 	Name    string   `json:"name"`
-	Values  []string `json:"values"`  // only rules with patterns of tags have several
+	Values  []string `json:"values"`  // only rules with patterns of tags or with signers have several
 	Pattern string   `json:"pattern"` // of the policy
 }
 
@@ -68,6 +73,8 @@ func RulesOf(policies ...Policy) []Rule {
 		add("keep-used", p.KeepUsed != "", p.KeepUsed)
 		add("keep-tags", len(p.KeepTags) > 0, p.KeepTags...)
 		add("sparse-indexes", p.SparseIndexes, "allowed")
+		add("signers", len(p.Signers) > 0, p.Signers...)
+		add("signed-tags", len(p.SignedTags) > 0, p.SignedTags...)
 	}
 	return out
 }
@@ -144,6 +151,11 @@ type PolicyEffect struct {
 	Results []PolicyResult `json:"results"`
 	// Inversions has one entry for each such repository, and at most 1,000.
 	Inversions []Inversion `json:"inversions,omitempty"`
+	// Checked counts the tags that need signatures, and Blocks those of them that lack one. Unsigned has the first 1,000
+	// of these.
+	Checked  int           `json:"checked,omitempty"`
+	Blocks   int           `json:"blocks,omitempty"`
+	Unsigned []UnsignedTag `json:"unsigned,omitempty"`
 }
 
 var (

@@ -50,6 +50,7 @@ type Tag struct {
 	Digest     string
 	Platforms  []string
 	Attached   []string // kinds of what is attached to the image, such as signature
+	Signed     Signed
 	Bytes      int64
 	Moved      time.Time
 	By         string

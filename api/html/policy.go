@@ -12,6 +12,8 @@ type Policy struct {
 	KeepTags      []string // patterns
 	Quotas        []Quota
 	SparseIndexes bool
+	Signers       []string
+	SignedTags    []string // patterns
 }
 
 // Quota bounds the bytes of all repositories of a pattern.
@@ -57,6 +59,9 @@ type Preview struct {
 	Incomplete    bool // there are more tags than were looked at
 	Going         []Going
 	Inversions    []Inversion
+	// Checked counts the tags that need signatures, and Blocks those that lack one. Unsigned has the first of these.
+	Checked, Blocks int
+	Unsigned        []Tag
 }
 
 // Going is a tag that retention would delete.

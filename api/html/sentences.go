@@ -83,6 +83,12 @@ var predicates = map[string]predicate{
 	},
 	"/policy/test": {"test", "tested", "a policy for `1`|a policy", "`1` 정책을 시험|정책을 시험"},
 
+	"/signer/add": {"add", "added", "the signer `1`|a signer", "`1` 서명자를 추가|서명자를 추가"},
+	"/signer/set": {
+		"replace", "replaced", "the keys of the signer `1`|the keys of a signer",
+		"`1` 서명자의 키를 교체|서명자의 키를 교체",
+	},
+	"/signer/remove": {"remove", "removed", "the signer `1`|a signer", "`1` 서명자를 제거|서명자를 제거"},
 	"/upstream/add": {
 		"add", "added", "the upstream `1`|an upstream",
 		"`1` 업스트림을 추가|업스트림을 추가",

@@ -43,6 +43,9 @@ func (g *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	if found.Stale != nil {
 		warnStale(w, found.Stale)
 	}
+	if found.Unsigned != nil {
+		s.Request.Warn("only callers that may push can pull this: " + found.Unsigned.Error())
+	}
 	h := w.Header()
 	h.Set("Content-Security-Policy", "sandbox") // its media type may be HTML
 	if done, err := describe(w, r, rt, s, found.MediaType, found.Digest); done || err != nil {

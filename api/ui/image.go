@@ -17,6 +17,7 @@ import (
 	"pier/api/admin"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
 )
 
@@ -35,10 +36,11 @@ const (
 
 // images reads what pages show about images and their tags. Its callers check that the visitor may pull them.
 type imageViews struct {
-	state     *fsm.State
-	openBlob  func(context.Context, model.Blob) (io.ReadCloser, error)
-	platforms func(context.Context, fsm.Repo, fsm.Move) []string
-	isCopy    func(fsm.Repo) bool
+	state      *fsm.State
+	openBlob   func(context.Context, model.Blob) (io.ReadCloser, error)
+	platforms  func(context.Context, fsm.Repo, fsm.Move) []string
+	isCopy     func(fsm.Repo) bool
+	signatures *images.Signatures
 }
 
 func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
@@ -83,6 +85,7 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
 	defer cancel()
 	im.describe(ctx, &out, ref.repo, m)
+	out.Signed = im.signed(ctx, ref.repo, ref.digest)
 	if out.Platform == "" {
 		out.Type = cmp.Or(m.ArtifactType, m.Config.MediaType, info.MediaType)
 	}

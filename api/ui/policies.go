@@ -83,7 +83,11 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 func previewOf(changes map[string]string, effect client.PolicyEffect) *html.Preview {
 	out := &html.Preview{
 		Changes: changes, Ended: pageRules(effect.Ended), Began: pageRules(effect.Began), Tags: effect.Tags,
-		Deletes: effect.Deletes, Incomplete: effect.Incomplete,
+		Deletes: effect.Deletes, Incomplete: effect.Incomplete, Checked: effect.Checked, Blocks: effect.Blocks,
+	}
+	for _, t := range effect.Unsigned[:min(len(effect.Unsigned), maxGoing)] {
+		signed := html.Signed{Signers: t.Signers, UnknownKey: t.UnknownKey}
+		out.Unsigned = append(out.Unsigned, html.Tag{Repository: t.Repository, Name: t.Tag, Signed: signed})
 	}
 	for _, r := range effect.Results {
 		if !r.Keep && len(out.Going) < maxGoing {
@@ -114,6 +118,7 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		Pattern: form.Get("pattern"), Undo: form.Get("undo"), KeepUsed: form.Get("keep-used"),
 		Immutable: splitNames(form.Get("immutable")), KeepTags: splitNames(form.Get("keep-tags")),
 		SparseIndexes: form.Get("sparse-indexes") != "",
+		Signers:       splitNames(form.Get("signers")), SignedTags: splitNames(form.Get("signed-tags")),
 	}
 	for _, name := range client.RuleNames {
 		if form.Has(name) && len(splitNames(form.Get(name))) == 0 {

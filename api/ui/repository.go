@@ -178,6 +178,7 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	out := html.Policy{
 		Immutable: rules.Immutable, KeepLast: rules.KeepLast, KeepUsed: time.Duration(rules.KeepUsed) * time.Hour,
 		KeepTags: rules.KeepTags, KeepVersions: rules.KeepVersions, SparseIndexes: rules.SparseIndexes,
+		Signers: rules.Signers, SignedTags: rules.SignedTags,
 	}
 	for _, policy := range all {
 		if policy.Quota > 0 {

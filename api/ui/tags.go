@@ -29,7 +29,7 @@ func isSignature(t fsm.TagInfo) bool { return signatureTag.MatchString(string(t.
 func (im imageViews) tag(ctx context.Context, repo fsm.Repo, t fsm.TagInfo) html.Tag {
 	out := html.Tag{
 		Repository: string(repo), Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
-		Platforms: im.platforms(ctx, repo, t.Move),
+		Platforms: im.platforms(ctx, repo, t.Move), Signed: im.signed(ctx, repo, t.Digest),
 	}
 	if out.Kind = html.KindImage; len(out.Platforms) == 0 {
 		out.Kind = im.manifest(repo, t.Digest, MaxListed).kind()

@@ -84,10 +84,12 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	}))
 	p.routeLogin()
 	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms, isCopy: p.isCopy}
+	details.signatures = calls.Repositories.Signatures
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
 	repositoryForms{p}.route()
 	policyPages{p}.route()
+	signerPages{p}.route()
 	upstreamPages{p}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()

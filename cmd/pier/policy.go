@@ -15,7 +15,7 @@ import (
 
 func newPolicy() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("policy", "Delete old tags by rules, and set quotas and immutable tags",
+	return o.group("policy", "Delete old tags by rules, demand signatures, and set quotas and immutable tags",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
 		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o),
 		&cobra.Command{
@@ -47,6 +47,8 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	f.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
 	f.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
 	f.BoolVar(&p.SparseIndexes, "sparse-indexes", false, "accept an index with only some of its platforms")
+	f.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
+	f.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
 }
 
 // request returns the change that the flags ask for. An empty value is an error, since an unset shell variable must not
@@ -54,7 +56,9 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy, error) {
 	p.Pattern = pattern
 	// `pier policy ls` separates patterns by spaces, and no tag has one.
-	p.Immutable, p.KeepTags = strings.Fields(strings.Join(p.Immutable, " ")), strings.Fields(strings.Join(p.KeepTags, " "))
+	for _, list := range []*[]string{&p.Immutable, &p.KeepTags, &p.Signers, &p.SignedTags} {
+		*list = strings.Fields(strings.Join(*list, " "))
+	}
 	if p.quota != "" {
 		n, err := humanize.ParseBytes(p.quota)
 		if err != nil || n > 1<<62 {
@@ -82,7 +86,9 @@ const policyHelp = "PATTERN is NAME, PREFIX/** or **.\n\n" +
 	"If a policy has --keep flags, Pier checks the tags every hour. It deletes each tag that matches none\n" +
 	"of these flags. Deleted tags can be restored.\n\n" +
 	"--keep-last goes by the time of the push, and --keep-versions by the number in the tag. Pre-releases\n" +
-	"such as 2.0-rc1 don't count as versions, and stay while they are above the lowest kept release."
+	"such as 2.0-rc1 don't count as versions, and stay while they are above the lowest kept release.\n\n" +
+	"--signers names signers of `pier signer`. Callers that may push can still pull unsigned images, since\n" +
+	"they must read an image to sign it."
 
 func newPolicySet(o *controlOptions) *cobra.Command {
 	p := &policyFlags{}
@@ -135,6 +141,10 @@ func (o *controlOptions) changePolicy(
 		if e.Deletes > 0 {
 			fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n", deletes(e), in.Pattern)
 		}
+		if e.Blocks > 0 {
+			fmt.Fprintf(w, "%s can't be pulled for lack of a signature; `pier policy test '%s'` lists them\n",
+				ofTags(e.Blocks, e.Checked, e.Incomplete), in.Pattern)
+		}
 	})
 	warnInversions(cmd, effect.Inversions)
 	return err
@@ -143,7 +153,8 @@ func (o *controlOptions) changePolicy(
 func newPolicyTest(o *controlOptions) *cobra.Command {
 	p := &policyFlags{}
 	cmd := &cobra.Command{
-		Use: "test PATTERN", Short: "Show which tags a policy would delete, without setting it", Args: cobra.ExactArgs(1),
+		Use: "test PATTERN", Short: "Show which tags a policy would delete or block, without setting it",
+		Args: cobra.ExactArgs(1),
 		Long: "The result is that of `pier policy set` with the same flags, together with the policies that exist.\n" +
 			"Without flags, it shows what the existing policies delete next.\n\n" + policyHelp,
 		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
@@ -153,6 +164,11 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 				return err
 			}
 			effect, err := call(cmd, o, client.TestPolicy, in, func(w io.Writer, e client.PolicyEffect) {
+				defer printUnsigned(w, e)
+				if len(in.Signers) > 0 && e.Deletes == 0 && e.Checked > 0 { // the table would say "keep" in each row
+					printEnded(w, e.Ended)
+					return
+				}
 				fmt.Fprintln(w, "TAG\tPUSHED\tPULLED\t")
 				for _, v := range e.Results {
 					action := map[bool]string{true: "keep", false: "delete"}[v.Keep]
@@ -170,13 +186,16 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// deletes says how many tags retention deletes, such as "3 of 12 tags".
-func deletes(e client.PolicyEffect) string {
+// deletes says how many tags retention deletes.
+func deletes(e client.PolicyEffect) string { return ofTags(e.Deletes, e.Tags, e.Incomplete) }
+
+// ofTags returns a text such as "3 of 12 tags".
+func ofTags(n, tags int, incomplete bool) string {
 	of := "of"
-	if e.Incomplete {
+	if incomplete {
 		of = "of the first"
 	}
-	return fmt.Sprintf("%d %s %s", e.Deletes, of, english.Plural(e.Tags, "tag", ""))
+	return fmt.Sprintf("%d %s %s", n, of, english.Plural(tags, "tag", ""))
 }
 
 func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {

@@ -28,8 +28,22 @@ type Found struct {
 // Otherwise the result may describe one that only the upstream has. If the upstream fails, a tag resolves to its newest
 // image that is whole here; without such a tag the error is an *Error.
 func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
+	rule, err := c.m.cfg.State.SignerRule(c.name)
+	if err != nil {
+		return Found{}, err
+	}
+	// The check of signatures reads the manifest, and later finds the platforms in it.
+	found, err := c.find(ctx, who, ref, fetch || len(rule.Signers) > 0)
+	if err == nil {
+		found.Resolved, err = c.m.cfg.Images.Manifests.Admit(ctx, who, ref, found.Resolved, signatureSource{c})
+	}
+	return found, err
+}
+
+// find is images.Manifests.Find for a copy.
+func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
 	local := c.m.cfg.Images.Manifests
-	here, err := local.Resolve(ctx, who, ref)
+	here, err := local.Find(ctx, who, ref)
 	if err != nil && !images.IsUnknown(err) {
 		return Found{}, err
 	}
@@ -62,7 +76,7 @@ func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Refere
 		info := fsm.ManifestInfo{Digest: a.Digest, MediaType: a.MediaType, Size: a.Size}
 		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
 	}
-	here, err = local.Resolve(ctx, who, images.Reference{Repo: c.name, Digest: a.Digest})
+	here, err = local.Find(ctx, who, images.Reference{Repo: c.name, Digest: a.Digest})
 	return c.counted(Found{Resolved: here}, false, fetch && err == nil), err
 }
 
@@ -88,7 +102,7 @@ func (c *Copy) fallBack(
 			break
 		}
 		if c.m.cfg.State.IsWhole(c.name, move.Digest) {
-			found.Resolved, err = c.m.cfg.Images.Manifests.Resolve(ctx, who, images.Reference{Repo: c.name, Digest: move.Digest})
+			found.Resolved, err = c.m.cfg.Images.Manifests.Find(ctx, who, images.Reference{Repo: c.name, Digest: move.Digest})
 			break
 		}
 	}

@@ -1,0 +1,302 @@
+package registry_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+	"pier/test/cosign"
+)
+
+// signing is a registry whose policy demands signatures of the signer release in prod/**.
+type signing struct {
+	*apitest.Fixture
+	release cosign.Key
+}
+
+const prodManifests = "/v2/prod/app/manifests/"
+
+func withSigner(t *testing.T, nodes int, test func(f signing)) {
+	bubble.Test(t, func(t *testing.T) {
+		f := signing{Fixture: apitest.WithAccess(t, nodes, nil)}
+		f.User("root")
+		f.User("ci", "push:**", "delete:**")
+		f.User("kubelet", "pull:**")
+		f.release = f.AddSigner("release")
+		f.setPolicy(client.Policy{Signers: []string{"release"}})
+		test(f)
+	})
+}
+
+func (f signing) setPolicy(p client.Policy) {
+	f.Helper()
+	p.Pattern = "prod/**"
+	f.Want(f.Admin(client.SetPolicy.Path, p), 200, "")
+}
+
+func (f signing) push(a cosign.Artifact) digest.Digest {
+	f.Helper()
+	return f.PushArtifact("prod/app", a, f.As("ci"))
+}
+
+// pushIndex pushes an index of manifests. The subject may be empty.
+func (f signing) pushIndex(tag string, subject digest.Digest, parts ...digest.Digest) digest.Digest {
+	f.Helper()
+	index := v1.Index{MediaType: fsm.TypeOCIIndex, Annotations: map[string]string{"tag": tag}}
+	if index.SchemaVersion = 2; subject != "" {
+		index.Subject = &v1.Descriptor{Digest: subject}
+	}
+	for _, d := range parts {
+		m, err := f.Nodes[0].State.StatManifest("prod/app", d)
+		f.Must(m, err)
+		index.Manifests = append(index.Manifests, v1.Descriptor{MediaType: m.MediaType, Digest: d, Size: m.Size})
+	}
+	body, _ := json.Marshal(index)
+	d := digest.FromBytes(body)
+	f.Want(f.Do("PUT", prodManifests+cmp.Or(tag, d.String()), body, f.As("ci")), 201, "")
+	return d
+}
+
+// pull checks the status that a caller without the right to push gets at the last node, for HEAD and for GET.
+func (f signing) pull(ref any, status int) apitest.Answer {
+	f.Helper()
+	var got apitest.Answer
+	for _, method := range []string{"HEAD", "GET"} {
+		got = f.DoOn(f.Nodes[len(f.Nodes)-1], method, fmt.Sprint(prodManifests, ref), nil, f.As("kubelet"))
+		if got.StatusCode != status {
+			f.Fatalf("%s %s: %d %s, want %d", method, ref, got.StatusCode, got.Content, status)
+		}
+	}
+	return got
+}
+
+func (f signing) says(a apitest.Answer, text string) {
+	f.Helper()
+	if !strings.Contains(string(a.Content), text) {
+		f.Errorf("want %q in %.500s", text, a.Content)
+	}
+}
+
+func TestOnlySignedImagesArePulled(t *testing.T) {
+	for name, sign := range map[string]func(cosign.Key, digest.Digest) cosign.Artifact{
+		"referrer": cosign.Key.Sign, "tag": cosign.Key.SignWithTag,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSigner(t, 2, func(f signing) {
+				d := f.push(apitest.Runnable("1"))
+				f.says(f.pull("1", 403), "prod/app:1 is not signed by release (policy prod/**)")
+				f.pull(d, 403)
+				f.Want(f.Do("GET", prodManifests+"1", nil, f.As("kubelet"), "If-None-Match: *"), 403, "DENIED")
+				f.says(f.DoOn(f.Nodes[1], "GET", "/metrics", nil, f.As("kubelet")), "pier_unsigned_refused_total 4")
+
+				// Cosign reads the image with a token for pull only, before it signs.
+				token := "Authorization: Bearer " + f.Token(f.Nodes[0], "ci", "repository:prod/app:pull")
+				got := f.Want(f.Do("GET", prodManifests+"1", nil, token), 200, "")
+				if !strings.Contains(got.Header.Get("Warning"), "not signed by release") {
+					f.Errorf("the warning is %q", got.Header.Get("Warning"))
+				}
+				f.Nodes[1].Log.Lag()
+				signature := sign(f.release, d)
+				f.push(signature)
+				f.pull(d, 200)
+				f.pull("1", 200)
+				f.pull(signature.Digest(), 200)
+				f.pull(cmp.Or(signature.Tag, signature.Digest().String()), 200)
+
+				f.Nodes[1].Log.SetAlone(true)
+				f.pull(d, 200)
+				f.Nodes[1].Log.SetAlone(false)
+				f.Want(f.Do("DELETE", prodManifests+signature.Digest().String(), nil, f.As("ci")), 202, "")
+				f.pull("1", 403)
+				f.Nodes[1].Log.SetAlone(true)
+				f.pull(d, 503)
+			})
+		})
+	}
+}
+
+func TestEachSignerMustSignWithACurrentKey(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		checked, next := f.AddSigner("checked"), cosign.NewKey()
+		f.setPolicy(client.Policy{Signers: []string{"release", "checked"}})
+		d := f.push(apitest.Runnable("1"))
+		f.push(f.release.SignWithTag(d))
+		f.says(f.pull("1", 403), "not signed by checked (")
+		f.push(checked.Sign(d))
+		f.pull("1", 200)
+		setKeys := func(keys ...string) {
+			f.Want(f.Admin(client.SetSigner.Path, client.Signer{Name: "checked", Keys: keys}), 200, "")
+		}
+		setKeys(next.Public(), checked.Public())
+		f.pull("1", 200)
+		setKeys(next.Public())
+		f.pull("1", 403)
+		f.push(next.Sign(d))
+		f.pull("1", 200)
+
+		f.Want(f.Admin(client.RemoveSigner.Path, client.NameRequest{Name: "checked"}), 409, "CONFLICT")
+		f.Propose(fsm.DeleteDocument{Kind: fsm.KindSigner, Name: "checked"})
+		f.pull("1", 403)
+		f.says(f.Do("GET", client.Prefix+client.Diagnose.Path, nil, f.As("root")), "its signer checked doesn't exist")
+
+		f.PushArtifact("dev/app", apitest.Runnable("1"), f.As("ci"))
+		f.Want(f.Do("GET", "/v2/dev/app/manifests/1", nil, f.As("kubelet")), 200, "")
+	})
+}
+
+func TestSignedIndexCoversItsPlatforms(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		platform := f.push(apitest.Runnable(""))
+		inner := f.pushIndex("", "", platform)
+		outer := f.pushIndex("1", "", inner)
+		f.pushIndex("newer", "", platform)
+		f.pull(platform, 403)
+		f.push(f.release.Sign(outer))
+		for _, d := range []digest.Digest{outer, inner, platform} {
+			f.pull(d, 200)
+		}
+		f.pull("newer", 403)
+	})
+}
+
+// attack returns a reference that must not be served. signed is an image with signatures in both formats.
+type attack func(f signing, signed digest.Digest) any
+
+// dressed returns an attack that dresses an image as an attachment.
+func dressed(change func(a *cosign.Artifact, signed digest.Digest)) attack {
+	return func(f signing, signed digest.Digest) any {
+		a := apitest.Runnable("").AttachedTo(signed)
+		change(&a, signed)
+		d := f.push(a)
+		f.pull(cmp.Or(a.Tag, d.String()), 403)
+		return d
+	}
+}
+
+var attacks = map[string]attack{
+	"signatures of another image": func(f signing, signed digest.Digest) any {
+		d := f.push(apitest.Runnable(""))
+		f.push(f.release.Sign(signed).AttachedTo(d))
+		f.push(f.release.SignWithTag(signed).AttachedTo(d))
+		return d
+	},
+	"the signature's manifest under the tag for another image": func(f signing, signed digest.Digest) any {
+		d, a := f.push(apitest.Runnable("")), f.release.SignWithTag(signed)
+		f.push(a)
+		f.pull(signed, 200)
+		f.push(a.AttachedTo(d))
+		return d
+	},
+	"another key": func(f signing, _ digest.Digest) any {
+		d := f.push(apitest.Runnable(""))
+		f.push(f.AddSigner("other").Sign(d))
+		f.push(cosign.NewKey().SignWithTag(d))
+		return d
+	},
+	"an attestation": func(f signing, _ digest.Digest) any {
+		d := f.push(apitest.Runnable(""))
+		f.pull(f.push(f.release.Attest(d, "https://cyclonedx.org/bom")), 200)
+		return d
+	},
+	"an image with a subject": dressed(func(*cosign.Artifact, digest.Digest) {}),
+	"an image with the tag of an attachment": dressed(func(a *cosign.Artifact, signed digest.Digest) {
+		a.Tag, a.Manifest.Subject = "sha256-"+signed.Encoded()+".att", nil
+	}),
+	"an image with the media types of a signature": dressed(func(a *cosign.Artifact, _ digest.Digest) {
+		a.Manifest.Config.MediaType = v1.MediaTypeEmptyJSON
+		a.Manifest.Layers[0].MediaType = "application/vnd.dev.cosign.simplesigning.v1+json"
+	}),
+	"an archive that begins with a brace": dressed(func(a *cosign.Artifact, signed digest.Digest) {
+		*a = cosign.New(v1.MediaTypeImageConfig, []byte("{}"), "application/json", []byte("{}\x00")).AttachedTo(signed)
+	}),
+	"an artifact with a subject under an ordinary tag": func(f signing, signed digest.Digest) any {
+		chart := cosign.New("application/vnd.cncf.helm.config.v1+json", []byte("{}"), "chart", []byte{0}).AttachedTo(signed)
+		chart.Tag = "chart"
+		f.pull(f.push(chart), 200)
+		return "chart"
+	},
+	"an unsigned index of signed images": func(f signing, signed digest.Digest) any {
+		return f.pushIndex("", "", signed)
+	},
+	"the same index as an attachment": func(f signing, signed digest.Digest) any {
+		list := "sha256-" + signed.Encoded()
+		f.pushIndex(list, "", f.push(f.release.Sign(signed)))
+		f.pull(list, 200)
+		f.pushIndex(list, "", signed)
+		f.pull(list, 403)
+		return f.pushIndex("", signed, signed)
+	},
+	"1,000 junk signatures": func(f signing, _ digest.Digest) any {
+		d := f.push(apitest.Runnable(""))
+		a, junk := f.release.SignWithTag(d), cosign.NewKey()
+		for range 1000 { // they hide the valid one, which shows that not all are read
+			a.Manifest.Layers = append(a.Manifest.Layers, junk.SignWithTag(d).Manifest.Layers...)
+		}
+		f.push(a)
+		return d
+	},
+}
+
+func TestAttacksOnSignatures(t *testing.T) {
+	for name, attack := range attacks {
+		t.Run(name, func(t *testing.T) {
+			withSigner(t, 1, func(f signing) {
+				signed := f.push(apitest.Runnable("1"))
+				f.push(f.release.Sign(signed))
+				f.push(f.release.SignWithTag(signed))
+				f.pull(signed, 200)
+				f.pull(attack(f, signed), 403)
+			})
+		})
+	}
+}
+
+func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		a := f.release.Sign(f.push(apitest.Runnable("1")))
+		for d, content := range a.Blobs { // no node has their files
+			f.Propose(fsm.LinkBlob{Repo: "prod/app", Digest: d, Size: int64(len(content)), Origin: f.Nodes[0].ID})
+		}
+		f.Propose(fsm.PutManifest{Repo: "prod/app", Digest: a.Digest(), MediaType: fsm.TypeOCIManifest, Body: a.Body()})
+		f.pull("1", 503)
+		f.Want(f.Do("GET", prodManifests+"1", nil, f.As("ci")), 200, "")
+		f.push(a)
+		f.pull("1", 200)
+	})
+}
+
+func TestSignedTags(t *testing.T) {
+	withSigner(t, 2, func(f signing) {
+		f.setPolicy(client.Policy{SignedTags: []string{"v*", "s*"}})
+		image := apitest.Runnable("candidate")
+		d := f.push(image)
+		f.Nodes[1].Log.Lag()
+		tag := func(status int, code string) {
+			f.Helper()
+			put := func(ref string) {
+				f.Want(f.DoOn(f.Nodes[1], "PUT", prodManifests+ref, image.Body(), f.As("ci")), status, code)
+			}
+			put("v1")
+			put(d.String() + "?tag=other&tag=v2")
+			in := client.SetTagsRequest{Repository: "prod/app", Digest: d.String(), Tags: []string{"v3"}}
+			body, _ := json.Marshal(in)
+			got := f.Do("POST", client.Prefix+client.SetTags.Path+"?repository=prod/app", body, f.As("ci"))
+			if (got.StatusCode == 200) != (status == 201) {
+				f.Fatalf("/tag/set: %d %s", got.StatusCode, got.Content)
+			}
+		}
+		tag(403, "DENIED")
+		f.push(f.release.SignWithTag(d)) // its tag matches s*
+		tag(201, "")
+		f.pull("v3", 200)
+	})
+}

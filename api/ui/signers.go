@@ -1,0 +1,49 @@
+package ui
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/access"
+	"pier/api/admin"
+	"pier/api/client"
+	"pier/api/html"
+	"pier/fsm"
+)
+
+// signerPages lists and edits signers.
+type signerPages struct{ *UI }
+
+func (p signerPages) route() {
+	signer := func(form url.Values) client.Signer {
+		return client.Signer{Name: strings.TrimSpace(form.Get("name")), Keys: []string{form.Get("keys")}}
+	}
+	p.mux.Handle("GET /-/signers", p.page(needs(access.AdminUnlessOpen), p.list))
+	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, signer))
+	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, signer))
+	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, func(form url.Values) client.NameRequest {
+		return client.NameRequest{Name: form.Get("name")}
+	}))
+}
+
+func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error) {
+	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListSigners, client.None{})
+	out := html.Signers{MayChange: s.Stale == nil && s.IsAdmin()}
+	for _, signer := range all {
+		out.Rows = append(out.Rows, html.Signer{
+			Name: signer.Name, Keys: strings.Join(signer.Keys, ""), Fingerprints: signer.Fingerprints,
+			Policies: signer.Policies,
+		})
+	}
+	return out, err
+}
+
+// signed verifies the signatures of an image.
+func (im imageViews) signed(ctx context.Context, repo fsm.Repo, d digest.Digest) html.Signed {
+	v, err := im.signatures.Verify(ctx, repo, d)
+	return html.Signed{Signers: v.Signers, UnknownKey: v.UnknownKey, Unread: err != nil}
+}

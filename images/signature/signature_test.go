@@ -1,0 +1,99 @@
+package signature
+
+import (
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/test/cosign"
+)
+
+// file returns a file that cosign 3.1.1 wrote for the image whose digest is in the file "image".
+func file(t testing.TB, name string) []byte {
+	data, err := os.ReadFile("testdata/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func key(t testing.TB, text string) Key {
+	keys, err := ParseKeys(text)
+	if err != nil || len(keys) != 1 || keys[0].PEM() != text {
+		t.Fatal(keys, err)
+	}
+	return keys[0]
+}
+
+func TestOutputOfCosign(t *testing.T) {
+	image, own, other := digest.Digest(file(t, "image")), key(t, string(file(t, "cosign.pub"))),
+		key(t, cosign.NewKey().Public())
+	for name, annotations := range map[string]map[string]string{
+		"simple.json": {valueAnnotation: string(file(t, "simple.sig"))}, "bundle.json": nil,
+	} {
+		layer := file(t, name)
+		found := Read(image, layer, annotations)
+		if len(found) != 1 || !own.Verifies(found[0]) || other.Verifies(found[0]) {
+			t.Errorf("%s: want one signature, of the right key only: %v", name, found)
+		}
+		if found := Read(digest.FromString("another image"), layer, annotations); len(found) > 0 {
+			t.Errorf("%s signs another image", name)
+		}
+		if found := Read(image, append(layer, bytes.Repeat([]byte(" "), MaxSize)...), annotations); len(found) > 0 {
+			t.Errorf("%s is read although it is too large", name)
+		}
+	}
+	if found := Read(image, file(t, "attestation.json"), nil); len(found) > 0 {
+		t.Error("an attestation counts as a signature")
+	}
+}
+
+func TestWrongKeys(t *testing.T) {
+	large, _ := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
+	der, _ := x509.MarshalPKIXPublicKey(&large.PublicKey)
+	encode := func(kind string, b []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))
+	}
+	for text, want := range map[string]string{
+		"": "PEM", cosign.NewKey().Public() + "-----BEGIN": "PEM",
+		encode("PUBLIC KEY", der): "P-256", encode("PUBLIC KEY", []byte("junk")): "P-256",
+		encode("ENCRYPTED SIGSTORE PRIVATE KEY", der): "private key",
+	} {
+		if _, err := ParseKeys(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+// FuzzRead checks that no change of a layer makes a valid signature for other bytes than those that cosign signed.
+func FuzzRead(f *testing.F) {
+	image, own := digest.Digest(file(f, "image")), key(f, string(file(f, "cosign.pub")))
+	value := string(file(f, "simple.sig"))
+	signed := slices.Concat(Read(image, file(f, "bundle.json"), nil),
+		Read(image, file(f, "simple.json"), map[string]string{valueAnnotation: value}))
+	f.Add(file(f, "simple.json"), value)
+	f.Add(file(f, "bundle.json"), "")
+	f.Add(file(f, "attestation.json"), "")
+	f.Add(file(f, "cosign.pub"), "")
+	f.Fuzz(func(t *testing.T, layer []byte, value string) {
+		_, _ = ParseKeys(string(layer)) // must not panic
+		annotations := map[string]string{}
+		if value != "" {
+			annotations[valueAnnotation] = value
+		}
+		for _, s := range Read(image, layer, annotations) {
+			if own.Verifies(s) && !slices.ContainsFunc(signed, func(real Signature) bool { return real.hash == s.hash }) {
+				t.Fatalf("%q has a valid signature", layer)
+			}
+		}
+	})
+}

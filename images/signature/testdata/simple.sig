@@ -1,0 +1,1 @@
+MEUCIQClow2Q6G7Rb5lRtP+QedzARifOlmHAqmBuRy1ppeVP/QIgLEt+qJGFD5XrMqOy7jbb5rzHaI7Wbiwuj4oZ4QXqAdE=

@@ -1,0 +1,42 @@
+//go:build browser
+
+package browser
+
+import (
+	"pier/api/html"
+	"pier/test/cosign"
+)
+
+// signerExamples are the pages about signatures.
+func signerExamples() []example {
+	signer := func(name string, policies ...string) html.Signer {
+		return html.Signer{
+			Name: name, Keys: cosign.NewKey().Public(), Fingerprints: []string{digestOf(name)[7:]}, Policies: policies,
+		}
+	}
+	tags := []html.Tag{
+		{Name: "1.4", Signed: html.Signed{Signers: []string{"checked", "release"}}, Attached: []string{"Signature"}},
+		{Name: "1.3", Signed: html.Signed{UnknownKey: true}, Attached: []string{"Signature"}},
+		{Name: "debug"},
+	}
+	for i := range tags {
+		t := &tags[i]
+		t.Repository, t.Kind, t.Digest, t.Bytes, t.Moved = "prod/api", html.KindImage, digestOf(t.Name), 48<<20, ago(0)
+	}
+	return []example{
+		{"signers", html.Signers{
+			Rows: []html.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,
+		}, nil},
+		{"signed-tags", html.Tags{
+			Name: "prod/api", Count: 3, Tags: tags,
+			Policy: html.Policy{Signers: []string{"release"}, SignedTags: []string{"v*"}},
+		}, nil},
+		{"signed-policy", html.PolicyForm{
+			Pattern: "prod/**", Values: map[string]string{"signers": "release"},
+			Preview: &html.Preview{
+				Changes: map[string]string{"signers": "release"}, Began: []html.Rule{{Name: "signers", Value: "release"}},
+				Tags: 41, Checked: 41, Blocks: 2, Unsigned: tags[1:],
+			},
+		}, nil},
+	}
+}

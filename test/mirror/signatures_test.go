@@ -1,0 +1,84 @@
+package mirror
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/bubble"
+	"pier/test/cosign"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+// demandSignatures lets anonymous clients pull the copies that the returned key has signed.
+func (s *site) demandSignatures() cosign.Key {
+	key, ctx, control := cosign.NewKey(), s.T.Context(), s.Leader().Control()
+	s.Must(client.AddUser.Run(ctx, control, client.UserRequest{Name: "root", Password: "a long password"}))
+	s.Must(client.AddGrant.Run(ctx, control, client.Grant{Subject: "anonymous", Right: "pull", Pattern: "**"}))
+	s.Must(client.AddSigner.Run(ctx, control, client.Signer{Name: "vendor", Keys: []string{key.Public()}}))
+	s.Must(client.SetPolicy.Run(ctx, control, client.Policy{Pattern: "hub/**", Signers: []string{"vendor"}}))
+	time.Sleep(time.Second)
+	return key
+}
+
+func (s *site) putArtifact(repo string, a cosign.Artifact) { s.hub.Put(repo, a.Tag, a.Body(), a.Blobs) }
+
+// wantStatus checks the answers of all nodes to a HEAD and then to a GET.
+func (s *site) wantStatus(status int, img harness.Image, ref string) {
+	s.T.Helper()
+	for _, method := range []string{http.MethodHead, http.MethodGet} {
+		for _, x := range s.Nodes {
+			_, _, err := x.Want(status, method, "/v2/"+img.Repo+"/manifests/"+ref, nil)
+			s.Must(err)
+		}
+	}
+}
+
+func TestCopiesNeedSignatures(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		key := s.demandSignatures()
+		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
+		old, unsigned := s.publish("app", "old", 100), s.publish("app", "debug", 100)
+		signature := key.SignWithTag(old.Digest)
+		s.putArtifact("app", key.Sign(index.Digest))
+		s.putArtifact("app", signature)
+		s.putArtifact("app", cosign.NewKey().Sign(unsigned.Digest))
+
+		s.wantStatus(200, old, signature.Tag)
+		s.wantStatus(200, old, old.Digest.String())
+		s.wantStatus(200, index, "1")
+		s.wantStatus(200, index, platforms[1].Digest.String())
+		s.wantStatus(403, unsigned, "debug")
+		asked := s.hub.Count()
+		s.wantStatus(403, unsigned, unsigned.Digest.String())
+		if more := s.hub.Count() - asked; more > 0 {
+			t.Errorf("refused pulls have caused %d more requests to the upstream", more)
+		}
+
+		s.putArtifact("app", key.Sign(unsigned.Digest))
+		time.Sleep(2 * time.Minute)
+		s.wantStatus(200, unsigned, "debug")
+	})
+}
+
+// While the upstream fails, a tag falls back to its last whole image. That image needs a signature too.
+func TestFallbackNeedsSignatures(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		unsigned := s.publish("app", "1", 100)
+		s.Must(s.Nodes[0].Pull(unsigned))
+		key := s.demandSignatures()
+		next := s.publish("app", "1", 100)
+		s.putArtifact("app", key.Sign(next.Digest))
+		time.Sleep(2 * time.Minute)
+		s.wantStatus(200, next, "1") // without its layers
+
+		s.hub.Fail(upstream.Status(500))
+		time.Sleep(2 * time.Minute)
+		s.wantStatus(503, unsigned, "1")
+		s.wantStatus(200, next, next.Digest.String())
+	})
+}
