@@ -37,6 +37,7 @@ type ManifestInfo struct {
 	Size      int64
 	ImageSize int64 // of the manifest and everything that it lists
 	Created   time.Time
+	By        string    // the user that first pushed it; empty for anonymous callers
 	Pulled    time.Time // exact to ten minutes; zero if never
 }
 
@@ -50,6 +51,7 @@ type manifestRecord struct { // decodeSummary relies on the order of the first f
 	Subject         hash
 	Needs           []hash // see Parsed
 	Partial         bool   // the repository may lack what it references: it is a copy, or a sparse index
+	By              string
 }
 
 var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
@@ -196,7 +198,9 @@ func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte, partial bo
 	if c.has(bucketManifests, r.key(string(h))) {
 		return
 	}
-	rec := manifestRecord{MediaType: p.MediaType, Size: p.Size, ImageSize: p.Size, Created: c.now, Partial: partial}
+	rec := manifestRecord{
+		MediaType: p.MediaType, Size: p.Size, ImageSize: p.Size, Created: c.now, Partial: partial, By: c.by,
+	}
 	if p.Subject != "" {
 		rec.Subject = hashOf(p.Subject)
 	}
@@ -515,6 +519,7 @@ func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
 	}
 	out := ManifestInfo{
 		Digest: d, MediaType: rec.MediaType, Size: rec.Size, ImageSize: rec.ImageSize, Created: FromMillis(rec.Created),
+		By: rec.By,
 	}
 	if pulled := tx.Bucket(bucketPulls).Get(k); pulled != nil {
 		out.Pulled = FromMillis(binary.BigEndian.Uint64(pulled))
