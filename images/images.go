@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -46,6 +48,8 @@ type Images struct {
 	Leases    *Leases
 	// Signatures verifies signatures. Manifests asks it about each pull and each tag.
 	Signatures *Signatures
+	// Reports reads what is attached to images.
+	Reports *report.Reader
 	// Log reads and changes the rest of the state for a Caller, such as users and policies.
 	Log *GuardedLog
 	// Parsing limits how many bytes are parsed at a time. Other work that keeps a core busy can share it.
@@ -82,6 +86,9 @@ func New(cfg Config) *Images {
 		}},
 		Manifests: manifests, Signatures: manifests.signatures,
 		Leases: s.leases, Log: s.log, Parsing: parsing,
+		Reports: report.NewReader(cfg.State, func(ctx context.Context, b model.Blob) (io.ReadCloser, error) {
+			return cfg.Blobs.Open(ctx, b, true)
+		}),
 		collector: collector{
 			state: cfg.State, log: cfg.Log, leases: s.leases, audit: cfg.AuditRetention, logger: cfg.Logger,
 		},

@@ -35,12 +35,12 @@ var arrows = map[string][]string{
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
 		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
-		"images/signature",
+		"images/report", "images/signature",
 	},
 	"api/html": {},
 	"api/ui": {
 		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request", "fsm",
-		"images",
+		"images", "images/report",
 	},
 	"cluster": {
 		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
@@ -51,7 +51,8 @@ var arrows = map[string][]string{
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "fsm", "images", "images/mirror",
 	},
-	"images":           {"blobsync", "cluster", "fsm", "images/signature"},
+	"images":           {"blobsync", "cluster", "fsm", "images/report", "images/signature"},
+	"images/report":    {"fsm"},
 	"images/signature": {},
 	"images/layout":    {"fsm", "images/mirror"},
 	"images/mirror":    {"blobsync", "fsm", "images", "images/signature"},

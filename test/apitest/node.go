@@ -124,6 +124,8 @@ func (n *Node) renewMirror() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	work.Go(func() { _ = m.Run(ctx) })
+	reports := n.Images.Reports
+	work.Go(func() { _ = reports.Run(ctx) })
 	n.Mirror, n.stopMirror = m, func() {
 		cancel()
 		work.Wait()

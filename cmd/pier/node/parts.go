@@ -117,7 +117,8 @@ func (p *parts) doctor() *doctor.Doctor {
 func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, run := range append(p.disks.workers(),
-		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.mirror.Run, p.addFirstUser) {
+		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.images.Reports.Run,
+		p.mirror.Run, p.addFirstUser) {
 		group.Go(func() error { return run(ctx) })
 	}
 	if err := group.Wait(); !errors.Is(err, context.Canceled) {

@@ -1,0 +1,217 @@
+package report
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+)
+
+func file(t testing.TB, name string) string {
+	t.Helper()
+	data, err := os.ReadFile("testdata/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+func statement(predicateType, predicate string) string {
+	return fmt.Sprintf(`{"_type":"https://in-toto.io/Statement/v1","predicateType":%q,"predicate":%s}`,
+		predicateType, predicate)
+}
+
+func envelope(payload string) string {
+	return fmt.Sprintf(`{"payloadType":"application/vnd.in-toto+json","payload":%q,"signatures":[]}`,
+		base64.StdEncoding.EncodeToString([]byte(payload)))
+}
+
+// These documents follow the formats of Trivy, BuildKit and GitHub. They aren't real output.
+const (
+	trivySARIF = `{"runs":[{"tool":{"driver":{"name":"Trivy","rules":[{"id":"CVE-1",
+		"help":{"text":"Vulnerability CVE-1\nSeverity: HIGH\nPackage: libssl3\nFixed Version: 3.1"}}]}},"results":[
+		{"ruleId":"CVE-1","message":{"text":"Package: openssl\nInstalled Version: 3.0\nSeverity: HIGH"}}]}]}`
+	trivySBOM = `{"bomFormat":"CycloneDX","metadata":{"tools":[{"name":"trivy"}]},"vulnerabilities":[],
+		"components":[{"group":"@a","name":"b","components":[{"name":"c"}]}]}`
+	buildKit = `{"builder":{"id":"ci"},"materials":[{"uri":"pkg:docker/debian@12","digest":{"sha256":"00"}}],"metadata":
+		{"https://mobyproject.org/buildkit@v1#metadata":{"vcs":{"source":"https://git.lan/app","revision":"abc"}}}}`
+	gitHub = `{"buildDefinition":{"resolvedDependencies":[{"uri":"git+https://git.lan/app","digest":{"gitCommit":"abc"}}]},
+		"runDetails":{"builder":{"id":"ci"}}}`
+)
+
+func TestParse(t *testing.T) {
+	packages := []Package{
+		{"flask", "2.3.2", "BSD-3-Clause"}, {"pyopenssl", "24.0.0", "Apache-2.0"}, {"requests", "2.31.0", "Apache-2.0"},
+	}
+	findings := []Finding{
+		{"CVE-2026-1234", Critical, "flask", "2.3.2", "2.3.9", "An invented flaw lets a request run code."},
+		{"CVE-2026-2345", High, "requests", "2.31.0", "2.32.9", "An invented flaw leaks a header."},
+		{"CVE-2026-3456", Low, "requests", "2.31.0", "", "An invented flaw without a fix."},
+	}
+	const grype = "grype 0.121.3"
+	counts := Counts{Critical: 1, High: 1, Low: 1}
+	scan := Report{Format: "CycloneDX", Tool: grype, Scanned: true, Findings: findings, Counts: counts, Packages: packages}
+	log := Report{Format: "SARIF", Tool: grype, Scanned: true, Findings: findings, Counts: counts}
+	built := Report{Format: "SLSA", Provenance: &Provenance{"ci", "https://git.lan/app", "abc"}}
+	for _, c := range []struct {
+		document string
+		want     Report
+	}{
+		{file(t, "grype.cdx.json"), scan},
+		{file(t, "cosign.bundle.json"), scan},
+		{file(t, "grype.sarif.json"), log},
+		{statement("vuln", `{"scanner":{"result":`+file(t, "grype.sarif.json")+`}}`), log},
+		{file(t, "grype-none.cdx.json"), Report{Format: "CycloneDX", Tool: grype, Scanned: true}},
+		{file(t, "syft.cdx.json"), Report{Format: "CycloneDX", Tool: "syft 1.57.1", Packages: packages}},
+		{file(t, "syft.spdx.json"), Report{Format: "SPDX", Tool: "syft-1.57.1", Packages: packages}},
+		{trivySBOM, Report{Format: "CycloneDX", Tool: "trivy", Packages: []Package{{Name: "@a/b"}, {Name: "c"}}}},
+		{trivySARIF, Report{Format: "SARIF", Tool: "Trivy", Scanned: true, Counts: Counts{High: 1}, Findings: []Finding{
+			{"CVE-1", High, "openssl", "3.0", "3.1", "Package: openssl Installed Version: 3.0 Severity: HIGH"},
+		}}},
+		{statement("https://slsa.dev/provenance/v0.2", buildKit), built},
+		{statement("https://slsa.dev/provenance/v1", gitHub), built},
+	} {
+		wrapped := c.document
+		if !strings.Contains(wrapped, "redicateType") && !strings.Contains(wrapped, "dsseEnvelope") {
+			wrapped = statement("any", wrapped)
+		}
+		for _, document := range []string{c.document, wrapped, envelope(wrapped)} {
+			if got, err := Parse([]byte(document)); err != nil || !reflect.DeepEqual(*got, c.want) {
+				t.Errorf("%.200s\n got %+v, %v\nwant %+v", document, got, err, c.want)
+			}
+		}
+	}
+}
+
+func TestHostileDocuments(t *testing.T) {
+	many := func(element string, n int) string { return "[" + strings.Repeat(element+",", n) + element + "]" }
+	for document, want := range map[string]error{
+		`{"name":"other"}`: ErrFormat,
+		statement("https://sigstore.dev/cosign/sign/v1", "{}"):      ErrFormat,
+		envelope(envelope(envelope(envelope(trivySBOM)))):           ErrFormat,
+		`{"bomFormat":"CycloneDX","components":[`:                   ErrInvalid,
+		`{"bomFormat":"CycloneDX","components":7}`:                  ErrInvalid,
+		strings.Repeat("[", 1<<20):                                  ErrInvalid,
+		trivySBOM + strings.Repeat(" ", MaxSize):                    errTooLarge,
+		`{"spdxVersion":"\"[","packages":` + many("0", 1<<21) + "}": errTooMany,
+
+		`{"bomFormat":"CycloneDX","vulnerabilities":[{"affects":` + many("{}", maxEntries) + "}]}": errTooMany,
+	} {
+		data := []byte(document)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := Parse(data)
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, want) || used > 2*MaxSize {
+			t.Errorf("%.60s: got %v after allocating %d bytes, want %v", document, err, used, want)
+		}
+	}
+}
+
+func archive(t *testing.T, files ...string) []byte {
+	var out bytes.Buffer
+	packed := gzip.NewWriter(&out)
+	w := tar.NewWriter(packed)
+	for f := range slices.Chunk(files, 2) {
+		err := w.WriteHeader(&tar.Header{Name: f[0], Size: int64(len(f[1]))})
+		if _, failed := w.Write([]byte(f[1])); err != nil || failed != nil {
+			t.Fatal(err, failed)
+		}
+	}
+	if err := errors.Join(w.Close(), packed.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return out.Bytes()
+}
+
+func TestParseChart(t *testing.T) {
+	want := Chart{"The shop's web server", "1.0", "# Web\n\nSet `replicas` to <b>2</b> or more.\n", "replicas: 1\n"}
+	if r, err := ParseChart([]byte(file(t, "chart.tgz"))); err != nil || *r.Chart != want {
+		t.Errorf("got %+v, %v", r, err)
+	}
+	r, err := ParseChart(archive(t, "a/charts/b/values.yaml", "of another chart", "a/Chart.yaml", "name: a",
+		"a/README.md", strings.Repeat("x", 2*maxChartFile)))
+	if err != nil || r.Chart.Values != "" || r.Chart.Readme != strings.Repeat("x", maxChartFile)+"…" {
+		t.Errorf("a long README and a dependency: %v", err)
+	}
+	for name, data := range map[string][]byte{
+		"no archive": []byte("x"), "no Chart.yaml": archive(t, "a/values.yaml", "x"),
+		"bomb": archive(t, "a/Chart.yaml", "name: a", "a/zeros", string(make([]byte, MaxSize))),
+	} {
+		if _, err := ParseChart(data); !errors.Is(err, ErrInvalid) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestCacheIsBounded(t *testing.T) {
+	result := parsed{report: &Report{Chart: &Chart{Readme: strings.Repeat("x", 5000)}}}
+	c := newCache(2*5000 + 3000)
+	for _, name := range []digest.Digest{"a", "b", "b", "a", "c"} {
+		c.add(cacheKey{digest: name}, result)
+	}
+	for name, want := range map[digest.Digest]bool{"a": true, "b": false, "c": true} {
+		if _, ok := c.get(cacheKey{digest: name}); ok != want {
+			t.Errorf("%s is cached: %v", name, ok)
+		}
+	}
+}
+
+// fuzz checks that a parser returns one of its errors, or a report that is sorted, counted and has short texts.
+func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
+	for _, seed := range seeds {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := parse(data)
+		if errors.Is(err, ErrFormat) || errors.Is(err, ErrInvalid) {
+			return
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		texts, counts := []string{r.Tool}, Counts{}
+		for i, found := range r.Findings {
+			texts = append(texts, found.ID, found.Package, found.Version, found.Fixed, found.Title)
+			if counts[found.Severity]++; i > 0 && found.Severity > r.Findings[i-1].Severity {
+				t.Errorf("finding %d is worse than the one before it", i)
+			}
+		}
+		for _, p := range r.Packages {
+			texts = append(texts, p.Name, p.Version, p.License)
+		}
+		if counts != r.Counts || slices.ContainsFunc(texts, func(s string) bool { return len(s) > maxText+len("…") }) {
+			t.Errorf("wrong counts or a long text: %+v", r)
+		}
+	})
+}
+
+func FuzzCycloneDX(f *testing.F) {
+	fuzz(f, Parse, file(f, "grype.cdx.json"), trivySBOM)
+}
+
+func FuzzSPDX(f *testing.F) { fuzz(f, Parse, file(f, "syft.spdx.json")) }
+
+func FuzzSARIF(f *testing.F) {
+	fuzz(f, Parse, file(f, "grype.sarif.json"), trivySARIF)
+}
+
+func FuzzProvenance(f *testing.F) {
+	fuzz(f, Parse, statement("https://slsa.dev/provenance/v0.2", buildKit),
+		statement("https://slsa.dev/provenance/v1", gitHub))
+}
+
+func FuzzWrappers(f *testing.F) {
+	fuzz(f, Parse, file(f, "cosign.bundle.json"), envelope(statement("any", trivySBOM)))
+}
+
+func FuzzChart(f *testing.F) { fuzz(f, ParseChart, file(f, "chart.tgz")) }
