@@ -77,6 +77,7 @@ func New(
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
 	cfg.Signatures = all.Signatures
+	cfg.Reports = all.Reports
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
 		return client.Scrub{
@@ -103,7 +104,7 @@ func New(
 	var err error
 	a.ui, err = ui.New(ui.Config{
 		Node: cfg.Node, Version: cfg.Version, CA: cfg.CA, OpenBlob: cfg.OpenBlob, Status: cluster.Status,
-		Ready: func() error { return a.cfg.Ready(false) },
+		Ready: func() error { return a.cfg.Ready(false) }, Reports: cfg.Reports,
 	}, state, control, a.admin)
 	return a, err
 }

@@ -48,6 +48,7 @@ var calls = map[string]string{
 	"GET /login": everybody,
 
 	"GET /repositories":        anyToken,
+	"GET /find":                anyToken,
 	"GET /why":                 anyToken,
 	"GET /host":                anyToken,
 	"GET /digest":              pullers,

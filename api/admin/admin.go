@@ -17,6 +17,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -46,6 +47,8 @@ type Options struct {
 	Audit          *audit.Log
 	// OpenBlob opens a blob from this node or another one.
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
+	// Reports reads what is attached to images.
+	Reports *report.Reader
 	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if half of the nodes' disks are full.
 	EnsureSpace func(ctx context.Context, n int64) error
 	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.
@@ -60,8 +63,9 @@ type Options struct {
 
 // Admin answers the admin API.
 type Admin struct {
-	// Repositories and Doctor are exported for web pages that have already authorized their visitor.
+	// Repositories, Finder and Doctor are exported for web pages that have already authorized their visitor.
 	Repositories Repositories
+	Finder       Finder
 	Doctor       Doctor
 
 	access *access.Control
@@ -82,6 +86,7 @@ func New(
 			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
 			Signatures: o.Signatures,
 		},
+		Finder: Finder{state: state, reports: o.Reports},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
 			upstreams: upstreams{m, o.URL}, signers: signers,
@@ -92,6 +97,7 @@ func New(
 	}
 	a.routes = slices.Concat(
 		a.Repositories.routes(),
+		a.Finder.routes(),
 		a.Doctor.routes(),
 		accounts{state: state, now: control.Now}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),

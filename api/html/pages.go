@@ -54,6 +54,7 @@ type Tag struct {
 	Bytes      int64
 	Moved      time.Time
 	By         string
+	Reports    *Reports // nil if the page shows none
 }
 
 // Repository is a line of Repositories. Newest is the newest tag, or nil if there are no tags.
@@ -180,7 +181,9 @@ type Image struct {
 	Reference     string // what the visitor asked for: a tag or a digest
 	Type          string // media type, for content that has no platform
 	Platform      string
-	Bytes         int64 // size of the image for Platform
+	Bytes         int64     // size of the image for Platform
+	Subject       string    // the reference of the image that this manifest is attached to, or empty
+	Artifact      *Artifact // nil for an image, which has Layers
 	Layers        []Layer
 	Configuration []Fact
 	Variables     []Fact

@@ -12,7 +12,8 @@ import (
 
 // TestEveryTextHasKorean finds the texts in the templates and in this package, and the Korean ones that nothing uses.
 func TestEveryTextHasKorean(t *testing.T) {
-	used := map[string]bool{}
+	used, korean := map[string]bool{}, maps.Clone(korean)
+	maps.Copy(korean, koreanReports)
 	for _, name := range []string{ // texts that templates get as values
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
 		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",
@@ -21,6 +22,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 		"the user's provider was removed",
 		"just now", "%d min ago", "%d h ago", "%d days ago", "%d weeks ago", "%d months ago", "%d years ago",
 		"%d days", "%d hours",
+		"critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",
 	} {
 		used[name] = true
 	}

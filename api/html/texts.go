@@ -1,11 +1,14 @@
 package html
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // translate returns a text in a language. English texts are their own keys.
 func translate(language, text string, values ...any) string {
-	if language == "ko" && korean[text] != "" {
-		text = korean[text]
+	if known := cmp.Or(korean[text], koreanReports[text]); language == "ko" && known != "" {
+		text = known
 	} else if language == "ko" {
 		text = translateMessage(text)
 	}
@@ -15,7 +18,7 @@ func translate(language, text string, values ...any) string {
 	return fmt.Sprintf(text, values...)
 }
 
-// korean has the Korean of every text of the pages.
+// korean has the Korean of every text of the pages that koreanReports lacks.
 var korean = map[string]string{
 	"%d h ago":      "%d시간 전",
 	"%d min ago":    "%d분 전",

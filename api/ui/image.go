@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/report"
 	"pier/internal/model"
 )
 
@@ -41,6 +43,7 @@ type imageViews struct {
 	platforms  func(context.Context, fsm.Repo, fsm.Move) []string
 	isCopy     func(fsm.Repo) bool
 	signatures *images.Signatures
+	reports    *report.Reader
 }
 
 func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (html.Body, error) {
@@ -68,7 +71,7 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	if err != nil {
 		return nil, err
 	}
-	out.Tag = html.Tag{Repository: string(ref.repo), Digest: ref.digest.String(), Moved: info.Created}
+	out.Tag = html.Tag{Repository: string(ref.repo), Digest: ref.digest.String(), Moved: info.Created, By: info.By}
 	out.Bytes = info.ImageSize
 	out.Aliases = slices.DeleteFunc(im.namesOf(ref.repo, ref.digest), func(name string) bool {
 		return name == string(ref.tag)
@@ -78,14 +81,20 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	}
 	out.Attachments, out.More = im.attachments(ref.repo, ref.digest)
 	m := im.manifest(ref.repo, ref.digest, maxShownManifest)
-	out.Kind = m.kind()
+	out.Kind, out.Subject = m.kind(), im.subjectOf(s, ref.repo, ref.digest, m)
 	if len(m.Manifests) > 0 {
 		m = im.choosePlatform(&out, ref.repo, m, r.URL.Query().Get("platform"))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
 	defer cancel()
-	im.describe(ctx, &out, ref.repo, m)
 	out.Signed = im.signed(ctx, ref.repo, ref.digest)
+	if out.Kind != html.KindImage {
+		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
+		out.Artifact = im.artifact(ctx, ref.repo, info, m, int(from))
+	} else {
+		im.describe(ctx, &out, ref.repo, m)
+		out.Reports = im.imageReports(ctx, ref.repo, ref.digest, out.Platform)
+	}
 	if out.Platform == "" {
 		out.Type = cmp.Or(m.ArtifactType, m.Config.MediaType, info.MediaType)
 	}
@@ -171,6 +180,7 @@ type manifest struct {
 	ArtifactType string            `json:"artifactType"`
 	Config       fsm.Descriptor    `json:"config"`
 	Layers       []fsm.Descriptor  `json:"layers"`
+	Subject      fsm.Descriptor    `json:"subject"`
 	Annotations  map[string]string `json:"annotations"`
 	Manifests    []struct {
 		fsm.Descriptor
@@ -194,6 +204,11 @@ func (im imageViews) manifest(repo fsm.Repo, d digest.Digest, limit int64) (out 
 func (m manifest) kind() html.Kind {
 	switch m.Config.MediaType {
 	case "", "application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json":
+		// cosign 2 and BuildKit give their attachments the configuration type of an image.
+		isArchive := func(l fsm.Descriptor) bool { return !strings.HasSuffix(l.MediaType, "json") }
+		if len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, isArchive) {
+			return html.KindFile
+		}
 		return html.KindImage
 	case "application/vnd.cncf.helm.config.v1+json":
 		return html.KindChart
@@ -368,6 +383,7 @@ func (im imageViews) attachments(repo fsm.Repo, d digest.Digest) (out []html.Att
 // kindOf returns what kind of attachment an artifact type stands for, and its format if that is known.
 func kindOf(artifactType string) (kind, format string) {
 	for _, k := range []struct{ part, kind, format string }{
+		{"sarif", "Report", "SARIF"},
 		{"spdx", "SBOM", "SPDX"}, {"cyclonedx", "SBOM", "CycloneDX"}, {"syft", "SBOM", "Syft"}, {"sbom", "SBOM", ""},
 		{"slsa", "Attestation", "SLSA"}, {"in-toto", "Attestation", "in-toto"}, {"dsse", "Attestation", "DSSE"},
 		{".att", "Attestation", ""}, {"sigstore", "Signature", "Sigstore"}, {"cosign", "Signature", "cosign"},

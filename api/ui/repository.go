@@ -107,6 +107,9 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		if i := slices.Index(row.Aliases, string(t.Tag)); i >= 0 && out.Sort != "" { // the order must be visible
 			row.Name, row.Aliases[i] = row.Aliases[i], row.Name
 		}
+		if row.Kind == html.KindImage {
+			row.Reports = p.images.listedScan(repo, t.Digest)
+		}
 		out.Tags = append(out.Tags, row)
 	}
 	return out, nil

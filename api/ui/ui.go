@@ -19,6 +19,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -42,9 +43,10 @@ type Config struct {
 	Version string
 	// Ready returns nil if this node can serve pulls. Otherwise it returns why not.
 	Ready func() error
-	// CA and OpenBlob are the same as in admin.Options.
+	// CA, OpenBlob and Reports are the same as in admin.Options.
 	CA       func() (*certs.CA, error)
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
+	Reports  *report.Reader
 	// Status returns the status of the cluster.
 	Status func(ctx context.Context) (client.Status, error)
 }
@@ -83,10 +85,14 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 		return nil
 	}))
 	p.routeLogin()
-	details := imageViews{state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms, isCopy: p.isCopy}
-	details.signatures = calls.Repositories.Signatures
+	details := imageViews{
+		state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms, isCopy: p.isCopy,
+		signatures: calls.Repositories.Signatures, reports: cfg.Reports,
+	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
+	fileDownloads{p, details}.route()
+	findPage{p}.route()
 	repositoryForms{p}.route()
 	policyPages{p}.route()
 	signerPages{p}.route()

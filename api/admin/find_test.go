@@ -1,0 +1,122 @@
+package admin_test
+
+import (
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// pushDescribed pushes an image, and attaches a document unless it is nil.
+func pushDescribed(f *apitest.Fixture, repo, tag string, document []byte) digest.Digest {
+	f.Helper()
+	d := f.PushConfigured(repo, tag, "application/vnd.oci.image.config.v1+json", "{}", tag)
+	if document != nil {
+		f.PushFile(repo, apitest.File{Type: "application/vnd.cyclonedx+json", Content: document, Subject: d})
+	}
+	return d
+}
+
+// findAll returns all pages of a search together, and their number.
+func findAll(f *apitest.Fixture, query string, headers ...string) (all client.Found, pages int) {
+	f.Helper()
+	for ; pages == 0 || all.Next != ""; pages++ {
+		a := f.Do("GET", client.Prefix+"/find?"+query+"&after="+url.QueryEscape(all.Next), nil, headers...)
+		all.Add(apitest.Decode[client.Found](f, f.Want(a, 200, "")))
+	}
+	return all, pages
+}
+
+// scanOf returns a scan report with n packages, which is as verbose as that of grype. Its content depends on serial.
+func scanOf(serial, n int) []byte {
+	var packages []string
+	for i := range n {
+		packages = append(packages, fmt.Sprintf(`{"bom-ref":"%d","name":"package-%d","version":"1.%d","properties":[%s{}]}`,
+			i, i, serial, strings.Repeat(`{"name":"syft:location:0:path","value":"/var/lib/dpkg/status"},`, 15)))
+	}
+	return fmt.Appendf(nil, `{"bomFormat":"CycloneDX","components":[%s],"vulnerabilities":[
+		{"id":"CVE-2026-1234","affects":[{"ref":"0"}]}]}`, strings.Join(packages, ","))
+}
+
+func TestFind(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		read := func(name string) []byte {
+			data, err := os.ReadFile("../../images/report/testdata/" + name)
+			f.Must(data, err)
+			return data
+		}
+		d := pushDescribed(f, "team/app", "1", read("grype.cdx.json"))
+		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: []fsm.Tag{"latest"}})
+		f.PushFile("team/app", apitest.File{Type: "x/y", Content: []byte("x"), Tag: "sha256-" + d.Encoded() + ".sig"})
+		pushDescribed(f, "team/app", "2", read("syft.cdx.json"))
+		pushDescribed(f, "team/web", "1", nil)
+		pushDescribed(f, "team/web", "2", []byte("{"))
+		pushDescribed(f, "secret/app", "1", read("grype.cdx.json"))
+		f.User("root", "admin:**")
+		f.User("alice", "pull:team/**")
+		for query, want := range map[string]string{
+			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0}",
+			"text=CVE-2026-123":  "{4 3 2 1 0}",
+			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0}",
+
+			"text=flask&pattern=team/web":                     "{2 2 2 1 0}",
+			"text=flask&pattern=secret/**":                    "{0 0 0 0 0}",
+			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0}",
+		} {
+			found, _ := findAll(f, query, f.As("alice"))
+			got := ""
+			for _, m := range found.Matches {
+				got += fmt.Sprintf("%s%v %s %s %s; ", m.Repository, m.Tags, m.Package, m.Severity, m.Fixed)
+			}
+			if got += fmt.Sprint(found.Searched); got != want {
+				t.Errorf("%s: got %q, want %q", query, got, want)
+			}
+		}
+		for _, query := range []string{"text=+", "text=a&pattern=team/*"} {
+			f.Want(f.Do("GET", client.Prefix+"/find?"+query, nil, f.As("alice")), 400, "INVALID")
+		}
+	})
+}
+
+func TestFindInPages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		for i := range 12 {
+			pushDescribed(f, fmt.Sprint("app", i%2), fmt.Sprint(i), scanOf(i, 101))
+		}
+		found, pages := findAll(f, "text=package")
+		if len(found.Matches) != 1200 || pages != 3 || found.Searched != (client.Searched{Images: 12, Cut: 12}) {
+			t.Errorf("%d matches on %d pages, %+v", len(found.Matches), pages, found.Searched)
+		}
+	})
+}
+
+// BenchmarkFind searches 1,000 images. Each has its own report with 200 packages, of 200 KB.
+func BenchmarkFind(b *testing.B) {
+	const images = 1000
+	f := apitest.New(b, 1, nil)
+	for i := range images {
+		pushDescribed(f, fmt.Sprint("app", i%50), fmt.Sprint(i), scanOf(i, 200))
+	}
+	for _, cache := range []string{"cold", "warm"} {
+		b.Run(cache, func(b *testing.B) {
+			for b.Loop() {
+				if cache == "cold" {
+					f.Nodes[0].Renew()
+				}
+				if found, _ := findAll(f, "text=CVE-2026-1234"); len(found.Matches) != images {
+					b.Fatalf("%d matches, %+v", len(found.Matches), found.Searched)
+				}
+			}
+		})
+	}
+}

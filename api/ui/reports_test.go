@@ -1,0 +1,123 @@
+package ui_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/report"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+const cycloneDX = "application/vnd.cyclonedx+json"
+
+func document(f *apitest.Fixture, name string) []byte {
+	data, err := os.ReadFile("../../images/report/testdata/" + name)
+	f.Must(data, err)
+	return data
+}
+
+func TestPagesOfReports(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		image := f.PushConfigured("team/app", "1.0", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
+		f.User("root", "admin:**")
+		session := logIn(f, n, "root")
+		attach := func(kind string, content []byte) string {
+			a := apitest.File{Type: kind, Name: "report.json", Content: content, Subject: image, User: "root"}
+			return "/team/app@" + f.PushFile("team/app", a).String()
+		}
+		sbom := attach("application/spdx+json", document(f, "syft.spdx.json"))
+		f.See(n, "/team/app:1.0", 200, session, "Not scanned", "3 packages", "!Findings")
+		f.See(n, "/team/app", 200, session, "not scanned", "!no findings")
+		f.See(n, sbom, 200, session, "pyopenssl", "24.0.0", "Apache-2.0", `Attached to <a href="/team/app:1.0">`)
+
+		hostile := bytes.ReplaceAll(document(f, "grype.sarif.json"), []byte("leaks a header"), []byte("<script>"))
+		attach("application/sarif+json", hostile)
+		f.See(n, "/team/app", 200, session, "reading a report", "!critical", "!not scanned")
+		synctest.Wait()
+		f.See(n, "/team/app", 200, session, "1 critical", "1 high", "1 low", "report pushed", "ago by root")
+		page := f.See(n, "/team/app:1.0", 200, session, "&lt;script&gt;", "2.32.9", "3 packages", "ago by root")
+		if text := string(page.Content); strings.Index(text, "CVE-2026-1234") > strings.Index(text, "CVE-2026-3456") {
+			t.Error("the worst finding isn't first")
+		}
+		f.See(n, "/-/find?text=cve-2026-1234", 200, session, `href="/team/app:1.0"`, "flask", "2.3.9", "searched: 1.")
+
+		broken := attach(cycloneDX, []byte(`{"bomFormat":`))
+		f.See(n, "/team/app:1.0", 200, session, "An attached report can&#39;t be read", "CVE-2026-1234")
+		f.See(n, broken, 200, session, "invalid document", "report.json")
+
+		attach(cycloneDX, document(f, "grype-none.cdx.json"))
+		f.See(n, "/team/app:1.0", 200, session, "no findings", "!CVE-2026-1234", "3 packages")
+	})
+}
+
+// Documents are also found under cosign's tag, and in the attestation manifests that BuildKit adds to an index.
+func TestReportsOfAnIndex(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		entry := func(d digest.Digest, rest string) string {
+			info, err := n.State.StatManifest("app", d)
+			f.Must(info, err)
+			return fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d,%s}`, info.MediaType, d, info.Size, rest)
+		}
+		amd := f.PushConfigured("app", "amd", imageConfig, "{}", "amd")
+		arm := f.PushConfigured("app", "arm", imageConfig, "{}", "arm")
+		built := f.PushFile("app", apitest.File{Type: "application/vnd.in-toto+json", Content: []byte(
+			`{"predicateType":"https://slsa.dev/provenance/v0.2","predicate":{"invocation":{"configSource":
+			{"uri":"https://git.lan/app","digest":{"sha1":"c0ffee"}}}}}`)})
+		scan := f.PushFile("app", apitest.File{
+			Type: "application/vnd.dsse.envelope.v1+json", Content: document(f, "cosign.bundle.json"),
+			Tag: "sha256-" + arm.Encoded() + ".att",
+		})
+		index := `{"schemaVersion":2,"manifests":[` + entry(amd, `"platform":{"os":"linux","architecture":"amd64"}`) + "," +
+			entry(arm, `"platform":{"os":"linux","architecture":"arm64"}`) + "," +
+			entry(built, `"platform":{"os":"unknown","architecture":"unknown"},"annotations":{
+				"vnd.docker.reference.type":"attestation-manifest","vnd.docker.reference.digest":"`+amd.String()+`"}`) + "]}"
+		f.Want(f.Do("PUT", "/v2/app/manifests/both", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+
+		f.See(n, "/app:both", 200, "", "https://git.lan/app", "c0ffee", "Not scanned")
+		f.See(n, "/app:both?platform=linux/arm64", 200, "", "CVE-2026-1234", "!c0ffee")
+		f.See(n, "/app?filter=both", 200, "", "1 critical")
+		f.See(n, "/app@"+built.String(), 200, "", "c0ffee", `Attached to <a href="/app:both">`)
+		f.See(n, "/app@"+scan.String(), 200, "", "CVE-2026-1234", `Attached to <a href="/app:arm">`)
+	})
+}
+
+func TestChartsAndDownloads(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.PushFile("team/web", apitest.File{Type: report.ChartType, Content: document(f, "chart.tgz"), Tag: "1"})
+		f.See(n, "/team/web:1", 200, "", "The shop&#39;s web server", "&lt;b&gt;2&lt;/b&gt;", "replicas: 1", ".tgz</a>")
+
+		content := append([]byte("<script>alert(1)</script>"), apitest.RandomBytes(1<<20)...)
+		d := f.PushFile("team/site", apitest.File{Type: "text/html", Name: `../a"b.html`, Content: content, Tag: "1"})
+		f.User("root", "admin:**")
+		f.User("alice", "pull:team/site")
+		f.User("bob", "pull:team/web")
+		alice, bob := logIn(f, n, "alice"), logIn(f, n, "bob")
+		address := "/-/file/team/site@" + d.String() + "?layer=0"
+		f.See(n, "/team/site:1", 200, alice, `href="`+address+`"`, "!Not scanned")
+		got := f.Want(f.Do("GET", address, nil, "Cookie: "+alice), 200, "")
+		f.WantHeader(got, "Content-Type: application/octet-stream", `Content-Disposition: attachment; filename="a\"b.html"`,
+			"X-Content-Type-Options: nosniff", "Content-Security-Policy: default-src 'none'; sandbox")
+		if !bytes.Equal(got.Content, content) {
+			t.Errorf("got %d other bytes", len(got.Content))
+		}
+		f.See(n, address, 401, "")
+		f.See(n, address, 403, bob)
+		f.See(n, strings.Replace(address, "site", "web", 1), 404, bob)
+		f.See(n, strings.Replace(address, "=0", "=1", 1), 404, alice)
+		f.See(n, "/-/file/team/site?layer=0", 404, bob)
+	})
+}
