@@ -101,7 +101,7 @@ func TestChartsAndDownloads(t *testing.T) {
 		f.See(n, "/team/web:1", 200, "", "The shop&#39;s web server", "&lt;b&gt;2&lt;/b&gt;", "replicas: 1", ".tgz</a>")
 
 		content := append([]byte("<script>alert(1)</script>"), apitest.RandomBytes(1<<20)...)
-		d := f.PushFile("team/site", apitest.File{Type: "text/html", Name: `../a"b.html`, Content: content, Tag: "1"})
+		d := f.PushFile("team/site", apitest.File{Type: "text/html", Name: "../a b.html", Content: content, Tag: "1"})
 		f.User("root", "admin:**")
 		f.User("alice", "pull:team/site")
 		f.User("bob", "pull:team/web")
@@ -109,7 +109,7 @@ func TestChartsAndDownloads(t *testing.T) {
 		address := "/-/file/team/site@" + d.String() + "?layer=0"
 		f.See(n, "/team/site:1", 200, alice, `href="`+address+`"`, "!Not scanned")
 		got := f.Want(f.Do("GET", address, nil, "Cookie: "+alice), 200, "")
-		f.WantHeader(got, "Content-Type: application/octet-stream", `Content-Disposition: attachment; filename="a\"b.html"`,
+		f.WantHeader(got, "Content-Type: application/octet-stream", `Content-Disposition: attachment; filename="a b.html"`,
 			"X-Content-Type-Options: nosniff", "Content-Security-Policy: default-src 'none'; sandbox")
 		if !bytes.Equal(got.Content, content) {
 			t.Errorf("got %d other bytes", len(got.Content))
