@@ -107,7 +107,7 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 func fullPolicy(pattern string) Policy {
 	return Policy{
 		Pattern: pattern, Undo: 1, Immutable: []string{"v*"}, Quota: 1 << 30, KeepLast: 2, KeepVersions: 3, KeepUsed: 4,
-		KeepTags: []string{"r*"}, SparseIndexes: true,
+		KeepTags: []string{"r*"}, SparseIndexes: true, Signers: []string{"release"}, SignedTags: []string{"s*"},
 	}
 }
 
@@ -158,15 +158,16 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: fullPolicy("**")})
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}})
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/a", Undo: 7}})
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}})
 	applied, rules, err := s.PoliciesOf("team/a")
 	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}
+	want.Signers, want.SignedTags = []string{"a"}, []string{"s*"}
 	if err != nil || !reflect.DeepEqual(rules, want) {
 		t.Errorf("the rules are %+v, %v", rules, err)
 	}
 	for i, want := range []Policy{
-		{Pattern: "team/a", Undo: 7}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
-		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true},
+		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
+		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true, SignedTags: []string{"s*"}},
 	} {
 		if want.Generation = applied[i].Generation; !reflect.DeepEqual(applied[i].Policy, want) {
 			t.Errorf("%+v applies, want %+v", applied[i].Policy, want)
