@@ -9,6 +9,9 @@ type TrustRule struct {
 	Issuer string `json:"issuer"` // exactly as in the tokens' iss
 	// CA is the PEM of the issuer's certificate authority; if empty, the system's are used.
 	CA string `json:"ca,omitempty"`
+	// Keys is the issuer's key set (JWKS), for an issuer that nodes can't ask. If it is set, they never contact the
+	// issuer.
+	Keys string `json:"keys,omitempty"`
 	// Insecure allows an issuer without TLS: an attacker on the network can then forge tokens.
 	Insecure bool   `json:"insecure,omitempty"`
 	Audience string `json:"audience"` // that the token must have

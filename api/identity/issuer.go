@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -157,6 +159,10 @@ func (p *issuerCache) lately() (fault error, soon bool) {
 }
 
 func (p *issuerCache) fetch(ctx context.Context) (document, []jose.JSONWebKey, error) {
+	if p.issuer.Keys != "" {
+		keys, err := parseKeys(strings.NewReader(p.issuer.Keys))
+		return document{Algorithms: asymmetric}, keys, err
+	}
 	var doc document
 	provider, err := oidc.NewProvider(ctx, p.issuer.URL)
 	if err == nil {
@@ -318,6 +324,8 @@ type Issuer struct {
 	URL string // exactly as in the tokens' iss claim
 	// CA is the PEM certificate of the issuer's CA. Empty means the system's CAs.
 	CA string
+	// Keys is a key set (RFC 7517). If it is set, it replaces the issuer's own, and the issuer is never contacted.
+	Keys string
 	// Insecure allows HTTP, which lets anyone between the issuer and the node forge tokens.
 	Insecure bool
 }
@@ -334,8 +342,26 @@ func (i Issuer) Validate() error {
 		faults = append(faults,
 			fmt.Errorf("issuer %s: without TLS others can forge tokens; use https, or set --insecure-http", i.URL))
 	}
+	if i.Keys != "" {
+		faults = append(faults, checkKeys(i.Keys))
+	}
 	_, err = rootsOf(i.CA)
 	return errors.Join(append(faults, err)...)
+}
+
+// checkKeys returns an error unless a key set has a usable key. It refuses secret keys, since the rule is listed.
+func checkKeys(text string) error {
+	var set struct{ Keys []struct{ D, K string } } // the secret parts of asymmetric and symmetric keys
+	_, err := parseKeys(strings.NewReader(text))
+	if err = cmp.Or(err, json.Unmarshal([]byte(text), &set)); err != nil {
+		return fmt.Errorf("--keys: %w; want a key set such as `kubectl get --raw /openid/v1/jwks` prints", err)
+	}
+	for _, k := range set.Keys {
+		if k.D != "" || k.K != "" {
+			return errors.New("--keys: the key set has a secret key; give only public keys")
+		}
+	}
+	return nil
 }
 
 // mayReach reports whether a node may contact the URL: by HTTPS, on its own machine, or if Insecure is set.

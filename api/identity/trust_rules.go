@@ -69,7 +69,9 @@ func ParseRule(r client.TrustRule, generation uint64) (Rule, error) {
 }
 
 // TokenIssuer returns the issuer of the tokens.
-func (r Rule) TokenIssuer() Issuer { return Issuer{URL: r.Issuer, CA: r.CA, Insecure: r.Insecure} }
+func (r Rule) TokenIssuer() Issuer {
+	return Issuer{URL: r.Issuer, CA: r.CA, Keys: r.Keys, Insecure: r.Insecure}
+}
 
 // parseClaim parses NAME=PATTERN. The name is that of a top-level claim and may contain any character but =.
 func parseClaim(s string) (claim, error) {

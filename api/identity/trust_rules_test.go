@@ -1,9 +1,19 @@
 package identity
 
 import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/client"
 )
@@ -141,5 +151,46 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 	}
 	if rule.Admits(c) == nil {
 		t.Error("a nasty pattern matches")
+	}
+}
+
+// Kubernetes clusters have the same issuer by default, and nodes can't reach it. Only the keys tell them apart.
+func TestRuleWithKeys(t *testing.T) {
+	const issuer = "https://kubernetes.default.svc.cluster.local"
+	setOf := func(keys ...any) string {
+		var set jose.JSONWebKeySet
+		for _, k := range keys {
+			set.Keys = append(set.Keys, jose.JSONWebKey{Key: k})
+		}
+		text, err := json.Marshal(set)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	ours := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{1}, ed25519.SeedSize))
+	theirs := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{2}, ed25519.SeedSize))
+	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
+		"iss": issuer, "aud": "r", "sub": "s", "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix(),
+	}).SignedString(ours)
+	if err != nil {
+		t.Fatal(err)
+	}
+	issuers := NewIssuers(time.Now)
+	issuers.Dial = func(context.Context, string, string) (net.Conn, error) {
+		t.Error("the issuer was contacted")
+		return nil, net.ErrClosed
+	}
+	for keys, want := range map[string]string{
+		setOf(theirs.Public(), ours.Public()): "<nil>", setOf(theirs.Public()): "fits its signature",
+		setOf(ours.Public(), theirs): "has a secret key", `{"keys":[]}`: "want a key set",
+	} {
+		rule, err := ParseRule(client.TrustRule{Issuer: issuer, Keys: keys, Audience: "r", AnyJob: true}, 1)
+		if err == nil {
+			_, err = issuers.Verify(t.Context(), rule.TokenIssuer(), token)
+		}
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", keys, err, want)
+		}
 	}
 }
