@@ -137,7 +137,7 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
 		newFsck(), newBackup(), newRestoreBackup())
 	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())
-	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken())
+	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
 	root.SetVersionTemplate("pier {{.Version}}\n")
 	group(root)
 	finish(root)

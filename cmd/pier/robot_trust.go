@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -52,7 +53,7 @@ func newRobotTrust(o *controlOptions) *cobra.Command {
 
 func newAddTrust(o *controlOptions) *cobra.Command {
 	var r client.TrustRequest
-	ca := ""
+	ca, keys := "", ""
 	cmd := &cobra.Command{
 		Use: "add NAME --issuer URL --audience AUDIENCE --claim CLAIM=PATTERN…", Short: "Add a trust rule",
 		Args: cobra.ExactArgs(1),
@@ -68,6 +69,9 @@ func newAddTrust(o *controlOptions) *cobra.Command {
 			if r.Rule.CA, err = readCA(ca); err != nil {
 				return err
 			}
+			if r.Rule.Keys, err = readKeySet(keys); err != nil {
+				return err
+			}
 			r.Rule.Name = args[0]
 			r.Rule.Robot = cmp.Or(r.Rule.Robot, r.Rule.Name)
 			if err := client.AddTrustRule.Run(cmd.Context(), o.client(), r); err != nil {
@@ -80,6 +84,7 @@ func newAddTrust(o *controlOptions) *cobra.Command {
 	f.StringVar(&r.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
 	f.StringVar(&r.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the tokens' iss")
 	f.StringVar(&ca, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
+	f.StringVar(&keys, "keys", "", "file with the issuer's public keys (JWKS), if the nodes can't ask the issuer")
 	f.StringVar(&r.Rule.Audience, "audience", "", "audience that the job requests the token for")
 	f.StringArrayVar(&r.Rule.Claims, "claim", nil, "CLAIM=PATTERN that must match; repeatable")
 	f.BoolVar(&r.Rule.AnyJob, "any-job", false, "accept every job of the issuer, without --claim")
@@ -87,6 +92,18 @@ func newAddTrust(o *controlOptions) *cobra.Command {
 		"allow an issuer without TLS; an attacker on the network could then log in")
 	f.BoolVar(&r.Replace, "replace", false, "replace an existing rule and end the logins that it allowed")
 	return cmd
+}
+
+// readKeySet returns the content of the file of --keys, or "" for an empty path.
+func readKeySet(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	data, err := os.ReadFile(path)
+	if err == nil && len(data) == 0 { // the rule would have no keys, and the nodes would ask the issuer
+		err = fmt.Errorf("%s is empty; fill it with `kubectl get --raw /openid/v1/jwks`", path)
+	}
+	return string(data), err
 }
 
 func newTestTrust(o *controlOptions) *cobra.Command {
