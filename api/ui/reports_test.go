@@ -121,3 +121,19 @@ func TestChartsAndDownloads(t *testing.T) {
 		f.See(n, "/-/file/team/site?layer=0", 404, bob)
 	})
 }
+
+// A manifest can name a blob of another repository. The cache has that report, but must not reveal it.
+func TestReportOfAnotherRepository(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n, scan := f.Nodes[0], document(f, "grype.cdx.json")
+		f.PushFile("secret", apitest.File{Type: cycloneDX, Content: scan, Tag: "1"})
+		f.See(n, "/secret:1", 200, "", "CVE-2026-1234")
+		body := bytes.Replace(f.Do("GET", "/v2/secret/manifests/1", nil).Content, []byte(`"annotations"`),
+			[]byte(`"urls":["https://example.com/a"],"annotations"`), 1)
+		f.PushBlob(n, "other", []byte("{}"))
+		f.Want(f.Do("PUT", "/v2/other/manifests/1", body, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
+		f.See(n, "/other:1", 200, "", "!CVE-2026-1234")
+		f.See(n, "/-/file/other@"+apitest.DigestOf(body)+"?layer=0", 404, "")
+	})
+}

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	maxManifest  = 256 << 10 // a larger manifest isn't read
-	maxReferrers = 2000      // of one manifest; the newest report is chosen among these
-	maxParts     = 32        // manifests of an index
-	maxDocuments = 20        // attachments and documents that are read for one manifest
+	maxParts     = 32 // manifests of an index
+	maxDocuments = 20 // attachments and documents that are read for one manifest
+	// These bound the work for one image with all its platforms, since a list has many images.
+	maxManifestBytes = 512 << 10
+	maxReferrers     = 4000
 )
 
 // Attached is a document that is attached to an image.
@@ -81,6 +82,13 @@ func IsDocument(artifactType string, layer Layer) bool {
 	return layer.MediaType == ChartType || formatOf(artifactType) != "" || formatOf(layer.MediaType) != ""
 }
 
+// walk reads the attachments of one image. bytes and referrers are how much it may still read.
+type walk struct {
+	*Reader
+	repo             fsm.Repo
+	bytes, referrers int64
+}
+
 // Cached is Summarize for lists: it waits for no document, and leaves those that aren't cached to Run.
 func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 	ended, cancel := context.WithCancel(context.Background())
@@ -91,12 +99,13 @@ func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 // Summarize returns the Summary of an image. For an index, those of its platforms follow. Documents are found among
 // referrers, under cosign's tags, and in BuildKit's attestation manifests. When ctx has ended, only the cache is used.
 func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) []Summary {
-	out := []Summary{r.summarize(ctx, repo, r.attachments(repo, d, nil))}
-	info, err := r.state.StatManifest(repo, d)
+	w := &walk{Reader: r, repo: repo, bytes: maxManifestBytes, referrers: maxReferrers}
+	out := []Summary{w.summarize(ctx, w.attachments(d, nil))}
+	info, err := w.state.StatManifest(w.repo, d)
 	if err != nil || info.MediaType != fsm.TypeOCIIndex && info.MediaType != fsm.TypeDockerList {
 		return out
 	}
-	parts := r.manifest(repo, info).Manifests
+	parts := w.manifest(info).Manifests
 	attestations := map[digest.Digest][]digest.Digest{}
 	for _, part := range parts {
 		if of := part.Annotations.Attests; of != "" && len(attestations[of]) < maxDocuments {
@@ -105,7 +114,7 @@ func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) 
 	}
 	for _, part := range parts {
 		if p := part.Platform; p != nil && part.Annotations.Attests == "" && len(out) <= maxParts {
-			s := r.summarize(ctx, repo, r.attachments(repo, part.Digest, attestations[part.Digest]))
+			s := w.summarize(ctx, w.attachments(part.Digest, attestations[part.Digest]))
 			s.Platform = line(strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/"))
 			out = append(out, s)
 		}
@@ -114,59 +123,68 @@ func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) 
 }
 
 // attachments returns the attachments of a manifest that may hold documents, and the listed ones. The newest is first.
-func (r *Reader) attachments(repo fsm.Repo, d digest.Digest, listed []digest.Digest) (out []attachment) {
+func (w *walk) attachments(d digest.Digest, listed []digest.Digest) (out []attachment) {
 	for _, listed := range listed {
 		out = append(out, attachment{ManifestInfo: fsm.ManifestInfo{Digest: listed}})
 	}
 	referrers := true
 	for _, tag := range fsm.AttachedTags(d) {
-		found, err := r.state.ResolveTag(repo, tag)
+		found, err := w.state.ResolveTag(w.repo, tag)
 		switch _, ending, _ := strings.Cut(string(tag), "."); {
 		case err != nil:
 		case ending == "": // State.Referrers reads the whole index under this tag
-			info, err := r.state.StatManifest(repo, found)
-			referrers = err == nil && info.Size <= maxManifest
+			info, err := w.state.StatManifest(w.repo, found)
+			referrers = err == nil && w.spend(info)
 		case ending != "sig":
 			out = append(out, attachment{ManifestInfo: fsm.ManifestInfo{Digest: found}})
 		}
 	}
-	if seen := 0; referrers {
+	if referrers && w.referrers > 0 {
 		// After an error the image has fewer reports, which counts as not scanned.
-		_ = r.state.Referrers(repo, d, fsm.ReferrerQuery{Brief: true}, func(found fsm.Descriptor) bool {
+		_ = w.state.Referrers(w.repo, d, fsm.ReferrerQuery{Brief: true}, func(found fsm.Descriptor) bool {
 			predicate := found.Annotations["dev.sigstore.bundle.predicateType"]
 			format := formatOf(predicate + " " + found.ArtifactType)
 			if format != "" && predicate != "https://sigstore.dev/cosign/sign/v1" {
 				out = append(out, attachment{fsm.ManifestInfo{Digest: found.Digest}, format})
 			}
-			seen++
-			return seen < maxReferrers
+			w.referrers--
+			return w.referrers > 0
 		})
 	}
 	for i, a := range out {
-		out[i].ManifestInfo, _ = r.state.StatManifest(repo, a.Digest) // a missing one is removed below
+		out[i].ManifestInfo, _ = w.state.StatManifest(w.repo, a.Digest) // a missing one is removed below
 	}
 	out = slices.DeleteFunc(out, func(a attachment) bool { return a.Digest == "" })
 	slices.SortStableFunc(out, func(a, b attachment) int { return b.Created.Compare(a.Created) })
 	return out
 }
 
+// spend reports whether a manifest may still be read, and counts it if so.
+func (w *walk) spend(info fsm.ManifestInfo) bool {
+	if info.Size > w.bytes {
+		return false
+	}
+	w.bytes -= info.Size
+	return true
+}
+
 // manifest returns a parsed manifest. It is empty if the manifest is too large or can't be read.
-func (r *Reader) manifest(repo fsm.Repo, info fsm.ManifestInfo) (out manifest) {
-	if info.Size <= maxManifest {
-		if body, err := r.state.ManifestBody(repo, info.Digest); err == nil {
+func (w *walk) manifest(info fsm.ManifestInfo) (out manifest) {
+	if w.spend(info) {
+		if body, err := w.state.ManifestBody(w.repo, info.Digest); err == nil {
 			_ = json.Unmarshal(body, &out) // fields that don't fit stay empty
 		}
 	}
 	return out
 }
 
-func (r *Reader) summarize(ctx context.Context, repo fsm.Repo, attachments []attachment) (s Summary) {
+func (w *walk) summarize(ctx context.Context, attachments []attachment) (s Summary) {
 	left := maxDocuments
 	for _, a := range attachments {
 		if !s.lacks(a.format) || left == 0 {
 			continue
 		}
-		layers := r.manifest(repo, a.ManifestInfo).Layers
+		layers := w.manifest(a.ManifestInfo).Layers
 		if len(layers) == 0 {
 			left--
 			s.add(a, nil, ErrInvalid)
@@ -174,7 +192,7 @@ func (r *Reader) summarize(ctx context.Context, repo fsm.Repo, attachments []att
 		for _, layer := range slices.Backward(layers) { // cosign appends new attestations
 			if left > 0 {
 				left--
-				report, err := r.Read(ctx, repo, layer)
+				report, err := w.Read(ctx, w.repo, layer)
 				s.add(a, report, err)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -26,10 +27,7 @@ type Chart struct{ Description, AppVersion, Readme, Values string }
 // ErrInvalid.
 func ParseChart(data []byte) (*Report, error) {
 	files, err := chartFiles(data)
-	var about struct {
-		Description string `yaml:"description"`
-		AppVersion  string `yaml:"appVersion"`
-	}
+	var about yaml.Node // for a struct or a map, yaml v3 compares all pairs of keys and keeps an error for each duplicate
 	if err == nil && files["chart.yaml"] == "" {
 		err = errors.New("the archive has no Chart.yaml")
 	}
@@ -40,9 +38,21 @@ func ParseChart(data []byte) (*Report, error) {
 		return nil, fmt.Errorf("%w: %s", ErrInvalid, line(err.Error()))
 	}
 	return &Report{Format: "Helm", Chart: &Chart{
-		Description: line(about.Description), AppVersion: line(about.AppVersion), Readme: files["readme.md"],
-		Values: files["values.yaml"],
+		Description: field(about, "description"), AppVersion: field(about, "appVersion"),
+		Readme: files["readme.md"], Values: files["values.yaml"],
 	}}, nil
+}
+
+// field returns the text under a top-level key of a YAML document, or "".
+func field(document yaml.Node, key string) string {
+	for _, top := range document.Content {
+		for pair := range slices.Chunk(top.Content, 2) {
+			if top.Kind == yaml.MappingNode && pair[0].Value == key {
+				return line(pair[1].Value)
+			}
+		}
+	}
+	return ""
 }
 
 // chartFiles returns the files that ParseChart needs, by their names in lower case.
