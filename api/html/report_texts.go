@@ -44,7 +44,7 @@ var koreanReports = map[string]string{
 	"A report is not read yet. Load this page again.": "아직 읽지 않은 보고서가 있습니다. 페이지를 새로 고치세요.",
 	"Not scanned: no scan report is attached.":        "스캔하지 않음: 첨부된 스캔 보고서가 없습니다.",
 	"Pier searches the newest scan report and SBOM of each tagged image that you may pull.": "" +
-		"풀 권한이 있고 태그가 붙은 각 이미지의 최신 스캔 보고서와 SBOM을 검색합니다.",
+		"pull 권한이 있고 태그가 붙은 각 이미지의 최신 스캔 보고서와 SBOM을 검색합니다.",
 	"Without a scan report or an SBOM: %s.":      "스캔 보고서와 SBOM이 없는 이미지: %s개.",
 	"With an SBOM, but not scanned: %s.":         "SBOM은 있지만 스캔하지 않은 이미지: %s개.",
 	"With a report that can't be read: %s.":      "보고서를 읽을 수 없는 이미지: %s개.",

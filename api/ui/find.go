@@ -21,11 +21,6 @@ func (p findPage) find(r *http.Request, s *access.Session) (html.Body, error) {
 	if in.Text == "" {
 		return html.Find{}, nil
 	}
-	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer scan.Release()
 	found, err := p.admin.Finder.Find(r.Context(), s, in)
 	n := found.Searched
 	out := html.Find{
