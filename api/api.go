@@ -76,7 +76,7 @@ func New(
 	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
-	cfg.Signatures = all.Signatures
+	cfg.Signatures, cfg.ReportInUse = all.Signatures, all.Leases.Report
 	cfg.Reports = all.Reports
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
@@ -97,7 +97,7 @@ func New(
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,
 	})
-	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m})
+	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m}, inUseCollector{state})
 	if !cfg.UI {
 		return a, nil
 	}

@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/test/apitest"
+	"pier/test/cosign"
 )
 
 // discardWriter is a ResponseWriter that counts the body's bytes and discards them.
@@ -161,7 +162,8 @@ func BenchmarkSignedPull(b *testing.B) {
 	for _, name := range []string{"no-policy", "bundle", "tag"} {
 		b.Run(name, func(b *testing.B) {
 			f := apitest.WithAccess(b, 1, nil)
-			key, d := f.AddSigner("release"), f.PushArtifact("prod/app", apitest.Runnable("1"))
+			key, d := cosign.NewKey(), f.PushArtifact("prod/app", apitest.Runnable("1"))
+			f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindSigner, Name: "release", Body: []byte(key.Public())}})
 			if name == "tag" {
 				f.PushArtifact("prod/app", key.SignWithTag(d))
 			} else {

@@ -16,6 +16,9 @@ const ByPolicy = "a policy"
 
 // Retention decides which tags of a repository a policy keeps.
 type Retention struct {
+	// UsedIn returns where the image of a tag runs, or "". Such a tag stays, whatever the policy says. It may be nil.
+	UsedIn func(TagInfo) string
+
 	policy Policy
 	newest map[digest.Digest]bool // the images that KeepLast keeps
 	// KeepVersions keeps the versions from lowest upwards, and all tags of their images.
@@ -105,6 +108,11 @@ func newRetention(p Policy, tags []TagAt) *Retention {
 func (r *Retention) Keeps(t TagInfo) (bool, string) {
 	v, isVersion := ParseVersion(t.Tag)
 	keep, reason := r.decide(t, r.highest[t.Digest] || isVersion && v.Compare(r.lowest) >= 0)
+	if !keep && r.UsedIn != nil {
+		if place := r.UsedIn(t); place != "" {
+			keep, reason = true, "in use in "+place
+		}
+	}
 	switch tag := (versionedTag{TagAt{t.Tag, t.Digest}, v}); {
 	case isVersion && keep && tag.isAbove(r.kept[t.Digest]):
 		r.kept[t.Digest] = tag

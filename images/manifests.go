@@ -32,6 +32,14 @@ type Reference struct {
 	Digest digest.Digest
 }
 
+// String returns REPOSITORY:TAG or REPOSITORY@DIGEST.
+func (r Reference) String() string {
+	if r.Tag != "" {
+		return string(r.Repo) + ":" + string(r.Tag)
+	}
+	return string(r.Repo) + "@" + string(r.Digest)
+}
+
 // Resolved describes the manifest that a Reference names.
 type Resolved struct {
 	fsm.ManifestInfo

@@ -23,9 +23,13 @@ func (c *collector) retain(ctx context.Context) error {
 		if repos, more, err = c.state.Repositories("", after, retentionBatch); err != nil {
 			return err
 		}
+		usage, err := ReadUsage(c.state)
+		if err != nil {
+			return err
+		}
 		for _, name := range repos {
 			after = string(name)
-			switch err := c.retainIn(ctx, name); {
+			switch err := c.retainIn(ctx, name, usage); {
 			case errors.Is(err, model.ErrUnavailable):
 				return err // the other repositories would fail too, each after a long wait
 			case !IsUnknown(err):
@@ -36,12 +40,12 @@ func (c *collector) retain(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (c *collector) retainIn(ctx context.Context, repo fsm.Repo) error {
+func (c *collector) retainIn(ctx context.Context, repo fsm.Repo, usage Usage) error {
 	_, rules, err := c.state.PoliciesOf(repo)
 	if err != nil || !rules.HasRetention() {
 		return err
 	}
-	keep, err := c.state.Retention(repo, rules)
+	keep, err := usage.Retention(c.state, repo, rules)
 	if err != nil {
 		return err
 	}

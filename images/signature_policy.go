@@ -22,13 +22,10 @@ type UnsignedError struct {
 }
 
 func (e *UnsignedError) Error() string {
-	name, signers := string(e.Image.Repo)+":"+string(e.Image.Tag), strings.Join(e.Missing, " and ")
+	name, signers := e.Image.String(), strings.Join(e.Missing, " and ")
 	if e.Tagging {
 		return fmt.Sprintf("%s may only point at an image that is signed by %s (policy %s); push the image by digest "+
 			"or to another tag, sign it, then tag it", name, signers, e.Policy)
-	}
-	if e.Image.Tag == "" {
-		name = string(e.Image.Repo) + "@" + string(e.Image.Digest)
 	}
 	return fmt.Sprintf("%s is not signed by %s (policy %s); sign it with `cosign sign`", name, signers, e.Policy)
 }

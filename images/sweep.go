@@ -38,6 +38,9 @@ func (c *collector) run(ctx context.Context) {
 			return
 		}
 		next := time.Since(began) >= time.Hour
+		if err == nil && next { // leases end only when an hour begins
+			err = c.leases.renewInUse(ctx)
+		}
 		if err == nil {
 			err = c.sweep(ctx, hour, next)
 		}

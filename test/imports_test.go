@@ -71,10 +71,11 @@ var arrows = map[string][]string{
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
 		"cmd/pier/datadir", "fsm",
 	},
-	"cmd/pier/repair": {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
+	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
+	"cmd/pier/workloads": {},
 	"cmd/pier": {
 		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
-		"cmd/pier/node", "cmd/pier/repair", "images/layout",
+		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/layout",
 	},
 	"test/bubble":   {},
 	"test/cosign":   {},

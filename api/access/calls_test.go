@@ -77,6 +77,10 @@ var calls = map[string]string{
 	"POST /signer/remove": admins,
 	"GET /verify":         pullers,
 
+	"GET /in-use":         admins,
+	"POST /in-use/set":    anyToken, // the call itself refuses anonymous callers
+	"POST /in-use/remove": admins,
+
 	"GET /upstreams":        admins,
 	"GET /upstream":         admins,
 	"POST /upstream/add":    admins,

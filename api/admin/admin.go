@@ -55,6 +55,8 @@ type Options struct {
 	Scrub func(now bool) client.Scrub
 	// ReportPulls tells the state which manifests were pulled from this node.
 	ReportPulls func(ctx context.Context) error
+	// ReportInUse stores a list of images in use.
+	ReportInUse func(ctx context.Context, list images.InUseList) error
 	// Signatures verifies images.
 	Signatures *images.Signatures
 	// Collect removes the files of deleted images on this node.
@@ -81,6 +83,7 @@ func New(
 	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
 	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
 	signers := signers{state: state, signatures: o.Signatures}
+	inUse := inUse{rules: rules{state: state, access: control}, mirror: m, report: o.ReportInUse}
 	a := &Admin{
 		Repositories: Repositories{
 			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
@@ -89,7 +92,7 @@ func New(
 		Finder: Finder{state: state, reports: o.Reports},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
-			upstreams: upstreams{m, o.URL}, signers: signers,
+			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse,
 		},
 		access: control,
 		rules:  rules{state: state, access: control},
@@ -108,6 +111,7 @@ func New(
 		names{state: state, access: control}.routes(),
 		policies{rules: a.rules, pulls: pulls, signers: signers}.routes(),
 		signers.routes(),
+		inUse.routes(),
 		pulls.routes(),
 		robots{rules: a.rules, now: control.Now}.routes(),
 		scrub{node: node, state: state, own: o.Scrub}.routes(),

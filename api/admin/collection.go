@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 )
 
 // collection reports on garbage collection, and runs it on request.
@@ -82,6 +84,9 @@ const maxRounds = 10
 func (c collection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
+	if err := checkUntagged(c.state, fsm.Repo(in.Repository)); err != nil {
+		return client.Collected{}, err
+	}
 	return c.sweep(ctx, s, fsm.Sweep{Repo: fsm.Repo(in.Repository), Trash: in.Trash}, 0)
 }
 
@@ -171,19 +176,26 @@ func (c collection) sweep(
 }
 
 func (c collection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
+	usage, err := images.ReadUsage(c.state)
+	if err != nil {
+		return nil, err
+	}
+	if in.Tag != "" {
+		return c.whyTag(s, fsm.Repo(in.Repository), fsm.Tag(in.Tag), usage)
+	}
 	short, err := parseShortDigest(in.Digest)
 	if err != nil {
 		return nil, err
 	}
 	out := []client.Reason{}
-	err = s.EachRepository(ctx, "", "", func(name fsm.Repo) (bool, error) {
-		reasons, err := c.reasons(name, short, s.MayPush(name))
+	err = s.EachRepository(ctx, in.Repository, "", func(name fsm.Repo) (bool, error) {
+		reasons, err := c.reasons(name, short, s.MayPush(name), usage)
 		for _, r := range reasons {
 			r.Tags = slices.DeleteFunc(r.Tags, func(t fsm.Tag) bool { return s.HidesTag(name, t) })
 			if len(r.Tags) == 0 && !s.MayPush(name) { // a shared layer would lead to the digests of deleted images
 				continue
 			}
-			to := client.Reason{Repository: string(r.Repo), Until: r.Until}
+			to := client.Reason{Repository: string(r.Repo), Until: r.Until, InUse: r.inUse}
 			for _, m := range r.Path {
 				to.Path = append(to.Path, m.String())
 			}
@@ -197,12 +209,37 @@ func (c collection) why(ctx context.Context, s *access.Session, in client.WhyReq
 	return out, err
 }
 
+// whyTag returns the one reason for a tag. A repository that the caller may not pull seems to lack the tag.
+func (c collection) whyTag(s *access.Session, repo fsm.Repo, tag fsm.Tag, usage images.Usage) ([]client.Reason, error) {
+	d, err := c.state.ResolveTag(repo, tag)
+	if err != nil || !s.MayPull(repo) || s.HidesTag(repo, tag) {
+		return nil, cmp.Or(err, fsm.ErrManifestUnknown)
+	}
+	uses := clientUses(usage.Of(repo, tag, d))
+	return []client.Reason{{Repository: string(repo), Tags: []string{string(tag)}, InUse: uses}}, nil
+}
+
+// usedReason is a reason, with the lists that have the content or the manifests of its path in use.
+type usedReason struct {
+	fsm.Reason
+	inUse []client.InUse
+}
+
 // reasons returns why a repository has the content with a digest that may be short.
-func (c collection) reasons(name fsm.Repo, short fsm.ShortDigest, past bool) (out []fsm.Reason, err error) {
+func (c collection) reasons(
+	name fsm.Repo, short fsm.ShortDigest, past bool, usage images.Usage,
+) (out []usedReason, err error) {
 	found, err := c.state.CompleteDigest(name, short, past)
 	for _, d := range found {
 		reasons, failed := c.state.WhyIn(name, d)
-		out, err = append(out, reasons...), errors.Join(err, failed)
+		err = errors.Join(err, failed)
+		for _, r := range reasons {
+			lists := usage.Of(name, "", d)
+			for i := 0; i < len(r.Path) && len(lists) == 0; i++ {
+				lists = usage.Of(name, "", r.Path[i])
+			}
+			out = append(out, usedReason{r, clientUses(lists)})
+		}
 	}
 	return out, err
 }

@@ -36,6 +36,7 @@ type Doctor struct {
 	cluster   Cluster
 	upstreams upstreams
 	signers   signers
+	inUse     inUse
 	checkSelf func(context.Context) []client.Finding
 	shared    map[string]string // see Options.SharedSettings
 }
@@ -86,7 +87,9 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
 	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
 	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
-	all.Go(func() { own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access)) })
+	all.Go(func() {
+		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check())
+	})
 	for i, n := range nodes {
 		if n.ID != d.node.ID {
 			all.Go(func() { found[i] = d.checkPeer(ctx, s, n) })

@@ -13,6 +13,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/report"
 )
 
@@ -44,6 +45,13 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 		return client.Found{}, apierr.New(400, apierr.Invalid, "invalid pattern; use NAME, PREFIX/** or **")
 	}
 	q := search{Finder: f, text: text, deadline: time.Now().Add(findTime), found: client.Found{Matches: []client.Match{}}}
+	if in.InUse {
+		usage, err := images.ReadUsage(f.state)
+		if err != nil {
+			return q.found, err
+		}
+		q.usage, q.mayPush = &usage, s.MayPush
+	}
 	name, tag, _ := strings.Cut(in.After, ":")
 	if repo := fsm.Repo(name); repo != "" && access.Matches(in.Pattern, repo) && s.MayPull(repo) {
 		if more, err := q.repository(ctx, repo, tag); !more {
@@ -62,6 +70,8 @@ type search struct {
 	text     string
 	deadline time.Time
 	found    client.Found
+	usage    *images.Usage // nil unless only images in use are searched
+	mayPush  func(fsm.Repo) bool
 }
 
 // repository searches the images with tags after a name. It reports whether the page has room for more.
@@ -82,13 +92,38 @@ func (q *search) repository(ctx context.Context, repo fsm.Repo, after string) (b
 			if err := q.tag(ctx, repo, tag); err != nil {
 				return false, err
 			}
-			if len(q.found.Matches) >= matchesPage || time.Now().After(q.deadline) {
+			if q.isFull() {
 				q.found.Next = string(repo) + ":" + after
 				return false, nil
 			}
 		}
 	}
-	return true, nil
+	return q.untagged(ctx, repo, after)
+}
+
+func (q *search) isFull() bool {
+	return len(q.found.Matches) >= matchesPage || time.Now().After(q.deadline)
+}
+
+// untagged searches the images that are in use and have no tag. In a cursor they are ~DIGEST, which follows all tags.
+func (q *search) untagged(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
+	if q.usage == nil {
+		return true, nil
+	}
+	all, err := q.usage.Untagged(q.state, repo)
+	if !q.mayPush(repo) { // only callers that may push learn the digests of replaced images
+		q.found.Add(client.Found{Searched: client.Searched{Images: len(all), Unreadable: len(all)}})
+		return err == nil, err
+	}
+	for _, ref := range all {
+		if position := "~" + ref.Digest.String(); position > after {
+			if q.image(ctx, repo, ref.Digest, []string{}); q.isFull() {
+				q.found.Next = string(repo) + ":" + position
+				return false, nil
+			}
+		}
+	}
+	return err == nil, err
 }
 
 // tag searches the image of a tag, unless the image has a tag that comes earlier.
@@ -98,6 +133,9 @@ func (q *search) tag(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
 		return nil
 	} else if err != nil {
 		return err
+	}
+	if q.usage != nil && len(q.usage.Of(repo, "", d)) == 0 {
+		return nil
 	}
 	tags, err := q.state.TagsOf(repo, d, maxOtherTags)
 	if err != nil {

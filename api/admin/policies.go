@@ -158,7 +158,8 @@ func (ps policies) effect(
 	pattern := change.Now.Pattern
 	was, _, wasErr := ps.state.PoliciesWith(change.Was, pattern)
 	now, _, err := ps.state.PoliciesWith(change.Now, pattern)
-	if err = errors.Join(wasErr, err); err != nil {
+	usage, usageErr := images.ReadUsage(ps.state)
+	if err = errors.Join(wasErr, err, usageErr); err != nil {
 		return client.PolicyEffect{}, err
 	}
 	out := client.PolicyEffect{
@@ -167,7 +168,10 @@ func (ps policies) effect(
 	err = s.EachRepository(ctx, pattern, "", func(name fsm.Repo) (bool, error) {
 		applied, rules, err := ps.state.PoliciesWith(change.Now, string(name))
 		if err == nil && (list || rules.HasRetention() || len(rules.Signers) > 0) {
-			err = ps.forecast(ctx, name, rules, fsm.SignerRuleOf(applied), list, &out)
+			var retention *fsm.Retention
+			if retention, err = usage.Retention(ps.state, name, rules); err == nil {
+				err = ps.forecast(ctx, name, retention, fsm.SignerRuleOf(applied), list, &out)
+			}
 		}
 		if errors.Is(err, fsm.ErrNameUnknown) { // it was deleted meanwhile
 			err = nil
@@ -182,12 +186,9 @@ func (ps policies) effect(
 
 // forecast adds to out what rules do with the tags of a repository.
 func (ps policies) forecast(
-	ctx context.Context, name fsm.Repo, rules fsm.Policy, signed fsm.SignerRule, list bool, out *client.PolicyEffect,
-) error {
-	retention, err := ps.state.Retention(name, rules)
-	if err != nil {
-		return err
-	}
+	ctx context.Context, name fsm.Repo, retention *fsm.Retention, signed fsm.SignerRule, list bool,
+	out *client.PolicyEffect,
+) (err error) {
 	for after, more := "", true; more; more = after != "" {
 		if out.Incomplete = out.Tags >= testedTags || ctx.Err() != nil; out.Incomplete {
 			break

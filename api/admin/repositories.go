@@ -106,6 +106,12 @@ func (rs Repositories) listTags(
 	if err != nil {
 		return out, invalid(err)
 	}
+	var usage images.Usage
+	if in.InUse {
+		if usage, err = images.ReadUsage(rs.state); err != nil {
+			return out, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, platformsTime)
 	defer cancel()
 	tags, next, err := rs.state.TagsByTime(repo, string(after), n)
@@ -116,7 +122,7 @@ func (rs Repositories) listTags(
 		}
 		tag := client.Tag{
 			Name: string(t.Tag), Digest: t.Digest.String(), Bytes: t.ImageSize, Moved: t.Time, By: t.By,
-			Pushed: t.Pushed, Pulled: t.Pulled,
+			Pushed: t.Pushed, Pulled: t.Pulled, InUse: clientUses(usage.Of(repo, t.Tag, t.Digest)),
 		}
 		if in.Platforms {
 			tag.Platforms = rs.Platforms(ctx, repo, t.Move)

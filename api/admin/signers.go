@@ -20,7 +20,8 @@ import (
 
 const maxSigners, maxSignerKeys = 100, 10
 
-var signerName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+// plainName matches the names of signers, and of lists of images in use.
+var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
 // signers lists and changes the named public keys that policies demand signatures of, and verifies images.
 type signers struct {
@@ -68,7 +69,7 @@ func describeSigner(d fsm.Document, policies []fsm.PolicyUse) client.Signer {
 
 // signerDocument checks a request, and returns the signer as it is stored.
 func signerDocument(in client.Signer) (fsm.Document, error) {
-	if !signerName.MatchString(in.Name) {
+	if !plainName.MatchString(in.Name) {
 		return fsm.Document{}, errors.New("the name of a signer has up to 64 lower-case letters, digits and . _ -")
 	}
 	keys, err := signature.ParseKeys(strings.Join(in.Keys, "\n"))

@@ -66,11 +66,16 @@ type Reason struct {
 	Path       []string  `json:"path,omitempty"`
 	Tags       []string  `json:"tags,omitempty"`
 	Until      time.Time `json:"until,omitzero"`
+	// InUse has the lists that have one of these manifests or tags in use.
+	InUse []InUse `json:"in_use,omitempty"`
 }
 
-// WhyRequest names a blob or a manifest. The digest may be short, see DigestRequest.
+// WhyRequest names a blob or a manifest. The digest may be short, see DigestRequest. Repository limits the answer
+// to one repository. With it, Tag can take the place of Digest.
 type WhyRequest struct {
-	Digest string `json:"digest"`
+	Digest     string `json:"digest,omitempty"`
+	Repository string `json:"repository,omitempty"`
+	Tag        string `json:"tag,omitempty"`
 }
 
 var (

@@ -8,6 +8,9 @@ type FindRequest struct {
 	Text    string `json:"text"`
 	Pattern string `json:"pattern,omitempty"`
 	After   string `json:"after,omitempty"`
+	// InUse searches only the images in use, also those without a tag. For callers that may not push, the latter count as
+	// Searched.Unreadable.
+	InUse bool `json:"in_use,string,omitempty"`
 }
 
 // Found is a page of a search. Next is the After of the next page, and is empty on the last one. Other pages may have
@@ -34,7 +37,7 @@ type Searched struct {
 // that fix it.
 type Match struct {
 	Repository string   `json:"repository"`
-	Tags       []string `json:"tags"` // at most ten
+	Tags       []string `json:"tags"` // at most ten; none for an image that is only in use
 	Digest     string   `json:"digest"`
 	Platform   string   `json:"platform,omitempty"` // if the report is attached to one platform of an index
 	Package    string   `json:"package"`

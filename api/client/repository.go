@@ -25,6 +25,8 @@ type ListRequest struct {
 	// These ask for Repository.Reclaimable and Tag.Platforms, which take longer to compute.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
 	Platforms   bool `json:"platforms,string,omitempty"`
+	// InUse asks for Tag.InUse.
+	InUse bool `json:"in_use,string,omitempty"`
 	// Fold leaves out tags such as sha256-….sig, and names them in Tag.Attached of their image.
 	Fold bool `json:"fold,string,omitempty"`
 }
@@ -48,6 +50,7 @@ type Tag struct {
 	Pushed    time.Time `json:"pushed"` // a restored tag keeps this time
 	By        string    `json:"by,omitempty"`
 	Pulled    time.Time `json:"pulled,omitzero"`
+	InUse     []InUse   `json:"in_use,omitempty"`
 }
 
 // Tags is a page of tags, the most recently pushed first.

@@ -355,6 +355,30 @@ var messages = []struct{ format, korean string }{
 	{"add the signer with `pier signer add`, or change the policy",
 		"`pier signer add`로 서명자를 추가하거나 정책을 바꾸세요."},
 
+	// images in use
+	{"only administrators may replace another list than their own, %s",
+		"관리자만 다른 목록을 바꿀 수 있습니다. 자신의 목록: %s"},
+	{"the list needs a name, such as that of the cluster; add --name",
+		"목록에는 클러스터 이름 같은 이름이 필요합니다. --name을 추가하세요."},
+	{"the name of a list has up to 64 lower-case letters, digits and . _ -",
+		"목록 이름은 소문자, 숫자, . _ - 로 64자까지 쓸 수 있습니다."},
+	{"the list is too large, so the old one stays; report each namespace or each group of hosts in a list of " +
+		"its own",
+		"목록이 너무 커서 이전 목록을 유지합니다. 네임스페이스나 호스트 그룹마다 따로 보고하세요."},
+	{"the list has no image that you may pull, so the old list stays",
+		"목록에 pull할 수 있는 이미지가 없어서 이전 목록을 유지합니다."},
+	{"there are %s lists already; remove one with `pier in-use rm`",
+		"목록이 이미 %s개입니다. `pier in-use rm`으로 하나를 제거하세요."},
+	{"no such list; `pier in-use ls` shows the lists",
+		"그런 목록이 없습니다. `pier in-use ls`로 목록을 확인하세요."},
+	{"%s is in use in %s and has no tag, so this could remove it; give it a tag, or remove the list with `pier " +
+		"in-use rm`",
+		"%s 이미지는 %s에서 사용 중이고 태그가 없어서 제거될 수 있습니다. 태그를 붙이거나 `pier in-use rm`으로 목록을 제거하세요."},
+	{"%s has not reported its images since %s; newer ones are not protected",
+		"%s에서 %s 이후로 이미지를 보고하지 않았습니다. 그 뒤의 이미지는 보호되지 않습니다."},
+	{"repair the job that runs `pier in-use set`, or remove the list with `pier in-use rm %s`",
+		"`pier in-use set`을 실행하는 작업을 고치거나 `pier in-use rm %s` 명령으로 목록을 제거하세요."},
+
 	// answers to a login
 	{"logins need HTTPS, since HTTP exposes passwords; start the node with --tls auto, or let your HTTPS proxy set " +
 		"X-Forwarded-Proto and add its address to --trusted-proxies",

@@ -83,6 +83,14 @@ var predicates = map[string]predicate{
 	},
 	"/policy/test": {"test", "tested", "a policy for `1`|a policy", "`1` 정책을 시험|정책을 시험"},
 
+	"/in-use/set": {
+		"report", "reported", "the images in use in `1`|images in use",
+		"`1`에서 사용 중인 이미지를 보고|사용 중인 이미지를 보고",
+	},
+	"/in-use/remove": {
+		"remove", "removed", "the list of images in use in `1`|a list of images in use",
+		"`1`의 사용 중 이미지 목록을 제거|사용 중 이미지 목록을 제거",
+	},
 	"/signer/add": {"add", "added", "the signer `1`|a signer", "`1` 서명자를 추가|서명자를 추가"},
 	"/signer/set": {
 		"replace", "replaced", "the keys of the signer `1`|the keys of a signer",

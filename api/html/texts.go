@@ -55,6 +55,19 @@ var korean = map[string]string{
 	"While access control is off, change signers on a node:": "" +
 		"접근 제어가 꺼져 있는 동안에는 노드에서 서명자를 바꾸세요:",
 
+	"In use":             "사용 중",
+	"reported %s":        "%s 보고됨",
+	"1 image is kept":    "보존되는 이미지 1개",
+	"%s images are kept": "보존되는 이미지 %s개",
+	"Policies keep the images that clusters and hosts have reported.": "" +
+		"클러스터와 호스트가 보고한 이미지는 정책이 삭제하지 않습니다.",
+	"Remove the list %s? Policies can then delete its images.": "" +
+		"%s 목록을 제거할까요? 그러면 정책이 이 이미지를 삭제할 수 있습니다.",
+	"1 image is missing here": "" +
+		"이곳에 없는 이미지 1개",
+	"%s images are missing here": "" +
+		"이곳에 없는 이미지 %s개",
+
 	"Skip to the content":  "본문으로 건너뛰기",
 	"Pages":                "페이지",
 	"Repositories":         "저장소",

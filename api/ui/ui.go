@@ -96,6 +96,7 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	repositoryForms{p}.route()
 	policyPages{p}.route()
 	signerPages{p}.route()
+	inUsePage{p}.route()
 	upstreamPages{p}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()

@@ -38,7 +38,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	all, found := known(newRoot(), map[string]bool{"--help": true}), 0
 	paths := []string{
 		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
-		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/reports.md",
+		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/in-use.md", "docs/reports.md",
 	}
 	for _, path := range paths {
 		text, err := os.ReadFile("../../" + path)

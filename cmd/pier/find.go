@@ -39,6 +39,7 @@ func newFind() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd)
+	cmd.Flags().BoolVar(&in.InUse, "in-use", false, "search only the images in use, also those without a tag")
 	return cmd
 }
 
@@ -56,6 +57,9 @@ func printMatches(w io.Writer, matches []client.Match) {
 	row("IMAGE", "PACKAGE", "VERSION", "SEVERITY", "FIXED IN", "REPORTED", "BY")
 	for _, m := range matches {
 		name := m.Repository + ":" + strings.Join(m.Tags, ",")
+		if len(m.Tags) == 0 {
+			name = image{repo: m.Repository, digest: m.Digest}.String()
+		}
 		if m.Platform != "" {
 			name += " (" + m.Platform + ")"
 		}

@@ -67,10 +67,15 @@ func printCollected(w io.Writer, c client.Collected) {
 func newWhy() *cobra.Command {
 	o := &controlOptions{}
 	cmd := &cobra.Command{
-		Use: "why DIGEST", Short: "Show why a layer or an image is kept", Args: cobra.ExactArgs(1),
-		Example: "  pier why sha256:9f2c41d07be3",
+		Use: "why IMAGE", Short: "Show why a layer or an image is kept", Args: cobra.ExactArgs(1),
+		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
+		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			in := client.WhyRequest{Digest: cmp.Or(parseImage(args[0]).digest, args[0])}
+			i := parseImage(args[0])
+			in := client.WhyRequest{Digest: cmp.Or(i.digest, args[0])}
+			if i.digest == "" && i.tag != "" && i.repo != "sha256" && i.repo != "sha512" {
+				in = client.WhyRequest{Repository: i.repo, Tag: i.tag}
+			}
 			_, err := call(cmd, o, client.Why, in, printReasons)
 			return err
 		},
@@ -89,6 +94,10 @@ func printReasons(w io.Writer, reasons []client.Reason) {
 			fmt.Fprintf(w, "part of %s, ", shortDigest(d))
 		}
 		switch {
+		case len(r.InUse) > 0 && len(r.Tags) > 0:
+			fmt.Fprintf(w, "tagged %s; kept: %s\n", strings.Join(r.Tags, ", "), inUseIn(r.InUse))
+		case len(r.InUse) > 0:
+			fmt.Fprintf(w, "without a tag; kept: %s\n", inUseIn(r.InUse))
 		case len(r.Tags) > 0:
 			fmt.Fprintf(w, "tagged %s\n", strings.Join(r.Tags, ", "))
 		case r.Until.IsZero():

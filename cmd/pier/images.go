@@ -274,6 +274,7 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 			return nil, fmt.Errorf("%s@%s: %w", in.Repository, in.Digest, err)
 		}
 		d.count++
+		d.warnIfInUse(i, d.usesOf(i))
 		d.names = append(d.names, i.String())
 		return []client.DeleteRequest{{Repository: i.repo, Digest: i.digest}}, nil
 	}
@@ -286,7 +287,7 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 	}
 	var out []client.DeleteRequest
 	for _, r := range repos {
-		tags, _, err := d.o.tags(d.cmd, client.ListRequest{Repository: r.Name}, int(r.Tags)+deleteBatch)
+		tags, _, err := d.o.tags(d.cmd, client.ListRequest{Repository: r.Name, InUse: true}, int(r.Tags)+deleteBatch)
 		if err != nil {
 			return nil, err
 		}
@@ -297,6 +298,7 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 			}
 			matching = append(matching, client.TagAt{Tag: t.Name, Digest: t.Digest})
 			d.images[t.Digest] = t.Bytes
+			d.warnIfInUse(image{repo: r.Name, tag: t.Name}, t.InUse)
 			d.names = append(d.names, r.Name+":"+t.Name)
 		}
 		d.count += len(matching)

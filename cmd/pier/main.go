@@ -131,7 +131,8 @@ func newRoot() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(flagError)
 	addGroup(root, "Run Pier:", newDev(), newServe(), newVersion())
-	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy())
+	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
+		newInUse())
 	addGroup(root, "Check images:", newSigner(), newVerify(), newFind())
 	addGroup(root, "Copy images from and to elsewhere:", newUpstream(), newImport(), newExport())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),

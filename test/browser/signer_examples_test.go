@@ -3,11 +3,13 @@
 package browser
 
 import (
+	"time"
+
 	"pier/api/html"
 	"pier/test/cosign"
 )
 
-// signerExamples are the pages about signatures.
+// signerExamples are the pages about signatures, and about the images in use.
 func signerExamples() []example {
 	signer := func(name string, policies ...string) html.Signer {
 		return html.Signer{
@@ -27,6 +29,18 @@ func signerExamples() []example {
 		{"signers", html.Signers{
 			Rows: []html.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,
 		}, nil},
+		{"in-use", html.InUse{MayChange: true, Lists: []html.InUseList{
+			{
+				Name: "prod", Reported: ago(0), Count: 2, MissingCount: 1, Missing: []string{"team/old@" + digestOf("old")},
+				Images: []html.UsedImage{
+					{Repository: "prod/api", Reference: ":1.4"}, {Repository: "prod/api", Reference: "@" + digestOf("1.4")},
+				},
+			},
+			{
+				Name: "staging", Reported: ago(72 * time.Hour), Old: true, Count: 87,
+				Images: []html.UsedImage{{Repository: "prod/api", Reference: ":debug"}},
+			},
+		}}, nil},
 		{"signed-tags", html.Tags{
 			Name: "prod/api", Count: 3, Tags: tags,
 			Policy: html.Policy{Signers: []string{"release"}, SignedTags: []string{"v*"}},

@@ -1,0 +1,77 @@
+package images_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+// leadFor does the leader's regular work for a while.
+func leadFor(t *testing.T, n *apitest.Node, d time.Duration) {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	log := leaderLog{n.Log, func(fsm.Command) error { return nil }}
+	leader := images.New(images.Config{State: n.State, Log: log, Logger: slog.New(slog.DiscardHandler)})
+	if err := leader.Run(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
+// The images of a list outlive a policy by a month without a new report. They go when the list is removed.
+func TestImagesInUseStay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		f.StopCopying()
+		n, pushed := f.Nodes[0], map[string]digest.Digest{}
+		push := func(name, tag string) {
+			pushed[name], _ = f.PushImage(n, "app", tag, fmt.Sprintf(`,"annotations":{"name":%q}`, name))
+		}
+		for _, name := range []string{"unused", "by-tag", "by-digest"} {
+			push(name, name)
+		}
+		push("platform", "new")
+		part, err := n.State.StatManifest("app", pushed["platform"])
+		f.Must(part, err)
+		f.Want(f.Do("PUT", "/v2/app/manifests/index", fmt.Sprintf(
+			`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`, part.MediaType, part.Digest, part.Size),
+			"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		push("replaced", "new")
+		push("new", "new")
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1}})
+
+		list := images.InUseList{Name: "prod", Reported: time.Now()}
+		list.Add(images.Reference{Repo: "app", Tag: "by-tag"})
+		for _, name := range []string{"by-digest", "platform", "replaced"} {
+			list.Add(images.Reference{Repo: "app", Digest: pushed[name]})
+		}
+		f.Must(nil, images.New(images.Config{State: n.State, Log: n.Log}).Leases.Report(t.Context(), list))
+		want := func(tags []fsm.Tag, names ...string) {
+			t.Helper()
+			if got, _, err := n.State.Tags("app", "", 10); err != nil || !slices.Equal(got, tags) {
+				t.Errorf("the tags are %v, want %v: %v", got, tags, err)
+			}
+			for name, d := range pushed {
+				if whole := n.State.IsWhole("app", d); whole != slices.Contains(names, name) {
+					t.Errorf("the image %s is there: %v", name, whole)
+				}
+			}
+		}
+
+		leadFor(t, n, 31*24*time.Hour)
+		want([]fsm.Tag{"by-digest", "by-tag", "index", "new"}, "by-tag", "by-digest", "platform", "replaced", "new")
+
+		f.Propose(fsm.DeleteDocument{Kind: fsm.KindInUse, Name: "prod"})
+		leadFor(t, n, 3*24*time.Hour)
+		want([]fsm.Tag{"new"}, "new")
+	})
+}
