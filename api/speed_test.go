@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -174,10 +175,19 @@ func BenchmarkSignedPull(b *testing.B) {
 			}
 			f.User("root")
 			f.User("puller", "pull:prod/**")
-			token := "Authorization: Bearer " + f.Token(f.Nodes[0], "puller", "repository:prod/app:pull")
+			server := httptest.NewServer(f.Nodes[0].API.Handler()) // the fixture's network has a delay
+			defer server.Close()
+			r, err := http.NewRequestWithContext(b.Context(), "GET", server.URL+"/v2/prod/app/manifests/1", nil)
+			f.Must(r, err)
+			r.Header.Set("Authorization", "Bearer "+f.Token(f.Nodes[0], "puller", "repository:prod/app:pull"))
 			b.ReportAllocs()
 			for b.Loop() {
-				f.Want(f.Do("GET", "/v2/prod/app/manifests/1", nil, token), 200, "")
+				resp, err := server.Client().Do(r)
+				if err != nil || resp.StatusCode != http.StatusOK {
+					b.Fatal(resp, err)
+				}
+				_, _ = io.Copy(io.Discard, resp.Body)
+				_ = resp.Body.Close()
 			}
 		})
 	}

@@ -2,7 +2,9 @@ package registry_test
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,6 +14,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 	"pier/test/apitest"
 	"pier/test/bubble"
 	"pier/test/cosign"
@@ -271,6 +275,30 @@ func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
 		f.Want(f.Do("GET", prodManifests+"1", nil, f.As("ci")), 200, "")
 		f.push(a)
 		f.pull("1", 200)
+	})
+}
+
+// behindLog is the log of a node that reaches a majority, but can't catch up with the leader.
+type behindLog struct {
+	images.Log
+	leader model.NodeID
+}
+
+func (l behindLog) Current(context.Context) error {
+	return &images.BehindError{Leader: l.leader, Err: errors.New("a slow disk")}
+}
+
+func TestRelayedPullsNeedSignatures(t *testing.T) {
+	withSigner(t, 2, func(f signing) {
+		d, late := f.push(apitest.Runnable("1")), f.Nodes[1]
+		late.Log.Lag()
+		late.UseLog(behindLog{late.Log, f.Nodes[0].ID})
+		f.says(f.pull("1", 403), "policy prod/**")
+		f.pull(d, 403)
+		f.Want(f.DoOn(late, "GET", prodManifests+"1", nil, f.As("ci")), 200, "")
+		f.push(f.release.Sign(d))
+		f.pull("1", 200)
+		f.pull(d, 200)
 	})
 }
 

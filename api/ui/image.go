@@ -365,6 +365,9 @@ func (im imageViews) attachments(repo fsm.Repo, d digest.Digest) (out []html.Att
 				found.ArtifactType = strings.Clone(found.ArtifactType[:maxTypeLength]) // it may be as long as a manifest
 			}
 			kind, format := kindOf(found.ArtifactType + " " + found.Annotations["dev.sigstore.bundle.content"])
+			if strings.HasSuffix(found.Annotations["dev.sigstore.bundle.predicateType"], "/cosign/sign/v1") {
+				kind, format = "Signature", "cosign" // cosign 3 puts signatures in the envelope of attestations
+			}
 			out = append(out, html.Attachment{
 				Kind: kind, Type: cmp.Or(format, found.ArtifactType, found.MediaType), Digest: found.Digest.String(),
 			})
