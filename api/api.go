@@ -97,7 +97,8 @@ func New(
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,
 	})
-	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m}, inUseCollector{state})
+	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m}, inUseCollector{state},
+		webhookCollector{cfg.Webhooks})
 	if !cfg.UI {
 		return a, nil
 	}

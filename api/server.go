@@ -1,12 +1,14 @@
 package api
 
 import (
+	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
 	"time"
 
+	"pier/api/request"
 	"pier/internal/limits"
 )
 
@@ -48,7 +50,9 @@ func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true) // one HTTP/2 connection could have hundreds of requests with large headers
-	return &http.Server{
+	stopping, stop := context.WithCancel(context.Background())
+	s := &http.Server{
+		BaseContext: func(net.Listener) context.Context { return request.WithStopping(stopping.Done()) },
 		Protocols:   protocols,
 		ConnState:   connectionChanged,
 		ConnContext: withConnection,
@@ -60,4 +64,6 @@ func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 		MaxHeaderBytes:               maxHeader,
 		ErrorLog:                     slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}
+	s.RegisterOnShutdown(stop)
+	return s
 }

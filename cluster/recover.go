@@ -22,8 +22,6 @@ type DetachedState interface {
 	Term() (uint64, error)
 	// Detach turns the state into that of a new cluster with one server. It returns the term of the last entry.
 	Detach(server raft.Server) (term uint64, err error)
-	// ForgetRotation deletes the progress of the rotation of the cluster's secret.
-	ForgetRotation() error
 }
 
 // LastEntry returns the term and index of the last entry that a stopped node would have after Replay. It changes

@@ -25,6 +25,9 @@ type change struct {
 	uploads []model.Blob // uploaded in this transaction
 	urgent  bool         // commit at once, since the batch has an entry that isn't a push
 
+	lastEvent uint64 // the number of the newest event
+	awaited   bool   // a webhook waits for an event of this transaction
+
 	repos    map[repoID]*openRepo // written once, at the end of the batch
 	used     []repoID             // by the current command
 	rules    cachedRules          // see policyOf
@@ -44,8 +47,10 @@ func newChange(tx *bolt.Tx) *change {
 		quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
 		now:    readNumber(tx, keyTime), latest: readNumber(tx, keyLatest),
 		hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
+		lastEvent: readNumber(tx, keyLastEvent),
 	}
 	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
+	tx.Bucket(bucketEvents).FillPercent = 1
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
 	return c
 }
@@ -105,6 +110,7 @@ func (c *change) setTime(stamp uint64) {
 func (c *change) store() error {
 	putNumber(c.tx, keyLatest, c.latest)
 	putNumber(c.tx, keyTime, c.now)
+	putNumber(c.tx, keyLastEvent, c.lastEvent)
 	putNumber(c.tx, keyHour, uint64(c.hour))
 	c.putRecord(bucketMeta, keyCounts, &c.counts)
 	for r, open := range c.repos {

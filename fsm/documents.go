@@ -27,6 +27,9 @@ const (
 	KindWaiting  = "waiting"  // a tag that has moved at an upstream with a delay
 	KindSigner   = "signer"   // public keys whose signatures a policy can demand
 	KindInUse    = "in-use"   // the images that run in a cluster or on a host
+	KindWebhook  = "webhook"  // a URL that events are sent to
+	KindPaused   = "paused"   // the webhook with this name is paused; it has no body
+	KindDelivery = "delivery" // how far all webhooks have got
 	KindRotation = "rotation" // progress of the rotation of the cluster's secret
 )
 
@@ -102,6 +105,9 @@ func (d DeleteDocument) apply(c *change) (Answer, error) {
 		return nil, ErrDocumentChanged
 	}
 	c.del(bucketDocuments, k)
+	if d.Kind == KindWebhook {
+		c.del(bucketDocuments, key(KindPaused, d.Name))
+	}
 	c.documentChanged(d.Kind, d.Name)
 	return Done{}, nil
 }

@@ -263,6 +263,7 @@ func FuzzHistory(f *testing.F) {
 		}
 		want := content(t, straight)
 		checkWhole(t, straight)
+		checkEvents(t, straight)
 
 		batched := open(t, filepath.Join(dir, "batched"))
 		configure(batched)

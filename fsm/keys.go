@@ -42,6 +42,7 @@ var (
 	bucketPrincipals = []byte("principals") // name → Principal
 	bucketGrants     = []byte("grants")     // subject, right, pattern → Grant
 	bucketDocuments  = []byte("documents")  // kind, name → Document
+	bucketEvents     = []byte("events")     // number → eventRecord
 	bucketLarge      = []byte("large")      // bucket, key → bucket with a large value
 
 	// repoBuckets are the buckets with the content of a repository. When a deleted one is removed, its leases stay
@@ -54,7 +55,7 @@ var (
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
-		bucketDocuments, bucketLarge,
+		bucketDocuments, bucketEvents, bucketLarge,
 	}
 
 	keyApplied       = []byte("applied")
@@ -66,6 +67,7 @@ var (
 	keyCounts        = []byte("counts")
 	keyLastRepo      = []byte("lastRepo")
 	keyLastBlob      = []byte("lastBlob") // the highest blobRecord.First
+	keyLastEvent     = []byte("lastEvent")
 	keyHour          = []byte("hour")
 	keyCollection    = []byte("collection")
 	keyHolds         = []byte("holds")

@@ -217,6 +217,10 @@ func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte, partial bo
 	c.storeManifest(r, h, rec, body)
 	if p.Subject != "" {
 		c.addReferrer(r, h, p)
+		c.announce(EventAttached, eventRecord{
+			Repo: c.repo(r).Name, Digest: h, MediaType: p.MediaType, Size: rec.ImageSize, Subject: rec.Subject,
+			ArtifactType: p.ArtifactType,
+		})
 	}
 }
 

@@ -188,6 +188,7 @@ func (c *change) dropAttachments(r repoID, h hash, mode sweepMode) {
 		if attached == "" {
 			continue
 		}
+		c.announceTag(r, t, "", attached)
 		c.dropHistory(r, t)
 		if mode == sweepPurge {
 			c.revoke(item{r, kindManifest, string(attached)})
@@ -217,6 +218,16 @@ func SubjectOfTag(t Tag) (digest.Digest, bool) {
 	name, _, _ := strings.Cut(string(t), ".")
 	d := digest.Digest(strings.Replace(name, "-", ":", 1))
 	return d, hashOf(d) != noHash
+}
+
+// IsTagged reports whether a tag leads to a manifest of the repository, directly or through an index.
+func (s *State) IsTagged(r Repo, d digest.Digest) bool {
+	tagged, _ := query(s, func(tx *bolt.Tx) (bool, error) {
+		i := item{findRepo(tx, r), kindManifest, string(hashOf(d))}
+		hasTags := func(why Reason) bool { return len(why.Tags) > 0 }
+		return exists(tx, i) && slices.ContainsFunc(reasons(tx, r, i), hasTags), nil
+	})
+	return tagged
 }
 
 // NamesUntagged reports whether a tag is named after an image of the repository that no tag leads to, as the tag of a

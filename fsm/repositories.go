@@ -146,6 +146,7 @@ func (d DeleteRepository) apply(c *change) (Answer, error) {
 	c.counts.Manifests -= rec.Manifests
 	c.counts.Tags -= rec.Tags
 	c.lease(item{r.trash(), kindRepo, ""}, c.policyOf(rec.Name).undo())
+	c.announce(EventRepoDeleted, eventRecord{Repo: d.Repo})
 	return Done{}, nil
 }
 
@@ -191,6 +192,7 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	c.repo(r).Name, c.repo(r).Upstream = m.To, ""
 	c.del(bucketNames, []byte(m.Repo))
 	c.put(bucketNames, []byte(m.To), r.key())
+	c.announce(EventRepoRenamed, eventRecord{Repo: m.Repo, To: m.To})
 	return Done{}, nil
 }
 

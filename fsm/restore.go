@@ -49,6 +49,7 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 	c.counts.Manifests += rec.Manifests
 	c.counts.Tags += rec.Tags
 	c.endLease(item{r.trash(), kindRepo, ""})
+	c.announce(EventRepoRestored, eventRecord{Repo: m.Repo, To: m.As})
 	return Done{}, nil
 }
 

@@ -59,7 +59,7 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 		c.renewTag(r, t, h, at)
 		return
 	}
-	c.removeTag(r, t)
+	c.announceTag(r, t, h, c.removeTag(r, t))
 	c.del(bucketUnwanted, r.key(string(t)))
 	c.countTags(r, 1)
 	if pushed == c.now {
@@ -117,6 +117,7 @@ func (c *change) deleteTag(r repoID, t Tag) {
 		c.put(bucketUnwanted, r.key(string(t)), []byte(h))
 	}
 	h := c.removeTag(r, t)
+	c.announceTag(r, t, "", h)
 	c.addHistory(r, t, "", pushed)
 	c.dropTrashedTag(r, t)
 	c.putTag(r.trash(), t, h, c.now)

@@ -91,6 +91,17 @@ var calls = map[string]string{
 	"POST /upstream/accept": admins,
 	"POST /upstream/remove": admins,
 
+	"GET /webhooks":        admins,
+	"POST /webhook/add":    admins,
+	"POST /webhook/set":    admins,
+	"POST /webhook/test":   admins,
+	"POST /webhook/replay": admins,
+	"POST /webhook/pause":  admins,
+	"POST /webhook/resume": admins,
+	"POST /webhook/remove": admins,
+	"GET /events":          anyToken,
+	"GET /events/stream":   anyToken,
+
 	"GET /account":               users,
 	"POST /account/password":     users,
 	"POST /account/token/add":    users,

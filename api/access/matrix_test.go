@@ -17,6 +17,7 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/auth"
+	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/test/apitest"
@@ -313,6 +314,9 @@ func TestAdminAPIPermissions(t *testing.T) {
 					headers := []string{"X-Forwarded-For: 192.0.2.1"}
 					if header != "" {
 						headers = append(headers, "Authorization: "+header)
+					}
+					if path == client.Prefix+client.PathEventStream {
+						headers = append(headers, "Last-Event-ID: invalid") // else the stream outlasts the tokens
 					}
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)

@@ -18,6 +18,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/report"
+	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -45,6 +46,9 @@ type Options struct {
 	// SharedSettings are the values of the settings that must be the same on all nodes, by name.
 	SharedSettings map[string]string
 	Audit          *audit.Log
+	// Webhooks must be set. PublicURL is the registry's URL if the settings name one, and else empty.
+	Webhooks  *webhook.Webhooks
+	PublicURL string
 	// OpenBlob opens a blob from this node or another one.
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// Reports reads what is attached to images.
@@ -84,6 +88,7 @@ func New(
 	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
 	signers := signers{state: state, signatures: o.Signatures}
 	inUse := inUse{rules: rules{state: state, access: control}, mirror: m, report: o.ReportInUse}
+	hooks := webhooks{all: o.Webhooks, state: state, registry: o.PublicURL}
 	a := &Admin{
 		Repositories: Repositories{
 			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
@@ -92,7 +97,7 @@ func New(
 		Finder: Finder{state: state, reports: o.Reports},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
-			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse,
+			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse, webhooks: hooks,
 		},
 		access: control,
 		rules:  rules{state: state, access: control},
@@ -118,6 +123,8 @@ func New(
 		trustRules{a.rules}.routes(),
 		upstreams{m, o.URL}.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
+		hooks.routes(),
+		newEvents(state).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
 		providers{a.rules}.routes(),

@@ -37,6 +37,7 @@ type Doctor struct {
 	upstreams upstreams
 	signers   signers
 	inUse     inUse
+	webhooks  webhooks
 	checkSelf func(context.Context) []client.Finding
 	shared    map[string]string // see Options.SharedSettings
 }
@@ -88,7 +89,7 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
 	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
 	all.Go(func() {
-		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check())
+		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
 	})
 	for i, n := range nodes {
 		if n.ID != d.node.ID {

@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/webhook"
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -70,6 +71,7 @@ var answers = []struct {
 		"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
 			"shows the policy)"},
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
+	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
 	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
 	{fsm.ErrNotCopy, 503, Unavailable, soon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
@@ -167,6 +169,7 @@ func fromTyped(err error) *Error {
 	var isCopy *mirror.CopyError
 	var setting *mirror.SettingError
 	var unsigned *images.UnsignedError
+	var hookSetting *webhook.SettingError
 	switch {
 	case errors.As(err, &unsigned):
 		return New(403, Denied, "%v", unsigned)
@@ -174,6 +177,8 @@ func fromTyped(err error) *Error {
 		return New(405, Unsupported, "%v", isCopy)
 	case errors.As(err, &setting):
 		return New(400, Invalid, "%v", setting)
+	case errors.As(err, &hookSetting):
+		return New(400, Invalid, "%v", hookSetting)
 	case errors.As(err, &wrongDigest):
 		return New(400, DigestInvalid, "%v", wrongDigest)
 	case errors.As(err, &wrongSize):

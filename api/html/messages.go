@@ -299,6 +299,18 @@ var messages = []struct{ format, korean string }{
 	{"anonymous can't have admin: any client could change everything",
 		"모든 사람에게 admin 권한을 줄 수는 없습니다. 누구나 모든 것을 바꿀 수 있게 됩니다."},
 
+	// webhooks
+	{"the webhook %s is paused, and events wait", "%s 웹훅이 일시 중지되어 이벤트가 대기 중입니다."},
+	{"`pier webhook resume %s` sends them", "`pier webhook resume %s` 명령으로 보내세요."},
+	{"the webhook %s fails: %s", "%s 웹훅이 실패합니다: %s"},
+	{"its events wait; check the receiver, then run `pier webhook test %s`",
+		"이벤트가 대기 중입니다. 수신자를 확인한 뒤 `pier webhook test %s` 명령을 실행하세요."},
+	{"the webhook %s has skipped %s rejected events, and lost %s",
+		"%s 웹훅이 거부된 이벤트 %s개를 건너뛰었고 %s개를 잃었습니다."},
+	{"`pier webhook replay %s` sends events again, and ends this warning",
+		"`pier webhook replay %s` 명령은 이벤트를 다시 보내고 이 경고를 없앱니다."},
+	{"no such webhook", "그런 웹훅이 없습니다."},
+
 	// upstreams
 	{"the upstream %s fails: %s",
 		"%s 업스트림이 실패합니다: %s"},

@@ -38,6 +38,9 @@ const (
 	SavedUpstream     = "Saved the upstream %s."
 	RemovedUpstream   = "Removed the upstream %s. Its repositories stay."
 	UpstreamAnswers   = "%s answers in %s ms."
+	RemovedWebhook    = "Removed the webhook %s."
+	EventsToSend      = "Events to send: %s."
+	ReceiverFails     = "%s fails: %s."
 	AcceptedMove      = "%s points at %s now."
 	NotCopied         = "These repositories were pushed here, so they are not copied: %s."
 )
@@ -45,7 +48,7 @@ const (
 var noticeTexts = []string{
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
-	NotCopied,
+	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails,
 }
 
 const (

@@ -109,6 +109,35 @@ var predicates = map[string]predicate{
 		"try", "tried", "settings for the upstream `1`|settings for an upstream",
 		"`1` 업스트림의 설정을 시험|업스트림의 설정을 시험",
 	},
+	"/webhook/add": {
+		"add", "added", "the webhook `1`|a webhook",
+		"`1` 웹훅을 추가|웹훅을 추가",
+	},
+	"/webhook/set": {
+		"change", "changed", "the webhook `1`|a webhook",
+		"`1` 웹훅을 변경|웹훅을 변경",
+	},
+	"/webhook/test": {
+		"test", "tested", "the webhook `1`|a webhook",
+		"`1` 웹훅을 시험|웹훅을 시험",
+	},
+	"/webhook/replay": {
+		"replay", "replayed", "the webhook `1`|a webhook",
+		"`1` 웹훅을 재전송|웹훅을 재전송",
+	},
+	"/webhook/pause": {
+		"pause", "paused", "the webhook `1`|a webhook",
+		"`1` 웹훅을 일시 중지|웹훅을 일시 중지",
+	},
+	"/webhook/resume": {
+		"resume", "resumed", "the webhook `1`|a webhook",
+		"`1` 웹훅을 재개|웹훅을 재개",
+	},
+	"/webhook/remove": {
+		"remove", "removed", "the webhook `1`|a webhook",
+		"`1` 웹훅을 제거|웹훅을 제거",
+	},
+
 	"/upstream/test": {
 		"test", "tested", "the upstream `1`|an upstream",
 		"`1` 업스트림을 시험|업스트림을 시험",

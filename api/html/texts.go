@@ -7,7 +7,8 @@ import (
 
 // translate returns a text in a language. English texts are their own keys.
 func translate(language, text string, values ...any) string {
-	if known := cmp.Or(korean[text], koreanReports[text]); language == "ko" && known != "" {
+	known := cmp.Or(korean[text], koreanReports[text], koreanWebhooks[text])
+	if language == "ko" && known != "" {
 		text = known
 	} else if language == "ko" {
 		text = translateMessage(text)
@@ -18,7 +19,7 @@ func translate(language, text string, values ...any) string {
 	return fmt.Sprintf(text, values...)
 }
 
-// korean has the Korean of every text of the pages that koreanReports lacks.
+// korean has the Korean of every text of the pages that the other tables lack.
 var korean = map[string]string{
 	"%d h ago":      "%d시간 전",
 	"%d min ago":    "%d분 전",

@@ -98,6 +98,7 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	signerPages{p}.route()
 	inUsePage{p}.route()
 	upstreamPages{p}.route()
+	webhookPages{p}.route()
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"pier/api/client"
 )
@@ -34,13 +35,20 @@ func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) (err err
 		}
 	}
 	for _, name := range []string{"repository", "as"} {
-		if f := cmd.Flags().Lookup(name); f != nil && f.Changed {
-			value, err := o.withoutHost(cmd, f.Value.String())
-			if err != nil {
+		f := cmd.Flags().Lookup(name)
+		if f == nil || !f.Changed {
+			continue
+		}
+		values, set := []string{f.Value.String()}, func(all []string) error { return f.Value.Set(all[0]) }
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values, set = list.GetSlice(), list.Replace
+		}
+		for i := range values {
+			if values[i], err = o.withoutHost(cmd, values[i]); err != nil {
 				return err
 			}
-			_ = f.Value.Set(value) // these flags take any string
 		}
+		_ = set(values) // these flags take any string
 	}
 	return nil
 }

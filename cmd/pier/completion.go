@@ -50,6 +50,8 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 	cmd.SetContext(ctx)
 	var names []string
 	switch group := cmd.Parent().Name(); {
+	case group == "webhook" && kind == "NAME":
+		names = o.webhookNames(cmd)
 	case group == "upstream" && kind != "":
 		names = o.upstreamArguments(cmd, kind)
 	case kind == "IMAGE" && group == "trash":

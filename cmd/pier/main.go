@@ -135,6 +135,7 @@ func newRoot() *cobra.Command {
 		newInUse())
 	addGroup(root, "Check images:", newSigner(), newVerify(), newFind())
 	addGroup(root, "Copy images from and to elsewhere:", newUpstream(), newImport(), newExport())
+	addGroup(root, "Tell other programs:", newWebhook(), newEvents())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
 		newFsck(), newBackup(), newRestoreBackup())
 	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())

@@ -13,7 +13,7 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/images/mirror"
+	"pier/internal/egress"
 )
 
 // Opened is a source that has to be closed.
@@ -31,7 +31,7 @@ type OpenOptions struct {
 	// Version is Pier's, for the User-Agent.
 	Version string
 	// Dial connects to a registry; nil uses the machine's network.
-	Dial mirror.DialFunc
+	Dial egress.DialFunc
 }
 
 // IsRegistry reports whether a source's name is a URL, or a host with a port, and not the name of a file.

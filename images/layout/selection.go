@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"pier/fsm"
-	"pier/images/mirror"
 )
 
 // Selection chooses images of a source, and names them at the destination. The zero value selects all images and keeps
@@ -26,7 +25,7 @@ type Selection struct {
 func (s Selection) Check() error {
 	for _, p := range s.Patterns {
 		repo, tag, hasTag := strings.Cut(p, ":")
-		if _, err := path.Match(tag, ""); err != nil || hasTag && tag == "" || !mirror.IsPattern(repo) {
+		if _, err := path.Match(tag, ""); err != nil || hasTag && tag == "" || !fsm.IsPattern(repo) {
 			return fmt.Errorf("%.80q is not a pattern; want one such as team/app, 'team/app:v*', 'team/**' or '**'", p)
 		}
 	}
@@ -58,7 +57,7 @@ func (s Selection) tagPatterns(repo string) (all []string) {
 		if !hasTag {
 			tag = "*"
 		}
-		if mirror.Matches(pattern, repo) {
+		if fsm.MatchRepo(pattern, repo) {
 			all = append(all, tag)
 		}
 	}

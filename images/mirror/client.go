@@ -23,6 +23,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"pier/fsm"
+	"pier/internal/egress"
 )
 
 const (
@@ -53,8 +54,8 @@ type client struct {
 }
 
 func newClient(u Upstream, h *health, cfg Config) *client {
-	c := &client{Upstream: u, health: h, transport: newTransport(u, cfg.Dial), answers: newAnswerCache()}
-	c.fetches = make(chan struct{}, maxFetches)
+	c := &client{Upstream: u, health: h, answers: newAnswerCache(), fetches: make(chan struct{}, maxFetches)}
+	c.transport = egress.NewTransport(u.Network, u.CA, cfg.Dial)
 	_, host, _ := strings.Cut(u.URL, "://")
 	c.http = &auth.Client{
 		Client: &http.Client{Transport: c}, Cache: auth.NewCache(), ClientID: "pier-mirror",

@@ -13,6 +13,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/egress"
 	"pier/internal/model"
 )
 
@@ -26,8 +27,8 @@ type Config struct {
 	Images  *images.Images
 	Blobs   *blobsync.Sync
 	Peers   blobsync.Peers
-	Dial    DialFunc // connects to upstreams; nil uses the machine's network
-	Version string   // for the User-Agent
+	Dial    egress.DialFunc // connects to upstreams; nil uses the machine's network
+	Version string          // for the User-Agent
 	Logger  *slog.Logger
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/egress"
 )
 
 // ErrDown says that a Reader's registry has stopped answering, or limits requests.
@@ -25,7 +26,7 @@ type Reader struct {
 }
 
 // NewReader checks that a registry answers and accepts the login. The argument dial may be nil.
-func NewReader(ctx context.Context, u Upstream, version string, dial DialFunc) (*Reader, error) {
+func NewReader(ctx context.Context, u Upstream, version string, dial egress.DialFunc) (*Reader, error) {
 	m := &Mirror{cfg: Config{Version: version, Dial: dial}}
 	u.As, u.Timeout = "", patience
 	u, err := m.Complete(ctx, u)

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/egress"
 )
 
 // maxUpstreams bounds the upstreams of a cluster.
@@ -48,11 +49,11 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	ctx, cancel := context.WithTimeout(ctx, u.Timeout)
 	defer cancel()
 	parsed, _ := url.Parse(u.URL)                        // Check has parsed it
-	u.Network, _ = lookUpNetwork(ctx, parsed.Hostname()) // behind a proxy, public names may not resolve
-	if u.Network == Metadata {
+	u.Network, _ = egress.LookUp(ctx, parsed.Hostname()) // behind a proxy, public names may not resolve
+	if u.Network == egress.Metadata {
 		return u, &SettingError{fmt.Errorf("%s is a link-local or metadata address, not a registry", parsed.Hostname())}
 	}
-	if !guess || u.Network == Public {
+	if !guess || u.Network == egress.Public {
 		return u, nil
 	}
 	anonymous := u
@@ -60,7 +61,7 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	c := newClient(anonymous, &health{}, m.cfg)
 	defer c.transport.CloseIdleConnections()
 	if errors.Is(c.ping(ctx), http.ErrSchemeMismatch) {
-		if u.User != "" && u.Network != Loopback {
+		if u.User != "" && u.Network != egress.Loopback {
 			return u, &SettingError{fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", host)}
 		}
 		u.URL = "http://" + parsed.Host

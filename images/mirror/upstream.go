@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/egress"
 )
 
 // DockerHub is the name of the upstream that clients mean if an image names no registry.
@@ -31,7 +32,7 @@ type Upstream struct {
 	Password string `json:"password,omitempty"`
 	CA       string `json:"ca,omitempty"` // certificates (PEM) to trust besides those of the system
 	// Network is where the URL led when it was set. The upstream can't redirect to a network further inside.
-	Network Network `json:"network,omitempty"`
+	Network egress.Network `json:"network,omitempty"`
 	// As is the prefix of the copies here. It is empty if they keep their names.
 	As string `json:"as"`
 	// Offline means that nothing is fetched. The upstream only maps names, and its repositories take pushes.
@@ -111,15 +112,8 @@ func (u Upstream) Check() error {
 }
 
 func (u Upstream) checkPatterns() error {
-	for _, p := range slices.Concat(u.Allow, u.Ahead) {
-		if !IsPattern(p) {
-			return fmt.Errorf("%.80q is not a pattern of repositories; want NAME, PREFIX/*, PREFIX/** or **", p)
-		}
-	}
-	for _, p := range u.Tags {
-		if _, err := path.Match(p, ""); err != nil || p == "" {
-			return fmt.Errorf("%.80q is not a pattern of tags; want one such as v*", p)
-		}
+	if err := fsm.CheckPatterns(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
+		return err
 	}
 	for _, p := range u.Platforms {
 		if parts := strings.Split(p, "/"); len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
@@ -170,25 +164,8 @@ func (u Upstream) localName(remote string) (fsm.Repo, bool) {
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name, _ := below(u.As, string(repo))
 	return slices.ContainsFunc(patterns, func(p string) bool {
-		return Matches(p, name) || Matches(p, string(repo)) || Matches(u.official(p), name)
+		return fsm.MatchRepo(p, name) || fsm.MatchRepo(p, string(repo)) || fsm.MatchRepo(u.official(p), name)
 	})
-}
-
-// IsPattern reports whether a text is a pattern of repositories: * matches within a segment, and a final ** matches any
-// segments.
-func IsPattern(text string) bool {
-	_, err := fsm.ParseRepo(strings.ReplaceAll(text, "*", "x"))
-	return err == nil && !strings.Contains(strings.TrimSuffix(text, "**"), "**")
-}
-
-// Matches reports whether a pattern of repositories matches a name.
-func Matches(pattern, name string) bool {
-	if prefix, all := strings.CutSuffix(pattern, "**"); all {
-		segments := strings.Split(name, "/")
-		pattern, name = prefix+"*", path.Join(segments[:min(strings.Count(prefix, "/")+1, len(segments))]...)
-	}
-	ok, _ := path.Match(pattern, name)
-	return ok
 }
 
 func (u Upstream) allows(repo fsm.Repo) bool { return len(u.Allow) == 0 || u.selects(u.Allow, repo) }

@@ -24,6 +24,8 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/webhook"
+	"pier/internal/egress"
 	"pier/internal/model"
 )
 
@@ -106,6 +108,10 @@ func (n *Node) Renew() {
 		Logger: n.Config.Logger,
 	})
 	n.renewMirror()
+	n.Config.Webhooks = webhook.New(webhook.Config{
+		State: n.State, Log: n.log, Guarded: n.Images.Log, Dial: egress.DialFunc(n.Config.Access.Dial),
+		Logger: n.Config.Logger,
+	})
 	var err error
 	n.API, err = api.New(n.Config, n.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
@@ -119,7 +125,7 @@ func (n *Node) renewMirror() {
 	}
 	m := mirror.New(mirror.Config{
 		State: n.State, Log: n.log, Images: n.Images, Blobs: n.blobs, Peers: statePeers{n},
-		Dial: mirror.DialFunc(n.Config.Access.Dial), Logger: n.Config.Logger,
+		Dial: egress.DialFunc(n.Config.Access.Dial), Logger: n.Config.Logger,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup

@@ -1,6 +1,6 @@
 // Command chaos runs a cluster of real Pier processes, puts load and faults on it, and checks that every acknowledged
 // push is there. Each node has a network namespace and an ext4 disk of its own. A fault can cut the disk's power.
-// Clients also pull through an upstream that comes and goes.
+// Clients also pull through an upstream that comes and goes, and a webhook must learn of each change.
 //
 //	go run ./test/chaos -minutes 10              random faults
 //	go run ./test/chaos -faults "power cut,wipe" only faults whose names contain one of these

@@ -273,6 +273,11 @@ func (w *workload) chaos(o options) {
 		return
 	}
 	defer w.cache.stop()
+	hook, err := startReceiver(w)
+	if !w.must(err) {
+		return
+	}
+	defer hook.stop()
 	end := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
 	for round := 1; time.Now().Before(end) && w.cluster.ctx.Err() == nil; round++ {
 		w.during(o.clients, func() {
@@ -295,6 +300,7 @@ func (w *workload) chaos(o options) {
 		}
 		w.check(!time.Now().Before(end))
 		w.cache.check()
+		hook.check()
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		report("%4d × %s", counts[name], name)

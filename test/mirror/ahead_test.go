@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/bubble"
 	"pier/test/harness"
 	"pier/test/upstream"
@@ -230,7 +231,7 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 		}
 		for here, there := range map[string]string{"a": "b", "b": "a"} {
 			u := mirror.NewUpstream(there + ".example/" + there)
-			u.URL, u.As, u.Network, u.Ahead = sites[there].URL(), there, mirror.Loopback, []string{"**"}
+			u.URL, u.As, u.Network, u.Ahead = sites[there].URL(), there, egress.Loopback, []string{"**"}
 			a.Must(sites[here].Mirror().Put(t.Context(), admin(), u))
 			a.Eventually(here+" has the other site's image", func() bool {
 				_, err := sites[here].State().ResolveTag(fsm.Repo(there+"/app"), "1")

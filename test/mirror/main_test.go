@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/harness"
 	"pier/test/upstream"
 )
@@ -65,7 +66,7 @@ func (s *site) set(change func(*mirror.Upstream)) {
 	u, ok := m.Upstreams().Named(hubName)
 	if !ok {
 		u = mirror.NewUpstream(hubName)
-		u.URL, u.As, u.Network = s.url, "hub", mirror.Loopback
+		u.URL, u.As, u.Network = s.url, "hub", egress.Loopback
 	}
 	if change != nil {
 		change(&u)

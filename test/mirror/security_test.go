@@ -15,6 +15,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/bubble"
 	"pier/test/harness"
 	"pier/test/upstream"
@@ -197,7 +198,7 @@ func TestNamesOutsideAllowCannotBeForged(t *testing.T) {
 		s.get("/v2/team/redis/manifests/1?ns=hub.example", http.StatusNotFound, "")
 
 		u := mirror.NewUpstream(mirror.DockerHub)
-		u.URL, u.Network, u.Allow = s.url, mirror.Loopback, []string{"library/*"}
+		u.URL, u.Network, u.Allow = s.url, egress.Loopback, []string{"library/*"}
 		s.Must(x.Mirror().Put(t.Context(), admin(), u))
 		if err := x.Push(harness.NewImage("docker.io/team/redis", "1", 10)); !strings.Contains(fmt.Sprint(err), "405") {
 			t.Errorf("a push to a name of Docker Hub: %v", err)

@@ -11,6 +11,7 @@ import (
 
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/bubble"
 	"pier/test/harness"
 	"pier/test/upstream"
@@ -28,7 +29,7 @@ func TestFullDiskEvictsCopies(t *testing.T) {
 		go func() { _ = server.Serve(listener) }()
 		defer func() { _ = server.Close() }()
 		u := mirror.NewUpstream("http://" + listener.Addr().String())
-		u.As, u.Network = "hub", mirror.Loopback
+		u.As, u.Network = "hub", egress.Loopback
 		c.Must(x.Mirror().Put(t.Context(), images.Internal("test"), u))
 		pushed := harness.NewImage("team/app", "1", 8<<20)
 		c.Must(x.Push(pushed))

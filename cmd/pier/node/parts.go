@@ -23,6 +23,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/webhook"
 	"pier/internal/disk"
 )
 
@@ -38,6 +39,7 @@ type parts struct {
 	log     *images.Proposer
 	images  *images.Images
 	mirror  *mirror.Mirror
+	hooks   *webhook.Webhooks
 	certs   *certs.Set
 	keys    atomic.Pointer[auth.Keys]
 	api     *api.API
@@ -63,7 +65,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Node: p.self(),
 		Options: admin.Options{
 			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.cfg.Shared(), Audit: p.audit, Exposure: n.Exposure,
-			URL: n.uiURL(),
+			URL: n.uiURL(), Webhooks: p.hooks,
 		},
 		Access: access.Config{
 			Network: access.Network{
@@ -75,6 +77,9 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
 		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
+	}
+	if settings.PublicURL != "" || len(settings.Hostnames) > 0 {
+		cfg.Options.PublicURL = n.uiURL()
 	}
 	if p.cfg.AccessLog {
 		cfg.AccessLog = p.opts.Logger
@@ -118,7 +123,7 @@ func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, run := range append(p.disks.workers(),
 		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.images.Reports.Run,
-		p.mirror.Run, p.addFirstUser) {
+		p.mirror.Run, p.hooks.Sender.Run, p.addFirstUser) {
 		group.Go(func() error { return run(ctx) })
 	}
 	if err := group.Wait(); !errors.Is(err, context.Canceled) {

@@ -23,6 +23,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/webhook"
 )
 
 // open opens the parts. The caller closes them, also after an error.
@@ -76,6 +77,10 @@ func (p *parts) openImages() error {
 	p.mirror = mirror.New(mirror.Config{
 		State: p.state, Log: p.log, Images: p.images, Blobs: p.blobs, Peers: p.cluster, Dial: p.opts.dialer(),
 		Version: p.opts.Version, Logger: p.opts.Logger,
+	})
+	p.hooks = webhook.New(webhook.Config{
+		State: p.state, Log: p.log, Guarded: p.images.Log, Dial: p.opts.dialer(), Version: p.opts.Version,
+		Logger: p.opts.Logger,
 	})
 	return nil
 }

@@ -28,14 +28,14 @@ type Survivor struct {
 // Examine describes the state on a stopped node's disk, to find the node with the newest state. The node can be started
 // in its cluster afterwards. Examine returns the same errors as Recover.
 func Examine(dir string) (Survivor, error) {
-	return withState(dir, func(string, cluster.DetachedState) error { return nil })
+	return withState(dir, func(string, *fsm.State) error { return nil })
 }
 
 // Recover makes a stopped node the only member of a new cluster, with all that its disk has. If the node hasn't joined
 // a cluster since Rejoin, Recover undoes Rejoin. It returns the errors of datadir.LockStopped, and a
 // *boltfile.DamagedError if the state is damaged and can't be rebuilt from the log.
 func Recover(dir string) (Survivor, error) {
-	return withState(dir, func(dir string, state cluster.DetachedState) error {
+	return withState(dir, func(dir string, state *fsm.State) error {
 		if !datadir.HasFormer(dir) {
 			return cluster.Recover(dir, state)
 		}
@@ -50,7 +50,7 @@ func Recover(dir string) (Survivor, error) {
 	})
 }
 
-type changeFunc func(dir string, state cluster.DetachedState) error
+type changeFunc func(dir string, state *fsm.State) error
 
 // withState locks a data directory and changes its state.
 func withState(dir string, change changeFunc) (out Survivor, err error) {
@@ -83,7 +83,7 @@ func rebuildState(dir string, err error) error {
 	fresh := filepath.Join(dir, datadir.StateFile+".rebuilt")
 	defer func() { _ = os.Remove(fresh) }()
 	_ = os.Remove(fresh) // an interrupted call may have left it
-	_, failed := changeState(dir, fresh, func(dir string, state cluster.DetachedState) error {
+	_, failed := changeState(dir, fresh, func(dir string, state *fsm.State) error {
 		err := cluster.Replay(dir, state)
 		if err == nil && state.AppliedIndex() == 0 {
 			err = errors.New("the raft log is missing, damaged or empty")

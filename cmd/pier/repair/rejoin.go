@@ -8,6 +8,7 @@ import (
 
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
+	"pier/fsm"
 	"pier/internal/disk"
 )
 
@@ -24,7 +25,7 @@ func Rejoin(dir string) (err error) {
 		// The last pushes before a crash may be only in the Raft log, so apply them first. If that fails and the state
 		// can't be rebuilt from the log, the state file is moved aside unchanged.
 		if _, err = os.Stat(state); err == nil {
-			_, err = changeState(dir, state, cluster.Replay)
+			_, err = changeState(dir, state, func(dir string, s *fsm.State) error { return cluster.Replay(dir, s) })
 		}
 		_ = rebuildState(dir, err)
 	}

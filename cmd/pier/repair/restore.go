@@ -12,6 +12,7 @@ import (
 	"pier/blobsync/store"
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
+	"pier/fsm"
 	"pier/internal/disk"
 )
 
@@ -39,9 +40,10 @@ func Restore(dir, blobDir string, write func(state string, blob func(digest.Dige
 	if err := write(fresh, func(d digest.Digest) string { return store.Path(blobDir, d) }); err != nil {
 		return err
 	}
-	_, err = changeState(dir, fresh, func(dir string, state cluster.DetachedState) error {
+	_, err = changeState(dir, fresh, func(dir string, state *fsm.State) error {
 		// A rotation in the backup doesn't apply: this node's secret is new, or may be newer than the backup.
-		return errors.Join(state.ForgetRotation(), cluster.Recover(dir, state))
+		// The webhooks are paused, so that a rehearsal deploys nothing.
+		return errors.Join(state.ForgetRotation(), state.PauseWebhooks(), cluster.Recover(dir, state))
 	})
 	if err == nil {
 		syscall.Sync() // makes the names of all other files durable

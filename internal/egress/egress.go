@@ -1,4 +1,4 @@
-package mirror
+package egress
 
 import (
 	"context"
@@ -17,8 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 )
 
-// Network says how far inside an address is. An upstream can send Pier to addresses in its own kind of network and
-// further outside, but not further inside.
+// Network says how far inside an address is.
 type Network int
 
 // The kinds of networks, from outside to inside.
@@ -30,7 +29,11 @@ const (
 	Metadata
 )
 
-func networkOf(addr netip.Addr) Network {
+// connectTime bounds a connection attempt, and a TLS handshake.
+const connectTime = 30 * time.Second
+
+// NetworkOf returns the kind of network that an address is in.
+func NetworkOf(addr netip.Addr) Network {
 	addr = addr.Unmap().WithZone("")
 	if nat64 := netip.MustParsePrefix("64:ff9b::/96"); nat64.Contains(addr) {
 		addr = netip.AddrFrom4([4]byte(addr.AsSlice()[12:]))
@@ -47,22 +50,22 @@ func networkOf(addr netip.Addr) Network {
 	return Public
 }
 
-// lookUpNetwork returns the innermost network of a host's addresses.
-func lookUpNetwork(ctx context.Context, host string) (Network, error) {
+// LookUp returns the innermost network of a host's addresses.
+func LookUp(ctx context.Context, host string) (Network, error) {
 	if addr, err := netip.ParseAddr(host); err == nil {
-		return networkOf(addr), nil
+		return NetworkOf(addr), nil
 	}
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	inside := Public
 	for _, addr := range addrs {
-		inside = max(inside, networkOf(addr))
+		inside = max(inside, NetworkOf(addr))
 	}
 	return inside, err
 }
 
 // admit returns an error if an address is further inside than n.
 func (n Network) admit(addr netip.Addr) error {
-	if networkOf(addr) > n {
+	if NetworkOf(addr) > n {
 		return fmt.Errorf("it leads to the inside address %s, which Pier refuses", addr)
 	}
 	return nil
@@ -71,21 +74,22 @@ func (n Network) admit(addr netip.Addr) error {
 // DialFunc connects to an address.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// newTransport returns a transport that trusts the upstream's CA, uses the proxy of the environment, and refuses inside
-// addresses. It checks the address of each connection, so a name can't change its meaning after the check.
-func newTransport(u Upstream, dial DialFunc) *http.Transport {
+// NewTransport returns a transport that trusts ca (PEM, may be empty) and the system's CAs, uses the proxy of the
+// environment, and refuses addresses that are further inside than the given network. It checks the address of each
+// connection, so a name can't change its meaning after the check. dial is nil for the machine's network.
+func NewTransport(inside Network, ca string, dial DialFunc) *http.Transport {
 	var roots *x509.CertPool // nil reads the system's CAs only when a connection needs them
-	if u.CA != "" {
+	if ca != "" {
 		if roots, _ = x509.SystemCertPool(); roots == nil {
 			roots = x509.NewCertPool()
 		}
-		roots.AppendCertsFromPEM([]byte(u.CA))
+		roots.AppendCertsFromPEM([]byte(ca))
 	}
 	var proxies sync.Map // host names, which the operator has chosen
 	return &http.Transport{
 		Proxy: func(r *http.Request) (*url.URL, error) {
-			if addr, err := netip.ParseAddr(r.URL.Hostname()); err == nil && u.Network.admit(addr) != nil {
-				return nil, u.Network.admit(addr)
+			if addr, err := netip.ParseAddr(r.URL.Hostname()); err == nil && inside.admit(addr) != nil {
+				return nil, inside.admit(addr)
 			}
 			proxy, err := http.ProxyFromEnvironment(r)
 			if _, isProxy := proxies.Load(r.URL.Hostname()); isProxy && proxy == nil {
@@ -100,17 +104,17 @@ func newTransport(u Upstream, dial DialFunc) *http.Transport {
 			if dial != nil {
 				return dial(ctx, network, address)
 			}
-			dialer := net.Dialer{Timeout: patience}
+			dialer := net.Dialer{Timeout: connectTime}
 			host, _, _ := net.SplitHostPort(address)
 			if _, isProxy := proxies.Load(host); !isProxy {
 				dialer.Control = func(_, address string, _ syscall.RawConn) error {
 					to, _ := netip.ParseAddrPort(address)
-					return u.Network.admit(to.Addr())
+					return inside.admit(to.Addr())
 				}
 			}
 			return dialer.DialContext(ctx, network, address)
 		},
-		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: patience, DisableCompression: true,
+		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: connectTime, DisableCompression: true,
 		MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: 64 << 10,
 	}
 }

@@ -1,0 +1,46 @@
+package html
+
+import "time"
+
+// Webhook is a URL that events are sent to, without its secrets. It has the fields of client.Webhook.
+type Webhook struct {
+	Name, Host, Format, Registry, CA   string
+	Headers, Repositories, Tags, Types []string
+	Paused                             bool
+	Waiting                            int
+	Delivered                          uint64
+	DeliveredAt                        time.Time
+	Failure                            string
+	FailsSince, NextTry                time.Time
+	Skipped                            uint64
+	Rejection                          string
+	Lost                               uint64
+}
+
+// Webhooks lists all webhooks.
+type Webhooks struct{ Rows []Webhook }
+
+// WebhookPage describes one webhook. Secret is set once, after the webhook was added. Removing says that the visitor is
+// about to remove it.
+type WebhookPage struct {
+	Webhook
+	Secret   string
+	Removing bool
+}
+
+// WebhookForm is the page that adds a webhook, or changes one. Values has the text of each field that isn't secret.
+type WebhookForm struct {
+	Name    string
+	New     bool
+	Values  map[string]string
+	Failure string // why the last attempt changed nothing
+}
+
+// Field returns a text field of the form.
+func (f WebhookForm) Field(name, label, hint string) Field {
+	return Field{name, f.Values[name], label, hint}
+}
+
+func (Webhooks) page() string    { return "webhooks" }
+func (WebhookPage) page() string { return "webhook" }
+func (WebhookForm) page() string { return "webhook-form" }

@@ -1,0 +1,95 @@
+package webhook
+
+import (
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/egress"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+func TestGoldenFormats(t *testing.T) {
+	one, two := digest.FromString("1"), digest.FromString("2")
+	events := []fsm.Event{
+		{Type: fsm.EventPushed, Tag: "1.2", Digest: two, Previous: one, MediaType: fsm.TypeOCIIndex, Size: 40894464},
+		{Type: fsm.EventTagDeleted, Tag: "1.2", Previous: two},
+		{Type: fsm.EventAttached, Digest: one, Subject: two, MediaType: fsm.TypeOCIManifest, ArtifactType: "<!channel>\n&"},
+		{Type: fsm.EventRepoDeleted},
+		{Type: fsm.EventRepoRenamed, To: "shop/app"},
+		{Type: fsm.EventRepoRestored, To: "team/old"},
+	}
+	for format, n := range map[string]int{FormatCloudEvents: len(events), FormatHarbor: 1, FormatSlack: len(events)} {
+		w := Webhook{Format: format, Registry: "https://registry.lan:5000", Secret: "whsec_c2VjcmV0"}
+		var got strings.Builder
+		for i, e := range events[:n] {
+			e.Sequence, e.Repo, e.By, e.Time = uint64(1042+i), "team/app", "ci", time.Unix(1798279200, 0)
+			id := fmt.Sprint("64c09ade-", e.Sequence)
+			mediaType, body := w.body(id, e)
+			if i == 0 {
+				_ = newReceiver(w, Config{Version: "1"}).header(id, mediaType, body, e.Time).Write(&got)
+			}
+			fmt.Fprintf(&got, "%s\n", body)
+		}
+		text, path := strings.ReplaceAll(got.String(), "\r", ""), "testdata/"+format+".golden"
+		if *update {
+			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if want, err := os.ReadFile(path); err != nil || text != string(want) {
+			t.Errorf("%s has changed (%v):\n%s", format, err, text)
+		}
+	}
+}
+
+// The dialer checks real connections, so this test needs a real socket.
+func TestNameMayNotLeadToThisMachine(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	for host, want := range map[string]string{"127.0.0.1": "", "localhost": "", "LOCALHOST": "inside address"} {
+		w := Webhook{URL: strings.Replace(server.URL, "127.0.0.1", host, 1), Secret: "secret"}
+		got := New(Config{}).Test(t.Context(), w, fsm.Event{}).Failure
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: %q", host, got)
+		}
+	}
+	if got := (Webhook{URL: "http://8.8.8.8/"}).network(); got != egress.Private {
+		t.Errorf("a public receiver is in the network %d", got)
+	}
+}
+
+func TestCheck(t *testing.T) {
+	for want, change := range map[string]func(*Webhook){
+		"small letters":   func(w *Webhook) { w.Name = "https://x/hunter2" },
+		"want a URL":      func(w *Webhook) { w.URL = "x.lan/hunter2" },
+		"metadata":        func(w *Webhook) { w.URL = "http://169.254.169.254/hunter2" },
+		"not a receiver":  func(w *Webhook) { w.URL = "http://[::]/hunter2" },
+		"--format":        func(w *Webhook) { w.Format = "xml" },
+		"only pushes":     func(w *Webhook) { w.Format, w.Types = FormatHarbor, fsm.EventTypes },
+		"add --registry":  func(w *Webhook) { w.Registry = "" },
+		"--registry: ":    func(w *Webhook) { w.Registry = "https://r.lan/path" },
+		"one line":        func(w *Webhook) { w.Secret = "hunter2\nx" },
+		"--header-file":   func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
+		"not a type":      func(w *Webhook) { w.Types = []string{"push"} },
+		"not a pattern o": func(w *Webhook) { w.Repositories = []string{"**/x"} },
+	} {
+		w := NewWebhook("argo")
+		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {
+			t.Fatal(w.Check())
+		}
+		change(&w)
+		if got := fmt.Sprint(w.Check()); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("want %q: %s", want, got)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package events
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+func describe(all []client.Event) string {
+	var lines []string
+	for _, e := range all {
+		line := fmt.Sprintf("%s %s %s %s", e.Type, e.Repository, e.Tag, e.To)
+		if e.Previous != "" {
+			line += " previous"
+		}
+		lines = append(lines, strings.Join(strings.Fields(line), " "))
+	}
+	return strings.Join(lines, ", ")
+}
+
+// addRobot adds a robot with a right, and returns its credentials.
+func addRobot(c *harness.Cluster, name, right, pattern string) string {
+	added, err := client.AddRobot.Do(c.T.Context(), c.Leader().Control(), client.RobotRequest{
+		Name: name, Grants: []client.Grant{{Right: right, Pattern: pattern}},
+	})
+	c.Must(err)
+	return harness.Basic(name, added.Secret)
+}
+
+func closeRegistry(c *harness.Cluster) {
+	c.Must(client.AddUser.Run(c.T.Context(), c.Leader().Control(), client.UserRequest{Name: "root", Password: "password"}))
+}
+
+func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		x := c.Nodes[0]
+		leaked := push(c, "secret/app:1", "team/app:1")
+		push(c, "team/app:1", "team/app:2", "team/app:sha256-"+leaked.Digest.Encoded()+".sig")
+		_, _, err := x.Want(http.StatusAccepted, http.MethodDelete, "/v2/team/app/manifests/2", nil)
+		c.Must(err)
+		c.Must(client.RenameRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{
+			Repository: "secret/app", To: "team/new",
+		}))
+		closeRegistry(c)
+		for right, want := range map[string]string{
+			"pull": "image.pushed team/app 1, tag.deleted team/app 2, repository.renamed team/new",
+			"push": "image.pushed team/app 1, image.pushed team/app 1 previous, image.pushed team/app 2, " +
+				"attachment.pushed team/app sha256-" + leaked.Digest.Encoded() + ".sig, tag.deleted team/app 2 previous, " +
+				"repository.renamed team/new",
+		} {
+			body, _, err := x.As(addRobot(c, right+"er", right, "team/**")).Want(200, "GET", "/api/v1/events", nil)
+			var page client.Events
+			c.Must(err)
+			c.Must(json.Unmarshal(body, &page))
+			if got := describe(page.Events); got != want || !strings.HasSuffix(page.Next, "-7") {
+				t.Errorf("with %s: %s, then %s", right, got, page.Next)
+			}
+			if right == "pull" && strings.Contains(string(body), leaked.Digest.Encoded()) {
+				t.Errorf("the digest of a replaced image is in %s", body)
+			}
+		}
+	})
+}
+
+func TestStreamEndsWithTheGrant(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 3)
+		closeRegistry(c)
+		reader, pusher := addRobot(c, "reader", "pull", "team/**"), addRobot(c, "pusher", "push", "**")
+		x, control := c.Follower(), c.Leader().Control()
+		var body []byte
+		var reading sync.WaitGroup
+		reading.Go(func() {
+			_, body, _ = x.As(reader).Do(http.MethodGet, "/api/v1/events/stream", nil)
+		})
+		time.Sleep(time.Second)
+		c.Must(c.Leader().As(pusher).Push(harness.NewImage("team/app", "seen", 10)))
+		c.Must(c.Leader().As(pusher).Push(harness.NewImage("other", "hidden", 10)))
+		time.Sleep(20 * time.Second)
+		grant := client.Grant{Subject: "reader", Right: "pull", Pattern: "team/**"}
+		c.Must(client.RevokeGrant.Run(t.Context(), control, grant))
+		c.Must(c.Leader().As(pusher).Push(harness.NewImage("team/app", "hidden", 10)))
+		reading.Wait()
+		if text := string(body); !strings.Contains(text, `"seen"`) || strings.Contains(text, "hidden") ||
+			!strings.Contains(text, "\n: still here\n") {
+			t.Errorf("the stream:\n%s", text)
+		}
+	})
+}
+
+func TestStreamGoesOnAtAnotherNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		push(c, "app:before")
+		var got []client.Event
+		request := client.EventsRequest{Repositories: "app"}
+		for i, x := range c.Nodes {
+			var reading sync.WaitGroup
+			var err error
+			reading.Go(func() {
+				err = x.Control().StreamEvents(context.Background(), request, func(e client.Event) error {
+					if request.After = e.ID; e.Type != "" {
+						got = append(got, e)
+					}
+					return nil
+				})
+			})
+			time.Sleep(time.Second)
+			push(c, fmt.Sprint("app:live", i), "other:1")
+			time.Sleep(time.Second)
+			x.Stop()
+			if reading.Wait(); err != nil {
+				t.Errorf("a node that stops doesn't end its stream: %v", err)
+			}
+			push(c, fmt.Sprint("app:missed", i))
+			x.Start()
+			c.WaitReady()
+		}
+		if got := strings.ReplaceAll(describe(got), "image.pushed app ", ""); got != "live0, missed0, live1, missed1, live2" {
+			t.Errorf("events: %s", got)
+		}
+	})
+}

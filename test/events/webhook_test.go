@@ -1,0 +1,407 @@
+package events
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
+	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
+	"pier/fsm"
+	"pier/images"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// start starts nodes that are cheap while minutes pass.
+func start(t *testing.T, n int) *harness.Cluster {
+	return harness.StartConfigured(t, n, func(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 5 * time.Second })
+}
+
+// attempt is a request that a receiver has got.
+type attempt struct {
+	ID, Type, Subject string
+	Data              struct{ Sequence uint64 }
+	at                time.Time
+	accepted          bool
+}
+
+// receiver is the server behind a webhook.
+type receiver struct {
+	c            *harness.Cluster
+	name, secret string
+	answer       atomic.Pointer[http.HandlerFunc]
+
+	mu       sync.Mutex
+	attempts []attempt
+}
+
+// addWebhook starts a receiver that accepts all, and adds its webhook. Its URL has the secret path /hooks/hunter2.
+func addWebhook(c *harness.Cluster, in client.WebhookRequest) *receiver {
+	c.T.Helper()
+	r := &receiver{c: c, name: in.Name}
+	r.answers(status(http.StatusOK))
+	listener, err := c.Net.Of("elsewhere").Listen(c.Net.Address())
+	c.Must(err)
+	server := &http.Server{Handler: r}
+	go func() { _ = server.Serve(listener) }()
+	c.T.Cleanup(func() { _ = server.Close() })
+	in.URL, in.Registry = new("http://"+listener.Addr().String()+"/hooks/hunter2"), new("registry.lan")
+	added, err := client.AddWebhook.Do(c.T.Context(), c.Leader().Control(), in)
+	c.Must(err)
+	r.secret = added.Secret
+	return r
+}
+
+func status(code int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
+}
+
+func (r *receiver) answers(h http.HandlerFunc) { r.answer.Store(&h) }
+
+func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	body, _ := io.ReadAll(req.Body)
+	a := attempt{at: time.Now()}
+	_ = json.Unmarshal(body, &a)
+	req.Body = io.NopCloser(bytes.NewReader(body))
+	answer := httptest.NewRecorder()
+	(*r.answer.Load())(answer, req)
+	a.accepted = answer.Code/100 == 2 && req.Context().Err() == nil
+	r.mu.Lock()
+	r.attempts = append(r.attempts, a)
+	r.mu.Unlock()
+	for name, values := range answer.Header() {
+		w.Header()[name] = values
+	}
+	w.WriteHeader(answer.Code)
+	_, _ = w.Write(answer.Body.Bytes())
+}
+
+func (r *receiver) all() []attempt {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.attempts)
+}
+
+// subjects returns the subjects of the accepted requests.
+func (r *receiver) subjects() string {
+	var names []string
+	for _, a := range r.all() {
+		if a.accepted {
+			names = append(names, a.Subject)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func (r *receiver) await(subjects string) {
+	r.c.T.Helper()
+	r.c.Within(6*time.Minute, "the receiver has "+subjects, func() bool { return len(r.subjects()) >= len(subjects) })
+	if time.Sleep(3 * time.Second); r.subjects() != subjects {
+		r.c.T.Fatalf("the receiver has %q, want %q", r.subjects(), subjects)
+	}
+}
+
+func (r *receiver) state() client.Webhook {
+	all, err := client.ListWebhooks.Do(r.c.T.Context(), r.c.Leader().Control(), client.None{})
+	r.c.Must(err)
+	return all[slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == r.name })]
+}
+
+// warning returns what the doctor warns of for the webhook.
+func (r *receiver) warning() string {
+	findings, err := client.Diagnose.Do(r.c.T.Context(), r.c.Leader().Control(), client.None{})
+	r.c.Must(err)
+	for _, f := range findings {
+		if f.Check == "webhook "+r.name && f.Level != client.LevelOK {
+			return f.Message
+		}
+	}
+	return ""
+}
+
+func push(c *harness.Cluster, names ...string) (last harness.Image) {
+	c.T.Helper()
+	for _, name := range names {
+		repo, tag, _ := strings.Cut(name, ":")
+		last = harness.NewImage(repo, tag, 10)
+		c.Must(c.Leader().PushPatiently(last))
+	}
+	return last
+}
+
+func TestLibrariesAcceptDeliveries(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 3)
+		push(c, "team/app:before")
+		r := addWebhook(c, client.WebhookRequest{Name: "ci", Repositories: &[]string{"team/**"}, Tags: &[]string{"v*"}})
+		verifier, err := standardwebhooks.NewWebhook(r.secret)
+		c.Must(err)
+		r.answers(func(_ http.ResponseWriter, req *http.Request) {
+			body, _ := io.ReadAll(req.Body)
+			req.Body = io.NopCloser(bytes.NewReader(body))
+			e, err := cehttp.NewEventFromHTTPRequest(req)
+			if err != nil || e.Validate() != nil || e.ID() != req.Header.Get("webhook-id") || e.Type() != "pier.image.pushed" {
+				t.Errorf("as a CloudEvent: %v, %v", e, err)
+				return
+			}
+			if err := verifier.Verify(body, req.Header); err != nil || verifier.Verify(append(body, ' '), req.Header) == nil {
+				t.Errorf("the signature: %v", err)
+			}
+			var data struct{ Tag, Digest string }
+			_ = e.DataAs(&data)
+			for _, x := range c.Nodes { // the receiver can pull at once, at any node
+				_, resp, err := x.Want(http.StatusOK, http.MethodGet, "/v2/team/app/manifests/"+data.Tag, nil)
+				if err != nil || resp.Header.Get("Docker-Content-Digest") != data.Digest {
+					t.Errorf("a pull from the handler: %v", err)
+				}
+			}
+		})
+		img := push(c, "other:v1", "team/app:dev", "team/app:v1")
+		c.Must(c.Nodes[1].Push(img)) // a repeated push is no event
+		push(c, "team/app:v2")
+		r.await("team/app:v1 team/app:v2")
+		if got := r.state(); got.Waiting != 0 || got.Delivered != 5 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestFailuresAreRepeatedWithLongerPauses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci", Headers: &map[string]string{"X-Token": "hunter3"}})
+		r.answers(func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Location", "/elsewhere")
+			http.Error(w, "\x1b[2J"+req.URL.Path+req.Header.Get("X-Token")+strings.Repeat("x", 1000), http.StatusFound)
+		})
+		push(c, "app:1", "app:2")
+		time.Sleep(20 * time.Minute)
+		var pauses []int
+		for i, a := range r.all()[1:] {
+			pauses = append(pauses, int(a.at.Sub(r.all()[i].at).Seconds()))
+		}
+		if want := []int{1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300}; !slices.Equal(pauses, want) {
+			t.Errorf("pauses: %v", pauses)
+		}
+		state := r.state()
+		if state.Waiting != 2 || !strings.Contains(r.warning(), "302 Found") || len(state.Failure) > 250 {
+			t.Errorf("%+v, %q", state, r.warning())
+		}
+		metrics, _, err := c.Nodes[0].Want(http.StatusOK, http.MethodGet, "/metrics", nil)
+		if c.Must(err); !bytes.Contains(metrics, []byte(`pier_webhook_lag_seconds{webhook="ci"} 12`)) ||
+			!bytes.Contains(metrics, []byte(`pier_webhook_deliveries_total{result="failed",webhook="ci"} 12`)) {
+			t.Error("the metrics lack the lag or the failures")
+		}
+		audit, err := client.ReadAudit.Do(t.Context(), c.Nodes[0].Control(), client.AuditRequest{})
+		c.Must(err)
+		for _, secret := range []string{"hunter", r.secret, "\x1b"} {
+			if strings.Contains(fmt.Sprint(state, audit, r.warning()), secret) || c.Nodes[0].Logged(secret) > 0 {
+				t.Errorf("an answer or a log has %q: %+v", secret, state)
+			}
+		}
+
+		r.answers(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "600")
+			w.WriteHeader(http.StatusTooManyRequests)
+			r.answers(status(http.StatusNoContent))
+		})
+		time.Sleep(10 * time.Minute)
+		r.await("app:1 app:2")
+		all := r.all()
+		if pause := all[len(all)-2].at.Sub(all[len(all)-3].at); pause.Round(time.Second) != 10*time.Minute {
+			t.Errorf("after Retry-After it waited %s", pause)
+		}
+		if r.warning() != "" || r.state().Failure != "" {
+			t.Errorf("afterwards: %+v", r.state())
+		}
+	})
+}
+
+func TestRejectedEventIsSkippedAndCanBeReplayed(t *testing.T) {
+	for _, code := range []int{400, 413, 422} {
+		bubble.Run(t, fmt.Sprint(code), func(t *testing.T) {
+			c := start(t, 1)
+			push(c, "app:old")
+			time.Sleep(2 * time.Minute)
+			r := addWebhook(c, client.WebhookRequest{Name: "ci"})
+			r.answers(func(w http.ResponseWriter, req *http.Request) {
+				if body, _ := io.ReadAll(req.Body); bytes.Contains(body, []byte("app:bad")) {
+					w.WriteHeader(code)
+				}
+			})
+			push(c, "app:bad", "app:good")
+			r.await("app:good")
+			if len(r.all()) != 4 || r.state().Skipped != 1 || !strings.Contains(r.warning(), "skipped 1") {
+				t.Errorf("%d requests, %+v", len(r.all()), r.state())
+			}
+			r.answers(status(http.StatusOK))
+			c.Must(client.ReplayWebhook.Run(t.Context(), c.Leader().Control(), client.ReplayRequest{Name: "ci", Since: "1m"}))
+			r.await("app:good app:bad app:good")
+			if all := r.all(); all[0].ID != all[4].ID || r.warning() != "" {
+				t.Errorf("%v, %q", all, r.warning())
+			}
+		})
+	}
+}
+
+func TestHangingReceiverDelaysNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		hangs := addWebhook(c, client.WebhookRequest{Name: "a"})
+		hangs.answers(func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() })
+		healthy := addWebhook(c, client.WebhookRequest{Name: "b"})
+		push(c, "app:1", "app:2")
+		if healthy.await("app:1 app:2"); len(hangs.all()) > 0 {
+			t.Error("the other webhook waited for the first request to end")
+		}
+		time.Sleep(time.Minute)
+		if got := hangs.state().Failure; got != "no answer within 60 s" {
+			t.Errorf("the failure is %q", got)
+		}
+	})
+}
+
+func TestEventsSurviveLeaders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
+		r.answers(func(http.ResponseWriter, *http.Request) { time.Sleep(300 * time.Millisecond) })
+		const rounds, each = 3, 10
+		for round := range rounds {
+			for i := range each {
+				push(c, fmt.Sprint("app:", round*each+i))
+			}
+			time.Sleep(time.Second)
+			leader := c.Leader()
+			leader.Kill()
+			c.Leader()
+			leader.Start()
+			c.WaitReady()
+		}
+		c.Eventually("no event waits", func() bool { return r.state().Waiting == 0 })
+		ids, all := map[uint64]string{}, r.all()
+		for _, a := range all {
+			if id, again := ids[a.Data.Sequence]; again && id != a.ID || !again && int(a.Data.Sequence) != len(ids)+1 {
+				t.Fatalf("%s follows the event %d", a.ID, len(ids))
+			}
+			ids[a.Data.Sequence] = a.ID
+		}
+		if len(ids) != rounds*each || len(all) > rounds*each+rounds*6 {
+			t.Errorf("%d events came in %d requests", len(ids), len(all))
+		}
+	})
+}
+
+func TestPauseAndChangeLoseNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		r, control, name := addWebhook(c, client.WebhookRequest{Name: "ci"}), c.Leader().Control(), "ci"
+		push(c, "app:1")
+		r.await("app:1")
+		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
+		push(c, "app:2", "other:1")
+		c.Must(client.SetWebhook.Run(t.Context(), control, client.WebhookRequest{Name: name, Repositories: &[]string{"app"}}))
+		c.Must(client.ReplayWebhook.Run(t.Context(), control, client.ReplayRequest{Name: name, After: client.CursorNow}))
+		if r.await("app:1"); r.state().Waiting != 1 {
+			t.Errorf("%+v", r.state())
+		}
+		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
+		r.await("app:1 app:2")
+
+		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
+		c.Must(client.RemoveWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
+		push(c, "app:3")
+		next := addWebhook(c, client.WebhookRequest{Name: name}) // it inherits neither the pause nor the position
+		push(c, "app:4")
+		next.await("app:4")
+		r.await("app:1 app:2")
+	})
+}
+
+// flood makes more events than the state keeps, by moving tags between two images.
+func flood(c *harness.Cluster, repo string) {
+	both := []harness.Image{push(c, repo+":a"), push(c, repo+":b")}
+	var tags []fsm.Tag
+	for i := range 2000 {
+		tags = append(tags, fsm.Tag(fmt.Sprint(i)))
+	}
+	for i := range fsm.MaxEvents / len(tags) {
+		_, err := c.Leader().Images().Log.Propose(c.T.Context(), images.Internal("test"), fsm.RestoreManifest{
+			Repo: fsm.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
+		})
+		c.Must(err)
+	}
+}
+
+func TestEventsThatLeaveTheListAreCounted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci", Repositories: &[]string{"app"}})
+		control := c.Leader().Control()
+		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
+		push(c, "app:lost")
+		flood(c, "busy")
+		push(c, "app:kept")
+		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
+		if r.await("app:kept"); r.state().Lost != 4 || !strings.Contains(r.warning(), "lost 4") {
+			t.Errorf("%+v", r.state())
+		}
+		_, err := client.ListEvents.Do(t.Context(), control, client.EventsRequest{After: "3"})
+		refusal, _ := err.(*client.Error)
+		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-4") {
+			t.Errorf("an old cursor: %v", err)
+		}
+	})
+}
+
+func TestRestorePausesWebhooks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		r, x := addWebhook(c, client.WebhookRequest{Name: "ci"}), c.Nodes[0]
+		r.answers(status(http.StatusBadGateway))
+		push(c, "app:1")
+		before, err := client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{})
+		c.Must(err)
+		target, err := backup.Open(filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		c.Must(err)
+		quiet := func(int64, int64) {}
+		point, err := target.Run(t.Context(), x.Control(), quiet)
+		c.Must(err)
+		x.Kill()
+		x.Wipe()
+		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
+			_, err := target.Restore(t.Context(), point, state, blob, quiet)
+			return err
+		}))
+		r.answers(status(http.StatusOK))
+		x.Start()
+		c.WaitReady()
+		if time.Sleep(time.Minute); r.subjects() != "" || !r.state().Paused {
+			t.Errorf("after the restore: %q, %+v", r.subjects(), r.state())
+		}
+		_, err = client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{After: before.Next})
+		if !strings.Contains(fmt.Sprint(err), "before a restore") {
+			t.Errorf("a cursor of the old cluster: %v", err)
+		}
+		c.Must(client.ResumeWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
+		r.await("app:1")
+	})
+}
