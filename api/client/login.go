@@ -22,6 +22,9 @@ type Login struct {
 	CA    string `json:"ca,omitempty"`
 }
 
+// AnyAccount is the Robot of a Login that has only a token or a secret. The node finds the account by the token.
+const AnyAccount = "<token>"
+
 // bearer gets access tokens and reuses them while they are valid.
 type bearer struct {
 	login Login
@@ -101,6 +104,9 @@ func (c *Client) authorize(req *http.Request, scope string) error {
 		answer, err := c.token(req.Context(), c.login.login.form(), scope)
 		var refused *Error
 		if errors.As(err, &refused) && refused.Status == http.StatusUnauthorized {
+			if c.login.login.Robot == AnyAccount {
+				return fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
+			}
 			return fmt.Errorf("the login is no longer valid; run `pier login` again: %w", err)
 		}
 		if err != nil {

@@ -21,6 +21,7 @@ type controlOptions struct {
 	dataDir string
 	server  string
 	logins  logins // only with server
+	token   string // from PIER_TOKEN; it replaces the saved login
 	warn    func(text string)
 }
 
@@ -44,13 +45,16 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 
 // chooseNode decides which node a command talks to, and reads the logins if that is a server.
 func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
+	o.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
 	if cmd.Flags().Changed("data-dir") {
 		if cmd.Flags().Changed("server") && o.server != "" {
 			return usageError("use either --server or --data-dir")
 		}
 		o.server = "" // the flag overrides PIER_SERVER
 	} else if o.server == "" && o.usesLastLogin(cmd) {
-		o.server = lastServer()
+		if o.server = lastServer(); o.server != "" && o.token != "" { // the token may be for another server
+			return usageError("PIER_TOKEN is set; add --server or set PIER_SERVER, to say which server gets the token")
+		}
 	}
 	if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
 		return nil
@@ -58,6 +62,14 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
 		return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
 			"https://registry.lan:5000")
+	}
+	if o.token != "" && !isPrivate(o.server) && !isLoopback(o.server) {
+		return usageError("PIER_TOKEN would be sent unencrypted to %s: use an https:// URL, "+
+			"or unset it and run `pier login --insecure-http`", o.server)
+	}
+	if _, noHome := loginsPath(); noHome != nil && o.token != "" { // a CI job may have no home directory
+		o.logins = logins{}
+		return nil
 	}
 	o.logins, err = readLogins()
 	return err
@@ -78,6 +90,9 @@ func (o *controlOptions) requireServer() error {
 
 func (o *controlOptions) client() *client.Client {
 	login := o.logins[o.server]
+	if o.token != "" {
+		login = client.Login{Robot: client.AnyAccount, Token: o.token, CA: login.CA}
+	}
 	login.CA += "\n" + installedCA(o.server)
 	return client.New(client.Options{Socket: datadir.Socket(o.dataDir), Server: o.server, Login: login, Warn: o.warn})
 }

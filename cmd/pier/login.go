@@ -80,6 +80,7 @@ func newLogin() *cobra.Command {
 		Use: "login [--oidc [PROVIDER]]", Short: "Log in to a node over the network", Args: cobra.MaximumNArgs(1),
 		Long: "The login is saved. Other commands then talk to this server, unless you give them --server or\n" +
 			"--data-dir, set PIER_SERVER or PIER_DATA_DIR, or a node runs in ./data.\n\n" +
+			"A script needs no login: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
 			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
 			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
 			"any port. If it allows only one port, set that port with --port.",

@@ -65,7 +65,7 @@ func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 		l.cfg.file = path
 		l.file(path)
 	}
-	known := []string{"PIER_CONFIG", "PIER_SERVER"}
+	known := []string{"PIER_CONFIG", "PIER_SERVER", "PIER_TOKEN"}
 	for _, s := range l.cfg.Settings() {
 		known = append(known, s.variable())
 		key, inFile := l.source[s.Name], s.String()
