@@ -44,8 +44,9 @@ var calls = map[string]string{
 	"POST uploads": pushers,
 	"GET upload":   pushers, "PATCH upload": pushers, "PUT upload": pushers, "DELETE upload": pushers,
 
-	"GET /ca":    everybody,
-	"GET /login": everybody,
+	"GET /ca":           everybody,
+	"GET /login":        everybody,
+	"GET /openapi.json": everybody,
 
 	"GET /repositories":        anyToken,
 	"GET /find":                anyToken,

@@ -128,6 +128,7 @@ func New(
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
 		providers{a.rules}.routes(),
+		[]route{openAPIRoute()},
 	)
 	return a
 }
@@ -135,8 +136,9 @@ func New(
 // route connects a path with the function that serves it. The functions answer, download and answerPeer return one.
 type route struct {
 	method, path string
-	peer         bool // the route is for other nodes, and clients can't reach it
-	handle       any  // the handler of a declared call, for CallFromPage
+	peer         bool         // the route is for other nodes, and clients can't reach it
+	handle       any          // the handler of a declared call, for CallFromPage
+	right        client.Right // of a declared call, for the OpenAPI document
 	serve        func(a *Admin, w http.ResponseWriter, r *http.Request) error
 }
 

@@ -29,7 +29,7 @@ type handler[In, Out any] func(ctx context.Context, s *access.Session, in In) (O
 
 // answer connects a declared call with its handler.
 func answer[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
-	e := route{method: http.MethodPost, path: call.Path, handle: handle}
+	e := route{method: http.MethodPost, path: call.Path, handle: handle, right: call.Right}
 	if call.Read {
 		e.method = http.MethodGet
 	}

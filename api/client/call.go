@@ -10,6 +10,9 @@ import (
 // Prefix is the path below which the admin API answers.
 const Prefix = "/api/v1"
 
+// PathOpenAPI is the path of the OpenAPI document that describes all calls. It needs no login.
+const PathOpenAPI = "/openapi.json"
+
 // Right is the permission that a call needs. The operator, who uses the node's own socket, may make every call.
 type Right int
 

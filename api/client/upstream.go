@@ -201,7 +201,8 @@ var (
 	AddUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/add", Target: UpstreamRequest.target}
 	// SetUpstream changes an upstream.
 	SetUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/set", Target: UpstreamRequest.target}
-	// PlanUpstream changes nothing. It reads all manifests that the upstream would copy ahead, which can take minutes.
+	// PlanUpstream returns what a change would do, and changes nothing. It reads all manifests that the upstream
+	// would copy ahead, which can take minutes.
 	PlanUpstream = Call[PlanRequest, UpstreamChange]{Path: "/upstream/plan", Target: PlanRequest.target}
 	// TestUpstream asks an upstream from the called node.
 	TestUpstream = Call[UpstreamName, UpstreamTest]{Path: "/upstream/test", Target: UpstreamName.target}

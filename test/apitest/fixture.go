@@ -26,12 +26,13 @@ type Fixture struct {
 	Client *http.Client
 
 	entries entries
+	answers validator
 	mu      sync.Mutex
 	peers   map[string]string // node ID to address
 }
 
 // New starts n nodes of an open registry. If change isn't nil, it edits the configuration of each node. The test fails
-// if it leaves files of a node open.
+// if it leaves files of a node open, or if an answer of the admin API doesn't match the OpenAPI document.
 func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	t.Helper()
 	f := &Fixture{TB: t, Net: faultnet.New().Of("test"), peers: make(map[string]string)}
@@ -48,6 +49,9 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	f.Propose(fsm.SetSetting{Key: fsm.SettingClusterID, Value: "fixture"})
 	t.Cleanup(func() {
 		transport.CloseIdleConnections()
+		if err := f.answers.err(); err != nil {
+			t.Error(err)
+		}
 		defer func() {
 			for _, node := range f.Nodes {
 				node.stop()
@@ -94,6 +98,10 @@ func (f *Fixture) Listen() net.Listener {
 
 // Serve runs a server until the test ends. The result has only a URL, so it is good only for requests.
 func (f *Fixture) Serve(server *http.Server, lis net.Listener) *Node {
+	handler := server.Handler
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handler.ServeHTTP(f.answers.watch(w, r), r)
+	})
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.Serve(lis) })
 	f.Cleanup(func() {

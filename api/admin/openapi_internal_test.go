@@ -1,0 +1,321 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/client"
+)
+
+var update = flag.Bool("update", false, "write openapi.json")
+
+func TestOpenAPIIsUpToDate(t *testing.T) {
+	g := &generator{T: t, comments: map[string]string{}, names: map[string]string{}, schemas: object{}}
+	g.readSource()
+	want, err := json.MarshalIndent(g.document(), "", "  ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want = append(want, '\n')
+	if *update {
+		if err := os.WriteFile("openapi.json", want, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if OpenAPI != string(want) {
+		t.Error("openapi.json is out of date; run `go test ./api/admin -run OpenAPI -update`")
+	}
+}
+
+// object is a JSON object. Its keys are encoded in sorted order, so the document is always the same.
+type object = map[string]any
+
+// rightTexts says what each right of a call needs.
+var rightTexts = map[client.Right]string{
+	client.Admin:           "Needs the right admin on `**`.",
+	client.AdminUnlessOpen: "Needs the right admin on `**`, and nothing while access control is off.",
+	client.MayReadStatus:   "Needs the right monitor or backup on `**`, and nothing while access control is off.",
+	client.MayMonitor:      "Needs the right monitor on `**`.",
+	client.MayBackUp:       "Needs the right backup on `**`.",
+	client.Public:          "Needs no login.",
+	client.LoggedIn:        "Needs a login if access control is on.",
+	client.OwnAccount:      "Needs a user that has logged in with a password or at a provider.",
+	client.MayPull:         "Needs the right pull on the repository.",
+	client.MayPush:         "Needs the right push on the repository.",
+	client.MayDelete:       "Needs the right delete on the repository.",
+	client.MayAdmin:        "Needs the right admin on the repository, or on `**` if the request names none.",
+}
+
+// generator builds the OpenAPI document.
+type generator struct {
+	*testing.T
+	comments map[string]string // the doc comments of package client, by Name or Type.Field
+	names    map[string]string // the names of the declared calls, by path
+	schemas  object            // by the name of the type
+}
+
+// readSource fills comments and names.
+func (g *generator) readSource() {
+	files, _ := filepath.Glob("../client/*.go") // the pattern is valid
+	for _, name := range files {
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
+		if err != nil {
+			g.Fatal(err)
+		}
+		for _, decl := range file.Decls {
+			if decl, ok := decl.(*ast.GenDecl); ok && !strings.HasSuffix(name, "_test.go") {
+				for _, spec := range decl.Specs {
+					g.readSpec(spec, decl.Doc)
+				}
+			}
+		}
+	}
+}
+
+// readSpec reads one type or variable. outer is the comment above its keyword.
+func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
+	note := func(name string, own, fallback *ast.CommentGroup) {
+		g.comments[name] = strings.Join(strings.Fields(cmp.Or(own, fallback).Text()), " ")
+	}
+	ast.Inspect(spec, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.TypeSpec:
+			note(n.Name.Name, n.Doc, outer)
+		case *ast.ValueSpec:
+			note(n.Names[0].Name, n.Doc, outer)
+		case *ast.Field:
+			if owner, ok := spec.(*ast.TypeSpec); ok && len(n.Names) > 0 {
+				note(owner.Name.Name+"."+n.Names[0].Name, n.Doc, n.Comment)
+			}
+		case *ast.KeyValueExpr:
+			key, _ := n.Key.(*ast.Ident)
+			if value, ok := n.Value.(*ast.BasicLit); ok && key.String() == "Path" {
+				path, _ := strconv.Unquote(value.Value) // the parser has checked it
+				g.names[path] = spec.(*ast.ValueSpec).Names[0].Name
+			}
+		}
+		return true
+	})
+}
+
+func (g *generator) document() object {
+	routes := New(access.Node{}, Options{}, nil, nil, &access.Control{}, struct{ Cluster }{}).routes
+	for _, e := range routes { // first, so that a type of both requests and answers requires no field
+		if e.handle != nil && e.method == http.MethodPost {
+			g.schema(reflect.TypeOf(e.handle).In(2), false)
+		}
+	}
+	paths, others := object{}, g.otherOperations()
+	for _, e := range routes {
+		op := others[e.path]
+		switch {
+		case e.peer:
+			continue
+		case e.handle != nil:
+			op = g.declaredOperation(e)
+		case op == nil:
+			g.Fatalf("%s isn't a declared call; add it to otherOperations", e.path)
+		}
+		paths[e.path] = object{strings.ToLower(e.method): op}
+	}
+	return object{
+		"openapi": "3.1.0",
+		"info": object{
+			"title": "Pier admin API", "version": "1",
+			"description": "Every node answers every call. A GET changes nothing, and has its request in the query. " +
+				"A POST has a JSON body. Unknown fields and parameters are refused. Answers may get more fields.",
+		},
+		"servers":  []object{{"url": client.Prefix}},
+		"security": []object{{"basic": []string{}}, {"bearer": []string{}}},
+		"paths":    paths,
+		"components": object{
+			"responses": object{"Refusal": object{
+				"description": "The call was refused or has failed.",
+				"content":     content("application/json", g.schema(reflect.TypeFor[apierr.Body](), true)),
+			}},
+			"schemas": g.schemas,
+			"securitySchemes": object{
+				"basic": object{
+					"type": "http", "scheme": "basic",
+					"description": "A user with its password or personal token, or a robot with its secret.",
+				},
+				"bearer": object{"type": "http", "scheme": "bearer", "description": "A robot's secret, or a token from /token."},
+			},
+		},
+	}
+}
+
+func content(mediaType string, schema object) object {
+	return object{mediaType: object{"schema": schema}}
+}
+
+func parameter(name, in, description string, schema object) object {
+	return described(object{"name": name, "in": in, "required": in == "path", "schema": schema}, description)
+}
+
+func described(o object, description string) object {
+	if description != "" {
+		o["description"] = description
+	}
+	return o
+}
+
+// operation describes a call. text says what the call does, and answer is the response with the status 200.
+func (g *generator) operation(name, text string, right client.Right, parameters []object, answer object) object {
+	if text == "" || rightTexts[right] == "" {
+		g.Fatalf("%s needs a doc comment, and its right needs a line in rightTexts", name)
+	}
+	summary, rest, _ := strings.Cut(strings.ToUpper(text[:1])+text[1:], ". ")
+	op := object{
+		"operationId": name, "summary": strings.TrimSuffix(summary, "."),
+		"description": strings.TrimSpace(rest + " " + rightTexts[right]),
+		"responses": object{
+			"200": described(answer, "The call has succeeded."), "default": object{"$ref": "#/components/responses/Refusal"},
+		},
+	}
+	if right == client.Public {
+		op["security"] = []object{}
+	}
+	if len(parameters) > 0 {
+		op["parameters"] = parameters
+	}
+	return op
+}
+
+func (g *generator) declaredOperation(e route) object {
+	name, handle := g.names[e.path], reflect.TypeOf(e.handle)
+	var parameters []object
+	if e.method == http.MethodGet {
+		parameters = g.query(handle.In(2))
+	} else if e.right >= client.MayPull {
+		const text = "The repository that the body names. The node checks the right before it reads the body."
+		parameters = []object{parameter("repository", "query", text, object{"type": "string"})}
+	}
+	answer := object{"content": content("application/json", g.schema(handle.Out(0), true))}
+	op := g.operation(name, strings.TrimPrefix(g.comments[name], name+" "), e.right, parameters, answer)
+	if e.method == http.MethodPost {
+		op["requestBody"] = object{"required": true, "content": content("application/json", g.schema(handle.In(2), false))}
+	}
+	return op
+}
+
+// otherOperations describes the routes that aren't a client.Call, by path.
+func (g *generator) otherOperations() map[string]object {
+	text, file := object{"type": "string"}, object{"application/octet-stream": object{}}
+	checksum := object{client.HeaderChecksum: object{"description": "The SHA-256 of the body in hex.", "schema": text}}
+	return map[string]object{
+		client.PathOpenAPI: g.operation("GetOpenAPI", "Returns this document.", client.Public, nil,
+			object{"content": content("application/json", object{"type": "object"})}),
+		client.PathState: g.operation("ReadState", "Downloads a consistent copy of the cluster's state.", client.MayBackUp,
+			nil, object{"content": file, "headers": checksum}),
+		client.PathBlobs + "{digest}": g.operation("OpenBlob", "Downloads a blob. The caller must check its digest.",
+			client.MayBackUp, []object{parameter("digest", "path", "", text)}, object{"content": file}),
+		client.PathEventStream: g.operation("StreamEvents",
+			"Sends events as server-sent events, and new ones as they come. The `id` of a message is a cursor, and its "+
+				"`data` is an `Event` in JSON. A message without `data` only moves the cursor. Without `after` and `since`, "+
+				"the stream begins now. It ends after five minutes; connect again with the last cursor.",
+			client.LoggedIn, append(g.query(reflect.TypeFor[client.EventsRequest]()),
+				parameter("Last-Event-ID", "header", "A cursor. It replaces `after`.", text)),
+			object{"content": content("text/event-stream", text)}),
+	}
+}
+
+// jsonField is a field of a struct, as encoding/json sees it.
+type jsonField struct {
+	name, comment string
+	typ           reflect.Type
+	optional      bool
+	quoted        bool // the tag has the option string
+}
+
+func (g *generator) fields(t reflect.Type) (all []jsonField) {
+	for f := range t.Fields() {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Anonymous && name == "" {
+			all = append(all, g.fields(f.Type)...)
+		} else if f.IsExported() && name != "-" {
+			all = append(all, jsonField{
+				name: cmp.Or(name, f.Name), comment: g.comments[t.Name()+"."+f.Name], typ: f.Type,
+				optional: strings.Contains(options, "omit"), quoted: strings.Contains(options, "string"),
+			})
+		}
+	}
+	return all
+}
+
+// query returns the parameters of a request that comes in the query.
+func (g *generator) query(t reflect.Type) (parameters []object) {
+	for _, f := range g.fields(t) {
+		parameters = append(parameters, parameter(f.name, "query", f.comment, g.schema(f.typ, false)))
+	}
+	return parameters
+}
+
+// schema returns the JSON Schema of a type. A struct is added to schemas, and the result refers to it. In an answer,
+// fields without omitempty are required. A request may leave out any field.
+func (g *generator) schema(t reflect.Type, answer bool) object {
+	switch zero := reflect.Zero(t); {
+	case t == reflect.TypeFor[time.Time]():
+		return object{"type": "string", "format": "date-time"}
+	case t.Kind() == reflect.Pointer:
+		return object{"anyOf": []object{g.schema(t.Elem(), answer), {"type": "null"}}}
+	case t.Kind() == reflect.Slice:
+		return object{"type": []string{"array", "null"}, "items": g.schema(t.Elem(), answer)}
+	case t.Kind() == reflect.Map:
+		return object{"type": []string{"object", "null"}, "additionalProperties": g.schema(t.Elem(), answer)}
+	case t.Kind() == reflect.Struct:
+		return g.structSchema(t, answer)
+	case t.Kind() == reflect.Interface:
+		return object{}
+	case t.Kind() == reflect.String:
+		return object{"type": "string"}
+	case t.Kind() == reflect.Bool:
+		return object{"type": "boolean"}
+	case zero.CanInt():
+		return object{"type": "integer", "format": "int64"}
+	case zero.CanUint():
+		return object{"type": "integer", "format": "int64", "minimum": 0}
+	case zero.CanFloat():
+		return object{"type": "number", "format": "double"}
+	}
+	g.Fatalf("the type %s has no schema", t)
+	return nil
+}
+
+func (g *generator) structSchema(t reflect.Type, answer bool) object {
+	name := t.Name()
+	if t.PkgPath() == reflect.TypeFor[apierr.Body]().PkgPath() {
+		name = "Error" + name
+	} else if t.PkgPath() != reflect.TypeFor[client.None]().PkgPath() {
+		g.Fatalf("declare the type %s in package client, with a name", t)
+	}
+	if g.schemas[name] == nil {
+		properties, required := object{}, []string{}
+		s := described(object{"type": "object", "properties": properties}, g.comments[name])
+		g.schemas[name] = s
+		for _, f := range g.fields(t) {
+			if f.quoted {
+				f.typ = reflect.TypeFor[string]()
+			}
+			properties[f.name] = described(g.schema(f.typ, answer), f.comment)
+			if answer && !f.optional {
+				required = append(required, f.name)
+				s["required"] = required
+			}
+		}
+	}
+	return object{"$ref": "#/components/schemas/" + name}
+}

@@ -1,0 +1,20 @@
+package admin_test
+
+import (
+	"testing"
+
+	"pier/api/admin"
+	"pier/test/apitest"
+	"pier/test/bubble"
+)
+
+func TestNodeServesOpenAPI(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		got := f.Want(f.Do("GET", "/api/v1/openapi.json", nil), 200, "")
+		f.WantHeader(got, "Content-Type: application/json")
+		if string(got.Content) != admin.OpenAPI {
+			t.Errorf("got %.100s, want openapi.json", got.Content)
+		}
+	})
+}
