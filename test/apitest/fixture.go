@@ -46,7 +46,9 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	for _, node := range f.Nodes {
 		f.Must(node.Log.Propose(t.Context(), fsm.BootNode{ID: node.ID, Name: string(node.ID), Epoch: 1, Nonce: "n"}))
 	}
-	f.Propose(fsm.SetSetting{Key: fsm.SettingClusterID, Value: "fixture"})
+	if n > 0 {
+		f.Propose(fsm.SetSetting{Key: fsm.SettingClusterID, Value: "fixture"})
+	}
 	t.Cleanup(func() {
 		transport.CloseIdleConnections()
 		if err := f.answers.err(); err != nil {
