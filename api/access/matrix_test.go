@@ -284,7 +284,9 @@ func TestOperatorMayDoAll(t *testing.T) {
 func TestAdminAPIPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
-		open := []string{"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/openapi.json", "/api/v1/login", "/v2", "/v2/*"}
+		open := []string{
+			"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/openapi.json", "/api/v1/login", "/v2", "/v2/*",
+		}
 		routes := map[string][]string{}
 		err := chi.Walk(s.Nodes[0].API.Handler().(chi.Routes),
 			func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
