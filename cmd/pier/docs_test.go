@@ -39,6 +39,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	paths := []string{
 		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
 		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/in-use.md", "docs/reports.md",
+		"docs/events.md", "docs/signatures.md",
 	}
 	for _, path := range paths {
 		text, err := os.ReadFile("../../" + path)

@@ -6,6 +6,7 @@
 //	make bench-import                                copies repositories with pier import and with skopeo sync
 //	go run ./test/peers -quick -rounds 1             checks this program in seconds
 //	go run ./test/peers -old PROGRAM                 compares bin/pier with an earlier build
+//	go run ./test/peers -old PROGRAM -webhooks       does so with ten webhooks, and measures their delay
 //	go run ./test/peers -old PROGRAM -nodes 3        does so with three nodes
 //
 // All servers run at the same time with their default settings, and do the same work in turn. Each has a journaled ext4

@@ -28,6 +28,7 @@ func main() {
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
 	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
+	hooks := flag.Bool("webhooks", false, "with -old: give the new build ten webhooks")
 	flag.Parse()
 	share := 1
 	if *quick {
@@ -40,6 +41,8 @@ func main() {
 	}
 	if err == nil && *fleet {
 		err = runFleets(ctx, *pier, work, share)
+	} else if err == nil && *hooks && *old != "" {
+		err = runWebhooks(ctx, programs(*pier, *old, 1), work, *rounds, share)
 	} else if err == nil && *cache {
 		err = runCache(ctx, *pier, work, *rounds, share)
 	} else if err == nil && *imports {
@@ -72,23 +75,30 @@ func run(ctx context.Context, all []program, dir string, rounds, share int) erro
 	if len(servers) < 2 {
 		return errors.New("there is no other registry to compare with; run make bench-peers")
 	}
-	var rows []row
+	rows, err := compare(servers, rounds, func() []work { return newWork(share, len(servers[0].urls) > 1) })
+	if err == nil {
+		printTable(servers, rows)
+	}
+	return err
+}
+
+// compare lets all servers do new work in each round.
+func compare(servers []*server, rounds int, newRound func() []work) (rows []row, err error) {
 	for round := range rounds {
 		var repos []repository
 		for _, s := range servers {
 			repos = append(repos, repository{s, fmt.Sprintf("bench/round%d", round)})
 		}
-		for i, w := range newWork(share, len(servers[0].urls) > 1) {
+		for i, w := range newRound() {
 			if round == 0 {
 				rows = append(rows, row{})
 			}
 			if err := rows[i].add(w.name, w, round, repos...); err != nil {
-				return err
+				return nil, err
 			}
 		}
 	}
-	printTable(servers, rows)
-	return nil
+	return rows, nil
 }
 
 // row has the results of each server in each round. The first server is Pier.
