@@ -83,6 +83,17 @@ func signerDocument(in client.Signer) (fsm.Document, error) {
 	return d, err
 }
 
+// warnOfSharedKeys warns if one signature would count for two signers.
+func warnOfSharedKeys(s *access.Session, d fsm.Document, all []fsm.Document) {
+	keys := describeSigner(d, nil).Keys
+	for _, other := range all {
+		shared := func(key string) bool { return strings.Contains(string(other.Body), key) }
+		if other.Name != d.Name && slices.ContainsFunc(keys, shared) {
+			s.Request.Warn(other.Name + " has the same key, so one signature counts for both signers")
+		}
+	}
+}
+
 // put returns the handler that adds a signer, or the one that replaces its keys.
 func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 	return func(ctx context.Context, s *access.Session, in client.Signer) (out client.Signer, err error) {
@@ -108,6 +119,7 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 		if err != nil {
 			return out, err
 		}
+		warnOfSharedKeys(s, d, all)
 		out = describeSigner(d, policies)
 		s.Request.Object.Target += " " + strings.Join(out.Fingerprints, ",")
 		_, err = s.Propose(ctx, cmd)

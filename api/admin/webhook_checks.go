@@ -19,17 +19,17 @@ func (ws webhooks) check() (out []client.Finding) {
 		case w.Paused && w.Lag > webhookPatience:
 			f = client.Warning(f.Check, "the webhook "+w.Name+" is paused, and events wait",
 				"`pier webhook resume "+w.Name+"` sends them")
-		case w.Paused:
-			f = client.Fine(f.Check, "it is paused")
-		case w.Failure != "" && time.Since(w.FailsSince) > webhookPatience:
+		case !w.Paused && w.Failure != "" && time.Since(w.FailsSince) > webhookPatience:
 			f = client.Warning(f.Check, "the webhook "+w.Name+" fails: "+w.Failure,
 				"its events wait; check the receiver, then run `pier webhook test "+w.Name+"`")
-		case w.Failure != "":
-			f = client.Fine(f.Check, "its last attempt has failed, and it tries again")
 		case w.Lost+w.Skipped > 0:
 			f = client.Warning(f.Check,
 				fmt.Sprintf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
 				"`pier webhook replay "+w.Name+"` sends events again, and ends this warning")
+		case w.Paused:
+			f = client.Fine(f.Check, "it is paused")
+		case w.Failure != "":
+			f = client.Fine(f.Check, "its last attempt has failed, and it tries again")
 		}
 		out = append(out, f)
 	}

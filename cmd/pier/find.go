@@ -23,6 +23,9 @@ func newFind() *cobra.Command {
 			if in.Text = args[0]; len(args) > 1 {
 				in.Pattern = args[1]
 			}
+			if name, _, _ := strings.Cut(in.Text, "@"); name != "" && name != in.Text {
+				return usageError("search for %s without a version; the result shows the versions", name)
+			}
 			found := client.Found{Matches: []client.Match{}}
 			for more := true; more; more = in.After != "" {
 				page, err := do(cmd, o, client.Find, in)
@@ -31,6 +34,9 @@ func newFind() *cobra.Command {
 				}
 				found.Add(page)
 				in.After = page.Next
+			}
+			if in.Pattern != "" && !in.InUse && found.Searched.Images == 0 {
+				return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", in.Pattern)
 			}
 			return o.print(cmd, found, func(w io.Writer) {
 				printMatches(w, found.Matches)

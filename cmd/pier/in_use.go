@@ -55,7 +55,7 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 			_, err = call(cmd, o, client.SetInUse, in, func(w io.Writer, l client.InUseList) {
 				fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
 				if len(l.Missing) > 0 {
-					fmt.Fprintf(w, "; missing here: %s", firstNames(l.Missing))
+					fmt.Fprintf(w, "; missing here, or without the right pull: %s", firstNames(l.Missing))
 				}
 				fmt.Fprintln(w)
 			})
