@@ -68,6 +68,9 @@ var arrows = map[string][]string{
 		"cmd/pier/repair", "fsm", "images", "images/mirror",
 		"images/webhook",
 	},
+	"cmd/pier/apply": {
+		"api/auth", "api/client", "api/identity", "fsm", "images/mirror", "images/signature", "images/webhook",
+	},
 	"cmd/pier/backup":  {"api/client", "fsm", "images/layout"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
@@ -78,7 +81,7 @@ var arrows = map[string][]string{
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier/workloads": {},
 	"cmd/pier": {
-		"api/client", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/layout",
 	},
 	"test/bubble":   {},

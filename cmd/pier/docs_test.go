@@ -37,6 +37,7 @@ func TestSynonymsNameCommands(t *testing.T) {
 func TestDocumentedCommandsExist(t *testing.T) {
 	all, found := known(newRoot(), map[string]bool{"--help": true}), 0
 	paths := []string{
+		"docs/apply.md",
 		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
 		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/in-use.md", "docs/reports.md",
 		"docs/events.md", "docs/signatures.md",

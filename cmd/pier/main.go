@@ -137,7 +137,7 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Copy images from and to elsewhere:", newUpstream(), newImport(), newExport())
 	addGroup(root, "Tell other programs:", newWebhook(), newEvents())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
-		newFsck(), newBackup(), newRestoreBackup())
+		newFsck(), newBackup(), newRestoreBackup(), newApply())
 	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())
 	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
 	root.SetVersionTemplate("pier {{.Version}}\n")

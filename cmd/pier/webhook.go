@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/cmd/pier/apply"
 )
 
 func newWebhook() *cobra.Command {
@@ -67,7 +67,7 @@ func (w *webhookFlags) request(cmd *cobra.Command, args []string) (r client.Webh
 	url, urlErr := readSecret(cmd, w.urlFile)
 	secret, secretErr := readSecret(cmd, w.secretFile)
 	ca, caErr := readCA(w.caFile)
-	headers, headersErr := readHeaders(w.headerFile)
+	headers, headersErr := apply.ReadHeaders(w.headerFile)
 	r = client.WebhookRequest{
 		Name: args[0], URL: ifChanged(cmd, "url-file", url), Secret: ifChanged(cmd, "secret-file", secret),
 		Headers: ifChanged(cmd, "header-file", headers), CA: ifChanged(cmd, "ca", ca),
@@ -81,24 +81,6 @@ func (w *webhookFlags) request(cmd *cobra.Command, args []string) (r client.Webh
 		r.URL = &args[1]
 	}
 	return r, cmp.Or(urlErr, secretErr, caErr, headersErr)
-}
-
-// readHeaders reads a file with lines of NAME: VALUE. It returns no headers for an empty path.
-func readHeaders(path string) (map[string]string, error) {
-	headers := map[string]string{}
-	if path == "" {
-		return headers, nil
-	}
-	data, err := os.ReadFile(path)
-	for n, line := range strings.Split(string(data), "\n") {
-		name, value, ok := strings.Cut(line, ":")
-		if ok {
-			headers[strings.TrimSpace(name)] = strings.TrimSpace(value)
-		} else if strings.TrimSpace(line) != "" {
-			return nil, fmt.Errorf("%s, line %d: want NAME: VALUE", path, n+1)
-		}
-	}
-	return headers, err
 }
 
 func newWebhookAdd(o *controlOptions) *cobra.Command {
