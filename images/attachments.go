@@ -31,7 +31,9 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 	}
 	// Some clients list the referrers of an image in an index. An index of images must not pass as such a list.
 	for _, part := range m.Manifests {
-		if _, err := c.state.StatManifest(c.repo, part.Digest); IsUnknown(err) && c.upstream == nil {
+		_, err := c.state.StatManifest(c.repo, part.Digest)
+		elsewhere := part.Data != "" || len(part.URLs) > 0 // a client can get it without asking this registry
+		if IsUnknown(err) && c.upstream == nil && !elsewhere {
 			continue // a deleted referrer
 		}
 		if inert, err := c.cannotRun(ctx, part.Digest); !inert {

@@ -79,7 +79,8 @@ func (l *Leases) Report(ctx context.Context, list InUseList) error {
 	return err
 }
 
-// renewInUse renews the leases of the listed digests, which keeps them also without a tag.
+// renewInUse renews the leases of the listed digests, which keeps them also without a tag. Their indexes stay too,
+// since those have the signatures.
 func (l *Leases) renewInUse(ctx context.Context) error {
 	lists, err := InUseLists(l.state)
 	if err != nil {
@@ -91,10 +92,16 @@ func (l *Leases) renewInUse(ctx context.Context) error {
 			if ref.Digest == "" {
 				continue
 			}
-			if soon, err := l.state.EndsSoon(ref.Repo, ref.Digest, false); err != nil {
+			indexes, err := indexesInUse(l.state, ref)
+			if err != nil {
 				return err
-			} else if soon {
-				due[fsm.Use{Repo: ref.Repo, Digest: ref.Digest}] = true
+			}
+			for _, d := range append(indexes, ref.Digest) {
+				if soon, err := l.state.EndsSoon(ref.Repo, d, false); err != nil {
+					return err
+				} else if soon {
+					due[fsm.Use{Repo: ref.Repo, Digest: d}] = true
+				}
 			}
 		}
 	}
@@ -104,6 +111,15 @@ func (l *Leases) renewInUse(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// indexesInUse returns the indexes that lead to a listed digest. It returns none for a layer, which can be in thousands
+// of manifests.
+func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
+	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
+		return nil, ignoreUnknown(err)
+	}
+	return state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
 }
 
 // Usage says which images are in use, as of the call of ReadUsage. The zero value says that none is.
@@ -138,7 +154,7 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 		}
 		return ignoreUnknown(err)
 	}
-	indexes, err := state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
+	indexes, err := indexesInUse(state, ref)
 	for _, d := range indexes {
 		note(u.listed, Reference{Repo: ref.Repo, Digest: d})
 	}

@@ -230,7 +230,8 @@ func (c *check) readSignatures(
 	}
 	whole = true
 	for i, l := range slices.Backward(m.Layers[max(len(m.Layers)-MaxSignatures, 0):]) {
-		if l.Size > signature.MaxSize {
+		foreign := strings.Contains(l.MediaType, ".foreign.") || strings.Contains(l.MediaType, ".nondistributable.")
+		if l.Size > signature.MaxSize || foreign || len(l.URLs) > 0 { // the repository need not have such a layer
 			continue
 		}
 		if i > 0 { // the first layer was counted with its manifest

@@ -161,7 +161,14 @@ func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	if e.Digest == "" {
 		return e, true
 	}
-	return e, r.state.IsTagged(e.Repo, cmp.Or(e.Subject, e.Digest))
+	if e.Subject != "" && !r.state.IsTagged(e.Repo, e.Subject) {
+		return e, false
+	}
+	if e.Tag == "" { // a referrer
+		_, err := r.state.StatManifest(e.Repo, e.Digest)
+		return e, err == nil
+	}
+	return e, r.state.IsTagged(e.Repo, e.Digest)
 }
 
 func (es events) list(ctx context.Context, s *access.Session, in client.EventsRequest) (client.Events, error) {

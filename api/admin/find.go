@@ -161,7 +161,8 @@ func (q *search) image(ctx context.Context, repo fsm.Repo, d digest.Digest, tags
 	defer cancel()
 	var matches []client.Match
 	var scanned, described, unreadable, cut bool
-	for _, s := range q.reports.Summarize(ctx, repo, d) {
+	summaries := q.reports.Summarize(ctx, repo, d)
+	for _, s := range summaries {
 		scanned, described = scanned || s.Scan != nil, described || s.SBOM != nil
 		unreadable = unreadable || s.Pending || s.Invalid != ""
 		var seen []report.Finding // the scan and the SBOM usually list the same packages
@@ -183,8 +184,8 @@ func (q *search) image(ctx context.Context, repo fsm.Repo, d digest.Digest, tags
 		}
 	}
 	q.found.Add(client.Found{Matches: matches, Searched: client.Searched{
-		Images: 1, NotScanned: oneIf(!scanned), NoReport: oneIf(!scanned && !described), Unreadable: oneIf(unreadable),
-		Cut: oneIf(cut),
+		Images: 1, NotScanned: oneIf(!report.IsScanned(summaries)), NoReport: oneIf(!scanned && !described),
+		Unreadable: oneIf(unreadable), Cut: oneIf(cut),
 	}})
 }
 

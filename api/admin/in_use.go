@@ -129,13 +129,17 @@ func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseReques
 	if len(in.Images) > client.MaxInUse {
 		return out, tooLarge
 	}
+	before, err := u.references(list.Name)
+	if err != nil {
+		return out, err
+	}
 	var others []string
 	for _, text := range in.Images {
 		ref, err := parseReference(text)
 		if err == nil {
 			ref.Repo, _ = u.mirror.Upstreams().Resolve("", ref.Repo)
 		}
-		if err == nil && s.MayPull(ref.Repo) {
+		if err == nil && (s.MayPull(ref.Repo) || before[ref]) { // a narrowed grant must not delete what runs
 			list.Add(ref)
 		} else {
 			others = append(others, apierr.OneLine(text))
@@ -157,6 +161,20 @@ func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseReques
 	out = u.describe(list)
 	out.Missing = append(out.Missing, others...)
 	return out, err
+}
+
+// references returns the images of the stored list with a name.
+func (u inUse) references(name string) (map[images.Reference]bool, error) {
+	all, err := images.InUseLists(u.state)
+	refs := make(map[images.Reference]bool)
+	for _, list := range all {
+		if list.Name == name {
+			for _, ref := range list.References() {
+				refs[ref] = true
+			}
+		}
+	}
+	return refs, err
 }
 
 func (u inUse) remove(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {

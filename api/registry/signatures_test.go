@@ -239,6 +239,20 @@ var attacks = map[string]attack{
 		f.pull(list, 403)
 		return f.pushIndex("", signed, signed)
 	},
+	"an attached index that embeds a deleted image": func(f signing, signed digest.Digest) any {
+		image := apitest.Runnable("")
+		image.Manifest.Subject = &v1.Descriptor{Digest: signed}
+		part := f.push(image)
+		m, err := f.Nodes[0].State.Manifest("prod/app", part)
+		f.Must(m, err)
+		index := v1.Index{MediaType: fsm.TypeOCIIndex, Subject: &v1.Descriptor{Digest: signed}}
+		index.SchemaVersion = 2
+		index.Manifests = []v1.Descriptor{{MediaType: m.MediaType, Digest: part, Size: m.Size, Data: m.Body}}
+		body, _ := json.Marshal(index)
+		f.Want(f.Do("PUT", prodManifests+digest.FromBytes(body).String(), body, f.As("ci")), 201, "")
+		f.Propose(fsm.DeleteManifest{Repo: "prod/app", Digest: part})
+		return digest.FromBytes(body)
+	},
 	"1,000 junk signatures": func(f signing, _ digest.Digest) any {
 		d := f.push(apitest.Runnable(""))
 		a, junk := f.release.SignWithTag(d), cosign.NewKey()

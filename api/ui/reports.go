@@ -24,11 +24,15 @@ const (
 func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
 	out := &html.Reports{}
 	var worst *report.Attached
-	for _, s := range im.reports.Cached(repo, d) {
+	summaries := im.reports.Cached(repo, d)
+	for _, s := range summaries {
 		out.Pending, out.Invalid = out.Pending || s.Pending, cmp.Or(out.Invalid, s.Invalid.String())
 		if s.Scan != nil && (worst == nil || s.Scan.Counts.Compare(worst.Counts) > 0) {
 			worst = s.Scan
 		}
+	}
+	if worst != nil && len(worst.Findings) == 0 && !report.IsScanned(summaries) {
+		return out // another platform may have findings
 	}
 	out.Scan = documentOf(repo, worst, 0, 0)
 	return out

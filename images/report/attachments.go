@@ -181,8 +181,12 @@ func (w *walk) manifest(info fsm.ManifestInfo) (out manifest) {
 func (w *walk) summarize(ctx context.Context, attachments []attachment) (s Summary) {
 	left := maxDocuments
 	for _, a := range attachments {
-		if !s.lacks(a.format) || left == 0 {
+		if !s.lacks(a.format) {
 			continue
+		}
+		if left == 0 { // the summary must not look complete
+			s.add(a, nil, ErrInvalid)
+			break
 		}
 		layers := w.manifest(a.ManifestInfo).Layers
 		if len(layers) == 0 {
@@ -190,14 +194,32 @@ func (w *walk) summarize(ctx context.Context, attachments []attachment) (s Summa
 			s.add(a, nil, ErrInvalid)
 		}
 		for _, layer := range slices.Backward(layers) { // cosign appends new attestations
-			if left > 0 {
-				left--
-				report, err := w.Read(ctx, w.repo, layer)
-				s.add(a, report, err)
+			if left == 0 {
+				s.add(a, nil, ErrInvalid)
+				break
 			}
+			left--
+			report, err := w.Read(ctx, w.repo, layer)
+			s.add(a, report, err)
 		}
 	}
 	return s
+}
+
+// IsScanned reports whether the summaries of an image have a scan of the whole image, or one of each platform.
+func IsScanned(all []Summary) bool {
+	platforms, scanned := 0, 0
+	for _, s := range all {
+		switch {
+		case s.Platform == "" && s.Scan != nil:
+			return true
+		case s.Scan != nil:
+			platforms, scanned = platforms+1, scanned+1
+		case s.Platform != "":
+			platforms++
+		}
+	}
+	return scanned > 0 && scanned == platforms
 }
 
 // lacks reports whether an older document of a format could add to the summary. Thus the reports of a daily scan are

@@ -108,6 +108,9 @@ func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
 	} else {
 		result.report, result.err = Parse(data)
 	}
+	if result.size() > cacheSize/4 { // it would push all others out of the cache
+		result = parsed{err: errTooMany}
+	}
 	r.cache.add(s.key(), result)
 	return result.report, result.err
 }

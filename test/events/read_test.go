@@ -45,28 +45,35 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 		c := start(t, 1)
 		x := c.Nodes[0]
 		leaked := push(c, "secret/app:1", "team/app:1")
-		push(c, "team/app:1", "team/app:2", "team/app:sha256-"+leaked.Digest.Encoded()+".sig")
+		current := push(c, "team/app:1")
+		push(c, "team/app:2", "team/app:sha256-"+leaked.Digest.Encoded()+".sig")
 		_, _, err := x.Want(http.StatusAccepted, http.MethodDelete, "/v2/team/app/manifests/2", nil)
 		c.Must(err)
+		sbom := "team/app:sha256-" + current.Digest.Encoded() + ".sbom"
+		replaced := push(c, sbom)
+		push(c, sbom)
 		c.Must(client.RenameRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{
 			Repository: "secret/app", To: "team/new",
 		}))
 		closeRegistry(c)
+		attached := "attachment.pushed " + strings.Replace(sbom, ":", " ", 1)
 		for right, want := range map[string]string{
-			"pull": "image.pushed team/app 1, tag.deleted team/app 2, repository.renamed team/new",
+			"pull": "image.pushed team/app 1, tag.deleted team/app 2, " + attached + ", repository.renamed team/new",
 			"push": "image.pushed team/app 1, image.pushed team/app 1 previous, image.pushed team/app 2, " +
 				"attachment.pushed team/app sha256-" + leaked.Digest.Encoded() + ".sig, tag.deleted team/app 2 previous, " +
-				"repository.renamed team/new",
+				attached + ", " + attached + " previous, repository.renamed team/new",
 		} {
 			body, _, err := x.As(addRobot(c, right+"er", right, "team/**")).Want(200, "GET", "/api/v1/events", nil)
 			var page client.Events
 			c.Must(err)
 			c.Must(json.Unmarshal(body, &page))
-			if got := describe(page.Events); got != want || !strings.HasSuffix(page.Next, "-7") {
+			if got := describe(page.Events); got != want || !strings.HasSuffix(page.Next, "-9") {
 				t.Errorf("with %s: %s, then %s", right, got, page.Next)
 			}
-			if right == "pull" && strings.Contains(string(body), leaked.Digest.Encoded()) {
-				t.Errorf("the digest of a replaced image is in %s", body)
+			for _, img := range []harness.Image{leaked, replaced} {
+				if right == "pull" && strings.Contains(string(body), img.Digest.Encoded()) {
+					t.Errorf("the digest of a replaced manifest is in %s", body)
+				}
 			}
 		}
 	})
@@ -81,7 +88,7 @@ func TestStreamEndsWithTheGrant(t *testing.T) {
 		var body []byte
 		var reading sync.WaitGroup
 		reading.Go(func() {
-			_, body, _ = x.As(reader).Do(http.MethodGet, "/api/v1/events/stream", nil)
+			_, body, _ = x.As(reader).Do(http.MethodGet, "/api/v1/events/stream?after=0", nil)
 		})
 		time.Sleep(time.Second)
 		c.Must(c.Leader().As(pusher).Push(harness.NewImage("team/app", "seen", 10)))
@@ -103,7 +110,7 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 		c := harness.Start(t, 3)
 		push(c, "app:before")
 		var got []client.Event
-		request := client.EventsRequest{Repositories: "app"}
+		request := client.EventsRequest{Repositories: "app", After: "1"}
 		for i, x := range c.Nodes {
 			var reading sync.WaitGroup
 			var err error
@@ -117,7 +124,7 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 			push(c, fmt.Sprint("app:live", i), "other:1")
-			time.Sleep(time.Second)
+			time.Sleep(10 * time.Second)
 			x.Stop()
 			if reading.Wait(); err != nil {
 				t.Errorf("a node that stops doesn't end its stream: %v", err)
