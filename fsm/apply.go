@@ -22,8 +22,9 @@ import (
 const (
 	commitPause = 250 * time.Millisecond
 	// uploadPause replaces commitPause after an upload, since other nodes begin to copy a layer only after the commit.
-	// It also does so after an event that a webhook waits for.
 	uploadPause = 50 * time.Millisecond
+	// eventPause does so after an event that a webhook waits for.
+	eventPause = 20 * time.Millisecond
 	// maxEntries and maxBytes limit an open transaction, so that queries don't see a state that is far behind the log.
 	maxEntries = 256
 	maxBytes   = 8 << 20
@@ -113,7 +114,9 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 			a.commit()
 		} else if last && a.waiting.Load() > 0 {
 			a.due.Reset(0)
-		} else if last && (len(a.open.change.uploads) > 0 || a.open.change.awaited) {
+		} else if last && a.open.change.awaited {
+			a.due.Reset(time.Until(a.open.began.Add(eventPause)))
+		} else if last && len(a.open.change.uploads) > 0 {
 			a.due.Reset(time.Until(a.open.began.Add(uploadPause)))
 		}
 	}
