@@ -59,7 +59,7 @@ func TestEachFormOfAMirroredName(t *testing.T) {
 		f.Want(f.DoOn(hub, "GET", "/", nil), 404, apierr.Unsupported)
 		f.Want(f.DoOn(hub, "GET", "/api/v1/upstreams", nil, f.As("root")), 404, apierr.Unsupported)
 
-		// The page of a repository whose name looks like a mirror's path has another address.
+		// If a repository's name looks like a mirror's path, its page has another address.
 		f.PushImage(node, "example.org/v2", "1", "")
 		f.See(node, "/?q=example.org", 200, "", `href="/-/r/example.org/v2"`)
 	})

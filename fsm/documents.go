@@ -25,7 +25,7 @@ const (
 	KindUpstream = "upstream" // a registry that repositories are copied from; a change counts as one of Access
 	KindSync     = "sync"     // the last copy ahead from the upstream with the same name
 	KindWaiting  = "waiting"  // a tag that has moved at an upstream with a delay
-	KindSigner   = "signer"   // public keys whose signatures a policy can demand
+	KindSigner   = "signer"   // public keys that verify signatures
 	KindInUse    = "in-use"   // the images that run in a cluster or on a host
 	KindWebhook  = "webhook"  // a URL that events are sent to
 	KindPaused   = "paused"   // the webhook with this name is paused; it has no body

@@ -68,8 +68,8 @@ func InUseLists(state *fsm.State) ([]InUseList, error) {
 	return lists, err
 }
 
-// Report stores a list in place of the one with its name. Like a renewal it removes nothing, so the caller decides who
-// may report. It returns fsm.ErrDocumentTooBig for a list that is too large.
+// Report stores a list in place of the one with its name. Like a renewal it removes nothing, so the caller must
+// check the reporter's rights. It returns fsm.ErrDocumentTooBig for a list that is too large.
 func (l *Leases) Report(ctx context.Context, list InUseList) error {
 	body, err := json.Marshal(list)
 	if err == nil {

@@ -27,14 +27,14 @@ const (
 	maxReads = 4 * MaxSignatures
 	// maxBundles bounds the referrers among which signatures are looked for. Attestations have the same type.
 	maxBundles = 1000
-	// maxIndexes bounds the indexes whose signatures count for a manifest.
+	// maxIndexes bounds the indexes that are searched for a manifest's signatures.
 	maxIndexes = 100
 	// maxCached is how many results a node remembers. Each takes about 300 bytes.
 	maxCached = 32 << 10
 )
 
 // Signatures verifies the signatures of images, and enforces the policies that demand them. A signer is a document of
-// the kind fsm.KindSigner, whose body has its public keys in PEM format.
+// the kind fsm.KindSigner. The body has its public keys in PEM format.
 //
 // No result is replicated. Each check lists the signatures and reads the signers again, so a deleted signature or key
 // counts no more at the next pull.
@@ -65,7 +65,7 @@ type Upstream interface {
 	FetchBlob(ctx context.Context, d digest.Digest, limit int64) (model.Blob, error)
 }
 
-// Verdict says who has signed a manifest, or an index that lists it.
+// Verdict names the signers of a manifest, or of an index that lists it.
 type Verdict struct {
 	Signers []string
 	// UnknownKey says that there is a signature that none of the signers has made.

@@ -201,7 +201,7 @@ func checkUntagged(state *fsm.State, repo fsm.Repo) error {
 		"list with `pier in-use rm`", ref, usage.Of(ref.Repo, "", ref.Digest)[0].Name)
 }
 
-// check finds the lists whose reporter has stopped.
+// check warns of lists that are no longer reported.
 func (u inUse) check() (out []client.Finding) {
 	lists, _ := images.InUseLists(u.state) // if the state can't be read, other checks say so
 	for _, l := range lists {

@@ -55,7 +55,7 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last m
 			u.Name+"`")
 }
 
-// checkPasses finds the upstreams whose last pass has left images out.
+// checkPasses warns if the last pass of an upstream has left images out.
 func (us upstreams) checkPasses(ctx context.Context) (out []client.Finding) {
 	all, _ := us.list(ctx) // if the state can't be read, other checks say so
 	for _, u := range all {

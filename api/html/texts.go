@@ -49,7 +49,7 @@ var korean = map[string]string{
 		"모든 태그에 필요한 서명이 있습니다.",
 	"Tags that could not be pulled": "" +
 		"pull할 수 없게 되는 태그",
-	"Public keys whose signatures a policy can demand.": "" +
+	"A policy can demand signatures made with these keys.": "" +
 		"정책이 서명을 요구할 수 있는 공개 키입니다.",
 	"A signature of any of these keys counts.": "" +
 		"이 키 중 어느 것으로 서명해도 인정됩니다.",

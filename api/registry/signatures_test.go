@@ -21,7 +21,7 @@ import (
 	"pier/test/cosign"
 )
 
-// signing is a registry whose policy demands signatures of the signer release in prod/**.
+// signing is a registry with a policy: images in prod/** need a signature of the signer release.
 type signing struct {
 	*apitest.Fixture
 	release cosign.Key

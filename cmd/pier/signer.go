@@ -14,7 +14,7 @@ import (
 
 func newSigner() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("signer", "Name the public keys whose signatures policies can demand",
+	return o.group("signer", "Manage the public keys that verify signatures",
 		"  pier signer add release --key cosign.pub\n  pier policy set 'prod/**' --signers release",
 		newSignerPut(o, client.AddSigner, "added", &cobra.Command{
 			Use: "add NAME", Short: "Add a signer", Example: "  pier signer add release --key cosign.pub",

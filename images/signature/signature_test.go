@@ -17,7 +17,7 @@ import (
 	"pier/test/cosign"
 )
 
-// file returns a file that cosign 3.1.1 wrote for the image whose digest is in the file "image".
+// file returns a file that cosign 3.1.1 wrote for an image. The file "image" has that digest.
 func file(t testing.TB, name string) []byte {
 	data, err := os.ReadFile("testdata/" + name)
 	if err != nil {

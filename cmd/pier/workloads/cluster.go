@@ -23,7 +23,7 @@ const (
 	maxPages = 10_000
 )
 
-// resources are the objects whose images run, or can run after a rollback or at a later time.
+// resources are the objects that name images. Those images run now, after a rollback, or at a later time.
 var resources = []string{
 	"/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/apps/v1/controllerrevisions", "/apis/batch/v1/cronjobs",
 }
