@@ -196,7 +196,7 @@ func (s *Sync) afterDownload(b model.Blob) {
 // withoutUp clears Up in all nodes, since it has no influence on which nodes should hold a blob.
 func withoutUp(nodes []model.Node) []model.Node {
 	for i := range nodes {
-		nodes[i].Up = false
+		nodes[i].Up, nodes[i].Votes = false, false
 	}
 	return nodes
 }
@@ -230,6 +230,10 @@ type Stats struct {
 	// Blobs and Bytes count the blobs on this disk, and Missing those that this node should hold and lacks. Wanted is
 	// Blobs plus Missing. FetchedBytes and ServedBytes count the bytes from and to other nodes since this node started.
 	Blobs, Bytes, Wanted, Missing, FetchedBytes, ServedBytes int64
+	// MissingBytes is the size of the missing blobs. Surplus counts the blobs that wait here until their holders have
+	// them. Displaced counts the blobs that other nodes keep because this node has no room; they aren't Missing.
+	// CacheBytes is the size of the cached blobs, which Blobs and Bytes leave out.
+	MissingBytes, Surplus, Displaced, CacheBytes int64
 	// OldestMissing is how long the oldest missing blob has been missing.
 	OldestMissing time.Duration
 	// DiskFree is in bytes. Damaged counts the faults that the scrub has found since this node started.

@@ -146,7 +146,7 @@ func (n *node) Members() []Member {
 
 // Nodes lists the nodes that blobs are placed on, or nil if the state can't be read. The list comes from the state, so
 // that all nodes place blobs in the same way. Other members that the state doesn't know yet count too: otherwise a push
-// could count a single node as a majority.
+// could count a single node as a majority. They get the least capacity.
 func (n *node) Nodes() []model.Node {
 	nodes, err := n.records.Nodes()
 	if err != nil {
@@ -154,9 +154,9 @@ func (n *node) Nodes() []model.Node {
 	}
 	for _, m := range n.Members() {
 		if i := slices.IndexFunc(nodes, func(known model.Node) bool { return known.ID == m.ID }); i >= 0 {
-			nodes[i].Up = m.Up
+			nodes[i].Up, nodes[i].Votes = m.Up, m.Role != "nonvoter"
 		} else if !m.Self {
-			nodes = append(nodes, model.Node{ID: m.ID, Up: m.Up})
+			nodes = append(nodes, model.Node{ID: m.ID, Capacity: 1, Up: m.Up, Votes: m.Role != "nonvoter"})
 		}
 	}
 	return nodes
