@@ -100,6 +100,11 @@ type Config struct {
 	// Resolver finds the addresses of names; default: NewResolver. The Cluster saves and closes it.
 	Resolver *transport.Resolver
 
+	// Zone, Capacity and NonVoter go into this node's record, see model.Node. A Capacity of 0 makes a cache.
+	Zone     string
+	Capacity int64
+	NonVoter bool
+
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7
 	RepairDelay time.Duration // how long a node must be down before others copy its blobs; default 15 min

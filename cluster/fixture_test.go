@@ -154,8 +154,8 @@ func (m *testNode) config() Config {
 		PeerHandler: http.NotFoundHandler(), Figures: func() Figures { return Figures{} }, MakeRoom: func(bool) bool {
 			return false
 		},
-		Version: "test",
-		Logger:  slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.name),
+		Version: "test", Capacity: 1 << 30,
+		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.name),
 		Fatal: func(err error) {
 			select {
 			case m.fatal <- err:

@@ -108,6 +108,9 @@ func (n *node) aloneError() error {
 	return ErrNoQuorum
 }
 
+// unknownCapacity is the capacity of a member that hasn't recorded its start yet. With 0, it would count as a cache.
+const unknownCapacity = 1
+
 // Member is a node in Raft's configuration, with its state according to gossip. Of a node that hasn't recorded its
 // start yet, only ID and Cluster are certain to be set.
 type Member struct {
@@ -125,10 +128,11 @@ func (n *node) Members() []Member {
 		id := model.NodeID(s.ID)
 		// A member that gossip hasn't heard of may be alive: a node that has just started knows no others yet.
 		m := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
+		m.Capacity = unknownCapacity
 		if i := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == id }); i >= 0 {
 			m.Node = records[i]
 		}
-		m.ID, m.Cluster = id, string(s.Address)
+		m.ID, m.Cluster, m.Votes = id, string(s.Address), s.Suffrage == raft.Voter
 		if h, ok := n.gossip.Hint(id); ok {
 			m.State, m.Name, m.API = h.State, h.Name, h.API
 		}
@@ -152,12 +156,18 @@ func (n *node) Nodes() []model.Node {
 	if err != nil {
 		return nil
 	}
-	for _, m := range n.Members() {
-		if i := slices.IndexFunc(nodes, func(known model.Node) bool { return known.ID == m.ID }); i >= 0 {
-			nodes[i].Up, nodes[i].Votes = m.Up, m.Role != "nonvoter"
-		} else if !m.Self {
-			nodes = append(nodes, model.Node{ID: m.ID, Capacity: 1, Up: m.Up, Votes: m.Role != "nonvoter"})
+	for _, s := range n.raft.Servers() {
+		id := model.NodeID(s.ID)
+		i := slices.IndexFunc(nodes, func(known model.Node) bool { return known.ID == id })
+		if i < 0 && id == n.id {
+			continue
 		}
+		if i < 0 {
+			i, nodes = len(nodes), append(nodes, model.Node{ID: id, Capacity: unknownCapacity})
+		}
+		h, heard := n.gossip.Hint(id)
+		nodes[i].Up = id == n.id || !heard || h.State == gossip.Alive || h.State == gossip.Suspect
+		nodes[i].Votes = s.Suffrage == raft.Voter
 	}
 	return nodes
 }

@@ -225,7 +225,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		now := v.identity.get().Boot
 		err := v.records.Boot(ctx, model.Node{
 			ID: v.id, Name: v.cfg.Name, API: v.cfg.API, Cluster: v.advertise, Version: v.cfg.Version,
-			Epoch: now.Epoch, Nonce: now.Nonce,
+			Epoch: now.Epoch, Nonce: now.Nonce, Zone: v.cfg.Zone, Capacity: v.cfg.Capacity, NonVoter: v.cfg.NonVoter,
 		})
 		if err == nil {
 			close(v.booted)

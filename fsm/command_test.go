@@ -38,7 +38,10 @@ func goldens() []Command {
 			KeepVersions: 3, KeepUsed: 720, KeepTags: []string{"release-*"}, SparseIndexes: true}, Unset: []string{"undo"}},
 		LinkBlob{Repo: "team/app", Digest: d, Size: 1 << 40, Origin: "n1"}, MountBlob{Repo: "a", From: "b", Digest: d},
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},
-		BootNode{ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1},
+		BootNode{
+			ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1,
+			Zone: "z", Capacity: 1 << 40, DefaultCapacity: true, NonVoter: true,
+		},
 		ForgetNode{ID: "n1"}, MarkNode{ID: "n1", Away: true, Draining: true},
 		CreateInvite{Hash: []byte("h"), Lifetime: 3_600_000, By: model.Inviter{
 			Name: "a", Generation: 3, Groups: []string{"g"}, Provider: "p", ProviderGeneration: 2,

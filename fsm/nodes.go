@@ -18,6 +18,12 @@ type BootNode struct {
 	Epoch                       uint64
 	Nonce                       string
 	Level                       int // see Level
+	Zone                        string
+	Capacity                    int64
+	// DefaultCapacity says that Capacity was derived from the disk's size. It then replaces the recorded capacity only
+	// if they differ by a tenth: some file systems report another size at each start, and each change moves blobs.
+	DefaultCapacity bool
+	NonVoter        bool
 }
 
 func (b BootNode) apply(c *change) (Answer, error) {
@@ -34,9 +40,12 @@ func (b BootNode) apply(c *change) (Answer, error) {
 		c.put(bucketSettings, []byte(SettingAccess), []byte(AccessNew))
 		c.bumpAccessVersion()
 	}
+	if b.DefaultCapacity && max(b.Capacity-known.Capacity, known.Capacity-b.Capacity) < known.Capacity/10 {
+		b.Capacity = known.Capacity
+	}
 	c.putRecord(bucketNodes, []byte(b.ID), &model.Node{
 		ID: b.ID, Name: b.Name, API: b.API, Cluster: b.Cluster, Version: b.Version, Epoch: b.Epoch, Nonce: b.Nonce,
-		Level: b.Level, Draining: known.Draining,
+		Level: b.Level, Zone: b.Zone, Capacity: b.Capacity, NonVoter: b.NonVoter, Draining: known.Draining,
 	})
 	return Done{}, nil
 }

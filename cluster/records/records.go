@@ -22,6 +22,8 @@ type Log interface {
 type Records struct {
 	State *fsm.State
 	Log   Log
+	// DefaultCapacity says that this node's capacity is derived from its disk's size, see fsm.BootNode.
+	DefaultCapacity bool
 	// Booted is called when the state has recorded a start of this node. Boot returns its error.
 	Booted func(context.Context) error
 }
@@ -30,7 +32,7 @@ type Records struct {
 func (r Records) Boot(ctx context.Context, n model.Node) error {
 	_, err := r.Log.Propose(ctx, fsm.BootNode{
 		ID: n.ID, Name: n.Name, API: n.API, Cluster: n.Cluster, Version: n.Version, Epoch: n.Epoch, Nonce: n.Nonce,
-		Level: fsm.Level,
+		Level: fsm.Level, Zone: n.Zone, Capacity: n.Capacity, DefaultCapacity: r.DefaultCapacity, NonVoter: n.NonVoter,
 	})
 	if _, used := errors.AsType[*fsm.EpochError](err); used || errors.Is(err, fsm.ErrStale) {
 		return cluster.ErrOutdatedDisk

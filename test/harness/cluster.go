@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +60,7 @@ type Node struct {
 	*Client
 	Name    string
 	Dir     string
+	Flags   string // settings for the next start, such as "--zone=a --voter=false"; later ones override earlier ones
 	cluster *Cluster
 	address string
 	listen  string
@@ -90,6 +92,17 @@ func StartWithImage(t testing.TB, n int) (*Cluster, Image) {
 func StartConfigured(t testing.TB, n int, configure func(x *Node, cfg *config.Config)) *Cluster {
 	t.Helper()
 	return StartWith(t, n, Options{Configure: configure})
+}
+
+// StartWithFlags starts one node for each string of flags, such as "--zone=a --capacity=0". All nodes also get the
+// common flags.
+func StartWithFlags(t testing.TB, common string, each ...string) *Cluster {
+	t.Helper()
+	c := newCluster(t, len(each), Options{})
+	for i, x := range c.Nodes {
+		x.Flags = common + " " + each[i]
+	}
+	return c.start()
 }
 
 // StartWith is like Start, but with options.
@@ -207,8 +220,30 @@ func (c *Cluster) peers(but string) []string {
 
 // Start starts the node with its existing data directory.
 func (x *Node) Start() {
-	t := x.cluster.T
-	t.Helper()
+	x.cluster.T.Helper()
+	if err := x.TryStart(); err != nil {
+		x.cluster.T.Fatalf("%s: %v", x.Name, err)
+	}
+}
+
+// applyFlags changes cfg as x.Flags says.
+func (x *Node) applyFlags(cfg *config.Config) error {
+	settings := cfg.Settings()
+	for flag := range strings.FieldsSeq(x.Flags) {
+		name, value, _ := strings.Cut(flag, "=")
+		i := slices.IndexFunc(settings, func(s config.Setting) bool { return s.Flag() == name })
+		if i < 0 {
+			return fmt.Errorf("unknown flag %s", name)
+		}
+		if err := settings[i].Set(value); err != nil {
+			return fmt.Errorf("%s: %w", flag, err)
+		}
+	}
+	return nil
+}
+
+// TryStart is like Start, but returns the error if the node refuses to start.
+func (x *Node) TryStart() error {
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Name, x.Dir, x.listen, x.address
 	cfg.DiskReserve = config.Reserve{Bytes: 1} // the machine's disk may be nearly full
@@ -219,7 +254,10 @@ func (x *Node) Start() {
 	if x.cluster.opts.Configure != nil {
 		x.cluster.opts.Configure(x, &cfg)
 	}
-	x.partial = cfg.Replicas > 0
+	if err := x.applyFlags(&cfg); err != nil {
+		return err
+	}
+	x.partial = cfg.Replicas > 0 || cfg.Capacity.IsCache()
 	scheme := "http://"
 	if cfg.Access.TLS != "" || cfg.Access.TLSCert != "" {
 		scheme = "https://"
@@ -232,11 +270,12 @@ func (x *Node) Start() {
 		Clock: x.cluster.opts.Clock, TrailingLogs: x.cluster.opts.TrailingLogs,
 	})
 	if err != nil {
-		t.Fatalf("%s: %v", x.Name, err)
+		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	x.Node, x.stop, x.done = n, cancel, make(chan error, 1)
 	go func() { x.done <- n.Run(ctx) }()
+	return nil
 }
 
 // Join makes the node a member of another cluster, and restarts it as `pier serve` does.

@@ -31,6 +31,9 @@ type Config struct {
 	Join              []string
 	BootstrapExpect   int
 	ClusterSecretFile string
+	Zone              string
+	Voter             bool
+	Capacity          Capacity
 	Replicas          int
 	WriteQuorum       int
 	LogFormat         string
@@ -171,6 +174,37 @@ func (s *Size) UnmarshalText(text []byte) error {
 		return errors.New("want a size such as 50MiB")
 	}
 	*s = Size(n)
+	return nil
+}
+
+// Capacity is the value of the setting capacity. The zero value stands for the disk's size less the reserve.
+type Capacity struct {
+	Bytes    int64
+	Explicit bool
+}
+
+// IsCache reports whether the node holds no share of the blobs.
+func (c Capacity) IsCache() bool { return c.Explicit && c.Bytes == 0 }
+
+func (c *Capacity) String() string {
+	if !c.Explicit {
+		return "auto"
+	}
+	return humanize.IBytes(uint64(c.Bytes))
+}
+
+// UnmarshalText parses auto, 0, or a size such as 2TiB.
+func (c *Capacity) UnmarshalText(text []byte) error {
+	if string(text) == "auto" {
+		*c = Capacity{}
+		return nil
+	}
+	var size Size
+	// A small number probably lacks its unit, and would give the node almost no blobs.
+	if size.UnmarshalText(text) != nil || size > 0 && size < 1e6 {
+		return errors.New("want auto, 0 for a cache, or a size of at least 1MB, such as 2TiB")
+	}
+	*c = Capacity{Bytes: int64(size), Explicit: true}
 	return nil
 }
 

@@ -13,7 +13,7 @@ func Default() Config {
 	}
 	return Config{
 		Name: name, DataDir: "./data", Listen: "127.0.0.1:5000", ClusterListen: "127.0.0.1:7000",
-		MaxVoters: 7, RaftTimeout: time.Second, RepairDelay: 15 * time.Minute,
+		Voter: true, MaxVoters: 7, RaftTimeout: time.Second, RepairDelay: 15 * time.Minute,
 		DiskReserve: Reserve{Share: 0.05}, UploadTTL: 24 * time.Hour,
 		LogFormat: "text", LogLevel: "info", AccessLog: true,
 		UI: true, ControlSocket: true, Access: Access{ACMEDirectory: LetsEncrypt, TokenTTL: 5 * time.Minute},

@@ -35,6 +35,7 @@ func (c *Config) Sections() []Section {
 			{"blob-source-identity", &c.BlobSourceKey, "file with the age identity for an encrypted blob-source"},
 		}, "The setting repair-delay has no effect while every node stores all blobs. If blob-dir is on another\n" +
 			"disk, disk-reserve applies to that disk, and the disk of data-dir keeps 5% free."},
+		c.zoneSection(),
 		{"HTTPS", []Setting{
 			{"tls-cert", &a.TLSCert, "certificate file (PEM) instead of --tls; reloaded when it changes"},
 			{"tls-key", &a.TLSKey, "key file (PEM) for tls-cert"},
@@ -78,6 +79,15 @@ func (c *Config) Sections() []Section {
 			{"audit-pulls", &c.AuditPulls, "record pulls in the audit log, not only changes and refused requests"},
 		}, ""},
 	}
+}
+
+func (c *Config) zoneSection() Section {
+	return Section{"Zones", []Setting{
+		{"zone", &c.Zone, "rack, room or site of this node; copies and votes are spread over zones"},
+		{"capacity", &c.Capacity, "weight of this node when blobs are placed, such as 2TiB; 0 makes a cache"},
+		{"voter", &c.Voter, "let this node vote and lead; use --voter=false at a distant site"},
+	}, "A node without a zone is a zone of its own. The capacity is not a limit; auto is the size of the disk\n" +
+		"for blobs, less disk-reserve. A cache keeps only the blobs that its clients use."}
 }
 
 // Settings returns all settings.

@@ -7,6 +7,7 @@ import (
 	"net/mail"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,9 @@ import (
 	"pier/api/certs"
 	"pier/api/certs/acme"
 )
+
+// zoneName matches the values of a Kubernetes label, such as topology.kubernetes.io/zone.
+var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
 // problem is an invalid value of a setting.
 type problem struct {
@@ -57,6 +61,8 @@ func (c Config) problems() problems {
 	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
 	p.require(c.BootstrapExpect <= 1 || len(c.Join) > 0, "bootstrap-expect",
 		"%d nodes need the setting join to find each other", c.BootstrapExpect)
+	p.require(c.Zone == "" || zoneName.MatchString(c.Zone), "zone",
+		"%q is not a name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
 	p.require(c.Replicas >= 0, "replicas", "want 0 or more")
 	p.require(c.WriteQuorum >= 0, "write-quorum", "want 0 or more")
 	p.require(c.Replicas <= 0 || c.WriteQuorum <= c.Replicas, "write-quorum", "want at most replicas (%d)", c.Replicas)

@@ -3,6 +3,7 @@ package config
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"pier/api/certs"
@@ -126,6 +127,33 @@ func TestMirrorPortBeyondLoopbackStartsClosed(t *testing.T) {
 		c := Default()
 		if c.MirrorListen = address; c.StartsClosed() != want {
 			t.Errorf("mirror-listen %q: closed is %v", address, !want)
+		}
+	}
+}
+
+func TestZoneNames(t *testing.T) {
+	for zone, valid := range map[string]bool{
+		"": true, "a": true, "eu-west-1a": true, "DC_2.rack7": true, strings.Repeat("a", 63): true,
+		"rack 1": false, "-a": false, "a,b": false, "a\n": false, strings.Repeat("a", 64): false,
+	} {
+		cfg := Default()
+		cfg.Zone = zone
+		if err := cfg.Validate(); (err == nil) != valid {
+			t.Errorf("zone %q: %v", zone, err)
+		}
+	}
+}
+
+func TestCapacity(t *testing.T) {
+	for text, want := range map[string]Capacity{"auto": {}, "0": {0, true}, "2TiB": {2 << 40, true}} {
+		got := Capacity{1, true}
+		if err := got.UnmarshalText([]byte(text)); err != nil || got != want || got.IsCache() != (text == "0") {
+			t.Errorf("%s: %+v, %v", text, got, err)
+		}
+	}
+	for _, text := range []string{"", "-1", "500", "50%"} {
+		if new(Capacity).UnmarshalText([]byte(text)) == nil {
+			t.Errorf("%q was accepted", text)
 		}
 	}
 }

@@ -17,10 +17,20 @@ type volume struct {
 	disk  *disk.Disk
 }
 
+// capacity returns the setting in bytes. The default is never 0, which would make the node a cache.
+func (v volume) capacity(setting config.Capacity) (int64, error) {
+	if setting.Explicit {
+		return setting.Bytes, nil
+	}
+	usage, err := v.space.Usage()
+	return max(1, usage.Size-usage.Reserve), err
+}
+
 // disks has the volumes of a node and its store. Both volumes are the same unless the blobs have their own file system.
 type disks struct {
 	data, blobs volume
 	dataSize    int64
+	capacity    int64    // the setting, or its default
 	blobLock    *os.File // nil without a blob directory
 	store       *store.Store
 }
@@ -49,6 +59,9 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	}
 	d.dataSize = usage.Size
 	d.data.space.MakeRoomToStart(usage)
+	if d.capacity, err = d.blobs.capacity(cfg.Capacity); err != nil {
+		return err
+	}
 	d.store, err = store.Open(store.Config{
 		Dir: blobDir, Space: d.blobs.space, Disk: d.blobs.disk, UploadTTL: cfg.UploadTTL, Logger: opts.Logger,
 	})

@@ -35,7 +35,9 @@ func (p *parts) open(n *Node) error {
 	// The cluster needs the proposer, the blobs and the handlers, and they need the cluster. It uses them only in Run.
 	p.log = &images.Proposer{State: p.state}
 	copies, peerMux := new(struct{ *blobsync.Sync }), http.NewServeMux()
-	metadata := records.Records{State: p.state, Log: p.log, Booted: p.dropFormerState}
+	metadata := records.Records{
+		State: p.state, Log: p.log, DefaultCapacity: !p.cfg.Capacity.Explicit, Booted: p.dropFormerState,
+	}
 	if p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, metadata, copies); err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
