@@ -62,6 +62,17 @@ type checked struct {
 	// suspect marks the pieces to check before their next use: the page cache has dropped a part of the file since the
 	// last check, and the disk may return damaged bytes.
 	suspect []atomic.Bool
+	stored  bool // the sums come from checksums/, and this process hasn't hashed the file
+}
+
+func newChecked(version fileVersion, sums []uint32) *checked {
+	return &checked{version: version, sums: sums, suspect: make([]atomic.Bool, len(sums))}
+}
+
+func (c *checked) suspectAll() {
+	for i := range c.suspect {
+		c.suspect[i].Store(true)
+	}
 }
 
 // File is a blob's file, open for reading. It returns only bytes that were checked after they came from the disk. It is
@@ -79,7 +90,7 @@ type File struct {
 }
 
 // Size is the blob's size.
-func (f *File) Size() int64 { return f.known.version.size }
+func (f *File) Size() int64 { return f.known.version.Size }
 
 // Close closes the file.
 func (f *File) Close() error {
@@ -94,14 +105,14 @@ func (f *File) Close() error {
 func (s *verifier) readSmall(d digest.Digest) *File {
 	v, _ := s.verified.Get(d)
 	known, ok := v.(*checked)
-	if !ok || known.version.size > smallSize || known.version.size == 0 {
+	if !ok || known.version.Size > smallSize || known.version.Size == 0 {
 		return nil
 	}
 	fd, err := syscall.Open(s.blobPath(d), syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return nil
 	}
-	data := make([]byte, known.version.size)
+	data := make([]byte, known.version.Size)
 	n, err := syscall.Read(fd, data)
 	_ = syscall.Close(fd)
 	if err != nil || n != len(data) || crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) != known.sums[0] {
@@ -142,9 +153,7 @@ func (f *File) verifyPiece(piece int64) error {
 	at := piece * pieceSize
 	cached := f.s.cached(f.file, at, min(pieceSize, f.Size()-at))
 	if !cached {
-		for i := range f.known.suspect { // reading this piece may load others into the page cache, unchecked
-			f.known.suspect[i].Store(true)
-		}
+		f.known.suspectAll() // reading this piece may load others into the page cache, unchecked
 	}
 	if !cached || f.known.suspect[piece].Load() {
 		if err := f.check(piece); err != nil {

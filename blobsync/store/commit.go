@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"time"
 
@@ -79,6 +78,12 @@ func (u *Upload) Commit(d digest.Digest) error {
 		return err
 	}
 	u.hashes = nil
+	if u.size >= u.s.largeSize {
+		_ = os.Remove(u.path() + hashStateSuffix)
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.end(d)
 	return nil
 }
 
@@ -96,8 +101,18 @@ func (u *Upload) setDigest(d digest.Digest) bool {
 
 // check returns the hasher of the upload's bytes, or ErrDigestMismatch if their digest isn't d.
 func (u *Upload) check(d digest.Digest) (*hasher, error) {
+	if err := u.resumeHash(d.Algorithm()); err != nil {
+		return nil, err
+	}
 	h := u.hashes[d.Algorithm()]
-	if h != nil && h.Digest() == d {
+	if h == nil {
+		h = newHasher(d.Algorithm())
+		if err := u.hashRest(h); err != nil {
+			return nil, err
+		}
+		u.hashes[d.Algorithm()] = h
+	}
+	if h.Digest() == d {
 		return h, nil
 	}
 	f, err := u.open()
@@ -105,15 +120,6 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	if h == nil {
-		u.s.uncache(f)
-		h = newHasher(d.Algorithm())
-		if _, err := io.CopyN(h, f, u.size); err != nil {
-			return nil, fmt.Errorf("hash the upload: %w", err)
-		}
-		u.hashes[d.Algorithm()] = h
-		return u.check(d)
-	}
 	if repeated, err := u.keepLast(f, d); err != nil {
 		return nil, fmt.Errorf("look for a repeated body: %w", disk.Wrap(err))
 	} else if repeated {

@@ -5,7 +5,7 @@
 // removed/ or quarantine/. Uploads and downloads are hashed while they are written, on the same file system, and become
 // blobs by one rename. A file is verified before it is read, unless this process has verified it and it hasn't changed
 // since. After that, each piece of the file has a checksum in memory, which is compared when the piece has to be read
-// from the disk again.
+// from the disk again. The checksums of a large file are also stored, and replace its verification after a restart.
 //
 // The store ignores files with names that it could not have made. It never deletes or truncates them.
 //

@@ -21,7 +21,8 @@ import (
 )
 
 var folders = []string{
-	"uploads", "fetches", "unsynced", "quarantine", "aside", "removed", "blobs/sha512", "blobs/sha256",
+	"uploads", "fetches", "followed", "unsynced", "quarantine", "aside", "removed", "checksums",
+	"blobs/sha512", "blobs/sha256",
 }
 
 // files names, lists, counts and moves the files of a store. It doesn't read them.
@@ -31,6 +32,8 @@ type files struct {
 	verified *lru.Cache // digest → *checked; a file that is moved has to be verified again
 	blobs    atomic.Int64
 	bytes    atomic.Int64
+
+	largeSize int64 // see defaultLargeSize
 }
 
 func (s *files) makeFolders() error {
@@ -179,6 +182,9 @@ func (s *files) moveOut(d digest.Digest, folder string) error {
 func (s *files) move(d digest.Digest, size int64, to string) error {
 	if err := os.Rename(s.blobPath(d), to); err != nil {
 		return err
+	}
+	if size >= s.largeSize {
+		_ = os.Remove(s.pathIn("checksums", d))
 	}
 	s.verified.Remove(d)
 	s.count(-1, -size)

@@ -20,10 +20,10 @@ type Partial struct {
 	growingFile
 	d       digest.Digest
 	want    int64
-	found   int64 // bytes that an earlier download left in the file
 	removed bool
 
 	mu    sync.Mutex
+	found int64   // bytes that an earlier download or a followed upload left in the file
 	hash  *hasher // of the bytes received
 	grown chan struct{}
 	ended bool
@@ -73,7 +73,7 @@ func openPartial(path string, size int64) (f *os.File, found int64, err error) {
 // Resume hashes the bytes that an earlier download left in the file, up to the first that can't be read. They count as
 // received.
 func (p *Partial) Resume(ctx context.Context) error {
-	if p.found > 0 {
+	if p.Size() < p.found {
 		p.s.uncache(p.f)
 	}
 	buf := make([]byte, min(bufferSize, p.found))
@@ -98,7 +98,11 @@ func (p *Partial) add(b []byte) {
 func (p *Partial) path() string { return p.s.pathIn("fetches", p.d) }
 
 // Found returns how many bytes an earlier download left.
-func (p *Partial) Found() int64 { return p.found }
+func (p *Partial) Found() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.found
+}
 
 // Size returns the number of bytes received.
 func (p *Partial) Size() int64 {

@@ -21,6 +21,9 @@ func (u *Upload) keepLast(f *os.File, d digest.Digest) (repeated bool, err error
 	if h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, began, size)); err != nil || h.Digest() != d {
 		return false, err
 	}
+	if err := u.removeHash(); err != nil {
+		return false, err
+	}
 	to := f
 	if links, err := disk.Links(f); err != nil || links > 1 { // the other names keep the old bytes
 		if to, err = disk.Create(u.path()); err != nil {
@@ -30,6 +33,7 @@ func (u *Upload) keepLast(f *os.File, d digest.Digest) (repeated bool, err error
 	}
 	u.mu.Lock()
 	u.size, u.hashes = size, hashers{}
+	u.end("") // the followers have other bytes
 	u.mu.Unlock()
 	if _, err := io.Copy(io.NewOffsetWriter(to, 0), io.NewSectionReader(f, began, size)); err != nil {
 		return false, err

@@ -46,6 +46,7 @@ type Store struct {
 	*syncer
 	Uploads    *Uploads
 	Partials   *Partials
+	Followed   *Followed
 	Aside      Aside
 	Quarantine Quarantine
 	Removed    Removed
@@ -62,7 +63,7 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	names := &files{cfg: cfg, verified: verified, fsync: disk.Sync}
+	names := &files{cfg: cfg, verified: verified, fsync: disk.Sync, largeSize: defaultLargeSize}
 	checks := &verifier{files: names, cached: inPageCache, uncache: dropPageCache}
 	s := &Store{
 		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*newFile)},
@@ -71,6 +72,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.Space.Reclaim = s.reclaim
 	s.Partials, s.Aside, s.Quarantine, s.Removed = &Partials{s: s}, Aside{s}, Quarantine{s.syncer}, Removed{names}
+	s.Followed = &Followed{s: s}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
 	if err := s.makeFolders(); err != nil {
@@ -99,6 +101,8 @@ func Open(cfg Config) (*Store, error) {
 	if _, err := s.Aside.Settle(func(digest.Digest) bool { return true }); err != nil {
 		return nil, err
 	}
+	s.Followed.removeOld()
+	s.removeUnusedChecksums()
 	return s, s.Uploads.load()
 }
 
@@ -156,10 +160,11 @@ const timestampLength = 20
 // freedAtOnce is how many bytes reclaim frees beyond what is needed, since listing a large folder is slow.
 const freedAtOnce = 1 << 30
 
-// reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, and then uploads that have
-// been idle for idleWhenFull.
+// reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, then followed files, and
+// then uploads that have been idle for idleWhenFull.
 func (s *Store) reclaim(lacks func(n int64) bool) {
 	_ = s.Removed.trim(func(string) bool { return lacks(freedAtOnce) }) // Purge reports files that stay
+	s.Followed.reclaim(lacks)
 	if lacks(0) {
 		s.Uploads.expire(idleWhenFull)
 	}

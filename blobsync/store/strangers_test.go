@@ -19,7 +19,7 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 	const moved, id = "00000000000000000001-", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
 	for _, folder := range append([]string{"blobs/sha256/" + hex[:2]}, folders...) {
 		stranger.Files(t, dir+"/"+folder, "0.txt", id, id+".jpg", "2024-sha256-"+hex, "sha256-"+hex+".bak", "sha256:"+hex,
-			moved+"notes", moved+"sha256-"+hex+"/file", id+".0123456789abcdef/file")
+			moved+"notes", moved+"sha256-"+hex+"/file", id+".0123456789abcdef/file", id+".hash")
 	}
 	stranger.Files(t, dir, "removed/sha256-"+hex, "quarantine/sha256-"+hex)
 	s := open(t, dir)

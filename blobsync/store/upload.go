@@ -36,6 +36,10 @@ const (
 
 // Uploads are the uploads of a store.
 type Uploads struct {
+	// Grown is called after each write to an upload, with its size. It must not block. It may be nil. Set it before a
+	// goroutine uses the uploads.
+	Grown func(u *Upload, size int64)
+
 	s       *Store
 	buffers sync.Pool
 
@@ -64,7 +68,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
 		name: uploadName(label, uuid.NewString()), label: label, hashes: hashers{alg: newHasher(alg)},
-		lastUsed: time.Now(),
+		algorithm: alg, lastUsed: time.Now(),
 	}
 	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
 		return nil, fmt.Errorf("begin an upload: %w", disk.Wrap(err))
@@ -85,11 +89,17 @@ func (us *Uploads) load() error {
 			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: used})
 		}
 	}
+	for _, e := range entries {
+		name, ok := strings.CutSuffix(e.Name(), hashStateSuffix)
+		if ok && isUploadName(name) && us.all[name] == nil && !e.IsDir() {
+			_ = os.Remove(us.s.path("uploads", e.Name()))
+		}
+	}
 	return err
 }
 
 func (us *Uploads) add(u *Upload) {
-	u.s, u.mu, u.writer = us.s, &us.mu, make(chan struct{}, 1)
+	u.s, u.mu, u.writer, u.ended = us.s, &us.mu, make(chan struct{}, 1), make(chan struct{})
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	us.all[u.name] = u
@@ -169,8 +179,8 @@ func (us *Uploads) forget(u *Upload) {
 	}
 }
 
-// hashers has the hashes of an upload's bytes so far. If a client needs another algorithm, or after a restart, the
-// bytes are read again once to compute the hash.
+// hashers has the hashes of an upload's bytes so far. If a client needs another algorithm, the bytes are read again
+// once to compute the hash. For a restart, see resumeHash.
 type hashers map[digest.Algorithm]*hasher
 
 // Upload is a blob that a client is sending. Its bytes survive a restart. Append and Commit are for one request at a
@@ -179,19 +189,22 @@ type Upload struct {
 	s      *Store
 	name   string        // of its file
 	writer chan struct{} // full between Lock and Unlock
+	ended  chan struct{} // see Ended
 
 	// Only the writer uses these fields.
 	hashes hashers
 	last   int64 // start of the last body that was appended without an offset
 
-	// Only the writer changes size and digest, so it can read them without mu.
-	mu       *sync.Mutex // of Uploads
-	size     int64
-	digest   digest.Digest // set by Commit
-	linked   bool          // Linked was called after the last Commit
-	gone     bool
-	label    string // empty after a restart, until Find
-	lastUsed time.Time
+	// Only the writer changes size, algorithm and digest, so it can read them without mu.
+	mu        *sync.Mutex // of Uploads
+	size      int64
+	algorithm digest.Algorithm // of the first hash
+	became    digest.Digest    // see end
+	digest    digest.Digest    // set by Commit
+	linked    bool             // Linked was called after the last Commit
+	gone      bool
+	label     string // empty after a restart, until Find
+	lastUsed  time.Time
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
@@ -262,6 +275,9 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if u.digest != "" || at >= 0 && at != u.size {
 		return 0, ErrOffset
 	}
+	if err := u.resumeHash(digest.SHA256); err != nil {
+		return 0, err
+	}
 	f, err := u.open()
 	if err != nil {
 		return 0, err
@@ -282,9 +298,8 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	if err == io.EOF {
 		err = nil
 	}
-	if lost := file.wait(); lost != nil {
+	if err = cmp.Or(file.wait(), err); errors.Is(err, ErrLost) {
 		_ = u.Cancel()
-		err = lost
 	}
 	return u.size - began, errors.Join(err, disk.Wrap(f.Close()))
 }
@@ -296,10 +311,17 @@ func (u *Upload) write(file *growingFile, p []byte) error {
 		_, _ = h.Write(p[:n]) // never fails
 	}
 	u.mu.Lock()
-	defer u.mu.Unlock()
 	u.size, u.lastUsed = u.size+int64(n), time.Now()
-	if u.gone {
+	gone := u.gone
+	u.mu.Unlock()
+	if gone {
 		return ErrUploadUnknown
+	}
+	if grown := u.s.Uploads.Grown; grown != nil {
+		grown(u, u.size)
+	}
+	if every := hashStateEvery * u.s.largeSize; err == nil && u.size%every < int64(n) {
+		return u.saveHash(file)
 	}
 	return err
 }
@@ -333,11 +355,13 @@ func (u *Upload) removeIf(pick func() bool) bool {
 	picked, hasFile := pick(), u.isOpen()
 	if picked {
 		u.gone = true
+		u.end("")
 		delete(u.s.Uploads.all, u.name)
 	}
 	u.mu.Unlock()
 	if picked && hasFile {
 		_ = os.Remove(u.path())
+		_ = os.Remove(u.path() + hashStateSuffix)
 	}
 	return picked
 }

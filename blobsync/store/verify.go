@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/opencontainers/go-digest"
@@ -38,8 +37,8 @@ func (s *verifier) Has(d digest.Digest, size int64) bool {
 	return err == nil && got == size
 }
 
-// Open opens a blob's file, and verifies it first if necessary. It moves a damaged file to quarantine and returns a
-// *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
+// Open opens a blob's file, and verifies it first unless its checksums are known. It moves a damaged file to quarantine
+// and returns a *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
 func (s *verifier) Open(d digest.Digest) (*File, error) {
 	if !s.valid(d) {
 		return nil, ErrUnknown
@@ -65,30 +64,47 @@ func (s *verifier) Open(d digest.Digest) (*File, error) {
 // known returns the checksums of an open file, or nil if this version of the file wasn't verified.
 func (s *verifier) known(d digest.Digest, f *os.File) *checked {
 	now, err := versionOf(f.Stat())
-	if known, ok := s.verified.Get(d); ok && err == nil && known.(*checked).version == now {
+	if err != nil {
+		return nil
+	}
+	if known, ok := s.verified.Get(d); ok && known.(*checked).version == now {
 		return known.(*checked)
 	}
-	return nil
+	sums := s.loadChecksums(d, now)
+	if sums == nil {
+		return nil
+	}
+	known := newChecked(now, sums)
+	known.stored = true
+	known.suspectAll()
+	s.verified.Add(d, known)
+	return known
 }
 
+// remember keeps the checksums of a file that was just hashed.
 func (s *verifier) remember(d digest.Digest, version fileVersion, sums []uint32) {
-	s.verified.Add(d, &checked{version: version, sums: sums, suspect: make([]atomic.Bool, len(sums))})
+	known := newChecked(version, sums)
+	if version.Size >= s.largeSize { // a part may have left the page cache since it was hashed, and have come back
+		known.suspectAll()
+	}
+	s.verified.Add(d, known)
+	s.saveChecksums(d, version, sums)
 }
 
 // fileVersion changes when a file is written or replaced.
 type fileVersion struct {
-	inode uint64
-	size  int64
-	mtime int64
+	Inode uint64
+	Size  int64
+	Mtime int64
 }
 
 func versionOf(info fs.FileInfo, err error) (fileVersion, error) {
 	if err != nil {
 		return fileVersion{}, err
 	}
-	version := fileVersion{size: info.Size(), mtime: info.ModTime().UnixNano()}
+	version := fileVersion{Size: info.Size(), Mtime: info.ModTime().UnixNano()}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
-		version.inode = uint64(sys.Ino)
+		version.Inode = uint64(sys.Ino)
 	}
 	return version, nil
 }
@@ -158,7 +174,9 @@ func (s *verifier) verify(d digest.Digest) error {
 func (s *verifier) removeDamaged(d digest.Digest) error {
 	f, err := s.Open(d)
 	if err == nil {
-		return f.Close()
+		if err = f.Close(); f.known.stored { // Open hasn't read the file
+			err = s.verify(d)
+		}
 	}
 	if _, moved := errors.AsType[*DamagedError](err); moved || errors.Is(err, ErrUnknown) {
 		return nil

@@ -1,0 +1,286 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
+	"pier/test/stranger"
+)
+
+// openLarge opens a store that stores checksums from 256 KiB on, and a hash state after each MiB.
+func openLarge(t *testing.T, dir string) *Store {
+	t.Helper()
+	s := open(t, dir)
+	s.largeSize = pieceSize / hashStateEvery
+	return s
+}
+
+func randomBytes(n int, seed byte) []byte {
+	data := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(data)
+	return data
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// flipByte changes a byte of a file, but not its time.
+func flipByte(t *testing.T, path string, at int64) {
+	t.Helper()
+	info, err := os.Stat(path)
+	must(t, err)
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	must(t, err)
+	b := []byte{0}
+	_, err = f.ReadAt(b, at)
+	must(t, err)
+	_, err = f.WriteAt([]byte{b[0] ^ 1}, at)
+	must(t, err, f.Close(), os.Chtimes(path, time.Time{}, info.ModTime()))
+}
+
+func isDamaged(err error) bool {
+	_, ok := errors.AsType[*DamagedError](err)
+	return ok
+}
+
+// Damage in the last piece shows whether the store has read the whole file.
+func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
+	dir, data := t.TempDir(), randomBytes(2*pieceSize+5, 1)
+	d := upload(t, openLarge(t, dir), data)
+	s := openLarge(t, dir)
+	s.cached = func(*os.File, int64, int64) bool { return true }
+	flipByte(t, s.blobPath(d), 2*pieceSize)
+	if !s.HasCopy(d, int64(len(data))) {
+		t.Fatal("HasCopy has read the file")
+	}
+	f, err := s.Open(d)
+	must(t, err)
+	got, err := readAll(f)
+	if must(t, f.Close()); !isDamaged(err) || !bytes.Equal(got, data[:2*pieceSize]) {
+		t.Errorf("%d bytes, %v", len(got), err)
+	}
+	if leftovers(t, s, "quarantine") != 1 || leftovers(t, s, "checksums") != 0 {
+		t.Error("the file or its checksums stay")
+	}
+}
+
+func TestBadChecksumsDecideNothing(t *testing.T) {
+	data, other := randomBytes(pieceSize+5, 1), randomBytes(pieceSize+5, 2)
+	d := digest.FromBytes(data)
+	for name, spoil := range map[string]func(path string, r storedChecksums){
+		"empty":   func(path string, _ storedChecksums) { must(t, os.Truncate(path, 0)) },
+		"damaged": func(path string, _ storedChecksums) { flipByte(t, path, 0) },
+		"short":   func(path string, r storedChecksums) { r.Sums = r.Sums[:1]; must(t, writeRecord(path, r)) },
+		"of another blob": func(path string, r storedChecksums) {
+			r.Digest = digest.FromBytes(other)
+			must(t, writeRecord(path, r))
+		},
+		"of another file": func(path string, r storedChecksums) { r.Version.Mtime++; must(t, writeRecord(path, r)) },
+	} {
+		for _, good := range []bool{true, false} {
+			dir := t.TempDir()
+			upload(t, openLarge(t, dir), data)
+			s, record := openLarge(t, dir), storedChecksums{}
+			readRecord(s.pathIn("checksums", d), &record)
+			version := record.Version
+			if !good { // the checksums fit the damaged file
+				flipByte(t, s.blobPath(d), 0)
+				h := newHasher(digest.SHA256)
+				_, _ = h.Write(append([]byte{data[0] ^ 1}, data[1:]...))
+				record.Sums = h.sums
+				must(t, writeRecord(s.pathIn("checksums", d), record))
+			}
+			spoil(s.pathIn("checksums", d), record)
+			if good && (!bytes.Equal(read(t, s, d), data) || s.loadChecksums(d, version) == nil) {
+				t.Errorf("%s: wrong bytes, or no new checksums", name)
+			} else if _, err := s.Open(d); !good && !isDamaged(err) {
+				t.Errorf("%s: a damaged file was opened: %v", name, err)
+			}
+		}
+	}
+}
+
+func TestWrongChecksumsKeepAGoodBlob(t *testing.T) {
+	dir, data := t.TempDir(), randomBytes(pieceSize, 1)
+	d := upload(t, openLarge(t, dir), data)
+	s, record := openLarge(t, dir), storedChecksums{}
+	readRecord(s.pathIn("checksums", d), &record)
+	record.Sums[0]++
+	must(t, writeRecord(s.pathIn("checksums", d), record))
+	f, err := s.Open(d)
+	must(t, err)
+	_, _ = readAll(f) // the reader has to open the blob again
+	must(t, f.Close())
+	if !bytes.Equal(read(t, openLarge(t, dir), d), data) {
+		t.Error("wrong bytes")
+	}
+}
+
+func TestUploadReplacesADamagedFileWithChecksums(t *testing.T) {
+	dir, data := t.TempDir(), randomBytes(pieceSize+5, 1)
+	d := upload(t, openLarge(t, dir), data)
+	s := openLarge(t, dir)
+	flipByte(t, s.blobPath(d), pieceSize)
+	if upload(t, s, data); !bytes.Equal(read(t, s, d), data) {
+		t.Error("wrong bytes")
+	}
+}
+
+func TestChecksumsGoWithTheirBlob(t *testing.T) {
+	dir := t.TempDir()
+	s := openLarge(t, dir)
+	released, deleted := upload(t, s, randomBytes(pieceSize, 1)), upload(t, s, randomBytes(pieceSize, 2))
+	upload(t, s, []byte("small"))
+	stranger.HardLink(t, s.pathIn("checksums", released))
+	if must(t, s.Release(released), os.Remove(s.blobPath(deleted))); leftovers(t, s, "checksums") != 1 {
+		t.Error("the checksums of a released blob stay")
+	}
+	if leftovers(t, openLarge(t, dir), "checksums") != 0 {
+		t.Error("the checksums of a deleted file stay")
+	}
+}
+
+func startUpload(t *testing.T, s *Store, alg digest.Algorithm, bodies ...[]byte) *Upload {
+	t.Helper()
+	u, err := s.Uploads.New("r", alg)
+	must(t, err)
+	appendAll(t, u, bodies...)
+	return u
+}
+
+func appendAll(t *testing.T, u *Upload, bodies ...[]byte) {
+	t.Helper()
+	for _, body := range bodies {
+		_, err := u.Append(-1, bytes.NewReader(body))
+		must(t, err)
+	}
+}
+
+func afterRestart(t *testing.T, u *Upload) *Upload {
+	t.Helper()
+	u, err := openLarge(t, u.s.cfg.Dir).Uploads.Find("r", u.ID())
+	must(t, err)
+	return u
+}
+
+// A changed byte shows whether the store has read it again.
+func TestStoredHashStateCoversOnlySyncedBytes(t *testing.T) {
+	data := randomBytes(3*pieceSize, 1)
+	for _, alg := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
+		for at, want := range map[int64]error{2*pieceSize - 1: nil, 2 * pieceSize: ErrDigestMismatch} {
+			s, synced := openLarge(t, t.TempDir()), int64(0)
+			s.fsync = func(f *os.File) error {
+				info, err := f.Stat()
+				synced = info.Size()
+				return err
+			}
+			u := startUpload(t, s, alg, data[:2*pieceSize+5])
+			if synced != 2*pieceSize {
+				t.Errorf("%d bytes were synced", synced)
+			}
+			flipByte(t, u.path(), at)
+			u = afterRestart(t, u)
+			appendAll(t, u, data[2*pieceSize+5:])
+			if err := u.Commit(alg.FromBytes(data)); !errors.Is(err, want) {
+				t.Fatalf("%s, byte %d: %v", alg, at, err)
+			}
+			if f, err := u.s.Open(alg.FromBytes(data)); err == nil {
+				if got, err := readAll(f); !isDamaged(errors.Join(err, f.Close())) || len(got) != pieceSize {
+					t.Errorf("read %d bytes of a damaged file: %v", len(got), err)
+				}
+			}
+			if _ = u.Cancel(); leftovers(t, s, "uploads") != 0 {
+				t.Error("files stay")
+			}
+		}
+	}
+}
+
+func TestFailedFsyncStoresNoHashState(t *testing.T) {
+	s := openLarge(t, t.TempDir())
+	s.fsync = func(*os.File) error { return syscall.EIO }
+	_, err := startUpload(t, s, "").Append(-1, bytes.NewReader(randomBytes(pieceSize, 1)))
+	if !errors.Is(err, ErrLost) || leftovers(t, s, "uploads") != 0 {
+		t.Errorf("%d files, %v", leftovers(t, s, "uploads"), err)
+	}
+}
+
+func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
+	old, data := randomBytes(pieceSize, 1), randomBytes(pieceSize+5, 2)
+	t.Run("the file is shorter", func(t *testing.T) {
+		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
+		must(t, os.Truncate(u.path(), 0))
+		u = afterRestart(t, u)
+		u.s.largeSize = defaultLargeSize // no new state replaces the old one
+		appendAll(t, u, data)
+		must(t, afterRestart(t, u).Commit(digest.FromBytes(data)))
+	})
+	t.Run("a body was repeated", func(t *testing.T) {
+		u := startUpload(t, openLarge(t, t.TempDir()), "", old[:pieceSize/2], data)
+		must(t, u.Commit(digest.FromBytes(data)))
+		if state := u.State(); state.Open || state.Digest != "" {
+			t.Errorf("followers would keep their bytes: %+v", state)
+		}
+	})
+	t.Run("the upload is gone", func(t *testing.T) {
+		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
+		if must(t, os.Remove(u.path())); leftovers(t, open(t, u.s.cfg.Dir), "uploads") != 0 {
+			t.Error("the state stays")
+		}
+	})
+}
+
+func follow(t *testing.T, s *Store, data []byte) *FollowedFile {
+	t.Helper()
+	name := uploadName("r", "6ba7b810-9dad-11d1-80b4-00c04fd430c8")
+	f, err := s.Followed.New(UploadState{Name: name, Algorithm: digest.SHA256})
+	must(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	_, err = f.Write(data)
+	must(t, err)
+	return f
+}
+
+func TestDownloadAdoptsAFollowedFile(t *testing.T) {
+	for alg, wantReads := range map[digest.Algorithm]int{digest.SHA256: 0, digest.SHA512: 1} {
+		s, d, reads := open(t, t.TempDir()), alg.FromString("hello"), 0
+		s.uncache = func(*os.File) { reads++ }
+		p, err := s.Partials.New(d, 5)
+		must(t, err)
+		if p.Adopt(follow(t, s, []byte("too long"))) || !p.Adopt(follow(t, s, []byte("hel"))) {
+			t.Fatal("adopted the wrong file")
+		}
+		must(t, p.Resume(t.Context()))
+		_, err = p.Write([]byte("lo"))
+		must(t, err, p.Finish(), p.Close())
+		if string(read(t, s, d)) != "hello" || reads != wantReads || leftovers(t, s, "followed") != 0 {
+			t.Errorf("%s: the file was read %d times", alg, reads)
+		}
+	}
+}
+
+func TestFollowedFilesGoAtAStartAndOnAFullDisk(t *testing.T) {
+	s := open(t, t.TempDir())
+	if follow(t, s, []byte("layer")); leftovers(t, open(t, s.cfg.Dir), "followed") != 0 {
+		t.Error("the file outlives a restart")
+	}
+	f := follow(t, s, []byte("layer"))
+	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "followed") != 0 {
+		t.Errorf("the file stays on a full disk: %v", err)
+	}
+	if _, err := f.Write([]byte("more")); !errors.Is(err, ErrUploadUnknown) {
+		t.Errorf("the removed file grows: %v", err)
+	}
+}
