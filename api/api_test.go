@@ -161,6 +161,7 @@ func TestMetrics(t *testing.T) {
 					Stats: blobsync.Stats{
 						UploadsOpen: 3, Missing: 4, OldestMissing: 7 * time.Second, DiskFree: 8,
 						Wanted: 9, Blobs: 10, Bytes: 11, FetchedBytes: 12, ServedBytes: 13,
+						Followed: blobsync.FollowStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
 					},
 					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14, RaftVoting: true, UnresolvedNames: 15,
 				}
@@ -181,7 +182,8 @@ func TestMetrics(t *testing.T) {
 			"pier_http_requests_in_flight 1", // the scrape itself
 			"pier_uploads_in_progress 3", "pier_blobs_missing 4", "pier_raft_term 5", `pier_raft_role{role="leader"} 1`,
 			"pier_raft_applied_index 6", "pier_replication_lag_seconds 7", "pier_disk_free_bytes 8", "pier_blobs_wanted 9",
-			"pier_blobs 10",
+			"pier_blobs 10", "pier_followed_uploads 21", "pier_followed_uploads_bytes_total 22",
+			"pier_followed_uploads_kept_total 23", "pier_followed_uploads_dropped_total 24",
 			"pier_blobs_bytes 11", "pier_replication_fetched_bytes_total 12", "pier_replication_served_bytes_total 13",
 			"pier_raft_snapshots_installed_total 14", "pier_raft_voting 1", "pier_unresolved_names 15",
 		} {

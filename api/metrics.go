@@ -173,6 +173,14 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge, counter := prometheus.GaugeValue, prometheus.CounterValue
 	add("pier_uploads_in_progress", "Uploads in progress on this node.", gauge, float64(f.UploadsOpen))
+	add("pier_followed_uploads", "Large uploads to other nodes that this node is copying.", gauge,
+		float64(f.Followed.Open))
+	add("pier_followed_uploads_bytes_total", "Bytes copied from uploads while they arrived.", counter,
+		float64(f.Followed.Bytes))
+	add("pier_followed_uploads_kept_total", "Copies of uploads that were kept at the commit.", counter,
+		float64(f.Followed.Kept))
+	add("pier_followed_uploads_dropped_total", "Copies of uploads that were removed.", counter,
+		float64(f.Followed.Dropped))
 	add("pier_blobs", "Blobs on this node's disk.", gauge, float64(f.Blobs))
 	add("pier_blobs_bytes", "Bytes of the blobs on this node's disk.", gauge, float64(f.Bytes))
 	add("pier_blobs_wanted", "Blobs that this node should hold.", gauge, float64(f.Wanted))

@@ -57,6 +57,8 @@ type fetcher struct {
 	urgent   chan struct{}    // has an element for each download that a push has started
 	small    chan struct{}    // the same for small blobs
 
+	followed *followedUploads
+
 	distrusted   sync.Map       // digest → time.Time until which the source isn't asked for this damaged blob
 	sourceFailed rate.Sometimes // limits messages about the source
 
@@ -312,6 +314,7 @@ func (f *fetcher) suppliers(b model.Blob) []supplier {
 
 // receive downloads all bytes, and returns the peers that sent some.
 func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID, err error) {
+	f.followed.continueDownload(ctx, d)
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}

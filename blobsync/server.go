@@ -31,6 +31,7 @@ func (s *Sync) Handler() http.Handler {
 	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)
+	h.handleUploads(mux)
 	return mux
 }
 

@@ -95,6 +95,8 @@ type Config struct {
 	WriteQuorum int    // copies that a push waits for; 0: a majority of the nodes that should hold a blob
 	Rate        int64  // bytes per second that this node downloads; 0: no limit
 	Source      Source // nil: none
+	// LargeLayer is the size from which other nodes copy an upload while it arrives. The default is 64 MiB.
+	LargeLayer int64
 	// CheckState is called once in each pass of the scrub. It repairs the state. It returns how many faults it found, and
 	// an error if some may remain.
 	CheckState func(context.Context) (int64, error)
@@ -170,6 +172,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	s.surplus = &surplusBlobs{cluster: c}
 	s.collector = &collector{cluster: c, turn: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
+	s.followUploads()
 	return s, nil
 }
 
@@ -240,6 +243,7 @@ type Stats struct {
 	DiskFree, UploadsOpen, Damaged int64
 	// WriteBudget is the limit of the disk's budget, in bytes.
 	WriteBudget int64
+	Followed    FollowStats
 }
 
 // Stats returns the current numbers.
@@ -248,6 +252,7 @@ func (s *Sync) Stats() Stats {
 		FetchedBytes: s.fetches.received.Load(), ServedBytes: s.served.Load(),
 		UploadsOpen: int64(s.store.Uploads.Open()), Damaged: s.scrubber.damaged.Load(),
 	}
+	out.Followed = s.fetches.followed.stats()
 	out.Blobs, out.Bytes = s.store.Count()
 	usage, _ := s.store.Space.Usage() // zero if the disk can't be measured
 	out.DiskFree, out.WriteBudget = usage.Free, s.store.Disk.Load().Limit

@@ -93,15 +93,15 @@ type Followed struct {
 }
 
 // FollowedFile is the copy of an upload to another node. It is hashed while it is written. One goroutine writes, and
-// calls Close at the end. Size and Remove may be called at any time.
+// calls Close at the end. Size, Matches and Remove may be called at any time.
 type FollowedFile struct {
 	growingFile
 	name      string
 	algorithm digest.Algorithm
-	hash      *hasher
 	adopted   bool // a Partial has taken the file and the hash
 
 	mu   sync.Mutex
+	hash *hasher
 	size int64
 	gone bool // the file has left followed/
 }
@@ -158,16 +158,23 @@ func (f *FollowedFile) Size() int64 {
 	return size
 }
 
-// Matches reports whether the bytes received have the digest d. It must not be called during a Write.
-func (f *FollowedFile) Matches(d digest.Digest) bool { return f.hash.Digest() == d }
+// Matches reports whether the file is still in followed/, and its bytes have the digest d.
+func (f *FollowedFile) Matches(d digest.Digest) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return !f.gone && f.hash.Digest() == d
+}
+
+// Adopted reports whether a Partial has adopted the file.
+func (f *FollowedFile) Adopted() bool { return f.adopted }
 
 // Write appends to the file. It returns ErrUploadUnknown if the file was removed, ErrLost if the disk lost its bytes,
 // and the errors of Store.Accepts.
 func (f *FollowedFile) Write(p []byte) (int, error) {
-	n, err := f.write(p, f.hash.length, UploadSpace)
-	_, _ = f.hash.Write(p[:n]) // never fails
+	n, err := f.write(p, f.size, UploadSpace)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	_, _ = f.hash.Write(p[:n]) // never fails
 	if f.size += int64(n); f.gone {
 		return n, ErrUploadUnknown
 	}
@@ -184,11 +191,8 @@ func (f *FollowedFile) leave(move func(path string) error) error {
 	if f.gone {
 		return ErrUploadUnknown
 	}
-	if err := move(f.s.path("followed", f.name)); err != nil {
-		return err
-	}
 	f.gone = true
-	return nil
+	return move(f.s.path("followed", f.name))
 }
 
 // Close removes and closes the file, unless a Partial has adopted it.
@@ -208,8 +212,14 @@ func (f *FollowedFile) Close() error {
 // already hashed.
 func (p *Partial) Adopt(f *FollowedFile) bool {
 	size := f.Size()
-	if size > p.want || size <= p.Found() || p.Size() > 0 || f.wait() != nil ||
-		f.leave(func(path string) error { return os.Rename(path, p.path()) }) != nil {
+	rename := func(path string) error {
+		err := os.Rename(path, p.path())
+		if err != nil {
+			_ = os.Remove(path)
+		}
+		return err
+	}
+	if size > p.want || size <= p.Found() || p.Size() > 0 || f.wait() != nil || f.leave(rename) != nil {
 		return false
 	}
 	f.adopted = true
