@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -130,6 +131,12 @@ func (a *announcer) chooseFollowers(name string, failures map[model.NodeID]int) 
 		}
 	}
 	return chain
+}
+
+// followersOf returns the chain of nodes that copy an upload of this node: as many as a push needs besides this node.
+func (c *cluster) followersOf(upload string, nodes []model.Node) []model.NodeID {
+	settings := placement.Settings{Replicas: c.cfg.Replicas, WriteQuorum: c.cfg.WriteQuorum}
+	return placement.New(nodes, settings).Followers(upload, c.peers.ID())
 }
 
 // notify sends a notice to each node of the chain at the same time, and returns their errors.
