@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -115,14 +114,14 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 // replacement has more bytes by now. Such nodes get another chance when no other node is left.
 func (a *announcer) chooseFollowers(name string, failures map[model.NodeID]int) []model.NodeID {
 	nodes := a.peers.Nodes()
-	wanted := len(a.followersOf(name, nodes))
+	wanted := len(a.layoutOf(nodes).Followers(name, a.peers.ID()))
 	for i, n := range nodes {
 		if !n.Up {
 			failures[n.ID] = maxUnanswered
 		}
 		nodes[i].Up = failures[n.ID] < maxUnanswered
 	}
-	chain := a.followersOf(name, nodes)
+	chain := a.layoutOf(nodes).Followers(name, a.peers.ID())
 	if len(chain) < wanted {
 		for id := range failures {
 			if !slices.Contains(chain, id) {
@@ -131,12 +130,6 @@ func (a *announcer) chooseFollowers(name string, failures map[model.NodeID]int) 
 		}
 	}
 	return chain
-}
-
-// followersOf returns the chain of nodes that copy an upload of this node: as many as a push needs besides this node.
-func (c *cluster) followersOf(upload string, nodes []model.Node) []model.NodeID {
-	settings := placement.Settings{Replicas: c.cfg.Replicas, WriteQuorum: c.cfg.WriteQuorum}
-	return placement.New(nodes, settings).Followers(upload, c.peers.ID())
 }
 
 // notify sends a notice to each node of the chain at the same time, and returns their errors.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/model"
 )
@@ -27,6 +28,23 @@ type cluster struct {
 	// leaving is true when this node is about to leave the cluster: neither pushes nor other nodes may rely on its copies.
 	leaving   atomic.Bool
 	upstreams atomic.Pointer[Upstreams]
+}
+
+// layout returns the placement on the current nodes. It has no nodes if the state can't be read.
+func (c *cluster) layout() *placement.Layout { return c.layoutOf(c.peers.Nodes()) }
+
+func (c *cluster) layoutOf(nodes []model.Node) *placement.Layout {
+	return placement.New(nodes, placement.Settings{Replicas: c.cfg.Replicas, WriteQuorum: c.cfg.WriteQuorum})
+}
+
+// keepsFile reports whether a blob is on this disk, and not only in the cache.
+func (c *cluster) keepsFile(b model.Blob) bool {
+	return c.store.Has(b.Digest, b.Size) && !c.store.Cache.Has(b.Digest)
+}
+
+// without returns the nodes that aren't among the excluded ones.
+func without(nodes, excluded []model.NodeID) []model.NodeID {
+	return slices.DeleteFunc(slices.Clone(nodes), func(id model.NodeID) bool { return slices.Contains(excluded, id) })
 }
 
 // eachPage calls fn for all blobs of the state, a page at a time.
@@ -106,26 +124,7 @@ func (c *cluster) have(blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })
 }
 
-// findHolder returns the first other node to answer that it has the blob, or "".
-func (c *cluster) findHolder(ctx context.Context, b model.Blob, except []model.NodeID) model.NodeID {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	nodes := slices.DeleteFunc(c.peers.Nodes(), func(n model.Node) bool {
-		return n.ID == c.peers.ID() || !n.Up || slices.Contains(except, n.ID)
-	})
-	answers := make(chan model.NodeID, len(nodes))
-	for _, n := range nodes {
-		go func() {
-			if have, err := c.askHave(ctx, n.ID, []model.Blob{b}); err != nil || len(have) == 0 {
-				n.ID = ""
-			}
-			answers <- n.ID
-		}()
-	}
-	for range nodes {
-		if id := <-answers; id != "" {
-			return id
-		}
-	}
-	return ""
+// readable returns those of the blobs that are on this disk, also if they are only cached.
+func (c *cluster) readable(blobs []model.Blob) []digest.Digest {
+	return digestsOf(blobs, func(b model.Blob) bool { return c.store.Has(b.Digest, b.Size) })
 }

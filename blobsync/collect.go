@@ -32,7 +32,8 @@ func (c *collector) run(ctx context.Context) {
 		case <-next.C:
 		}
 		next.Reset(short)
-		if time.Since(last) < collectInterval && c.store.Space.Check(store.UploadSpace) == nil {
+		usage, err := c.store.Space.Usage()
+		if time.Since(last) < collectInterval && err == nil && usage.Fits(store.UploadSpace) {
 			latest, cancel := context.WithTimeout(ctx, collectWait)
 			if c.index.Current(latest) == nil {
 				_ = c.discardDamaged(latest) // the next collection tries again
@@ -90,7 +91,7 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
-	return !c.store.HasCopy(d, b.Size) && c.findHolder(ctx, b, nil) == ""
+	return !c.store.HasCopy(d, b.Size) && c.findFile(ctx, b, nil) == ""
 }
 
 // Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of these

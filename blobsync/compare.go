@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"pier/blobsync/placement"
 	"pier/internal/model"
 )
 
@@ -45,27 +46,30 @@ func (s *Sync) compare(ctx context.Context) {
 		case <-changed:
 		case <-tick.C:
 			ticks++
-			s.surplus.release(ctx)
 		}
 	}
 }
 
 func (s *Sync) compareSome(blobs []model.Blob) error {
-	nodes := s.peers.Nodes()
+	if len(blobs) == 0 {
+		return nil
+	}
+	layout := s.layout()
 	for _, b := range blobs {
-		s.compareOne(b, nodes)
+		s.compareOne(layout, b)
 	}
 	return nil
 }
 
-// compareOne notes a blob as missing if this node should hold it and lacks it, and as surplus if this node has it but
-// shouldn't hold it.
-func (s *Sync) compareOne(b model.Blob, nodes []model.Node) {
-	wanted, has := s.holdsHere(b.Digest, nodes), s.store.Has(b.Digest, b.Size)
+// compareOne notes a blob as missing if this node should hold it and has no copy, and as surplus if this node has a
+// copy but shouldn't hold it.
+func (s *Sync) compareOne(layout *placement.Layout, b model.Blob) {
+	self := s.peers.ID()
+	wanted, has := layout.Holds(self, b.Digest), s.keepsFile(b)
 	if wanted && !has {
 		s.missing.add(b)
 	}
-	if has && !wanted && s.cfg.Replicas > 0 {
-		s.surplus.blobs.Store(b.Digest, b)
+	if has && !wanted && (s.cfg.Replicas > 0 || layout.IsCache(self)) {
+		s.surplus.add(b)
 	}
 }

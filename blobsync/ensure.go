@@ -11,90 +11,159 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
 
-// Ensure returns once each blob has as many checked and fsynced copies as a push needs, on nodes that should hold it.
-// If such a node is down, doesn't answer or has no space, Ensure asks another node instead. That node keeps its copy
-// until all nodes that should hold the blob have one. It repeats requests that fail, and returns as soon as there are
-// enough copies. If no node receives bytes of the blobs for 30 s, it returns a *ShortError. If all nodes say
-// that they lack a blob, it returns a *LostError.
+// Ensure returns once each blob has the checked and fsynced copies that a push needs, see Layout.Durable. It asks the
+// blob's holders, and a substitute for each holder that is down, doesn't answer or has no space. Copies of a large blob
+// on other nodes count too, such as the origin's. All these nodes keep their copies until better nodes have the blob.
+// Ensure repeats requests that fail. If no node receives bytes of the blobs for 30 s, it returns a *ShortError. If all
+// nodes say that they lack a blob, it returns a *LostError.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
+	durable := func(layout *placement.Layout, _, copies []model.NodeID) bool { return layout.Durable(copies) }
+	return (&copyRequest{s: s, blobs: blobs, enough: durable, full: make(map[model.NodeID]bool)}).run(ctx)
+}
+
+// displace makes a substitute keep the copy that this node has no room for. It reports whether the blob has all its
+// replicas on other nodes now.
+func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
+	if layout := s.layout(); len(layout.Active()) <= layout.Replicas() {
+		return false
+	}
+	complete := false
+	allTargets := func(layout *placement.Layout, targets, copies []model.NodeID) bool {
+		complete = len(without(copies, []model.NodeID{s.peers.ID()})) >= layout.Replicas()
+		return len(without(targets, copies)) == 0
+	}
+	r := &copyRequest{s: s, blobs: []model.Blob{b}, enough: allTargets, full: map[model.NodeID]bool{s.peers.ID(): true}}
+	return r.run(ctx) == nil && complete
+}
+
+// copyRequest asks nodes to copy blobs.
+type copyRequest struct {
+	s     *Sync
+	blobs []model.Blob
+	// enough reports whether a blob has enough copies. targets are the best nodes that can take it.
+	enough func(layout *placement.Layout, targets, copies []model.NodeID) bool
+	full   map[model.NodeID]bool // nodes without space for one of the blobs
+	grown  func()                // is called while bytes arrive
+}
+
+func (r *copyRequest) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(ensureTimeout, cancel)
 	defer timeout.Stop()
-	grown := func() { timeout.Reset(ensureTimeout) }
-	full := make(map[model.NodeID]bool) // nodes without space for one of the blobs
+	r.grown = func() { timeout.Reset(ensureTimeout) }
 	for {
-		err := s.ensure(ctx, blobs, full, grown)
+		err := r.try(ctx)
 		if _, short := errors.AsType[*ShortError](err); !short || ctx.Err() != nil {
 			return err
 		}
-		s.refreshFull(ctx, s.peers.Nodes()) // a node may have stopped answering
+		r.s.refreshFull(ctx, r.s.layout()) // a node may have stopped answering
 	}
 }
 
-// ensure is one try of Ensure, and takes at most a third of ensureTimeout. The next try chooses the nodes again, since
-// one of them may have failed. ensure ends early when it adds a node to full, and calls grown while bytes arrive.
-func (s *Sync) ensure(ctx context.Context, blobs []model.Blob, full map[model.NodeID]bool, grown func()) error {
+// shortBlob is a blob that has too few copies yet.
+type shortBlob struct {
+	model.Blob
+	targets, asked, copies []model.NodeID
+}
+
+// choose returns the blobs with the nodes to ask. Holders that seem to be down are asked too, since gossip may be
+// wrong. So are full nodes, which may have the blob already.
+func (r *copyRequest) choose(layout *placement.Layout) map[digest.Digest]*shortBlob {
+	nodes := layout.Nodes()
+	up := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return !n.Up || layout.IsCache(n.ID) }))
+	anyNode := up < layout.Quorum() // too few nodes seem to be up, so this node's view doesn't help
+	usable := func(n model.Node) bool { return (n.Up || anyNode) && !r.full[n.ID] }
+	short := make(map[digest.Digest]*shortBlob, len(r.blobs))
+	for _, b := range r.blobs {
+		targets := layout.Targets(b.Digest, usable)
+		asked := slices.Concat(targets, layout.Holders(b.Digest), slices.Collect(maps.Keys(r.full)))
+		slices.Sort(asked)
+		short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
+	}
+	return short
+}
+
+// try takes at most a third of ensureTimeout. The next try chooses the nodes again, since one of them may have failed.
+// A try ends early when it finds a full node.
+func (r *copyRequest) try(ctx context.Context) error {
+	s := r.s
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	defer cancel()
-	nodes := s.full.silentAsDown(s.peers.Nodes())
-	need := 0                                          // copies that each blob needs
-	missing := make(map[digest.Digest]int, len(blobs)) // copies that each blob still lacks
-	lists := make(map[model.NodeID][]model.Blob)
-	for _, b := range blobs {
-		if _, twice := missing[b.Digest]; twice {
-			continue
-		}
-		need = s.copies(len(nodes), len(s.holders(b.Digest, nodes)))
-		missing[b.Digest] = need
-		for _, id := range s.pushTargets(b.Digest, nodes, full) {
-			lists[id] = append(lists[id], b)
+	layout := s.layoutOf(s.full.silentAsDown(s.peers.Nodes()))
+	short, answers := r.choose(layout), make(chan ensureAnswer, 64)
+	ask := func(question string, nodes func(*shortBlob) []model.NodeID) {
+		for id, list := range byNode(short, nodes) {
+			if id == s.peers.ID() { // an fsync can't be canceled, and a slow one must not delay the push
+				go s.ensureOn(ctx, layout, id, question, list, answers)
+			} else {
+				asked.Go(func() { s.ensureOn(ctx, layout, id, question, list, answers) })
+			}
 		}
 	}
-	answers := make(chan ensureAnswer, 64)
-	for id, list := range lists {
-		if id == s.peers.ID() { // an fsync can't be canceled, and a slow one must not delay the push
-			go s.ensureOn(ctx, id, list, nodes, answers)
-		} else {
-			asked.Go(func() { s.ensureOn(ctx, id, list, nodes, answers) })
-		}
-	}
+	ask(askCopy, func(b *shortBlob) []model.NodeID { return b.asked })
 	late, lost := time.After(lostCheck), make(chan []digest.Digest, 1)
-	for len(missing) > 0 {
+	for len(short) > 0 {
 		select {
 		case <-late:
-			left := slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return missing[b.Digest] == 0 })
+			ask(askArrived, func(b *shortBlob) []model.NodeID { return b.bystanders(layout) })
+			left := slices.DeleteFunc(slices.Clone(r.blobs), func(b model.Blob) bool { return short[b.Digest] == nil })
 			asked.Go(func() { lost <- s.missing.lostOf(ctx, left) })
 		case digests := <-lost:
 			if len(digests) > 0 {
 				return &LostError{Digests: digests}
 			}
 		case a := <-answers:
-			switch a.digest {
-			case growingAnswer:
-				grown()
-			case fullAnswer:
-				if !full[a.node] {
-					full[a.node] = true
-					cancel()
-				}
-			default:
-				if missing[a.digest]--; missing[a.digest] <= 0 {
-					delete(missing, a.digest)
+			switch b := short[a.digest]; {
+			case a.digest == growingAnswer:
+				r.grown()
+			case a.digest == fullAnswer && !r.full[a.node]:
+				r.full[a.node] = true
+				cancel()
+			case b != nil:
+				if b.copies = append(b.copies, a.node); r.enough(layout, b.targets, b.copies) {
+					delete(short, a.digest)
 				}
 			}
 		case <-ctx.Done():
-			return &ShortError{Digests: slices.Collect(maps.Keys(missing)), Need: need}
+			return &ShortError{Digests: slices.Collect(maps.Keys(short)), Need: layout.Quorum()}
 		}
 	}
 	return nil
 }
+
+// bystanders returns the nodes that weren't asked to copy a large blob. Its origin and the followers of its upload may
+// be among them.
+func (b *shortBlob) bystanders(layout *placement.Layout) []model.NodeID {
+	if b.Size < largeBlob {
+		return nil
+	}
+	return slices.DeleteFunc(without(layout.Active(), b.asked), func(id model.NodeID) bool { return !layout.Node(id).Up })
+}
+
+// byNode returns for each node the blobs that it is to be asked for.
+func byNode(short map[digest.Digest]*shortBlob, nodes func(*shortBlob) []model.NodeID) map[model.NodeID][]model.Blob {
+	lists := make(map[model.NodeID][]model.Blob)
+	for _, b := range short {
+		for _, id := range nodes(b) {
+			lists[id] = append(lists[id], b.Blob)
+		}
+	}
+	return lists
+}
+
+// The questions of a push: askCopy makes a node download the blobs, and askArrived doesn't.
+const (
+	askCopy    = "ensure"
+	askArrived = "ensure?arrived=1"
+)
 
 // lostCheck is how long a push waits for copies before it asks whether any node has its blobs.
 const lostCheck = time.Second
@@ -111,7 +180,8 @@ type ensureAnswer struct {
 
 // ensureOn reports each blob of the list once, when the node has it. It retries until ctx ends.
 func (s *Sync) ensureOn(
-	ctx context.Context, id model.NodeID, list []model.Blob, nodes []model.Node, answers chan<- ensureAnswer,
+	ctx context.Context, layout *placement.Layout, id model.NodeID, question string, list []model.Blob,
+	answers chan<- ensureAnswer,
 ) {
 	left := make(map[digest.Digest]bool, len(list))
 	for _, b := range list {
@@ -128,9 +198,11 @@ func (s *Sync) ensureOn(
 		}
 	}
 	_ = wait.Backoff(ctx, firstPause, lastEnsurePause, func() bool {
-		if id == s.peers.ID() {
+		if id == s.peers.ID() && question == askArrived {
+			s.fetches.fetchForPush(ctx, s.arrived(list), report)
+		} else if id == s.peers.ID() {
 			s.fetches.fetchForPush(ctx, list, report)
-		} else if err := s.ensureOnPeer(ctx, id, list, nodes, report); err != nil && ctx.Err() == nil {
+		} else if err := s.ensureOnPeer(ctx, layout, id, question, list, report); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
 		}
 		list = slices.DeleteFunc(list, func(b model.Blob) bool { return !left[b.Digest] })
@@ -155,12 +227,10 @@ const (
 )
 
 func (s *Sync) ensureOnPeer(
-	ctx context.Context, id model.NodeID, list []model.Blob, nodes []model.Node, report func(digest.Digest),
+	ctx context.Context, layout *placement.Layout, id model.NodeID, question string, list []model.Blob,
+	report func(digest.Digest),
 ) error {
-	var node model.Node
-	if i := slices.IndexFunc(nodes, func(n model.Node) bool { return n.ID == id }); i >= 0 {
-		node = nodes[i]
-	}
+	node := layout.Node(id)
 	unknown := make(map[digest.Digest]model.Blob)
 	for _, b := range list {
 		at, known := s.confirmed.Get(confirmation{id, node.Epoch, b.Digest, b.Since})
@@ -173,7 +243,7 @@ func (s *Sync) ensureOnPeer(
 	if len(unknown) == 0 {
 		return nil
 	}
-	resp, err := s.post(ctx, id, "ensure", slices.Collect(maps.Values(unknown)))
+	resp, err := s.post(ctx, id, question, slices.Collect(maps.Values(unknown)))
 	if err != nil {
 		return err
 	}
@@ -181,10 +251,41 @@ func (s *Sync) ensureOnPeer(
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		d := digest.Digest(lines.Text())
-		if b, asked := unknown[d]; asked && slices.Contains(s.holders(d, nodes), id) {
+		if b, asked := unknown[d]; asked && layout.Holds(id, d) {
 			s.confirmed.Add(confirmation{id, node.Epoch, d, b.Since}, time.Now())
 		}
 		report(d)
 	}
 	return lines.Err()
+}
+
+// arrived returns those of the blobs that are on this disk, or are being downloaded.
+func (s *Sync) arrived(blobs []model.Blob) []model.Blob {
+	return slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return !s.IsArriving(b) })
+}
+
+// countsHere reports whether a push may count this node's copy. The copies of a leaving node never count. Those of a
+// draining node count only if too few other nodes can take the blob. Get the layout after storing the file: an older
+// one may not show that this node has begun to drain, and the drain could miss the file.
+func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
+	self := c.peers.ID()
+	return !c.leaving.Load() && (!layout.Node(self).Draining || layout.Holds(self, d) ||
+		slices.Contains(layout.Targets(d, func(n model.Node) bool { return n.Up }), self))
+}
+
+// counted lists the blobs on this disk that a push may count, and the others.
+func (c *cluster) counted(blobs []model.Blob) (here []digest.Digest, others []model.Blob) {
+	held := make([]bool, len(blobs))
+	for i, b := range blobs {
+		held[i] = c.store.HasCopy(b.Digest, b.Size)
+	}
+	layout := c.layout()
+	for i, b := range blobs {
+		if held[i] && c.countsHere(layout, b.Digest) {
+			here = append(here, b.Digest)
+		} else {
+			others = append(others, b)
+		}
+	}
+	return here, others
 }

@@ -135,7 +135,7 @@ func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
 		x := g.nodes[0]
 		b := x.push(payload(100, "x"))
-		holders := Place(b.Digest, x.Nodes(), 2)
+		holders := place(b.Digest, x.Nodes(), 2)
 		for _, y := range g.nodes[1:] {
 			y.down.Store(y.id == holders[0] || holders[0] == x.id && y.id == holders[1])
 		}
@@ -159,7 +159,7 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 		var b model.Blob
 		for i := 0; ; i++ { // until x and another node should hold it
 			b = x.push(payload(100, fmt.Sprint(i)))
-			if holders := Place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
+			if holders := place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
 				break
 			}
 		}

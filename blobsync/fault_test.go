@@ -178,28 +178,33 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 		b := holder.push(payload(64<<20, "slow"))
 		var sending atomic.Int64
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-			sending.Add(1)
-			defer sending.Add(-1)
+			if !r.Close { // else the request has a connection of its own
+				sending.Add(1)
+				defer sending.Add(-1)
+			}
 			holder.Handler().ServeHTTP(w, r)
 			return true
 		})
 		late := &testNode{id: "late", cluster: g} // its fetches don't run
 		late.build(Config{})
-		r, err := late.Open(t.Context(), b, true)
-		if err != nil {
-			t.Fatal(err)
-		}
-		client := &stuck{began: make(chan struct{}), end: make(chan struct{})}
-		var reading sync.WaitGroup
-		reading.Go(func() { _, _ = r.Send(client, b.Size) })
-		defer func() {
-			close(client.end)
-			reading.Wait()
-			if err := r.Close(); err != nil {
-				t.Error(err)
+		late.fetches.streams.Store(maxConnections - 1) // only the first client gets a connection of its own
+		for range 2 {
+			r, err := late.Open(t.Context(), b, true)
+			if err != nil {
+				t.Fatal(err)
 			}
-		}()
-		<-client.began
+			client := &stuck{began: make(chan struct{}), end: make(chan struct{})}
+			var reading sync.WaitGroup
+			reading.Go(func() { _, _ = r.Send(client, b.Size) })
+			defer func() {
+				close(client.end)
+				reading.Wait()
+				if err := r.Close(); err != nil {
+					t.Error(err)
+				}
+			}()
+			<-client.began
+		}
 		wait.Until(t, 5*time.Second, "the holder has sent what it was asked for", func() error {
 			if n := sending.Load(); n > 0 {
 				return fmt.Errorf("%d answers aren't read to their end", n)
@@ -266,29 +271,6 @@ func TestNodeCountsAsOneCopy(t *testing.T) {
 		var short *ShortError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) {
 			t.Errorf("two nodes counted as three copies: %v", err)
-		}
-	})
-}
-
-// While half of the nodes are down, the origin's file doesn't count as a copy if the origin should not hold the blob.
-func TestOnlyHoldersAreCopies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
-		data := payload(1000, "holders")
-		for i := 0; Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 0)[3] != "n1"; i++ {
-			data = payload(1000, fmt.Sprint(i))
-		}
-		g.nodes[2].down.Store(true)
-		g.nodes[3].down.Store(true)
-		b := g.nodes[0].push(data)
-		var short *ShortError
-		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != 2 {
-			t.Errorf("one of three holders was enough: %v", err)
-		}
-		g.nodes[2].down.Store(false)
-		g.nodes[2].arrives(b)
-		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
-			t.Errorf("two holders are not enough: %v", err)
 		}
 	})
 }
@@ -369,20 +351,25 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 		b := g.nodes[0].push(payload(1000, "views"))
 		g.nodes[1].arrives(b)
 		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
-		for range 2 {
-			for _, x := range g.nodes {
-				x.compareOne(b, x.Nodes())
-				x.surplus.release(t.Context())
-			}
+		var both sync.WaitGroup
+		for _, x := range g.nodes {
+			x.answerWith(func(w http.ResponseWriter, r *http.Request) bool { // the questions cross on their way
+				time.Sleep(time.Millisecond)
+				x.Handler().ServeHTTP(w, r)
+				time.Sleep(time.Millisecond)
+				return true
+			})
+			both.Go(func() { x.surplus.release(t.Context(), []model.Blob{b}) })
 		}
+		both.Wait()
 		for _, x := range g.nodes {
 			if !x.holds(b) {
-				t.Errorf("%s released the blob, though it is the only holder in the view of the other", x.id)
+				t.Errorf("%s released the blob, though the other node was about to", x.id)
 			}
 		}
 		// Once both have the same view, the node that is away releases its copy.
 		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
-		g.nodes[0].surplus.release(t.Context())
+		g.nodes[0].surplus.release(t.Context(), []model.Blob{b})
 		if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
 			t.Error("n1 did not release its copy to n2")
 		}
@@ -405,8 +392,8 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		before.marks.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
-		before.compareOne(b, before.Nodes())
-		if before.surplus.release(t.Context()); !before.holds(b) {
+		before.compareOne(before.layout(), b)
+		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
 			t.Error("a node released its copy though the other one wants two")
 		}
 	})
@@ -416,7 +403,7 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
 		b := g.nodes[0].push(payload(1000, "mark"))
-		holder := Place(b.Digest, named("n1", "n2", "n3"), 0)
+		holder := place(b.Digest, named("n1", "n2", "n3"), 0)
 		at := map[model.NodeID]*testNode{}
 		for _, x := range g.nodes {
 			at[x.id] = x
@@ -559,8 +546,9 @@ func TestQueueOrder(t *testing.T) {
 		if again := m.next(t.Context()); again != first || again.pause != 2*firstPause {
 			t.Errorf("%v was not retried", first)
 		}
-		if n, _ := m.count(); n != 3 {
-			t.Errorf("%d are missing", n)
+		var stats Stats
+		if m.count(&stats); stats.Missing != 3 {
+			t.Errorf("%d are missing", stats.Missing)
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -50,12 +51,13 @@ const (
 // one download.
 type fetcher struct {
 	*cluster
-	failed   sync.Map         // NodeID → time.Time until which downloads try the other peers first
-	limit    *rate.Limiter    // nil: no limit
-	fetched  func(model.Blob) // is called after each successful download
-	received atomic.Int64     // bytes from other nodes and the source
-	urgent   chan struct{}    // has an element for each download that a push has started
-	small    chan struct{}    // the same for small blobs
+	failed   sync.Map                            // NodeID → time.Time until which downloads try the other peers first
+	limit    *rate.Limiter                       // nil: no limit
+	fetched  func(*placement.Layout, model.Blob) // is called for each new copy
+	received atomic.Int64                        // bytes from other nodes and the source
+	streams  atomic.Int64                        // ranges that have a connection of their own
+	urgent   chan struct{}                       // has an element for each download that a push has started
+	small    chan struct{}                       // the same for small blobs
 
 	followed *followedUploads
 
@@ -141,17 +143,24 @@ func (d *download) wait(ctx context.Context, interval time.Duration, grown func(
 	}
 }
 
-// fetch returns nil once the blob is on this disk. While bytes arrive, it calls grown several times in each
-// ensureTimeout.
+// fetch returns nil once the blob is on this disk, and not only in the cache. While bytes arrive, it calls grown
+// several times in each ensureTimeout.
 func (f *fetcher) fetch(ctx context.Context, b model.Blob, grown func()) error {
-	if f.store.Has(b.Digest, b.Size) {
+	if !f.store.Has(b.Digest, b.Size) {
+		d, err := f.joinOrStart(b)
+		if err != nil {
+			return err
+		}
+		if err := d.wait(ctx, ensureTimeout/10, grown); err != nil {
+			return err
+		}
+	}
+	if !f.store.Cache.Has(b.Digest) {
 		return nil
 	}
-	d, err := f.joinOrStart(b)
-	if err != nil {
-		return err
-	}
-	return d.wait(ctx, ensureTimeout/10, grown)
+	err := f.store.Cache.Keep(b.Digest)
+	f.fetched(f.layout(), b)
+	return err
 }
 
 // fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk
@@ -194,7 +203,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 			}
 			if disk.IsRefused(err) {
 				reportOne(fullAnswer)
-			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(b.Digest, f.peers.Nodes()) {
+			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(f.layout(), b.Digest) {
 				reportOne(b.Digest)
 			}
 		})
@@ -247,9 +256,10 @@ func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 
 // run downloads a blob and stores it. If a peer fails, the next peer sends the rest.
 func (f *fetcher) run(ctx context.Context, d *download) {
-	from, err := f.receive(ctx, d)
+	layout := f.layout()
+	from, err := f.receive(ctx, layout, d)
 	if err == nil {
-		err = d.partial.Finish()
+		layout, err = f.finish(d)
 	} else {
 		err = cmp.Or(d.partial.Flush(), err)
 	}
@@ -276,61 +286,50 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	d.closeUnused()
 	d.mu.Unlock()
 	if err == nil {
-		f.fetched(d.blob)
+		f.fetched(layout, d.blob)
 	} else if ctx.Err() == nil {
 		f.cfg.Logger.Debug("can't download a blob", "digest", d.blob.Digest, "err", err)
 	}
 }
 
-// suppliers lists the peers to try: first those that are up and didn't fail lately. Only the nodes before this one in
-// the chain are asked to download the blob if they lack it, so no two nodes wait for each other.
-func (f *fetcher) suppliers(b model.Blob) []supplier {
-	nodes := f.peers.Nodes()
-	order := chain(b, nodes)
-	me := slices.Index(order, f.peers.ID())
-	var all, last []supplier
-	for i := me - 1; i >= 0; i-- {
-		all = append(all, supplier{id: order[i], join: true})
+// finish stores a complete download, and returns the layout that it went by. If this node shouldn't hold the blob, the
+// blob goes to the cache, unless it comes from an upstream: then this node may be its origin.
+func (f *fetcher) finish(d *download) (*placement.Layout, error) {
+	b, layout := d.blob, f.layout()
+	if isUnlinked(b) || layout.Holds(f.peers.ID(), b.Digest) {
+		return layout, d.partial.Finish()
 	}
-	for _, id := range order[me+1:] {
-		all = append(all, supplier{id: id})
+	_ = f.store.Cache.Expect(b.Digest, b.Size) // without the mark it is a surplus copy
+	err := d.partial.Finish()
+	if err != nil {
+		_ = f.store.Cache.Keep(b.Digest) // the next start removes the mark too
 	}
-	if f.usesSource(b.Digest) {
-		all = append(all, supplier{id: sourceID})
-	}
-	all = f.withUpstream(b, all, nodes)
-	all = slices.DeleteFunc(all, func(src supplier) bool {
-		until, failed := f.failed.Load(src.id)
-		failed = failed && time.Now().Before(until.(time.Time))
-		isUp := func(n model.Node) bool { return n.ID == src.id && n.Up }
-		if src.id == upstreamID || !failed && (src.id == sourceID || slices.ContainsFunc(nodes, isUp)) {
-			return false
-		}
-		last = append(last, src)
-		return true
-	})
-	return append(all, last...)
+	return layout, err
 }
 
 // receive downloads all bytes, and returns the peers that sent some.
-func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID, err error) {
+func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) (from []model.NodeID, err error) {
 	f.followed.continueDownload(ctx, d)
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}
-	if err := f.store.Accepts(d.blob.Size - d.partial.Size()); err != nil {
+	need := d.blob.Size - d.partial.Size()
+	if !isUnlinked(d.blob) {
+		need += f.headroom(layout)
+	}
+	if err := f.store.Accepts(need); err != nil {
 		return nil, err
 	}
 	var failed []error
-	suppliers := f.suppliers(d.blob)
-	// Each node of a chain downloads from the node before it, so a slow node delays all nodes after it. If the rest
-	// would take longer than slowRest, this node tries the origin, which received the upload.
-	origin := supplier{id: d.blob.Origin, join: true}
-	least := 0.0
-	if slices.Index(suppliers, origin) > 0 {
-		least = float64(d.blob.Size-d.partial.Size()) / slowRest.Seconds()
-	}
+	suppliers, searched := f.suppliers(layout, d.blob), false
+	origin, least := shortcut(suppliers, d)
 	for i := 0; i < len(suppliers); i++ {
+		if !suppliers[i].near && !searched { // the last chance to stay in the zone
+			searched = true
+			if src, found := f.nearSupplier(ctx, layout, d.blob, suppliers[:i]); found {
+				suppliers, least = slices.Insert(suppliers, i, src), 0
+			}
+		}
 		src, before := suppliers[i], d.partial.Size()
 		speed, err := f.receiveFrom(ctx, d, src, least)
 		least = 0
@@ -339,6 +338,12 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID
 		}
 		if err == nil {
 			return from, nil
+		}
+		if r, referred := errors.AsType[*referral](err); referred && src.refer {
+			src.refer = false
+			to := supplier{id: r.to, join: true, near: layout.SameZone(f.peers.ID(), r.to)}
+			suppliers = slices.Insert(suppliers, i+1, to, src)
+			continue
 		}
 		if errors.Is(err, errSlow) {
 			if src != origin {
@@ -359,6 +364,17 @@ func (f *fetcher) receive(ctx context.Context, d *download) (from []model.NodeID
 		failed = append(failed, fmt.Errorf("%s: %w", src.id, err))
 	}
 	return from, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failed...))
+}
+
+// shortcut returns the blob's origin, and the speed in bytes per second below which this node tries it. Each node of a
+// chain downloads from the node before it, so a slow node delays all nodes after it. The speed is 0 if the origin comes
+// first anyway, or if the blob would enter this zone a second time.
+func shortcut(suppliers []supplier, d *download) (origin supplier, least float64) {
+	i := slices.IndexFunc(suppliers, func(s supplier) bool { return s.id == d.blob.Origin && s.join && !s.refer })
+	if i <= 0 || suppliers[0].near && !suppliers[i].near {
+		return supplier{}, 0
+	}
+	return suppliers[i], float64(d.blob.Size-d.partial.Size()) / slowRest.Seconds()
 }
 
 // receiveFrom downloads the rest of a blob from one peer or from the source. After speedTime, if the speed is below

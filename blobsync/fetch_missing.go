@@ -22,28 +22,33 @@ const (
 	// workerPause is how long a worker rests after a failure. Without it, many blobs that can't be downloaded would
 	// keep this node and the others busy.
 	workerPause = 50 * time.Millisecond
+	// displacedPause is the time between tries for a blob that another node keeps instead.
+	displacedPause = 15 * time.Minute
 )
 
 // missingBlobs downloads the blobs that this node should hold and lacks.
 type missingBlobs struct {
 	*cluster
 	fetches  *fetcher
-	ensure   func(context.Context, []model.Blob) error // Sync.Ensure
-	added    chan struct{}                             // wakes next
-	warnings rate.Sometimes                            // limits warnings about single blobs
+	displace func(context.Context, model.Blob) bool // Sync.displace
+	added    chan struct{}                          // wakes next
+	warnings rate.Sometimes                         // limits warnings about single blobs
 
 	mu    sync.Mutex
 	all   map[digest.Digest]*pending
 	queue queue // without blobs that are being downloaded or wait for their next try
 }
 
-// add notes a blob as missing unless it is noted already.
+// add notes a blob as missing unless it is noted already. A displaced blob is tried again, since its substitute may be
+// gone.
 func (m *missingBlobs) add(b model.Blob) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.all[b.Digest] == nil {
+	if p := m.all[b.Digest]; p == nil {
 		m.all[b.Digest] = &pending{blob: b, since: time.Now(), pause: firstPause}
 		m.push(m.all[b.Digest])
+	} else if p.displaced && p.retry.Stop() {
+		m.push(p)
 	}
 }
 
@@ -112,7 +117,7 @@ func (m *missingBlobs) next(ctx context.Context) *pending {
 // each time after a longer pause.
 func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	current, err := m.index.Blob(p.blob.Digest)
-	done := errors.Is(err, ErrUnwanted) || err == nil && !m.holdsHere(current.Digest, m.peers.Nodes())
+	done := errors.Is(err, ErrUnwanted) || err == nil && !m.layout().Holds(m.peers.ID(), current.Digest)
 	if !done && err == nil {
 		if err = m.fetches.fetch(ctx, current, func() {}); err != nil && ctx.Err() == nil && m.reread(p) {
 			err = nil
@@ -120,21 +125,19 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	}
 	if errors.Is(err, ErrNoHolder) {
 		done = m.dropLost(ctx, p, current)
-	} else if disk.IsRefused(err) && m.cfg.Replicas > 0 {
-		_ = m.ensure(ctx, []model.Blob{current}) // another node keeps a copy until there is space
 	}
+	displaced := disk.IsRefused(err) && m.displace(ctx, current)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if done || err == nil && m.store.Has(p.blob.Digest, current.Size) { // it may have been found damaged already
+	if done || err == nil && m.keepsFile(current) { // it may have been found damaged already
 		delete(m.all, p.blob.Digest)
 		return true
 	}
-	p.due = time.Now().Add(p.pause)
-	time.AfterFunc(p.pause, func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.push(p)
-	})
+	if p.displaced = displaced; displaced {
+		m.retryAfter(p, displacedPause)
+		return true
+	}
+	m.retryAfter(p, p.pause)
 	if p.pause < lastPause && 2*p.pause >= lastPause && ctx.Err() == nil { // once, not at every try
 		m.warnings.Do(func() {
 			m.cfg.Logger.Warn("still can't download a blob", "digest", p.blob.Digest, "err", err)
@@ -142,6 +145,16 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	}
 	p.pause = min(2*p.pause, lastPause)
 	return false
+}
+
+// retryAfter queues a blob again after a pause. The caller holds mu.
+func (m *missingBlobs) retryAfter(p *pending, pause time.Duration) {
+	p.due = time.Now().Add(pause)
+	p.retry = time.AfterFunc(pause, func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.push(p)
+	})
 }
 
 // reread puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
@@ -220,15 +233,16 @@ func (m *missingBlobs) lost() []digest.Digest {
 	return out
 }
 
-// count returns how many blobs are missing, and how long the oldest has been missing. Lost blobs of deleted images
-// don't count.
-func (m *missingBlobs) count() (n int64, oldest time.Duration) {
+// count sets the numbers of missing and displaced blobs. Lost blobs of deleted images don't count.
+func (m *missingBlobs) count(s *Stats) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, p := range m.all {
-		if !p.trash {
-			n, oldest = n+1, max(oldest, time.Since(p.since))
+		if p.displaced {
+			s.Displaced++
+		} else if !p.trash {
+			s.Missing, s.MissingBytes = s.Missing+1, s.MissingBytes+p.blob.Size
+			s.OldestMissing = max(s.OldestMissing, time.Since(p.since))
 		}
 	}
-	return n, oldest
 }

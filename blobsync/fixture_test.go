@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -36,6 +38,7 @@ type testCluster struct {
 	mu        sync.Mutex
 	blobs     []model.Blob
 	links     uint64 // how many blobs were ever linked
+	marks     int    // how many blobs placedOn has tried
 	moved     chan struct{}
 	whole     atomic.Int64 // how often the whole list was read
 	nodes     []*testNode
@@ -48,6 +51,8 @@ type testCluster struct {
 type testNode struct {
 	*Sync
 	id      model.NodeID
+	zone    string
+	cache   bool // it has no capacity, and doesn't vote
 	dir     string
 	cluster *testCluster
 	store   *store.Store
@@ -73,11 +78,18 @@ func (x *testNode) answerWith(f answerFunc) { x.answer.Store(&f) }
 
 func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 	t.Helper()
+	return newZones(t, cfg, bps, make([]string, n)...)
+}
+
+// newZones starts a node in each of the zones. A node in a zone that begins with "cache" is a cache.
+func newZones(t testing.TB, cfg Config, bps int, zones ...string) *testCluster {
+	t.Helper()
 	g := &testCluster{t: t, net: faultnet.New().Of("nodes"), moved: make(chan struct{}), bps: bps}
 	g.transport = g.net.Transport()
 	t.Cleanup(g.transport.CloseIdleConnections)
-	for i := range n {
-		g.nodes = append(g.nodes, &testNode{id: model.NodeID(fmt.Sprintf("n%d", i+1)), cluster: g})
+	for i, zone := range zones {
+		id := model.NodeID(fmt.Sprintf("n%d", i+1))
+		g.nodes = append(g.nodes, &testNode{id: id, zone: zone, cache: strings.HasPrefix(zone, "cache"), cluster: g})
 	}
 	for _, x := range g.nodes {
 		x.build(cfg)
@@ -213,7 +225,10 @@ func (x *testNode) ID() model.NodeID { return x.id }
 func (x *testNode) Nodes() []model.Node {
 	var out []model.Node
 	for _, y := range x.cluster.members() {
-		n := model.Node{ID: y.id, Up: !y.down.Load() && !y.silent.Load()}
+		n := model.Node{ID: y.id, Zone: y.zone, Capacity: 1, Votes: true, Up: !y.down.Load() && !y.silent.Load()}
+		if y.cache {
+			n.Capacity, n.NonVoter, n.Votes = 0, true, false
+		}
 		if marks := x.marks.Load(); marks != nil {
 			n.Away, n.Draining, n.Epoch = (*marks)[y.id].Away, (*marks)[y.id].Draining, (*marks)[y.id].Epoch
 		}
@@ -324,9 +339,10 @@ func (g *testCluster) link(b model.Blob) model.Blob {
 	return b
 }
 
+// holds reports whether the node has a blob's file, and not only in its cache.
 func (x *testNode) holds(b model.Blob) bool {
 	_, err := x.store.Stat(b.Digest)
-	return err == nil
+	return err == nil && !x.store.Cache.Has(b.Digest)
 }
 
 // damage changes a blob's file without changing its size and times.
@@ -379,6 +395,28 @@ func named(ids ...model.NodeID) []model.Node {
 		nodes = append(nodes, model.Node{ID: id})
 	}
 	return nodes
+}
+
+// place returns the holders of a digest in their order.
+func place(d digest.Digest, nodes []model.Node, replicas int) []model.NodeID {
+	return placement.New(nodes, placement.Settings{Replicas: replicas}).Holders(d)
+}
+
+// placedOn returns the bytes of a blob that begins its order with these nodes.
+func (g *testCluster) placedOn(size int, first ...model.NodeID) []byte {
+	data := payload(size, "placed")
+	for nodes := g.nodes[0].Nodes(); ; {
+		g.marks++
+		copy(data, fmt.Sprint(g.marks, " "))
+		if slices.Equal(place(digest.FromBytes(data), nodes, len(first)), first) {
+			return data
+		}
+	}
+}
+
+// chain returns the order in which the nodes copy a blob if all hold it.
+func chain(b model.Blob, nodes []model.Node) []model.NodeID {
+	return placement.New(nodes, placement.Settings{}).Chain(b)
 }
 
 func payload(n int, mark string) []byte {

@@ -43,7 +43,7 @@ func testLargeUpload(t *testing.T, nodes int, cfg Config, alg digest.Algorithm, 
 		if u.Upload, err = u.origin.Uploads.New("r", alg); err != nil {
 			t.Fatal(err)
 		}
-		for _, id := range u.origin.followersOf(u.State().Name, u.origin.Nodes()) {
+		for _, id := range u.origin.layout().Followers(u.State().Name, u.origin.id) {
 			u.followers = append(u.followers, g.nodes[id[1]-'1'])
 		}
 		test(u)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -32,16 +33,16 @@ type fullNodes struct {
 	all   sync.Map     // NodeID → whether the disk is full; false: the node didn't answer
 }
 
-// count returns how many of the nodes have full disks, and how many didn't answer.
-func (f *fullNodes) count(nodes []model.Node) (full, silent int) {
-	for _, n := range nodes {
-		if isFull, ok := f.all.Load(n.ID); ok && isFull.(bool) {
-			full++
-		} else if ok {
-			silent++
+// split returns those of the nodes that aren't known to be full, and those of them that have answered.
+func (f *fullNodes) split(nodes []model.NodeID) (roomy, answering []model.NodeID) {
+	for _, id := range nodes {
+		if isFull, ok := f.all.Load(id); !ok {
+			roomy, answering = append(roomy, id), append(answering, id)
+		} else if !isFull.(bool) {
+			roomy = append(roomy, id)
 		}
 	}
-	return full, silent
+	return roomy, answering
 }
 
 // silentAsDown clears Up in the nodes that didn't answer. Gossip reports a node as alive even if it answers only by
@@ -85,27 +86,61 @@ func (s *Sync) checkDisks() error {
 }
 
 // EnsureSpace returns disk.ErrNoSpace if n more bytes of the state don't fit on this node's disk, disk.ErrFaulty if
-// that disk refuses writes, and ErrNodesFull if at least half of the nodes take no blobs. It asks the other nodes at
-// most once in fullInterval. A node with a full disk must refuse manifests too: it needs the rest of its disk for
-// deletions.
+// that disk refuses writes, and ErrNodesFull or a *FewHoldersError if the nodes can't take the copies that a push waits
+// for. It asks the other nodes at most once in fullInterval. A node with a full disk must refuse manifests too: it
+// needs the rest of its disk for deletions.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	if err := cmp.Or(s.cfg.StateSpace.Ensure(n), s.cfg.StateDisk.Fault()); err != nil {
 		return err
 	}
 	nodes := s.peers.Nodes()
-	s.refreshFull(ctx, nodes)
-	if full, _ := s.full.count(nodes); len(nodes)-full <= len(nodes)/2 && full > 0 {
+	if err := s.checkCapacities(nodes); err != nil {
+		return err
+	}
+	layout := s.layoutOf(nodes)
+	s.refreshFull(ctx, layout)
+	storing := layout.Storing()
+	if roomy, _ := s.full.split(storing); len(roomy) < len(storing) && !layout.Durable(roomy) {
 		return ErrNodesFull
 	}
 	return nil
 }
 
+// checkCapacities returns a *FewHoldersError if caches leave too few holders. A cluster that merely has fewer nodes
+// than replicas takes pushes, since it may be growing, or may have lost a node.
+func (s *Sync) checkCapacities(nodes []model.Node) error {
+	storing := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return n.Capacity == 0 }))
+	if need := max(s.cfg.Replicas, 1); storing < len(nodes) && storing < need {
+		return &FewHoldersError{Nodes: storing, Replicas: need}
+	}
+	return nil
+}
+
+// headroom returns how many bytes this node keeps free of other nodes' blobs, beyond its reserve. Where substitutes can
+// take the blobs, a small disk fills up long before the cluster does, and its node must still take pushes.
+func (c *cluster) headroom(layout *placement.Layout) int64 {
+	if len(layout.Storing()) <= layout.Replicas() || c.cfg.Replicas == 0 {
+		return 0
+	}
+	usage, _ := c.store.Space.Usage() // zero if the disk can't be measured
+	return store.UploadSpace + usage.Size/100
+}
+
+// LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
+func (s *Sync) LacksRoom() bool {
+	if s.cfg.Replicas == 0 {
+		return false
+	}
+	n := s.headroom(s.layout())
+	return n > 0 && errors.Is(s.store.Space.Ensure(n), disk.ErrNoSpace)
+}
+
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
-func (s *Sync) refreshFull(ctx context.Context, nodes []model.Node) {
+func (s *Sync) refreshFull(ctx context.Context, layout *placement.Layout) {
 	last, now := s.full.asked.Load(), time.Now()
 	if now.Sub(time.Unix(0, last)).Abs() > fullInterval && s.full.asked.CompareAndSwap(last, now.UnixNano()) {
 		// Later requests use the answers too, so the questions continue if this client disconnects.
-		s.askSpace(context.WithoutCancel(ctx), nodes, func(id model.NodeID, isFull bool, err error) {
+		s.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
 			if err == nil && !isFull {
 				s.full.all.Delete(id)
 			} else {
@@ -125,32 +160,28 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.EnsureSpace(ctx, 0); err != nil {
 		return err
 	}
-	nodes := s.peers.Nodes()
-	full, silent := s.full.count(nodes)
-	if len(nodes)-full-silent < s.copies(len(nodes), len(s.holders("", nodes))) {
+	layout := s.layout()
+	if _, answering := s.full.split(layout.Storing()); !layout.Durable(answering) {
 		return errFewNodes
 	}
 	return nil
 }
 
 // askSpace asks the other nodes whether their disks are full, and calls fn for each of them, possibly concurrently.
-func (s *Sync) askSpace(ctx context.Context, nodes []model.Node, fn func(id model.NodeID, isFull bool, err error)) {
+func (s *Sync) askSpace(ctx context.Context, nodes []model.NodeID, fn func(id model.NodeID, isFull bool, err error)) {
 	ctx, cancel := context.WithTimeout(ctx, fullTimeout)
 	defer cancel()
 	var asked sync.WaitGroup
-	for _, n := range nodes {
-		if n.ID == s.peers.ID() {
-			continue
-		}
+	for _, id := range without(nodes, []model.NodeID{s.peers.ID()}) {
 		asked.Go(func() {
-			resp, err := s.post(ctx, n.ID, "space", nil)
+			resp, err := s.post(ctx, id, "space", nil)
 			if err != nil {
-				fn(n.ID, false, err)
+				fn(id, false, err)
 				return
 			}
 			defer func() { _ = resp.Body.Close() }()
 			answer, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullAnswer))))
-			fn(n.ID, string(answer) == fullAnswer, err)
+			fn(id, string(answer) == fullAnswer, err)
 		})
 	}
 	asked.Wait()
@@ -161,7 +192,7 @@ func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	found := make(chan model.NodeID, 1)
-	s.askSpace(ctx, s.peers.Nodes(), func(id model.NodeID, isFull bool, err error) {
+	s.askSpace(ctx, s.layout().Storing(), func(id model.NodeID, isFull bool, err error) {
 		if err == nil && !isFull {
 			select {
 			case found <- id:
@@ -183,7 +214,7 @@ func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
 	if err := s.checkDisks(); errors.Is(err, disk.ErrHangs) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else if err != nil {
+	} else if err != nil || s.LacksRoom() {
 		_, _ = io.WriteString(w, fullAnswer)
 	}
 }

@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
 )
@@ -21,8 +25,12 @@ const minProgress = 16 << 10
 const fillTime = 10 * time.Millisecond
 
 // joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then this
-// node tries others, since it may be able to reach a copy that the peer can't reach.
-const joinTimeout = 2 * time.Second
+// node tries others, since it may be able to reach a copy that the peer can't reach. A peer in this node's zone
+// gets nearJoinTimeout, since it may be waiting for a slow link that this node would use too.
+const (
+	joinTimeout     = 2 * time.Second
+	nearJoinTimeout = 8 * time.Second
+)
 
 var (
 	errIdle    = errors.New("the node sent too little for too long")
@@ -43,14 +51,6 @@ type peerReader struct {
 	progress int           // bytes since the idle timeout began
 }
 
-// supplier is a peer to read from, the Source, or the upstream. If join is set, a peer that lacks the blob may begin
-// to download it itself.
-type supplier struct {
-	id   model.NodeID
-	join bool
-	own  bool // the request gets its own connection
-}
-
 // read requests the bytes of a blob from an offset to an end.
 func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, end int64) (*peerReader, error) {
 	if src.id == upstreamID {
@@ -59,14 +59,21 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 	ctx, cancel := context.WithCancelCause(ctx)
 	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout}
 	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
-	url := fmt.Sprintf("http://%s/blobs/%s", src.id, b.Digest)
+	query, patience := url.Values{}, joinTimeout
 	if src.join {
-		url += "?" + joinQuery(b)
+		query = joinQuery(b)
+	}
+	if src.refer {
+		query.Set("reader", string(c.peers.ID()))
+	}
+	if src.near {
+		patience = nearJoinTimeout
 	}
 	if src.join && !isUnlinked(b) { // an upstream may take longer, and no other node has the blob
-		first := time.AfterFunc(joinTimeout, func() { cancel(errNotHeld) })
+		first := time.AfterFunc(patience, func() { cancel(errNotHeld) })
 		defer first.Stop()
 	}
+	url := fmt.Sprintf("http://%s/blobs/%s?%s", src.id, b.Digest, query.Encode())
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		r.stop()
@@ -88,12 +95,32 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 	return r, nil
 }
 
+// joinQuery returns the query that asks a peer to download a blob if it lacks it. It describes the blob, since the
+// peer's state may not have it yet.
+func joinQuery(b model.Blob) url.Values {
+	return url.Values{
+		"join": {"1"}, "size": {strconv.FormatInt(b.Size, 10)}, "origin": {string(b.Origin)},
+		"since": {strconv.FormatUint(b.Since, 10)}, "copy": {b.CopyIn},
+	}
+}
+
+// parseJoinQuery returns the blob that joinQuery has described.
+func parseJoinQuery(d digest.Digest, query url.Values) (model.Blob, error) {
+	size, badSize := strconv.ParseUint(query.Get("size"), 10, 62)
+	since, badSince := strconv.ParseUint(query.Get("since"), 10, 64)
+	b := model.Blob{Digest: d, Size: int64(size), Origin: model.NodeID(query.Get("origin")), Since: since}
+	b.CopyIn = query.Get("copy")
+	return b, errors.Join(badSize, badSince)
+}
+
 // checkRange returns an error unless the response has content that begins at the offset.
 func checkRange(resp *http.Response, offset int64) error {
 	got, want := resp.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)
 	switch {
 	case resp.StatusCode == http.StatusNotFound:
 		return errNotHeld
+	case resp.StatusCode == http.StatusSeeOther:
+		return &referral{to: model.NodeID(resp.Header.Get(referralHeader))}
 	case resp.StatusCode == http.StatusOK && offset == 0,
 		resp.StatusCode == http.StatusPartialContent && strings.HasPrefix(got, want):
 		return nil

@@ -15,6 +15,9 @@ type pending struct {
 	due   time.Time     // when to try again; zero: not tried yet
 	lost  time.Time     // since when no node has the blob; zero: a node may have it
 	trash bool          // it is lost, and only deleted images need it
+	// displaced says that other nodes keep all replicas, since this disk has no room.
+	displaced bool
+	retry     *time.Timer // queues the blob when it is due
 
 	reread      time.Time // when to read its file in quarantine again
 	rereadPause time.Duration

@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -44,7 +43,7 @@ type Reader struct {
 
 // Open opens a blob. If it isn't on this disk, the node downloads it while the client reads. For a range request, or
 // while many downloads are under way, it doesn't download the blob, but reads the bytes from another node that has it.
-// It returns ErrNoHolder if no such node answers.
+// A cache downloads the blob beside a range request, for the next one. Open returns ErrNoHolder if no node answers.
 func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
 	from, err := s.open(ctx, b, ranges)
 	if err != nil {
@@ -56,6 +55,7 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, error) {
 	f, err := s.store.Open(b.Digest)
 	if err == nil {
+		s.store.Cache.Use(b.Digest)
 		return f, nil
 	}
 	s.refetchDamaged(b.Digest, err)
@@ -74,6 +74,11 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 			return f, err
 		}
 	}
+	if ranges && !isUnlinked(b) && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, maxStarted) {
+		if d, err := s.fetches.joinOrStart(b); err == nil {
+			d.leave()
+		}
+	}
 	r := s.remoteReader(ctx, b)
 	err = r.next(nil)
 	if err != nil && !download { // a download also tries nodes that seem to be down, and the source
@@ -83,10 +88,6 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 		return s.fetches.follow(ctx, b, b.Size)
 	}
 	return r, err
-}
-
-func (s *Sync) remoteReader(ctx context.Context, b model.Blob) *remoteReader {
-	return &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: make([]byte, unverifiedTail)}
 }
 
 // Send writes the next n bytes to w. It doesn't wrap the readers of a file, so that a TCP connection can use sendfile.
@@ -181,57 +182,10 @@ func (r *Reader) Close() error {
 	return r.from.Close()
 }
 
-// remoteReader reads a blob from the disk of another node. If a node fails it continues with the next one. Each request
-// asks only for what fits into buf: bytes that a slow client leaves unread would block the connection that all requests
-// to that node share.
-type remoteReader struct {
-	fetches *fetcher
-	ctx     context.Context // of the request that reads
-	blob    model.Blob
-	holder  model.NodeID
-	failed  []model.NodeID
-	buf     []byte
-}
-
-// next chooses the next node that has the blob and hasn't failed yet.
-func (r *remoteReader) next(failed error) error {
-	if r.holder != "" {
-		r.failed = append(r.failed, r.holder)
-	}
-	if r.holder = r.fetches.findHolder(r.ctx, r.blob, r.failed); r.holder == "" {
-		return errors.Join(ErrNoHolder, failed, r.ctx.Err())
-	}
-	return nil
-}
-
-func (r *remoteReader) Part(at, n int64) (io.Reader, int64, error) {
-	for {
-		m, err := r.read(at, min(n, int64(len(r.buf))))
-		if m > 0 {
-			r.fetches.received.Add(int64(m))
-			return bytes.NewReader(r.buf[:m]), int64(m), nil
-		}
-		if err := r.next(err); err != nil {
-			return nil, 0, err
-		}
-	}
-}
-
-func (r *remoteReader) read(at, n int64) (int, error) {
-	from, err := r.fetches.read(r.ctx, supplier{id: r.holder}, r.blob, at, at+n)
-	if err != nil {
-		return 0, err
-	}
-	m, err := io.ReadFull(from, r.buf[:n])
-	return m, errors.Join(err, from.Close())
-}
-
-func (r *remoteReader) Close() error { return nil }
-
 // Reachable reports whether this node or another one that answers has the blob. If only the source has the blob,
 // Reachable downloads it first, since it may be damaged there.
 func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
-	if s.store.Has(b.Digest, b.Size) || s.findHolder(ctx, b, nil) != "" {
+	if s.store.Has(b.Digest, b.Size) || s.findFile(ctx, b, nil) != "" {
 		return true
 	}
 	if !s.fetches.usesSource(b.Digest) {

@@ -97,7 +97,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 		var last []byte
 		for i, n := 0, 0; n < maxStarted+10; i++ {
 			data := payload(size, fmt.Sprint(i, ","))
-			if Place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
+			if place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
 				continue
 			}
 			if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
@@ -220,7 +220,7 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 		n1, n2 := g.nodes[0], g.nodes[1]
 		push := func(mark string) (b model.Blob, path string) { // a layer that n1 should hold
 			data := payload(1<<20, mark)
-			for i := 0; Place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
+			for i := 0; place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
 				data = payload(1<<20, fmt.Sprint(mark, i))
 			}
 			b = n1.push(data)

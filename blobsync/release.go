@@ -8,89 +8,178 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
-// surplusBlobs are the blobs on this disk that only other nodes should hold. Such a blob is released (moved to
-// removed/) once all its holders have promised to keep it.
+// The pause between two tries to release a blob doubles from firstReleasePause to lastReleasePause.
+const (
+	firstReleasePause = time.Second
+	lastReleasePause  = 5 * time.Minute
+)
+
+// surplusBlobs are the copies on this disk that only other nodes should hold. Such a copy is released to the cache when
+// the blob has all its replicas on nodes that come earlier in its order: on its holders, or on their substitutes.
 type surplusBlobs struct {
 	*cluster
-	// deciding is held while this node promises to keep blobs, and while it releases one. Otherwise two nodes with
-	// different views of the members could each release a blob because of the other's promise.
-	deciding sync.Mutex
-	blobs    sync.Map // digest → Blob
+	added chan struct{} // wakes run
+	// releasing has the digests that this node is about to release. Other nodes can't rely on these copies. Otherwise two
+	// nodes could each release a blob because the other one has it.
+	releasing sync.Map
+
+	mu    sync.Mutex
+	blobs map[digest.Digest]*surplusBlob
 }
 
-// release releases the blobs that all their holders have.
-func (s *surplusBlobs) release(ctx context.Context) {
-	var list []model.Blob
-	s.blobs.Range(func(_, b any) bool {
-		list = append(list, b.(model.Blob))
-		return true
-	})
-	for page := range slices.Chunk(list, pageSize) {
-		if ctx.Err() == nil {
-			s.releasePage(ctx, page)
+type surplusBlob struct {
+	model.Blob
+	due   time.Time
+	pause time.Duration
+}
+
+// add notes a copy as surplus, and schedules a try to release it.
+func (s *surplusBlobs) add(b model.Blob) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.blobs[b.Digest] = &surplusBlob{Blob: b, pause: firstReleasePause}
+	select {
+	case s.added <- struct{}{}:
+	default:
+	}
+}
+
+func (s *surplusBlobs) remove(d digest.Digest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.blobs, d)
+}
+
+func (s *surplusBlobs) count() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return int64(len(s.blobs))
+}
+
+// run releases copies until ctx ends.
+func (s *surplusBlobs) run(ctx context.Context) {
+	for wait.Sleep(ctx, firstReleasePause) == nil {
+		due, next := s.takeDue()
+		for page := range slices.Chunk(due, pageSize) {
+			s.release(ctx, page)
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.added:
+		case <-time.After(time.Until(next)):
 		}
 	}
 }
 
-func (s *surplusBlobs) releasePage(ctx context.Context, page []model.Blob) {
-	nodes := s.peers.Nodes()
-	draining := func(n model.Node) bool { return n.ID == s.peers.ID() && n.Draining }
-	if len(nodes) == 0 || slices.ContainsFunc(nodes, draining) {
-		return // the state can't be read, or this node will soon hold them again
+// takeDue returns the blobs to try now, and the time of the next try.
+func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	next = now.Add(lastReleasePause)
+	for _, b := range s.blobs {
+		if !b.due.After(now) {
+			due = append(due, b.Blob)
+			b.due, b.pause = now.Add(b.pause), min(2*b.pause, lastReleasePause)
+		}
+		if b.due.Before(next) {
+			next = b.due
+		}
 	}
-	unpromised := make(map[digest.Digest]int, len(page)) // holders that have not promised to keep a blob
-	questions := make(map[model.NodeID][]model.Blob)
-	for _, b := range page {
-		_, err := s.index.Blob(b.Digest)
-		if errors.Is(err, ErrUnwanted) || s.holdsHere(b.Digest, nodes) || !s.store.Has(b.Digest, b.Size) {
-			s.blobs.Delete(b.Digest)
+	return due, next
+}
+
+// release moves the copies that aren't needed to the cache. It asks twice, so that other nodes can rely on the needed
+// copies all the time.
+func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
+	unneeded := s.unneeded(ctx, blobs)
+	for _, b := range unneeded {
+		s.releasing.Store(b.Digest, true)
+	}
+	defer s.releasing.Clear()
+	for _, b := range s.unneeded(ctx, unneeded) {
+		if err := s.store.Cache.Add(b.Digest, b.Size); err != nil {
+			s.cfg.Logger.Warn("can't move a blob to the cache", "digest", b.Digest, "err", err)
 			continue
 		}
-		holders := s.holders(b.Digest, nodes)
-		unpromised[b.Digest] = len(holders)
-		for _, id := range holders {
-			questions[id] = append(questions[id], b)
+		s.remove(b.Digest)
+		if s.layout().Holds(s.peers.ID(), b.Digest) { // the nodes have changed meanwhile
+			_ = s.store.Cache.Keep(b.Digest) // the next comparison tries again
 		}
 	}
+}
+
+// unneeded returns the blobs that have all their replicas on better nodes than this one. It asks the holders first, and
+// the other nodes only about the rest.
+func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob) []model.Blob {
+	self, layout := s.peers.ID(), s.layout()
+	if n := layout.Node(self); n.ID == "" || n.Draining && !layout.IsCache(self) {
+		return nil // the state can't be read, or this node will soon hold the blobs again
+	}
+	blobs = slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool {
+		_, err := s.index.Blob(b.Digest)
+		gone := errors.Is(err, ErrUnwanted) || layout.Holds(self, b.Digest) || !s.keepsFile(b)
+		if gone {
+			s.remove(b.Digest)
+		}
+		return gone
+	})
+	copies := make(map[digest.Digest][]model.NodeID, len(blobs))
+	needed := func(b model.Blob) bool { return isNeeded(layout, self, b.Digest, copies[b.Digest]) }
+	for _, holders := range []bool{true, false} {
+		questions := make(map[model.NodeID][]model.Blob)
+		for _, b := range blobs {
+			asked := layout.Holders(b.Digest)
+			if !holders && needed(b) {
+				asked = without(layout.Active(), append(asked, self))
+			} else if !holders {
+				continue
+			}
+			for _, id := range asked {
+				questions[id] = append(questions[id], b)
+			}
+		}
+		s.collectKeeps(ctx, layout, questions, copies)
+	}
+	return slices.DeleteFunc(blobs, needed)
+}
+
+// isNeeded reports whether a node's copy would be one of a blob's replicas if only the other copies existed beside it.
+func isNeeded(layout *placement.Layout, self model.NodeID, d digest.Digest, others []model.NodeID) bool {
+	targets := layout.Targets(d, func(n model.Node) bool { return n.ID == self || slices.Contains(others, n.ID) })
+	return len(targets) < layout.Replicas() || slices.Contains(targets, self)
+}
+
+// collectKeeps asks each node that is up about its blobs, and adds the node to the copies of those that it keeps.
+func (s *surplusBlobs) collectKeeps(
+	ctx context.Context, layout *placement.Layout,
+	questions map[model.NodeID][]model.Blob, copies map[digest.Digest][]model.NodeID,
+) {
 	for id, blobs := range questions {
-		promised, err := s.askKeeps(ctx, id, blobs)
+		if !layout.Node(id).Up {
+			continue
+		}
+		kept, err := s.askKeeps(ctx, id, blobs)
 		if err != nil {
 			s.cfg.Logger.Debug("can't ask a node which blobs it keeps", "peer", id, "err", err)
 		}
-		for _, d := range slices.Compact(slices.Sorted(slices.Values(promised))) { // a digest counts once for each node
-			unpromised[d]--
-		}
-	}
-	for _, b := range page {
-		if n, asked := unpromised[b.Digest]; asked && n == 0 {
-			s.releaseBlob(b)
+		for _, d := range kept {
+			copies[d] = append(copies[d], id)
 		}
 	}
 }
 
-// releaseBlob moves a blob to removed/, unless this node has meanwhile become one that should hold it.
-func (s *surplusBlobs) releaseBlob(b model.Blob) {
-	s.deciding.Lock()
-	defer s.deciding.Unlock()
-	nodes := s.peers.Nodes()
-	if len(nodes) == 0 || s.holdsHere(b.Digest, nodes) {
-		return // an empty list of nodes means that the state can't be read
-	}
-	if err := s.store.Release(b.Digest); err != nil {
-		s.cfg.Logger.Warn("can't remove a blob", "digest", b.Digest, "err", err)
-		return
-	}
-	s.blobs.Delete(b.Digest)
-}
-
-// askKeeps returns those of the blobs that a node has and will keep. A node with another value of --replicas promises
-// nothing: the two nodes disagree on how many copies there should be.
+// askKeeps returns those of the blobs that a node has and won't release without asking again. A node with another value
+// of --replicas keeps nothing: the two nodes disagree on how many copies there should be.
 func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replicas), blobs)
 }
@@ -100,15 +189,11 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("this node has --replicas %d, not %s", s.cfg.Replicas, asked), http.StatusConflict)
 		return
 	}
-	serveList(s.heldHere)(w, r)
+	serveList(func(blobs []model.Blob) []digest.Digest { return digestsOf(blobs, s.keeps) })(w, r)
 }
 
-// heldHere returns those of the blobs that this node has and should hold.
-func (s *surplusBlobs) heldHere(blobs []model.Blob) []digest.Digest {
-	s.deciding.Lock()
-	defer s.deciding.Unlock()
-	nodes := s.peers.Nodes()
-	return digestsOf(blobs, func(b model.Blob) bool {
-		return !s.leaving.Load() && s.holdsHere(b.Digest, nodes) && s.store.HasCopy(b.Digest, b.Size)
-	})
+// keeps reports whether other nodes may rely on this node's copy of a blob.
+func (s *surplusBlobs) keeps(b model.Blob) bool {
+	_, releasing := s.releasing.Load(b.Digest)
+	return !releasing && !s.leaving.Load() && s.store.HasCopy(b.Digest, b.Size)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -19,12 +18,17 @@ import (
 // maxList bounds a list of blobs in a request or an answer, in bytes.
 const maxList = 16 << 20
 
+// referralHeader names the node that a reader is referred to.
+const referralHeader = "Pier-Node"
+
 // Handler serves the requests of other nodes below /blobs/.
 func (s *Sync) Handler() http.Handler {
 	h := server{s}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
 	mux.HandleFunc("POST /blobs/has", serveList(s.have))
+	mux.HandleFunc("POST /blobs/reads", serveList(s.readable))
+	mux.HandleFunc("POST /blobs/sends", serveList(s.fetches.sendable))
 	mux.HandleFunc("POST /blobs/lacks", func(w http.ResponseWriter, r *http.Request) {
 		serveList(func(list []model.Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), list) })(w, r)
 	})
@@ -55,11 +59,15 @@ func readList(w http.ResponseWriter, r *http.Request) ([]model.Blob, bool) {
 	return list, true
 }
 
-// serveEnsure downloads the listed blobs, and writes a line for each blob once it is on this disk.
+// serveEnsure downloads the listed blobs, and writes a line for each blob once it is on this disk. With
+// arrived=1 it starts no download, and answers only for the blobs that are here or are arriving.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	list, ok := readList(w, r)
 	if !ok {
 		return
+	}
+	if r.URL.Query().Has("arrived") {
+		list = s.arrived(list)
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), ensureTimeout)
 	defer cancel()
@@ -78,17 +86,28 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serveBlob sends a blob from this disk. Nodes later in the chain ask with join=1. If this node should hold the blob
-// but lacks it, it then downloads the blob, and sends the bytes while they arrive.
+// serveBlob sends a blob from this disk. With join=1 it also sends the bytes of a download while they arrive, and
+// starts that download if this node should hold the blob. If the request names its reader, the answer may be a
+// referral.
 func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	d := digest.Digest(r.PathValue("digest"))
+	if reader := model.NodeID(r.URL.Query().Get("reader")); reader != "" {
+		if to := s.referrals.choose(s.layout(), d, s.peers.ID(), reader); to != s.peers.ID() {
+			w.Header().Set(referralHeader, string(to))
+			w.WriteHeader(http.StatusSeeOther)
+			return
+		}
+	}
 	src := &Reader{s: s.Sync, ctx: r.Context(), blob: model.Blob{Digest: d}}
 	f, err := s.store.Open(d)
 	s.refetchDamaged(d, err)
 	if err == nil {
+		s.store.Cache.Use(d)
 		src.blob.Size, src.from = f.Size(), f
 	} else if dl := s.joinDownload(r, d); dl != nil {
 		src.blob, src.from = dl.blob, &follower{ctx: r.Context(), download: dl, buf: newBuffer(dl.blob.Size)}
+	} else if f, err = s.store.Open(d); err == nil { // the download has just ended
+		src.blob.Size, src.from = f.Size(), f
 	} else {
 		http.Error(w, store.ErrUnknown.Error(), http.StatusNotFound)
 		return
@@ -98,14 +117,18 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(&countingWriter{ResponseWriter: w, s: s.Sync, size: src.blob.Size}, r, "", time.Time{}, src)
 }
 
-// joinDownload joins or starts the download of a blob that this node should hold. It returns nil if no byte arrives.
+// joinDownload joins the download of a blob, or starts it if this node should hold the blob. It returns nil if no byte
+// arrives.
 func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
-	b, err := s.index.Blob(d)
-	if b.CopyIn = r.URL.Query().Get("copy"); b.CopyIn != "" && errors.Is(err, ErrUnwanted) {
-		b.Digest = d
-		b.Size, err = strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
+	query := r.URL.Query()
+	if !query.Has("join") || !s.fetches.isRunning(d) && !s.layout().Holds(s.peers.ID(), d) {
+		return nil
 	}
-	if r.URL.Query().Get("join") == "" || err != nil || !s.holdsHere(d, s.peers.Nodes()) {
+	b, err := s.index.Blob(d)
+	if b.CopyIn = query.Get("copy"); errors.Is(err, ErrUnwanted) {
+		b, err = parseJoinQuery(d, query)
+	}
+	if err != nil {
 		return nil
 	}
 	dl, err := s.fetches.joinOrStart(b)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
+	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -37,7 +37,7 @@ var (
 	ErrDigestMismatch = store.ErrDigestMismatch
 	ErrLost           = store.ErrLost
 	ErrUnwanted       = errors.New("no repository has this blob")
-	ErrNodesFull      = errors.New("half of the nodes' disks are full or refuse writes")
+	ErrNodesFull      = errors.New("too many of the nodes' disks are full or refuse writes")
 	ErrNoHolder       = errors.New("no reachable node has this blob")
 )
 
@@ -50,6 +50,14 @@ type ShortError struct {
 func (e *ShortError) Error() string {
 	return fmt.Sprintf("there are fewer than %d copies of %s; copying continues, try again",
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
+}
+
+// FewHoldersError says that the cluster has caches, and fewer nodes with a capacity than its blobs need.
+type FewHoldersError struct{ Nodes, Replicas int }
+
+func (e *FewHoldersError) Error() string {
+	return fmt.Sprintf("the cluster has %s with a capacity, but needs %d; start more nodes without --capacity 0, "+
+		"or lower --replicas", english.Plural(e.Nodes, "node", ""), e.Replicas)
 }
 
 // LostError lists blobs that all nodes say they lack, for example after a power cut. A client must upload them again.
@@ -120,6 +128,7 @@ type Sync struct {
 	collector *collector
 	scrubber  *scrubber
 	full      fullNodes
+	referrals referrals
 	confirmed *lru.Cache   // confirmation → time
 	served    atomic.Int64 // bytes to other nodes
 }
@@ -156,7 +165,11 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed}
+	trees, err := lru.New(maxReferrals)
+	if err != nil {
+		return nil, err
+	}
+	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
 	s.fetches = &fetcher{
 		cluster: c, fetched: s.afterDownload, urgent: make(chan struct{}, maxUrgent),
 		small:     make(chan struct{}, maxUrgent),
@@ -166,10 +179,10 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		s.fetches.limit = rate.NewLimiter(rate.Limit(cfg.Rate), max(int(min(cfg.Rate, 4<<20)), copyBuffer))
 	}
 	s.missing = &missingBlobs{
-		cluster: c, fetches: s.fetches, ensure: s.Ensure, added: make(chan struct{}, 1),
+		cluster: c, fetches: s.fetches, displace: s.displace, added: make(chan struct{}, 1),
 		all: make(map[digest.Digest]*pending), warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
-	s.surplus = &surplusBlobs{cluster: c}
+	s.surplus = &surplusBlobs{cluster: c, added: make(chan struct{}, 1), blobs: make(map[digest.Digest]*surplusBlob)}
 	s.collector = &collector{cluster: c, turn: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
 	s.followUploads()
@@ -183,20 +196,21 @@ func (s *Sync) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	work.Go(func() { s.missing.run(ctx) })
+	work.Go(func() { s.surplus.run(ctx) })
 	work.Go(func() { s.collector.run(ctx) })
 	work.Go(func() { s.scrubber.run(ctx) })
 	s.compare(ctx)
 	return nil
 }
 
-// afterDownload marks a blob as surplus if it was downloaded for a client, but only other nodes should hold it.
-func (s *Sync) afterDownload(b model.Blob) {
-	if s.cfg.Replicas > 0 {
-		s.compareOne(b, s.peers.Nodes())
+// afterDownload notes a new copy as surplus if only other nodes should hold it.
+func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
+	if !layout.Holds(s.peers.ID(), b.Digest) {
+		s.compareOne(layout, b)
 	}
 }
 
-// withoutUp clears Up in all nodes, since it has no influence on which nodes should hold a blob.
+// withoutUp clears Up and Votes in all nodes, since they have no influence on which nodes should hold a blob.
 func withoutUp(nodes []model.Node) []model.Node {
 	for i := range nodes {
 		nodes[i].Up, nodes[i].Votes = false, false
@@ -208,13 +222,17 @@ func withoutUp(nodes []model.Node) []model.Node {
 // blobs that this node has or shouldn't hold, unless they are still running.
 func (s *Sync) dropUnwantedFetches() {
 	nodes := s.peers.Nodes()
+	for i := range nodes {
+		nodes[i].Away, nodes[i].Draining = false, false // this node will soon hold its blobs again
+	}
+	layout := s.layoutOf(nodes)
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
 	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, at time.Time) bool { return time.Since(at) > resumeTime })
 	err := s.store.Partials.Remove(func(d digest.Digest) bool {
 		_, err := s.index.Blob(d)
 		_, absent := s.store.Stat(d)
-		placed := len(nodes) == 0 || slices.Contains(Place(d, nodes, s.cfg.Replicas), s.peers.ID())
+		placed := len(nodes) == 0 || layout.Holds(s.peers.ID(), d)
 		running := s.fetches.downloads[d]
 		_, interrupted := s.fetches.interrupted[d]
 		return interrupted || running != nil && isUnlinked(running.blob) ||
@@ -239,7 +257,8 @@ type Stats struct {
 	MissingBytes, Surplus, Displaced, CacheBytes int64
 	// OldestMissing is how long the oldest missing blob has been missing.
 	OldestMissing time.Duration
-	// DiskFree is in bytes. Damaged counts the faults that the scrub has found since this node started.
+	// DiskFree is in bytes, and includes CacheBytes. Damaged counts the faults that the scrub has found since this node
+	// started.
 	DiskFree, UploadsOpen, Damaged int64
 	// WriteBudget is the limit of the disk's budget, in bytes.
 	WriteBudget int64
@@ -253,10 +272,13 @@ func (s *Sync) Stats() Stats {
 		UploadsOpen: int64(s.store.Uploads.Open()), Damaged: s.scrubber.damaged.Load(),
 	}
 	out.Followed = s.fetches.followed.stats()
-	out.Blobs, out.Bytes = s.store.Count()
+	blobs, bytes := s.store.Count()
+	cached, cacheBytes := s.store.Cache.Count()
+	out.Blobs, out.Bytes, out.CacheBytes = max(blobs-cached, 0), max(bytes-cacheBytes, 0), cacheBytes
 	usage, _ := s.store.Space.Usage() // zero if the disk can't be measured
 	out.DiskFree, out.WriteBudget = usage.Free, s.store.Disk.Load().Limit
-	out.Missing, out.OldestMissing = s.missing.count()
+	out.Surplus = s.surplus.count()
+	s.missing.count(&out)
 	out.Wanted = out.Blobs + out.Missing
 	return out
 }

@@ -141,7 +141,7 @@ func TestOriginReleasesSurplusBlobs(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
 		for i := range 6 {
 			b := g.nodes[0].push(payload(1000, fmt.Sprint(i)))
-			holders := Place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
+			holders := place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
 			for _, x := range g.nodes {
 				if slices.Contains(holders, x.id) {
 					x.arrives(b)
@@ -224,7 +224,7 @@ func TestShortWithoutSelf(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
 		data := payload(10, "b")
-		holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
+		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
 		leaver := g.named(holders[0])
 		b := leaver.push(data)
 		g.named(holders[1]).arrives(b)
@@ -267,7 +267,7 @@ func TestPushWithADeadHolder(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replicas: 2},
 			0)
 		data := payload(10, "b")
-		holders := Place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
+		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
 		origin, dead, next := g.named(holders[0]), g.named(holders[1]), g.named(holders[2])
 		dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // it fails during the push
 			_, _ = io.Copy(io.Discard, r.Body) // else the server doesn't notice that the client is gone
@@ -296,7 +296,7 @@ func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replicas: 2}, 0)
 		data := payload(10, "b")
-		order := Place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
+		order := place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
 		origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
 		blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 		b := origin.push(data)
@@ -321,7 +321,7 @@ func TestPushWithAFullHolder(t *testing.T) {
 		full.run()
 		push := func(size int) model.Blob { // a layer that n1 and the full node should hold
 			data := payload(size, "x")
-			for i := 0; !slices.Equal(Place(digest.FromBytes(data), full.Nodes(), 3), []model.NodeID{"n1", "full", "n2"}); i++ {
+			for i := 0; !slices.Equal(place(digest.FromBytes(data), full.Nodes(), 3), []model.NodeID{"n1", "full", "n2"}); i++ {
 				data = payload(size, fmt.Sprint(i))
 			}
 			return g.nodes[0].push(data)
@@ -354,11 +354,11 @@ func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
 	count := map[model.NodeID]int{}
 	for i := range 2000 {
 		d := digest.FromString(fmt.Sprint(i))
-		before := Place(d, nodes, 2)
+		before := place(d, nodes, 2)
 		for _, id := range before {
 			count[id]++
 		}
-		after := Place(d, nodes[:4], 2)
+		after := place(d, nodes[:4], 2)
 		for _, id := range before {
 			if id != "e" && !slices.Contains(after, id) {
 				t.Fatalf("%s moved off %s because e went", d, id)

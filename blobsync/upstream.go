@@ -3,11 +3,10 @@ package blobsync
 import (
 	"context"
 	"io"
-	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
+	"pier/blobsync/placement"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -73,23 +72,15 @@ func isUnlinked(b model.Blob) bool { return b.CopyIn != "" && b.Since == 0 }
 
 // withUpstream adds the upstream to the nodes that may have a blob. For a new blob, only those count that will download
 // it for this node.
-func (f *fetcher) withUpstream(b model.Blob, all []supplier, nodes []model.Node) []supplier {
+func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, all []supplier) []supplier {
 	if isUnlinked(b) {
-		holders := f.holders(b.Digest, nodes)
+		holders := layout.Holders(b.Digest)
 		all = slices.DeleteFunc(all, func(s supplier) bool { return !s.join || !slices.Contains(holders, s.id) })
 	}
 	if b.CopyIn != "" && f.upstreams.Load() != nil {
 		all = append(all, supplier{id: upstreamID})
 	}
 	return all
-}
-
-// joinQuery returns the query that asks a peer to download a blob if it lacks it.
-func joinQuery(b model.Blob) string {
-	if b.CopyIn == "" {
-		return "join=1"
-	}
-	return url.Values{"join": {"1"}, "copy": {b.CopyIn}, "size": {strconv.FormatInt(b.Size, 10)}}.Encode()
 }
 
 // readUpstream requests the bytes of a blob from an offset on, with the idle timeout of a peer.

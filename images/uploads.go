@@ -58,6 +58,11 @@ func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg di
 	if err := b.CheckMajority(who); err != nil {
 		return Upload{}, err
 	}
+	if !who.Relayed && b.sync.LacksRoom() {
+		if other := b.sync.OtherUploadNode(ctx); other != "" {
+			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
+		}
+	}
 	var file *blobsync.Upload
 	err := b.sync.Fault()
 	if err == nil {

@@ -59,7 +59,7 @@ var arrows = map[string][]string{
 	"images/report":    {"fsm"},
 	"images/signature": {},
 	"images/layout":    {"fsm", "images/mirror"},
-	"images/mirror":    {"blobsync", "fsm", "images", "images/signature"},
+	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/signature"},
 	"cluster/records":  {"cluster", "cluster/rotation", "fsm"},
 	"api/certs":        {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
 	"cmd/pier/node": {

@@ -53,7 +53,7 @@ type Options struct {
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// Reports reads what is attached to images.
 	Reports *report.Reader
-	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if half of the nodes' disks are full.
+	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if too many other disks are full.
 	EnsureSpace func(ctx context.Context, n int64) error
 	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.
 	Scrub func(now bool) client.Scrub

@@ -116,7 +116,7 @@ var answers = []struct {
 			"digest"},
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
 	{blobsync.ErrNodesFull, 408, Unavailable, long,
-		"half of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
+		"too many of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
 	{disk.ErrNoSpace, 408, Unavailable, long,
 		"the disk of this node is full; free space or push to another node"},
 	{blobsync.ErrLost, 503, Unavailable, soon,
@@ -162,6 +162,7 @@ func fromTyped(err error) *Error {
 	var missing *fsm.MissingError
 	var referenced *fsm.ReferencedError
 	var short *blobsync.ShortError
+	var fewHolders *blobsync.FewHoldersError
 	var unavailable *model.UnavailableError
 	var damaged *fsm.DamagedManifestError
 	var wrongDigest *images.DigestError
@@ -197,6 +198,8 @@ func fromTyped(err error) *Error {
 	case errors.As(err, &referenced):
 		return &Error{Status: 405, Code: Unsupported, Detail: digestDetail("manifests", referenced.Manifests),
 			Message: "images in this repository contain this blob or manifest; delete those images first"}
+	case errors.As(err, &fewHolders): // 408 like a full disk, so that clients show the text
+		return New(408, Unavailable, "%v", fewHolders)
 	case errors.As(err, &short):
 		return &Error{Status: 503, Code: Unavailable, RetryAfter: soon, Detail: digestDetail("digests", short.Digests),
 			Message: "too few nodes have copies of all blobs yet; copying continues, push the manifest again"}

@@ -81,10 +81,11 @@ func (u *Upload) Commit(d digest.Digest) error {
 	if u.size >= u.s.largeSize {
 		_ = os.Remove(u.path() + hashStateSuffix)
 	}
+	err = u.s.Cache.Keep(d) // the origin keeps a blob until its holders have it
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.end(d)
-	return nil
+	return err
 }
 
 // setDigest protects the upload from Cancel, and the blob's file from Aside.Hide. An empty digest opens the upload

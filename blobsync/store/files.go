@@ -21,7 +21,7 @@ import (
 )
 
 var folders = []string{
-	"uploads", "fetches", "followed", "unsynced", "quarantine", "aside", "removed", "checksums",
+	"uploads", "fetches", "followed", "unsynced", "quarantine", "aside", "removed", "checksums", "cached",
 	"blobs/sha512", "blobs/sha256",
 }
 
@@ -30,6 +30,7 @@ type files struct {
 	cfg      Config
 	fsync    func(*os.File) error
 	verified *lru.Cache // digest → *checked; a file that is moved has to be verified again
+	cache    *Cache
 	blobs    atomic.Int64
 	bytes    atomic.Int64
 
@@ -187,6 +188,7 @@ func (s *files) move(d digest.Digest, size int64, to string) error {
 		_ = os.Remove(s.pathIn("checksums", d))
 	}
 	s.verified.Remove(d)
+	s.cache.forget(d)
 	s.count(-1, -size)
 	return nil
 }

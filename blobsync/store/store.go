@@ -50,6 +50,7 @@ type Store struct {
 	Aside      Aside
 	Quarantine Quarantine
 	Removed    Removed
+	Cache      *Cache
 	Space      *disk.Space
 	Disk       *disk.Disk
 }
@@ -70,7 +71,8 @@ func Open(cfg Config) (*Store, error) {
 		Space:  cmp.Or(cfg.Space, disk.NewSpace(cfg.Dir, disk.Reserve{}, cfg.Logger)),
 		Disk:   cfg.Disk,
 	}
-	s.Space.Reclaim = s.reclaim
+	s.Cache = &Cache{s: names}
+	names.cache, s.Space.Reclaim, s.Space.Cached = s.Cache, s.reclaim, s.Cache.bytes.Load
 	s.Partials, s.Aside, s.Quarantine, s.Removed = &Partials{s: s}, Aside{s}, Quarantine{s.syncer}, Removed{names}
 	s.Followed = &Followed{s: s}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
@@ -94,7 +96,7 @@ func Open(cfg Config) (*Store, error) {
 	if err := counting.Wait(); err != nil {
 		return nil, err
 	}
-	if err := s.loadUnsynced(); err != nil {
+	if err := errors.Join(s.Cache.load(), s.loadUnsynced()); err != nil {
 		return nil, err
 	}
 	// A process that was killed may have left blobs in aside/.
@@ -160,10 +162,14 @@ const timestampLength = 20
 // freedAtOnce is how many bytes reclaim frees beyond what is needed, since listing a large folder is slow.
 const freedAtOnce = 1 << 30
 
-// reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, then followed files, and
-// then uploads that have been idle for idleWhenFull.
+// reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, then cached blobs, then
+// followed files, and then uploads that have been idle for idleWhenFull.
 func (s *Store) reclaim(lacks func(n int64) bool) {
 	_ = s.Removed.trim(func(string) bool { return lacks(freedAtOnce) }) // Purge reports files that stay
+	// A write that wouldn't fit anyway doesn't empty the cache, unless the cache is in the reserve.
+	if !lacks(-s.Cache.bytes.Load()) || s.Space.Check(0) != nil {
+		s.Cache.evict(lacks)
+	}
 	s.Followed.reclaim(lacks)
 	if lacks(0) {
 		s.Uploads.expire(idleWhenFull)

@@ -50,6 +50,7 @@ type newFile struct {
 }
 
 // HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
+// A cached blob is no copy.
 //
 // It verifies a small file of an earlier process. The names in unsynced/ aren't synced, so after a power cut a file
 // system without a journal may have kept a blob's name, but neither that second name nor the bytes.
@@ -58,7 +59,7 @@ func (s *syncer) HasCopy(d digest.Digest, size int64) bool {
 	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.removeDamaged(d) != nil {
 		return false
 	}
-	return s.Has(d, size) && !s.isUnsynced(d)
+	return s.Has(d, size) && !s.isUnsynced(d) && !s.cache.Has(d)
 }
 
 func (s *syncer) isUnsynced(d digest.Digest) bool {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/blobsync"
+	"pier/blobsync/placement"
 	"pier/internal/model"
 )
 
@@ -48,7 +48,7 @@ func (m *Mirror) Handler() http.Handler {
 func (c *Copy) askOwner(ctx context.Context, q question) (a answer, ok bool) {
 	peers := c.m.cfg.Peers
 	up := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up })
-	owners := blobsync.Place(digest.Digest(c.name), up, 1)
+	owners := placement.New(up, placement.Settings{Replicas: 1}).Holders(digest.Digest(c.name))
 	if len(owners) == 0 || owners[0] == peers.ID() {
 		return a, false
 	}

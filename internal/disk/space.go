@@ -26,10 +26,12 @@ type Reserve struct {
 // reserve. The log and the state can't be refused, so they use the reserve, and call MakeRoom if even that is gone.
 type Space struct {
 	// MinReserve returns how many bytes must stay free even if the reserve is smaller. Reclaim removes files that can be
-	// spared, for as long as lacks returns true; lacks(n) reports whether the write would not fit with n more bytes. Both
-	// may be nil. Set them before a goroutine uses the Space.
+	// spared, for as long as lacks returns true; lacks(n) reports whether the write would not fit with n more bytes.
+	// Cached returns the size of a cache that Reclaim can remove. All may be nil. Set them before a goroutine uses the
+	// Space.
 	MinReserve func() int64
 	Reclaim    func(lacks func(n int64) bool)
+	Cached     func() int64
 
 	dir        string
 	reserve    Reserve
@@ -56,8 +58,16 @@ func (u Usage) Fits(n int64) bool { return u.Free-n >= u.Reserve }
 // minFiles is how many inodes must be free. On a small disk, 5% of all inodes are enough.
 const minFiles = 1000
 
-// Usage measures the disk.
+// Usage measures the disk. The cache counts as free.
 func (s *Space) Usage() (Usage, error) {
+	u, err := s.measure()
+	if err == nil && s.Cached != nil {
+		u.Free += s.Cached()
+	}
+	return u, err
+}
+
+func (s *Space) measure() (Usage, error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(s.dir, &st); err != nil {
 		return Usage{}, fmt.Errorf("measure the disk: %w", err)
@@ -76,9 +86,9 @@ func (s *Space) Usage() (Usage, error) {
 	return u, nil
 }
 
-// Check returns ErrNoSpace if n more bytes would use the reserve.
+// Check returns ErrNoSpace if n more bytes would use the reserve, unless files are removed first.
 func (s *Space) Check(n int64) error {
-	u, err := s.Usage()
+	u, err := s.measure()
 	if err == nil && !u.Fits(n) {
 		return ErrNoSpace
 	}

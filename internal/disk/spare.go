@@ -29,10 +29,16 @@ func (s *Space) MakeRoomToStart(u Usage) {
 	}
 }
 
-// MakeRoom deletes the spare file after a write found the disk full, and reports whether to repeat the write. If the
-// file is already gone and wait is false, it returns false. If wait is true, it pauses and then returns true, since
-// clients may delete images meanwhile. Once Run has returned, it returns false.
+// MakeRoom deletes cached files, or else the spare file, after a write found the disk full. It reports whether to
+// repeat the write. If these files are gone and wait is false, it returns false. If wait is true, it pauses and then
+// returns true, since clients may delete images meanwhile. Once Run has returned, it returns false.
 func (s *Space) MakeRoom(wait bool) bool {
+	if s.Cached != nil {
+		before := s.Cached()
+		if _ = s.Ensure(0); s.Cached() < before {
+			return true
+		}
+	}
 	if os.Remove(filepath.Join(s.dir, spareFile)) == nil {
 		s.logger.Warn("the disk is full: deleted the spare file to make room; delete images, or enlarge the disk")
 		return true
@@ -69,7 +75,7 @@ func (s *Space) makeSpare() error {
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	u, err := s.Usage()
+	u, err := s.measure()
 	if err != nil || !u.Fits(u.spareSize()) {
 		return err
 	}

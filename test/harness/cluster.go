@@ -384,10 +384,11 @@ func (x *Node) BlobPath(d digest.Digest) string {
 	return store.Path(datadir.BlobDir(x.Dir), d)
 }
 
-// Holds reports whether the blob is on the node's disk.
+// Holds reports whether the node's disk has a blob, and not only in the cache.
 func (x *Node) Holds(d digest.Digest) bool {
 	_, err := os.Stat(x.BlobPath(d))
-	return err == nil
+	_, absent := os.Stat(filepath.Join(datadir.BlobDir(x.Dir), "cached", d.Algorithm().String()+"-"+d.Encoded()))
+	return err == nil && absent != nil
 }
 
 // Files returns the digests of all blobs on the node's disk.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/blobsync"
+	"pier/blobsync/placement"
 	"pier/cmd/pier/config"
 	"pier/internal/model"
 	"pier/test/bubble"
@@ -62,5 +62,5 @@ func holdersOf(c *harness.Cluster, d digest.Digest) []model.NodeID {
 	for _, x := range c.Nodes {
 		nodes = append(nodes, model.Node{ID: model.NodeID(x.ID())})
 	}
-	return blobsync.Place(d, nodes, 2)
+	return placement.New(nodes, placement.Settings{Replicas: 2}).Holders(d)
 }

@@ -1,0 +1,286 @@
+package blobsync
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/bubble"
+)
+
+// received returns how many bytes the nodes have got from others, less those that they have sent. If they send only to
+// each other, that is what has entered their zone.
+func received(nodes []*testNode) (bytes int64) {
+	for _, x := range nodes {
+		bytes += x.Stats().FetchedBytes - x.Stats().ServedBytes
+	}
+	return bytes
+}
+
+// readAtOnce lets a client of each node read a blob.
+func readAtOnce(t *testing.T, nodes []*testNode, b model.Blob) {
+	var clients sync.WaitGroup
+	for _, x := range nodes {
+		clients.Go(func() {
+			if got, err := x.read(b); err != nil || int64(len(got)) != b.Size {
+				t.Errorf("%s has sent %d bytes: %v", x.id, len(got), err)
+			}
+		})
+	}
+	clients.Wait()
+}
+
+// holding returns the nodes with a copy of a blob.
+func (g *testCluster) holding(b model.Blob) (ids []model.NodeID) {
+	for _, x := range g.members() {
+		if x.holds(b) {
+			ids = append(ids, x.id)
+		}
+	}
+	return ids
+}
+
+func TestPushWaitsForAnotherZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replicas: 3}, 0, "a", "a", "b", "b", "b")
+		for _, x := range g.nodes[2:] {
+			x.down.Store(true)
+		}
+		b := g.nodes[0].push(payload(1000, "zones"))
+		if _, short := errors.AsType[*ShortError](g.nodes[0].Ensure(t.Context(), []model.Blob{b})); !short {
+			t.Error("two copies in a zone that the cluster would survive were enough")
+		}
+		g.nodes[4].down.Store(false)
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || !g.nodes[4].holds(b) {
+			t.Errorf("the other zone has no copy: %v", err)
+		}
+	})
+}
+
+// The copying takes so long that the nodes of an unzoned cluster would also try the origin.
+func TestNewBlobEntersAZoneOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{}, 256<<10, "a", "b", "a", "b", "a", "b")
+		far := []*testNode{g.nodes[1], g.nodes[3], g.nodes[5]}
+		b := g.nodes[0].push(payload(4<<20, "once"))
+		for _, x := range g.nodes {
+			x.arrivesWithin(time.Minute, b)
+		}
+		if got := received(far); got > b.Size+b.Size/10 {
+			t.Errorf("%d bytes have entered the zone for a blob of %d", got, b.Size)
+		}
+	})
+}
+
+func TestReadsEnterAZoneOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replicas: 3}, 1<<20, "a", "b", "c", "cache", "cache", "cache", "cache", "cache")
+		branch := g.nodes[3:]
+		b := g.nodes[0].push(payload(3<<20, "branch"))
+		time.Sleep(time.Minute)
+		readAtOnce(t, branch[:4], b)
+		time.Sleep(2 * referralTime)
+		readAtOnce(t, branch, b)
+		if got := received(branch); got != b.Size {
+			t.Errorf("%d bytes have entered the zone for a blob of %d", got, b.Size)
+		}
+		if got := g.holding(b); len(got) != 3 {
+			t.Errorf("%v have copies", got)
+		}
+	})
+}
+
+func TestHotBlobSpreadsAsATree(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 25, Config{Replicas: 3}, 0)
+		b := g.nodes[0].push(payload(100_000, "hot"))
+		time.Sleep(time.Minute)
+		readAtOnce(t, g.nodes, b)
+		before := make([]int64, len(g.nodes))
+		for i, x := range g.nodes {
+			if before[i] = x.Stats().ServedBytes; before[i] > 4*b.Size {
+				t.Errorf("%s has sent %d copies", x.id, before[i]/b.Size)
+			}
+		}
+		time.Sleep(2 * compareAll * compareInterval)
+		readAtOnce(t, g.nodes, b)
+		for i, x := range g.nodes {
+			if x.Stats().ServedBytes > before[i] {
+				t.Errorf("%s has sent the blob again", x.id)
+			}
+		}
+	})
+}
+
+func TestReferredNodeIsGone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{}, 0, "a", "cache", "cache")
+		b := g.nodes[0].push(payload(1000, "gone"))
+		readAtOnce(t, g.nodes[1:2], b)
+		g.nodes[1].answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
+		readAtOnce(t, g.nodes[2:], b)
+	})
+}
+
+func TestCachedBlobIsNoCopyUntilItIsKept(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replicas: 2}, 0, "a", "b", "c", "cache")
+		origin, other, substitute, cache := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
+		b := origin.push(g.placedOn(1000, "n1", "n2"))
+		other.arrives(b)
+		readAtOnce(t, g.nodes, b)
+		if s := cache.Stats(); s.Blobs != 0 || s.CacheBytes != b.Size || len(g.holding(b)) != 2 {
+			t.Fatalf("%v have copies, and the cache has %+v", g.holding(b), s)
+		}
+		other.down.Store(true)
+		substitute.down.Store(true)
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err == nil {
+			t.Error("the cache has counted as a copy")
+		}
+		substitute.down.Store(false)
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !substitute.holds(b) {
+			t.Errorf("the substitute doesn't keep its file: %v", err)
+		}
+		if got := substitute.Stats().FetchedBytes; got != b.Size {
+			t.Errorf("the substitute has fetched %d bytes", got)
+		}
+	})
+}
+
+func TestUploadToACacheStaysUntilItsHoldersHaveIt(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{}, 0, "a", "cache")
+		holder, cache := g.nodes[0], g.nodes[1]
+		cache.down.Store(true)
+		b := cache.push(payload(1000, "upload"))
+		if time.Sleep(30 * time.Second); !cache.holds(b) {
+			t.Fatal("the only copy may be evicted")
+		}
+		cache.down.Store(false)
+		if time.Sleep(5 * time.Minute); cache.holds(b) || !holder.holds(b) || cache.Stats().Surplus != 0 {
+			t.Errorf("%v have copies", g.holding(b))
+		}
+	})
+}
+
+func TestCachesLeaveTooFewHolders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		err := newZones(t, Config{Replicas: 3}, 0, "a", "b", "cache").nodes[0].EnsureSpace(t.Context(), 0)
+		if few, ok := errors.AsType[*FewHoldersError](err); !ok || *few != (FewHoldersError{Nodes: 2, Replicas: 3}) {
+			t.Errorf("a push gets %v", err)
+		}
+	})
+}
+
+// The origin, n4, is last in the order. It releases its copy although a holder never gets one.
+func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cfg := Config{Replicas: 3}
+		g := newZones(t, cfg, 0, "a", "b", "c", "a")
+		full := &testNode{id: "full", zone: "c", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(cfg)
+		g.join(full)
+		full.run()
+		b := g.nodes[3].push(g.placedOn(1000, "n1", "full", "n2"))
+		time.Sleep(time.Minute)
+		if got, s := g.holding(b), full.Stats(); fmt.Sprint(got) != "[n1 n2 n3]" || s.Missing != 0 || s.Displaced != 1 {
+			t.Errorf("%v have copies, and the full node has %+v", got, s)
+		}
+		g.nodes[2].down.Store(true)
+		if time.Sleep(displacedPause + time.Minute); !g.nodes[3].holds(b) {
+			t.Error("no node has replaced the substitute")
+		}
+	})
+}
+
+// Only the origin has a large blob, and one holder is fast. The push doesn't wait for the other holders.
+func TestOriginOfALargeBlobCounts(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
+		for _, x := range g.nodes[2:] {
+			x.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
+				_, _ = io.Copy(io.Discard, r.Body)
+				<-r.Context().Done()
+				return true
+			})
+		}
+		b, began := g.nodes[0].push(g.placedOn(largeBlob, "n2", "n3", "n4")), time.Now()
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || time.Since(began) > 2*lostCheck {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replicas: 2}, 0, "a", "b", "a", "b", "b")
+		data := g.placedOn(2<<20, "n1", "n2")
+		b := g.nodes[0].push(data)
+		g.nodes[1].arrives(b)
+		var requests [5]atomic.Int64
+		for i, x := range g.nodes {
+			x.answerWith(func(http.ResponseWriter, *http.Request) bool { return requests[i].Add(1) < 0 })
+		}
+		r, err := g.nodes[3].Open(t.Context(), b, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got bytes.Buffer
+		_, _ = r.Seek(1, io.SeekStart)
+		_, err = r.Send(&got, b.Size-2)
+		if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[1:b.Size-1]) {
+			t.Errorf("got %d bytes: %v", got.Len(), err)
+		}
+		for i, want := range []int64{0, 2, 0, 0, 0} { // the question, and the read
+			if n := requests[i].Load(); n != want {
+				t.Errorf("%s has got %d requests", g.nodes[i].id, n)
+			}
+		}
+		if n := g.nodes[3].fetches.streams.Load(); n != 0 {
+			t.Errorf("%d streams stay open", n)
+		}
+	})
+}
+
+func TestRangeFillsACache(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{}, 0, "a", "cache")
+		b := g.nodes[0].push([]byte(strings.Repeat("range", 100)))
+		r, err := g.nodes[1].Open(t.Context(), b, true)
+		if err != nil || r.Close() != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(time.Second); !g.nodes[1].store.Cache.Has(b.Digest) || slices.Contains(g.holding(b), "n2") {
+			t.Error("the cache lacks the blob")
+		}
+	})
+}
+
+// Half of the nodes are down, but the others have the votes. A substitute then stands in for the holders.
+func TestPushWithHalfOfTheNodesDown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
+		b := g.nodes[0].push(g.placedOn(1000, "n2", "n3", "n4"))
+		for _, x := range g.nodes[1:] {
+			x.down.Store(true)
+		}
+		var short *ShortError
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != 2 {
+			t.Errorf("one copy was enough: %v", err)
+		}
+		g.nodes[1].down.Store(false)
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
+			t.Errorf("a holder and a substitute are not enough: %v", err)
+		}
+	})
+}
