@@ -35,6 +35,7 @@ type hello struct {
 	MayForm       bool // see identity.mayForm
 	BootstrapVote model.NodeID
 	Nonce         string // identifies its current start, see boot
+	Traits        traits
 }
 
 // bootstrap makes this node a member: it forms a cluster with others, or joins one.
@@ -57,7 +58,7 @@ func (b *bootstrap) hello() hello {
 	return hello{
 		ID: b.id, Address: b.advertise, Formed: formed, Serves: led && isClosed(b.ready),
 		Phase: own.Phase, WasMember: own.wasMember(), MayForm: own.mayForm(), BootstrapVote: own.BootstrapVote,
-		Nonce: own.Boot.Nonce,
+		Nonce: own.Boot.Nonce, Traits: b.cfg.traits(),
 	}
 }
 
@@ -107,7 +108,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 // formOrJoin makes this node form or join a cluster. It returns when the node has a Raft configuration.
 func (b *bootstrap) formOrJoin(ctx context.Context) error {
 	own := b.identity.get()
-	if len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && own.mayForm() {
+	if b.formsAlone() {
 		return b.form([]raft.Server{b.server(raft.Voter)})
 	}
 	if own.BootstrapVote != "" && !own.outdated() {
@@ -125,6 +126,11 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 		}
 		return false
 	})
+}
+
+// formsAlone reports whether this node forms a cluster without other nodes if it is in none.
+func (b *bootstrap) formsAlone() bool {
+	return len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && b.identity.get().mayForm()
 }
 
 // tryFormOrJoin asks the other nodes once. It returns an error if this node can't form or join a cluster yet.
@@ -151,6 +157,12 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 			"to form a new cluster, join must lead to all its nodes, and bootstrap-expect must be their number",
 			b.cfg.BootstrapExpect, len(all))
 	}
+	if !slices.ContainsFunc(all, func(g greeting) bool { return !g.Traits.NonVoter }) {
+		return errors.New("all nodes run with --voter=false; restart at least one without it")
+	}
+	if len(all) == 1 && b.cfg.Capacity == 0 {
+		return errAloneAsCache
+	}
 	for _, g := range found { // before any vote, since a cluster with wrong addresses could not elect a leader
 		if err := b.checkAdvertised(ctx, g.ID, g.Address); err != nil {
 			return err
@@ -174,8 +186,8 @@ func (b *bootstrap) server(suffrage raft.ServerSuffrage) raft.Server {
 	return raft.Server{Suffrage: suffrage, ID: raft.ServerID(b.id), Address: raft.ServerAddress(b.advertise)}
 }
 
-// initiator returns the node that forms the cluster: the one with the lowest ID. If some nodes have already received a
-// bootstrap vote, only they count.
+// initiator returns the node that forms the cluster: the one with the lowest rank, and then the lowest ID. If some
+// nodes have already received a bootstrap vote, only they count.
 func initiator(all []greeting) model.NodeID {
 	candidates := slices.DeleteFunc(slices.Clone(all), func(h greeting) bool {
 		return !slices.ContainsFunc(all, func(voter greeting) bool { return voter.BootstrapVote == h.ID })
@@ -183,7 +195,9 @@ func initiator(all []greeting) model.NodeID {
 	if len(candidates) == 0 {
 		candidates = all
 	}
-	return slices.MinFunc(candidates, func(a, b greeting) int { return cmp.Compare(a.ID, b.ID) }).ID
+	return slices.MinFunc(candidates, func(a, b greeting) int {
+		return cmp.Or(cmp.Compare(a.Traits.rank(), b.Traits.rank()), cmp.Compare(a.ID, b.ID))
+	}).ID
 }
 
 // tryForm forms a cluster if all others vote for this node. Each node votes only once, also after a restart, so two
@@ -192,7 +206,7 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	if err := b.vote(b.id); err != nil {
 		return err
 	}
-	servers := []raft.Server{b.server(raft.Voter)}
+	all := []hello{b.hello()}
 	for _, o := range others {
 		var granted hello
 		err := b.peers.callAddress(ctx, o.at, "bootstrap-vote", b.advertise, &granted)
@@ -202,9 +216,14 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 		if err != nil {
 			return fmt.Errorf("no vote from %s to form the cluster: %w", o.at, err)
 		}
-		s := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(o.ID), Address: raft.ServerAddress(granted.Address)}
-		if len(servers) >= b.cfg.MaxVoters {
-			s.Suffrage = raft.Nonvoter
+		all = append(all, granted)
+	}
+	var servers []raft.Server
+	voters := firstVoters(all, b.cfg.MaxVoters)
+	for _, n := range all {
+		s := raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(n.ID), Address: raft.ServerAddress(n.Address)}
+		if voters[n.ID] {
+			s.Suffrage = raft.Voter
 		}
 		servers = append(servers, s)
 	}

@@ -53,6 +53,10 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
 	c.membership = &membership{node: n, reads: c.reader, copies: copies, left: make(chan struct{})}
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
+	if err := c.bootstrap.checkSettings(); err != nil {
+		n.Close()
+		return nil, err
+	}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	c.disk = &diskWatch{node: n, members: c.membership}

@@ -104,6 +104,8 @@ type Config struct {
 	Zone     string
 	Capacity int64
 	NonVoter bool
+	// Replicas is how many nodes hold each blob, or 0 for all. A node refuses to become a cache if fewer would be left.
+	Replicas int
 
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7

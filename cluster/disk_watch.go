@@ -98,16 +98,19 @@ func (w *diskWatch) yieldWithoutSpace(ctx context.Context) {
 	}
 }
 
-// otherWriters returns the other voters that are up to date and can write, those with the longest log first. It also
-// returns the number of all voters.
-func (w *diskWatch) otherWriters(ctx context.Context) (others []model.NodeID, voters int) {
-	reports, voters := w.voterReports(ctx)
+// otherWriters returns the other voters that are up to date and can write. The most suitable leader comes first: one
+// with the longest log among those with the lowest rank. It also returns the number of all voters.
+func (n *node) otherWriters(ctx context.Context) (others []model.NodeID, voters int) {
+	reports, voters := n.voterReports(ctx)
 	for id, r := range reports {
-		if id != w.id && r.caughtUp(w.raft.CommitIndex()) && !r.WaitsForSpace && !r.DiskHangs {
+		if id != n.id && r.caughtUp(n.raft.CommitIndex()) && !r.WaitsForSpace && !r.DiskHangs {
 			others = append(others, id)
 		}
 	}
-	slices.SortFunc(others, func(a, b model.NodeID) int { return cmp.Compare(reports[b].LastIndex, reports[a].LastIndex) })
+	slices.SortFunc(others, func(a, b model.NodeID) int {
+		x, y := reports[a], reports[b]
+		return cmp.Or(cmp.Compare(x.Traits.rank(), y.Traits.rank()), cmp.Compare(y.LastIndex, x.LastIndex))
+	})
 	return others, voters
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -63,9 +64,9 @@ func (r *reconciler) step(ctx context.Context) {
 	case "promote":
 		err = r.promote(ctx, next.id, configuration)
 	case "demote":
-		err = r.raft.Change(ctx, func() raft.Future {
-			return r.raft.DemoteVoter(raft.ServerID(next.id), configuration, raftnet.ChangeTimeout)
-		})
+		err = r.demote(ctx, next.id, configuration)
+	case "resign":
+		err = r.members.transferAmong(ctx, eligibleVoters(members))
 	case "retire":
 		err = r.members.removeServer(ctx, next.id, configuration)
 	case "away", "back":
@@ -93,6 +94,29 @@ func (r *reconciler) promote(ctx context.Context, id model.NodeID, configuration
 	})
 }
 
+// demote takes a member's vote if a majority of the other voters can commit that. It asks them, since gossip takes
+// seconds to notice a dead one.
+func (r *reconciler) demote(ctx context.Context, id model.NodeID, configuration uint64) error {
+	commit := r.raft.CommitIndex()
+	reports, voters := r.voterReports(ctx)
+	maps.DeleteFunc(reports, func(other model.NodeID, x report) bool { return other == id || !x.caughtUp(commit) })
+	if 2*len(reports) <= voters-1 {
+		return ErrWouldLoseQuorum
+	}
+	return r.raft.Change(ctx, func() raft.Future {
+		return r.raft.DemoteVoter(raft.ServerID(id), configuration, raftnet.ChangeTimeout)
+	})
+}
+
+func eligibleVoters(members []memberHealth) (ids []model.NodeID) {
+	for _, m := range markEligible(members, voterDelay) {
+		if m.voter && m.eligible {
+			ids = append(ids, m.id)
+		}
+	}
+	return ids
+}
+
 // observeMembers returns the health of all members, and the index of their configuration.
 func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -107,6 +131,12 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
 		if at := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == m.id }); at >= 0 {
 			m.recorded, m.away, m.draining = true, records[at].Away, records[at].Draining
+			if !m.caughtUp { // else it has reported its settings, and the record may be older
+				m.traits = traitsOf(records[at])
+			}
+		}
+		if m.self {
+			m.traits = r.cfg.traits()
 		}
 	}
 	return out, configuration
@@ -122,7 +152,7 @@ func (r *reconciler) observe(ctx context.Context, s raft.Server, commit uint64) 
 	}
 	report, err := r.report(ctx, m.id) // also if gossip calls it dead: gossip itself may be broken
 	m.alive = m.alive || err == nil
-	m.caughtUp = err == nil && report.caughtUp(commit)
+	m.caughtUp, m.traits = err == nil && report.caughtUp(commit), report.Traits
 	return m
 }
 

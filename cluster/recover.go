@@ -36,6 +36,12 @@ func LastEntry(dir string, state DetachedState) (term, index uint64, err error) 
 	return term, index, err
 }
 
+// StoredID returns the ID of a stopped node, or "" if its identity is missing or damaged.
+func StoredID(dir string) model.NodeID {
+	id, _ := loadIdentity(dir)
+	return id.ID
+}
+
 // Replay applies the entries of a stopped node's log that its state lacks. Some may never have been committed.
 func Replay(dir string, state DetachedState) error {
 	var batch []*raft.Log // each call of ApplyBatch may wait for the disk

@@ -55,6 +55,7 @@ type report struct {
 	DiskHangs     bool
 	Leads         bool
 	LastIndex     uint64 // of its log
+	Traits        traits
 }
 
 // caughtUp reports whether a member has nearly all committed entries.
@@ -75,6 +76,7 @@ func (n *node) ownReport() report {
 		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
 		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(), LastIndex: n.raft.LastIndex(),
 		DiskSlow: n.cfg.Disk.Load().Slow, DiskHangs: n.cfg.Disk.Hang() != nil, Leads: n.raft.Leading(),
+		Traits: n.cfg.traits(),
 	}
 	r.Member = r.Member && n.cfg.Disk.Failure() == nil
 	if err := n.rotator.Fault(); err != nil {

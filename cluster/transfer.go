@@ -40,11 +40,15 @@ func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 		return fmt.Errorf("%w: no other node votes yet", ErrCantLead)
 	}
 	if to == "" {
-		return m.raft.Transfer(ctx, nil, nil)
+		return m.transferToBest(ctx)
 	}
 	target, ok := m.raft.Server(to)
 	if !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, to)
+	}
+	neverLeads := fmt.Errorf("%w: %s runs with --voter=false; choose another node", ErrCantLead, to)
+	if slices.ContainsFunc(m.Nodes(), func(n model.Node) bool { return n.ID == to && n.NonVoter }) {
+		return neverLeads
 	}
 	if target.Suffrage != raft.Voter {
 		return fmt.Errorf("%w: %s does not vote yet", ErrCantLead, to)
@@ -56,9 +60,36 @@ func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("%w: %s doesn't answer: %w", ErrCantLead, to, err)
+		case r.Traits.NonVoter:
+			return neverLeads
 		case !r.caughtUp(m.raft.CommitIndex()):
 			return fmt.Errorf("%w: %s doesn't have the newest changes yet", ErrCantLead, to)
 		}
 		return nil
 	})
+}
+
+// transferToBest lets Raft choose the next leader, unless it might choose a cache or a node that is about to lose its
+// vote.
+func (m *membership) transferToBest(ctx context.Context) error {
+	var ids []model.NodeID
+	anyWillDo := true
+	for _, n := range m.Nodes() {
+		if n.Votes && n.ID != m.id {
+			ids, anyWillDo = append(ids, n.ID), anyWillDo && !n.NonVoter && n.Capacity > 0
+		}
+	}
+	if anyWillDo {
+		return m.raft.Transfer(ctx, nil, nil)
+	}
+	return m.transferAmong(ctx, ids)
+}
+
+// transferAmong transfers leadership to the most suitable of some voters.
+func (m *membership) transferAmong(ctx context.Context, ids []model.NodeID) error {
+	writers, _ := m.otherWriters(ctx)
+	if i := slices.IndexFunc(writers, func(id model.NodeID) bool { return slices.Contains(ids, id) }); i >= 0 {
+		return m.transferHere(ctx, writers[i])
+	}
+	return fmt.Errorf("%w: no other voter is up to date", ErrCantLead)
 }

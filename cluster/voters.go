@@ -7,8 +7,33 @@ import (
 	"pier/internal/model"
 )
 
+// traits are the settings of a node that decide whether it votes. The zero value is a node without such settings.
+type traits struct {
+	Zone     string `json:",omitempty"`
+	Cache    bool   `json:",omitempty"`
+	NonVoter bool   `json:",omitempty"`
+}
+
+func traitsOf(record model.Node) traits {
+	return traits{record.Zone, record.Capacity == 0, record.NonVoter}
+}
+
+func (c Config) traits() traits { return traits{c.Zone, c.Capacity == 0, c.NonVoter} }
+
+// rank orders the candidates for leadership; the lowest is the best.
+func (t traits) rank() int {
+	switch {
+	case t.NonVoter:
+		return 2
+	case t.Cache:
+		return 1
+	}
+	return 0
+}
+
 // memberHealth is what the leader knows of a member.
 type memberHealth struct {
+	traits
 	id       model.NodeID
 	voter    bool
 	self     bool
@@ -20,52 +45,210 @@ type memberHealth struct {
 	recorded bool // it has a record in the state
 	away     bool
 	draining bool
+	eligible bool // it should have a vote if one is free, see markEligible
 }
 
 // action changes the cluster for one member.
 type action struct {
-	kind string // promote, demote, retire, away, back
+	kind string // promote, demote, resign, retire, away, back
 	id   model.NodeID
 }
 
-// decide returns the next action for what the leader sees. To replace a dead voter, it promotes another node, even if
-// there are maxVoters already. It demotes a dead voter only while there are more than maxVoters. The demoted node stays
-// a member, since it may only be restarting. A dead member is removed ("retire") when a node with an empty disk has
-// taken its address.
+// decide returns the next action for what the leader sees. To move a vote, it first promotes a node, and then demotes
+// another one, so that there are never too few voters. It moves the vote of a dead voter, of a voter that isn't
+// eligible, and of a voter in a zone with too many. A demoted node stays a member, since it may only be restarting. A
+// dead member is removed ("retire") when a node with an empty disk has taken its address.
 func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.Duration) (action, bool) {
-	voters, dead := 0, 0
-	for _, m := range members {
-		if m.voter {
-			voters++
-			if m.deadFor > voterDelay {
-				dead++
-			}
-		}
+	v := newVoterSet(members, maxVoters, voterDelay)
+	if m, ok := v.nextToPromote(); ok {
+		return action{"promote", m.id}, true
 	}
-	for _, m := range members {
-		suitable := !m.voter && m.alive && m.caughtUp && !m.draining
-		urgent := voters < 3 || voters%2 == 0 // there should be an odd number of voters, at least three
-		if suitable && (voters < maxVoters && urgent || m.aliveFor >= voterDelay && (voters < maxVoters || dead > 0)) {
-			return action{"promote", m.id}, true
-		}
-	}
-	for _, m := range members {
-		if m.self || m.deadFor <= voterDelay {
+	for _, m := range v.members {
+		if m.self || !v.isDead(m) {
 			continue
 		}
-		if hasReplacement(members, m) {
+		if hasReplacement(v.members, m) {
 			return action{"retire", m.id}, true
 		}
-		if m.voter && voters > maxVoters {
+		if m.voter && (v.voters > v.limit || !m.eligible) {
 			return action{"demote", m.id}, true
 		}
 	}
-	return markAway(members, repairDelay)
+	if next, ok := markAway(members, repairDelay); ok {
+		return next, true
+	}
+	m, ok := v.nextToDemote()
+	switch {
+	case !ok:
+		return action{}, false
+	case m.self:
+		return action{"resign", m.id}, true // the next leader demotes it
+	}
+	return action{"demote", m.id}, true
 }
 
-// hasReplacement reports whether a live node has taken a member's address, and votes if the member does. If several
-// nodes have taken the address one after the other, the last one counts. The oldest member is retired first: each
-// member's address names the next node, and this chain must stay complete.
+// voterSet compares the voters with those that the cluster should have.
+type voterSet struct {
+	members []memberHealth
+	delay   time.Duration // see voterDelay
+	limit   int           // see voterLimit
+
+	voters  int            // that are eligible
+	live    int            // those of them that aren't dead
+	inZone  map[string]int // the live ones by zone
+	most    int            // the highest number in inZone
+	settled bool           // all voters are alive, and their settings are known
+}
+
+func newVoterSet(members []memberHealth, maxVoters int, delay time.Duration) voterSet {
+	v := voterSet{members: markEligible(members, delay), delay: delay, inZone: make(map[string]int), settled: true}
+	v.limit = voterLimit(v.members, maxVoters)
+	for _, m := range v.members {
+		v.settled = v.settled && (!m.voter || m.alive && m.recorded)
+		if !m.voter || !m.eligible {
+			continue
+		}
+		if v.voters++; !v.isDead(m) {
+			v.live++
+			v.inZone[m.zone()]++
+			v.most = max(v.most, v.inZone[m.zone()])
+		}
+	}
+	return v
+}
+
+func (v voterSet) isDead(m memberHealth) bool { return m.deadFor > v.delay }
+
+// zone returns the member's zone. A member without one is a zone of its own.
+func (m memberHealth) zone() string {
+	if m.Zone == "" {
+		return "/" + string(m.id)
+	}
+	return m.Zone
+}
+
+// nextToPromote returns a member that should get a vote now. It prefers the zone with the fewest voters.
+func (v voterSet) nextToPromote() (best memberHealth, ok bool) {
+	urgent := v.voters < v.limit && (v.voters < 3 || v.voters%2 == 0) // the number should be odd, and at least three
+	for _, m := range v.members {
+		if m.voter || !m.eligible || !m.alive || !m.caughtUp || m.draining {
+			continue
+		}
+		// Each such move lowers the sum of the squares of inZone, so votes never move back and forth.
+		spreads := v.settled && v.voters == v.limit && v.inZone[m.zone()]+1 < v.most
+		due := urgent || m.aliveFor >= v.delay && (v.live < v.limit || spreads)
+		if due && (!ok || v.inZone[m.zone()] < v.inZone[best.zone()]) {
+			best, ok = m, true
+		}
+	}
+	return best, ok
+}
+
+// nextToDemote returns a live voter that should lose its vote now.
+func (v voterSet) nextToDemote() (memberHealth, bool) {
+	for _, m := range v.members {
+		unwanted := m.NonVoter || v.settled && !m.eligible
+		crowded := v.settled && v.voters > v.limit && v.most > 1 && v.inZone[m.zone()] == v.most && !m.self
+		if m.voter && (unwanted || crowded) && v.canSpare(m) {
+			return m, true
+		}
+	}
+	return memberHealth{}, false
+}
+
+// canSpare reports whether most of the other voters are alive, and one of those is eligible.
+func (v voterSet) canSpare(voter memberHealth) bool {
+	others, alive, successor := 0, 0, false
+	for _, m := range v.members {
+		if !m.voter || m.id == voter.id {
+			continue
+		}
+		if others++; m.alive {
+			alive, successor = alive+1, successor || m.eligible
+		}
+	}
+	return successor && 2*alive > others
+}
+
+// markEligible returns a copy of members in which eligible is set. A cache is eligible only as a tiebreaker, or if no
+// other node may vote: it is often far away or switched off.
+func markEligible(members []memberHealth, delay time.Duration) []memberHealth {
+	members = slices.Clone(members)
+	hasStorage := slices.ContainsFunc(members, func(m memberHealth) bool { return !m.NonVoter && !m.Cache })
+	for i, m := range members {
+		members[i].eligible = !m.NonVoter && (!m.Cache || !hasStorage)
+	}
+	// Two nodes, or two zones, need a third vote from elsewhere to survive the loss of one.
+	nodes, zones := countEligible(members)
+	breaksTie := func(m memberHealth) bool {
+		return !m.eligible && !m.NonVoter && (nodes == 2 && len(zones) == 1 || len(zones) == 2 && zones[m.zone()] == 0)
+	}
+	for _, prefer := range []func(memberHealth) bool{
+		func(m memberHealth) bool { return m.voter && m.deadFor <= delay },
+		func(m memberHealth) bool { return m.alive && !m.draining },
+		func(m memberHealth) bool { return m.voter },
+	} {
+		if i := slices.IndexFunc(members, func(m memberHealth) bool { return breaksTie(m) && prefer(m) }); i >= 0 {
+			members[i].eligible = true
+			break
+		}
+	}
+	return members
+}
+
+// countEligible counts the eligible members, in all and by zone.
+func countEligible(members []memberHealth) (nodes int, zones map[string]int) {
+	zones = make(map[string]int)
+	for _, m := range members {
+		if m.eligible {
+			nodes++
+			zones[m.zone()]++
+		}
+	}
+	return nodes, zones
+}
+
+// voterLimit returns how many members should vote. That is maxVoters, unless one zone would then have half of the
+// votes, and fewer voters avoid that. For example, of four nodes in three zones only three vote.
+func voterLimit(members []memberHealth, maxVoters int) int {
+	nodes, zones := countEligible(members)
+	largest := 0
+	for _, n := range zones {
+		largest = max(largest, n)
+	}
+	if len(zones) < 3 || maxVoters < 3 || largest == 1 {
+		return maxVoters
+	}
+	for limit := min(nodes, maxVoters); ; limit-- { // ends at three voters, one in each of three zones
+		seats := 0
+		for _, n := range zones {
+			seats += min(n, (limit-1)/2)
+		}
+		if seats >= limit {
+			return limit
+		}
+	}
+}
+
+// firstVoters returns the voters of a new cluster. The first of the nodes forms it, so it always votes.
+func firstVoters(nodes []hello, maxVoters int) map[model.NodeID]bool {
+	voters := map[model.NodeID]bool{nodes[0].ID: true}
+	for {
+		var members []memberHealth
+		for _, n := range nodes {
+			members = append(members, memberHealth{traits: n.Traits, id: n.ID, voter: voters[n.ID], alive: true, caughtUp: true})
+		}
+		next, ok := newVoterSet(members, maxVoters, 0).nextToPromote()
+		if !ok {
+			return voters
+		}
+		voters[next.id] = true
+	}
+}
+
+// hasReplacement reports whether a live node has taken a member's address. If the member votes, an eligible node must
+// vote too. If several nodes have taken the address one after the other, the last one counts. The oldest member is
+// retired first: each member's address names the next node, and this chain must stay complete.
 func hasReplacement(members []memberHealth, m memberHealth) bool {
 	for _, other := range members {
 		if next, ok := successor(other.address); ok && next == m.id {
@@ -84,5 +267,5 @@ func hasReplacement(members []memberHealth, m memberHealth) bool {
 		}
 		last = members[i]
 	}
-	return last.id != m.id && last.alive && (last.voter || !m.voter)
+	return last.id != m.id && last.alive && (last.voter || !m.voter || !last.eligible)
 }

@@ -18,7 +18,8 @@ func newRecover(o *controlOptions) *cobra.Command {
 			"  3. Run this command without --dry-run on that node. It becomes a new cluster of one node, and\n" +
 			"     keeps its images, users and permissions.\n" +
 			"  4. Run `pier cluster rejoin` on the other surviving nodes.\n" +
-			"  5. Start all of them with their usual settings.\n\n" +
+			"  5. Start all of them with their usual settings. Leave out --voter=false and --capacity 0 on the\n" +
+			"     recovered node until the others have joined it.\n\n" +
 			"Changes that reached none of the surviving nodes are lost. Never start the lost nodes again with\n" +
 			"their old disks: clients that reach them would see the old cluster.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
@@ -29,6 +30,9 @@ func newRecover(o *controlOptions) *cobra.Command {
 			}
 			what := fmt.Sprintf("term %d, entry %d of %s: %s",
 				s.Term, s.Entry, localTime(s.Time), contents(s.Repositories, s.Tags))
+			if s.Cache {
+				what += " (it is a cache, so most layers must come from other nodes or a backup)"
+			}
 			if dry {
 				return o.show(cmd, s, "this node has all changes up to %s", what)
 			}
@@ -44,6 +48,9 @@ func newRecover(o *controlOptions) *cobra.Command {
 					fmt.Fprintf(w, "an image was not restored from the trash: %s; push it again\n", reason)
 				}
 				fmt.Fprintln(w, "this node is a cluster of its own now; start it, then run `pier cluster rejoin` on the others")
+				if s.Cache || s.NonVoter {
+					fmt.Fprintln(w, "start it without --voter=false and --capacity 0 until the others have joined it")
+				}
 			})
 		},
 	}

@@ -54,7 +54,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets,
 		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
-		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter,
+		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter, Replicas: p.cfg.Replicas,
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
 		Disk: p.disks.data.disk, Fatal: n.end, MakeRoom: p.disks.data.space.MakeRoom, Logger: p.opts.Logger,
 	}

@@ -21,6 +21,9 @@ type Survivor struct {
 	Entry uint64    `json:"entry"` // index of the last log entry
 	Time  time.Time `json:"time"`
 	fsm.Counts
+	// Cache and NonVoter say that the node ran with --capacity 0 and --voter=false. A node that is alone refuses both.
+	Cache    bool `json:"cache,omitempty"`
+	NonVoter bool `json:"non_voter,omitempty"`
 	// LeftOut has an error for each change in the log that Recover couldn't apply.
 	LeftOut []string `json:"left_out,omitempty"`
 }
@@ -107,6 +110,8 @@ func changeState(dir, path string, change changeFunc) (out Survivor, err error) 
 		return out, err
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
+	id := cluster.StoredID(dir) // before the change, which may replace the ID and the records
+	nodes, _ := state.Nodes()   // damaged records must not prevent a recovery
 	if err := change(dir, state); err != nil {
 		return out, errors.Join(err, fatal)
 	}
@@ -118,5 +123,10 @@ func changeState(dir, path string, change changeFunc) (out Survivor, err error) 
 	counts, countErr := state.Counts()
 	last, timeErr := state.Time()
 	out = Survivor{Term: term, Entry: entry, Time: last, Counts: counts, LeftOut: leftOut}
+	for _, n := range nodes {
+		if n.ID == id {
+			out.Cache, out.NonVoter = n.Capacity == 0, n.NonVoter
+		}
+	}
 	return out, errors.Join(entryErr, countErr, timeErr)
 }

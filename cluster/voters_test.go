@@ -1,0 +1,281 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/bubble"
+)
+
+// parseMembers makes a member of each word, such as a1. The letter is the zone, and x is none. After the name, * marks
+// a voter, L the leader, - a dead node, ? a node that has just failed, C a cache, and N a node with --voter=false.
+func parseMembers(text string) (members []memberHealth) {
+	for word := range strings.FieldsSeq(text) {
+		has := func(marks string) bool { return strings.ContainsAny(word[2:], marks) }
+		m := up(model.NodeID(word[:2]), has("*L"))
+		if has("-") {
+			m = down(m.id, m.voter, time.Minute)
+		} else if has("?") {
+			m = down(m.id, m.voter, time.Second)
+		}
+		m.self, m.traits = has("L"), traits{Zone: strings.Trim(word[:1], "x"), Cache: has("C"), NonVoter: has("N")}
+		members = append(members, m)
+	}
+	return members
+}
+
+// settle does what decide says until it says nothing, and returns the voters.
+func settle(t *testing.T, members []memberHealth, maxVoters int) string {
+	t.Helper()
+	find := func(match func(memberHealth) bool) *memberHealth { return &members[slices.IndexFunc(members, match)] }
+	for range 100 {
+		next, ok := decide(members, maxVoters, voterDelay, time.Hour)
+		if !ok {
+			var voters []string
+			for _, m := range members {
+				if m.voter {
+					voters = append(voters, string(m.id))
+				}
+			}
+			return strings.Join(voters, " ")
+		}
+		m := find(func(m memberHealth) bool { return m.id == next.id })
+		if next.kind == "resign" {
+			m.self = false
+			find(func(m memberHealth) bool { return m.alive && slices.Contains(eligibleVoters(members), m.id) }).self = true
+			continue
+		}
+		before := hasLiveMajority(members)
+		if m.voter = next.kind == "promote"; m.voter && m.NonVoter || before && !hasLiveMajority(members) {
+			t.Fatalf("%v is wrong for %+v", next, members)
+		}
+	}
+	t.Fatalf("the votes move for ever: %+v", members)
+	return ""
+}
+
+func hasLiveMajority(members []memberHealth) bool {
+	lead := 0
+	for _, m := range members {
+		if m.voter && m.alive {
+			lead++
+		} else if m.voter {
+			lead--
+		}
+	}
+	return lead > 0
+}
+
+func TestChoiceOfVoters(t *testing.T) {
+	for _, c := range []struct {
+		name          string
+		max           int
+		members, want string
+	}{
+		{"without zones all vote", 7, "x1L x2 x3 x4", "x1 x2 x3 x4"},
+		{"one node replaces a dead voter", 3, "x1L x2* x3*- x4 x5 x6", "x1 x2 x4"},
+		{"a far node doesn't", 3, "x1L x2* x3*- x4N", "x1 x2 x3"},
+		{"a voter gives up its vote", 7, "x1L x2* x3*N", "x1 x2"},
+		{"so does the leader", 3, "x1LN x2* x3* x4", "x2 x3 x4"},
+		{"and the only voter", 1, "x1LN x2", "x2"},
+		{"not while it is needed", 7, "x1L x2*- x3*N", "x1 x2 x3"},
+		{"not if no other node may vote", 7, "x1LN x2*N", "x1 x2"},
+		{"votes spread over zones", 3, "a1L a2* a3* b1 b2 c1", "a1 b1 c1"},
+		{"not while a voter is in doubt", 3, "a1L a2* b1*? c1", "a1 a2 b1"},
+		{"a dead zone's vote moves", 3, "a1L a2 b1* b2 c1*- c2-", "a1 a2 b1"},
+		{"in the zone if possible", 3, "a1L a2 b1* c1*- c2", "a1 b1 c2"},
+		{"no zone gets half of the votes", 7, "a1L a2* b1* c1*", "a1 b1 c1"},
+		{"seven of nine", 7, "a1L a2 a3 b1 b2 b3 c1 c2 c3", "a1 a2 a3 b1 b2 c1 c2"},
+		{"a cache doesn't vote", 7, "x1L x2* x3* x4C x5*C x6*C-", "x1 x2 x3"},
+		{"not even beside one node", 7, "x1L x2C", "x1"},
+		{"one breaks the tie of two nodes", 7, "x1L x2* x3C x4C", "x1 x2 x3"},
+		{"and of two zones", 7, "a1L a2 a3C b1 b2 c1C", "a1 a2 b1 b2 c1"},
+		{"another one if it is dead", 7, "x1L x2* x3*C- x4C", "x1 x2 x4"},
+		{"caches vote if no other node may", 7, "x1LC x2C x3C x4N", "x1 x2 x3"},
+	} {
+		if got := settle(t, parseMembers(c.members), c.max); got != c.want {
+			t.Errorf("%s: %s vote, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+// From any start, and after any failures, the voters settle. With three zones, each can then fail.
+func TestVotersSettleAndSurviveEachZone(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		text, zones := "a0L", map[string]bool{"a": true}
+		for i := range random.IntN(10) {
+			zone, marks := string(rune('a'+random.IntN(4))), []string{"", "", "", "C", "N"}[random.IntN(5)]
+			if marks == "" {
+				zones[zone] = true
+			}
+			text += fmt.Sprint(" ", zone, i+1, marks, []string{"", "*", "-", "*-"}[random.IntN(4)])
+		}
+		members, maxVoters := parseMembers(text), 3+random.IntN(5)
+		settle(t, members, maxVoters)
+		for i := range members {
+			members[i].alive, members[i].aliveFor, members[i].deadFor, members[i].caughtUp = true, time.Minute, 0, true
+		}
+		voters := settle(t, members, maxVoters)
+		for zone := range zones {
+			if len(zones) >= 3 && 2*strings.Count(voters, zone) >= len(strings.Fields(voters)) {
+				t.Fatalf("%s, at most %d voters: %s vote", text, maxVoters, voters)
+			}
+		}
+	}
+}
+
+// set changes a node's settings for its next start.
+func (m *testNode) set(edit func(*Config)) {
+	before := m.cfg
+	m.cfg = func(c *Config) {
+		if before != nil {
+			before(c)
+		}
+		edit(c)
+	}
+}
+
+func nonVoter(c *Config) { c.NonVoter = true }
+
+// waitVoters waits until the first node knows that exactly these nodes vote.
+func waitVoters(t *testing.T, want ...*testNode) {
+	t.Helper()
+	eventually(t, func() error {
+		got := votersOf(want[0].cluster.raft.Servers())
+		lacks := func(m *testNode) bool { return !slices.Contains(got, m.cluster.ID()) }
+		if len(got) != len(want) || slices.ContainsFunc(want, lacks) {
+			return fmt.Errorf("%v vote", got)
+		}
+		return nil
+	})
+}
+
+func TestNonVoterNeverVotesOrLeads(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).newNodes(3)
+		nodes[0].set(nonVoter)
+		nodes[2].set(nonVoter)
+		startAll(nodes...)
+		only := nodes[1].cluster
+		if _, index := only.raft.Committed(); index != 1 {
+			t.Errorf("the first configuration was changed at index %d", index)
+		}
+		time.Sleep(2 * voterDelay)
+		waitVoters(t, nodes[1])
+		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID()) == nil {
+			t.Error("the only voter gave up leadership")
+		}
+		nodes[1].stop()
+		nodes[1].set(nonVoter)
+		if err := nodes[1].open(); err == nil || !strings.Contains(err.Error(), "must vote") {
+			t.Errorf("the last voter starts with --voter=false: %v", err)
+		}
+	})
+}
+
+func TestOnlyVoterHandsOverAfterItsRestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) { c.MaxVoters = 1 }
+		nodes := h.startNodes(2)
+		first := leader(t, nodes)
+		first.mustPut("a", "1")
+		first.kill()
+		first.set(nonVoter)
+		startAll(first)
+		waitVoters(t, others(nodes, first)...)
+		first.mustGet("a", "1")
+	})
+}
+
+// Gossip takes the killed voter for alive. Without the vote of the restarted node, the cluster would stop.
+func TestNoDemotionThatLosesTheMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		ldr := leader(t, nodes)
+		rest := others(nodes, ldr)
+		rest[0].stop()
+		rest[0].set(nonVoter)
+		rest[1].kill()
+		startAll(rest[0])
+		time.Sleep(2 * voterDelay)
+		ldr = leader(t, nodes)
+		ldr.mustPut("a", "1")
+		startAll(rest[1])
+		waitVoters(t, others(nodes, rest[0])...)
+	})
+}
+
+func TestVoteReturnsToItsZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) { c.MaxVoters = 3 }
+		nodes := h.newNodes(4)
+		for i, zone := range []string{"a", "a", "b", "c"} {
+			nodes[i].set(func(c *Config) { c.Zone = zone })
+		}
+		startAll(nodes...)
+		nodes[3].kill()
+		waitVoters(t, nodes[:3]...)
+		startAll(nodes[3])
+		eventually(t, func() error {
+			voters := votersOf(nodes[2].cluster.raft.Servers())
+			if len(voters) != 3 || !slices.Contains(voters, nodes[2].cluster.ID()) ||
+				!slices.Contains(voters, nodes[3].cluster.ID()) {
+				return fmt.Errorf("%v vote", voters)
+			}
+			return nil
+		})
+	})
+}
+
+func TestSettingsThatCantBeMet(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		refused := func(m *testNode, want string, edit func(*Config)) {
+			t.Helper()
+			before := m.cfg
+			m.set(edit)
+			if err := m.open(); err == nil || !strings.Contains(err.Error(), want) {
+				t.Fatalf("got %v, want %q", err, want)
+			}
+			m.cfg = before
+		}
+		alone := h.newNode(nil)
+		for range 2 { // before and after it has formed its cluster
+			refused(alone, "no node could lead", nonVoter)
+			refused(alone, "no node would store", func(c *Config) { c.Capacity = 0 })
+			startAll(alone)
+			alone.stop()
+		}
+
+		pair := h.newNodes(2)
+		for _, m := range pair {
+			m.set(nonVoter)
+			m.start()
+		}
+		eventually(t, func() error {
+			if err := pair[0].cluster.JoinFault(); !strings.Contains(fmt.Sprint(err), "all nodes run with --voter=false") {
+				return fmt.Errorf("the fault is %v", err)
+			}
+			return nil
+		})
+		for _, m := range pair {
+			m.stop()
+			m.set(func(c *Config) { c.NonVoter = false })
+		}
+		startAll(pair...)
+		pair[0].mustPut("a", "1")
+		pair[0].mustGet("a", "1")
+		pair[0].stop()
+		refused(pair[0], "each blob needs 2", func(c *Config) { c.Capacity, c.Replicas = 0, 2 })
+		pair[0].set(func(c *Config) { c.Capacity = 0 })
+		startAll(pair[0])
+	})
+}

@@ -1,0 +1,36 @@
+package recovery
+
+import (
+	"testing"
+
+	"pier/cmd/pier/repair"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// The only voter has lost its state, and a cache that never votes has the other copy of it.
+func TestRecoverOnACache(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "--capacity=0 --voter=false")
+		storing, cache := c.Nodes[0], c.Nodes[1]
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(storing.Push(img))
+		c.Must(cache.Cluster().ReadIndex(t.Context()))
+		storing.Kill()
+		cache.Kill()
+		if s, err := repair.Recover(cache.Dir); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
+			t.Fatalf("recovered %+v: %v", s, err)
+		}
+		if cache.TryStart() == nil {
+			t.Fatal("it started alone, though it may neither vote nor store")
+		}
+		c.Must(repair.Rejoin(storing.Dir))
+		cache.Flags = ""
+		cache.Start()
+		c.WaitReady()
+		storing.Start()
+		c.WaitReady()
+		c.Whole(img)
+		c.Must(cache.Pull(img))
+	})
+}
