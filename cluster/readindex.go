@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"pier/cluster/raftnet"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -30,70 +28,15 @@ type reader struct {
 
 func newReader(n *node) *reader {
 	r := &reader{node: n}
-	r.reads = roundBatcher{tasks: &n.raft.Tasks, run: r.readRound}
-	r.confirms = roundBatcher{tasks: &n.raft.Tasks, run: r.confirmRound}
-	r.disks = roundBatcher{tasks: &n.raft.Tasks, run: func() (uint64, error) { return 0, n.checkSlowDisks() }}
+	r.reads = roundBatcher{tasks: &n.raft.Tasks, run: r.readRound, limit: maxRounds}
+	r.confirms = roundBatcher{tasks: &n.raft.Tasks, run: r.confirmRound, limit: maxRounds}
+	r.disks = roundBatcher{tasks: &n.raft.Tasks, run: func() (uint64, error) { return 0, n.checkSlowDisks() }, limit: 1}
 	return r
 }
 
 func (r *reader) register(mux *http.ServeMux) {
 	handle(mux, "index", r.serveIndex)
 	handle(mux, "term", r.serveTerm)
-}
-
-// roundBatcher answers many callers with one call of run, called a round. A caller waits for a round that begins after
-// its own call: the result of an earlier round may be too old.
-type roundBatcher struct {
-	tasks *raftnet.Tasks
-	run   func() (uint64, error) // bounded in time
-
-	mu      sync.Mutex
-	running bool
-	next    *round
-}
-
-type round struct {
-	done  chan struct{}
-	index uint64
-	err   error
-}
-
-func (b *roundBatcher) wait(ctx context.Context) (uint64, error) {
-	b.mu.Lock()
-	if b.next == nil {
-		b.next = &round{done: make(chan struct{})}
-	}
-	mine := b.next
-	if !b.running {
-		b.running = b.tasks.Go(b.runAll)
-	}
-	running := b.running
-	b.mu.Unlock()
-	if !running {
-		return 0, raft.ErrRaftShutdown
-	}
-	select {
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	case <-mine.done:
-		return mine.index, mine.err
-	}
-}
-
-// runAll runs rounds until no caller waits for one.
-func (b *roundBatcher) runAll() {
-	for {
-		b.mu.Lock()
-		now := b.next
-		b.next = nil
-		b.running = now != nil
-		b.mu.Unlock()
-		if now == nil {
-			return
-		}
-		now.index, now.err = b.run()
-		close(now.done)
-	}
 }
 
 // ReadIndex returns nil once the local state holds every command that any node had acknowledged before the call. It

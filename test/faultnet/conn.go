@@ -65,12 +65,12 @@ func (s *stream) take(p []byte, early bool) (n int) {
 }
 
 // put appends a copy of p. It arrives after the latency, and delay after the data before it.
-func (s *stream) put(p []byte, delay time.Duration) {
+func (s *stream) put(p []byte, latency, delay time.Duration) {
 	if !s.abandoned.IsZero() { // the data would stay on the heap, and tests measure that
 		s.unread += len(p)
 		return
 	}
-	arrives := time.Now().Add(Latency)
+	arrives := time.Now().Add(latency)
 	if len(s.segments) > 0 && s.segments[len(s.segments)-1].arrives.After(arrives) {
 		arrives = s.segments[len(s.segments)-1].arrives
 	}
@@ -130,7 +130,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 }
 
 func (n *Net) capacity(s *stream) int {
-	if n.faults.isFrozen(s.link) || n.faults.delay[s.link] > 0 {
+	if n.faults.isFrozen(s.link) || n.faults.delay[s.link] > 0 || n.faults.distance[s.link] > 0 {
 		return heldSize
 	}
 	return s.capacity
@@ -155,7 +155,7 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 			c.net.wait(&s.changed, nil, s.writeDeadline)
 		default:
 			part := p[n:min(n+room, len(p))]
-			s.put(part, c.net.faults.delay[s.link])
+			s.put(part, Latency+c.net.faults.distance[s.link], c.net.faults.delay[s.link])
 			if n += len(part); n == len(p) {
 				return n, nil
 			}

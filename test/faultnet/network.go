@@ -42,14 +42,14 @@ type Net struct {
 // faults has everything that Heal removes.
 type faults struct {
 	cut, refused    map[link]bool
-	delay           map[link]time.Duration
+	delay, distance map[link]time.Duration
 	blocked, frozen map[string]bool // by node
 }
 
 func noFaults() faults {
 	return faults{
 		cut: map[link]bool{}, refused: map[link]bool{}, delay: map[link]time.Duration{},
-		blocked: map[string]bool{}, frozen: map[string]bool{},
+		distance: map[link]time.Duration{}, blocked: map[string]bool{}, frozen: map[string]bool{},
 	}
 }
 
@@ -135,6 +135,11 @@ func (n *Net) Recorded() []Packet {
 // Delay makes a link slow for TCP: each write arrives d after the one before it.
 func (n *Net) Delay(from, to string, d time.Duration) {
 	n.change(func() { n.faults.delay[link{from, to}] = d })
+}
+
+// RoundTrip puts two nodes far apart: TCP data takes half of d longer in each direction, however much is on its way.
+func (n *Net) RoundTrip(a, b string, d time.Duration) {
+	n.change(func() { n.faults.distance[link{a, b}], n.faults.distance[link{b, a}] = d/2, d/2 })
 }
 
 // Freeze holds back all TCP data to and from a node until Thaw, as SIGSTOP would. UDP packets are lost.

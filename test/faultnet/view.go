@@ -97,7 +97,7 @@ func (v *View) Dial(ctx context.Context, address string) (net.Conn, error) {
 // cross takes the time that a dial needs on a link, and returns the link's fault.
 func (n *Net) cross(ctx context.Context, l link) error {
 	cut := n.faults.cut[l] || n.faults.cut[l.back()]
-	end := time.Now().Add(Latency + n.faults.delay[l])
+	end := time.Now().Add(Latency + n.faults.delay[l] + 2*n.faults.distance[l])
 	if cut {
 		end = time.Now().Add(time.Second)
 	}
