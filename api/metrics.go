@@ -13,6 +13,7 @@ import (
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/blobsync"
+	"pier/cluster"
 	"pier/fsm"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -29,6 +30,9 @@ type Figures struct {
 	Collection                           fsm.Collection
 	DiskWritable                         bool
 	DiskWaiting                          time.Duration
+	Zone                                 string
+	Capacity                             int64
+	Outlook                              cluster.Outlook
 }
 
 // metrics has its own Prometheus registry, since a process may run several nodes.
@@ -213,4 +217,5 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 	add("pier_log_dropped_total", "Lines of the log that its reader didn't take.", counter, float64(f.LostLogLines))
 	role := prometheus.NewDesc("pier_raft_role", "1 for the node's current role.", []string{"role"}, nil)
 	ch <- prometheus.MustNewConstMetric(role, gauge, 1, f.RaftRole)
+	collectPlacement(ch, f)
 }

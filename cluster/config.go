@@ -73,10 +73,12 @@ type CopyChecker interface {
 
 // Figures are statistics of a node's blobs and disk.
 type Figures struct {
-	Blobs, BlobsMissing, Bytes, DiskFree int64
-	MissingFor                           time.Duration // how long the oldest missing blob has been missing
-	Full                                 bool          // the disk has no room for pushes
-	DiskFault                            string        // why the disk takes no pushes although it has room
+	Blobs, BlobsMissing, Bytes, DiskFree         int64
+	MissingBytes, Surplus, Displaced, CacheBytes int64         // see blobsync.Stats
+	Room                                         int64         // free bytes less the reserve, plus CacheBytes
+	MissingFor                                   time.Duration // how long the oldest missing blob has been missing
+	Full                                         bool          // the disk has no room for pushes
+	DiskFault                                    string        // why the disk takes no pushes although it has room
 }
 
 // Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.
@@ -104,8 +106,8 @@ type Config struct {
 	Zone     string
 	Capacity int64
 	NonVoter bool
-	// Replicas is how many nodes hold each blob, or 0 for all. A node refuses to become a cache if fewer would be left.
-	Replicas int
+	// Replicas and WriteQuorum are those of placement.Settings. They decide what can fail.
+	Replicas, WriteQuorum int
 
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"pier/blobsync/placement"
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
@@ -21,8 +22,8 @@ type Status struct {
 	Term      uint64
 	Quorum    bool
 	Healthy   bool
-	CanFail   int // nodes that can fail before pushes stop
-	Nodes     []NodeStatus
+	Outlook
+	Nodes []NodeStatus
 }
 
 // NodeStatus describes one member. Version and the fields after Member are its own answer, or empty.
@@ -32,7 +33,8 @@ type NodeStatus struct {
 	Figures
 	Started   time.Time
 	NotVoting string // why a voter takes no part in elections
-	fit       bool   // the member answers, is ready, and may vote
+	answers   bool
+	fit       bool // the member answers, is ready, and may vote
 }
 
 // usualCopying is how long a node may lack a blob and still count as healthy: while clients push, some blobs are always
@@ -151,7 +153,7 @@ func (c *Cluster) Status(ctx context.Context) (Status, error) {
 	out.Nodes = make([]NodeStatus, len(members))
 	parallel(members, func(i int, m Member) { out.Nodes[i] = c.statusOf(ctx, m) })
 	out.Quorum = <-quorum
-	out.summarize()
+	out.summarize(c.cfg)
 	return out, nil
 }
 
@@ -170,7 +172,7 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 		}
 		return s
 	}
-	s.State, s.fit = gossip.Alive, r.Member
+	s.State, s.answers, s.fit = gossip.Alive, true, r.Member
 	if m.Role == "voter" {
 		s.NotVoting = r.NotVoting
 	}
@@ -178,30 +180,26 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 	return s
 }
 
-// summarize sets Healthy and CanFail from what the nodes have answered.
-func (s *Status) summarize() {
-	voters, fitVoters, fit := 0, 0, 0 // fit nodes can store layers
+// summarize sets Healthy and Outlook from what the nodes have answered.
+func (s *Status) summarize(cfg Config) {
+	var nodes []model.Node
+	health, free := make(map[model.NodeID]placement.Health), make(map[model.NodeID]int64)
 	var newest uint64
-	s.Healthy = s.Quorum && len(s.Nodes) > 0
+	voters, candidates := 0, 0
 	for _, n := range s.Nodes {
-		newest = max(newest, n.AppliedIndex)
-		if n.fit && n.takesPushes() {
-			fit++
+		nodes, newest = append(nodes, n.Node), max(newest, n.AppliedIndex)
+		if n.answers {
+			health[n.ID] = placement.Health{Serves: true, Stores: n.takesPushes(), Elects: n.fit}
+			free[n.ID] = n.Room
 		}
-		if n.Role != "nonvoter" {
+		if n.Votes {
 			voters++
-			if n.fit {
-				fitVoters++
-			}
+		}
+		if !n.NonVoter && n.Capacity > 0 {
+			candidates++
 		}
 	}
-	for _, n := range s.Nodes {
-		if !n.fit || !n.takesPushes() || n.behind(newest) {
-			s.Healthy = false
-		}
-	}
-	// A push needs a majority of the voters for its log entry, and of all nodes for its layers.
-	if s.CanFail = max(0, min(fitVoters-voters/2, fit-len(s.Nodes)/2)-1); s.CanFail == 0 && len(s.Nodes) > 2 {
-		s.Healthy = false
-	}
+	s.Outlook = newOutlook(nodes, cfg, health, free)
+	s.Healthy = s.Quorum && s.CanFail >= 0 && (voters >= 3 || candidates < 3) &&
+		!slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return !n.fit || !n.takesPushes() || n.behind(newest) })
 }

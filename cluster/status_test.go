@@ -6,6 +6,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 	"pier/test/bubble"
 )
 
@@ -30,8 +31,13 @@ func TestBehind(t *testing.T) {
 }
 
 func TestHealthyMeansOneNodeCanFail(t *testing.T) {
-	ready := func(role string) NodeStatus { return NodeStatus{Member: Member{Role: role}, fit: true} }
-	dead := NodeStatus{Member: Member{Role: "voter"}}
+	ready := func(role string) NodeStatus {
+		return NodeStatus{Member: Member{Role: role, Node: model.Node{Capacity: 1}}, answers: true, fit: true}
+	}
+	dead, deadNonvoter := ready("voter"), ready("nonvoter")
+	dead.answers, dead.fit, deadNonvoter.answers, deadNonvoter.fit = false, false, false, false
+	cache, deadCache := ready("nonvoter"), deadNonvoter
+	cache.Capacity, deadCache.Capacity = 0, 0
 	full := ready("voter")
 	full.Full = true
 	for name, c := range map[string]struct {
@@ -48,15 +54,19 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 		"one of five dead":  {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), ready("voter"), dead}, 1, false},
 		"one of three dead": {[]NodeStatus{ready("leader"), ready("voter"), dead}, 0, false},
 		"one disk is full":  {[]NodeStatus{ready("leader"), ready("voter"), full}, 0, false},
-		"two of four dead": {[]NodeStatus{ready("leader"), ready("voter"), dead, {Member: Member{Role: "nonvoter"}}}, 0,
-			false},
+		"two of four dead":  {[]NodeStatus{ready("leader"), ready("voter"), dead, deadNonvoter}, -1, false},
+		"two and a cache":   {[]NodeStatus{ready("leader"), ready("voter"), cache}, 0, true},
+		"caches are dead":   {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), deadCache, deadCache}, 1, false},
 		"a nonvoter is dead": {
-			[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), {Member: Member{Role: "nonvoter"}}}, 0, false,
+			[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), deadNonvoter}, 0, false,
 		},
 		"more than can vote": {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), ready("nonvoter")}, 1, true},
 	} {
 		s := Status{Quorum: true, Nodes: c.nodes}
-		if s.summarize(); s.CanFail != c.canFail || s.Healthy != c.healthy {
+		for i, n := range s.Nodes {
+			s.Nodes[i].ID, s.Nodes[i].Votes = model.NodeID(rune('a'+i)), n.Role != "nonvoter"
+		}
+		if s.summarize(Config{}); s.CanFail != c.canFail || s.Healthy != c.healthy {
 			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
 		}
 	}

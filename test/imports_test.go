@@ -46,12 +46,12 @@ var arrows = map[string][]string{
 	},
 	"cluster": {
 		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
-		"cluster/rotation",
+		"cluster/rotation", "blobsync/placement",
 	},
 	"blobsync": {"blobsync/placement", "blobsync/store"},
 	"api": {
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
-		"api/request", "api/ui", "blobsync", "fsm", "images", "images/mirror",
+		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
 		"images/webhook",
 	},
 	"images":           {"blobsync", "cluster", "fsm", "images/report", "images/signature"},

@@ -87,7 +87,9 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	var all sync.WaitGroup
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
 	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
-	all.Go(func() { own[2] = append(d.checkRotation(ctx, s), checkSilentMembers(status, nodes)...) })
+	all.Go(func() {
+		own[2] = slices.Concat(d.checkRotation(ctx, s), checkSilentMembers(status, nodes), checkPlacement(status))
+	})
 	all.Go(func() {
 		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
 	})

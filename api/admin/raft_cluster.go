@@ -50,19 +50,7 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	if c.Cluster.MembershipError() != nil { // the others refuse this node, so they would look dead
 		return client.Status{}, Conflict("this node was removed from its cluster; to use it again, %s", cluster.StartAnew)
 	}
-	out := client.Status{
-		ClusterID: s.ClusterID, Name: s.Name, Leader: string(s.Leader), Term: s.Term, Quorum: s.Quorum,
-		Healthy: s.Healthy, CanFail: s.CanFail, Nodes: make([]client.NodeStatus, 0, len(s.Nodes)),
-	}
-	for _, n := range s.Nodes {
-		out.Nodes = append(out.Nodes, client.NodeStatus{
-			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,
-			Draining: n.Draining, NotVoting: n.NotVoting,
-			AppliedIndex: n.AppliedIndex, Blobs: n.Blobs, BlobsMissing: n.BlobsMissing, Bytes: n.Bytes,
-			DiskFree: n.DiskFree, DiskFull: n.Full, DiskFault: n.DiskFault, Version: n.Version, Started: n.Started,
-		})
-	}
-	return out, nil
+	return describeCluster(s), nil
 }
 
 // Invite makes an invite for one node.

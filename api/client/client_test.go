@@ -30,9 +30,12 @@ func TestStatusShape(t *testing.T) {
 			BlobsMissing: 4, Bytes: 5, DiskFree: 6, Version: "v", Started: started,
 		}},
 	})
-	const want = `{"cluster_id":"c","name":"n","leader":"l","term":1,"quorum":true,"healthy":true,"can_fail":0,"nodes":[` +
+	const want = `{"cluster_id":"c","name":"n","leader":"l","term":1,"quorum":true,"healthy":true,` +
+		`"takes_pushes":false,"can_fail":0,"lacks_layers":false,"pulls_can_fail":0,"replicas":0,"write_quorum":0,` +
+		`"room":0,"nodes":[` +
 		`{"id":"i","name":"n","api":"a","cluster":"c","role":"leader","state":"alive","applied_index":2,"blobs":3,` +
-		`"blobs_missing":4,"bytes":5,"disk_free":6,"disk_full":false,"version":"v","started":"2026-01-02T03:04:05Z"}]}`
+		`"blobs_missing":4,"bytes":5,"disk_free":6,"disk_full":false,"version":"v","started":"2026-01-02T03:04:05Z",` +
+		`"capacity":0}]}`
 	if err != nil || string(got) != want {
 		t.Errorf("%s (%v), want %s", got, err, want)
 	}

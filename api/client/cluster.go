@@ -7,27 +7,64 @@ import (
 	"time"
 )
 
-// Status is the cluster as one node sees it. CanFail is how many nodes can fail before pushes stop.
+// Status is the cluster as one node sees it.
 type Status struct {
-	ClusterID string       `json:"cluster_id"`
-	Name      string       `json:"name"`
-	Leader    string       `json:"leader"`
-	Term      uint64       `json:"term"`
-	Quorum    bool         `json:"quorum"`
-	Healthy   bool         `json:"healthy"`
-	CanFail   int          `json:"can_fail"`
-	Nodes     []NodeStatus `json:"nodes"`
+	ClusterID    string `json:"cluster_id"`
+	Name         string `json:"name"`
+	Leader       string `json:"leader"`
+	Term         uint64 `json:"term"`
+	Quorum       bool   `json:"quorum"`
+	Healthy      bool   `json:"healthy"`
+	TakesPushes  bool   `json:"takes_pushes"`
+	CanFail      int    `json:"can_fail"`       // nodes that can fail before pushes stop
+	LacksLayers  bool   `json:"lacks_layers"`   // all holders of some layers may be down
+	PullsCanFail int    `json:"pulls_can_fail"` // nodes that can fail before pulls stop, once all layers are copied
+	Replicas     int    `json:"replicas"`       // nodes that hold each layer now
+	WriteQuorum  int    `json:"write_quorum"`   // copies that a push waits for
+	Room         int64  `json:"room"`           // bytes of layers that still fit, with all their copies
+	// MissingNodes is how many more nodes with a capacity the setting replicas needs. RefusesPushes says that the cluster
+	// takes no pushes until it has them.
+	MissingNodes  int          `json:"missing_nodes,omitempty"`
+	RefusesPushes bool         `json:"refuses_pushes,omitempty"`
+	Copying       *Copying     `json:"copying,omitempty"`
+	Zones         []ZoneStatus `json:"zones,omitempty"`
+	Nodes         []NodeStatus `json:"nodes"` // sorted by zone and name
 }
 
-// TakesPushes reports whether pushes work: there is a quorum, and most nodes are up and can write.
-func (s Status) TakesPushes() bool {
-	down := 0
+// Copying is the work that is left after pushes, or after a change of nodes, zones or capacities.
+type Copying struct {
+	Missing      int64 `json:"missing"` // copies to make
+	MissingBytes int64 `json:"missing_bytes"`
+	Surplus      int64 `json:"surplus"` // copies to remove afterwards
+	Percent      int   `json:"percent"` // of all copies that are in place
+}
+
+// ZoneStatus is a named zone. PushesSurvive and PullsSurvive say what goes on working if all its nodes fail. Limits
+// says that its capacity keeps the other zones from being filled.
+type ZoneStatus struct {
+	Name          string `json:"name"`
+	Nodes         int    `json:"nodes"`
+	Capacity      int64  `json:"capacity"`
+	PushesSurvive bool   `json:"pushes_survive"`
+	PullsSurvive  bool   `json:"pulls_survive"`
+	Limits        bool   `json:"limits,omitempty"`
+}
+
+// HasOneCopy reports whether a push is acknowledged with one copy, although several nodes could store it.
+func (s Status) HasOneCopy() bool {
+	storing := 0
 	for _, n := range s.Nodes {
-		if n.State != "alive" || n.DiskFull || n.DiskFault != "" {
-			down++
+		if n.Capacity > 0 {
+			storing++
 		}
 	}
-	return s.Quorum && 2*down < len(s.Nodes)
+	return s.WriteQuorum == 1 && storing > 1
+}
+
+// UsesCapacities reports whether the nodes' capacities are worth showing: there are zones or caches, or nodes hold only
+// a share of the layers.
+func (s Status) UsesCapacities() bool {
+	return len(s.Zones) > 0 || s.Replicas > 0 && s.Replicas < len(s.Nodes)
 }
 
 // NodeStatus is one member. Role is leader, voter or nonvoter; State is alive, suspect, dead or left. Bytes is the size
@@ -51,6 +88,13 @@ type NodeStatus struct {
 	DiskFault    string    `json:"disk_fault,omitempty"`
 	Version      string    `json:"version"`
 	Started      time.Time `json:"started"`
+	Zone         string    `json:"zone,omitempty"`
+	Capacity     int64     `json:"capacity"`              // its weight in placement, in bytes; 0 for a cache
+	NeverVotes   bool      `json:"never_votes,omitempty"` // it runs with --voter=false
+	MissingBytes int64     `json:"missing_bytes,omitempty"`
+	Surplus      int64     `json:"surplus,omitempty"`     // blobs that wait here until their holders have them
+	Displaced    int64     `json:"displaced,omitempty"`   // blobs that other nodes keep because this one has no room
+	CacheBytes   int64     `json:"cache_bytes,omitempty"` // of blobs that it keeps only for its clients
 }
 
 // InviteRequest asks for an invite that is valid for TTL, such as 30m or 7d; an hour if empty.

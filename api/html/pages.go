@@ -207,6 +207,10 @@ type Node struct {
 	Free                   int64 // bytes
 	Full                   bool
 	Started                time.Time
+	Zone                   string
+	Capacity, Cached       int64 // bytes; a cache has no capacity
+	Blobs, Displaced       int64
+	NeverVotes             bool
 }
 
 // Runs reports whether the node answers.
@@ -214,7 +218,8 @@ func (n Node) Runs() bool { return n.State != "down" && n.State != "left" }
 
 // Problem is what is wrong with the cluster. Only visitors that may see the page Cluster get the names of nodes.
 type Problem struct {
-	NoPushes bool
+	NoPushes    bool
+	LacksLayers bool // all holders of some layers may be down
 	// These have the nodes that don't answer, can't write to their disks, and don't vote.
 	Down, Unwritable, NotVoting []string
 }
@@ -225,11 +230,15 @@ func (p Problem) HasNodes() bool { return len(p.Down)+len(p.Unwritable)+len(p.No
 // Finding is what a check found, and what to do about it.
 type Finding struct{ Node, Level, Message, Remedy string }
 
-// Cluster is the page about the nodes. CanFail is how many of them can fail before pushes stop.
+// Cluster is the page about the nodes. Most fields are those of client.Status.
 type Cluster struct {
-	TakesPushes bool
-	CanFail     int
-	Nodes       []Node
+	TakesPushes, RefusesPushes, LacksLayers       bool
+	CanFail, PullsCanFail, MissingNodes, Replicas int
+	OneCopy, UsesCapacities                       bool
+	Room                                          int64
+	Copying                                       *Copying
+	Zones                                         []Zone
+	Nodes                                         []Node
 	// MayCheck says that the visitor may run the checks of `pier doctor`, and Checked that they ran. Passed counts the
 	// checks that found no fault.
 	MayCheck, Checked bool

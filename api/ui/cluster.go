@@ -24,14 +24,8 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 		return nil, err
 	}
 	p.health.note(status)
-	out := html.Cluster{TakesPushes: status.TakesPushes(), CanFail: status.CanFail, MayCheck: s.MayMonitor()}
-	for _, n := range status.Nodes {
-		out.Nodes = append(out.Nodes, html.Node{
-			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",
-			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
-			NotVoting: n.NotVoting,
-		})
-	}
+	out := p.describe(status)
+	out.MayCheck = s.MayMonitor()
 	if s.IsAdmin() && s.Stale == nil {
 		// The page must show the nodes even if this call fails, as it does without a majority.
 		invites, _ := admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
@@ -52,6 +46,26 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 		out.Findings = append(out.Findings, html.Finding{Node: f.Node, Level: f.Level, Message: f.Message, Remedy: f.Remedy})
 	}
 	return out, err
+}
+
+func (p clusterPage) describe(s client.Status) html.Cluster {
+	out := html.Cluster{
+		TakesPushes: s.TakesPushes, CanFail: s.CanFail, LacksLayers: s.LacksLayers, PullsCanFail: s.PullsCanFail,
+		RefusesPushes: s.RefusesPushes, MissingNodes: s.MissingNodes, OneCopy: s.HasOneCopy(),
+		Room: s.Room, Replicas: s.Replicas, UsesCapacities: s.UsesCapacities(), Copying: (*html.Copying)(s.Copying),
+	}
+	for _, z := range s.Zones {
+		out.Zones = append(out.Zones, html.Zone{Name: z.Name, PushesSurvive: z.PushesSurvive, PullsSurvive: z.PullsSurvive})
+	}
+	for _, n := range s.Nodes {
+		out.Nodes = append(out.Nodes, html.Node{
+			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",
+			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
+			NotVoting: n.NotVoting, Zone: n.Zone, Capacity: n.Capacity, NeverVotes: n.NeverVotes,
+			Blobs: n.Blobs, Displaced: n.Displaced, Cached: n.CacheBytes,
+		})
+	}
+	return out
 }
 
 func stateOf(n client.NodeStatus) string {

@@ -31,7 +31,7 @@ func (h *healthCache) isDue() bool {
 }
 
 func (h *healthCache) note(status client.Status) {
-	p := html.Problem{NoPushes: len(status.Nodes) > 0 && !status.TakesPushes()}
+	p := html.Problem{NoPushes: len(status.Nodes) > 0 && !status.TakesPushes, LacksLayers: status.LacksLayers}
 	for _, n := range status.Nodes {
 		switch {
 		case n.State != "alive":

@@ -349,7 +349,7 @@ func TestPageOfCluster(t *testing.T) {
 type threeNodes struct{ apitest.NoCluster }
 
 func (threeNodes) Status(context.Context) (client.Status, error) {
-	return client.Status{Quorum: true, CanFail: 1, Nodes: []client.NodeStatus{
+	return client.Status{Quorum: true, TakesPushes: true, CanFail: 1, Nodes: []client.NodeStatus{
 		{ID: "node-0", Name: "oak", Role: "leader", State: "alive"}, {ID: "b", Name: "elm", State: "alive", BlobsMissing: 7},
 		{ID: "c", Name: "fir", State: "dead"},
 	}}, nil

@@ -233,7 +233,7 @@ type brokenCluster struct {
 }
 
 func (c brokenCluster) Status(context.Context) (client.Status, error) {
-	return client.Status{Quorum: true, Nodes: *c.nodes}, nil
+	return client.Status{Quorum: true, TakesPushes: !(*c.nodes)[2].DiskFull, Nodes: *c.nodes}, nil
 }
 
 func TestProblemIsOnEveryPage(t *testing.T) {

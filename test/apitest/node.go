@@ -283,7 +283,7 @@ func (p statePeers) Nodes() []model.Node {
 	}
 	var out []model.Node
 	for _, n := range nodes {
-		out = append(out, model.Node{ID: n.ID, Up: true})
+		out = append(out, model.Node{ID: n.ID, Capacity: 1, Up: true})
 	}
 	return out
 }

@@ -87,6 +87,7 @@ func examples() []example {
 		{"token", html.Secret{Name: "mira", Secret: "pier_JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Token: "laptop"}, nil},
 		{"secret", html.Secret{Name: "ci-docs", Secret: "JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Robot: true}, nil},
 		{"cluster", cluster(), nil},
+		{"cluster-zones", zonedCluster(), nil},
 		{"cluster-minority", html.Cluster{Nodes: []html.Node{
 			{Name: "alder", State: "down"}, {Name: "birch", State: "down"},
 			{Name: "cedar", State: "up", Self: true, Address: "cedar:5000", Version: "0.9.0", Free: 411 << 30, Started: ago(
@@ -358,6 +359,7 @@ func cluster() html.Cluster {
 		})
 	}
 	c.Nodes[3].State, c.Nodes[3].Missing, c.Nodes[3].Started = "behind", 1238, ago(6*time.Minute)
+	c.PullsCanFail, c.Replicas, c.Room = 4, 5, 11<<30
 	c.Nodes[4].Free = 31 << 30
 	c.Invites = []html.Invite{{ID: "3f227cd1404b", By: "mira", Expires: time.Now().Add(time.Hour)}}
 	return c

@@ -1,8 +1,15 @@
 package promises
 
 import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"pier/api/client"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -20,6 +27,115 @@ func TestNodesKnowEachOthersSettings(t *testing.T) {
 			if !right[n.Name] {
 				t.Errorf("n1 knows %+v", n)
 			}
+		}
+	})
+}
+
+// status returns the status as the first node sees it.
+func status(c *harness.Cluster) client.Status {
+	s, err := client.GetStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+	c.Must(err)
+	return s
+}
+
+// wantWarnings waits until the findings of `pier doctor` about placement are exactly the wanted checks.
+func wantWarnings(c *harness.Cluster, want ...string) {
+	c.T.Helper()
+	c.Eventually(fmt.Sprint("doctor finds ", want), func() bool {
+		found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+		var got []string
+		for _, f := range found {
+			if slices.Contains([]string{"zone", "zones", "zone-capacity", "capacity", "replicas"}, f.Check) {
+				got = append(got, f.Check)
+			}
+		}
+		slices.Sort(got)
+		return err == nil && slices.Equal(got, want)
+	})
+}
+
+func TestStatusOfZones(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=3 --capacity=10MB",
+			"--zone=c", "--zone=b", "--zone=a", "--zone=office --capacity=0 --voter=false")
+		cache := c.Nodes[3]
+		wantWarnings(c)
+		cache.Kill()
+		s := status(c)
+		zone := client.ZoneStatus{Name: "a", Nodes: 1, Capacity: 10e6, PushesSurvive: true, PullsSurvive: true}
+		if !s.TakesPushes || s.CanFail != 1 || s.PullsCanFail != 2 || s.Room <= 0 || s.Zones[0] != zone ||
+			s.Nodes[0].Name != "n3" || !s.Nodes[3].NeverVotes {
+			t.Errorf("without the cache: %+v", s)
+		}
+		metrics, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/metrics", nil)
+		c.Must(err)
+		for _, line := range []string{
+			`pier_zone_info{zone="c"} 1`, "pier_capacity_bytes 1e+07", `pier_tolerated_node_failures{operation="pull"} 2`,
+			`pier_zone_failure_tolerated{operation="push",zone="b"} 1`, "pier_cache_bytes 0",
+		} {
+			if !strings.Contains(string(metrics), line+"\n") {
+				t.Errorf("no metric %s", line)
+			}
+		}
+		page, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/-/cluster", nil)
+		c.Must(err)
+		for _, text := range []string{"If it fails, pushes and pulls work.", "never votes", "2 of 4 nodes can fail"} {
+			if !strings.Contains(string(page), text) {
+				t.Errorf("the page lacks %q", text)
+			}
+		}
+
+		restart := func(x *harness.Node, flags string) {
+			x.Stop()
+			x.Flags = flags
+			x.Start()
+			c.WaitReady()
+		}
+		restart(cache, "--replicas=3 --capacity=0 --voter=false")
+		restart(c.Nodes[2], "--replicas=3 --zone=b --capacity=1EiB")
+		wantWarnings(c, "capacity", "zone", "zones")
+		restart(c.Nodes[0], "--replicas=2 --zone=c --capacity=1MB")
+		wantWarnings(c, "capacity", "zone", "zone-capacity", "zones")
+		restart(c.Nodes[0], "--replicas=4 --zone=c")
+		if s := status(c); s.TakesPushes || s.Healthy || !s.RefusesPushes || s.MissingNodes != 1 {
+			t.Errorf("with too few nodes: %+v", s)
+		}
+		wantWarnings(c, "capacity", "replicas", "zone")
+	})
+}
+
+// P21: an acknowledged push survives the loss of any zone, disks included.
+func TestPushSurvivesItsZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=a", "--zone=b", "--zone=b", "--zone=c", "--zone=c")
+		var pushed []harness.Image
+		for zone := range slices.Chunk(c.Nodes, 2) {
+			others := slices.DeleteFunc(slices.Clone(c.Nodes), func(x *harness.Node) bool { return slices.Contains(zone, x) })
+			for _, x := range others { // so that copies inside the zone would be the first ones
+				c.Net.RoundTrip(x.Name, zone[0].Name, 100*time.Millisecond)
+				c.Net.RoundTrip(x.Name, zone[1].Name, 100*time.Millisecond)
+			}
+			img := harness.NewImage("team/app", zone[0].Name, slices.Repeat([]int{2000}, 12)...)
+			c.Must(zone[0].PushPatiently(img))
+			var killed sync.WaitGroup
+			for _, x := range zone {
+				killed.Go(x.Kill)
+			}
+			killed.Wait()
+			c.Net.Heal()
+			pushed = append(pushed, img)
+			for _, img := range pushed {
+				c.Eventually("another zone serves "+img.Tag, func() bool { return others[0].Pull(img) == nil })
+			}
+			for _, x := range zone {
+				x.Wipe()
+				x.Start()
+			}
+			c.WaitReady()
+			c.Within(time.Minute, "the zone is replaced", func() bool {
+				s := status(c)
+				return s.Healthy && len(s.Nodes) == 6 && s.Copying == nil && s.CanFail == 2
+			})
 		}
 	})
 }

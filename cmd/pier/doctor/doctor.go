@@ -41,6 +41,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkLog(), d.checkVoters(), d.checkNames(ctx),
 		d.checkRotation(), checkMode("data-directory", d.Config.DataDir), checkMode("blob-directory", d.Config.BlobDir),
 		d.checkWrites(ctx), d.checkDisk(), d.checkDataDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
+		d.checkCapacity(),
 	}
 	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply
 }

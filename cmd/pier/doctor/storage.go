@@ -83,6 +83,17 @@ func (d *Doctor) checkDataDisk() client.Finding {
 	}
 }
 
+func (d *Doctor) checkCapacity() client.Finding {
+	u, err := d.BlobSpace.Usage()
+	if err != nil || d.Config.Capacity.Bytes <= u.Size {
+		return client.Finding{}
+	}
+	return client.Warning("capacity",
+		fmt.Sprintf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
+			d.Config.Capacity.String(), humanize.IBytes(uint64(u.Size))),
+		"lower the setting capacity, or remove it")
+}
+
 func (d *Doctor) checkDisk() client.Finding {
 	const check = "disk"
 	u, err := d.BlobSpace.Usage()

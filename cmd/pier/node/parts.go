@@ -54,7 +54,8 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets,
 		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
-		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter, Replicas: p.cfg.Replicas,
+		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter,
+		Replicas: p.cfg.Replicas, WriteQuorum: p.cfg.WriteQuorum,
 		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
 		Disk: p.disks.data.disk, Fatal: n.end, MakeRoom: p.disks.data.space.MakeRoom, Logger: p.opts.Logger,
 	}
@@ -165,6 +166,10 @@ func (p *parts) clusterFigures() cluster.Figures {
 	f := p.blobs.Stats()
 	out := cluster.Figures{
 		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
+		MissingBytes: f.MissingBytes, Surplus: f.Surplus, Displaced: f.Displaced, CacheBytes: f.CacheBytes,
+	}
+	if usage, err := p.disks.blobs.space.Usage(); err == nil {
+		out.Room = max(0, usage.Free-usage.Reserve+f.CacheBytes)
 	}
 	if err := p.blobs.CheckDisks(context.Background()); errors.Is(err, disk.ErrNoSpace) {
 		out.Full = true
@@ -178,7 +183,7 @@ func (p *parts) clusterFigures() cluster.Figures {
 func (p *parts) apiFigures() api.Figures {
 	f := p.blobs.Stats()
 	// If every node holds all blobs, the state has the exact number. The disk also has blobs that were deleted lately.
-	if counts, err := p.state.Counts(); err == nil && p.cfg.Replicas == 0 {
+	if counts, err := p.state.Counts(); err == nil && p.cfg.Replicas == 0 && p.disks.capacity > 0 {
 		f.Wanted = int64(counts.Blobs)
 	}
 	collection, _ := p.state.Collection() // zero if the state can't be read
@@ -190,5 +195,8 @@ func (p *parts) apiFigures() api.Figures {
 		DiskWritable:    p.blobs.Fault() == nil,
 		DiskWaiting:     max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
 		LostLogLines:    p.opts.LostLogLines(),
+		Zone:            p.cfg.Zone,
+		Capacity:        p.disks.capacity,
+		Outlook:         p.cluster.LocalOutlook(),
 	}
 }

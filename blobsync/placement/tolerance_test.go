@@ -1,0 +1,135 @@
+package placement
+
+import (
+	"fmt"
+	"math/bits"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+)
+
+// smallLayout returns up to six nodes of all kinds. Their capacities are equal, so that all holders occur.
+func smallLayout(random *rand.Rand) *Layout {
+	nodes := make([]model.Node, 1+random.IntN(6))
+	for i := range nodes {
+		nodes[i] = model.Node{
+			ID: model.NodeID(fmt.Sprint(i)), Zone: []string{"", "a", "a", "b", "b", "c"}[random.IntN(6)],
+			Capacity: min(1, random.Int64N(6)), Votes: i == 0 || random.IntN(4) > 0, Away: random.IntN(12) == 0,
+		}
+	}
+	return New(nodes, Settings{Replicas: random.IntN(5), WriteQuorum: max(0, random.IntN(6)-3)})
+}
+
+// holderSets returns the holders of many blobs, each set once.
+func holderSets(l *Layout) (sets [][]model.NodeID) {
+	for i := range 400 {
+		set := slices.Sorted(slices.Values(l.Holders(digest.Digest(fmt.Sprint(i)))))
+		if !slices.ContainsFunc(sets, func(known []model.NodeID) bool { return slices.Equal(known, set) }) {
+			sets = append(sets, set)
+		}
+	}
+	return sets
+}
+
+// tryAllFailures finds the Tolerance by failing each subset of the nodes, and always the given zone.
+func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]Health, zone string) Tolerance {
+	nodes := l.Nodes()
+	out := Tolerance{len(nodes), len(nodes)}
+	for failed := range uint(1) << len(nodes) {
+		var serving, storing []model.NodeID
+		lead := 0
+		for i, n := range nodes {
+			h := health[n.ID]
+			if failed>>i&1 == 1 || n.Zone == zone {
+				h = Health{}
+			}
+			if h.Serves {
+				serving = append(serving, n.ID)
+			}
+			if h.Stores {
+				storing = append(storing, n.ID)
+			}
+			if n.Votes && h.Elects {
+				lead++
+			} else if n.Votes {
+				lead--
+			}
+		}
+		if lead <= 0 || !l.Durable(storing) {
+			out.Pushes = min(out.Pushes, bits.OnesCount(failed)-1)
+		}
+		for _, set := range sets {
+			if !slices.ContainsFunc(set, func(id model.NodeID) bool { return slices.Contains(serving, id) }) {
+				out.Pulls = min(out.Pulls, bits.OnesCount(failed)-1)
+			}
+		}
+	}
+	return out
+}
+
+func TestToleranceAgainstAllFailures(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 5))
+	for range 600 {
+		l := smallLayout(random)
+		sets, health := holderSets(l), map[model.NodeID]Health{}
+		for _, n := range l.Nodes() {
+			if random.IntN(8) > 0 {
+				health[n.ID] = Health{Serves: true, Stores: random.IntN(10) > 0, Elects: random.IntN(10) > 0}
+			}
+		}
+		for zone, got := range map[string]Tolerance{"none": l.Tolerance(health), "a": l.ToleranceWithout("a", health)} {
+			if want := tryAllFailures(l, sets, health, zone); got != want {
+				t.Fatalf("%+v, %+v, %+v, without zone %s: %+v, want %+v", l.Nodes(), l.settings, health, zone, got, want)
+			}
+		}
+	}
+}
+
+// mostBlobs tries all ways to place blobs of one byte on the sets.
+func mostBlobs(sets [][]model.NodeID, free map[model.NodeID]int64) int64 {
+	if len(sets) == 0 {
+		return 0
+	}
+	most := mostBlobs(sets[1:], free)
+	if !slices.ContainsFunc(sets[0], func(id model.NodeID) bool { return free[id] == 0 }) {
+		for _, id := range sets[0] {
+			free[id]--
+			defer func() { free[id]++ }()
+		}
+		most = max(most, 1+mostBlobs(sets, free))
+	}
+	return most
+}
+
+func TestRoomAgainstAllPlacements(t *testing.T) {
+	random := rand.New(rand.NewPCG(8, 13))
+	for range 300 {
+		l, free := smallLayout(random), map[model.NodeID]int64{}
+		for _, n := range l.Nodes() {
+			free[n.ID] = random.Int64N(4)
+		}
+		if got, want := l.Room(free), mostBlobs(holderSets(l), free); got != want {
+			t.Fatalf("%+v, %+v, %v: room for %d, want %d", l.Nodes(), l.settings, free, got, want)
+		}
+	}
+}
+
+func TestLimitingZone(t *testing.T) {
+	for _, c := range []struct {
+		replicas int
+		last     int64 // the capacity of zone c
+		want     string
+	}{{3, 200, ""}, {3, 170, ""}, {3, 100, "c"}, {2, 100, ""}, {0, 10, ""}} {
+		nodes := []model.Node{{ID: "c", Zone: "c", Capacity: c.last}}
+		for _, id := range []model.NodeID{"a1", "a2", "b1", "b2"} {
+			nodes = append(nodes, model.Node{ID: id, Zone: string(id[:1]), Capacity: 100})
+		}
+		if got := New(nodes, Settings{Replicas: c.replicas}).LimitingZone(); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/internal/model"
+)
+
+func newStatus(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show the nodes and whether the cluster is healthy", Args: cobra.NoArgs,
+		Long:    "Exit code: 0 healthy, 3 degraded, 4 no quorum, 1 no answer.",
+		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := call(cmd, o, client.GetStatus, client.None{}, printStatus)
+			return exitUnless(s.Healthy, exitDegraded, exitUnless(s.Quorum, exitNoQuorum, err))
+		},
+	}
+}
+
+func printStatus(w io.Writer, s client.Status) {
+	if len(s.Nodes) == 0 {
+		fmt.Fprintln(w, "no cluster yet: `pier doctor` says what this node waits for")
+		return
+	}
+	health := "healthy"
+	switch {
+	case !s.Quorum && s.LacksLayers:
+		health = "NO QUORUM: tags may be old, and pushes fail"
+	case !s.Quorum:
+		health = "NO QUORUM: pulls work but tags may be old, and pushes fail"
+	case !s.Healthy:
+		health = "degraded"
+	}
+	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
+	for _, n := range s.Nodes {
+		if n.DiskFault != "" {
+			fmt.Fprintf(w, "%s takes no pushes: %s\n", n.Name, n.DiskFault)
+		}
+		if n.NotVoting != "" {
+			fmt.Fprintf(w, "%s does not vote: %s\n", cmp.Or(n.Name, n.ID), n.NotVoting)
+		}
+	}
+	printTolerance(w, s)
+	printCopies(w, s)
+	printZones(w, s.Zones)
+	printNodes(w, s)
+}
+
+func printTolerance(w io.Writer, s client.Status) {
+	switch {
+	case s.RefusesPushes:
+		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n", counted(s.MissingNodes, "node"))
+	case s.TakesPushes && !s.LacksLayers:
+		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop, and %d before pulls stop\n",
+			s.CanFail, len(s.Nodes), s.PullsCanFail)
+		return
+	case s.TakesPushes:
+		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
+	case s.Quorum:
+		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
+	case !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" }):
+		fmt.Fprintln(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`")
+	default:
+		fmt.Fprintln(w, model.MajorityRemedy)
+	}
+	if s.LacksLayers {
+		fmt.Fprintln(w, "some pulls may fail: all nodes that hold a layer can be among those that are down")
+	} else {
+		fmt.Fprintf(w, "%d of %d nodes can fail before pulls stop\n", s.PullsCanFail, len(s.Nodes))
+	}
+}
+
+func printCopies(w io.Writer, s client.Status) {
+	if s.TakesPushes {
+		fmt.Fprintf(w, "room for %s more, with %s of each layer\n", size(s.Room), english.Plural(s.Replicas, "copy", ""))
+	}
+	if s.MissingNodes > 0 && !s.RefusesPushes {
+		fmt.Fprintf(w, "layers have fewer copies than --replicas asks for: add %s\n", counted(s.MissingNodes, "node"))
+	}
+	if s.HasOneCopy() {
+		fmt.Fprintln(w, "a push waits for only one copy, so an acknowledged push may not survive the loss of a node or zone")
+	}
+	if m := s.Copying; m != nil {
+		fmt.Fprintf(w, "copying layers: %d%% in place, %d to fetch (%s), %d to hand over\n",
+			m.Percent, m.Missing, size(m.MissingBytes), m.Surplus)
+		if m.Missing > 0 {
+			fmt.Fprintln(w, "until that ends, pulls may survive fewer failures")
+		}
+	}
+	for _, n := range s.Nodes {
+		if n.Displaced > 0 {
+			fmt.Fprintf(w, "other nodes keep %s for %s, which has no room\n", counted(int(n.Displaced), "blob"), n.Name)
+		}
+	}
+}
+
+func printZones(w io.Writer, zones []client.ZoneStatus) {
+	if len(zones) == 0 {
+		return
+	}
+	verbs := map[bool]string{true: "work", false: "STOP"}
+	fmt.Fprintln(w, "\nZONE\tNODES\tCAPACITY\tIF IT FAILS")
+	for _, z := range zones {
+		fmt.Fprintf(w, "%s\t%d\t%s\tpushes %s, pulls %s\n",
+			z.Name, z.Nodes, capacity(z.Capacity), verbs[z.PushesSurvive], verbs[z.PullsSurvive])
+	}
+}
+
+func capacity(bytes int64) string {
+	if bytes == 0 {
+		return "cache"
+	}
+	return size(bytes)
+}
+
+// printNodes leaves out the columns that a cluster of equal nodes doesn't need.
+func printNodes(w io.Writer, s client.Status) {
+	row := func(zone, before, placement, after string) {
+		if len(s.Zones) > 0 {
+			before = zone + "\t" + before
+		}
+		if s.UsesCapacities() {
+			before += "\t" + placement
+		}
+		fmt.Fprintf(w, "%s\t%s\n", before, after)
+	}
+	fmt.Fprintln(w)
+	row("ZONE", "NAME\tROLE\tSTATE\tAPPLIED\tBLOBS\tMISSING\tSIZE", "CACHED\tCAPACITY", "FREE\tAPI\tCLUSTER\tVERSION\tID")
+	for _, n := range s.Nodes {
+		if n.Draining {
+			n.State += ", draining"
+		}
+		if n.NeverVotes && n.Role == "nonvoter" {
+			n.Role = "never votes"
+		}
+		free := size(n.DiskFree)
+		if n.DiskFull {
+			free = "FULL"
+		} else if n.DiskFault != "" {
+			free = "FAULT"
+		}
+		row(cmp.Or(n.Zone, "-"),
+			fmt.Sprintf("%s\t%s\t%s\t%d\t%d\t%d\t%s", n.Name, n.Role, n.State, n.AppliedIndex, n.Blobs, n.BlobsMissing,
+				size(n.Bytes)),
+			size(n.CacheBytes)+"\t"+capacity(n.Capacity),
+			strings.Join([]string{free, n.API, n.Cluster, n.Version, n.ID}, "\t"))
+	}
+}
