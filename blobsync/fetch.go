@@ -272,6 +272,9 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 			f.distrustSource(d.blob)
 		}
 	}
+	if err != nil && isUnlinked(d.blob) && d.partial.Size() < largeBlob {
+		d.partial.Discard() // it may be the upstream's error page, which would break the next client's pull
+	}
 	f.mu.Lock()
 	d.partial.End(err) // under the lock, since the next download of this blob continues with the hash that End keeps
 	delete(f.downloads, d.blob.Digest)

@@ -82,13 +82,13 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 	return fmt.Errorf("send a blob: %w", err)
 }
 
-// sendBlob sends a whole blob. It calls stored before the last byte, unless stored is nil.
+// sendBlob sends a whole blob. It calls stored before the last byte or after a failure, unless stored is nil.
 func sendBlob(w io.Writer, src *blobsync.Reader, size int64, stored func()) error {
 	if stored != nil && size > 0 {
-		if _, err := src.Send(w, size-1); err != nil {
+		_, err := src.Send(w, size-1)
+		if stored(); err != nil {
 			return err
 		}
-		stored()
 		size = 1
 	}
 	_, err := src.Send(w, size)

@@ -173,6 +173,9 @@ func (p *Partial) Flush() error {
 	return nil
 }
 
+// Discard removes the bytes, so that the next download begins from the start. Call it before End.
+func (p *Partial) Discard() { _ = p.discard(nil) }
+
 // discard removes the bytes because of err, and returns err. The next download begins from the start.
 func (p *Partial) discard(err error) error {
 	p.removed = true

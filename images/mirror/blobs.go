@@ -20,6 +20,9 @@ const (
 	smallBlob = 256 << 10
 	// linkWait is how long the last byte of a blob waits until the state has the blob.
 	linkWait = 2 * time.Second
+	// retryWait is how long a client waits for the result of a download if the one before it has failed. If this one
+	// fails too, the client learns the reason from an error.
+	retryWait = 2 * time.Second
 	// blobsAtOnce is how many blobs of one image are fetched at a time, besides those that clients ask for.
 	blobsAtOnce = 3
 )
@@ -58,7 +61,8 @@ func (c *Copy) statRemote(ctx context.Context, d digest.Digest) (model.Blob, err
 
 // Open opens a blob that Stat has returned. If only the upstream has it, the client follows its download, and the rest
 // of its image is fetched too. Unless stored is nil, call it before the client gets the last byte: it waits a moment
-// until the blob is in the state, so that a finished pull needs the upstream no more.
+// until the blob is in the state, so that a finished pull needs the upstream no more. Call it also before you break the
+// connection after a failed read, so that the failure is known when the client tries again.
 func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error) {
 	blobs := c.m.cfg.Images.Blobs
 	if b.CopyIn == "" {
@@ -76,6 +80,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		return nil, nil, err
 	}
 	c.upstream.health.count(known, b.Size)
+	_, _, failedBefore := cached[bool](c.upstream.answers, c.key("failed", b.Digest))
 	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
 	c.prefetch(b.Digest)
 	if known || b.Size <= smallBlob {
@@ -86,13 +91,13 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 			return nil, nil, err
 		}
 		b.CopyIn = string(c.name) // it can be evicted, or the nodes that have it can be down
+	} else if failedBefore {
+		if err := fill.failureWithin(ctx, retryWait); err != nil {
+			return nil, nil, err
+		}
 	}
 	r, err = blobs.Open(ctx, b, ranges)
-	return r, func() {
-		ctx, cancel := context.WithTimeout(ctx, linkWait)
-		defer cancel()
-		_ = fill.wait(ctx)
-	}, c.explain(b.Digest, err)
+	return r, func() { _ = fill.failureWithin(ctx, linkWait) }, c.explain(b.Digest, err)
 }
 
 // prepare checks that a blob of the upstream may be stored, and makes room for it. It reports whether the cluster has
@@ -125,8 +130,8 @@ func (c *Copy) fill(ctx context.Context, b model.Blob) error {
 	return c.propose(ctx, 0, cmd)
 }
 
-// explain turns the error of a download into an *Error if the upstream is the cause. It remembers wrong bytes, so that
-// the client learns the reason when it tries again.
+// explain turns the error of a download into an *Error if the upstream is the cause. It remembers wrong and missing
+// bytes, so that the client learns the reason when it tries again.
 func (c *Copy) explain(d digest.Digest, err error) error {
 	if failure, ok := errors.AsType[*Error](err); ok {
 		return failure
@@ -142,6 +147,7 @@ func (c *Copy) explain(d digest.Digest, err error) error {
 	} else {
 		return err
 	}
+	c.upstream.answers.put(c.key("failed", d), true, restTime, 0)
 	return failure
 }
 

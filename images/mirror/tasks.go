@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"sync"
+	"time"
 
 	"pier/internal/model"
 )
@@ -68,6 +69,16 @@ func (k *task) wait(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// failureWithin returns the task's error if it ends within that time and before ctx, and otherwise nil.
+func (k *task) failureWithin(ctx context.Context, d time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	if err := k.wait(ctx); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }
 
 // share returns the result of do, or that of the running task with the same key.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -233,4 +234,26 @@ func TestHostileLayers(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The upstream answers with a short page in place of a layer, and recovers. The layer then takes seconds, so the client
+// gets its first bytes before the digest is checked.
+func TestShortAnswerBreaksNoLaterPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.publish("app", "1", 4<<20)
+		path := blobPath(img, largest(img))
+		s.hub.Fail(replace([]byte("under maintenance"), "/blobs/"))
+		if resp, _, err := s.Nodes[0].Do(http.MethodGet, path, nil); err == nil && resp.StatusCode == http.StatusOK {
+			t.Fatal("the page was served as the layer")
+		}
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			_, _ = fmt.Fprint(w, "still under maintenance")
+			w.(http.Flusher).Flush()
+			time.Sleep(time.Second)
+		}, "GET", "/blobs/"))
+		s.get(path, http.StatusServiceUnavailable, "didn't send the whole layer")
+		s.hub.Fail(slow(new(atomic.Int64)))
+		s.get(path, http.StatusOK, string(img.Blobs[largest(img)]))
+	})
 }
