@@ -117,8 +117,9 @@ test-disks: ## run the tests that mount small disks, as root
 	go test -tags disks -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/promises
 
 .PHONY: chaos
-chaos: ## run real nodes through ten minutes of power cuts and other faults, and through every case, as root
+chaos: ## run real nodes through ten minutes of power cuts and other faults, ten more in zones, and every case, as root
 	go run ./test/chaos -minutes 10
+	go run ./test/chaos -zones -minutes 10
 	go run ./test/chaos -case all
 
 .PHONY: test-ldap

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
 )
 
 const (
@@ -87,8 +90,12 @@ func (w *workload) uneven() string {
 	if len(s.Nodes) != len(w.cluster.nodes) {
 		return fmt.Sprintf("%d members, %+v, %v", len(s.Nodes), s.Nodes, err)
 	}
+	voting := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Role == "nonvoter" })
+	if w.cluster.hasZones() {
+		voting = w.checkVoters(s)
+	}
 	for _, n := range s.Nodes {
-		if n.AppliedIndex != s.Nodes[0].AppliedIndex || n.State != "alive" || n.Role == "nonvoter" || n.BlobsMissing > 0 {
+		if n.AppliedIndex != s.Nodes[0].AppliedIndex || n.State != "alive" || !voting || n.BlobsMissing > 0 {
 			return fmt.Sprintf("%+v", s.Nodes)
 		}
 	}
@@ -102,7 +109,7 @@ func (w *workload) check(all bool) {
 	w.checkLists()
 	w.checkTags()
 	w.mu.Lock()
-	images := slices.Clone(w.images)
+	images := slices.Concat(w.images, w.kept)
 	w.mu.Unlock()
 	next := make(chan *image)
 	var readers sync.WaitGroup
@@ -125,6 +132,9 @@ func (w *workload) check(all bool) {
 	close(next)
 	readers.Wait()
 	w.checkLeftovers()
+	if w.cluster.hasZones() {
+		w.checkCopies(false)
+	}
 	report("checked in %s: %d images are there, %d are deleted",
 		time.Since(began).Round(time.Millisecond), present, deleted)
 }
@@ -205,18 +215,22 @@ func (w *workload) checkImage(img *image, again bool) {
 	img.checked = true
 }
 
-// checkBlob looks at a blob's file, and where that is damaged or absent, at what the node serves.
+// checkBlob looks at a blob's file, and where that is damaged or absent, at what the node serves. In zones, it
+// asks for few of the absent blobs: the node then caches them, and caches everywhere would hide the loss of a zone.
 func (w *workload) checkBlob(x *node, img *image, d digest.Digest) {
 	data, err := os.ReadFile(x.blobFile(d))
 	if err == nil && digest.FromBytes(data) == d {
+		return
+	}
+	if err != nil && w.cluster.hasZones() && rand.IntN(10) > 0 {
 		return
 	}
 	if a := x.getBlob(2*requestTime, img.repo, d); !a.serves(d) {
 		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s", x.Name, d, img.digest, img.repo, err, a)
 	}
 	// Another image's check may have found the damage, and then the node fetches the blob just now.
-	for began := time.Now(); err != nil && w.cluster.replicas == 0; w.cluster.pause(100 * time.Millisecond) {
-		if _, err = os.Stat(x.blobFile(d)); err != nil && time.Since(began) > readyTime {
+	for began := time.Now(); w.cluster.replicas == 0 && err != nil && !x.hasCopy(d); {
+		if w.cluster.pause(100 * time.Millisecond); time.Since(began) > readyTime {
 			w.violate("%s has no copy of %s, though status says that it lacks none", x.Name, d)
 			return
 		}

@@ -67,16 +67,24 @@ func enterNamespace(name string) error {
 }
 
 // newCluster sets the nodes up and returns once all take pushes.
-func newCluster(ctx context.Context, o options, dir string, s scenario, args []string) (*cluster, error) {
+func newCluster(ctx context.Context, o options, dir string, s scenario) (*cluster, error) {
 	c := &cluster{ctx: ctx, name: o.name, dir: dir, replicas: o.replicas, cuts: map[[2]*node]bool{}}
 	c.client = &http.Client{Transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: 2 * time.Second}).DialContext, MaxIdleConnsPerHost: 32,
 		IdleConnTimeout: 10 * time.Second,
 	}}
-	cfg := process.Config{
-		Binary: o.pier, Dir: dir, Nodes: s.nodes, Args: append([]string{"--access-log=false", "--metrics-public"}, args...),
+	zones := make([]string, s.nodes)
+	if s.nodes == inZones {
+		zones, c.replicas = nodeZones(), len(storingZones())
 	}
-	for i := range s.nodes {
+	cfg := process.Config{
+		Binary: o.pier, Dir: dir, Nodes: len(zones),
+		Args: append([]string{"--access-log=false", "--metrics-public"}, s.args...),
+	}
+	if c.replicas > 0 {
+		cfg.Args = append(cfg.Args, "--replicas", fmt.Sprint(c.replicas))
+	}
+	for i, zone := range zones {
 		if err := c.add(i, max(s.disk, 250)); err != nil {
 			return c, err
 		}
@@ -84,6 +92,9 @@ func newCluster(ctx context.Context, o options, dir string, s scenario, args []s
 		cfg.Hosts = append(cfg.Hosts, process.Host{
 			Namespace: x.namespace, Listen: x.ip + ":5000", ClusterListen: x.ip + ":7000", DataDir: x.mount + "/data",
 		})
+		if x.zone = zone; zone != "" {
+			cfg.Hosts[i].Args = zoneArgs(zone)
+		}
 	}
 	start, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

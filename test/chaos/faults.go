@@ -19,7 +19,7 @@ import (
 type fault struct {
 	name   string
 	weight int
-	// alone: a disk is lost, so the cluster must be whole before and after it.
+	// alone: the cluster must be whole before and after it, since a disk is lost or a push must succeed.
 	alone bool
 	do    func(w *workload) error
 }
@@ -266,7 +266,11 @@ func flipByte(path string, at int64) error {
 
 // chaos runs rounds of load with faults, and a check after each.
 func (w *workload) chaos(o options) {
-	pool := choose(o.faults)
+	pool := choose(o.faults, o.zones)
+	if len(pool) == 0 {
+		w.must(fmt.Errorf("no fault has %q in its name; some need -zones", o.faults))
+		return
+	}
 	counts := map[string]int{}
 	var err error
 	if w.cache, err = startCache(w); !w.must(err) {
@@ -279,6 +283,7 @@ func (w *workload) chaos(o options) {
 	}
 	defer hook.stop()
 	end := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
+	whole := true
 	for round := 1; time.Now().Before(end) && w.cluster.ctx.Err() == nil; round++ {
 		w.during(o.clients, func() {
 			w.cluster.pause(time.Second)
@@ -292,7 +297,7 @@ func (w *workload) chaos(o options) {
 				w.wait(0, 3*time.Second)
 			}
 		})
-		whole := w.settle()
+		whole = w.settle()
 		w.checkCrashes()
 		if !whole {
 			report("the rest can't be checked; the logs are in %s", w.cluster.dir)
@@ -301,6 +306,10 @@ func (w *workload) chaos(o options) {
 		w.check(!time.Now().Before(end))
 		w.cache.check()
 		hook.check()
+	}
+	if whole && o.zones {
+		w.checkCopies(true)
+		w.checkFollowed()
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		report("%4d × %s", counts[name], name)
@@ -324,9 +333,13 @@ func (w *workload) strike(f fault) bool {
 }
 
 // choose returns the faults whose names contain one of the words, as often as their weights say.
-func choose(words string) []fault {
+func choose(words string, zones bool) []fault {
+	all := faults()
+	if zones {
+		all = append(all, zoneFaults()...)
+	}
 	var pool []fault
-	for _, f := range faults() {
+	for _, f := range all {
 		chosen := slices.ContainsFunc(strings.Split(words, ","), func(word string) bool {
 			return strings.Contains(f.name, word)
 		})

@@ -9,6 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -150,3 +152,14 @@ func (a answer) serves(d digest.Digest) bool {
 
 // blobFile is where the node keeps a blob.
 func (x *node) blobFile(d digest.Digest) string { return store.Path(x.DataDir, d) }
+
+func (x *node) hasFile(d digest.Digest) bool {
+	_, err := os.Stat(x.blobFile(d))
+	return err == nil
+}
+
+// hasCopy reports whether the node has a blob's file, and no mark in cached/ says that the blob is only cached.
+func (x *node) hasCopy(d digest.Digest) bool {
+	_, err := os.Stat(strings.Replace(x.blobFile(d), x.DataDir+"/blobs/", x.DataDir+"/cached/", 1))
+	return err != nil && x.hasFile(d)
+}

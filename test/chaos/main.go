@@ -29,6 +29,7 @@ type options struct {
 	scenario string
 	without  string
 	replicas int
+	zones    bool
 	keep     bool
 }
 
@@ -47,6 +48,8 @@ func parseOptions() options {
 	flag.StringVar(&o.without, "without", "", "leave something out of the program, to see this test fail: "+
 		strings.Join(slices.Sorted(maps.Keys(omissions())), ", "))
 	flag.IntVar(&o.replicas, "replicas", 0, "nodes that hold each blob; 0: all")
+	flag.BoolVar(&o.zones, "zones", false,
+		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disks")
 	flag.Parse()
 	return o
@@ -99,7 +102,11 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	o.pier = program
 	if o.scenario == "" {
-		return runOnce(ctx, o, dir, scenario{nodes: o.nodes, disk: 1500, run: func(w *workload) { w.chaos(o) }})
+		s := scenario{nodes: o.nodes, disk: 1500, run: func(w *workload) { w.chaos(o) }}
+		if o.zones {
+			s.nodes, s.disk = inZones, zonedDisk
+		}
+		return runOnce(ctx, o, dir, s)
 	}
 	all := scenarios()
 	names := strings.Split(o.scenario, ",")
@@ -125,11 +132,7 @@ func run(ctx context.Context, o options) (int, error) {
 }
 
 func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error) {
-	args := slices.Clone(s.args)
-	if o.replicas > 0 {
-		args = append(args, "--replicas", fmt.Sprint(o.replicas))
-	}
-	c, err := newCluster(ctx, o, dir, s, args)
+	c, err := newCluster(ctx, o, dir, s)
 	if c != nil {
 		defer c.close(o.keep)
 	}
@@ -137,7 +140,13 @@ func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error
 		return 0, err
 	}
 	w := newWorkload(c)
-	s.run(w)
+	if c.hasZones() {
+		stop := w.watchVoters()
+		s.run(w)
+		stop()
+	} else {
+		s.run(w)
+	}
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
@@ -151,6 +160,7 @@ type omission struct{ file, old, new string }
 func omissions() map[string]omission {
 	return map[string]omission{
 		"fsync": {"blobsync/store/store.go", "fsync: disk.Sync", "fsync: func(*os.File) error { return nil }"},
+		"zones": {"blobsync/placement/layout.go", `if !known || n.Zone == "" {`, "if !known || true {"},
 		"reads": {
 			"cluster/readindex.go", " ReadIndex(ctx context.Context) error {\n",
 			" ReadIndex(ctx context.Context) error {\n\tif ctx.Err() == nil {\n\t\treturn nil\n\t}\n",

@@ -20,6 +20,7 @@ type node struct {
 	cluster       *cluster
 	namespace, ip string
 	image, mount  string
+	zone          string // empty in a cluster without zones
 }
 
 // panicked returns the first line of a Go panic since the last start.

@@ -16,7 +16,7 @@ import (
 // scenario is one constructed situation. Its run reports what goes wrong by violate.
 type scenario struct {
 	about string
-	nodes int
+	nodes int // or inZones
 	disk  int // megabytes of each node; at least 250
 	args  []string
 	run   func(w *workload)
@@ -36,6 +36,7 @@ func scenarios() map[string]scenario {
 			[]string{"--replication-rate", "1MB"}, lostBlob},
 		"half-pushed": {"all nodes lose power between the layers and the manifest, and after it", 3, 1500, nil, halfPushed},
 		"new-voter":   {"a node comes back as a new one, and another one loses its disk", 3, 1500, nil, newVoter},
+		"lost-zone":   {"a zone loses its disks right after pushes", inZones, 250, nil, lostZone},
 		"away-nodes": {"two of five nodes are away, and two others lose their disks", 5, 1500,
 			[]string{"--repair-delay", "5s"}, awayNodes},
 	}
@@ -413,7 +414,7 @@ func awayNodes(w *workload) {
 	layer := img.blobs[1].digest
 	var holders []*node
 	for _, x := range w.cluster.nodes {
-		if _, err := os.Stat(x.blobFile(layer)); err == nil && len(holders) < 2 {
+		if x.hasCopy(layer) && len(holders) < 2 {
 			holders = append(holders, x)
 		}
 	}

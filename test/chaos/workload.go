@@ -37,9 +37,12 @@ type workload struct {
 	seed     atomic.Uint64
 	rest     sync.RWMutex // held for writing while the clients rest
 	cache    *cache       // nil if the cluster has no upstream
+	// largeImages counts the large uploads that were finished. Only faults use it.
+	largeImages int
 
 	mu         sync.Mutex
 	images     []*image
+	kept       []*image            // no client deletes them, and their tags have no history
 	histories  map[string]*history // by repo:tag
 	generation map[string]int      // by repo/slot: the tag in use
 	deletions  map[*history]int    // of a tag, that may still have their effect

@@ -40,6 +40,8 @@ type Host struct {
 	Listen, ClusterListen string
 	// DataDir is the node's data directory. If it is empty, the node uses a directory in Config.Dir.
 	DataDir string
+	// Args are additional flags of pier serve for this node.
+	Args []string
 }
 
 // Cluster is a set of nodes, named n1, n2 … Unlike the nodes of package harness, they run the built program, so tests
@@ -141,7 +143,7 @@ func (c *Cluster) add(h Host, more []string) *Node {
 		Name:    name,
 		DataDir: cmp.Or(h.DataDir, filepath.Join(c.cfg.Dir, name)),
 		URL:     "http://" + h.Listen,
-		Args:    slices.Concat(more, c.cfg.Args),
+		Args:    slices.Concat(more, c.cfg.Args, h.Args),
 		binary:  c.cfg.Binary,
 		logPath: filepath.Join(c.cfg.Dir, name+".log"),
 		client:  c.client,
