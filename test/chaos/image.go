@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"strings"
+	"path/filepath"
 	"time"
 	"unicode/utf8"
 
@@ -160,6 +160,6 @@ func (x *node) hasFile(d digest.Digest) bool {
 
 // hasCopy reports whether the node has a blob's file, and no mark in cached/ says that the blob is only cached.
 func (x *node) hasCopy(d digest.Digest) bool {
-	_, err := os.Stat(strings.Replace(x.blobFile(d), x.DataDir+"/blobs/", x.DataDir+"/cached/", 1))
+	_, err := os.Stat(filepath.Join(x.DataDir, "cached", d.Algorithm().String()+"-"+d.Encoded()))
 	return err != nil && x.hasFile(d)
 }
