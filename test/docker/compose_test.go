@@ -212,7 +212,8 @@ func TestCompose(t *testing.T) {
 }
 
 // buildAhead builds the image from source while other tests wait for nodes. The engine keeps the stages, so Compose's
-// own builds take seconds instead of minutes. The channel is closed at the end.
+// own builds take seconds instead of minutes. .ci/run has built the first stage already, since that takes long on a
+// busy machine. The channel is closed at the end.
 func buildAhead(t *testing.T, dir string) <-chan struct{} {
 	name, done := prefix()+"-ahead:"+unique(t), make(chan struct{})
 	go func() {
