@@ -1,0 +1,71 @@
+package blobsync
+
+import (
+	"flag"
+	"fmt"
+	"runtime"
+	"strconv"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync/store"
+	"pier/internal/model"
+)
+
+var simulatedBlobs = flag.Int("blobs", 100_000, "how many blobs the state of BenchmarkCompare has")
+
+// simulation is a state with many blobs, and a cluster of 200 nodes in ten zones. It makes the blobs up when asked.
+type simulation struct {
+	Index
+	Peers
+	next int
+}
+
+func (s *simulation) Blobs(after digest.Digest, n int) ([]model.Blob, bool, error) {
+	if after == "" {
+		s.next = 0
+	}
+	page := make([]model.Blob, min(n, *simulatedBlobs-s.next))
+	for i := range page {
+		page[i] = model.Blob{Digest: digest.FromString(strconv.Itoa(s.next)), Size: 1 << 20, Origin: "0", Since: 1}
+		s.next++
+	}
+	return page, s.next < *simulatedBlobs, nil
+}
+
+func (s *simulation) ID() model.NodeID { return "0" }
+
+func (s *simulation) Nodes() []model.Node {
+	nodes := make([]model.Node, 200)
+	for i := range nodes {
+		nodes[i] = model.Node{ID: model.NodeID(strconv.Itoa(i)), Zone: fmt.Sprint("zone", i%10), Capacity: 1 << 40}
+	}
+	return nodes
+}
+
+// BenchmarkCompare compares an empty disk with the state, so the node has to remember its whole share as missing.
+func BenchmarkCompare(b *testing.B) {
+	st, err := store.Open(store.Config{Dir: b.TempDir()})
+	if err != nil {
+		b.Fatal(err)
+	}
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc) / 1e6
+	}
+	var s *Sync
+	before, cluster := heap(), new(simulation)
+	for b.Loop() {
+		if s, err = New(Config{Replicas: 3}, st, cluster, cluster); err != nil {
+			b.Fatal(err)
+		}
+		if err := s.eachPage(b.Context(), s.compareSome); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(heap()-before, "MB-kept")
+	b.ReportMetric(float64(s.Stats().Missing), "missing")
+}
