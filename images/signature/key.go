@@ -25,9 +25,9 @@ func ParseKeys(text string) (keys []Key, err error) {
 		if strings.Contains(block.Type, "PRIVATE") {
 			return nil, errors.New("this is a private key; use the public key, such as cosign.pub")
 		}
-		parsed, _ := x509.ParsePKIXPublicKey(block.Bytes) // the next line refuses nil too
+		parsed, err := x509.ParsePKIXPublicKey(block.Bytes)
 		public, ok := parsed.(*ecdsa.PublicKey)
-		if !ok || public.Curve != elliptic.P256() {
+		if err != nil || !ok || public.Curve != elliptic.P256() {
 			return nil, errors.New("want a public key for ECDSA P-256, as `cosign generate-key-pair` writes it")
 		}
 		keys = append(keys, Key{public, block.Bytes})
