@@ -20,7 +20,7 @@ import (
 // blob's holders, and a substitute for each holder that is down, doesn't answer or has no space. Copies of a large blob
 // on other nodes count too, such as the origin's. All these nodes keep their copies until better nodes have the blob.
 // Ensure repeats requests that fail. If no node receives bytes of the blobs for 30 s, it returns a *ShortError. If all
-// nodes say that they lack a blob, it returns a *LostError.
+// nodes say that they lack a blob, it returns a *LostError. If too few nodes have room, it returns ErrNodesFull.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	durable := func(layout *placement.Layout, _, copies []model.NodeID) bool { return layout.Durable(copies) }
 	return (&copyRequest{s: s, blobs: blobs, enough: durable, full: make(map[model.NodeID]bool)}).run(ctx)
@@ -133,10 +133,24 @@ func (r *copyRequest) try(ctx context.Context) error {
 				}
 			}
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) && r.lacksRoom(layout, short) {
+				return ErrNodesFull
+			}
 			return &ShortError{Digests: slices.Collect(maps.Keys(short)), Need: layout.Quorum()}
 		}
 	}
 	return nil
+}
+
+// lacksRoom reports whether full disks keep a blob from ever getting enough copies.
+func (r *copyRequest) lacksRoom(layout *placement.Layout, short map[digest.Digest]*shortBlob) bool {
+	roomy := without(layout.Storing(), slices.Collect(maps.Keys(r.full)))
+	for _, b := range short {
+		if len(r.full) > 0 && !layout.Durable(slices.Concat(roomy, b.copies)) {
+			return true
+		}
+	}
+	return false
 }
 
 // bystanders returns the nodes that weren't asked to copy a large blob. Its origin and the followers of its upload may

@@ -284,3 +284,17 @@ func TestPushWithHalfOfTheNodesDown(t *testing.T) {
 		}
 	})
 }
+
+func TestPushWithoutRoomSaysSo(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
+		full.build(Config{})
+		g.join(full)
+		full.run()
+		b := g.nodes[0].push([]byte("x"))
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.Is(err, ErrNodesFull) {
+			t.Errorf("the push gets %v", err)
+		}
+	})
+}
