@@ -39,7 +39,7 @@ func (c *cluster) layoutOf(nodes []model.Node) *placement.Layout {
 
 // keepsFile reports whether a blob is on this disk, and not only in the cache.
 func (c *cluster) keepsFile(b model.Blob) bool {
-	return c.store.Has(b.Digest, b.Size) && !c.store.Cache.Has(b.Digest)
+	return c.store.Keeps(b.Digest, b.Size)
 }
 
 // without returns the nodes that aren't among the excluded ones.

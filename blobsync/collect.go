@@ -3,11 +3,13 @@ package blobsync
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
+	"pier/internal/model"
 )
 
 // collectWait bounds how long a collection waits for the latest state.
@@ -91,7 +93,11 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
-	return !c.store.HasCopy(d, b.Size) && c.findFile(ctx, b, nil) == ""
+	layout := c.layout()
+	others := slices.DeleteFunc(layout.Storing(), func(id model.NodeID) bool {
+		return id == c.peers.ID() || !layout.Node(id).Up
+	})
+	return !c.store.HasCopy(d, b.Size) && c.search(ctx, "has", b, others) == ""
 }
 
 // Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of these

@@ -317,8 +317,8 @@ func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *down
 		return nil, err
 	}
 	need := d.blob.Size - d.partial.Size()
-	if !isUnlinked(d.blob) {
-		need += f.headroom(layout)
+	if !isUnlinked(d.blob) && f.lacksRoom(layout, need) {
+		return nil, disk.ErrNoSpace
 	}
 	if err := f.store.Accepts(need); err != nil {
 		return nil, err
@@ -329,7 +329,7 @@ func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *down
 	for i := 0; i < len(suppliers); i++ {
 		if !suppliers[i].near && !searched { // the last chance to stay in the zone
 			searched = true
-			if src, found := f.nearSupplier(ctx, layout, d.blob, suppliers[:i]); found {
+			if src, found := f.nearSupplier(ctx, layout, d, suppliers[:i]); found {
 				suppliers, least = slices.Insert(suppliers, i, src), 0
 			}
 		}

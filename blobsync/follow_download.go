@@ -3,6 +3,7 @@ package blobsync
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -60,3 +61,26 @@ func (r *follower) Close() error {
 	r.download.leave()
 	return nil
 }
+
+// maxRangeGap is how many more bytes a download may need before a range that follows it begins.
+const maxRangeGap = 1 << 20
+
+// cacheRange reads a range on a cache, which is downloading the blob. A range up to the blob's end follows that
+// download if it can begin soon, as when a client resumes its pull. Any other range is read from another node: it could
+// be verified only when the download has ended.
+type cacheRange struct {
+	*follower
+	remote *remoteReader
+	chosen content
+}
+
+func (r *cacheRange) Part(at, n int64) (io.Reader, int64, error) {
+	if d := r.download; r.chosen == nil && at+n >= d.blob.Size && at <= d.partial.Size()+maxRangeGap {
+		r.chosen = r.follower
+	} else if r.chosen == nil {
+		r.chosen = r.remote
+	}
+	return r.chosen.Part(at, n)
+}
+
+func (r *cacheRange) Close() error { return errors.Join(r.follower.Close(), r.remote.Close()) }

@@ -91,7 +91,7 @@ func (fs *followedUploads) handle(n uploadNotice) error {
 
 // start begins to follow an upload. The caller holds mu.
 func (fs *followedUploads) start(n uploadNotice) error {
-	if len(fs.all) >= maxFollowed || fs.fetches.leaving.Load() {
+	if len(fs.all) >= maxFollowed || fs.fetches.leaving.Load() || fs.fetches.LacksRoom() {
 		return errRefused
 	}
 	file, err := fs.fetches.store.Followed.New(n.UploadState)

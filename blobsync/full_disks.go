@@ -116,24 +116,19 @@ func (s *Sync) checkCapacities(nodes []model.Node) error {
 	return nil
 }
 
-// headroom returns how many bytes this node keeps free of other nodes' blobs, beyond its reserve. Where substitutes can
-// take the blobs, a small disk fills up long before the cluster does, and its node must still take pushes.
-func (c *cluster) headroom(layout *placement.Layout) int64 {
-	if len(layout.Storing()) <= layout.Replicas() || c.cfg.Replicas == 0 {
-		return 0
+// lacksRoom reports whether this node should leave n bytes of a blob to a substitute. Where there are substitutes, a
+// small disk fills up long before the cluster does. Its node must still take pushes, so it keeps a hundredth of the
+// disk free beyond the reserve.
+func (c *cluster) lacksRoom(layout *placement.Layout, n int64) bool {
+	if c.cfg.Replicas == 0 || len(layout.Storing()) <= layout.Replicas() {
+		return false
 	}
 	usage, _ := c.store.Space.Usage() // zero if the disk can't be measured
-	return store.UploadSpace + usage.Size/100
+	return !c.store.Fits(n + store.UploadSpace + usage.Size/100)
 }
 
 // LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
-func (s *Sync) LacksRoom() bool {
-	if s.cfg.Replicas == 0 {
-		return false
-	}
-	n := s.headroom(s.layout())
-	return n > 0 && errors.Is(s.store.Space.Ensure(n), disk.ErrNoSpace)
-}
+func (c *cluster) LacksRoom() bool { return c.cfg.Replicas > 0 && c.lacksRoom(c.layout(), 0) }
 
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
 func (s *Sync) refreshFull(ctx context.Context, layout *placement.Layout) {

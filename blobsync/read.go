@@ -43,7 +43,7 @@ type Reader struct {
 
 // Open opens a blob. If it isn't on this disk, the node downloads it while the client reads. For a range request, or
 // while many downloads are under way, it doesn't download the blob, but reads the bytes from another node that has it.
-// A cache downloads the blob beside a range request, for the next one. Open returns ErrNoHolder if no node answers.
+// A cache downloads the blob also for a range, see cacheRange. Open returns ErrNoHolder if no node answers.
 func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
 	from, err := s.open(ctx, b, ranges)
 	if err != nil {
@@ -74,13 +74,13 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 			return f, err
 		}
 	}
-	if ranges && !isUnlinked(b) && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, maxStarted) {
-		if d, err := s.fetches.joinOrStart(b); err == nil {
-			d.leave()
-		}
-	}
 	r := s.remoteReader(ctx, b)
 	err = r.next(nil)
+	if err == nil && ranges && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, maxStarted) {
+		if f, err := s.fetches.follow(ctx, b, unverifiedTail); err == nil {
+			return &cacheRange{follower: f, remote: r}, nil
+		}
+	}
 	if err != nil && !download { // a download also tries nodes that seem to be down, and the source
 		if err := s.fetches.waitToStart(ctx, b.Digest, maxStarted); err != nil {
 			return nil, err

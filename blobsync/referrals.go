@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// fanOut is to how many nodes a node sends a blob before it refers others to them.
+	// fanOut is how many readers get a blob directly from one node.
 	fanOut = 2
 	// referralTime is how long a node remembers a blob's readers after the last one has asked.
 	referralTime = time.Minute

@@ -153,7 +153,7 @@ func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob) []model
 	return slices.DeleteFunc(blobs, needed)
 }
 
-// isNeeded reports whether a node's copy would be one of a blob's replicas if only the other copies existed beside it.
+// isNeeded reports whether a node is a target of a blob when only it and the others have the blob.
 func isNeeded(layout *placement.Layout, self model.NodeID, d digest.Digest, others []model.NodeID) bool {
 	targets := layout.Targets(d, func(n model.Node) bool { return n.ID == self || slices.Contains(others, n.ID) })
 	return len(targets) < layout.Replicas() || slices.Contains(targets, self)

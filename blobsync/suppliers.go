@@ -53,9 +53,9 @@ func (f *fetcher) hasFailed(id model.NodeID) bool {
 // nearSupplier returns a node of this zone that has bytes of a blob, but wasn't tried yet. A holder doesn't search for
 // a small blob, since asking would cost more than it saves.
 func (f *fetcher) nearSupplier(
-	ctx context.Context, layout *placement.Layout, b model.Blob, tried []supplier,
+	ctx context.Context, layout *placement.Layout, d *download, tried []supplier,
 ) (supplier, bool) {
-	self := f.peers.ID()
+	self, b := f.peers.ID(), d.blob
 	holder := layout.Holds(self, b.Digest)
 	if layout.Node(self).Zone == "" || isUnlinked(b) || holder && b.Size < smallBlob {
 		return supplier{}, false
@@ -69,7 +69,11 @@ func (f *fetcher) nearSupplier(
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	id := f.search(ctx, "sends", b, near)
+	question := "sends"
+	if d.partial.Size() > 0 { // other downloads may have their bytes from this one, and wait for it
+		question = "reads"
+	}
+	id := f.search(ctx, question, b, near)
 	return supplier{id: id, join: true, refer: !holder, near: true}, id != ""
 }
 

@@ -235,7 +235,7 @@ func (s *Sync) dropUnwantedFetches() {
 		placed := len(nodes) == 0 || layout.Holds(s.peers.ID(), d)
 		running := s.fetches.downloads[d]
 		_, interrupted := s.fetches.interrupted[d]
-		return interrupted || running != nil && isUnlinked(running.blob) ||
+		return interrupted || running != nil && running.blob.Since == 0 || // its link may follow
 			!errors.Is(err, ErrUnwanted) && (running != nil || placed && absent != nil)
 	})
 	if err != nil {

@@ -7,8 +7,6 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -253,17 +251,30 @@ func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 }
 
 func TestRangeFillsACache(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{}, 0, "a", "cache")
-		b := g.nodes[0].push([]byte(strings.Repeat("range", 100)))
-		r, err := g.nodes[1].Open(t.Context(), b, true)
-		if err != nil || r.Close() != nil {
-			t.Fatal(err)
-		}
-		if time.Sleep(time.Second); !g.nodes[1].store.Cache.Has(b.Digest) || slices.Contains(g.holding(b), "n2") {
-			t.Error("the cache lacks the blob")
-		}
-	})
+	for name, c := range map[string]struct{ from, n, twice int64 }{
+		"the rest": {1000, 1<<20 - 1000, 0}, "a piece": {1000, 500, 500},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newZones(t, Config{}, 512<<10, "a", "cache")
+			data, cache := payload(1<<20, "range"), g.nodes[1]
+			g.nodes[0].sent.AllowN(time.Now(), 1<<20) // no burst
+			b := g.nodes[0].push(data)
+			r, err := cache.Open(t.Context(), b, true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var got bytes.Buffer
+			_, _ = r.Seek(c.from, io.SeekStart)
+			_, err = r.Send(&got, c.n)
+			if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[c.from:][:c.n]) {
+				t.Errorf("got %d bytes: %v", got.Len(), err)
+			}
+			time.Sleep(time.Minute)
+			if s := cache.Stats(); s.CacheBytes != b.Size || s.FetchedBytes != b.Size+c.twice {
+				t.Errorf("the cache has %+v", s)
+			}
+		})
+	}
 }
 
 // Half of the nodes are down, but the others have the votes. A substitute then stands in for the holders.

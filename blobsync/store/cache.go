@@ -147,12 +147,7 @@ func (c *Cache) evict(lacks func(n int64) bool) {
 	if total == 0 || !lacks(0) {
 		return
 	}
-	c.mu.Lock()
-	order := slices.SortedFunc(maps.Keys(c.blobs), func(a, b digest.Digest) int {
-		return c.blobs[a].used.Compare(c.blobs[b].used)
-	})
-	c.mu.Unlock()
-	for _, d := range order {
+	for _, d := range c.byLastUse() {
 		if !lacks(total / 16) {
 			return
 		}
@@ -160,6 +155,17 @@ func (c *Cache) evict(lacks func(n int64) bool) {
 			c.s.cfg.Logger.Warn("can't delete a cached blob", "digest", d, "err", err)
 		}
 	}
+}
+
+// byLastUse returns the cached blobs, the least recently used first. It sorts without the lock, which reads need.
+func (c *Cache) byLastUse() []digest.Digest {
+	c.mu.Lock()
+	used := make(map[digest.Digest]time.Time, len(c.blobs))
+	for d, b := range c.blobs {
+		used[d] = b.used
+	}
+	c.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(used), func(a, b digest.Digest) int { return used[a].Compare(used[b]) })
 }
 
 func (c *Cache) evictBlob(d digest.Digest) error {

@@ -71,7 +71,10 @@ func (u *Upload) Commit(d digest.Digest) error {
 	if !u.setDigest(d) {
 		return ErrUploadUnknown
 	}
-	if err := u.s.commitFile(u.path(), d, h); err != nil {
+	if err = u.s.Cache.Keep(d); err == nil { // else a cached file could take the upload's place, and be evicted
+		err = u.s.commitFile(u.path(), d, h)
+	}
+	if err != nil {
 		if u.setDigest(""); errors.Is(err, ErrLost) {
 			_ = u.Cancel()
 		}
@@ -81,7 +84,7 @@ func (u *Upload) Commit(d digest.Digest) error {
 	if u.size >= u.s.largeSize {
 		_ = os.Remove(u.path() + hashStateSuffix)
 	}
-	err = u.s.Cache.Keep(d) // the origin keeps a blob until its holders have it
+	err = u.s.Cache.Keep(d) // a download for the cache may have ended meanwhile
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.end(d)

@@ -132,6 +132,18 @@ func (s *Store) Accepts(n int64) error {
 	return s.Disk.Fault()
 }
 
+// Fits reports whether n more bytes would fit. Unlike Accepts, it deletes only files in removed/.
+func (s *Store) Fits(n int64) bool {
+	fits := func() bool {
+		usage, err := s.Space.Usage()
+		return err != nil || usage.Fits(n) // a write reports the error
+	}
+	if !fits() {
+		_ = s.Removed.trim(func(string) bool { return !fits() }) // Purge reports files that stay
+	}
+	return fits()
+}
+
 // Probe does what storing a blob does: it writes a file, syncs it, and renames it into each folder. It makes folders
 // again that were removed.
 func (s *Store) Probe() error {

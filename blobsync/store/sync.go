@@ -59,7 +59,13 @@ func (s *syncer) HasCopy(d digest.Digest, size int64) bool {
 	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.removeDamaged(d) != nil {
 		return false
 	}
-	return s.Has(d, size) && !s.isUnsynced(d) && !s.cache.Has(d)
+	return s.Keeps(d, size) && !s.isUnsynced(d)
+}
+
+// Keeps reports whether a blob of that size is on this disk, and isn't cached. An eviction removes the file before its
+// mark, and Cache.Expect sets the mark before the file exists. So Keeps looks for the mark before and after the file.
+func (s *syncer) Keeps(d digest.Digest, size int64) bool {
+	return !s.cache.Has(d) && s.Has(d, size) && !s.cache.Has(d)
 }
 
 func (s *syncer) isUnsynced(d digest.Digest) bool {
