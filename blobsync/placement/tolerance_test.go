@@ -133,3 +133,18 @@ func TestLimitingZone(t *testing.T) {
 		}
 	}
 }
+
+// Without b1 the voters have a majority, and two copies are possible. But both would be in zone a.
+func TestPushesNeedASecondZone(t *testing.T) {
+	nodes := []model.Node{
+		{ID: "a1", Zone: "a", Capacity: 1, Votes: true}, {ID: "a2", Zone: "a", Capacity: 1},
+		{ID: "b1", Zone: "b", Capacity: 1, Votes: true}, {ID: "c1", Zone: "c", Votes: true},
+	}
+	health := make(map[model.NodeID]Health)
+	for _, n := range nodes {
+		health[n.ID] = Health{Serves: true, Stores: true, Elects: true}
+	}
+	if got := New(nodes, Settings{Replicas: 3}).Tolerance(health); got != (Tolerance{Pushes: 0, Pulls: 2}) {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/blobsync/placement"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -104,6 +105,24 @@ func TestStatusOfZones(t *testing.T) {
 	})
 }
 
+// imageAtRisk returns an image with a layer that both nodes of a zone would hold if placement ignored zones.
+func imageAtRisk(zone []*harness.Node) harness.Image {
+	const size = 500_000
+	nodes := zone[0].Cluster().Nodes()
+	for i := range nodes {
+		nodes[i].Zone = ""
+	}
+	unzoned := placement.New(nodes, placement.Settings{Replicas: 3})
+	for i := 0; ; i++ {
+		img := harness.NewImage("team/app", fmt.Sprint(zone[0].Name, "-", i), size)
+		for d, data := range img.Blobs {
+			if len(data) == size && unzoned.Holds(zone[0].Cluster().ID(), d) && unzoned.Holds(zone[1].Cluster().ID(), d) {
+				return img
+			}
+		}
+	}
+}
+
 // P21: an acknowledged push survives the loss of any zone, disks included.
 func TestPushSurvivesItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -111,11 +130,11 @@ func TestPushSurvivesItsZone(t *testing.T) {
 		var pushed []harness.Image
 		for zone := range slices.Chunk(c.Nodes, 2) {
 			others := slices.DeleteFunc(slices.Clone(c.Nodes), func(x *harness.Node) bool { return slices.Contains(zone, x) })
-			for _, x := range others { // so that copies inside the zone would be the first ones
-				c.Net.RoundTrip(x.Name, zone[0].Name, 100*time.Millisecond)
-				c.Net.RoundTrip(x.Name, zone[1].Name, 100*time.Millisecond)
+			for _, x := range others { // a layer leaves the zone more slowly than a log entry
+				c.Net.Delay(zone[0].Name, x.Name, 20*time.Millisecond)
+				c.Net.Delay(zone[1].Name, x.Name, 20*time.Millisecond)
 			}
-			img := harness.NewImage("team/app", zone[0].Name, slices.Repeat([]int{2000}, 12)...)
+			img := imageAtRisk(zone)
 			c.Must(zone[0].PushPatiently(img))
 			var killed sync.WaitGroup
 			for _, x := range zone {
