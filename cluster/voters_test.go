@@ -163,10 +163,10 @@ func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 		nodes[2].set(nonVoter)
 		startAll(nodes...)
 		only := nodes[1].cluster
+		time.Sleep(2 * voterDelay)
 		if _, index := only.raft.Committed(); index != 1 {
 			t.Errorf("the first configuration was changed at index %d", index)
 		}
-		time.Sleep(2 * voterDelay)
 		waitVoters(t, nodes[1])
 		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID()) == nil {
 			t.Error("the only voter gave up leadership")

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/blobsync/placement"
+	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -105,10 +106,10 @@ func TestStatusOfZones(t *testing.T) {
 	})
 }
 
-// imageAtRisk returns an image with a layer that both nodes of a zone would hold if placement ignored zones.
+// imageAtRisk returns an image with a layer that both nodes of a zone would get first if placement ignored zones.
 func imageAtRisk(zone []*harness.Node) harness.Image {
-	const size = 500_000
-	nodes := zone[0].Cluster().Nodes()
+	const size = 1 << 20
+	nodes, origin, next := zone[0].Cluster().Nodes(), zone[0].Cluster().ID(), zone[1].Cluster().ID()
 	for i := range nodes {
 		nodes[i].Zone = ""
 	}
@@ -116,7 +117,8 @@ func imageAtRisk(zone []*harness.Node) harness.Image {
 	for i := 0; ; i++ {
 		img := harness.NewImage("team/app", fmt.Sprint(zone[0].Name, "-", i), size)
 		for d, data := range img.Blobs {
-			if len(data) == size && unzoned.Holds(zone[0].Cluster().ID(), d) && unzoned.Holds(zone[1].Cluster().ID(), d) {
+			chain := unzoned.Chain(model.Blob{Digest: d, Origin: origin})
+			if len(data) == size && unzoned.Holds(origin, d) && chain[1] == next {
 				return img
 			}
 		}
@@ -126,22 +128,25 @@ func imageAtRisk(zone []*harness.Node) harness.Image {
 // P21: an acknowledged push survives the loss of any zone, disks included.
 func TestPushSurvivesItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=a", "--zone=b", "--zone=b", "--zone=c", "--zone=c")
+		const slow = " --replication-rate=300kB" // so copies inside zone a would be the first ones
+		c := harness.StartWithFlags(t, "--replicas=3",
+			"--zone=a", "--zone=a", "--zone=b"+slow, "--zone=b"+slow, "--zone=c"+slow, "--zone=c"+slow)
 		var pushed []harness.Image
 		for zone := range slices.Chunk(c.Nodes, 2) {
 			others := slices.DeleteFunc(slices.Clone(c.Nodes), func(x *harness.Node) bool { return slices.Contains(zone, x) })
-			for _, x := range others { // a layer leaves the zone more slowly than a log entry
-				c.Net.Delay(zone[0].Name, x.Name, 20*time.Millisecond)
-				c.Net.Delay(zone[1].Name, x.Name, 20*time.Millisecond)
-			}
+			c.Must(zone[0].Cluster().ReadIndex(t.Context())) // it knows all capacities
 			img := imageAtRisk(zone)
 			c.Must(zone[0].PushPatiently(img))
+			for d := range img.Blobs { // a pull might also succeed with bytes that are only in a receiver's buffer now
+				if !slices.ContainsFunc(others, func(x *harness.Node) bool { return x.Holds(d) }) {
+					t.Fatalf("the push has returned, but only the zone of %s has %s", zone[0].Name, d)
+				}
+			}
 			var killed sync.WaitGroup
 			for _, x := range zone {
 				killed.Go(x.Kill)
 			}
 			killed.Wait()
-			c.Net.Heal()
 			pushed = append(pushed, img)
 			for _, img := range pushed {
 				c.Eventually("another zone serves "+img.Tag, func() bool { return others[0].Pull(img) == nil })
