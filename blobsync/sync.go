@@ -56,6 +56,9 @@ func (e *ShortError) Error() string {
 type FewHoldersError struct{ Nodes, Replicas int }
 
 func (e *FewHoldersError) Error() string {
+	if e.Nodes == 0 {
+		return "all nodes are caches; restart some without --capacity 0"
+	}
 	return fmt.Sprintf("the cluster has %s with a capacity, but needs %d; start more nodes without --capacity 0, "+
 		"or lower --replicas", english.Plural(e.Nodes, "node", ""), e.Replicas)
 }

@@ -75,7 +75,7 @@ type CopyChecker interface {
 type Figures struct {
 	Blobs, BlobsMissing, Bytes, DiskFree         int64
 	MissingBytes, Surplus, Displaced, CacheBytes int64         // see blobsync.Stats
-	Room                                         int64         // free bytes less the reserve, plus CacheBytes
+	Room                                         int64         // free and cached bytes, less the reserve
 	MissingFor                                   time.Duration // how long the oldest missing blob has been missing
 	Full                                         bool          // the disk has no room for pushes
 	DiskFault                                    string        // why the disk takes no pushes although it has room

@@ -46,16 +46,17 @@ func describeCluster(s cluster.Status) client.Status {
 // describeCopying returns nil if all copies are in place.
 func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
 	var left client.Copying
-	var placed int64
+	var stored int64
 	for _, n := range nodes {
 		left.Missing += n.BlobsMissing
 		left.MissingBytes += n.MissingBytes
 		left.Surplus += n.Surplus
-		placed += max(0, n.Blobs-n.Surplus)
+		stored += n.Bytes
 	}
-	if left.Missing+left.Surplus == 0 {
+	silent := slices.ContainsFunc(nodes, func(n cluster.NodeStatus) bool { return n.Version == "" })
+	if left.Missing == 0 && (left.Surplus == 0 || silent) { // the surplus then waits for a node, and not for copying
 		return nil
 	}
-	left.Percent = int(100 * placed / max(1, placed+left.Missing))
+	left.Percent = int(100 * stored / max(1, stored+left.MissingBytes))
 	return &left
 }

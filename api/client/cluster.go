@@ -36,7 +36,7 @@ type Copying struct {
 	Missing      int64 `json:"missing"` // copies to make
 	MissingBytes int64 `json:"missing_bytes"`
 	Surplus      int64 `json:"surplus"` // copies to remove afterwards
-	Percent      int   `json:"percent"` // of all copies that are in place
+	Percent      int   `json:"percent"` // the share of the bytes that are in place
 }
 
 // ZoneStatus is a named zone. PushesSurvive and PullsSurvive say what goes on working if all its nodes fail. Limits
@@ -64,7 +64,7 @@ func (s Status) HasOneCopy() bool {
 // UsesCapacities reports whether the nodes' capacities are worth showing: there are zones or caches, or nodes hold only
 // a share of the layers.
 func (s Status) UsesCapacities() bool {
-	return len(s.Zones) > 0 || s.Replicas > 0 && s.Replicas < len(s.Nodes)
+	return len(s.Zones) > 0 || s.RefusesPushes || s.Replicas > 0 && s.Replicas < len(s.Nodes)
 }
 
 // NodeStatus is one member. Role is leader, voter or nonvoter; State is alive, suspect, dead or left. Bytes is the size

@@ -57,6 +57,8 @@ func printStatus(w io.Writer, s client.Status) {
 
 func printTolerance(w io.Writer, s client.Status) {
 	switch {
+	case s.RefusesPushes && !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 }):
+		fmt.Fprintln(w, "pushes are refused: all nodes are caches; restart some without --capacity 0")
 	case s.RefusesPushes:
 		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n", counted(s.MissingNodes, "node"))
 	case s.TakesPushes && !s.LacksLayers:
@@ -148,10 +150,13 @@ func printNodes(w io.Writer, s client.Status) {
 		} else if n.DiskFault != "" {
 			free = "FAULT"
 		}
-		row(cmp.Or(n.Zone, "-"),
-			fmt.Sprintf("%s\t%s\t%s\t%d\t%d\t%d\t%s", n.Name, n.Role, n.State, n.AppliedIndex, n.Blobs, n.BlobsMissing,
-				size(n.Bytes)),
-			size(n.CacheBytes)+"\t"+capacity(n.Capacity),
+		figures := fmt.Sprintf("%d\t%d\t%d\t%s", n.AppliedIndex, n.Blobs, n.BlobsMissing, size(n.Bytes))
+		cached := size(n.CacheBytes)
+		if strings.HasPrefix(n.State, "dead") || strings.HasPrefix(n.State, "suspect") { // it hasn't answered
+			figures, cached, free = "-\t-\t-\t-", "-", "-"
+		}
+		row(cmp.Or(n.Zone, "-"), strings.Join([]string{n.Name, n.Role, n.State, figures}, "\t"),
+			cached+"\t"+capacity(n.Capacity),
 			strings.Join([]string{free, n.API, n.Cluster, n.Version, n.ID}, "\t"))
 	}
 }

@@ -211,6 +211,9 @@ func finish(cmd *cobra.Command) {
 			if len(args) == 0 {
 				return usageError("missing arguments: %s%s", cmd.UseLine(), seeHelp)
 			}
+			if last := args[len(args)-1]; last == "true" || last == "false" {
+				return usageError("wrong argument %q: join it to its flag, as in --flag=%s", last, last)
+			}
 			return usageError("wrong arguments %q: %s%s", strings.Join(args, " "), cmd.UseLine(), seeHelp)
 		}
 	}

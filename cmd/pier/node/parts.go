@@ -169,7 +169,7 @@ func (p *parts) clusterFigures() cluster.Figures {
 		MissingBytes: f.MissingBytes, Surplus: f.Surplus, Displaced: f.Displaced, CacheBytes: f.CacheBytes,
 	}
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
-		out.Room = max(0, usage.Free-usage.Reserve+f.CacheBytes)
+		out.Room = max(0, usage.Free-usage.Reserve)
 	}
 	if err := p.blobs.CheckDisks(context.Background()); errors.Is(err, disk.ErrNoSpace) {
 		out.Full = true
