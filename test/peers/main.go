@@ -22,7 +22,7 @@ func main() {
 	pier := flag.String("pier", "bin/pier", "the program to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
 	nodes := flag.Int("nodes", 1, "with -old: measure clusters of so many nodes, each in one process")
-	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 15 GB")
+	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 15 GB, and 40 GB with three nodes")
 	rounds := flag.Int("rounds", 3, "how often each server does everything")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
@@ -57,40 +57,57 @@ func main() {
 	}
 }
 
+// roundsPerDisk is after how many rounds the servers start again with empty disks. Three nodes write 5 GB in a round.
+const roundsPerDisk = 4
+
 func run(ctx context.Context, all []program, dir string, rounds, share int) error {
 	var claim ports.Claim
 	defer claim.Release()
 	var servers []*server
+	var rows []row
+	for first := 0; first < rounds; first += roundsPerDisk {
+		running, stop := context.WithCancel(ctx)
+		var err error
+		if servers, err = startAll(running, all, dir, &claim); err == nil {
+			newRound := func() []work { return newWork(share, len(servers[0].urls) > 1) }
+			rows, err = compare(rows, servers, min(roundsPerDisk, rounds-first), newRound)
+		}
+		if stop(); err != nil {
+			return err
+		}
+	}
+	printTable(servers, rows)
+	return nil
+}
+
+// startAll starts the programs that are installed.
+func startAll(ctx context.Context, all []program, dir string, claim *ports.Claim) (servers []*server, err error) {
 	for _, p := range all {
-		s, err := start(ctx, p, dir, &claim)
+		s, err := start(ctx, p, dir, claim)
 		if errors.Is(err, exec.ErrNotFound) {
 			fmt.Printf("without %s: %v\n", p.name, err)
 			continue
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 		servers = append(servers, s)
 	}
 	if len(servers) < 2 {
-		return errors.New("there is no other registry to compare with; run make bench-peers")
+		return nil, errors.New("there is no other registry to compare with; run make bench-peers")
 	}
-	rows, err := compare(servers, rounds, func() []work { return newWork(share, len(servers[0].urls) > 1) })
-	if err == nil {
-		printTable(servers, rows)
-	}
-	return err
+	return servers, nil
 }
 
-// compare lets all servers do new work in each round.
-func compare(servers []*server, rounds int, newRound func() []work) (rows []row, err error) {
+// compare lets all servers do new work in each round, and adds the results to the rows.
+func compare(rows []row, servers []*server, rounds int, newRound func() []work) ([]row, error) {
 	for round := range rounds {
 		var repos []repository
 		for _, s := range servers {
 			repos = append(repos, repository{s, fmt.Sprintf("bench/round%d", round)})
 		}
 		for i, w := range newRound() {
-			if round == 0 {
+			if i == len(rows) {
 				rows = append(rows, row{})
 			}
 			if err := rows[i].add(w.name, w, round, repos...); err != nil {

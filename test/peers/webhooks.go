@@ -47,7 +47,7 @@ func runWebhooks(ctx context.Context, all []program, dir string, rounds, share i
 			return err
 		}
 	}
-	rows, err := compare(servers, rounds, func() []work {
+	rows, err := compare(nil, servers, rounds, func() []work {
 		return slices.DeleteFunc(newWork(share, false), func(w work) bool { return strings.Contains(w.name, "MiB") })
 	})
 	if err != nil {
