@@ -40,7 +40,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"docs/apply.md",
 		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
 		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/in-use.md", "docs/reports.md",
-		"docs/events.md", "docs/signatures.md", "docs/zones.md", "docs/large-layers.md",
+		"docs/events.md", "docs/signatures.md", "docs/zones.md", "docs/large-layers.md", "docs/scaling.md",
 	}
 	for _, path := range paths {
 		text, err := os.ReadFile("../../" + path)
