@@ -22,7 +22,7 @@ func main() {
 	pier := flag.String("pier", "bin/pier", "the program to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
 	nodes := flag.Int("nodes", 1, "with -old: measure clusters of so many nodes, each in one process")
-	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 15 GB, and 40 GB with three nodes")
+	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 40 GB")
 	rounds := flag.Int("rounds", 3, "how often each server does everything")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
