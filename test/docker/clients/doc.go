@@ -1,7 +1,7 @@
 // Package clients tests common registry clients with a cluster of three Pier processes: each client pushes to one node
 // and gets the same bytes from another. Package docker tests Docker with an open registry.
 //
-// TestSecure does the same with access control and HTTPS. It begins with the commands of the README's "Secure it",
+// TestSecure does the same with access control and HTTPS. It begins with "Secure it" of docs/install.md,
 // typed as a person would. It runs in its own namespaces, with three machines and a client that has its own Docker
 // engine and containerd. So `pier ca install` can write to /etc, and nothing is left behind. The test's log contains
 // the clients' messages.
