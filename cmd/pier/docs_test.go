@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,7 +12,7 @@ import (
 )
 
 var (
-	spans = regexp.MustCompile("(?m)`((?:pier |--)[^`\n]+)`|^ *(pier [^#|\n]+)")
+	spans = regexp.MustCompile("(?m)`((?:pier |--)[^`\n]+)`|^ *(?:\\$ )?(?:sudo )?(pier [^#|\n]+)")
 	flags = regexp.MustCompile(`--[a-z][a-z-]*`)
 )
 
@@ -35,15 +36,17 @@ func TestSynonymsNameCommands(t *testing.T) {
 
 // The documents name only commands and flags that exist.
 func TestDocumentedCommandsExist(t *testing.T) {
-	all, found := known(newRoot(), map[string]bool{"--help": true}), 0
-	paths := []string{
-		"docs/apply.md",
-		"README.md", "CHANGELOG.md", "docs/security.md", "docs/clients.md", "docs/images.md", "docs/access.md",
-		"docs/move-in.md", "docs/air-gap.md", "docs/mirror.md", "docs/in-use.md", "docs/reports.md",
-		"docs/events.md", "docs/signatures.md", "docs/zones.md", "docs/large-layers.md", "docs/scaling.md",
+	root := newRoot()
+	all, found := known(root, map[string]bool{"--help": true}), 0
+	// The documents name these flags of other programs without their commands.
+	foreign := map[string]bool{"--src-shared-blob-dir": true}
+	paths, err := filepath.Glob("../../docs/*.md")
+	if err != nil || len(paths) == 0 {
+		t.Fatal("no pages in docs:", err)
 	}
+	paths = append(paths, "../../README.md", "../../CHANGELOG.md", "../../SECURITY.md")
 	for _, path := range paths {
-		text, err := os.ReadFile("../../" + path)
+		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,19 +54,20 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			span := m[1] + m[2]
 			found++
 			if !strings.HasPrefix(span, "pier ") {
-				if f := flags.FindString(span); !all[f] {
-					t.Errorf("%s: there is no %s", path, span)
+				if f := flags.FindString(span); !all[f] && !foreign[f] {
+					t.Errorf("%s: there is no %s; if another program has it, add it to foreign", path, span)
 				}
 				continue
 			}
-			cmd, rest, err := newRoot().Find(strings.Fields(span)[1:])
+			cmd, rest, err := root.Find(strings.Fields(span)[1:])
 			group := err == nil && cmd.HasSubCommands()
 			unknown := group && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) &&
-				!strings.ContainsAny(rest[0], "-…|/")
+				!strings.ContainsAny(rest[0], "-…|/[>")
 			if err != nil || unknown {
 				t.Errorf("%s: there is no %q", path, span)
 				continue
 			}
+			cmd.InitDefaultHelpFlag()
 			for _, f := range flags.FindAllString(span, -1) {
 				if !group && cmd.Flags().Lookup(f[2:]) == nil && cmd.InheritedFlags().Lookup(f[2:]) == nil || !all[f] {
 					t.Errorf("%s: %q: there is no %s", path, span, f)
