@@ -13,7 +13,7 @@ COPY . .
 # older builder looks through all of the image after each step.
 RUN if [ -z "$GOPROXY" ]; then unset GOPROXY; fi; \
     CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o /out/pier ./cmd/pier && \
-    mkdir -p -m 0700 /out/root/data /out/root/secret && rm -rf "$(go env GOCACHE)"
+    mkdir -p -m 0700 /out/root/data /out/root/secret /out/root/backup && rm -rf "$(go env GOCACHE)"
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt

@@ -60,6 +60,11 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 		keepBlobsOwner = disk.KeepOwner(d.at("blobs"))
 	}
 	f, err := d.prepare()
+	if errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w; the user with the ID %d needs to write to %s: make a directory only for backups, and run "+
+			"`chown -R %[2]d DIRECTORY` as root; for a container, do that on the host, or mount a new volume at /backup",
+			err, os.Geteuid(), d)
+	}
 	if err != nil {
 		return nil, nil, errors.Join(err, keepOwner(), keepBlobsOwner())
 	}

@@ -1,0 +1,39 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"syscall"
+	"testing"
+)
+
+// The error for a directory that the user can't write to names the user and the remedy.
+func TestUnwritableDirectory(t *testing.T) {
+	empty, used := t.TempDir(), t.TempDir()
+	if err := directory(used).claim(); err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range []string{empty, used} {
+		if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o555)); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = os.Chmod(dir, 0o700) })
+		result := make(chan error)
+		go func() {
+			runtime.LockOSThread()      // the thread ends with the goroutine
+			_ = syscall.Setfsuid(65532) // so that root loses its access; it has no effect for other users
+			_, _, err := directory(dir).lock(t.Context())
+			result <- err
+		}()
+		want := fmt.Sprintf("the user with the ID %d needs to write to %s: .*`chown -R %[1]d ",
+			os.Geteuid(), regexp.QuoteMeta(dir))
+		if err := <-result; !errors.Is(err, fs.ErrPermission) || !regexp.MustCompile(want).MatchString(err.Error()) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
