@@ -49,7 +49,9 @@ type Config struct {
 	UI      bool
 	Version string
 	// Ready returns an error unless this node can serve pulls. If push is true, it must be able to serve pushes too.
-	Ready     func(push bool) error
+	Ready func(push bool) error
+	// CaughtUp reports whether this node has caught up with a leader since its start.
+	CaughtUp  func() bool
 	AccessLog *slog.Logger // may be nil
 }
 
@@ -64,6 +66,7 @@ type API struct {
 	conns    *connections
 	hints    rate.Sometimes // limits how often the log suggests trusted-proxies
 	ui       *ui.UI         // nil without a web UI
+	started  time.Time
 }
 
 // New checks cfg and returns an API.
@@ -92,7 +95,7 @@ func New(
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}
-	a.conns.shed = a.shedTransfer
+	a.conns.shed, a.started = a.shedTransfer, time.Now()
 	a.metrics.registry.MustRegister(poolCollector{
 		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
 		"transfers": &a.pools.Transfers,

@@ -84,6 +84,33 @@ func TestAccessLog(t *testing.T) {
 	})
 }
 
+// The access log has the trace ID of a valid traceparent header, and nothing of an invalid one.
+func TestAccessLogOfTraces(t *testing.T) {
+	const trace, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
+	headers := map[string]bool{
+		"00-" + trace + "-" + parent + "-01":                   true,
+		"01-" + trace + "-" + parent + "-00-more":              true,
+		"00-" + trace + "-" + parent + "-01-more":              false,
+		"ff-" + trace + "-" + parent + "-01":                   false,
+		"00-" + trace + "-" + parent:                           false,
+		"00-" + trace + "-0000000000000000-01":                 false,
+		"00-" + strings.Repeat("0", 32) + "-" + parent + "-01": false,
+		"00-" + strings.ToUpper(trace) + "-" + parent + "-01":  false,
+	}
+	bubble.Test(t, func(t *testing.T) {
+		for header, valid := range headers {
+			var log apitest.Buffer
+			f := apitest.New(t, 1, func(c *api.Config) { c.AccessLog = slog.New(slog.NewJSONHandler(&log, nil)) })
+			f.Do("GET", "/v2/", nil, "Traceparent: "+header)
+			var line map[string]any
+			apitest.Eventually(t, func() error { return json.Unmarshal([]byte(log.String()), &line) })
+			if got, ok := line["trace_id"]; ok != valid || valid && got != trace {
+				t.Errorf("%s: %s", header, log.String())
+			}
+		}
+	})
+}
+
 // The access log names the user of a token request, however the user logs in.
 func TestAccessLogOfTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -145,6 +172,8 @@ func TestHealth(t *testing.T) {
 		})
 		f.Want(f.Do("GET", "/healthz", nil), 200, "")
 		f.Want(f.Do("GET", "/readyz", nil), 200, "")
+		f.Want(f.Do("GET", "/readyz?for=restart", nil), 200, "")
+		f.Want(f.Do("GET", "/readyz?for=psuh", nil), 400, apierr.Unsupported)
 		got := f.Want(f.Do("GET", "/readyz?for=push", nil), 503, apierr.Unavailable)
 		f.WantHeader(got, "Retry-After: 3")
 		if !bytes.Contains(got.Content, []byte("no leader")) {

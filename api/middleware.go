@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"regexp"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"pier/api/access"
@@ -63,7 +65,7 @@ func (a *API) finished(x *request.Info, r *http.Request, took time.Duration) {
 	a.metrics.finished(x, r, took)
 	if x.Fault != nil {
 		a.cfg.Logger.Warn("request failed", "request", x.ID, "method", request.KnownMethod(r),
-			"path", apierr.OneLine(r.URL.Path), "status", status, "err", x.Fault)
+			"path", apierr.OneLine(r.URL.Path), "status", status, "err", x.Fault, traceAttr(r))
 	}
 	forwarded := r.Header.Get("X-Forwarded-For") != ""
 	if forwarded && status == http.StatusTooManyRequests && !a.access.IsProxy(r.RemoteAddr) ||
@@ -84,5 +86,23 @@ func (a *API) finished(x *request.Info, r *http.Request, took time.Duration) {
 		slog.String("path", apierr.OneLine(r.URL.Path)),
 		slog.Int("status", status), slog.Int64("received", x.Received()), slog.Int64("sent", x.Sent()),
 		slog.Duration("took", took), slog.String("remote", r.RemoteAddr), slog.String("user", x.Caller.Name),
-		slog.String("agent", apierr.OneLine(r.UserAgent())))
+		slog.String("agent", apierr.OneLine(r.UserAgent())), traceAttr(r))
+}
+
+// traceparent matches the header of W3C Trace Context. Its groups are the version, the trace ID, the parent's ID, and
+// the fields of later versions.
+var traceparent = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
+
+// traceAttr returns the trace ID of a valid traceparent header. Otherwise it returns an attribute that logs leave out.
+func traceAttr(r *http.Request) slog.Attr {
+	values := r.Header["Traceparent"]
+	if len(values) != 1 {
+		return slog.Attr{}
+	}
+	m := traceparent.FindStringSubmatch(values[0])
+	if m == nil || m[1] == "ff" || m[1] == "00" && m[4] != "" ||
+		strings.Trim(m[2], "0") == "" || strings.Trim(m[3], "0") == "" {
+		return slog.Attr{}
+	}
+	return slog.String("trace_id", m[2])
 }

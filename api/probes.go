@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"net/http"
+	"time"
 
 	"pier/api/apierr"
 	"pier/api/request"
@@ -29,9 +30,25 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
 
-// readyz answers whether this node can serve pulls, or with ?for=push also pushes.
+// restartWait is how long /readyz?for=restart waits for a leader. Without the limit, a node that starts without a
+// majority would never get clients, although it can serve pulls.
+const restartWait = time.Minute
+
+// readyz answers whether this node can serve pulls, or with ?for=push also pushes. With ?for=restart it answers whether
+// a rollout may stop the next node.
 func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
-	if err := a.cfg.Ready(r.URL.Query().Get("for") == "push"); err != nil {
+	var err error
+	switch purpose := r.URL.Query().Get("for"); purpose {
+	case "", "push":
+		err = a.cfg.Ready(purpose == "push")
+	case "restart":
+		if !a.cfg.CaughtUp() && time.Since(a.started) < restartWait {
+			err = errors.New("this node has not caught up with a leader yet")
+		}
+	default:
+		return apierr.New(http.StatusBadRequest, apierr.Unsupported, "unknown value of for; use push, restart, or none")
+	}
+	if err != nil {
 		answer := apierr.From(&model.UnavailableError{Reason: "not ready: " + err.Error()})
 		answer.Write(w) // if readyz returned the error, each probe would be logged
 		return nil

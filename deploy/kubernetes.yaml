@@ -39,12 +39,6 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector: {matchLabels: {app: pier}}
-      initContainers:
-        - name: secret # copied once, so that `pier cluster secret rotate` can replace it
-          image: busybox:1.37
-          imagePullPolicy: IfNotPresent
-          command: [sh, -c, "umask 077; [ -e /data/cluster.secret ] || cp /secret/cluster.secret /data/"]
-          volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
       containers:
         - name: pier
           image: pier # keep it on the machines or in another registry as well: Pier can't serve it before it runs
@@ -54,13 +48,15 @@ spec:
             - {name: PIER_CLUSTER_ADVERTISE, value: "$(PIER_NAME).pier-nodes:7000"}
             - {name: PIER_JOIN, value: "pier-0.pier-nodes:7000,pier-1.pier-nodes:7000,pier-2.pier-nodes:7000"}
             - {name: PIER_BOOTSTRAP_EXPECT, value: "3"}
+            # Copied once, so that `pier cluster secret rotate` can replace it. After a rotation, update the Secret for new pods.
+            - {name: PIER_INITIAL_SECRET_FILE, value: /secret/cluster.secret}
             - {name: PIER_OPEN, value: "false"} # "true" lets every pod push and delete until there is a user
             # For HTTPS, which logins need; clients get the cluster's CA from `kubectl exec pier-0 -- pier ca`.
             # - {name: PIER_TLS, value: auto}
             # - {name: PIER_HOSTNAMES, value: pier}
           readinessProbe: {exec: {command: [/pier, health]}, periodSeconds: 5, timeoutSeconds: 5}
           livenessProbe: {tcpSocket: {port: 5000}, failureThreshold: 30}
-          volumeMounts: [{name: data, mountPath: /data}]
+          volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret, readOnly: true}]
       volumes: [{name: secret, secret: {secretName: pier}}]
   volumeClaimTemplates:
     - metadata: {name: data}

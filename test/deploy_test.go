@@ -65,6 +65,10 @@ func TestKubernetesExample(t *testing.T) {
 		Name            string
 		Env             []struct{ Name, Value string }
 		ImagePullPolicy string `yaml:"imagePullPolicy"`
+		VolumeMounts    []struct {
+			Name string
+			Path string `yaml:"mountPath"`
+		} `yaml:"volumeMounts"`
 	}
 	type object struct {
 		Kind string
@@ -74,10 +78,7 @@ func TestKubernetesExample(t *testing.T) {
 			ServiceName              string `yaml:"serviceName"`
 			PodManagementPolicy      string `yaml:"podManagementPolicy"`
 			Template                 struct {
-				Spec struct {
-					InitContainers []container `yaml:"initContainers"`
-					Containers     []container
-				}
+				Spec struct{ Containers []container }
 			}
 		}
 		Metadata struct{ Name string }
@@ -97,7 +98,7 @@ func TestKubernetesExample(t *testing.T) {
 		names.ClusterIP != "None" || !names.PublishNotReadyAddresses {
 		t.Errorf("the pods wait for the first one to be ready (%+v, %+v)", pods, names)
 	}
-	for _, c := range slices.Concat(pods.Template.Spec.InitContainers, pods.Template.Spec.Containers) {
+	for _, c := range pods.Template.Spec.Containers {
 		if c.ImagePullPolicy != "IfNotPresent" {
 			t.Errorf("without another registry, the container %s doesn't start again", c.Name)
 		}
@@ -106,7 +107,11 @@ func TestKubernetesExample(t *testing.T) {
 		"PIER_SERVICE_HOST=10.96.0.7", "PIER_SERVICE_PORT=5000", "PIER_SERVICE_PORT_REGISTRY=5000",
 		"PIER_PORT=tcp://10.96.0.7:5000", "PIER_PORT_5000_TCP_ADDR=10.96.0.7",
 		"PIER_LB_SERVICE_HOST=10.96.0.8", "PIER_LB_PORT=tcp://10.96.0.8:443"}
+	mounts := map[string]string{}
 	for _, c := range pods.Template.Spec.Containers {
+		for _, m := range c.VolumeMounts {
+			mounts[m.Name] = m.Path
+		}
 		for _, e := range c.Env {
 			env = append(env, e.Name+"="+strings.ReplaceAll(cmp.Or(e.Value, "pier-0"), "$(PIER_NAME)", "pier-0"))
 		}
@@ -116,5 +121,8 @@ func TestKubernetesExample(t *testing.T) {
 	cfg, err := config.Load(flags, env)
 	if err != nil || cfg.BootstrapExpect != 3 || !cfg.StartsClosed() || !slices.Contains(cfg.Join, cfg.ClusterAdvertise) {
 		t.Errorf("the settings are %+v: %v", cfg, err)
+	}
+	if cfg.InitialSecretFile != mounts["secret"]+"/cluster.secret" {
+		t.Errorf("the nodes read their secret from %q, and the volumes are at %v", cfg.InitialSecretFile, mounts)
 	}
 }

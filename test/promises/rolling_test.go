@@ -110,3 +110,34 @@ func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 	}
 	return false
 }
+
+// After a restart, /readyz?for=restart holds up a rollout until the node has caught up. Without a majority it does so
+// for only a minute, so that the node gets clients for pulls.
+func TestReadyForRestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x := c.Nodes[0]
+		want := func(status int, path string) {
+			t.Helper()
+			_, _, err := x.Want(status, "GET", path, nil)
+			c.Must(err)
+		}
+		want(200, "/readyz?for=restart")
+		for _, each := range c.Nodes {
+			each.Stop()
+		}
+		x.Start()
+		time.Sleep(50 * time.Second)
+		want(200, "/readyz")
+		want(503, "/readyz?for=restart")
+		time.Sleep(10 * time.Second)
+		want(200, "/readyz?for=restart")
+
+		x.Stop()
+		for _, each := range c.Nodes {
+			each.Start()
+		}
+		c.WaitReady()
+		want(200, "/readyz?for=restart")
+	})
+}

@@ -31,6 +31,7 @@ type Config struct {
 	Join              []string
 	BootstrapExpect   int
 	ClusterSecretFile string
+	InitialSecretFile string
 	Zone              string
 	Voter             bool
 	Capacity          Capacity
@@ -242,7 +243,7 @@ func (c Config) FilesInDataDir() []string {
 	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
 	for _, file := range []string{
 		c.BlobDir, c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey,
-		c.Access.TLSClientCA, c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.file,
+		c.Access.TLSClientCA, c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.InitialSecretFile, c.file,
 	} {
 		path, _ := filepath.Abs(file)
 		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {

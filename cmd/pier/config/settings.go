@@ -12,17 +12,7 @@ func (c *Config) Sections() []Section {
 			{"hostnames", &a.Hostnames, "host names and addresses of the registry; its certificate covers them"},
 		}, "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
 			"ACME server must reach the nodes by each of the hostnames, on port 443 or on that of http-listen."},
-		{"Cluster", []Setting{
-			{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000; a name may have several"},
-			{"bootstrap-expect", &c.BootstrapExpect,
-				"number of nodes that form a new cluster at the first start, including this one"},
-			{"cluster-listen", &c.ClusterListen, "address for other nodes (TCP and UDP)"},
-			{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
-			{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
-			{"max-voters", &c.MaxVoters, "maximum number of nodes that vote; non-voters also serve clients"},
-			{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
-		}, "Without cluster-advertise, other nodes use cluster-listen. Without cluster-secret-file, the secret is\n" +
-			"in cluster.secret in the data directory. `pier cluster secret rotate` replaces the file."},
+		c.clusterSection(),
 		{"Storage", []Setting{
 			{"blob-dir", &c.BlobDir, "directory for blobs on another disk; by default they are in data-dir"},
 			{"replicas", &c.Replicas, "number of nodes that store each blob; 0 means all"},
@@ -79,6 +69,23 @@ func (c *Config) Sections() []Section {
 			{"audit-pulls", &c.AuditPulls, "record pulls in the audit log, not only changes and refused requests"},
 		}, ""},
 	}
+}
+
+func (c *Config) clusterSection() Section {
+	return Section{"Cluster", []Setting{
+		{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000; a name may have several"},
+		{"bootstrap-expect", &c.BootstrapExpect,
+			"number of nodes that form a new cluster at the first start, including this one"},
+		{"cluster-listen", &c.ClusterListen, "address for other nodes (TCP and UDP)"},
+		{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
+		{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
+		{"initial-secret-file", &c.InitialSecretFile, "file with a secret to copy to the data directory if that has none"},
+		{"max-voters", &c.MaxVoters, "maximum number of nodes that vote; non-voters also serve clients"},
+		{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
+	}, "Without cluster-advertise, other nodes use cluster-listen. Without cluster-secret-file, the secret is\n" +
+		"in cluster.secret in the data directory. `pier cluster secret rotate` replaces the file.\n\n" +
+		"Use initial-secret-file for a read-only file, such as a Secret of Kubernetes. After a rotation, put the\n" +
+		"new secret into that file too, since new nodes start with it."}
 }
 
 func (c *Config) zoneSection() Section {

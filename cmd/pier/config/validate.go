@@ -61,6 +61,8 @@ func (c Config) problems() problems {
 	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
 	p.require(c.BootstrapExpect <= 1 || len(c.Join) > 0, "bootstrap-expect",
 		"%d nodes need the setting join to find each other", c.BootstrapExpect)
+	p.require(c.InitialSecretFile == "" || c.ClusterSecretFile == "", "initial-secret-file",
+		"use either initial-secret-file or cluster-secret-file")
 	p.require(c.Zone == "" || zoneName.MatchString(c.Zone), "zone",
 		"%q is not a name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
 	p.require(c.Replicas >= 0, "replicas", "want 0 or more")

@@ -80,6 +80,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
 		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
 	}
+	cfg.CaughtUp = p.cluster.IsReady
 	if settings.PublicURL != "" || len(settings.Hostnames) > 0 {
 		cfg.Options.PublicURL = n.uiURL()
 	}

@@ -23,17 +23,25 @@ func warnReadable(cfg config.Config, logger *slog.Logger) {
 	}
 }
 
-// loadSecrets reads the cluster's secrets. If the file is missing, it creates a new secret. But if the cluster has
-// other nodes, it fails, since this node needs their secret.
+// loadSecrets reads the cluster's secrets. If the file is missing, it copies initial-secret-file. Without that
+// setting it creates a new secret. But if the cluster has other nodes, it fails, since this node needs their secret.
 func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 	path := cfg.SecretFile()
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) && cfg.InitialSecretFile != "" {
+		initial, err := transport.LoadSecrets(cfg.InitialSecretFile)
+		if err == nil {
+			err = createSecretFile(path, initial)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("copy initial-secret-file to the data directory: %w", err)
+		}
+	} else if errors.Is(err, os.ErrNotExist) {
 		if hasOthers {
 			return nil, fmt.Errorf("%s with the cluster's secret is missing: copy it from another node; "+
 				"if all nodes have lost it, run `pier cluster recover` on the one with the newest state (`--dry-run` shows it) "+
 				"and start it, run `pier cluster rejoin` on the others, and copy its new secret to them", path)
 		}
-		if err := createSecret(path); err != nil {
+		if err := createSecretFile(path, transport.Secrets{transport.NewSecret()}); err != nil {
 			return nil, fmt.Errorf("make a cluster secret (the file %s is missing): %w", path, err)
 		}
 	}
@@ -44,11 +52,11 @@ func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 	return secrets, nil
 }
 
-// createSecret never replaces a file, because nodes that share a volume may start at the same time.
-func createSecret(path string) error {
+// createSecretFile never replaces a file, because nodes that share a volume may start at the same time.
+func createSecretFile(path string, secrets transport.Secrets) error {
 	fresh := path + "." + uuid.NewString()
 	defer func() { _ = os.Remove(fresh) }()
-	err := transport.SaveSecrets(fresh, transport.Secrets{transport.NewSecret()})
+	err := transport.SaveSecrets(fresh, secrets)
 	if err == nil {
 		err = disk.RenameNew(fresh, path)
 	}
