@@ -36,8 +36,8 @@ check: lint test ## what must pass before a commit: format, vet, staticcheck, te
 .PHONY: lint
 lint: $(BIN)/staticcheck ## gofmt, vet and staticcheck, also of the tests behind tags
 	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "gofmt: $$bad"; exit 1; fi
-	go vet -tags docker,disks,slapd,browser ./...
-	.ci/staticcheck -tags docker,disks,slapd,browser ./...
+	go vet -tags docker,disks,slapd,browser,upgrade ./...
+	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade ./...
 
 $(BIN)/staticcheck:
 	GOBIN=$(abspath $(BIN)) go install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
@@ -121,6 +121,10 @@ chaos: ## run real nodes through ten minutes of power cuts and other faults, ten
 	go run ./test/chaos -minutes 10
 	go run ./test/chaos -zones -minutes 10
 	go run ./test/chaos -case all
+
+.PHONY: test-upgrade
+test-upgrade: ## upgrade a cluster from the previous version, and restore the backups of all versions
+	go test -tags upgrade -count=1 -timeout 15m ./test/upgrade
 
 .PHONY: test-ldap
 test-ldap: ## run the tests that need Debian's slapd

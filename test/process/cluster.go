@@ -149,10 +149,11 @@ func (c *Cluster) add(h Host, more []string) *Node {
 		client:  c.client,
 	}
 	if h.Namespace != "" {
-		n.serve = []string{"nsenter", "--net=/var/run/netns/" + h.Namespace}
+		n.enter = []string{"nsenter", "--net=/var/run/netns/" + h.Namespace}
 	}
-	n.serve = append(n.serve, n.binary, "serve", "--name", name, "--data-dir", n.DataDir,
-		"--listen", h.Listen, "--cluster-listen", h.ClusterListen)
+	n.serve = []string{
+		"serve", "--name", name, "--data-dir", n.DataDir, "--listen", h.Listen, "--cluster-listen", h.ClusterListen,
+	}
 	if h.Namespace != "" { // its address isn't loopback
 		n.serve = append(n.serve, "--open")
 	}

@@ -30,12 +30,13 @@ type Node struct {
 	// Args are the flags of pier serve for the next start.
 	Args []string
 
-	binary  string
-	serve   []string // the command line before Args
+	enter   []string // the command line before the program
+	serve   []string // the command line between the program and Args
 	logPath string
 	client  *http.Client
 
 	mu      sync.Mutex
+	binary  string
 	last    *run // nil before the first start
 	crashes []string
 }
@@ -74,7 +75,8 @@ func (n *Node) Start() error {
 	}
 	defer func() { _ = log.Close() }()
 	fmt.Fprintf(log, "%s%s\n", startMark, time.Now().Format(time.TimeOnly))
-	cmd := exec.Command(n.serve[0], slices.Concat(n.serve[1:], n.Args)...)
+	line := slices.Concat(n.enter, []string{n.binary}, n.serve, n.Args)
+	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = deathSignal()
 	if err := cmd.Start(); err != nil {
@@ -92,6 +94,13 @@ func (n *Node) Start() error {
 		close(r.ended)
 	}()
 	return nil
+}
+
+// SetBinary sets the program for the next start and for commands.
+func (n *Node) SetBinary(path string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.binary = path
 }
 
 // PID returns the process ID of the last start.
@@ -186,7 +195,9 @@ func (n *Node) Pier(ctx context.Context, args ...string) (string, error) {
 
 // PierWithInput is Pier with a text on the standard input.
 func (n *Node) PierWithInput(ctx context.Context, input string, args ...string) (string, error) {
+	n.mu.Lock()
 	cmd := exec.CommandContext(ctx, n.binary, append(args, "--data-dir", n.DataDir)...)
+	n.mu.Unlock()
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.Output()
 	var exit *exec.ExitError

@@ -1,0 +1,87 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"flag"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "add a backup of the previous version to testdata, if it has none")
+
+// This version restores the backup of each release. COMMIT.tar is the backup, and COMMIT.id names its image.
+func TestBackups(t *testing.T) {
+	newest := filepath.Join("testdata", previousCommit(t)[:12]+".tar")
+	if _, err := os.Stat(newest); err != nil && *update {
+		saveBackup(t, buildPrevious(t), newest)
+	}
+	archives, err := filepath.Glob("testdata/*.tar")
+	if err != nil || !slices.Contains(archives, newest) {
+		t.Fatalf("%s is missing (%v); run this test with -update", newest, err)
+	}
+	current := buildCurrent(t)
+	for _, archive := range archives {
+		t.Run(filepath.Base(archive), func(t *testing.T) { testRestore(t, current, archive) })
+	}
+}
+
+func idFile(archive string) string { return strings.TrimSuffix(archive, ".tar") + ".id" }
+
+func saveBackup(t *testing.T, p program, archive string) {
+	n := p.start(t, t.TempDir(), 1).Nodes[0]
+	img, id, err := newImage()
+	must(t, err)
+	must(t, login{}.push(t.Context(), n, "v1", img)) // before the webhook exists, so that it sends nothing
+	configure(t, n, "https://deploy.example.org/hook")
+	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
+	must(t, err)
+	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
+	must(t, os.WriteFile(archive, []byte(backup), 0o644))
+}
+
+func testRestore(t *testing.T, p program, archive string) {
+	ctx, backup, dir := t.Context(), t.TempDir(), t.TempDir()
+	unpack(t, archive, backup)
+	_, err := p.run(ctx, "", "backup", "verify", backup)
+	must(t, err)
+	_, err = p.run(ctx, "", "restore", backup, "--data-dir", filepath.Join(dir, "n1"))
+	must(t, err)
+	n := p.start(t, dir, 1).Nodes[0]
+
+	for command, words := range map[string]string{
+		"user ls": "root alice dev", "robot ls": "ci", "access ls": "group:dev push team/**",
+		"policy ls": "team/** v*", "webhook ls": "deploy deploy.example.org",
+	} {
+		var out string
+		must(t, repeat(ctx, func(ctx context.Context) (err error) {
+			out, err = n.Pier(ctx, strings.Fields(command)...)
+			return err
+		}))
+		for word := range strings.FieldsSeq(words) {
+			if !strings.Contains(out, word) {
+				t.Errorf("pier %s lacks %s:\n%s", command, word, out)
+			}
+		}
+	}
+
+	text, err := os.ReadFile(idFile(archive))
+	must(t, err)
+	alice, id := login{"alice", password}, strings.TrimSpace(string(text))
+	must(t, repeat(ctx, func(ctx context.Context) error { return alice.pull(ctx, n, "v1", id) }))
+	err = repeat(ctx, func(ctx context.Context) error { return login{}.pull(ctx, n, "v1", id) })
+	if !hasStatus(err, http.StatusUnauthorized) {
+		t.Errorf("a pull without a login: %v", err)
+	}
+	other, _, err := newImage()
+	must(t, err)
+	must(t, repeat(ctx, func(ctx context.Context) error { return alice.push(ctx, n, "v2", other) }))
+	if alice.push(ctx, n, "v1", other) == nil {
+		t.Error("the policy doesn't keep v1 from moving")
+	}
+}
