@@ -110,7 +110,7 @@ clients: ## install the Go programs of the Docker tests, at their pinned version
 
 .PHONY: test-docker
 test-docker: image clients ## run the tests that need a Docker engine, skopeo and podman
-	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process
+	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process ./test/monitoring
 
 .PHONY: test-disks
 test-disks: ## run the tests that mount small disks, as root

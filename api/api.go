@@ -16,6 +16,7 @@ import (
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/client"
+	"pier/api/history"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/api/ui"
@@ -23,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -41,6 +43,8 @@ type Config struct {
 	MaxInFlight int
 	// Figures returns the metrics of the node's other parts, for /metrics.
 	Figures func() Figures
+	// DiskUsage measures the disk of the blobs. Only Run needs it.
+	DiskUsage func() disk.Usage
 	// MetricsPublic shows /metrics to everyone, also while access control is on.
 	MetricsPublic bool
 	// CORSOrigins are the origins of web pages that may use /v2, or * for all.
@@ -80,7 +84,7 @@ func New(
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
 	cfg.Signatures, cfg.ReportInUse = all.Signatures, all.Leases.Report
-	cfg.Reports = all.Reports
+	cfg.Reports, cfg.History = all.Reports, new(history.Recorder)
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
 		return client.Scrub{

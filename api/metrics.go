@@ -11,10 +11,12 @@ import (
 
 	"pier/api/access"
 	"pier/api/auth"
+	"pier/api/history"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/cluster"
 	"pier/fsm"
+	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -33,6 +35,11 @@ type Figures struct {
 	Zone                                 string
 	Capacity                             int64
 	Outlook                              cluster.Outlook
+	Version, Name, ClusterID             string
+	HasLeader                            bool
+	Nodes                                int
+	Disk                                 disk.Usage
+	LastBackup                           time.Time
 }
 
 // metrics has its own Prometheus registry, since a process may run several nodes.
@@ -42,11 +49,15 @@ type metrics struct {
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	open     prometheus.Gauge
+	findings findingCollector
+	history  *history.Recorder
 }
 
 func newMetrics(cfg Config) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
+		findings: findingCollector{read: make(chan struct{}, 1)},
+		history:  cfg.History,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pier_http_requests_total", Help: "Requests answered.",
 		}, []string{"route", "method", "status"}),
@@ -62,7 +73,7 @@ func newMetrics(cfg Config) *metrics {
 			Name: "pier_http_requests_in_flight", Help: "Requests that are being served.",
 		}),
 	}
-	m.registry.MustRegister(m.requests, m.seconds, m.bytes, m.open,
+	m.registry.MustRegister(m.requests, m.seconds, m.bytes, m.open, &m.findings,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "pier_audit_dropped_total", Help: "Lines that the audit log dropped.",
@@ -81,6 +92,12 @@ func (m *metrics) finished(x *request.Info, r *http.Request, took time.Duration)
 	m.seconds.WithLabelValues(x.Route, method).Observe(took.Seconds())
 	m.bytes.WithLabelValues("in").Add(float64(x.Received()))
 	m.bytes.WithLabelValues("out").Add(float64(x.Sent()))
+	switch isManifest := x.Route == "manifest"; {
+	case isManifest && method == http.MethodPut && x.Status() == http.StatusCreated:
+		m.history.Count(time.Now(), 1, 0)
+	case isManifest && method == http.MethodGet && x.Status() == http.StatusOK:
+		m.history.Count(time.Now(), 0, 1)
+	}
 }
 
 // getMetrics shows the metrics to clients on this machine, to those that may monitor or pull everything, and with
@@ -89,8 +106,12 @@ func (a *API) getMetrics(w http.ResponseWriter, r *http.Request) error {
 	if err := a.authorizeMetrics(request.Of(w), r); err != nil {
 		return err
 	}
+	return a.metrics.send(w, r)
+}
+
+func (m *metrics) send(w http.ResponseWriter, r *http.Request) error {
 	request.SendBuffered(w, func(w http.ResponseWriter) {
-		promhttp.HandlerFor(a.metrics.registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+		promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	})
 	return nil
 }
@@ -215,7 +236,6 @@ func (c figureCollector) Collect(ch chan<- prometheus.Metric) {
 		float64(f.Collection.TotalRemoved))
 	add("pier_collected_bytes_total", "Bytes of removed blobs.", counter, float64(f.Collection.TotalFreed))
 	add("pier_log_dropped_total", "Lines of the log that its reader didn't take.", counter, float64(f.LostLogLines))
-	role := prometheus.NewDesc("pier_raft_role", "1 for the node's current role.", []string{"role"}, nil)
-	ch <- prometheus.MustNewConstMetric(role, gauge, 1, f.RaftRole)
+	collectHealth(ch, f)
 	collectPlacement(ch, f)
 }

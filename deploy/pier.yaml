@@ -18,5 +18,8 @@ data-dir: /var/lib/pier
 #join: [node1.example.net:7000, node2.example.net:7000, node3.example.net:7000]
 #bootstrap-expect: 3
 
+# Prometheus reads /metrics here without a login.
+#metrics-listen: 0.0.0.0:9500
+
 #disk-reserve: 5%
 #log-format: json

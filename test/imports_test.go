@@ -25,6 +25,7 @@ var arrows = map[string][]string{
 	"blobsync/store":     {},
 	"blobsync/placement": {},
 	"api/client":         {},
+	"api/history":        {},
 	"api/certs/acme":     {},
 	"api/auth":           {},
 	"api/identity":       {"api/auth", "api/client"},
@@ -35,7 +36,7 @@ var arrows = map[string][]string{
 	"api/registry":       {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror"},
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
-		"api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
+		"api/history", "api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
 		"images/report", "images/signature",
 		"images/webhook",
 	},
@@ -50,6 +51,7 @@ var arrows = map[string][]string{
 	},
 	"blobsync": {"blobsync/placement", "blobsync/store"},
 	"api": {
+		"api/history",
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
 		"images/webhook",

@@ -148,6 +148,7 @@ var calls = map[string]string{
 	"POST /scrub/now":             admins,
 
 	"POST /backup/hold":          backups,
+	"POST /backup/finish":        backups,
 	"GET /backup/state":          backups,
 	"GET /backup/blobs/{digest}": backups,
 }

@@ -13,6 +13,7 @@ import (
 	"pier/api/audit"
 	"pier/api/certs"
 	"pier/api/client"
+	"pier/api/history"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
@@ -51,6 +52,8 @@ type Options struct {
 	PublicURL string
 	// OpenBlob opens a blob from this node or another one.
 	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
+	// History has the last day of this node.
+	History *history.Recorder
 	// Reports reads what is attached to images.
 	Reports *report.Reader
 	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if too many other disks are full.
@@ -69,10 +72,11 @@ type Options struct {
 
 // Admin answers the admin API.
 type Admin struct {
-	// Repositories, Finder and Doctor are exported for web pages that have already authorized their visitor.
+	// Repositories, Finder, Doctor and History are exported for web pages that have already authorized their visitor.
 	Repositories Repositories
 	Finder       Finder
 	Doctor       Doctor
+	History      History
 
 	access *access.Control
 	rules  rules
@@ -94,7 +98,8 @@ func New(
 			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
 			Signatures: o.Signatures,
 		},
-		Finder: Finder{state: state, reports: o.Reports},
+		History: History{node: node, state: state, own: o.History},
+		Finder:  Finder{state: state, reports: o.Reports},
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
 			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse, webhooks: hooks,
@@ -107,6 +112,7 @@ func New(
 		a.Repositories.routes(),
 		a.Finder.routes(),
 		a.Doctor.routes(),
+		a.History.routes(),
 		accounts{state: state, now: control.Now}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/go-chi/chi/v5"
 
@@ -26,6 +27,7 @@ type backup struct {
 func (b backup) routes() []route {
 	return []route{
 		answer(client.HoldImages, holdImages),
+		answer(client.FinishBackup, finishBackup),
 		download(client.PathState, b.getState),
 		download(client.PathBlobs+"{digest}", b.getBlob),
 	}
@@ -34,6 +36,27 @@ func (b backup) routes() []route {
 func holdImages(ctx context.Context, s *access.Session, in client.HoldRequest) (client.None, error) {
 	_, err := s.Propose(ctx, fsm.Hold{Hours: in.Hours, Backup: in.Backup})
 	return client.None{}, err
+}
+
+func finishBackup(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
+	_, err := s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().UTC().Format(time.RFC3339)})
+	return client.None{}, err
+}
+
+// oldBackup is the age at which doctor warns of the last backup. Weekly backups stay below it.
+const oldBackup = 8 * 24 * time.Hour
+
+// checkBackup returns nothing for a cluster that has never had a backup: it may be a mirror or a trial.
+func (d Doctor) checkBackup() []client.Finding {
+	at := d.state.LastBackup()
+	switch {
+	case at.IsZero():
+		return nil
+	case time.Since(at) > oldBackup:
+		return []client.Finding{client.Warning("backup", "the last complete backup was made at "+at.Format(time.RFC3339),
+			"run `pier backup`, and see why its timer or job fails")}
+	}
+	return []client.Finding{client.Fine("backup", "there is a recent backup")}
 }
 
 // download returns the route of a call that answers a backup with a file instead of JSON.

@@ -71,6 +71,28 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 // Findings collects the findings of all nodes, and adds the checks that compare nodes. A node that was removed or
 // has not joined yet returns only its own findings: to it, all others would seem to be down.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
+	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
+		return []client.Finding{checkQuorum(ctx, s)}
+	})
+}
+
+// Unattended returns findings for the metrics. All nodes check themselves, and the leader also compares them. It leaves
+// out the check of the quorum, since a cluster without one has no leader.
+func (d Doctor) Unattended(ctx context.Context, leads bool) []client.Finding {
+	if leads {
+		if found, err := d.findings(ctx, "", func(context.Context) []client.Finding { return nil }); err == nil {
+			return found
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, doctorWait)
+	defer cancel()
+	return findingsOf(d.node.Name, d.diagnose(ctx).Findings)
+}
+
+// findings is Findings for the request with an ID. It adds the findings of quorum.
+func (d Doctor) findings(
+	ctx context.Context, request string, quorum func(context.Context) []client.Finding,
+) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorWait)
 	defer cancel()
 	nodes, err := d.state.Nodes()
@@ -79,23 +101,25 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 	}
 	status, err := d.cluster.Status(ctx) // fails on a removed node
 	if err != nil || len(status.Nodes)+len(nodes) == 0 {
-		d.node.Logger.Warn("checking only this node, which knows no members", "request", s.Request.ID, "err", err)
+		d.node.Logger.Warn("checking only this node, which knows no members", "request", request, "err", err)
 		return findingsOf(d.node.Name, d.diagnose(ctx).Findings), nil
 	}
 	found := make([][]client.Finding, len(nodes)+4)
 	own := found[len(nodes):]
 	var all sync.WaitGroup
 	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
-	all.Go(func() { own[1] = append(d.checkExpiry(), checkQuorum(ctx, s), checkVersions(nodes)) })
 	all.Go(func() {
-		own[2] = slices.Concat(d.checkRotation(ctx, s), checkSilentMembers(status, nodes), checkPlacement(status))
+		own[1] = append(slices.Concat(d.checkExpiry(), d.checkBackup(), quorum(ctx)), checkVersions(nodes))
+	})
+	all.Go(func() {
+		own[2] = slices.Concat(d.checkRotation(ctx, request), checkSilentMembers(status, nodes), checkPlacement(status))
 	})
 	all.Go(func() {
 		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
 	})
 	for i, n := range nodes {
 		if n.ID != d.node.ID {
-			all.Go(func() { found[i] = d.checkPeer(ctx, s, n) })
+			all.Go(func() { found[i] = d.checkPeer(ctx, request, n) })
 		}
 	}
 	all.Wait()
@@ -105,11 +129,11 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 }
 
 // checkPeer gets the findings of another node and compares its clock.
-func (d Doctor) checkPeer(ctx context.Context, s *access.Session, n model.Node) []client.Finding {
+func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []client.Finding {
 	asked := d.access.Now()
 	var peer diagnosis
 	if err := askPeer(ctx, d.node, n.ID, "/doctor", &peer); err != nil {
-		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", s.Request.ID, "err", err)
+		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", request, "err", err)
 		peer.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+d.node.Name,
 			"check that it runs, that the cluster port is open, and that "+n.Cluster+" leads to it (cluster-advertise); "+
 				"`pier cluster remove` removes a lost node")}
@@ -184,10 +208,10 @@ func checkVersions(nodes []model.Node) client.Finding {
 }
 
 // checkRotation returns nothing if the rotation's state is unknown: then checkQuorum reports the cause.
-func (d Doctor) checkRotation(ctx context.Context, s *access.Session) []client.Finding {
+func (d Doctor) checkRotation(ctx context.Context, request string) []client.Finding {
 	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {
-		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", s.Request.ID, "err", err)
+		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", request, "err", err)
 		return nil
 	}
 	return []client.Finding{rotationFinding(status)}

@@ -22,6 +22,9 @@ type HoldRequest struct {
 // HoldImages keeps the cluster from removing images during a backup.
 var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
 
+// FinishBackup records that a complete backup has just been made. The metrics and `pier doctor` report its age.
+var FinishBackup = Call[None, None]{Path: "/backup/finish", Right: MayBackUp}
+
 // The paths from which a backup reads the state and the blobs. They need the right backup, and don't answer JSON.
 const (
 	PathState = "/backup/state"

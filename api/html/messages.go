@@ -56,6 +56,8 @@ var messages = []struct{ format, korean string }{
 		"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), and `pier cluster rejoin` on the others",
 		"멈춘 노드를 시작하세요. 노드의 절반 이상을 되살릴 수 없으면 남은 노드 중 상태가 가장 새로운 노드(`--dry-run`으로 확인)에서 `pier cluster recover` 명령을, " +
 			"나머지 노드에서 `pier cluster rejoin` 명령을 실행하세요."},
+	{"the last complete backup was made at %s", "마지막으로 완료한 백업 시각은 %s입니다."},
+	{"run `pier backup`, and see why its timer or job fails", "`pier backup` 명령을 실행하고, 타이머나 작업이 실패하는 이유를 확인하세요."},
 	{"the nodes run different versions: %s", "노드의 버전이 서로 다릅니다: %s"},
 	{"finish the upgrade; `pier cluster status` shows each node's version",
 		"업그레이드를 마치세요. 각 노드의 버전은 `pier cluster status` 명령으로 볼 수 있습니다."},

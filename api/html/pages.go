@@ -232,6 +232,7 @@ type Finding struct{ Node, Level, Message, Remedy string }
 
 // Cluster is the page about the nodes. Most fields are those of client.Status.
 type Cluster struct {
+	Day                                           *Day
 	TakesPushes, RefusesPushes, LacksLayers       bool
 	CanFail, PullsCanFail, MissingNodes, Replicas int
 	OneCopy, UsesCapacities                       bool

@@ -16,6 +16,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 	maps.Copy(korean, koreanReports)
 	maps.Copy(korean, koreanWebhooks)
 	maps.Copy(korean, koreanZones)
+	maps.Copy(korean, koreanHistory)
 	for _, name := range []string{ // texts that templates get as values
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
 		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",

@@ -269,6 +269,7 @@ var predicates = map[string]predicate{
 		"change", "changed", "the hold on images for a backup",
 		"백업을 위한 이미지 보존 설정을 변경",
 	},
+	"/backup/finish":           {"finish", "finished", "a backup", "백업을 완료"},
 	"GET /api/v1/backup/state": {"copy", "copied", "the cluster's state", "클러스터의 상태를 복사"},
 }
 

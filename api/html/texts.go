@@ -7,7 +7,7 @@ import (
 
 // translate returns a text in a language. English texts are their own keys.
 func translate(language, text string, values ...any) string {
-	known := cmp.Or(korean[text], koreanReports[text], koreanWebhooks[text], koreanZones[text])
+	known := cmp.Or(korean[text], koreanReports[text], koreanWebhooks[text], koreanZones[text], koreanHistory[text])
 	if language == "ko" && known != "" {
 		text = known
 	} else if language == "ko" {

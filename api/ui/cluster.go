@@ -25,6 +25,11 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	}
 	p.health.note(status)
 	out := p.describe(status)
+	day := p.admin.History.Day(r.Context())
+	out.Day = &html.Day{
+		Pushes: day.Pushes[:], Pulls: day.Pulls[:], DiskUse: day.DiskUse[:], FullIn: day.FullIn, FullNode: day.FullNode,
+		LastBackup: p.state.LastBackup(),
+	}
 	out.MayCheck = s.MayMonitor()
 	if s.IsAdmin() && s.Stale == nil {
 		// The page must show the nodes even if this call fails, as it does without a majority.

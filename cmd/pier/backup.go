@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"pier/api/client"
 	"pier/cmd/pier/backup"
 )
 
@@ -59,6 +60,11 @@ func newBackup() *cobra.Command {
 		for _, layer := range p.Missing {
 			fmt.Fprintf(cmd.ErrOrStderr(), "no node has %s, so the backup lacks it; `pier why %s` shows its images\n",
 				layer, layer)
+		}
+		if len(p.Missing) == 0 {
+			if err := client.FinishBackup.Run(cmd.Context(), o.client(), client.None{}); err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
+			}
 		}
 		err = o.show(cmd, p, "backed up %s; %s, %s", contents(p.Repositories, p.Tags),
 			english.Plural(p.NewFiles, "new file", ""), size(p.NewBytes))

@@ -360,6 +360,12 @@ func cluster() html.Cluster {
 	}
 	c.Nodes[3].State, c.Nodes[3].Missing, c.Nodes[3].Started = "behind", 1238, ago(6*time.Minute)
 	c.PullsCanFail, c.Replicas, c.Room = 4, 5, 11<<30
+	c.Day = &html.Day{FullNode: "fir", FullIn: 9 * day, LastBackup: ago(7 * time.Hour)}
+	for i := range int64(96) {
+		c.Day.Pushes = append(c.Day.Pushes, max(0, 30-(i-60)*(i-60)/20)*(1+i%3))
+		c.Day.Pulls = append(c.Day.Pulls, 40+max(0, 900-(i-64)*(i-64))+i*i%70)
+		c.Day.DiskUse = append(c.Day.DiskUse, 88+i/20)
+	}
 	c.Nodes[4].Free = 31 << 30
 	c.Invites = []html.Invite{{ID: "3f227cd1404b", By: "mira", Expires: time.Now().Add(time.Hour)}}
 	return c

@@ -47,6 +47,7 @@ func (c *Config) Sections() []Section {
 			{"insecure-http", &a.InsecureHTTP, "allow logins from other machines without TLS, which exposes passwords"},
 			{"token-ttl", &a.TokenTTL, "lifetime of access tokens; raise it if long pulls fail with 401"},
 			{"cors-origins", &a.CORSOrigins, "origins of web pages that may use /v2, such as https://ui.lan, or *"},
+			{"metrics-listen", &c.MetricsListen, "address that serves only /metrics and the probes, without TLS and logins"},
 			{"metrics-public", &a.MetricsPublic, "serve /metrics without a login"},
 			{"ui", &c.UI, "serve the web UI"},
 			{"control-socket", &c.ControlSocket, "accept commands from users who can access the data directory"},

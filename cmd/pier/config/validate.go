@@ -50,6 +50,8 @@ func (c Config) problems() problems {
 	p.require(c.Name != "" && len(c.Name) <= 100, "name", "want 1 to 100 characters")
 	p.require(c.DataDir != "", "data-dir", "want a directory")
 	p.require(isListenAddress(c.Listen), "listen", "%q is not HOST:PORT", c.Listen)
+	p.require(c.MetricsListen == "" || isListenAddress(c.MetricsListen), "metrics-listen",
+		"%q is not HOST:PORT", c.MetricsListen)
 	p.require(c.MirrorListen == "" || isListenAddress(c.MirrorListen), "mirror-listen",
 		"%q is not HOST:PORT", c.MirrorListen)
 	p.require(isListenAddress(c.ClusterListen), "cluster-listen", "%q is not HOST:PORT", c.ClusterListen)

@@ -112,3 +112,17 @@ func (n *Node) openHubMirror() error {
 	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil
 }
+
+// openMonitor binds the port for metrics and probes, if the settings ask for it.
+func (n *Node) openMonitor() error {
+	if n.cfg.MetricsListen == "" {
+		return nil
+	}
+	lis, err := n.listen(n.cfg.MetricsListen)
+	if err != nil {
+		return fmt.Errorf("listen for metrics and probes: %w%s", err, portInUseHint(err, "metrics-listen"))
+	}
+	server, lis := n.parts.api.MonitorServer(lis)
+	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
+	return nil
+}

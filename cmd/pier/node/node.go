@@ -136,6 +136,9 @@ func (n *Node) open() error {
 	if err := n.openHubMirror(); err != nil {
 		return err
 	}
+	if err := n.openMonitor(); err != nil {
+		return err
+	}
 	return n.openRedirect()
 }
 

@@ -78,6 +78,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			Now: p.opts.Clock, Dial: p.opts.dialer(), TokenTTL: settings.TokenTTL,
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
+		DiskUsage: p.diskUsage,
 		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
 	}
 	cfg.CaughtUp = p.cluster.IsReady
@@ -126,7 +127,7 @@ func (p *parts) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, run := range append(p.disks.workers(),
 		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.images.Reports.Run,
-		p.mirror.Run, p.hooks.Sender.Run, p.addFirstUser) {
+		p.mirror.Run, p.hooks.Sender.Run, p.api.Run, p.addFirstUser) {
 		group.Go(func() error { return run(ctx) })
 	}
 	if err := group.Wait(); !errors.Is(err, context.Canceled) {
@@ -180,6 +181,12 @@ func (p *parts) clusterFigures() cluster.Figures {
 	return out
 }
 
+// diskUsage returns zero if the disk of the blobs can't be measured.
+func (p *parts) diskUsage() disk.Usage {
+	usage, _ := p.disks.blobs.space.Usage()
+	return usage
+}
+
 // apiFigures returns what /metrics shows.
 func (p *parts) apiFigures() api.Figures {
 	f := p.blobs.Stats()
@@ -188,7 +195,11 @@ func (p *parts) apiFigures() api.Figures {
 		f.Wanted = int64(counts.Blobs)
 	}
 	collection, _ := p.state.Collection() // zero if the state can't be read
+	_, hasLeader := p.cluster.Leader()
+	clusterID, _ := p.state.Setting(fsm.SettingClusterID)
 	return api.Figures{
+		Version: p.opts.Version, Name: p.cfg.Name, ClusterID: clusterID, HasLeader: hasLeader,
+		Nodes: len(p.cluster.Members()), Disk: p.diskUsage(), LastBackup: p.state.LastBackup(),
 		Collection: collection, Stats: f, RaftTerm: p.cluster.Term(), RaftRole: p.cluster.Role(),
 		RaftApplied: p.state.AppliedIndex(), StateInstalls: p.state.Installs(),
 		RaftVoting:      p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
