@@ -12,7 +12,7 @@ import (
 
 func TestLastDayAndLastBackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, nil)
+		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		n.Cluster = threeNodes{}
 		n.Config.Doctor = func(context.Context) []client.Finding { return nil }
@@ -22,7 +22,7 @@ func TestLastDayAndLastBackup(t *testing.T) {
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil), 200, "")
 		}
 		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made")
-		f.Want(f.Do("POST", "/api/v1/backup/finish", "{}", "Content-Type", "application/json"), 200, "")
+		f.Want(f.Do("POST", "/api/v1/backup/finish", "{}", "Content-Type: application/json"), 200, "")
 		f.See(n, "/-/cluster?check=all", 200, "", "The last backup was made just now", "!last complete backup")
 		time.Sleep(9 * 24 * time.Hour)
 		f.See(n, "/-/cluster?check=all", 200, "", "Pushes: 0", "made 9 days ago", "The last complete backup was made at")
