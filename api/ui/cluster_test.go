@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/fsm"
 	"pier/test/apitest"
 	"pier/test/bubble"
 )
@@ -22,9 +23,12 @@ func TestLastDayAndLastBackup(t *testing.T) {
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil), 200, "")
 		}
 		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made")
-		f.Want(f.Do("POST", "/api/v1/backup/finish", "{}", "Content-Type: application/json"), 200, "")
-		f.See(n, "/-/cluster?check=all", 200, "", "The last backup was made just now", "!last complete backup")
+		backup := fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().Format(time.RFC3339)}
+		f.Must(n.Log.Propose(t.Context(), backup))
+		f.See(n, "/-/cluster", 200, "", "The last backup was made just now")
 		time.Sleep(9 * 24 * time.Hour)
-		f.See(n, "/-/cluster?check=all", 200, "", "Pushes: 0", "made 9 days ago", "The last complete backup was made at")
+		f.User("root", "admin:**")
+		f.See(n, "/-/cluster?check=all", 200, logIn(f, n, "root"),
+			"Pushes: 0", "made 9 days ago", "The last complete backup was made at")
 	})
 }
