@@ -112,6 +112,10 @@ clients: ## install the Go programs of the Docker tests, at their pinned version
 test-docker: image clients ## run the tests that need a Docker engine, skopeo and podman
 	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process ./test/monitoring
 
+.PHONY: test-chart
+test-chart: image clients ## check the Helm chart, and run its pods with Docker, as root
+	cd test/chart && PATH=$(abspath $(BIN)):$$PATH go test -count=1 ./...
+
 .PHONY: test-disks
 test-disks: ## run the tests that mount small disks, as root
 	go test -tags disks -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/promises

@@ -1,70 +1,145 @@
-# Three nodes in Kubernetes, one cluster; clients inside use pier:5000. Make the secret that the nodes share before:
-#
-#   kubectl create secret generic pier --from-literal=cluster.secret="$(openssl rand -base64 32)"
-#   kubectl apply -f kubernetes.yaml
-#   kubectl exec pier-0 -- pier cluster status
-#   kubectl exec -it pier-0 -- pier user add root    # the registry is closed until then; see PIER_TLS and PIER_OPEN below
-#
-# A node is ready when it serves clients, which the first one can't do alone: the pods start together, and find each other before they are ready.
-apiVersion: v1
-kind: Service
-metadata: {name: pier}
+# Three nodes in Kubernetes: the output of deploy/chart for its example three-nodes.yaml.
+# Change the image and the host name, and create the Secret first, as docs/install.md shows.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: pier
 spec:
-  selector: {app: pier}
-  ports: [{name: registry, port: 5000}]
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: pier
+      app.kubernetes.io/instance: "pier"
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: pier
+data:
+  pier.yaml: |
+    admin-password-file: /secret/admin-password
+    admin-user: root
+    hostnames:
+    - registry.example.org
+    - pier
+    - pier.default.svc
+    log-format: json
+    tls: auto
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: pier-nodes}
+metadata:
+  name: pier
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: pier
+    app.kubernetes.io/instance: "pier"
+  ports: [{name: registry, port: 5000, targetPort: registry}]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: pier-nodes
 spec:
   clusterIP: None
+  # The nodes must find each other before they are ready.
   publishNotReadyAddresses: true
-  selector: {app: pier}
+  selector:
+    app.kubernetes.io/name: pier
+    app.kubernetes.io/instance: "pier"
   ports: [{name: cluster, port: 7000}, {name: gossip, port: 7000, protocol: UDP}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: pier}
+metadata:
+  name: pier
+  labels:
+    app.kubernetes.io/name: pier
+    app.kubernetes.io/instance: "pier"
+    app.kubernetes.io/version: "v0.1.0"
 spec:
   serviceName: pier-nodes
   replicas: 3
+  # The first node can't become ready alone.
   podManagementPolicy: Parallel
-  selector: {matchLabels: {app: pier}}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: pier
+      app.kubernetes.io/instance: "pier"
   template:
-    metadata: {labels: {app: pier}}
+    metadata:
+      labels:
+        app.kubernetes.io/name: pier
+        app.kubernetes.io/instance: "pier"
+      annotations:
+        checksum/settings: "da0a5107fab993b282b68c85b8f4274661f3aee7c4333e98cab505643f231e98"
     spec:
-      securityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+        fsGroupChangePolicy: OnRootMismatch
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 40
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
-              labelSelector: {matchLabels: {app: pier}}
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: pier
+                  app.kubernetes.io/instance: "pier"
       containers:
         - name: pier
-          image: pier # keep it on the machines or in another registry as well: Pier can't serve it before it runs
-          imagePullPolicy: IfNotPresent # so that the pods start again without any registry
+          image: "pier:latest"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args: [serve, --config, /etc/pier/pier.yaml]
           env:
             - {name: PIER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: PIER_CLUSTER_ADVERTISE, value: "$(PIER_NAME).pier-nodes:7000"}
+            # Only the first three pods are named, so that scaling restarts none.
             - {name: PIER_JOIN, value: "pier-0.pier-nodes:7000,pier-1.pier-nodes:7000,pier-2.pier-nodes:7000"}
             - {name: PIER_BOOTSTRAP_EXPECT, value: "3"}
-            # Copied once, so that `pier cluster secret rotate` can replace it. After a rotation, update the Secret for new pods.
             - {name: PIER_INITIAL_SECRET_FILE, value: /secret/cluster.secret}
-            - {name: PIER_OPEN, value: "false"} # "true" lets every pod push and delete until there is a user
-            # For HTTPS, which logins need; clients get the cluster's CA from `kubectl exec pier-0 -- pier ca`.
-            # - {name: PIER_TLS, value: auto}
-            # - {name: PIER_HOSTNAMES, value: pier}
-          readinessProbe: {exec: {command: [/pier, health]}, periodSeconds: 5, timeoutSeconds: 5}
-          livenessProbe: {tcpSocket: {port: 5000}, failureThreshold: 30}
-          volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret, readOnly: true}]
-      volumes: [{name: secret, secret: {secretName: pier}}]
+            - {name: PIER_METRICS_LISTEN, value: "0.0.0.0:9500"}
+            - {name: PIER_OPEN, value: "false"}
+          ports:
+            - {name: registry, containerPort: 5000}
+            - {name: metrics, containerPort: 9500}
+          # A rollout or a drain goes on only when this node has caught up with a leader.
+          startupProbe:
+            httpGet: {path: "/readyz?for=restart", port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 1800
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 5
+            failureThreshold: 30
+          # The Service needs a moment to drop the pod.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          resources: {"requests":{"cpu":"100m","memory":"128Mi"}}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: settings, mountPath: /etc/pier, readOnly: true}
+            - {name: secret, mountPath: /secret, readOnly: true}
+      volumes:
+        - {name: settings, configMap: {name: pier}}
+        - {name: secret, secret: {secretName: "pier", defaultMode: 288}}
   volumeClaimTemplates:
     - metadata: {name: data}
-      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Gi}}}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: pier}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: pier}}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: "100Gi"}}

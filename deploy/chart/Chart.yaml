@@ -1,0 +1,7 @@
+apiVersion: v2
+name: pier
+description: A container registry that is a cluster
+type: application
+version: 0.1.0
+appVersion: v0.1.0
+kubeVersion: ">=1.30.0-0"

@@ -1,0 +1,105 @@
+# Alerts for Prometheus. Add this file to its rule_files. Give each cluster a job of its own.
+groups:
+  - name: pier
+    rules:
+      - alert: PierNodeDown
+        expr: up == 0 and on (job, instance) last_over_time(pier_build_info[1d])
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          remedy: Start the node. If it is lost, run `pier cluster remove NODE` and add a new one.
+
+      - alert: PierNoLeader
+        expr: max by (job) (pier_raft_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has no leader, so pushes fail and tags may be old.
+          remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
+
+      - alert: PierCannotLoseNode
+        expr: max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_nodes) >= 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Pushes stop if one more node fails.
+          remedy: Run `pier cluster status`, and start or replace the nodes that are down.
+
+      # With --replicas, a small disk may be full while others keep its share. That is no fault.
+      - alert: PierDiskFillsUp
+        expr: predict_linear(pier_disk_free_bytes[6h], 86400) < pier_disk_reserve_bytes unless pier_blobs_displaced > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day."
+          remedy: Find the largest repositories with `pier du`, delete images and run `pier gc --now`, or enlarge the disk.
+
+      - alert: PierErrors
+        expr: >-
+          sum by (job, instance) (rate(pier_http_requests_total{status=~"5..", route!="readyz"}[5m]))
+          / sum by (job, instance) (rate(pier_http_requests_total{route!~"healthz|readyz|metrics"}[5m])) > 0.05
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 5 % of the requests to {{ $labels.instance }} fail."
+          remedy: Run `pier doctor`, and read the node's log.
+
+      - alert: PierReplicationLags
+        expr: pier_replication_lag_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lacked a layer for more than 15 minutes."
+          remedy: Run `pier cluster status`. If the copying makes no progress, run `pier doctor`.
+
+      - alert: PierWebhookLags
+        expr: max by (job, webhook) (pier_webhook_lag_seconds) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "Events have waited for the webhook {{ $labels.webhook }} for more than 15 minutes."
+          remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
+
+      - alert: PierDoctorProblem
+        expr: max by (job, node, check) (pier_doctor_findings{level="problem"}) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The check {{ $labels.check }} has found a problem on {{ $labels.node }}."
+          remedy: Run `pier doctor`, which prints the cause and its remedy.
+
+      - alert: PierDoctorWarning
+        expr: max by (job, node, check) (pier_doctor_findings{level="warning", check!~"backup|certificate|client-ca|expiry"}) > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "The check {{ $labels.check }} has a warning for {{ $labels.node }}."
+          remedy: Run `pier doctor`, which prints the cause and its remedy.
+
+      - alert: PierCertificateExpires
+        expr: max by (job, node) (pier_doctor_findings{level="warning", check=~"certificate|client-ca"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.node }} expires soon."
+          remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
+
+      - alert: PierCredentialsExpire
+        expr: max by (job, kind) (pier_credentials_expiring) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} expires within two weeks."
+          remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
+
+      - alert: PierBackupOld
+        expr: time() - max by (job) (pier_backup_last_success_timestamp_seconds) > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The last complete backup is more than two days old.
+          remedy: Run `pier backup`, and see why its timer or job fails.
+
+      - alert: PierDamagedBlobs
+        expr: increase(pier_blobs_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing."
+          remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.

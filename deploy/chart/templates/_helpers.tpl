@@ -1,0 +1,89 @@
+{{/* The selector has no version, since Kubernetes can't change it later. */}}
+{{- define "pier.selector" -}}
+app.kubernetes.io/name: pier
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "pier.image" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "pier.pod" -}}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  seccompProfile: {type: RuntimeDefault}
+  fsGroupChangePolicy: OnRootMismatch
+  {{- with .Values.userID }}
+  runAsUser: {{ int64 . }}
+  runAsGroup: {{ int64 . }}
+  fsGroup: {{ int64 . }}
+  {{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* pier.yaml. The certificate also covers the Service's names. */}}
+{{- define "pier.settings" -}}
+{{- range list "name" "data-dir" "listen" "cluster-listen" "cluster-advertise" "join" "bootstrap-expect" "metrics-listen" "initial-secret-file" }}
+{{- if hasKey $.Values.settings . }}{{ fail (printf "the chart sets %s itself; remove it from settings" .) }}{{ end }}
+{{- end }}
+{{- $settings := omit .Values.settings "open" }}
+{{- $names := list .Values.hostname .Release.Name (printf "%s.%s.svc" .Release.Name .Release.Namespace) }}
+{{- $_ := set $settings "hostnames" (concat $names ($settings.hostnames | default list)) }}
+{{- if index $settings "admin-user" }}{{ $_ := set $settings "admin-password-file" "/secret/admin-password" }}{{ end }}
+{{- toYaml $settings }}
+{{- end }}
+
+{{- define "pier.requireProxy" -}}
+{{- if or .Values.settings.tls (not (index .Values.settings "trusted-proxies")) }}
+{{- fail "behind an Ingress or an HTTPRoute, set settings.tls to \"\", and settings.trusted-proxies to the network of the proxy's pods" }}
+{{- end }}
+{{- end }}
+
+{{/* A CronJob that runs a command of pier. It takes the root context, a name, the job's values and its arguments. */}}
+{{- define "pier.job" -}}
+{{- $root := .root }}
+{{- $secret := required (printf "the job %s needs an existingSecret" .name) .job.existingSecret -}}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $root.Release.Name }}-{{ .name }}
+spec:
+  schedule: {{ .job.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      template:
+        spec:
+          {{- include "pier.pod" $root | nindent 10 }}
+          restartPolicy: OnFailure
+          {{- if .account }}
+          serviceAccountName: {{ $root.Release.Name }}-{{ .name }}
+          {{- else }}
+          automountServiceAccountToken: false
+          {{- end }}
+          containers:
+            - name: pier
+              {{- include "pier.image" $root | nindent 14 }}
+              args: {{ toJson .args }}
+              envFrom: [{secretRef: {name: {{ $secret | quote }}}}]
+              env:
+                - name: PIER_SERVER
+                  {{- if $root.Values.settings.tls }}
+                  value: https://{{ $root.Release.Name }}:{{ $root.Values.service.port }}
+                  {{- else }}
+                  value: https://{{ $root.Values.hostname }}
+                  {{- end }}
+                - {name: SSL_CERT_DIR, value: /ca}
+              volumeMounts: [{name: temporary, mountPath: /data}, {name: ca, mountPath: /ca}]
+          volumes:
+            - {name: temporary, emptyDir: {}}
+            - {name: ca, secret: {secretName: {{ $secret | quote }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}}
+{{- end }}

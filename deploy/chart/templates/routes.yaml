@@ -1,0 +1,31 @@
+{{- if .Values.ingress.enabled }}
+{{- include "pier.requireProxy" . }}
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: {{ .Release.Name }}
+  annotations: {{ toJson .Values.ingress.annotations }}
+spec:
+  {{- with .Values.ingress.className }}
+  ingressClassName: {{ . | quote }}
+  {{- end }}
+  tls: [{hosts: [{{ .Values.hostname | quote }}], secretName: {{ .Values.ingress.tlsSecret | quote }}}]
+  rules:
+    - host: {{ .Values.hostname | quote }}
+      http:
+        paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ .Release.Name }}, port: {name: registry}}}}]
+{{- end }}
+{{- if .Values.httpRoute.enabled }}
+{{- include "pier.requireProxy" . }}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata:
+  name: {{ .Release.Name }}
+spec:
+  parentRefs: {{ toJson .Values.httpRoute.parentRefs }}
+  hostnames: [{{ .Values.hostname | quote }}]
+  rules:
+    - backendRefs: [{name: {{ .Release.Name }}, port: {{ .Values.service.port }}}]
+      timeouts: {request: 0s}
+{{- end }}

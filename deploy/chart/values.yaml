@@ -1,0 +1,68 @@
+image:
+  # Required. Keep the image on the machines or in another registry: Pier can't serve it before it runs.
+  repository: ""
+  tag: "" # the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Required: the name that clients use.
+hostname: ""
+# Required: a Secret with the keys cluster.secret and admin-password.
+existingSecret: ""
+
+# 1, or at least 3. Run `pier cluster leave` in the last pod before you lower it.
+replicas: 3
+
+# This becomes pier.yaml, so it takes all of Pier's settings.
+settings:
+  tls: auto
+  admin-user: root
+  log-format: json
+
+# Kubernetes can't change these two later; see README.md.
+storage:
+  size: 100Gi
+  className: ""
+
+service:
+  type: ClusterIP
+  port: 5000
+  annotations: {}
+
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+nodeSelector: {}
+tolerations: []
+affinity: {} # replaces the rule of one pod for each machine
+
+# On OpenShift, set it to null.
+userID: 65532
+
+# Both need settings.tls "" and settings.trusted-proxies.
+ingress:
+  enabled: false
+  className: ""
+  annotations: {}
+  tlsSecret: ""
+httpRoute:
+  enabled: false
+  parentRefs: []
+
+# Both need the Prometheus operator.
+podMonitor:
+  enabled: false
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# Each job needs a Secret. Its keys become variables, such as PIER_TOKEN. With tls auto, its key ca.crt has the cluster's CA.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  existingSecret: ""
+  args: [] # of `pier backup`, such as [s3://bucket/pier, --encrypt-to, age1…, --keep, "7d,4w,12m"]
+inUse:
+  enabled: false
+  schedule: "*/15 * * * *"
+  existingSecret: ""

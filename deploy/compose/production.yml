@@ -1,0 +1,47 @@
+# Adds a proxy with TLS, a nightly backup and Prometheus to docker-compose.yml. Put your host name into the Caddyfile, and run
+# this in the directory of docker-compose.yml:
+#
+#   docker compose -f docker-compose.yml -f deploy/compose/production.yml up -d
+#   docker compose exec node1 pier user add root
+#
+# The registry is closed until it has that user.
+x-node: &node
+  environment:
+    PIER_OPEN: "false"
+    PIER_TRUSTED_PROXIES: 172.29.7.200/32 # the proxy
+    PIER_METRICS_LISTEN: 0.0.0.0:9500
+
+services:
+  node1: *node
+  node2: *node
+  node3: *node
+  proxy:
+    image: caddy:2
+    restart: unless-stopped
+    ports: ["80:80", "443:443"]
+    networks: {default: {ipv4_address: 172.29.7.200}}
+    volumes: ["./deploy/compose/Caddyfile:/etc/caddy/Caddyfile:ro", "proxy:/data"]
+  backup:
+    build: {context: deploy/compose, dockerfile: Dockerfile.backup}
+    depends_on: [node1]
+    restart: unless-stopped
+    init: true
+    # Replace the volume backup by a directory on another disk. It must belong to the user 65532.
+    volumes: ["node1:/data", "backup:/backup"]
+  prometheus:
+    image: prom/prometheus
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./deploy/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/monitoring/alerts.yaml:/etc/monitoring/alerts.yaml:ro
+      - prometheus:/prometheus
+
+networks:
+  default:
+    ipam: {config: [{subnet: 172.29.7.0/24}]}
+
+volumes:
+  proxy:
+  backup:
+  prometheus:

@@ -1,0 +1,208 @@
+package chart
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+	corev1 "k8s.io/api/core/v1"
+)
+
+const (
+	network  = "pierchart" // also the prefix of containers and volumes
+	password = "a password for the test"
+)
+
+// kubelet runs the pods of the StatefulSet as containers, and is its Service.
+type kubelet struct {
+	t      *testing.T
+	pod    corev1.PodSpec
+	files  string // has a folder for each volume but the claim
+	starts int
+
+	mu    sync.Mutex
+	ready map[int]string // pod → its address
+}
+
+func newKubelet(t *testing.T, o objects) *kubelet {
+	k := &kubelet{t: t, pod: o.nodes.Spec.Template.Spec, files: t.TempDir(), ready: make(map[int]string)}
+	for path, text := range map[string]string{
+		"settings/pier.yaml": o.settings.Data["pier.yaml"], "secret/admin-password": password,
+		"secret/cluster.secret": "q83vASNFZ4mrze8BI0VniavN7wEjRWeJq83vASNFZ4k=",
+	} {
+		path = filepath.Join(k.files, path)
+		must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must(t, os.WriteFile(path, []byte(text), 0o440))
+		must(t, os.Chown(path, 0, int(*k.pod.SecurityContext.FSGroup)))
+	}
+	run(t, "docker", "network", "create", "--subnet", "10.213.0.0/24", network)
+	t.Cleanup(func() {
+		for i := range 5 {
+			if t.Failed() {
+				logs, _ := exec.Command("docker", "logs", "--tail", "15", container(i)).CombinedOutput()
+				t.Logf("%s:\n%s", container(i), logs)
+			}
+			_ = exec.Command("docker", "rm", "-fv", container(i)).Run() // it may never have started
+			_ = exec.Command("docker", "volume", "rm", container(i)).Run()
+		}
+		run(t, "docker", "network", "rm", network)
+	})
+	return k
+}
+
+func container(i int) string { return fmt.Sprintf("%s-%d", network, i) }
+
+// start starts a pod at a new address, and returns a function that waits for its probes and adds it to the Service.
+func (k *kubelet) start(i int) (await func()) {
+	k.starts++
+	c, user, pod := k.pod.Containers[0], k.pod.SecurityContext, fmt.Sprint("pier-", i)
+	address := fmt.Sprint("10.213.0.", 10+k.starts)
+	args := []string{
+		"run", "-d", "--name", container(i), "--hostname", pod, "--network", network, "--ip", address,
+		"--network-alias", pod + ".pier-nodes", "--read-only", "--cap-drop", "ALL", "--no-healthcheck",
+		"--user", fmt.Sprintf("%d:%d", *user.RunAsUser, *user.RunAsGroup),
+	}
+	for _, e := range c.Env {
+		if e.ValueFrom != nil {
+			e.Value = pod
+		}
+		args = append(args, "-e", e.Name+"="+strings.ReplaceAll(e.Value, "$(PIER_NAME)", pod))
+	}
+	for _, m := range c.VolumeMounts {
+		if m.ReadOnly {
+			args = append(args, "-v", filepath.Join(k.files, m.Name)+":"+m.MountPath+":ro")
+		} else {
+			args = append(args, "-v", container(i)+":"+m.MountPath)
+		}
+	}
+	run(k.t, "docker", slices.Concat(args, []string{c.Image}, c.Args)...)
+	return func() {
+		for _, probe := range []*corev1.Probe{c.StartupProbe, c.ReadinessProbe, c.LivenessProbe} {
+			named := func(p corev1.ContainerPort) bool { return p.Name == probe.HTTPGet.Port.StrVal }
+			port := c.Ports[slices.IndexFunc(c.Ports, named)].ContainerPort
+			k.eventually(func() error { return get(fmt.Sprintf("http://%s:%d%s", address, port, probe.HTTPGet.Path)) })
+		}
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.ready[i] = address
+	}
+}
+
+func get(url string) error {
+	resp, err := (&http.Client{Timeout: 5 * time.Second}).Get(url)
+	if err != nil {
+		return err
+	}
+	if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", url, resp.Status)
+	}
+	return nil
+}
+
+func (k *kubelet) stop(i int) {
+	k.mu.Lock()
+	delete(k.ready, i)
+	k.mu.Unlock()
+	run(k.t, "docker", "stop", "-t", fmt.Sprint(*k.pod.TerminationGracePeriodSeconds), container(i))
+	run(k.t, "docker", "rm", "-v", container(i))
+}
+
+func (k *kubelet) eventually(check func() error) {
+	k.t.Helper()
+	must(k.t, retry(check))
+}
+
+func retry(check func() error) (err error) {
+	for end, tick := time.Now().Add(2*time.Minute), time.Tick(200*time.Millisecond); time.Now().Before(end); <-tick {
+		if err = check(); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// client returns the options of a client that logs in as the administrator, and connects to any ready pod.
+func (k *kubelet) client() []remote.Option {
+	transport := &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			k.mu.Lock()
+			ready := slices.Collect(maps.Values(k.ready))
+			k.mu.Unlock()
+			return (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", ready[rand.IntN(len(ready))]+":5000")
+		},
+	}
+	return []remote.Option{
+		remote.WithTransport(transport), remote.WithAuth(&authn.Basic{Username: "root", Password: password}),
+	}
+}
+
+// The pods are replaced one after the other, and then scaled to five, while a client pushes.
+func TestPodsInDocker(t *testing.T) {
+	k := newKubelet(t, decode(t, render(t, chart, threeNodes, "--set=image.tag=latest")))
+	for _, await := range []func(){k.start(0), k.start(1), k.start(2)} {
+		await()
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var pushing sync.WaitGroup
+	defer pushing.Wait()
+	defer stop()
+	var pushed []name.Reference
+	pushing.Go(func() {
+		for tick := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-tick {
+			ref, _ := name.ParseReference(fmt.Sprint("registry.example.org:5000/app:", len(pushed)))
+			img, _ := random.Image(10_000, 2)
+			if err := retry(func() error { return remote.Write(ref, img, k.client()...) }); err != nil {
+				t.Errorf("%s: %v", ref, err)
+				return
+			}
+			pushed = append(pushed, ref)
+		}
+	})
+	for i := 2; i >= 0; i-- {
+		k.stop(i)
+		k.start(i)()
+	}
+	for _, await := range []func(){k.start(3), k.start(4)} {
+		await()
+	}
+	stop()
+	pushing.Wait()
+	k.eventually(func() error {
+		out, _ := exec.Command("docker", "exec", container(4), "pier", "cluster", "status", "-o", "json").Output()
+		var status struct {
+			Healthy bool
+			Nodes   []struct{}
+		}
+		if err := json.Unmarshal(out, &status); err != nil || !status.Healthy || len(status.Nodes) != 5 {
+			return fmt.Errorf("the status is %s", out)
+		}
+		return nil
+	})
+	for _, ref := range pushed {
+		img, err := remote.Image(ref, k.client()...)
+		must(t, err)
+		must(t, validate.Image(img))
+	}
+	if t.Logf("%d images were pushed", len(pushed)); len(pushed) == 0 {
+		t.Error("the client has pushed nothing")
+	}
+}
