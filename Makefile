@@ -8,6 +8,8 @@ STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
 VULNDB_VERSION := v0.0.0-20261105234957-e22db6528018
 DISTRIBUTION_VERSION := v3.1.3
+NFPM_VERSION := v2.48.0
+CYCLONEDX_VERSION := v1.10.0
 BENCHTIME ?= 1s
 
 .PHONY: help
@@ -36,8 +38,8 @@ check: lint test ## what must pass before a commit: format, vet, staticcheck, te
 .PHONY: lint
 lint: $(BIN)/staticcheck ## gofmt, vet and staticcheck, also of the tests behind tags
 	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "gofmt: $$bad"; exit 1; fi
-	go vet -tags docker,disks,slapd,browser,upgrade ./...
-	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade ./...
+	go vet -tags docker,disks,slapd,browser,upgrade,release ./...
+	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade,release ./...
 
 $(BIN)/staticcheck:
 	GOBIN=$(abspath $(BIN)) go install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
@@ -54,7 +56,7 @@ $(BIN)/indexdb:
 	GOBIN=$(abspath $(BIN)) go install golang.org/x/vulndb/cmd/indexdb@$(VULNDB_VERSION)
 
 # What is shipped is built with the toolchain that go.mod names, or a newer one, where the local Go would do with its own.
-cross image vuln: export GOTOOLCHAIN ?= auto
+cross image release vuln: export GOTOOLCHAIN ?= auto
 
 PLATFORMS ?= linux/amd64 linux/arm64 linux/arm darwin/amd64 darwin/arm64
 .PHONY: cross
@@ -72,6 +74,30 @@ image: ## build the container image "pier" from the local Go toolchain, without 
 		if [ -s "$$f" ]; then cp -L "$$f" .build/image/ca-certificates.crt && chmod 0644 .build/image/ca-certificates.crt && break; fi; done
 	@test -s .build/image/ca-certificates.crt || { echo "no CA certificates on this machine (install ca-certificates)"; exit 1; }
 	DOCKER_BUILDKIT=$${DOCKER_BUILDKIT:-0} docker build -q -t $(IMAGE) -f deploy/Dockerfile.local .build/image
+
+# Mozilla's CAs as Debian and Ubuntu install them. Unlike the bundle in /etc/ssl, they don't include this machine's own CAs.
+CA_CERTS ?= /usr/share/ca-certificates/mozilla/*.crt
+MAINTAINER ?= $(shell git log -1 --format='%an <%ae>')
+SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
+.PHONY: release
+release: $(BIN)/nfpm $(BIN)/cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
+	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
+	rm -rf dist
+	PATH="$(abspath $(BIN)):$$PATH" CGO_ENABLED=0 go run -trimpath ./deploy/release -version $(VERSION) \
+		-time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)" -ca-certs "$(CA_CERTS)"
+	$(if $(GPG_KEY),gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign dist/SHA256SUMS)
+
+$(BIN)/nfpm:
+	GOBIN=$(abspath $(BIN)) CGO_ENABLED=0 go install -trimpath github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
+
+# An SBOM contains the checksum of this program, so its build must be reproducible too.
+$(BIN)/cyclonedx-gomod:
+	GOBIN=$(abspath $(BIN)) CGO_ENABLED=0 go install -trimpath github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@$(CYCLONEDX_VERSION)
+
+.PHONY: test-release
+test-release: clients ## build a release twice into dist/, and install and run its files
+	$(MAKE) release VERSION=v0.1.0
+	go test -tags release -count=1 -timeout 20m -v ./test/release
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
@@ -149,4 +175,4 @@ ci: ## everything, as CI does it
 
 .PHONY: clean
 clean: ## remove what make made, caches and installed tools too
-	rm -rf bin .build
+	rm -rf bin dist .build

@@ -1,0 +1,43 @@
+# Installs, runs, upgrades and removes /pier.deb in a Debian container.
+set -eux
+start() {
+	command=$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/pier.service)
+	setpriv --reuid pier --regid pier --init-groups $command &
+	node=$!
+	timeout 120 sh -c 'until pier robot ls >/dev/null 2>&1; do sleep 0.2; done'
+}
+stop() { kill $node && wait $node; }
+export PIER_DATA_DIR=/var/lib/pier
+
+rm -f /etc/dpkg/dpkg.cfg.d/docker # it excludes man pages
+apt-get install -y --no-install-recommends /pier.deb
+test "$(stat -c '%U %a' /var/lib/pier)" = "pier 700"
+test -z "$(ls -A /var/lib/pier)" # nothing has started
+grep -q '^ExecStart=/usr/bin/pier backup' /usr/lib/systemd/system/pier-backup.service
+test -s /usr/share/bash-completion/completions/pier
+zgrep -q '^\.SH FLAGS' /usr/share/man/man1/pier-cluster-status.1.gz
+echo 'log-format: json' >>/etc/pier/pier.yaml
+start
+timeout 120 sh -c 'until pier policy set "kept/**" --keep-last 3; do sleep 0.2; done'
+
+# The next version has another example of the configuration.
+dpkg-deb -R /pier.deb /next
+sed -i 's/^Version: .*/Version: 99.0.0/' /next/DEBIAN/control
+echo '# new' >>/next/etc/pier/pier.yaml
+dpkg-deb -Znone -b /next /next.deb
+dpkg --force-confold -i /next.deb
+grep -q '^log-format: json' /etc/pier/pier.yaml
+pier policy ls | grep kept/ # the old process still runs
+stop
+start
+pier policy ls | grep kept/
+stop
+
+before=$(find /var/lib/pier -type f -exec sha256sum {} + | sort)
+apt-get remove -y pier
+test ! -e /usr/bin/pier
+test -e /etc/pier/pier.yaml
+apt-get purge -y pier
+test ! -e /etc/pier
+test -n "$before"
+test "$before" = "$(find /var/lib/pier -type f -exec sha256sum {} + | sort)"
