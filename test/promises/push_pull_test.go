@@ -120,6 +120,13 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 				t.Errorf("only one node has %s after the push", d)
 			}
 		}
+		// A node without a record copies only what a push waits for. A start records it, and then it copies the rest.
+		for _, y := range c.Nodes[1:] {
+			y.Stop()
+			y.Start()
+			c.WaitReady()
+		}
+		c.Whole(img)
 	})
 }
 
