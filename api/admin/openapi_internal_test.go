@@ -21,7 +21,7 @@ import (
 	"pier/api/client"
 )
 
-var update = flag.Bool("update", false, "write openapi.json")
+var update = flag.Bool("update", false, "write openapi.json and docs/api-reference.md")
 
 func TestOpenAPIIsUpToDate(t *testing.T) {
 	g := &generator{T: t, comments: map[string]string{}, names: map[string]string{}, schemas: object{}}
@@ -31,12 +31,18 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	want = append(want, '\n')
-	if *update {
-		if err := os.WriteFile("openapi.json", want, 0o644); err != nil {
-			t.Fatal(err)
+	page, err := reference(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"openapi.json": string(want), "../../docs/api-reference.md": page} {
+		if *update {
+			if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		} else if got, _ := os.ReadFile(name); string(got) != text { // a missing file is out of date too
+			t.Errorf("%s is out of date; run `go test ./api/admin -run OpenAPI -update`", name)
 		}
-	} else if OpenAPI != string(want) {
-		t.Error("openapi.json is out of date; run `go test ./api/admin -run OpenAPI -update`")
 	}
 }
 
