@@ -83,7 +83,7 @@ SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
 release: $(BIN)/nfpm $(BIN)/cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
 	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
 	rm -rf dist
-	PATH="$(abspath $(BIN)):$$PATH" CGO_ENABLED=0 go run -trimpath ./deploy/release -version $(VERSION) \
+	PATH="$(abspath $(BIN)):$$PATH" CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) \
 		-time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)" -ca-certs "$(CA_CERTS)"
 	$(if $(GPG_KEY),gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign dist/SHA256SUMS)
 

@@ -1,4 +1,4 @@
-# The deb and rpm packages. deploy/release sets the variables, and writes the files in $WORK.
+# The deb and rpm packages. cmd/release sets the variables, and writes the files in $WORK.
 name: pier
 arch: ${ARCH}
 version: ${VERSION}
