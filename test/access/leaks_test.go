@@ -82,11 +82,9 @@ func (l *leakTest) keep(name, secret string) string {
 
 // start starts three nodes that log as much as possible, with a first user from a file.
 func (l *leakTest) start() {
-	l.binary = filepath.Join(l.dir, "pier")
-	out, err := exec.CommandContext(l.ctx, "go", "build", "-o", l.binary, "pier/cmd/pier").CombinedOutput()
-	if err != nil {
-		l.Fatalf("%v\n%s", err, out)
-	}
+	var err error
+	l.binary, err = process.Build(l.ctx, l.dir)
+	l.must(err)
 	admin := l.keep("root's password", `root's "pass" wörd: <1>&2`)
 	file := filepath.Join(l.dir, "admin-password")
 	l.must(os.WriteFile(file, []byte(admin+"\n"), 0o600))

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"pier/test/process"
 )
 
 // options are the command's flags.
@@ -92,7 +94,7 @@ func runAll(ctx context.Context, s suite, o options) error {
 		return runVersions(ctx, s, o, "registry", o.registry)
 	}
 	if o.binary == "" {
-		binary, err := buildPier(ctx, s.run)
+		binary, err := process.Build(ctx, s.run)
 		if err != nil {
 			return err
 		}

@@ -40,12 +40,6 @@ func buildSuite(ctx context.Context, work string) (suite, error) {
 	return s, command(ctx, []string{"GOBIN=" + dir, "GOFLAGS="}, "go", "install", suiteModule+"@"+suiteVersion)
 }
 
-// buildPier builds the program of this module.
-func buildPier(ctx context.Context, dir string) (string, error) {
-	program := filepath.Join(dir, "pier")
-	return program, command(ctx, []string{"CGO_ENABLED=0"}, "go", "build", "-o", program, "./cmd/pier")
-}
-
 func command(ctx context.Context, env []string, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), env...)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -29,7 +28,7 @@ import (
 func TestMembershipUnderPushes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	c := startCluster(ctx, t, 3)
+	c := StartForTest(t, Config{Nodes: 3})
 	p := newPusher(ctx, t)
 	for _, n := range c.Nodes {
 		p.start(n)
@@ -82,28 +81,6 @@ func TestMembershipUnderPushes(t *testing.T) {
 		}
 	}
 	t.Logf("%d images were pushed", len(p.images))
-}
-
-// startCluster builds the program and starts n nodes, which stop when the test ends.
-func startCluster(ctx context.Context, t *testing.T, n int) *Cluster {
-	t.Helper()
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "pier")
-	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "pier/cmd/pier")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	c, err := Start(ctx, Config{Binary: binary, Dir: filepath.Join(dir, "cluster"), Nodes: n})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Stop(); err != nil {
-			t.Error(err)
-		}
-		c.client.CloseIdleConnections()
-	})
-	return c
 }
 
 // pier runs a command on a node, and fails the test if the command fails.

@@ -27,15 +27,7 @@ func startARM(t *testing.T) string {
 		t.Fatal(err)
 	}
 	contains(t, run(t, wrapper, "version"), "pier v0.1.0 ", "linux/arm64")
-	c, err := process.Start(t.Context(), process.Config{Binary: wrapper, Dir: t.TempDir(), Nodes: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	c := process.StartForTest(t, process.Config{Binary: wrapper, Nodes: 1})
 	return strings.TrimPrefix(c.URLs()[0], "http://")
 }
 

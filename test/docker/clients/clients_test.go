@@ -72,21 +72,7 @@ func registries(t *testing.T) []string {
 // startCluster builds the program, and starts nodes that run until the test ends.
 func startCluster(t *testing.T, nodes int) *process.Cluster {
 	t.Helper()
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "pier")
-	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", binary, "pier/cmd/pier")
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	c, err := process.Start(ctx, process.Config{Binary: binary, Dir: filepath.Join(dir, "cluster"), Nodes: nodes})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	return c
+	return process.StartForTest(t, process.Config{Nodes: nodes})
 }
 
 // sample writes an image of five layers as an OCI layout with the tag 1 and returns its directory and digest.

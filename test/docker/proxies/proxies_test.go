@@ -82,19 +82,8 @@ func TestProxies(t *testing.T) {
 }
 
 func startNode(t *testing.T) *process.Node {
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "pier")
-	if out, err := exec.Command("go", "build", "-o", binary, "pier/cmd/pier").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	c, err := process.Start(ctx, process.Config{
-		Binary: binary, Dir: dir, Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1/32"},
-	})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Stop()) })
-	_, err = c.Nodes[0].PierWithInput(ctx, password, "user", "add", "root", "--password-stdin")
+	c := process.StartForTest(t, process.Config{Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1/32"}})
+	_, err := c.Nodes[0].PierWithInput(t.Context(), password, "user", "add", "root", "--password-stdin")
 	must(t, err)
 	return c.Nodes[0]
 }
