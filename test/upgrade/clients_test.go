@@ -131,7 +131,7 @@ func newPusher(name string, push pushFunc) *pusher {
 // run pushes until done is closed, and then once more through each node.
 func (p *pusher) run(ctx context.Context, nodes []*process.Node, done <-chan struct{}) error {
 	for left := len(nodes); left > 0; {
-		if err := p.pushNext(ctx, nodes[len(p.images)%len(nodes)]); err != nil {
+		if err := p.pushNext(ctx, nodes...); err != nil {
 			return err
 		}
 		select {
@@ -143,14 +143,20 @@ func (p *pusher) run(ctx context.Context, nodes []*process.Node, done <-chan str
 	return nil
 }
 
-func (p *pusher) pushNext(ctx context.Context, n *process.Node) error {
+// pushNext pushes one image. After a failure it tries the next node, as a client behind a load balancer would.
+func (p *pusher) pushNext(ctx context.Context, nodes ...*process.Node) error {
 	img, id, err := newImage()
 	if err != nil {
 		return err
 	}
 	tag := fmt.Sprintf("%s-%d", p.name, len(p.images))
-	if err := repeat(ctx, func(ctx context.Context) error { return p.push(ctx, n, tag, img) }); err != nil {
-		return fmt.Errorf("push %s through %s: %w", tag, n.Name, err)
+	turn := len(p.images)
+	err = repeat(ctx, func(ctx context.Context) error {
+		turn++
+		return p.push(ctx, nodes[turn%len(nodes)], tag, img)
+	})
+	if err != nil {
+		return fmt.Errorf("push %s: %w", tag, err)
 	}
 	p.images[tag] = id
 	return nil

@@ -86,9 +86,13 @@ func (r *rollout) step(what string, change func()) {
 	}
 }
 
-// replace restarts a node with another program, as docs/upgrade.md describes.
+// replace restarts a node with another program, as docs/upgrade.md describes. A push must succeed while the node is
+// down.
 func (r *rollout) replace(n *process.Node, p program) {
 	must(r.t, n.Stop())
+	meanwhile := newPusher(fmt.Sprint("meanwhile", len(r.finished)), r.robot.push)
+	must(r.t, meanwhile.pushNext(r.t.Context(), r.nodes...))
+	r.finished = append(r.finished, meanwhile)
 	n.SetBinary(p.path)
 	must(r.t, n.Start())
 	wait.Until(r.t, patience, n.Name+" runs the "+p.version+" version in a healthy cluster", func() error {
