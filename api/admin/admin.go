@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -103,6 +104,7 @@ func New(
 		Doctor: Doctor{
 			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
 			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse, webhooks: hooks,
+			remote: new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,
 		rules:  rules{state: state, access: control},

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pier/api/access"
@@ -28,6 +29,16 @@ const (
 	clockProblem = 25 * time.Second
 )
 
+// remoteInterval is how often checks for the metrics log in at upstreams and providers. More logins could lock an
+// account with an outdated password.
+const remoteInterval = 15 * time.Minute
+
+// remoteFindings are the last findings about upstreams and providers.
+type remoteFindings struct {
+	at    time.Time
+	found []client.Finding
+}
+
 // Doctor runs the checks of `pier doctor`.
 type Doctor struct {
 	node      access.Node
@@ -40,12 +51,19 @@ type Doctor struct {
 	webhooks  webhooks
 	checkSelf func(context.Context) []client.Finding
 	shared    map[string]string // see Options.SharedSettings
+	remote    *atomic.Pointer[remoteFindings]
+	// unattended is set in the copy that checks for the metrics.
+	unattended bool
 }
 
 func (d Doctor) routes() []route {
 	return []route{
 		answer(client.Diagnose, d.Findings),
-		answerPeer("/doctor", func(r *http.Request) (diagnosis, error) { return d.diagnose(r.Context()), nil }),
+		answerPeer("/doctor", func(r *http.Request) (diagnosis, error) {
+			d := d
+			d.unattended = r.URL.Query().Has("unattended")
+			return d.diagnose(r.Context()), nil
+		}),
 	}
 }
 
@@ -57,6 +75,16 @@ type diagnosis struct {
 }
 
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
+	remote := d.checkRemote(ctx)
+	findings := append(d.checkSelf(ctx), remote...)
+	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared}
+}
+
+// checkRemote checks that this node reaches the upstreams and providers.
+func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
+	if last := d.remote.Load(); d.unattended && last != nil && time.Since(last.at) < remoteInterval {
+		return last.found
+	}
 	var remote, upstreams []client.Finding
 	var both sync.WaitGroup
 	both.Go(func() { remote = d.access.Diagnose(ctx) })
@@ -64,8 +92,8 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	both.Wait()
 	remote = append(remote, upstreams...)
 	slices.SortFunc(remote, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
-	findings := append(d.checkSelf(ctx), remote...)
-	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared}
+	d.remote.Store(&remoteFindings{at: time.Now(), found: remote})
+	return remote
 }
 
 // Findings collects the findings of all nodes, and adds the checks that compare nodes. A node that was removed or
@@ -79,6 +107,7 @@ func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) 
 // Unattended returns findings for the metrics. All nodes check themselves, and the leader also compares them. It leaves
 // out the check of the quorum, since a cluster without one has no leader.
 func (d Doctor) Unattended(ctx context.Context, leads bool) []client.Finding {
+	d.unattended = true
 	if leads {
 		if found, err := d.findings(ctx, "", func(context.Context) []client.Finding { return nil }); err == nil {
 			return found
@@ -131,8 +160,12 @@ func (d Doctor) findings(
 // checkPeer gets the findings of another node and compares its clock.
 func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []client.Finding {
 	asked := d.access.Now()
+	path := "/doctor"
+	if d.unattended {
+		path += "?unattended"
+	}
 	var peer diagnosis
-	if err := askPeer(ctx, d.node, n.ID, "/doctor", &peer); err != nil {
+	if err := askPeer(ctx, d.node, n.ID, path, &peer); err != nil {
 		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", request, "err", err)
 		peer.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+d.node.Name,
 			"check that it runs, that the cluster port is open, and that "+n.Cluster+" leads to it (cluster-advertise); "+
