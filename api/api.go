@@ -45,6 +45,8 @@ type Config struct {
 	Figures func() Figures
 	// DiskUsage measures the disk of the blobs. Only Run needs it.
 	DiskUsage func() disk.Usage
+	// HistoryFile keeps the node's last day over a restart. Only Run writes it.
+	HistoryFile string
 	// MetricsPublic shows /metrics to everyone, also while access control is on.
 	MetricsPublic bool
 	// CORSOrigins are the origins of web pages that may use /v2, or * for all.
@@ -84,7 +86,7 @@ func New(
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
 	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
 	cfg.Signatures, cfg.ReportInUse = all.Signatures, all.Leases.Report
-	cfg.Reports, cfg.History = all.Reports, new(history.Recorder)
+	cfg.Reports, cfg.History = all.Reports, history.Load(cfg.HistoryFile, time.Now())
 	cfg.Scrub = func(now bool) client.Scrub {
 		s := blobs.Scrub(now)
 		return client.Scrub{

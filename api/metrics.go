@@ -37,7 +37,7 @@ type Figures struct {
 	Outlook                              cluster.Outlook
 	Version, Name, ClusterID             string
 	HasLeader                            bool
-	Nodes                                int
+	Nodes, Voters                        int
 	Disk                                 disk.Usage
 	LastBackup                           time.Time
 }

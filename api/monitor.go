@@ -5,13 +5,16 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"pier/api/client"
+	"pier/api/history"
 	"pier/api/request"
+	"pier/internal/wait"
 )
 
 const (
@@ -35,20 +38,30 @@ func (a *API) MonitorServer(l net.Listener) (*http.Server, net.Listener) {
 
 // Run records the use of the disk, and runs doctor's checks while the metrics are read, until ctx ends.
 func (a *API) Run(ctx context.Context) error {
+	var work sync.WaitGroup
+	defer work.Wait()
+	work.Go(func() { a.recordHistory(ctx) })
 	for {
-		a.metrics.history.Measure(time.Now(), a.cfg.DiskUsage())
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(checkInterval):
-			continue
 		case <-a.metrics.findings.read:
 		}
 		found := a.admin.Doctor.Unattended(ctx, a.cfg.Figures().RaftRole == "leader")
 		a.metrics.findings.last.Store(&found)
-		select {
-		case <-ctx.Done():
-		case <-time.After(checkInterval):
+		_ = wait.Sleep(ctx, checkInterval)
+	}
+}
+
+// recordHistory measures the disk until ctx ends. It saves the history after each step, and at the end.
+func (a *API) recordHistory(ctx context.Context) {
+	for saved := time.Now(); ctx.Err() == nil; {
+		a.metrics.history.Measure(time.Now(), a.cfg.DiskUsage())
+		if wait.Sleep(ctx, checkInterval) == nil && time.Since(saved) < history.Step {
+			continue
+		}
+		if saved = time.Now(); a.cfg.DiskUsage().Fits(0) { // the reserve is for the log
+			_ = a.metrics.history.Save(a.cfg.HistoryFile) // other parts report a disk that refuses writes
 		}
 	}
 }
@@ -99,6 +112,7 @@ func collectHealth(ch chan<- prometheus.Metric, f Figures) {
 	}
 	add("pier_raft_has_leader", "1 if the node knows a leader.", bit[f.HasLeader], nil)
 	add("pier_cluster_nodes", "Members of the cluster.", int64(f.Nodes), nil)
+	add("pier_cluster_voters", "Members of the cluster that have a vote.", int64(f.Voters), nil)
 	add("pier_disk_size_bytes", "Size of the disk of the blobs.", f.Disk.Size, nil)
 	add("pier_disk_reserve_bytes", "Bytes that must stay free on that disk.", f.Disk.Reserve, nil)
 	if !f.LastBackup.IsZero() {

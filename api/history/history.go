@@ -1,6 +1,8 @@
 package history
 
 import (
+	"encoding/json"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -61,6 +63,21 @@ func (r *Recorder) Points() []Point {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.points)
+}
+
+// Save writes the points to a file.
+func (r *Recorder) Save(path string) error {
+	return disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(r.Points()) })
+}
+
+// Load returns a recorder with the points that Save has written. It ignores a missing or damaged file, and points after
+// now, which a wrong clock has dated.
+func Load(path string, now time.Time) *Recorder {
+	var points []Point
+	if data, err := os.ReadFile(path); err != nil || json.Unmarshal(data, &points) != nil {
+		return new(Recorder)
+	}
+	return &Recorder{points: slices.DeleteFunc(points, func(p Point) bool { return p.Time.After(now) })}
 }
 
 // Day is the last day of a cluster. Its lists have a value for each Step, and end with the current one.

@@ -64,5 +64,4 @@ var koreanHistory = map[string]string{
 	"At this rate, the disk of %s is full in %s.": "이 속도라면 %s의 디스크는 %s 뒤에 가득 찹니다.",
 	"The last backup was made %s.":                "마지막 백업: %s.",
 	"No backup has been made.":                    "아직 백업한 적이 없습니다.",
-	"A node's figures begin with its last start.": "노드의 수치는 마지막으로 시작한 때부터 집계합니다.",
 }

@@ -189,7 +189,9 @@ var korean = map[string]string{
 		"push할 수 없습니다.",
 	"Pulls and pushes work. The only node has the only copy of the images.": "pull과 push가 됩니다. 노드가 " +
 		"하나뿐이라 이미지의 사본이 다른 곳에 없습니다.",
-	"%s has %s blobs to fetch.":              "%s: 가져올 blob %s개",
+	"%s has %s to fetch.":                    "%s: 가져올 %s",
+	"1 blob":                                 "blob 1개",
+	"%s blobs":                               "blob %s개",
 	"%d of %d nodes answer":                  "노드 %[2]d개 중 %[1]d개 응답",
 	"Nodes":                                  "노드",
 	"Node":                                   "노드",

@@ -3,7 +3,6 @@
 package monitoring
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -56,12 +55,13 @@ func TestPrometheus(t *testing.T) {
 			Listen: address(), ClusterListen: address(), Args: []string{"--metrics-listen", target},
 		})
 	}
-	c := startCluster(t, hosts)
+	c := process.StartForTest(t, process.Config{Nodes: len(hosts), Hosts: hosts})
 	server := startPrometheus(t, address(), targets)
 	wait.Until(t, patience, "a backup", func() error {
 		_, err := c.Nodes[0].Pier(t.Context(), "backup", filepath.Join(t.TempDir(), "backup"))
-		return err
+		return errors.Join(err, push(hosts[0].Listen), hasData(server, "pier_backup_last_success_timestamp_seconds"))
 	})
+	wait.Until(t, patience, "three scraped nodes", func() error { return hasData(server, "count(pier_build_info) == 3") })
 	for _, p := range panels {
 		query := strings.NewReplacer("$job", "pier", "$__rate_interval", "1m").Replace(p.query)
 		wait.Until(t, patience, p.title, func() error { return errors.Join(push(hosts[0].Listen), hasData(server, query)) })
@@ -80,20 +80,6 @@ func TestPrometheus(t *testing.T) {
 	wait.Until(t, patience, "the leader's finding", func() error {
 		return hasData(server, `ALERTS{alertname="PierDoctorProblem", check="reach", node="n3"}`)
 	})
-}
-
-func startCluster(t *testing.T, hosts []process.Host) *process.Cluster {
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "pier")
-	if out, err := exec.Command("go", "build", "-o", binary, "pier/cmd/pier").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	c, err := process.Start(ctx, process.Config{Binary: binary, Dir: dir, Nodes: len(hosts), Hosts: hosts})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Stop()) })
-	return c
 }
 
 // startPrometheus returns the server's URL.

@@ -17,6 +17,8 @@ const (
 	FormerFile = "state.former"
 	// SecretFile has the cluster's secrets, unless a setting names another file.
 	SecretFile = "cluster.secret"
+	// HistoryFile has the node's last day, for the charts of the web UI.
+	HistoryFile = "history.json"
 )
 
 // LostState is the advice for a node that can't read its state.

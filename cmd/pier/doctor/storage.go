@@ -160,7 +160,7 @@ func (d *Doctor) checkBlobs() client.Finding {
 			remedy = "start the nodes that have them, or make the backup " + d.Config.BlobSource +
 				" readable; the log names the errors"
 		}
-		return client.Problem(check, fmt.Sprintf("blobs missing on this node: %d, the oldest for %s",
+		return client.Problem("replication", fmt.Sprintf("blobs missing on this node: %d, the oldest for %s",
 			f.Missing, f.OldestMissing.Round(time.Second)), remedy)
 	}
 	return client.Fine(check, "the node has its blobs, or is copying them")

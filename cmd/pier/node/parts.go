@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -19,6 +21,7 @@ import (
 	"pier/cluster"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
 	"pier/images"
@@ -78,7 +81,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			Now: p.opts.Clock, Dial: p.opts.dialer(), TokenTTL: settings.TokenTTL,
 		},
 		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
-		DiskUsage: p.diskUsage,
+		DiskUsage: p.diskUsage, HistoryFile: filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
 		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
 	}
 	cfg.CaughtUp = p.cluster.IsReady
@@ -197,9 +200,11 @@ func (p *parts) apiFigures() api.Figures {
 	collection, _ := p.state.Collection() // zero if the state can't be read
 	_, hasLeader := p.cluster.Leader()
 	clusterID, _ := p.state.Setting(fsm.SettingClusterID)
+	members := p.cluster.Members()
+	voters := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.Role == "nonvoter" })
 	return api.Figures{
 		Version: p.opts.Version, Name: p.cfg.Name, ClusterID: clusterID, HasLeader: hasLeader,
-		Nodes: len(p.cluster.Members()), Disk: p.diskUsage(), LastBackup: p.state.LastBackup(),
+		Nodes: len(members), Voters: len(voters), Disk: p.diskUsage(), LastBackup: p.state.LastBackup(),
 		Collection: collection, Stats: f, RaftTerm: p.cluster.Term(), RaftRole: p.cluster.Role(),
 		RaftApplied: p.state.AppliedIndex(), StateInstalls: p.state.Installs(),
 		RaftVoting:      p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",

@@ -33,8 +33,8 @@ tests:
     input_series:
       - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="push"}', values: '0x20'}
       - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="push"}', values: '0x20'}
-      - {series: 'pier_cluster_nodes{job="bad", instance="a"}', values: '3x20'}
-      - {series: 'pier_cluster_nodes{job="good", instance="b"}', values: '1x20'}
+      - {series: 'pier_cluster_voters{job="bad", instance="a"}', values: '3x20'}
+      - {series: 'pier_cluster_voters{job="good", instance="b"}', values: '1x20'}
     alert_rule_test:
       - alertname: PierCannotLoseNode
         eval_time: 20m
@@ -99,6 +99,7 @@ tests:
     input_series:
       - {series: 'pier_doctor_findings{job="bad", node="n1", check="disk", level="problem"}', values: '1x70'}
       - {series: 'pier_doctor_findings{job="good", node="n1", check="disk", level="ok"}', values: '1x70'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="replication", level="problem"}', values: '1x70'}
     alert_rule_test:
       - alertname: PierDoctorProblem
         eval_time: 15m
@@ -133,15 +134,15 @@ tests:
               remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
   - interval: 1m
     input_series:
-      - {series: 'pier_credentials_expiring{job="bad", instance="a", kind="robot"}', values: '1x5'}
-      - {series: 'pier_credentials_expiring{job="good", instance="b", kind="robot"}', values: '0x5'}
+      - {series: 'pier_doctor_findings{job="bad", node="n1", check="expiry", level="warning"}', values: '1x5'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="clock", level="warning"}', values: '1x5'}
     alert_rule_test:
       - alertname: PierCredentialsExpire
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {job: bad, kind: robot, severity: warning}
+          - exp_labels: {job: bad, severity: warning}
             exp_annotations:
-              summary: "A robot expires within two weeks."
+              summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
               remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
   - interval: 1m
     input_series:

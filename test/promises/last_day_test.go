@@ -1,0 +1,34 @@
+package promises
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pier/cmd/pier/datadir"
+	"pier/test/bubble"
+	"pier/test/harness"
+)
+
+// The charts of the web UI keep the last day over a restart. A damaged file costs only the charts.
+func TestLastDaySurvivesARestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := harness.StartWithImage(t, 1)
+		x := c.Nodes[0]
+		startAndSee := func(text string) {
+			t.Helper()
+			x.Start()
+			c.WaitReady()
+			page, _, err := x.Want(200, "GET", "/-/cluster", nil, "Accept", "text/html")
+			if c.Must(err); !bytes.Contains(page, []byte(text)) {
+				t.Errorf("the page lacks %q:\n%s", text, page)
+			}
+		}
+		x.Stop()
+		startAndSee("Pushes: 1")
+		x.Stop()
+		c.Must(os.WriteFile(filepath.Join(x.Dir, datadir.HistoryFile), []byte(`[{"pushes":7`), 0o600))
+		startAndSee("Pushes: 0")
+	})
+}
