@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
 )
 
 // controlOptions are the flags of commands that talk to a node.
@@ -57,6 +59,7 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
 		}
 	}
 	if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
+		o.dataDir = orService(cmd, o.dataDir)
 		return nil
 	}
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
@@ -78,6 +81,14 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
 func addDataDir(cmd *cobra.Command, dir *string, usage string) {
 	cmd.PersistentFlags().StringVar(dir, "data-dir", config.FromEnvironment(os.Environ()).DataDir,
 		usage+" (PIER_DATA_DIR)")
+}
+
+// orService returns the data directory of this machine's service if the user has named none, and dir has no node.
+func orService(cmd *cobra.Command, dir string) string {
+	if cmd.Flags().Changed("data-dir") || disk.DataMark.IsIn(dir) {
+		return dir
+	}
+	return cmp.Or(config.ServiceDataDir(config.ServiceFile, os.Environ()), dir)
 }
 
 // requireServer returns an error if there is no --server, which commands that manage logins need.

@@ -28,6 +28,9 @@ import (
 
 func TestMain(m *testing.M) {
 	wait.SetParallel(6)
+	if _, set := os.LookupEnv("PIER_CONFIG"); !set {
+		_ = os.Setenv("PIER_CONFIG", "") // so that no command finds a service on this machine
+	}
 	testscript.Main(m, map[string]func(){
 		"pier": func() {
 			ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

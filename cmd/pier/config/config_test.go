@@ -142,7 +142,9 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		"Use a setting as a flag of `pier serve` (`--data-dir /data`), as a variable (`PIER_DATA_DIR=/data`), or in\n" +
 		"the YAML file of `--config` or `PIER_CONFIG` (`data-dir: /data`). Flags override variables, and variables\n" +
 		"override the file. The log names each value of the file that is overridden. Separate the entries of lists by\n" +
-		"commas. [pier.yaml](../deploy/pier.yaml) is an example.\n")
+		"commas. [pier.yaml](../deploy/pier.yaml) is an example.\n\n" +
+		"Other commands talk to the node of `--data-dir`, `PIER_DATA_DIR` or `PIER_CONFIG`. Without these, they use the\n" +
+		"node in `./data`, else the server of the last `pier login`, else the node of `/etc/pier/pier.yaml`.\n")
 	defaults := Default()
 	defaults.Name = "the machine's host name"
 	for _, section := range defaults.Sections() {
@@ -207,6 +209,18 @@ func TestFlagSyntax(t *testing.T) {
 		"--join strings  ", "--replication-rate size  ", "--name string  "} {
 		if !strings.Contains(help, want) {
 			t.Errorf("the help has no %q", want)
+		}
+	}
+}
+
+func TestServiceDataDir(t *testing.T) {
+	const example = "../../../deploy/pier.yaml"
+	for _, c := range []struct{ file, variable, want string }{
+		{example, "HOME=/root", "/var/lib/pier"}, {"absent.yaml", "HOME=/root", ""},
+		{example, "PIER_DATA_DIR=data", ""}, {example, "PIER_CONFIG=", ""},
+	} {
+		if got := ServiceDataDir(c.file, []string{c.variable}); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

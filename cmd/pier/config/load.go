@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -99,6 +100,23 @@ func FromEnvironment(environment []string) Config {
 	cfg, _ := Load(new(pflag.FlagSet), environment)
 	cfg.DataDir = cmp.Or(cfg.DataDir, Default().DataDir)
 	return cfg
+}
+
+// ServiceFile has the settings of the systemd unit.
+const ServiceFile = "/etc/pier/pier.yaml"
+
+// ServiceDataDir returns the data directory that a file of settings names. It returns "" if the file names none, or if
+// the environment has PIER_DATA_DIR or PIER_CONFIG, even empty.
+func ServiceDataDir(file string, environment []string) string {
+	if slices.ContainsFunc(environment, func(e string) bool {
+		return strings.HasPrefix(e, "PIER_DATA_DIR=") || strings.HasPrefix(e, "PIER_CONFIG=")
+	}) {
+		return ""
+	}
+	if dir := FromEnvironment([]string{"PIER_CONFIG=" + file}).DataDir; filepath.IsAbs(dir) {
+		return dir
+	}
+	return ""
 }
 
 // serviceLink matches variables that Kubernetes sets for services called pier or pier-something, as NAME=VALUE. It

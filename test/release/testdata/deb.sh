@@ -7,7 +7,6 @@ start() {
 	timeout 120 sh -c 'until pier robot ls >/dev/null 2>&1; do sleep 0.2; done'
 }
 stop() { kill $node && wait $node; }
-export PIER_DATA_DIR=/var/lib/pier
 
 rm -f /etc/dpkg/dpkg.cfg.d/docker # it excludes man pages
 apt-get install -y --no-install-recommends /pier.deb
