@@ -38,11 +38,11 @@ affinity: {} # replaces the rule of one pod for each machine
 # On OpenShift, set it to null.
 userID: 65532
 
-# Both need settings.tls "" and settings.trusted-proxies.
+# Both need settings.tls "" and settings.trusted-proxies. The proxy must allow large and long uploads; see docs/proxies.md.
 ingress:
   enabled: false
   className: ""
-  annotations: {}
+  annotations: {} # ingress-nginx needs nginx.ingress.kubernetes.io/proxy-body-size: "0"
   tlsSecret: ""
 httpRoute:
   enabled: false

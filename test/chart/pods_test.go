@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	network  = "pierchart" // also the prefix of containers and volumes
+	network  = "pierchart" // also the prefix of containers
 	password = "a password for the test"
 )
 
@@ -35,7 +35,7 @@ const (
 type kubelet struct {
 	t      *testing.T
 	pod    corev1.PodSpec
-	files  string // has a folder for each volume but the claim
+	files  string // has a folder for each volume
 	starts int
 
 	mu    sync.Mutex
@@ -61,7 +61,6 @@ func newKubelet(t *testing.T, o objects) *kubelet {
 				t.Logf("%s:\n%s", container(i), logs)
 			}
 			_ = exec.Command("docker", "rm", "-fv", container(i)).Run() // it may never have started
-			_ = exec.Command("docker", "volume", "rm", container(i)).Run()
 		}
 		run(t, "docker", "network", "rm", network)
 	})
@@ -90,7 +89,10 @@ func (k *kubelet) start(i int) (await func()) {
 		if m.ReadOnly {
 			args = append(args, "-v", filepath.Join(k.files, m.Name)+":"+m.MountPath+":ro")
 		} else {
-			args = append(args, "-v", container(i)+":"+m.MountPath)
+			claim := filepath.Join(k.files, pod)
+			must(k.t, os.MkdirAll(claim, 0o777))
+			must(k.t, os.Chmod(claim, 0o777)) // as k3s makes it
+			args = append(args, "-v", claim+":"+m.MountPath)
 		}
 	}
 	run(k.t, "docker", slices.Concat(args, []string{c.Image}, c.Args)...)
@@ -194,6 +196,9 @@ func TestPodsInDocker(t *testing.T) {
 		}
 		if err := json.Unmarshal(out, &status); err != nil || !status.Healthy || len(status.Nodes) != 5 {
 			return fmt.Errorf("the status is %s", out)
+		}
+		if out, err := exec.Command("docker", "exec", container(4), "pier", "doctor").CombinedOutput(); err != nil {
+			return fmt.Errorf("pier doctor: %w\n%s", err, out)
 		}
 		return nil
 	})

@@ -29,13 +29,16 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* pier.yaml. The certificate also covers the Service's names. */}}
+{{/* pier.yaml. The cluster's own CA also signs the Service's names. */}}
 {{- define "pier.settings" -}}
 {{- range list "name" "data-dir" "listen" "cluster-listen" "cluster-advertise" "join" "bootstrap-expect" "metrics-listen" "initial-secret-file" }}
 {{- if hasKey $.Values.settings . }}{{ fail (printf "the chart sets %s itself; remove it from settings" .) }}{{ end }}
 {{- end }}
 {{- $settings := omit .Values.settings "open" }}
-{{- $names := list .Values.hostname .Release.Name (printf "%s.%s.svc" .Release.Name .Release.Namespace) }}
+{{- $names := list .Values.hostname }}
+{{- if eq (toString $settings.tls) "auto" }}
+{{- $names = concat $names (list .Release.Name (printf "%s.%s.svc" .Release.Name .Release.Namespace)) }}
+{{- end }}
 {{- $_ := set $settings "hostnames" (concat $names ($settings.hostnames | default list)) }}
 {{- if index $settings "admin-user" }}{{ $_ := set $settings "admin-password-file" "/secret/admin-password" }}{{ end }}
 {{- toYaml $settings }}
@@ -76,10 +79,12 @@ spec:
               envFrom: [{secretRef: {name: {{ $secret | quote }}}}]
               env:
                 - name: PIER_SERVER
-                  {{- if $root.Values.settings.tls }}
+                  {{- if eq (toString $root.Values.settings.tls) "auto" }}
                   value: https://{{ $root.Release.Name }}:{{ $root.Values.service.port }}
-                  {{- else }}
+                  {{- else if index $root.Values.settings "trusted-proxies" }}
                   value: https://{{ $root.Values.hostname }}
+                  {{- else }}
+                  value: https://{{ $root.Values.hostname }}:{{ $root.Values.service.port }}
                   {{- end }}
                 - {name: SSL_CERT_DIR, value: /ca}
               volumeMounts: [{name: temporary, mountPath: /data}, {name: ca, mountPath: /ca}]

@@ -64,6 +64,8 @@ spec:
             - {name: PIER_JOIN, value: {{ join "," $join | quote }}}
             - {name: PIER_BOOTSTRAP_EXPECT, value: "3"}
             {{- end }}
+            # Many storage classes open a volume's root to all users, so the data gets a directory of its own.
+            - {name: PIER_DATA_DIR, value: /data/pier}
             - {name: PIER_INITIAL_SECRET_FILE, value: /secret/cluster.secret}
             - {name: PIER_METRICS_LISTEN, value: "0.0.0.0:9500"}
             - {name: PIER_OPEN, value: {{ .Values.settings.open | default false | quote }}}
