@@ -8,6 +8,7 @@ STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
 VULNDB_VERSION := v0.0.0-20261105234957-e22db6528018
 DISTRIBUTION_VERSION := v3.1.3
+HELM3_VERSION := v3.22.1
 NFPM_VERSION := v2.48.0
 CYCLONEDX_VERSION := v1.10.0
 BENCHTIME ?= 1s
@@ -63,7 +64,7 @@ PLATFORMS ?= linux/amd64 linux/arm64 linux/arm darwin/amd64 darwin/arm64
 cross: ## build for linux and darwin, amd64 and arm64, and for 32-bit ARM, without cgo, into bin/
 	@for platform in $(PLATFORMS); do \
 		os=$${platform%/*} arch=$${platform#*/}; echo "bin/pier-$$os-$$arch"; \
-		CGO_ENABLED=0 GOOS=$$os GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o bin/pier-$$os-$$arch ./cmd/pier || exit 1; \
+		CGO_ENABLED=0 GOOS=$$os GOARCH=$$arch go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$(VERSION)" -o bin/pier-$$os-$$arch ./cmd/pier || exit 1; \
 	done
 
 .PHONY: image
@@ -139,8 +140,12 @@ test-docker: image clients ## run the tests that need a Docker engine, skopeo an
 	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process ./test/monitoring
 
 .PHONY: test-chart
-test-chart: image clients ## check the Helm chart, and run its pods with Docker, as root
+test-chart: image clients $(BIN)/helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root
+	cd test/chart && PATH=$(abspath $(BIN))/helm3:$$PATH go test -count=1 -skip PodsInDocker ./...
 	cd test/chart && PATH=$(abspath $(BIN)):$$PATH go test -count=1 ./...
+
+$(BIN)/helm3/helm:
+	GOBIN=$(abspath $(BIN))/helm3 go install helm.sh/helm/v3/cmd/helm@$(HELM3_VERSION)
 
 .PHONY: test-disks
 test-disks: ## run the tests that mount small disks, as root

@@ -11,8 +11,8 @@ data-dir: /var/lib/pier
 #tls: auto
 #hostnames: [registry.lan]
 
-# A cluster of three machines. These lines are the same on each, except cluster-advertise. Copy the file cluster.secret from
-# the data directory of one node to the others before their first start.
+# A cluster of three machines. These lines are the same on each, except cluster-advertise. Before the first start, all three
+# need the same secret in /var/lib/pier/cluster.secret, which the user pier must own. `openssl rand -base64 32` makes one.
 #cluster-listen: 0.0.0.0:7000
 #cluster-advertise: node1.example.net:7000
 #join: [node1.example.net:7000, node2.example.net:7000, node3.example.net:7000]

@@ -1,6 +1,7 @@
 # Adds a proxy with TLS, a nightly backup and Prometheus to docker-compose.yml. Put your host name into the Caddyfile, and run
 # this in the directory of docker-compose.yml:
 #
+#   docker compose build node1   # unless the image pier exists; the backup's image is made from it
 #   docker compose -f docker-compose.yml -f deploy/compose/production.yml up -d
 #   docker compose exec node1 pier user add root
 #
