@@ -108,6 +108,8 @@ spec:
             # Only the first three pods are named, so that scaling restarts none.
             - {name: PIER_JOIN, value: "pier-0.pier-nodes:7000,pier-1.pier-nodes:7000,pier-2.pier-nodes:7000"}
             - {name: PIER_BOOTSTRAP_EXPECT, value: "3"}
+            # Many storage classes open a volume's root to all users, so the data gets a directory of its own.
+            - {name: PIER_DATA_DIR, value: /data/pier}
             - {name: PIER_INITIAL_SECRET_FILE, value: /secret/cluster.secret}
             - {name: PIER_METRICS_LISTEN, value: "0.0.0.0:9500"}
             - {name: PIER_OPEN, value: "false"}

@@ -3,7 +3,7 @@ groups:
   - name: pier
     rules:
       - alert: PierNodeDown
-        expr: up == 0 and on (job, instance) last_over_time(pier_build_info[1d])
+        expr: up == 0 and on (job, instance) last_over_time(pier_build_info[30d])
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -19,7 +19,7 @@ groups:
           remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
 
       - alert: PierCannotLoseNode
-        expr: max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_nodes) >= 3
+        expr: max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_voters) >= 3
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -59,8 +59,9 @@ groups:
           summary: "Events have waited for the webhook {{ $labels.webhook }} for more than 15 minutes."
           remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
 
+      # PierReplicationLags covers the check replication, which also fails while a new node makes its first copies.
       - alert: PierDoctorProblem
-        expr: max by (job, node, check) (pier_doctor_findings{level="problem"}) > 0
+        expr: max by (job, node, check) (pier_doctor_findings{level="problem", check!="replication"}) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -84,10 +85,10 @@ groups:
           remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
 
       - alert: PierCredentialsExpire
-        expr: max by (job, kind) (pier_credentials_expiring) > 0
+        expr: max by (job) (pier_doctor_findings{level="warning", check="expiry"}) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A {{ $labels.kind }} expires within two weeks."
+          summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
           remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
 
       - alert: PierBackupOld
