@@ -1,0 +1,3 @@
+node
+push team/app:1
+user root
