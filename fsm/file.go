@@ -47,10 +47,14 @@ const formatVersion = 1
 
 // openFile opens or makes a state file. It also returns the last applied index and the version of Access.
 func openFile(path string) (db *bolt.DB, applied, access uint64, err error) {
-	db, err = boltfile.Open(path, &bolt.Options{
-		Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
-		InitialMmapSize: initialMmap(),
-	})
+	for size := initialMmap(); ; size /= 8 {
+		db, err = boltfile.Open(path, &bolt.Options{
+			Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, InitialMmapSize: size,
+		})
+		if size == 0 || !errors.Is(err, syscall.ENOMEM) { // QEMU 7.2 refuses a large mapping, also without a limit
+			break
+		}
+	}
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)
 	}

@@ -21,8 +21,7 @@ func startARM(t *testing.T) string {
 	dir := t.TempDir()
 	run(t, "tar", "-xf", "dist/pier_0.1.0_linux_arm64.tar.gz", "--strip-components=1", "-C", dir)
 	wrapper := filepath.Join(dir, "qemu-pier")
-	// A node maps 64 GiB for its state unless its address space is limited. That fails under QEMU 7.2.
-	script := fmt.Appendf(nil, "#!/bin/sh\nulimit -v 8000000\nexec qemu-aarch64-static '%s/pier' \"$@\"\n", dir)
+	script := fmt.Appendf(nil, "#!/bin/sh\nexec qemu-aarch64-static '%s/pier' \"$@\"\n", dir)
 	if err := os.WriteFile(wrapper, script, 0o755); err != nil {
 		t.Fatal(err)
 	}
