@@ -41,6 +41,24 @@ func TestExampleConfiguration(t *testing.T) {
 	}
 }
 
+// systemd kills a process for a system call that its filter doesn't know, unless the unit names an error for it.
+func TestUnitsSurviveNewSystemCalls(t *testing.T) {
+	units, _ := filepath.Glob(filepath.Join(moduleRoot(t), "deploy", "systemd", "*.service"))
+	if len(units) == 0 {
+		t.Fatal("there are no units")
+	}
+	for _, path := range units {
+		unit, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		has := func(key string) bool { return strings.Contains(string(unit), "\n"+key+"=") }
+		if has("SystemCallFilter") && !has("SystemCallErrorNumber") {
+			t.Errorf("%s has SystemCallFilter without SystemCallErrorNumber", filepath.Base(path))
+		}
+	}
+}
+
 // The systemd unit leaves all settings to the file.
 func TestUnitOverridesNothing(t *testing.T) {
 	unit, err := os.ReadFile(filepath.Join(moduleRoot(t), "deploy", "systemd", "pier.service"))

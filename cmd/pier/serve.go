@@ -75,6 +75,7 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 		if errors.Is(err, node.ErrLeft) {
 			// If the process ended, a service manager would restart it again and again.
 			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)
+			notifySystemd(logger)
 			<-ctx.Done()
 		}
 		if err != nil {
@@ -82,7 +83,7 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 		}
 		logger.Info("serving", "url", n.URL(), "node", n.ID(), "name", cfg.Name, "cluster", n.ClusterAddress(), "data",
 			cfg.DataDir, "version", versionText())
-		if err := n.Run(ctx); !errors.Is(err, node.ErrRestart) {
+		if err := runAsService(ctx, n, logger); !errors.Is(err, node.ErrRestart) {
 			return err
 		}
 		logger.Info("starting again")
