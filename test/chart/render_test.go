@@ -48,9 +48,12 @@ func run(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
+// oldestKubernetes is the oldest version that the chart allows. Helm 3 assumes 1.20 if `go install` has built it.
+const oldestKubernetes = "--kube-version=1.30.0"
+
 func render(t *testing.T, from, values string, more ...string) string {
 	t.Helper()
-	return run(t, "helm", append([]string{"template", "pier", from, "-f", values}, more...)...)
+	return run(t, "helm", append([]string{"template", "pier", from, oldestKubernetes, "-f", values}, more...)...)
 }
 
 // objects are those objects of a rendered chart that the tests look at.
@@ -95,7 +98,7 @@ func TestExamples(t *testing.T) {
 	run(t, "helm", "package", chart, "--version", "9.0.0", "--app-version", "v9.0.0", "--destination", dir)
 	for _, values := range examples {
 		t.Run(filepath.Base(values), func(t *testing.T) {
-			run(t, "helm", "lint", "--strict", chart, "-f", values)
+			run(t, "helm", "lint", "--strict", chart, oldestKubernetes, "-f", values)
 			rendered := render(t, chart, values)
 			if render(t, chart, values) != rendered {
 				t.Error("two renders differ")
@@ -127,7 +130,8 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"replica=5": "replica", "replicas=2": "replicas", "hostname=": "hostname", "settings.join=a": "sets join itself",
 		"ingress.enabled=true": "trusted-proxies", "inUse.enabled=true": "needs an existingSecret",
 	} {
-		out, err := exec.Command("helm", "template", "pier", chart, "-f", threeNodes, "--set", value).CombinedOutput()
+		out, err := exec.Command("helm", "template", "pier", chart, oldestKubernetes, "-f", threeNodes, "--set", value).
+			CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v: %.300s", value, err, out)
 		}
