@@ -167,11 +167,7 @@ func reportStored(cfg Config, options *bolt.Options) error {
 	if err != nil {
 		return err
 	}
-	db, err := bolt.Open(cfg.Path, 0o600, &bolt.Options{Timeout: options.Timeout, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	err = db.View(func(tx *bolt.Tx) error {
+	return boltfile.View(cfg.Path, options.Timeout, func(tx *bolt.Tx) error {
 		logs := tx.Bucket([]byte("logs")) // raft-boltdb's name
 		if logs == nil {
 			return nil
@@ -181,7 +177,6 @@ func reportStored(cfg Config, options *bolt.Options) error {
 			return nil
 		})
 	})
-	return errors.Join(err, db.Close())
 }
 
 // write runs a write. On a full disk it tries again while MakeRoom reports true. Once the disk has refused a write,

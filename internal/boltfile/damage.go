@@ -13,7 +13,6 @@ import (
 	"syscall"
 
 	bolt "go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // DamagedError reports a file that is damaged and can't be used any more.
@@ -96,26 +95,18 @@ func Check(path string, options *bolt.Options) error {
 		return err
 	}
 	return Guard(path, func() error {
-		db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: options.Timeout, ReadOnly: true})
-		if errors.Is(err, bolterrors.ErrTimeout) {
-			return err
-		}
-		if err != nil {
-			return &DamagedError{Path: path, Reason: err}
-		}
-		defer func() { _ = db.Close() }()
 		data, err := syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_SHARED)
 		if err != nil {
 			return fmt.Errorf("map %s: %w", path, err)
 		}
 		defer func() { _ = syscall.Munmap(data) }()
-		return db.View(func(tx *bolt.Tx) error {
+		return View(path, options.Timeout, func(tx *bolt.Tx) error {
 			if tx.Size() > info.Size() {
 				short := fmt.Errorf("it has only %d of %d bytes", info.Size(), tx.Size())
 				return &DamagedError{Path: path, Reason: short}
 			}
 			readAhead(data[:tx.Size()])
-			size := uint64(db.Info().PageSize)
+			size := uint64(tx.DB().Info().PageSize)
 			w := walk{data: data, pageSize: size, seen: make([]bool, uint64(tx.Size())/size)}
 			_, err := w.page(uint64(tx.Cursor().Bucket().Root()), nil, nil)
 			if err == nil {

@@ -68,7 +68,7 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 	if err != nil {
 		return nil, nil, errors.Join(err, keepOwner(), keepBlobsOwner())
 	}
-	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), f.Close()) }, nil
+	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), disk.Unlock(f), f.Close()) }, nil
 }
 
 // prepare claims the directory, makes its folders, and returns its locked file.
@@ -85,12 +85,12 @@ func (d directory) prepare() (*os.File, error) {
 	if err != nil {
 		return nil, disk.WithPath(root, err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := disk.Lock(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
 	}
 	for _, name := range append(blobFolders(), "points", "images") {
 		if err := os.MkdirAll(d.at(name), 0o700); err != nil {
-			return nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), f.Close())
+			return nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), disk.Unlock(f), f.Close())
 		}
 	}
 	return f, nil

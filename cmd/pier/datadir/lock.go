@@ -6,25 +6,25 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 
 	"pier/internal/disk"
 )
 
-// Lock fails if another process uses a data directory or a blob directory. The lock ends with the process.
-func Lock(dir string) (*os.File, error) {
+// Lock fails if another process uses a data directory or a blob directory. The lock ends with unlock or with the
+// process.
+func Lock(dir string) (unlock func() error, err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := disk.Lock(f); err != nil {
 		_ = f.Close()
-		if errors.Is(err, syscall.EWOULDBLOCK) {
+		if errors.Is(err, disk.ErrLocked) {
 			return nil, fmt.Errorf("another pier process uses the directory %s; stop it first", dir)
 		}
 		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
-	return f, nil
+	return sync.OnceValue(func() error { return errors.Join(disk.Unlock(f), f.Close()) }), nil
 }
 
 // LockStopped locks the data directory of a stopped node for a command. It returns fs.ErrNotExist if no node has run
@@ -51,9 +51,9 @@ func Open(dir, blobDir string, allowed ...string) (unlock func() error, err erro
 	if err := Claim(dir, allowed...); err != nil {
 		return nil, errors.Join(err, finish())
 	}
-	lock, err := Lock(dir)
+	release, err := Lock(dir)
 	if err != nil {
 		return nil, errors.Join(err, finish())
 	}
-	return sync.OnceValue(func() error { return errors.Join(finish(), lock.Close()) }), nil
+	return sync.OnceValue(func() error { return errors.Join(finish(), release()) }), nil
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"os"
 
 	"pier/blobsync/store"
 	"pier/cmd/pier/config"
@@ -30,8 +29,8 @@ func (v volume) capacity(setting config.Capacity) (int64, error) {
 type disks struct {
 	data, blobs volume
 	dataSize    int64
-	capacity    int64    // the setting, or its default
-	blobLock    *os.File // nil without a blob directory
+	capacity    int64        // the setting, or its default
+	unlockBlobs func() error // nil without a blob directory
 	store       *store.Store
 }
 
@@ -39,7 +38,7 @@ type disks struct {
 func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	blobDir, err := datadir.ClaimBlobDir(cfg.DataDir, cfg.BlobDir)
 	if err == nil && blobDir != cfg.DataDir {
-		d.blobLock, err = datadir.Lock(blobDir) // clones of a machine have the same ID
+		d.unlockBlobs, err = datadir.Lock(blobDir) // clones of a machine have the same ID
 	}
 	if err != nil {
 		return err
@@ -89,7 +88,7 @@ func (d *disks) workers() []func(context.Context) error {
 }
 
 func (d *disks) close() {
-	if d.blobLock != nil {
-		_ = d.blobLock.Close()
+	if d.unlockBlobs != nil {
+		_ = d.unlockBlobs()
 	}
 }
