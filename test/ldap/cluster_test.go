@@ -344,8 +344,8 @@ func TestWithoutTheDirectory(t *testing.T) {
 }
 
 // The last running node still asks the directory, although it has no majority.
+// The test isn't parallel: a program that another test starts would hold the ports of the stopped nodes for a moment.
 func TestLastNodeAsksTheDirectory(t *testing.T) {
-	t.Parallel()
 	g := startRegistry(t)
 	g.Nodes[0].Kill()
 	g.Nodes[1].Kill()
