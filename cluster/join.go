@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -193,12 +192,3 @@ func (m *membership) setAddress(ctx context.Context, s raft.Server, address raft
 type failedFuture struct{ err error }
 
 func (f failedFuture) Error() error { return f.err }
-
-func replacedBy(id model.NodeID) raft.ServerAddress {
-	return raft.ServerAddress(replacedPrefix + string(id) + replacedSuffix)
-}
-
-func successor(address string) (model.NodeID, bool) {
-	id, ok := strings.CutPrefix(address, replacedPrefix)
-	return model.NodeID(strings.TrimSuffix(id, replacedSuffix)), ok
-}

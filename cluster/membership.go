@@ -19,9 +19,3 @@ func (m *membership) register(mux *http.ServeMux) {
 	handleLeading(mux, m.node, "remove", m.removeHere)
 	handleLeading(mux, m.node, "transfer", m.transferHere)
 }
-
-// When a new node takes a member's address, the member gets the placeholder address replaced-by-NEWID:0.
-const (
-	replacedPrefix = "replaced-by-"
-	replacedSuffix = ":0"
-)

@@ -131,6 +131,7 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
 		if at := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == m.id }); at >= 0 {
 			m.recorded, m.away, m.draining = true, records[at].Away, records[at].Draining
+			m.lastAddress = records[at].Cluster
 			if !m.caughtUp { // else it has reported its settings, and the record may be older
 				m.traits = traitsOf(records[at])
 			}

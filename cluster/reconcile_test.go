@@ -28,7 +28,13 @@ func away(m memberHealth) memberHealth                      { m.away = true; ret
 func unrecorded(m memberHealth) memberHealth                { m.recorded = false; return m }
 func self(m memberHealth) memberHealth                      { m.self = true; return m }
 func replaced(m memberHealth, by model.NodeID) memberHealth {
+	m.lastAddress = m.address
 	m.address = string(replacedBy(by))
+	return m
+}
+
+func at(address string, m memberHealth) memberHealth {
+	m.address = address
 	return m
 }
 
@@ -61,15 +67,23 @@ func TestDecide(t *testing.T) {
 		"a replaced voter is retired": {
 			members: []memberHealth{a, b, replaced(dead, "d"), d}, want: action{"retire", "c"},
 		},
-		"not before the new one votes": {members: []memberHealth{a, b, replaced(dead, "d"), behind(up("d", false))}},
+		"not while the new one lags": {members: []memberHealth{a, b, replaced(dead, "d"), behind(up("d", false))}},
 		"a replaced nonvoter is retired": {
 			members: []memberHealth{a, replaced(down("b", false, time.Minute), "c"), c}, want: action{"retire", "b"},
 		},
-		"of two successors the first is retired first": {
-			members: []memberHealth{a, b, replaced(down("d", false, time.Minute), "e"), replaced(dead, "d"), up("e", true)},
+		"the new node has restarted with another ID": {
+			members: []memberHealth{a, b, replaced(dead, "d"), at("c:7000", up("e", false))},
 			want:    action{"retire", "c"},
 		},
-		"a member that lost its address is kept": {members: []memberHealth{a, b, replaced(dead, "c")}},
+		"an interrupted join leaves no member behind": {
+			members: []memberHealth{a, b, c, replaced(unrecorded(down("d", false, time.Minute)), "e")},
+			want:    action{"retire", "d"},
+		},
+		"one machine never has two votes": {
+			members: []memberHealth{a, b, replaced(down("c", true, time.Second), "d"), up("d", false)},
+		},
+		"a node at another address replaces nobody": {members: []memberHealth{a, b, replaced(dead, "x"), d}},
+		"a member that lost its address is kept":    {members: []memberHealth{a, b, replaced(dead, "c")}},
 		"a long absence is marked": {
 			members: []memberHealth{a, b, down("c", true, time.Hour)}, want: action{"away", "c"},
 		},

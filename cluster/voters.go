@@ -34,18 +34,19 @@ func (t traits) rank() int {
 // memberHealth is what the leader knows of a member.
 type memberHealth struct {
 	traits
-	id       model.NodeID
-	voter    bool
-	self     bool
-	address  string
-	alive    bool
-	aliveFor time.Duration
-	deadFor  time.Duration
-	caughtUp bool
-	recorded bool // it has a record in the state
-	away     bool
-	draining bool
-	eligible bool // it should have a vote if one is free, see markEligible
+	id          model.NodeID
+	voter       bool
+	self        bool
+	address     string // in Raft's configuration; a placeholder if another node has taken it
+	lastAddress string // the address at which the member last started, if it is recorded
+	alive       bool
+	aliveFor    time.Duration
+	deadFor     time.Duration
+	caughtUp    bool
+	recorded    bool // it has a record in the state
+	away        bool
+	draining    bool
+	eligible    bool // it should have a vote if one is free, see markEligible
 }
 
 // action changes the cluster for one member.
@@ -60,20 +61,24 @@ type action struct {
 // dead member is removed ("retire") when a node with an empty disk has taken its address.
 func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.Duration) (action, bool) {
 	v := newVoterSet(members, maxVoters, voterDelay)
+	dead := slices.DeleteFunc(slices.Clone(v.members), func(m memberHealth) bool { return m.self || !v.isDead(m) })
+
+	for _, m := range dead {
+		if canRetire(v.members, m) {
+			return action{"retire", m.id}, true
+		}
+	}
+
 	if m, ok := v.nextToPromote(); ok {
 		return action{"promote", m.id}, true
 	}
-	for _, m := range v.members {
-		if m.self || !v.isDead(m) {
-			continue
-		}
-		if hasReplacement(v.members, m) {
-			return action{"retire", m.id}, true
-		}
+
+	for _, m := range dead {
 		if m.voter && (v.voters > v.limit || !m.eligible) {
 			return action{"demote", m.id}, true
 		}
 	}
+
 	if next, ok := markAway(members, repairDelay); ok {
 		return next, true
 	}
@@ -134,6 +139,10 @@ func (v voterSet) nextToPromote() (best memberHealth, ok bool) {
 		if m.voter || !m.eligible || !m.alive || !m.caughtUp || m.draining {
 			continue
 		}
+		if replacesVoter(v.members, m) {
+			continue
+		}
+
 		// Each such move lowers the sum of the squares of inZone, so votes never move back and forth.
 		spreads := v.settled && v.voters == v.limit && v.inZone[m.zone()]+1 < v.most
 		due := urgent || m.aliveFor >= v.delay && (v.live < v.limit || spreads)
@@ -244,28 +253,4 @@ func firstVoters(nodes []hello, maxVoters int) map[model.NodeID]bool {
 		}
 		voters[next.id] = true
 	}
-}
-
-// hasReplacement reports whether a live node has taken a member's address. If the member votes, an eligible node must
-// vote too. If several nodes have taken the address one after the other, the last one counts. The oldest member is
-// retired first: each member's address names the next node, and this chain must stay complete.
-func hasReplacement(members []memberHealth, m memberHealth) bool {
-	for _, other := range members {
-		if next, ok := successor(other.address); ok && next == m.id {
-			return false
-		}
-	}
-	last := m
-	for range members {
-		next, ok := successor(last.address)
-		if !ok {
-			break
-		}
-		i := slices.IndexFunc(members, func(o memberHealth) bool { return o.id == next })
-		if i < 0 {
-			return false
-		}
-		last = members[i]
-	}
-	return last.id != m.id && last.alive && (last.voter || !m.voter || !last.eligible)
 }

@@ -1,0 +1,57 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+
+	"pier/internal/model"
+)
+
+// Raft allows each address only once. When a new node takes a member's address, the member therefore gets the
+// placeholder address replaced-by-NEWID:0 until the leader retires it.
+const (
+	replacedPrefix = "replaced-by-"
+	replacedSuffix = ":0"
+)
+
+func replacedBy(id model.NodeID) raft.ServerAddress {
+	return raft.ServerAddress(replacedPrefix + string(id) + replacedSuffix)
+}
+
+// successor returns the ID of the new node that took the member's address. A placeholder that names the member itself
+// only says that another member has moved to its address, which replaces nobody.
+func (m memberHealth) successor() (id model.NodeID, replaced bool) {
+	name, isPlaceholder := strings.CutPrefix(m.address, replacedPrefix)
+	id = model.NodeID(strings.TrimSuffix(name, replacedSuffix))
+
+	return id, isPlaceholder && id != m.id
+}
+
+// replaces reports whether m has taken the place of the member old. The ID in the placeholder isn't enough to tell: a
+// node that restarts while it joins comes back with another ID, but at the same address.
+func (m memberHealth) replaces(old memberHealth) bool {
+	id, replaced := old.successor()
+	return replaced && (m.id == id || m.address == old.lastAddress)
+}
+
+// canRetire reports whether a dead member can be removed because a working node has replaced it.
+func canRetire(members []memberHealth, dead memberHealth) bool {
+	// A member without a record is left over from an interrupted join. It never served clients, so nothing has to take
+	// over from it.
+	if _, replaced := dead.successor(); replaced && !dead.recorded {
+		return true
+	}
+
+	return slices.ContainsFunc(members, func(m memberHealth) bool {
+		works := m.alive && (m.voter || m.caughtUp)
+		return works && m.replaces(dead)
+	})
+}
+
+// replacesVoter reports whether the member that m replaces still has its vote. Such a node isn't promoted yet. One
+// machine would have two votes, and a cluster of three would lose its majority for good if that machine failed again.
+func replacesVoter(members []memberHealth, m memberHealth) bool {
+	return slices.ContainsFunc(members, func(old memberHealth) bool { return old.voter && m.replaces(old) })
+}

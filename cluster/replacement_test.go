@@ -1,0 +1,60 @@
+package cluster
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"pier/test/bubble"
+)
+
+// waitReplaced waits until the cluster consists of exactly these nodes, and can lose one of them.
+func waitReplaced(t *testing.T, nodes []*testNode) {
+	t.Helper()
+
+	eventually(t, func() error {
+		s := status(t, nodes[0])
+		if len(s.Nodes) != len(nodes) || !s.Healthy || s.CanFail != 1 {
+			return fmt.Errorf("status: %+v", s)
+		}
+		return nil
+	})
+}
+
+// The leader has given the old member its placeholder, but the new node restarts before it is added.
+func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		leading := leader(t, nodes)
+		lost := others(nodes, leading)[0]
+		server, _ := leading.cluster.raft.Server(lost.cluster.ID())
+		joining := lost.cluster.memberInfo()
+		lost.kill()
+
+		if err := leading.cluster.setAddress(t.Context(), server, replacedBy("never-added"), joining); err != nil {
+			t.Fatal(err)
+		}
+
+		lost.wipe()
+		startAll(lost)
+		waitReplaced(t, nodes)
+	})
+}
+
+func TestReplacementLosesItsDiskToo(t *testing.T) {
+	for _, after := range []time.Duration{50 * time.Millisecond, time.Second, 12 * time.Second} {
+		bubble.Run(t, after.String(), func(t *testing.T) {
+			nodes := newTestCluster(t).startNodes(3)
+			lost := others(nodes, leader(t, nodes))[0]
+
+			for range 2 {
+				lost.kill()
+				lost.wipe()
+				lost.start()
+				time.Sleep(after)
+			}
+
+			waitReplaced(t, nodes)
+		})
+	}
+}
