@@ -79,7 +79,7 @@ func (s *Sync) ShortWithoutSelf(ctx context.Context) (total int, err error) {
 	// Replicas-1 copies of its blobs.
 	staysHolder := slices.Contains(s.layoutOf(nodes).Active(), self)
 	others := s.layoutOf(slices.DeleteFunc(nodes, func(n model.Node) bool { return n.ID == self }))
-	if staysHolder && others.Quorum() == s.cfg.Replicas {
+	if staysHolder && others.Quorum() == s.cfg.Replication().Replicas {
 		return 0, model.ErrDrained
 	}
 	err = s.eachPage(ctx, func(page []model.Blob) error {

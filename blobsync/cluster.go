@@ -34,7 +34,7 @@ type cluster struct {
 func (c *cluster) layout() *placement.Layout { return c.layoutOf(c.peers.Nodes()) }
 
 func (c *cluster) layoutOf(nodes []model.Node) *placement.Layout {
-	return placement.New(nodes, placement.Settings{Replicas: c.cfg.Replicas, WriteQuorum: c.cfg.WriteQuorum})
+	return placement.New(nodes, c.cfg.Replication())
 }
 
 // keepsFile reports whether a blob is on this disk, and not only in the cache.

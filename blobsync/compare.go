@@ -20,6 +20,7 @@ func (s *Sync) compare(ctx context.Context) {
 	defer tick.Stop()
 	var seen uint64
 	var placed []model.Node
+	var settings model.Replication
 	joined := false // this node is a member, and all blobs were compared since it joined
 	ticks := compareAll
 	for {
@@ -27,7 +28,8 @@ func (s *Sync) compare(ctx context.Context) {
 		nodes := withoutUp(s.peers.Nodes())
 		uploads, last, complete := s.index.Uploads(seen)
 		seen = last
-		if ticks >= compareAll || !complete || !slices.Equal(placed, nodes) {
+		if ticks >= compareAll || !complete || !slices.Equal(placed, nodes) || settings != s.cfg.Replication() {
+			settings = s.cfg.Replication()
 			ticks, placed = 0, nodes
 			s.dropUnwantedFetches()
 			if err := s.eachPage(ctx, s.compareSome); err != nil && ctx.Err() == nil {
@@ -69,7 +71,7 @@ func (s *Sync) compareOne(layout *placement.Layout, b model.Blob) {
 	if wanted && !has {
 		s.missing.add(b)
 	}
-	if has && !wanted && (s.cfg.Replicas > 0 || layout.IsCache(self)) {
+	if has && !wanted && (layout.Settings().Replicas > 0 || layout.IsCache(self)) {
 		s.surplus.add(b)
 	}
 }

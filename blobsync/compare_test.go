@@ -59,7 +59,7 @@ func BenchmarkCompare(b *testing.B) {
 	var s *Sync
 	before, cluster := heap(), new(simulation)
 	for b.Loop() {
-		if s, err = New(Config{Replicas: 3}, st, cluster, cluster); err != nil {
+		if s, err = New(Config{Replication: replication(3, 0)}, st, cluster, cluster); err != nil {
 			b.Fatal(err)
 		}
 		if err := s.eachPage(b.Context(), s.compareSome); err != nil {

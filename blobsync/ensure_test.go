@@ -132,7 +132,7 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 // A node that stands in for a holder may release its copy at any time, so its answer isn't remembered.
 func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		x := g.nodes[0]
 		b := x.push(payload(100, "x"))
 		holders := place(b.Digest, x.Nodes(), 2)
@@ -154,7 +154,7 @@ func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 // even if the pushing node doesn't know yet that it leaves.
 func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		x := g.nodes[0]
 		var b model.Blob
 		for i := 0; ; i++ { // until x and another node should hold it

@@ -258,7 +258,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 
 func TestNodeCountsAsOneCopy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 3, Config{WriteQuorum: 3}, 0)
+		g := newTestCluster(t, 3, Config{Replication: replication(0, 3)}, 0)
 		g.nodes[2].down.Store(true)
 		data := payload(1000, "once")
 		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
@@ -280,7 +280,7 @@ func TestNodeCountsAsOneCopy(t *testing.T) {
 func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for replicas, need := range map[int]int{0: 3, 3: 2} {
-			g := newTestCluster(t, 5, Config{Replicas: replicas}, 0)
+			g := newTestCluster(t, 5, Config{Replication: replication(replicas, 0)}, 0)
 			for _, x := range g.nodes {
 				x.marks.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
 			}
@@ -344,7 +344,7 @@ func TestLostBlobIsDropped(t *testing.T) {
 // Two nodes with different views of the members must not both release a blob because the other has it.
 func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 2, Config{Replicas: 1}, 0)
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 		for _, x := range g.nodes {
 			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		}
@@ -383,7 +383,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		g := newTestCluster(t, 0, Config{}, 0)
 		for i := range 2 {
 			x := &testNode{id: model.NodeID(fmt.Sprintf("n%d", i+1)), cluster: g}
-			x.build(Config{Replicas: i + 1})
+			x.build(Config{Replication: replication(i+1, 0)})
 			g.join(x)
 		}
 		before, after := g.nodes[0], g.nodes[1]
@@ -401,7 +401,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 
 func TestAwayNodeReleasesBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
+		g := newTestCluster(t, 3, Config{Replication: replication(1, 0)}, 0)
 		b := g.nodes[0].push(payload(1000, "mark"))
 		holder := place(b.Digest, named("n1", "n2", "n3"), 0)
 		at := map[model.NodeID]*testNode{}

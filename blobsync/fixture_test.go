@@ -423,3 +423,8 @@ func payload(n int, mark string) []byte {
 	data := bytes.Repeat([]byte(mark), n/len(mark)+1)[:n]
 	return slices.Clone(data)
 }
+
+// replication returns settings for a Config that never change.
+func replication(replicas, writeQuorum int) func() model.Replication {
+	return func() model.Replication { return model.Replication{Replicas: replicas, WriteQuorum: writeQuorum} }
+}

@@ -110,7 +110,7 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 // than replicas takes pushes, since it may be growing, or may have lost a node.
 func (s *Sync) checkCapacities(nodes []model.Node) error {
 	storing := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return n.Capacity == 0 }))
-	if need := max(s.cfg.Replicas, 1); storing < len(nodes) && storing < need {
+	if need := max(s.cfg.Replication().Replicas, 1); storing < len(nodes) && storing < need {
 		return &FewHoldersError{Nodes: storing, Replicas: need}
 	}
 	return nil
@@ -120,7 +120,7 @@ func (s *Sync) checkCapacities(nodes []model.Node) error {
 // small disk fills up long before the cluster does. Its node must still take pushes, so it keeps a hundredth of the
 // disk free beyond the reserve.
 func (c *cluster) lacksRoom(layout *placement.Layout, n int64) bool {
-	if c.cfg.Replicas == 0 || len(layout.Storing()) <= layout.Replicas() {
+	if layout.Settings().Replicas == 0 || len(layout.Storing()) <= layout.Replicas() {
 		return false
 	}
 	usage, _ := c.store.Space.Usage() // zero if the disk can't be measured
@@ -128,7 +128,9 @@ func (c *cluster) lacksRoom(layout *placement.Layout, n int64) bool {
 }
 
 // LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
-func (c *cluster) LacksRoom() bool { return c.cfg.Replicas > 0 && c.lacksRoom(c.layout(), 0) }
+func (c *cluster) LacksRoom() bool {
+	return c.cfg.Replication().Replicas > 0 && c.lacksRoom(c.layout(), 0)
+}
 
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
 func (s *Sync) refreshFull(ctx context.Context, layout *placement.Layout) {

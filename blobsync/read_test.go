@@ -82,7 +82,7 @@ func hang(w http.ResponseWriter, r *http.Request) {
 // a client gets its layer without a download.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 2, Config{Replicas: 1}, 0)
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 		holder, reader := g.nodes[0], g.nodes[1]
 		const size = 100_000
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
@@ -216,7 +216,7 @@ func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
 // Only a client wanted a layer on a node that shouldn't hold it. The node doesn't keep the beginning for good.
 func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 2, Config{Replicas: 1, Rate: 1}, 0)
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0), Rate: 1}, 0)
 		n1, n2 := g.nodes[0], g.nodes[1]
 		push := func(mark string) (b model.Blob, path string) { // a layer that n1 should hold
 			data := payload(1<<20, mark)

@@ -181,14 +181,16 @@ func (s *surplusBlobs) collectKeeps(
 // askKeeps returns those of the blobs that a node has and won't release without asking again. A node with another value
 // of --replicas keeps nothing: the two nodes disagree on how many copies there should be.
 func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
-	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replicas), blobs)
+	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replication().Replicas), blobs)
 }
 
 func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
-	if asked := r.URL.Query().Get("replicas"); asked != strconv.Itoa(s.cfg.Replicas) {
-		http.Error(w, fmt.Sprintf("this node has --replicas %d, not %s", s.cfg.Replicas, asked), http.StatusConflict)
+	replicas := s.cfg.Replication().Replicas
+	if asked := r.URL.Query().Get("replicas"); asked != strconv.Itoa(replicas) {
+		http.Error(w, fmt.Sprintf("this node keeps %d replicas, not %s", replicas, asked), http.StatusConflict)
 		return
 	}
+
 	serveList(func(blobs []model.Blob) []digest.Digest { return digestsOf(blobs, s.keeps) })(w, r)
 }
 

@@ -102,8 +102,8 @@ type Peers interface {
 
 // Config holds the settings. Zero values mean the defaults.
 type Config struct {
-	Replicas    int    // how many nodes hold a blob; 0: all
-	WriteQuorum int    // copies that a push waits for; 0: a majority of the nodes that should hold a blob
+	// Replication returns the cluster's current settings, which may change whenever the Index does.
+	Replication func() model.Replication
 	Rate        int64  // bytes per second that this node downloads; 0: no limit
 	Source      Source // nil: none
 	// LargeLayer is the size from which other nodes copy an upload while it arrives. The default is 64 MiB.
@@ -155,8 +155,11 @@ const (
 
 // New returns a Sync that does nothing until Run.
 func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
-	if cfg.Replicas < 0 || cfg.WriteQuorum < 0 || cfg.Rate < 0 {
-		return nil, errors.New("replicas, write quorum and the rate can't be negative")
+	if cfg.Rate < 0 {
+		return nil, errors.New("the replication rate can't be negative")
+	}
+	if cfg.Replication == nil {
+		cfg.Replication = func() model.Replication { return model.Replication{} }
 	}
 	if cfg.CheckState == nil {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }

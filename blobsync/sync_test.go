@@ -138,7 +138,7 @@ func TestNoHolder(t *testing.T) {
 
 func TestOriginReleasesSurplusBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		for i := range 6 {
 			b := g.nodes[0].push(payload(1000, fmt.Sprint(i)))
 			holders := place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
@@ -222,7 +222,7 @@ func TestOnlyOnADeadNode(t *testing.T) {
 // A node that leaves must not take one of two copies with it: the other one could be lost before it is copied.
 func TestShortWithoutSelf(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 2}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		data := payload(10, "b")
 		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
 		leaver := g.named(holders[0])
@@ -264,7 +264,7 @@ func TestPushWithADrainedAndADeadNode(t *testing.T) {
 // A push must not wait until a node that fails counts as away. Another node keeps a copy meanwhile.
 func TestPushWithADeadHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 2},
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)},
 			0)
 		data := payload(10, "b")
 		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
@@ -294,7 +294,7 @@ func TestPushWithADeadHolder(t *testing.T) {
 // A holder stops answering after this node last asked for its disk space, and gossip still calls it alive.
 func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 3, Config{Replicas: 2}, 0)
+		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
 		data := payload(10, "b")
 		order := place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
 		origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
@@ -313,7 +313,7 @@ func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
 // also of a layer that has lost its other copy.
 func TestPushWithAFullHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		cfg := Config{Replicas: 2}
+		cfg := Config{Replication: replication(2, 0)}
 		g := newTestCluster(t, 3, cfg, 0)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
 		full.build(cfg)
@@ -337,7 +337,7 @@ func TestPushWithAFullHolder(t *testing.T) {
 // Two nodes that are drained at the same time don't count on each other's copies.
 func TestOnlyOnDrainingNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 3, Config{Replicas: 1}, 0)
+		g := newTestCluster(t, 3, Config{Replication: replication(1, 0)}, 0)
 		g.nodes[2].down.Store(true)
 		for _, x := range g.nodes[:2] {
 			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}})

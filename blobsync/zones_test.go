@@ -50,7 +50,7 @@ func (g *testCluster) holding(b model.Blob) (ids []model.NodeID) {
 
 func TestPushWaitsForAnotherZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{Replicas: 3}, 0, "a", "a", "b", "b", "b")
+		g := newZones(t, Config{Replication: replication(3, 0)}, 0, "a", "a", "b", "b", "b")
 		for _, x := range g.nodes[2:] {
 			x.down.Store(true)
 		}
@@ -82,7 +82,7 @@ func TestNewBlobEntersAZoneOnce(t *testing.T) {
 
 func TestReadsEnterAZoneOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{Replicas: 3}, 1<<20, "a", "b", "c", "cache", "cache", "cache", "cache", "cache")
+		g := newZones(t, Config{Replication: replication(3, 0)}, 1<<20, "a", "b", "c", "cache", "cache", "cache", "cache", "cache")
 		branch := g.nodes[3:]
 		b := g.nodes[0].push(payload(3<<20, "branch"))
 		time.Sleep(time.Minute)
@@ -100,7 +100,7 @@ func TestReadsEnterAZoneOnce(t *testing.T) {
 
 func TestHotBlobSpreadsAsATree(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 25, Config{Replicas: 3}, 0)
+		g := newTestCluster(t, 25, Config{Replication: replication(3, 0)}, 0)
 		b := g.nodes[0].push(payload(100_000, "hot"))
 		time.Sleep(time.Minute)
 		readAtOnce(t, g.nodes, b)
@@ -132,7 +132,7 @@ func TestReferredNodeIsGone(t *testing.T) {
 
 func TestCachedBlobIsNoCopyUntilItIsKept(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{Replicas: 2}, 0, "a", "b", "c", "cache")
+		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "b", "c", "cache")
 		origin, other, substitute, cache := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
 		b := origin.push(g.placedOn(1000, "n1", "n2"))
 		other.arrives(b)
@@ -173,7 +173,7 @@ func TestUploadToACacheStaysUntilItsHoldersHaveIt(t *testing.T) {
 
 func TestCachesLeaveTooFewHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		err := newZones(t, Config{Replicas: 3}, 0, "a", "b", "cache").nodes[0].EnsureSpace(t.Context(), 0)
+		err := newZones(t, Config{Replication: replication(3, 0)}, 0, "a", "b", "cache").nodes[0].EnsureSpace(t.Context(), 0)
 		if few, ok := errors.AsType[*FewHoldersError](err); !ok || *few != (FewHoldersError{Nodes: 2, Replicas: 3}) {
 			t.Errorf("a push gets %v", err)
 		}
@@ -183,7 +183,7 @@ func TestCachesLeaveTooFewHolders(t *testing.T) {
 // The origin, n4, is last in the order. It releases its copy although a holder never gets one.
 func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		cfg := Config{Replicas: 3}
+		cfg := Config{Replication: replication(3, 0)}
 		g := newZones(t, cfg, 0, "a", "b", "c", "a")
 		full := &testNode{id: "full", zone: "c", cluster: g, reserve: math.MaxInt64 / 2}
 		full.build(cfg)
@@ -204,7 +204,7 @@ func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
 // Only the origin has a large blob, and one holder is fast. The push doesn't wait for the other holders.
 func TestOriginOfALargeBlobCounts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(3, 0)}, 0)
 		for _, x := range g.nodes[2:] {
 			x.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
 				_, _ = io.Copy(io.Discard, r.Body)
@@ -221,7 +221,7 @@ func TestOriginOfALargeBlobCounts(t *testing.T) {
 
 func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{Replicas: 2}, 0, "a", "b", "a", "b", "b")
+		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "b", "a", "b", "b")
 		data := g.placedOn(2<<20, "n1", "n2")
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
@@ -280,7 +280,7 @@ func TestRangeFillsACache(t *testing.T) {
 // Half of the nodes are down, but the others have the votes. A substitute then stands in for the holders.
 func TestPushWithHalfOfTheNodesDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 4, Config{Replicas: 3}, 0)
+		g := newTestCluster(t, 4, Config{Replication: replication(3, 0)}, 0)
 		b := g.nodes[0].push(g.placedOn(1000, "n2", "n3", "n4"))
 		for _, x := range g.nodes[1:] {
 			x.down.Store(true)

@@ -43,6 +43,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.log.logger = cfg.Logger
+	n.upgraded = n.hasLegacyMember()
 	c := &Cluster{node: n, forwarder: &forwarder{n}}
 	n.rotator = newRotator(c)
 	if err := n.open(); err != nil {
@@ -218,6 +219,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.bootstrap.joinGossip(running) })
 	group.Go(func() error { return c.bootstrap.rememberAddresses(running) })
 	group.Go(func() error { return c.announce(running) })
+	group.Go(func() error { return c.publishFlags(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })
 	group.Go(func() error { return c.disk.run(running) })

@@ -58,6 +58,15 @@ type Metadata interface {
 	ClusterID() (string, error)
 	// Nodes lists the nodes that have started in this cluster.
 	Nodes() ([]model.Node, error)
+	// Replication returns the cluster's replication settings, or false if it has none yet.
+	Replication() (model.Replication, bool)
+	// SetReplication replaces the cluster's replication settings.
+	SetReplication(ctx context.Context, settings model.Replication) error
+	// RecordedFlags returns the flags that a node has last recorded, or false if it has recorded none.
+	RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
+	// RecordFlags records a node's flags, which may decide or change the replication settings. upgraded says that the
+	// cluster has run version 0.1.0.
+	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
 }
 
 // CopyChecker finds blobs that would be lost with a node.
@@ -106,8 +115,8 @@ type Config struct {
 	Zone     string
 	Capacity int64
 	NonVoter bool
-	// Replicas and WriteQuorum are those of placement.Settings. They decide what can fail.
-	Replicas, WriteQuorum int
+	// ReplicationFlags are this node's --replicas and --write-quorum. Cluster.Replication returns the values in use.
+	ReplicationFlags model.ReplicationOptions
 
 	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
 	MaxVoters   int           // default 7

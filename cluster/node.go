@@ -39,6 +39,7 @@ type node struct {
 	peers     *peers
 	ready     chan struct{} // closed when this node is a member, has caught up once, and its boot is recorded
 	leaving   atomic.Bool
+	upgraded  bool // at this start, the state knew a member with version 0.1.0, which may be this node
 	log       onceLogger
 }
 

@@ -30,9 +30,10 @@ type ZoneOutlook struct {
 }
 
 func newOutlook(
-	nodes []model.Node, cfg Config, health map[model.NodeID]placement.Health, free map[model.NodeID]int64,
+	nodes []model.Node, cfg model.Replication, health map[model.NodeID]placement.Health,
+	free map[model.NodeID]int64,
 ) Outlook {
-	layout := placement.New(nodes, placement.Settings{Replicas: cfg.Replicas, WriteQuorum: cfg.WriteQuorum})
+	layout := placement.New(nodes, cfg)
 	storing, zones := 0, make(map[string]bool)
 	for _, n := range nodes {
 		if zones[n.Zone] = true; n.Capacity > 0 {
@@ -62,5 +63,5 @@ func (n *node) LocalOutlook() Outlook {
 	for _, m := range nodes {
 		health[m.ID] = placement.Health{Serves: m.Up, Stores: m.Up, Elects: m.Up}
 	}
-	return newOutlook(nodes, n.cfg, health, nil)
+	return newOutlook(nodes, n.Replication(), health, nil)
 }

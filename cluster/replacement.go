@@ -55,3 +55,9 @@ func canRetire(members []memberHealth, dead memberHealth) bool {
 func replacesVoter(members []memberHealth, m memberHealth) bool {
 	return slices.ContainsFunc(members, func(old memberHealth) bool { return old.voter && m.replaces(old) })
 }
+
+// hasPredecessor reports whether a member that this node replaces is still waiting to be retired.
+func (n *node) hasPredecessor() bool {
+	self := memberHealth{id: n.id, address: n.advertise}
+	return slices.ContainsFunc(n.expectedHealth(), self.replaces)
+}

@@ -46,7 +46,7 @@ func (b *bootstrap) checkSettings() error {
 	}
 	// A node that is a cache already may always start: it serves pulls, and its absence would repair nothing.
 	becomesCache := b.cfg.Capacity == 0 && records[b.id].Capacity > 0
-	switch need := max(1, b.cfg.Replicas); {
+	switch need := max(1, b.Replication().Replicas); {
 	case b.cfg.NonVoter && others == 0:
 		return errAloneAsNonVoter
 	case b.cfg.Capacity == 0 && others == 0:
@@ -56,7 +56,7 @@ func (b *bootstrap) checkSettings() error {
 			"start it without that setting, and let another node vote first")
 	case becomesCache && storing < need:
 		return fmt.Errorf("with --capacity 0, only %d other nodes would have a capacity, and each blob needs %d; "+
-			"start this node without that setting, and first add a node or lower --replicas", storing, need)
+			"start this node without that setting, and first add a node or run `pier cluster set --replicas`", storing, need)
 	}
 	return nil
 }

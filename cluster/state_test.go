@@ -403,6 +403,23 @@ func (r *mapRecords) Nodes() ([]model.Node, error) {
 	return slices.Collect(maps.Values(r.state.data.Nodes)), nil
 }
 
+// The tests of this package use the replication settings of their flags. Those in test/promises change them.
+func (r *mapRecords) Replication() (model.Replication, bool) {
+	return model.Replication{}, false
+}
+
+func (r *mapRecords) SetReplication(context.Context, model.Replication) error {
+	return errors.ErrUnsupported
+}
+
+func (r *mapRecords) RecordedFlags(model.NodeID) (model.ReplicationOptions, bool) {
+	return model.ReplicationOptions{}, false
+}
+
+func (r *mapRecords) RecordFlags(context.Context, model.NodeID, model.ReplicationOptions, bool) error {
+	return errors.ErrUnsupported
+}
+
 // fakeCopies lists the blobs that only one node holds.
 type fakeCopies struct {
 	mu   sync.Mutex

@@ -153,7 +153,7 @@ func (c *Cluster) Status(ctx context.Context) (Status, error) {
 	out.Nodes = make([]NodeStatus, len(members))
 	parallel(members, func(i int, m Member) { out.Nodes[i] = c.statusOf(ctx, m) })
 	out.Quorum = <-quorum
-	out.summarize(c.cfg)
+	out.summarize(c.Replication())
 	return out, nil
 }
 
@@ -181,7 +181,7 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 }
 
 // summarize sets Healthy and Outlook from what the nodes have answered.
-func (s *Status) summarize(cfg Config) {
+func (s *Status) summarize(cfg model.Replication) {
 	var nodes []model.Node
 	health, free := make(map[model.NodeID]placement.Health), make(map[model.NodeID]int64)
 	var newest uint64

@@ -66,7 +66,7 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 		for i, n := range s.Nodes {
 			s.Nodes[i].ID, s.Nodes[i].Votes = model.NodeID(rune('a'+i)), n.Role != "nonvoter"
 		}
-		if s.summarize(Config{}); s.CanFail != c.canFail || s.Healthy != c.healthy {
+		if s.summarize(model.Replication{}); s.CanFail != c.canFail || s.Healthy != c.healthy {
 			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"pier/internal/model"
 )
 
@@ -241,16 +243,59 @@ func voterLimit(members []memberHealth, maxVoters int) int {
 
 // firstVoters returns the voters of a new cluster. The first of the nodes forms it, so it always votes.
 func firstVoters(nodes []hello, maxVoters int) map[model.NodeID]bool {
-	voters := map[model.NodeID]bool{nodes[0].ID: true}
+	var members []memberHealth
+	for i, n := range nodes {
+		members = append(members, memberHealth{traits: n.Traits, id: n.ID, voter: i == 0, alive: true, caughtUp: true})
+	}
+
+	return votersAfterPromotions(members, maxVoters)
+}
+
+// votersAfterPromotions returns the members that vote once the leader has made all promotions that are due.
+func votersAfterPromotions(members []memberHealth, maxVoters int) map[model.NodeID]bool {
+	members = slices.Clone(members)
 	for {
-		var members []memberHealth
-		for _, n := range nodes {
-			members = append(members, memberHealth{traits: n.Traits, id: n.ID, voter: voters[n.ID], alive: true, caughtUp: true})
-		}
 		next, ok := newVoterSet(members, maxVoters, 0).nextToPromote()
 		if !ok {
-			return voters
+			break
 		}
-		voters[next.id] = true
+
+		i := slices.IndexFunc(members, func(m memberHealth) bool { return m.id == next.id })
+		members[i].voter = true
 	}
+
+	voters := make(map[model.NodeID]bool)
+	for _, m := range members {
+		if m.voter {
+			voters[m.id] = true
+		}
+	}
+
+	return voters
+}
+
+// expectedHealth predicts, without asking other nodes, what the leader will see once its delays have passed and the
+// live members have caught up.
+func (n *node) expectedHealth() []memberHealth {
+	records := make(map[model.NodeID]model.Node)
+	for _, record := range n.Nodes() {
+		records[record.ID] = record
+	}
+
+	servers, _ := n.raft.Committed()
+	members := make([]memberHealth, len(servers))
+	for i, server := range servers {
+		id := model.NodeID(server.ID)
+		record := records[id]
+		members[i] = memberHealth{
+			traits: traitsOf(record), id: id, self: id == n.id, voter: server.Suffrage == raft.Voter,
+			address: string(server.Address), lastAddress: record.Cluster,
+			alive: record.Up, caughtUp: record.Up, recorded: true, draining: record.Draining,
+		}
+		if !record.Up {
+			members[i].deadFor = voterDelay
+		}
+	}
+
+	return members
 }

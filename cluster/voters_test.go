@@ -274,7 +274,7 @@ func TestSettingsThatCantBeMet(t *testing.T) {
 		pair[0].mustPut("a", "1")
 		pair[0].mustGet("a", "1")
 		pair[0].stop()
-		refused(pair[0], "each blob needs 2", func(c *Config) { c.Capacity, c.Replicas = 0, 2 })
+		refused(pair[0], "each blob needs 2", func(c *Config) { c.Capacity, c.ReplicationFlags.Replicas = 0, model.Given(2) })
 		pair[0].set(func(c *Config) { c.Capacity = 0 })
 		startAll(pair[0])
 	})

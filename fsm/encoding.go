@@ -20,7 +20,7 @@ var (
 		blobCommands, documentCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
-		tokenCommands, copyCommands,
+		tokenCommands, copyCommands, replicationCommands,
 	}
 	answerTypes = []numbered{{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},

@@ -31,7 +31,8 @@ type Config struct {
 // Close, and a *boltfile.DamagedError, which stops the state.
 type State struct {
 	applier
-	nodes atomic.Pointer[cachedNodes]
+	nodes       atomic.Pointer[cachedNodes]
+	replication atomic.Pointer[cachedReplication]
 }
 
 // Open opens the state file, or makes it. If another process holds the file, it returns an error after five seconds. It

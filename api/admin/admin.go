@@ -46,7 +46,7 @@ type Options struct {
 	// Doctor returns this node's findings about itself.
 	Doctor func(ctx context.Context) []client.Finding
 	// SharedSettings are the values of the settings that must be the same on all nodes, by name.
-	SharedSettings map[string]string
+	SharedSettings func() map[string]string
 	Audit          *audit.Log
 	// Webhooks must be set. PublicURL is the registry's URL if the settings name one, and else empty.
 	Webhooks  *webhook.Webhooks

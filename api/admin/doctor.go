@@ -50,7 +50,7 @@ type Doctor struct {
 	inUse     inUse
 	webhooks  webhooks
 	checkSelf func(context.Context) []client.Finding
-	shared    map[string]string // see Options.SharedSettings
+	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
 	// unattended is set in the copy that checks for the metrics.
 	unattended bool
@@ -77,7 +77,7 @@ type diagnosis struct {
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	remote := d.checkRemote(ctx)
 	findings := append(d.checkSelf(ctx), remote...)
-	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared}
+	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 
 // checkRemote checks that this node reaches the upstreams and providers.
@@ -179,10 +179,11 @@ func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []c
 
 // compareSettings finds the shared settings that have other values on another node.
 func (d Doctor) compareSettings(other map[string]string) (out []client.Finding) {
-	for _, name := range slices.Sorted(maps.Keys(d.shared)) {
-		if value, ok := other[name]; ok && value != d.shared[name] {
+	own := d.shared()
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		if value, ok := other[name]; ok && value != own[name] {
 			out = append(out, client.Warning("settings",
-				fmt.Sprintf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, d.shared[name]),
+				fmt.Sprintf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, own[name]),
 				"give all nodes the same value, and restart them one at a time"))
 		}
 	}

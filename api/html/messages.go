@@ -42,6 +42,10 @@ var messages = []struct{ format, korean string }{
 	{"nodes with another cluster secret run at %s", "%s에서 다른 클러스터 비밀키를 가진 노드가 실행 중입니다."},
 	{"copy cluster.secret from a node with the current images to the nodes that lack these images, and restart them",
 		"최신 이미지가 있는 노드의 cluster.secret 파일을 그렇지 않은 노드에 복사하고, 그 노드를 다시 시작하세요."},
+	{"the node was started with --%s %s, but uses the cluster's value, %s",
+		"노드를 --%s %s 옵션으로 시작했지만 클러스터의 값(%s)을 사용합니다."},
+	{"remove the flag, or change the cluster's setting with `pier cluster set`",
+		"옵션을 제거하거나 `pier cluster set` 명령으로 클러스터 설정을 바꾸세요."},
 	{"it does not answer the node %s", "노드 %s에 응답하지 않습니다."},
 	{"check that it runs, that the cluster port is open, and that %s leads to it (cluster-advertise); " +
 		"`pier cluster remove` removes a lost node",

@@ -11,10 +11,7 @@ import (
 )
 
 // Settings are the same on all nodes. Zero values mean the defaults.
-type Settings struct {
-	Replicas    int // how many nodes hold a blob; 0: all nodes with a capacity
-	WriteQuorum int // copies that a push waits for; 0: a majority of the replicas
-}
+type Settings = model.Replication
 
 // Layout is the placement of blobs on a list of nodes. It never changes, and is safe for concurrent use.
 type Layout struct {
@@ -78,6 +75,9 @@ func (l *Layout) find(id model.NodeID) *node {
 	}
 	return &l.nodes[i]
 }
+
+// Settings returns the settings that the layout was made with.
+func (l *Layout) Settings() Settings { return l.settings }
 
 // Node returns the node with an ID, or the zero value.
 func (l *Layout) Node(id model.NodeID) model.Node {

@@ -117,3 +117,25 @@ func (r Records) SetClusterID(ctx context.Context, id string) error {
 
 // ClusterID returns the ID of the cluster, or "" if it has none yet.
 func (r Records) ClusterID() (string, error) { return r.State.Setting(fsm.SettingClusterID) }
+
+// Replication returns the cluster's replication settings, or false if it has none yet.
+func (r Records) Replication() (model.Replication, bool) { return r.State.Replication() }
+
+// SetReplication replaces the cluster's replication settings.
+func (r Records) SetReplication(ctx context.Context, settings model.Replication) error {
+	_, err := r.Log.Propose(ctx, fsm.SetReplication{Settings: settings})
+	return err
+}
+
+// RecordedFlags returns the flags that a node has last recorded, or false if it has recorded none.
+func (r Records) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool) {
+	return r.State.RecordedFlags(id)
+}
+
+// RecordFlags records a node's flags, see fsm.RecordFlags.
+func (r Records) RecordFlags(
+	ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool,
+) error {
+	_, err := r.Log.Propose(ctx, fsm.RecordFlags{ID: id, Flags: flags, Upgraded: upgraded})
+	return err
+}

@@ -17,6 +17,7 @@ import (
 
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 // Config has the settings of a node, one field for each.
@@ -59,7 +60,26 @@ type Config struct {
 	Overrides []Override
 
 	file string // that Load has read, or ""
+
+	// These tell an explicit 0 from a setting that was left out.
+	replicasGiven, writeQuorumGiven bool
 }
+
+// ReplicationFlags returns the settings replicas and write-quorum, and whether each was given.
+func (c Config) ReplicationFlags() model.ReplicationOptions {
+	return model.ReplicationOptions{
+		Replicas:    model.OptionalInt{Value: c.Replicas, Given: c.replicasGiven || c.Replicas != 0},
+		WriteQuorum: model.OptionalInt{Value: c.WriteQuorum, Given: c.writeQuorumGiven || c.WriteQuorum != 0},
+	}
+}
+
+// optionalInt is the field of a Setting that also notes whether it was given.
+type optionalInt struct {
+	value *int
+	given *bool
+}
+
+func (o optionalInt) String() string { return strconv.Itoa(*o.value) }
 
 // Override says that a variable or a flag has replaced a value of the settings file.
 type Override struct {
@@ -118,6 +138,8 @@ func (s Setting) Type() string {
 	switch s.field.(type) {
 	case *[]string:
 		return "strings"
+	case optionalInt:
+		return "int"
 	case *time.Duration:
 		return "duration"
 	case encoding.TextUnmarshaler:
@@ -141,6 +163,9 @@ func (s Setting) Set(value string) error {
 	case *int:
 		*field, err = strconv.Atoi(value)
 		want = "a whole number"
+	case optionalInt:
+		*field.given = true
+		return Setting{field: field.value}.Set(value)
 	case *time.Duration:
 		*field, err = time.ParseDuration(value)
 		want = "a duration such as 500ms or 15m"

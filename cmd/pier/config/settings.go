@@ -15,8 +15,10 @@ func (c *Config) Sections() []Section {
 		c.clusterSection(),
 		{"Storage", []Setting{
 			{"blob-dir", &c.BlobDir, "directory for blobs on another disk; by default they are in data-dir"},
-			{"replicas", &c.Replicas, "number of nodes that store each blob; 0 means all"},
-			{"write-quorum", &c.WriteQuorum, "copies that a push waits for; 0 means a majority of the replicas"},
+			{"replicas", optionalInt{&c.Replicas, &c.replicasGiven},
+				"initial number of nodes that store each blob; 0 means all"},
+			{"write-quorum", optionalInt{&c.WriteQuorum, &c.writeQuorumGiven},
+				"initial number of replicas that a push waits for; 0 means a majority"},
 			{"replication-rate", &c.ReplicationRate, "bytes per second to copy from other nodes; 0 means no limit"},
 			{"repair-delay", &c.RepairDelay, "time a node may be down before others copy its blobs"},
 			{"disk-reserve", &c.DiskReserve, "disk space to keep free, such as 5% or 10GiB; pushes fail below it"},

@@ -86,3 +86,16 @@ func (d *Doctor) checkGossip(ctx context.Context) client.Finding {
 	return client.Warning(check, "UDP does not work to "+strings.Join(names, ", ")+", so failures are noticed later",
 		"open the cluster port for UDP as for TCP, in both directions")
 }
+
+// checkFlags finds flags that have no effect because the cluster has other settings.
+func (d *Doctor) checkFlags() []client.Finding {
+	var findings []client.Finding
+	for _, flag := range d.Cluster.IgnoredFlags() {
+		findings = append(findings, client.Warning("settings",
+			fmt.Sprintf("the node was started with --%s %d, but uses the cluster's value, %d",
+				flag.Name, flag.Value, flag.InUse),
+			"remove the flag, or change the cluster's setting with `pier cluster set`"))
+	}
+
+	return findings
+}

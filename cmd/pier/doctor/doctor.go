@@ -43,5 +43,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkWrites(ctx), d.checkDisk(), d.checkDataDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
 		d.checkCapacity(),
 	}
+	out = append(out, d.checkFlags()...)
+
 	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply
 }

@@ -58,8 +58,8 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
 		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
 		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter,
-		Replicas: p.cfg.Replicas, WriteQuorum: p.cfg.WriteQuorum,
-		Version: p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
+		ReplicationFlags: p.cfg.ReplicationFlags(),
+		Version:          p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
 		Disk: p.disks.data.disk, Fatal: n.end, MakeRoom: p.disks.data.space.MakeRoom, Logger: p.opts.Logger,
 	}
 }
@@ -69,8 +69,8 @@ func (p *parts) apiConfig(n *Node) api.Config {
 	cfg := api.Config{
 		Node: p.self(),
 		Options: admin.Options{
-			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.cfg.Shared(), Audit: p.audit, Exposure: n.Exposure,
-			URL: n.uiURL(), Webhooks: p.hooks,
+			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.sharedSettings, Audit: p.audit,
+			Exposure: n.Exposure, URL: n.uiURL(), Webhooks: p.hooks,
 		},
 		Access: access.Config{
 			Network: access.Network{
@@ -92,6 +92,17 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		cfg.AccessLog = p.opts.Logger
 	}
 	return cfg
+}
+
+// sharedSettings returns the values in use of the settings that must be the same on all nodes.
+func (p *parts) sharedSettings() map[string]string {
+	replication := p.cluster.Replication()
+
+	inUse := p.cfg
+	inUse.Replicas = replication.Replicas
+	inUse.WriteQuorum = replication.WriteQuorum
+
+	return inUse.Shared()
 }
 
 // self returns what the API knows of this node and its peers.
@@ -194,7 +205,7 @@ func (p *parts) diskUsage() disk.Usage {
 func (p *parts) apiFigures() api.Figures {
 	f := p.blobs.Stats()
 	// If every node holds all blobs, the state has the exact number. The disk also has blobs that were deleted lately.
-	if counts, err := p.state.Counts(); err == nil && p.cfg.Replicas == 0 && p.disks.capacity > 0 {
+	if counts, err := p.state.Counts(); err == nil && p.cluster.Replication().Replicas == 0 && p.disks.capacity > 0 {
 		f.Wanted = int64(counts.Blobs)
 	}
 	collection, _ := p.state.Collection() // zero if the state can't be read

@@ -61,7 +61,7 @@ func (p *parts) openImages() error {
 		return fmt.Errorf("open the blob source: %w", err)
 	}
 	p.blobs, err = blobsync.New(blobsync.Config{
-		Replicas: p.cfg.Replicas, WriteQuorum: p.cfg.WriteQuorum, Rate: int64(p.cfg.ReplicationRate),
+		Replication: p.cluster.Replication, Rate: int64(p.cfg.ReplicationRate),
 		Source: source, StateDisk: p.disks.data.disk, StateSpace: p.disks.data.space, Logger: p.opts.Logger,
 		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) }, // set below
 	}, p.disks.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)

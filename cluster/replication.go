@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+// flagInterval is how often a node compares its flags with the cluster's settings.
+const flagInterval = time.Second
+
+// Replication returns the replication settings that this node uses. They are the cluster's. Only until the cluster has
+// decided on its settings, as during an upgrade from version 0.1.0, does each node follow its own flags.
+func (n *node) Replication() model.Replication {
+	if settings, decided := n.records.Replication(); decided {
+		return settings
+	}
+
+	return model.Replication{}.With(n.cfg.ReplicationFlags)
+}
+
+// ReplicationDecided reports whether Replication comes from the replicated state, and not from this node's flags.
+func (n *node) ReplicationDecided() bool {
+	_, decided := n.records.Replication()
+	return decided
+}
+
+// IgnoredFlag is a flag of this node that contradicts the cluster's setting.
+type IgnoredFlag struct {
+	Name         string // without dashes
+	Value, InUse int
+}
+
+// IgnoredFlags lists the flags of this node that have no effect, because the cluster has other settings.
+func (n *node) IgnoredFlags() []IgnoredFlag {
+	inUse := n.Replication()
+	wanted := inUse.With(n.cfg.ReplicationFlags)
+
+	flags := []IgnoredFlag{
+		{Name: "replicas", Value: wanted.Replicas, InUse: inUse.Replicas},
+		{Name: "write-quorum", Value: wanted.WriteQuorum, InUse: inUse.WriteQuorum},
+	}
+	return slices.DeleteFunc(flags, func(flag IgnoredFlag) bool { return flag.Value == flag.InUse })
+}
+
+// publishFlags records this node's flags in the replicated state, and logs those that the cluster's settings override.
+// It runs until ctx ends.
+func (n *node) publishFlags(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-n.ready:
+	}
+
+	var logged []IgnoredFlag
+	for {
+		if n.mustRecordFlags() {
+			if err := n.records.RecordFlags(ctx, n.id, n.cfg.ReplicationFlags, n.upgraded); err != nil {
+				n.cfg.Logger.Debug("can't record this node's replication flags yet", "err", err)
+			}
+		}
+
+		ignored := n.IgnoredFlags()
+		for _, flag := range ignored {
+			if !slices.Contains(logged, flag) {
+				n.cfg.Logger.Warn("a flag contradicts the cluster's setting, so this node uses the cluster's value",
+					"flag", "--"+flag.Name, "value", flag.Value, "cluster", flag.InUse,
+					"remedy", "remove the flag, or change the setting with `pier cluster set`")
+			}
+		}
+		logged = ignored
+
+		pause := flagInterval
+		if !n.ReplicationDecided() {
+			pause = formPause
+		}
+		if wait.Sleep(ctx, pause) != nil {
+			return nil
+		}
+	}
+}
+
+// mustRecordFlags reports whether the state is waiting for this node's flags.
+func (n *node) mustRecordFlags() bool {
+	recorded, found := n.records.RecordedFlags(n.id)
+	upToDate := found && recorded == n.cfg.ReplicationFlags
+	if upToDate && n.ReplicationDecided() {
+		return false
+	}
+
+	// The flags of the member that this node replaces would hide an agreement of all other nodes.
+	if n.hasLegacyMember() || n.hasPredecessor() || n.identity.isRemoved() {
+		return false
+	}
+
+	// If the decision was waiting for a node that has been removed since, recording the flags again brings it about.
+	othersAreMissing := slices.ContainsFunc(n.Nodes(), func(member model.Node) bool {
+		_, found := n.records.RecordedFlags(member.ID)
+		return !found
+	})
+	return !upToDate || !othersAreMissing
+}
+
+// hasLegacyMember reports whether a member last started with version 0.1.0.
+func (n *node) hasLegacyMember() bool {
+	records, _ := n.records.Nodes() // a state that can't be read stops the node
+	return slices.ContainsFunc(records, model.Node.IsLegacy)
+}

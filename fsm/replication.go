@@ -1,0 +1,239 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
+)
+
+var replicationCommands = numbered{60: RecordFlags{}, 61: SetReplication{}}
+
+// settingReplication is the key of the replicationRecord among the settings.
+const settingReplication = "replication"
+
+// replicationRecord holds the cluster's replication settings, and what is needed to notice a change of the flags.
+type replicationRecord struct {
+	// Decided is false until all nodes of a new or upgraded cluster have recorded their flags.
+	Decided  bool
+	Settings model.Replication
+	// Upgraded says that the cluster has run version 0.1.0.
+	Upgraded bool
+	// Agreed has, for each flag, the last value that all nodes had in common.
+	Agreed model.ReplicationOptions
+	Nodes  []nodeFlags
+}
+
+// nodeFlags are the flags with which a node last started.
+type nodeFlags struct {
+	ID    model.NodeID
+	Name  string
+	Flags model.ReplicationOptions
+}
+
+// RecordFlags records the flags --replicas and --write-quorum of a node. It does nothing if the node isn't a member.
+//
+// When all nodes have recorded their flags for the first time, the safest values become the cluster's settings. Later,
+// a setting changes only when a node's changed flag makes all nodes agree on a new value. A restart with the same flags
+// therefore never undoes a SetReplication, and neither does the removal of a node.
+type RecordFlags struct {
+	ID    model.NodeID
+	Flags model.ReplicationOptions
+	// Upgraded says that the node has seen a member with version 0.1.0.
+	Upgraded bool
+}
+
+// Level returns the level that a node needs to apply the command.
+func (RecordFlags) Level() int { return 2 }
+
+func (r RecordFlags) apply(c *change) (Answer, error) {
+	var node model.Node
+	if !c.record(bucketNodes, []byte(r.ID), &node) {
+		return Done{}, nil
+	}
+
+	members, err := recordsOf[model.Node](c.tx, bucketNodes, nil)
+	c.keep(err)
+
+	var record replicationRecord
+	c.record(bucketSettings, []byte(settingReplication), &record)
+	previous := record.previousFlags(node)
+
+	record.Upgraded = record.Upgraded || r.Upgraded
+	record.Nodes = slices.DeleteFunc(record.Nodes, func(n nodeFlags) bool {
+		return n.ID == r.ID || !c.has(bucketNodes, []byte(n.ID))
+	})
+	record.Nodes = append(record.Nodes, nodeFlags{ID: r.ID, Name: node.Name, Flags: r.Flags})
+
+	if len(record.Nodes) == len(members) {
+		record.followFlags(previous, members)
+	}
+
+	c.putRecord(bucketSettings, []byte(settingReplication), &record)
+	return Done{}, nil
+}
+
+// previousFlags returns the flags that a node had before this start. A recovered or replaced node has a new ID, and is
+// recognized by its name.
+func (r *replicationRecord) previousFlags(node model.Node) model.ReplicationOptions {
+	var namesake model.ReplicationOptions
+	for _, n := range r.Nodes {
+		if n.ID == node.ID {
+			return n.Flags
+		}
+		if n.Name == node.Name {
+			namesake = n.Flags
+		}
+	}
+
+	return namesake
+}
+
+// followFlags updates the settings once the flags of all members are known. previous has the former flags of the node
+// that has just recorded its own.
+func (r *replicationRecord) followFlags(previous model.ReplicationOptions, members []model.Node) {
+	var replicas, quorums []model.OptionalInt
+	for _, n := range r.Nodes {
+		replicas = append(replicas, n.Flags.Replicas)
+		quorums = append(quorums, n.Flags.WriteQuorum)
+	}
+
+	changes := model.ReplicationOptions{
+		Replicas:    newAgreement(&r.Agreed.Replicas, previous.Replicas, replicas),
+		WriteQuorum: newAgreement(&r.Agreed.WriteQuorum, previous.WriteQuorum, quorums),
+	}
+	if r.Decided {
+		r.Settings = r.Settings.With(changes)
+		return
+	}
+
+	r.Decided = true
+	r.Settings = safestSettings(r.candidates(replicas), r.candidates(quorums), members)
+}
+
+// newAgreement notes in agreed the value that all nodes give for a flag, if they give the same one. It returns that
+// value if it is new, and if the agreement came about because a node changed its flag from previous.
+func newAgreement(agreed *model.OptionalInt, previous model.OptionalInt, flags []model.OptionalInt) model.OptionalInt {
+	value := flags[0]
+	if slices.ContainsFunc(flags, func(flag model.OptionalInt) bool { return flag != value }) {
+		return model.OptionalInt{}
+	}
+
+	isNew := value != *agreed && value != previous
+	*agreed = value
+	if !isNew {
+		return model.OptionalInt{}
+	}
+
+	return value
+}
+
+// candidates returns the values from which an initial setting is chosen. In a new cluster, a node without the flag has
+// no say. In an upgraded cluster it has been using the default, so the default is a candidate.
+func (r *replicationRecord) candidates(flags []model.OptionalInt) []int {
+	var values []int
+	for _, flag := range flags {
+		if flag.Given || r.Upgraded {
+			values = append(values, flag.Value)
+		}
+	}
+
+	if len(values) == 0 {
+		return []int{0}
+	}
+
+	return values
+}
+
+// safestSettings chooses the most replicas and the largest write quorum among the candidates.
+func safestSettings(replicas, quorums []int, members []model.Node) model.Replication {
+	safest := model.Replication{Replicas: slices.Max(replicas), WriteQuorum: slices.Max(quorums)}
+	if slices.Contains(replicas, 0) {
+		safest.Replicas = 0
+	}
+
+	storing := 0
+	for _, member := range members {
+		if member.Capacity > 0 {
+			storing++
+		}
+	}
+
+	majority := min(cmp.Or(safest.Replicas, storing), storing)/2 + 1
+	if slices.Contains(quorums, 0) && majority >= safest.WriteQuorum {
+		safest.WriteQuorum = 0
+	}
+
+	return safest
+}
+
+// SetReplication replaces the cluster's replication settings. It is refused with ErrCommandInvalid if a value is
+// negative.
+type SetReplication struct {
+	Settings model.Replication
+}
+
+// Level returns the level that a node needs to apply the command.
+func (SetReplication) Level() int { return 2 }
+
+func (s SetReplication) apply(c *change) (Answer, error) {
+	if s.Settings.Replicas < 0 || s.Settings.WriteQuorum < 0 {
+		return nil, ErrCommandInvalid
+	}
+
+	var record replicationRecord
+	c.record(bucketSettings, []byte(settingReplication), &record)
+
+	record.Decided = true
+	record.Settings = s.Settings
+	c.putRecord(bucketSettings, []byte(settingReplication), &record)
+
+	return Done{}, nil
+}
+
+// cachedReplication is the replicationRecord as of one log index. A push reads the settings dozens of times.
+type cachedReplication struct {
+	index  uint64
+	record replicationRecord
+}
+
+// readReplication returns the record, which the caller must not change. If the state can't be read, which stops the
+// node anyway, it returns the last record that it has read.
+func (s *State) readReplication() replicationRecord {
+	index := s.AppliedIndex()
+	cached := s.replication.Load()
+	if cached != nil && cached.index == index {
+		return cached.record
+	}
+
+	record, err := query(s, func(tx *bolt.Tx) (replicationRecord, error) {
+		record, _, err := read[replicationRecord](tx, bucketSettings, []byte(settingReplication))
+		return record, err
+	})
+	if err != nil && cached != nil {
+		return cached.record
+	}
+
+	s.replication.Store(&cachedReplication{index: index, record: record})
+	return record
+}
+
+// Replication returns the cluster's replication settings. decided is false while the cluster has none: during its first
+// moments, and during an upgrade from version 0.1.0.
+func (s *State) Replication() (settings model.Replication, decided bool) {
+	record := s.readReplication()
+	return record.Settings, record.Decided
+}
+
+// RecordedFlags returns the flags of a node's last RecordFlags, or false if there was none.
+func (s *State) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool) {
+	for _, n := range s.readReplication().Nodes {
+		if n.ID == id {
+			return n.Flags, true
+		}
+	}
+
+	return model.ReplicationOptions{}, false
+}

@@ -1,0 +1,36 @@
+package model
+
+// Replication holds the cluster-wide settings for blobs. The replicated state stores the fields in this order.
+type Replication struct {
+	Replicas    int // how many nodes store each blob; 0 means all nodes with a capacity
+	WriteQuorum int // how many replicas a push waits for; 0 means a majority of the replicas
+}
+
+// ReplicationOptions holds the values that an operator has asked for, in a node's flags or with `pier cluster set`.
+// The replicated state stores the fields in this order.
+type ReplicationOptions struct {
+	Replicas    OptionalInt
+	WriteQuorum OptionalInt
+}
+
+// OptionalInt is a number that may have been left out. Value is 0 unless Given is true.
+type OptionalInt struct {
+	Value int
+	Given bool
+}
+
+// Given returns an OptionalInt that holds a value.
+func Given(value int) OptionalInt { return OptionalInt{Value: value, Given: true} }
+
+// With returns the settings after the given options have replaced their values.
+func (r Replication) With(options ReplicationOptions) Replication {
+	if options.Replicas.Given {
+		r.Replicas = options.Replicas.Value
+	}
+
+	if options.WriteQuorum.Given {
+		r.WriteQuorum = options.WriteQuorum.Value
+	}
+
+	return r
+}
