@@ -33,6 +33,9 @@ type Space struct {
 	Reclaim    func(lacks func(n int64) bool)
 	Cached     func() int64
 
+	// Stat measures the file system of a directory. It asks the operating system unless a test replaces it.
+	Stat func(dir string) (Stats, error)
+
 	dir        string
 	reserve    Reserve
 	logger     *slog.Logger
@@ -42,7 +45,27 @@ type Space struct {
 
 // NewSpace returns the Space of the disk that dir is on.
 func NewSpace(dir string, reserve Reserve, logger *slog.Logger) *Space {
-	return &Space{dir: dir, reserve: reserve, logger: logger, ended: make(chan struct{})}
+	return &Space{Stat: Stat, dir: dir, reserve: reserve, logger: logger, ended: make(chan struct{})}
+}
+
+// Stats is what a file system reports about itself.
+type Stats struct {
+	Size, Free         int64  // bytes; Free excludes the space that only root may use
+	Inodes, FreeInodes uint64 // both are 0 on file systems that allocate inodes on demand
+}
+
+// Stat measures the file system that dir is on.
+func Stat(dir string) (Stats, error) {
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(dir, &st); err != nil {
+		return Stats{}, err
+	}
+
+	block := int64(st.Bsize)
+	return Stats{
+		Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block,
+		Inodes: st.Files, FreeInodes: st.Ffree,
+	}, nil
 }
 
 // Usage describes a disk, in bytes.
@@ -68,19 +91,19 @@ func (s *Space) Usage() (Usage, error) {
 }
 
 func (s *Space) measure() (Usage, error) {
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(s.dir, &st); err != nil {
+	stats, err := s.Stat(s.dir)
+	if err != nil {
 		return Usage{}, fmt.Errorf("measure the disk: %w", err)
 	}
-	block := int64(st.Bsize)
-	u := Usage{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Reserve: s.reserve.Bytes}
+
+	u := Usage{Size: stats.Size, Free: stats.Free, Reserve: s.reserve.Bytes}
 	if u.Reserve <= 0 {
 		u.Reserve = int64(float64(u.Size) * s.reserve.Share)
 	}
 	if s.MinReserve != nil {
 		u.Reserve = max(u.Reserve, s.MinReserve())
 	}
-	if st.Ffree < min(minFiles, st.Files/20) {
+	if stats.FreeInodes < min(minFiles, stats.Inodes/20) {
 		u.Free = 0
 	}
 	return u, nil

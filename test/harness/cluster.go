@@ -61,6 +61,7 @@ type Node struct {
 	Name    string
 	Dir     string
 	Flags   string // settings for the next start, such as "--zone=a --voter=false"; later ones override earlier ones
+	Disk    *Disk
 	cluster *Cluster
 	address string
 	listen  string
@@ -177,6 +178,7 @@ func (c *Cluster) add(name string) *Node {
 		Name: name, Dir: filepath.Join(c.dir, name), cluster: c, address: c.newAddress(), listen: c.newAddress(),
 		secret: filepath.Join(c.dir, "secret"), log: newLogRecorder(c.T),
 	}
+	x.Disk = &Disk{dataDir: x.Dir}
 	x.Client = &Client{name: name, url: x.URL, http: c.http}
 	c.Nodes = append(c.Nodes, x)
 	return x
@@ -267,7 +269,7 @@ func (x *Node) TryStart() error {
 	}
 	n, err := node.New(cfg, node.Options{
 		Network: x.cluster.network(x.Name), Logger: x.log.logger(x.Name), Version: "test",
-		Clock: x.cluster.opts.Clock, TrailingLogs: x.cluster.opts.TrailingLogs,
+		Clock: x.cluster.opts.Clock, TrailingLogs: x.cluster.opts.TrailingLogs, StatDisk: x.Disk.stat,
 	})
 	if err != nil {
 		return err

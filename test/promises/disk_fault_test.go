@@ -84,7 +84,7 @@ func TestPullsFromAReadOnlyDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
-		x.Disk().Fail(syscall.EROFS)
+		x.Node.Disk().Fail(syscall.EROFS)
 		if err := x.Push(harness.NewImage("team/app", "2", 1000)); err == nil ||
 			!strings.Contains(err.Error(), "refuses writes") {
 			t.Errorf("a push: %v", err)
@@ -104,7 +104,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		x := c.Leader()
-		x.Disk().Fail(syscall.EIO)
+		x.Node.Disk().Fail(syscall.EIO)
 		moved := harness.NewImage("team/app", "1", 3<<20)
 		c.Must(c.Others(x)[0].PushPatiently(moved))
 		c.Must(x.Pull(moved))

@@ -43,13 +43,13 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	if err != nil {
 		return err
 	}
-	d.blobs = volume{disk.NewSpace(blobDir, disk.Reserve(cfg.DiskReserve), opts.Logger), disk.New(blobDir, opts.Logger)}
+	d.blobs = volume{opts.newSpace(blobDir, disk.Reserve(cfg.DiskReserve)), disk.New(blobDir, opts.Logger)}
 	d.data = d.blobs
 	if !disk.SameFileSystem(cfg.DataDir, blobDir) { // disk-reserve may be larger than the small disk
 		reserve := disk.Reserve(config.Default().DiskReserve)
-		d.data = volume{disk.NewSpace(cfg.DataDir, reserve, opts.Logger), disk.New(cfg.DataDir, opts.Logger)}
+		d.data = volume{opts.newSpace(cfg.DataDir, reserve), disk.New(cfg.DataDir, opts.Logger)}
 	} else if blobDir != cfg.DataDir { // the spare file belongs in the data directory
-		d.data.space = disk.NewSpace(cfg.DataDir, disk.Reserve(cfg.DiskReserve), opts.Logger)
+		d.data.space = opts.newSpace(cfg.DataDir, disk.Reserve(cfg.DiskReserve))
 		d.blobs.space = d.data.space
 	}
 	usage, err := d.data.space.Usage()

@@ -46,6 +46,17 @@ type Options struct {
 	Clock func() time.Time
 	// TrailingLogs is the number of log entries that are kept after a snapshot; 0 selects the default.
 	TrailingLogs uint64
+	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks. It may be nil.
+	StatDisk func(dir string) (disk.Stats, error)
+}
+
+// newSpace returns the Space of the disk that dir is on.
+func (o Options) newSpace(dir string, reserve disk.Reserve) *disk.Space {
+	space := disk.NewSpace(dir, reserve, o.Logger)
+	if o.StatDisk != nil {
+		space.Stat = o.StatDisk
+	}
+	return space
 }
 
 // listen listens on Network, or with system if there is none.

@@ -1,0 +1,112 @@
+package harness
+
+import (
+	"cmp"
+	"io/fs"
+	"path/filepath"
+	"sync"
+
+	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
+)
+
+const (
+	defaultDiskSize = 1 << 30
+	diskInodes      = 1 << 20
+)
+
+// Disk decides what a node sees when it measures its disk. Until a test calls one of its methods, that is the machine's
+// disk. The simulation lasts across restarts and Wipe. A Disk is safe for concurrent use.
+//
+// Only the measurement is simulated, so the node refuses blobs and frees space, but no write fails with ENOSPC. Use
+// SmallDisk to test failing writes.
+type Disk struct {
+	dataDir string
+
+	mu        sync.Mutex
+	size      int64 // 0 selects the machine's disk
+	filled    bool
+	blobSpace int64 // while filled: the bytes that the other program has left for the node's blobs
+	noInodes  bool
+}
+
+// Resize sets the size of the disk in bytes. All of it counts as free until Fill is called. A node derives its default
+// capacity from the size when it starts, so call Resize in Options.Configure to affect the placement of blobs.
+func (d *Disk) Resize(size int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.size = size
+}
+
+// Fill lets another program fill the disk until only the given number of bytes is free. From then on, the node loses
+// free space when it stores a blob, and gains it when it deletes one. With a negative number, the other program also
+// takes that many of the bytes that the node frees.
+func (d *Disk) Fill(free int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.size = cmp.Or(d.size, defaultDiskSize)
+	d.filled = true
+	d.blobSpace = d.blobBytes() + free
+}
+
+// ExhaustInodes lets another program use up all inodes, without using any bytes.
+func (d *Disk) ExhaustInodes() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.size = cmp.Or(d.size, defaultDiskSize)
+	d.noInodes = true
+}
+
+// Free deletes the other program's files, which undoes Fill and ExhaustInodes.
+func (d *Disk) Free() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.filled = false
+	d.noInodes = false
+}
+
+func (d *Disk) stat(dir string) (disk.Stats, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.size == 0 {
+		return disk.Stat(dir)
+	}
+
+	stats := disk.Stats{Size: d.size, Free: d.size, Inodes: diskInodes, FreeInodes: diskInodes}
+	if d.filled {
+		stats.Free = 0
+	}
+	if d.filled && d.blobSpace > 0 {
+		stats.Free = max(0, d.blobSpace-d.blobBytes())
+	}
+	if d.noInodes {
+		stats.FreeInodes = 0
+	}
+	return stats, nil
+}
+
+// blobBytes adds up the sizes of the node's blobs, including those that wait to be deleted.
+func (d *Disk) blobBytes() int64 {
+	var total int64
+	add := func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return nil // the node moves and deletes files during the walk
+		}
+
+		info, err := entry.Info()
+		if err == nil {
+			total += info.Size()
+		}
+		return nil
+	}
+
+	for _, name := range []string{"blobs", "aside", "removed", "quarantine"} {
+		_ = filepath.WalkDir(filepath.Join(datadir.BlobDir(d.dataDir), name), add) // add never fails
+	}
+	return total
+}
