@@ -4,6 +4,8 @@ SHELL := /bin/bash
 BIN := .build/bin
 IMAGE ?= pier
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+# The standard library of the Go version in go.mod has known vulnerabilities, so releases are built with a newer one.
+RELEASE_GO := go1.27.3
 STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
 VULNDB_VERSION := v0.0.0-20261105234957-e22db6528018
@@ -56,8 +58,12 @@ $(BIN)/govulncheck:
 $(BIN)/indexdb:
 	GOBIN=$(abspath $(BIN)) go install golang.org/x/vulndb/cmd/indexdb@$(VULNDB_VERSION)
 
-# What is shipped is built with the toolchain that go.mod names, or a newer one, where the local Go would do with its own.
-cross image release vuln: export GOTOOLCHAIN ?= auto
+# Only the released binaries and the vulnerability check use RELEASE_GO, which the go command downloads. govulncheck must be
+# built with it too, or it can't parse that version's standard library. Everything else uses the installed Go.
+cross release vuln $(BIN)/govulncheck: export GOTOOLCHAIN := $(RELEASE_GO)
+
+# These tools are rebuilt when RELEASE_GO may have changed.
+$(BIN)/govulncheck $(BIN)/nfpm $(BIN)/cyclonedx-gomod: Makefile
 
 PLATFORMS ?= linux/amd64 linux/arm64 linux/arm darwin/amd64 darwin/arm64
 .PHONY: cross

@@ -2,8 +2,6 @@ module pier
 
 go 1.26.8
 
-toolchain go1.26.11
-
 require (
 	filippo.io/age v1.3.2
 	github.com/anishathalye/porcupine v1.3.1

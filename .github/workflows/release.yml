@@ -16,7 +16,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version-file: go.mod # make release switches to RELEASE_GO of the Makefile
           cache: false
       - name: Build
         run: make release VERSION="$GITHUB_REF_NAME"
