@@ -89,6 +89,7 @@ var arrows = map[string][]string{
 	},
 	"test/bubble":   {},
 	"test/cosign":   {},
+	"test/golden":   {},
 	"test/stranger": {},
 	"test/testca":   {},
 	"test/faultnet": {},
@@ -102,7 +103,7 @@ var arrows = map[string][]string{
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
 	"test/bubble", "test/testca", "test/faultnet", "test/oidc", "test/ports",
-	"test/cosign", "test/stranger", "test/upstream", "test/wait",
+	"test/cosign", "test/golden", "test/stranger", "test/upstream", "test/wait",
 }
 
 // The table itself points down, so that no new line in it can turn an import round.

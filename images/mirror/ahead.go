@@ -23,20 +23,20 @@ const (
 // Sync is the state of the copies that an upstream makes ahead.
 type Sync struct {
 	// Last is the last pass that has ended, at the time Ended. Both are zero before the first one.
-	Last  Progress
-	Ended time.Time
+	Last  Progress  `json:"Last"`
+	Ended time.Time `json:"Ended"`
 	// Due says that a pass was asked for or the settings have changed, and no pass that began after that has ended.
-	Due bool
+	Due bool `json:"Due"`
 }
 
 // syncRecord is a Sync in the state.
 type syncRecord struct {
 	Sync
-	Settings uint64 // the generation of the upstream at the last pass
-	Retry    bool   // see pass
+	Settings uint64 `json:"Settings"` // the generation of the upstream at the last pass
+	Retry    bool   `json:"Retry"`    // see pass
 	// Listed is the beginning of the last pass with these settings that looked at all tags.
-	Listed     time.Time
-	generation uint64 // of the document
+	Listed     time.Time `json:"Listed"`
+	generation uint64    // of the document
 }
 
 // notBefore returns the earliest time for a tag that isn't here. A tag that an earlier pass didn't see is new, even if

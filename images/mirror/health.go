@@ -27,24 +27,26 @@ const (
 // Counters count since a node started. A hit is a manifest or a layer that a client got without a download from the
 // upstream, and a miss is one that needed a download.
 type Counters struct {
-	Hits, Misses int64
-	HitBytes     int64 // sent to clients in hits
-	FetchedBytes int64 // received from the upstream
+	Hits         int64 `json:"Hits"`
+	Misses       int64 `json:"Misses"`
+	HitBytes     int64 `json:"HitBytes"`     // sent to clients in hits
+	FetchedBytes int64 `json:"FetchedBytes"` // received from the upstream
 }
 
 // Contact is the result of the last request to an upstream.
 type Contact struct {
-	Time time.Time // zero if the upstream was never asked
+	Time time.Time `json:"Time"` // zero if the upstream was never asked
 	// Failure is empty if the upstream answered. Otherwise it has failed from Since on.
-	Failure string
-	Since   time.Time
+	Failure string    `json:"Failure"`
+	Since   time.Time `json:"Since"`
 }
 
 // RateLimit is what an upstream last said about its limit for pulls.
 type RateLimit struct {
-	Time             time.Time // zero if it never did
-	Remaining, Limit int
-	Window           time.Duration // in which Limit applies; 0 if unknown
+	Time      time.Time     `json:"Time"` // zero if it never did
+	Remaining int           `json:"Remaining"`
+	Limit     int           `json:"Limit"`
+	Window    time.Duration `json:"Window"` // in which Limit applies; 0 if unknown
 }
 
 // Applies reports whether the upstream has named a limit, and its window has not passed since.

@@ -32,22 +32,28 @@ const (
 
 // Progress describes a pass over the repositories that an upstream copies ahead.
 type Progress struct {
-	Began        time.Time
-	Repositories int
+	Began        time.Time `json:"Began"`
+	Repositories int       `json:"Repositories"`
 	// Tags counts the tags that the upstream has listed so far. Done counts those that were looked at. Of those, Changed
 	// were set here, and Failed could not be copied. A repository that can't be listed counts as one tag, and so
 	// does a referrer that can't be copied.
-	Tags, Done, Changed, Failed int
-	Bytes                       int64     // of the downloaded layers
-	Failures                    []Failure // at most 100
+	Tags     int       `json:"Tags"`
+	Done     int       `json:"Done"`
+	Changed  int       `json:"Changed"`
+	Failed   int       `json:"Failed"`
+	Bytes    int64     `json:"Bytes"`    // of the downloaded layers
+	Failures []Failure `json:"Failures"` // at most 100
 	// Collisions are repositories that were left out because they were pushed here; at most 100.
-	Collisions []fsm.Repo
+	Collisions []fsm.Repo `json:"Collisions"`
 	// Error says why the pass ended early, or is empty.
-	Error string
+	Error string `json:"Error"`
 }
 
 // Failure names an image that could not be copied, as REPOSITORY:TAG, REPOSITORY@DIGEST or REPOSITORY.
-type Failure struct{ Image, Reason string }
+type Failure struct {
+	Image  string `json:"Image"`
+	Reason string `json:"Reason"`
+}
 
 // pass copies all that an upstream's settings select, once.
 type pass struct {

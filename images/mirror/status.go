@@ -16,10 +16,10 @@ const peerTime = 2 * time.Second
 // Activity is what nodes have seen of an upstream since they started.
 type Activity struct {
 	Counters
-	Contact   Contact
-	RateLimit RateLimit
+	Contact   Contact   `json:"Contact"`
+	RateLimit RateLimit `json:"RateLimit"`
 	// Copying is the pass that is under way, or nil.
-	Copying *Progress
+	Copying *Progress `json:"Copying"`
 }
 
 // add adds what another node has seen.

@@ -1,0 +1,13 @@
+package audit
+
+import (
+	"testing"
+
+	"pier/api/client"
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[client.AuditLine](t, "file-audit-line")
+	golden.JSON[position](t, "message-position")
+}

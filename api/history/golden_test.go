@@ -1,0 +1,11 @@
+package history
+
+import (
+	"testing"
+
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[[]Point](t, "file-history")
+}

@@ -1,0 +1,13 @@
+package identity
+
+import (
+	"testing"
+
+	"pier/api/client"
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[client.Provider](t, "document-provider")
+	golden.JSON[client.TrustRule](t, "document-trust")
+}

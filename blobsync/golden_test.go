@@ -1,0 +1,15 @@
+package blobsync
+
+import (
+	"testing"
+
+	"pier/blobsync/store"
+	"pier/internal/model"
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[[]model.Blob](t, "message-blobs")
+	golden.JSON[uploadNotice](t, "message-upload-notice")
+	golden.JSON[store.UploadState](t, "message-upload-state")
+}

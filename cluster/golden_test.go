@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"testing"
+
+	"pier/cluster/rotation"
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[identity](t, "file-identity")
+	golden.JSON[staged](t, "file-staged-join")
+	golden.JSON[token](t, "invite-token")
+	golden.JSON[joinRequest](t, "message-invite-request")
+	golden.JSON[joinReply](t, "message-invite-reply")
+	golden.JSON[hello](t, "message-hello")
+	golden.JSON[memberInfo](t, "message-join")
+	golden.JSON[removeRequest](t, "message-remove")
+	golden.JSON[bootHistory](t, "message-boot-request")
+	golden.JSON[bootReply](t, "message-boot-reply")
+	golden.JSON[report](t, "message-status")
+	golden.JSON[remoteError](t, "message-error")
+}
+
+func TestReleasedPhases(t *testing.T) {
+	golden.Names(t, "phases", phaseNew, phaseJoining, phaseMember, phaseOutdated, phaseRecovered, phaseLeft)
+}
+
+// Nodes identify an error by its index in sharedErrors, so new errors must be appended.
+func TestReleasedErrorNumbers(t *testing.T) {
+	released := map[int]error{
+		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: ErrWouldLoseQuorum, 6: ErrLastCopy,
+		7: ErrCantLead, 8: ErrNodeUnknown, 9: rotation.ErrRotating, 10: rotation.ErrNotReady, 11: ErrTokenInvalid,
+		12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied,
+	}
+
+	for want, err := range released {
+		if got := newRemoteError(err).Kind; got != want {
+			t.Errorf("%q is sent as %d, but was released as %d", err, got, want)
+		}
+	}
+}

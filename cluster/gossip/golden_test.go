@@ -1,0 +1,11 @@
+package gossip
+
+import (
+	"testing"
+
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[Meta](t, "message-metadata")
+}

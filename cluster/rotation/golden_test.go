@@ -1,0 +1,12 @@
+package rotation
+
+import (
+	"testing"
+
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[State](t, "document-rotation")
+	golden.JSON[Request](t, "message-rotate")
+}

@@ -1,0 +1,16 @@
+package mirror
+
+import (
+	"testing"
+
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[Upstream](t, "document-upstream")
+	golden.JSON[syncRecord](t, "document-sync")
+	golden.JSON[Move](t, "document-waiting")
+	golden.JSON[question](t, "message-manifest-request")
+	golden.JSON[answer](t, "message-manifest-reply")
+	golden.JSON[map[string]Activity](t, "message-activity")
+}

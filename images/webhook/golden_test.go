@@ -1,0 +1,12 @@
+package webhook
+
+import (
+	"testing"
+
+	"pier/test/golden"
+)
+
+func TestReleasedFormats(t *testing.T) {
+	golden.JSON[Webhook](t, "document-webhook")
+	golden.JSON[positions](t, "document-delivery")
+}

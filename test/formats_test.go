@@ -1,0 +1,40 @@
+package test
+
+import (
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+)
+
+// A new kind of document needs a call of golden.JSON with the name document-KIND, or document-KIND.VARIANT.
+func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
+	notJSON := []string{"paused", "project", "removed", "signer"} // test/upgrade covers these
+	declaration := regexp.MustCompile(`\bKind[A-Z]\w* += "([^"]+)"`)
+	root := moduleRoot(t)
+	all := sources(t, root)
+
+	var kinds []string
+	for _, s := range all {
+		if path.Dir(s.path) != "fsm" || s.test {
+			continue
+		}
+		for _, match := range declaration.FindAllSubmatch(s.text, -1) {
+			kinds = append(kinds, string(match[1]))
+		}
+	}
+	if len(kinds) <= len(notJSON) {
+		t.Fatalf("found only the kinds %v in package fsm", kinds)
+	}
+
+	for _, kind := range kinds {
+		hasGoldenFile := func(s source) bool {
+			files, _ := filepath.Glob(filepath.Join(root, path.Dir(s.path), "testdata/formats", "document-"+kind+".*"))
+			return len(files) > 0
+		}
+		if !slices.Contains(notJSON, kind) && !slices.ContainsFunc(all, hasGoldenFile) {
+			t.Errorf("documents of the kind %q have no golden file; add one with golden.JSON", kind)
+		}
+	}
+}
