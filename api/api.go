@@ -95,7 +95,7 @@ func New(
 	}
 	cfg.OpenBlob = func(ctx context.Context, b model.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
 	a := &API{
-		cfg: cfg, access: control, metrics: newMetrics(cfg), hints: rate.Sometimes{Interval: time.Minute},
+		cfg: cfg, access: control, metrics: newMetrics(cfg, cluster.Status), hints: rate.Sometimes{Interval: time.Minute},
 		registry: registry.New(cfg.Node, state, all, m, control, cfg.Resources),
 		admin:    admin.New(cfg.Node, cfg.Options, state, m, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),

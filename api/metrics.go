@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"net/http"
 	"strconv"
 	"time"
@@ -11,10 +12,10 @@ import (
 
 	"pier/api/access"
 	"pier/api/auth"
+	"pier/api/client"
 	"pier/api/history"
 	"pier/api/request"
 	"pier/blobsync"
-	"pier/cluster"
 	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/limits"
@@ -34,7 +35,6 @@ type Figures struct {
 	DiskWaiting                          time.Duration
 	Zone                                 string
 	Capacity                             int64
-	Outlook                              cluster.Outlook
 	Version, Name, ClusterID             string
 	HasLeader                            bool
 	Nodes, Voters                        int
@@ -50,13 +50,15 @@ type metrics struct {
 	bytes    *prometheus.CounterVec
 	open     prometheus.Gauge
 	findings findingCollector
+	status   statusCollector
 	history  *history.Recorder
 }
 
-func newMetrics(cfg Config) *metrics {
+func newMetrics(cfg Config, status func(context.Context) (client.Status, error)) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		findings: findingCollector{read: make(chan struct{}, 1)},
+		status:   statusCollector{status: status, requests: make(chan chan struct{})},
 		history:  cfg.History,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pier_http_requests_total", Help: "Requests answered.",
@@ -73,7 +75,7 @@ func newMetrics(cfg Config) *metrics {
 			Name: "pier_http_requests_in_flight", Help: "Requests that are being served.",
 		}),
 	}
-	m.registry.MustRegister(m.requests, m.seconds, m.bytes, m.open, &m.findings,
+	m.registry.MustRegister(m.requests, m.seconds, m.bytes, m.open, &m.findings, &m.status,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "pier_audit_dropped_total", Help: "Lines that the audit log dropped.",

@@ -40,6 +40,7 @@ func (a *API) MonitorServer(l net.Listener) (*http.Server, net.Listener) {
 func (a *API) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
+	work.Go(func() { a.metrics.status.run(ctx) })
 	work.Go(func() { a.recordHistory(ctx) })
 	for {
 		select {

@@ -14,18 +14,4 @@ func collectPlacement(ch chan<- prometheus.Metric, f Figures) {
 	add("pier_blobs_surplus", "Blobs that wait on this node until their holders have them.", f.Surplus, nil)
 	add("pier_blobs_displaced", "Blobs that other nodes keep because this node has no room.", f.Displaced, nil)
 	add("pier_cache_bytes", "Bytes of the blobs that this node keeps only for its clients.", f.CacheBytes, nil)
-	for operation, nodes := range map[string]int{"push": f.Outlook.CanFail, "pull": f.Outlook.PullsCanFail} {
-		add("pier_tolerated_node_failures", "Nodes that can fail before the operation stops; -1 if it has stopped.",
-			int64(nodes), prometheus.Labels{"operation": operation})
-	}
-	for _, zone := range f.Outlook.Zones {
-		for operation, works := range map[string]bool{"push": zone.Pushes, "pull": zone.Pulls} {
-			var value int64
-			if works {
-				value = 1
-			}
-			add("pier_zone_failure_tolerated", "1 if the operation goes on when the zone fails.", value,
-				prometheus.Labels{"operation": operation, "zone": zone.Name})
-		}
-	}
 }

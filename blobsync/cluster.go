@@ -81,21 +81,59 @@ func (c *cluster) askList(
 ) ([]digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
-	resp, err := c.post(ctx, id, question, blobs)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	var out []digest.Digest
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(&out)
-	return out, err
+
+	return askJSON[[]digest.Digest](ctx, c, id, question, blobs)
 }
 
-// post sends a list of blobs to a node. An answer other than 200 is an error.
-func (c *cluster) post(
-	ctx context.Context, id model.NodeID, question string, blobs []model.Blob,
-) (*http.Response, error) {
-	data, err := json.Marshal(blobs)
+// askJSON posts a request to a node, and decodes its response.
+func askJSON[Response any](
+	ctx context.Context, c *cluster, id model.NodeID, question string, request any,
+) (response Response, err error) {
+	resp, err := c.post(ctx, id, question, request)
+	if err != nil {
+		return response, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(&response)
+	return response, err
+}
+
+// askAll calls ask for all nodes at once, and returns the results of the calls that succeed before ctx ends. It doesn't
+// wait for the others, since a call about this node's own disk can't be canceled.
+func askAll[T any](ctx context.Context, nodes []model.NodeID, ask func(model.NodeID) (T, error)) map[model.NodeID]T {
+	type reply struct {
+		node   model.NodeID
+		result T
+		err    error
+	}
+
+	replies := make(chan reply, len(nodes))
+	for _, id := range nodes {
+		go func() {
+			result, err := ask(id)
+			replies <- reply{id, result, err}
+		}()
+	}
+
+	results := make(map[model.NodeID]T, len(nodes))
+	for range nodes {
+		select {
+		case <-ctx.Done():
+			return results
+		case r := <-replies:
+			if r.err == nil {
+				results[r.node] = r.result
+			}
+		}
+	}
+
+	return results
+}
+
+// post sends a request, usually a list of blobs, to a node as JSON. An answer other than 200 is an error.
+func (c *cluster) post(ctx context.Context, id model.NodeID, question string, request any) (*http.Response, error) {
+	data, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,8 @@ func (s *simulation) Blobs(after digest.Digest, n int) ([]model.Blob, bool, erro
 	return page, s.next < *simulatedBlobs, nil
 }
 
+func (s *simulation) Uploads(uint64) ([]model.Blob, uint64, bool) { return nil, 1, true }
+
 func (s *simulation) ID() model.NodeID { return "0" }
 
 func (s *simulation) Nodes() []model.Node {
@@ -62,9 +64,8 @@ func BenchmarkCompare(b *testing.B) {
 		if s, err = New(Config{Replication: replication(3, 0)}, st, cluster, cluster); err != nil {
 			b.Fatal(err)
 		}
-		if err := s.eachPage(b.Context(), s.compareSome); err != nil {
-			b.Fatal(err)
-		}
+		s.comparer.readLayout()
+		s.comparer.compareAll(b.Context())
 	}
 	b.ReportMetric(heap()-before, "MB-kept")
 	b.ReportMetric(float64(s.Stats().Missing), "missing")

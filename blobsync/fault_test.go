@@ -392,7 +392,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		before.marks.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
-		before.compareOne(before.layout(), b)
+		before.compareOne(before.layout(), b, overdue())
 		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
 			t.Error("a node released its copy though the other one wants two")
 		}
@@ -470,18 +470,18 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		b := x.push(payload(10, "tick"))
 		time.Sleep(10 * compareInterval)
 		before, looks := g.whole.Load(), x.looks.Load()
-		time.Sleep(compareAll / 2 * compareInterval)
-		if x.looks.Load() < looks+compareAll/2 {
+		time.Sleep(compareAllIntervals / 2 * compareInterval)
+		if x.looks.Load() < looks+compareAllIntervals/2 {
 			t.Fatal("compare does not run")
 		}
 		if n := g.whole.Load() - before; n > 1 {
 			t.Errorf("everything was read %d times", n)
 		}
-		// A missing file is found after compareAll ticks.
+		// A missing file is found after compareAllIntervals ticks.
 		if err := x.store.Release(b.Digest); err != nil {
 			t.Fatal(err)
 		}
-		wait.Until(t, compareAll*compareInterval, "the missing blob is found", func() error {
+		wait.Until(t, compareAllIntervals*compareInterval, "the missing blob is found", func() error {
 			if n := x.Stats().Missing; n != 1 {
 				return fmt.Errorf("%d blobs are missing", n)
 			}

@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
+	"pier/blobsync/placement"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -35,31 +37,60 @@ type missingBlobs struct {
 	warnings rate.Sometimes                         // limits warnings about single blobs
 
 	mu    sync.Mutex
+	noted uint64 // the number of the latest pending blob
 	all   map[digest.Digest]*pending
 	queue queue // without blobs that are being downloaded or wait for their next try
 }
 
-// add notes a blob as missing unless it is noted already. A displaced blob is tried again, since its substitute may be
-// gone.
-func (m *missingBlobs) add(b model.Blob) {
+// add notes a blob as missing since a time, unless it is noted already. A displaced blob is tried again, since its
+// substitute may be gone.
+func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if p := m.all[b.Digest]; p == nil {
-		m.all[b.Digest] = &pending{blob: b, since: time.Now(), pause: firstPause}
-		m.push(m.all[b.Digest])
-	} else if p.displaced && p.retry.Stop() {
-		m.push(p)
+
+	if p := m.all[b.Digest]; p != nil {
+		if p.displaced && p.retry.Stop() {
+			m.push(p)
+		}
+		return
+	}
+
+	m.noted++
+	p := &pending{blob: b, number: m.noted, since: since, pause: firstPause}
+	m.all[b.Digest] = p
+	m.push(p)
+}
+
+// endGrace ends the grace period of the new uploads that are still missing.
+func (m *missingBlobs) endGrace() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	limit := overdue()
+	for _, p := range m.all {
+		if p.since.After(limit) {
+			p.since = limit
+		}
 	}
 }
 
-// markOld makes all missing blobs look as if they had been missing for 20 seconds. A node's status ignores blobs that
-// have been missing for a few seconds, which is normal during pushes. After a node has joined, the status must show
-// them.
-func (m *missingBlobs) markOld() {
+// retryDisplaced queues as many of the displaced blobs as fit on the disk by now.
+func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
+	if m.store.Disk.Fault() != nil || m.lacksRoom(layout, 0) {
+		return
+	}
+
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, p := range m.all {
-		p.since = time.Now().Add(-20 * time.Second)
+	displaced := slices.DeleteFunc(slices.Collect(maps.Values(m.all)), func(p *pending) bool { return !p.displaced })
+	m.mu.Unlock()
+
+	var bytes int64
+	for _, p := range displaced {
+		bytes += p.blob.Size
+		if m.lacksRoom(layout, bytes) {
+			return
+		}
+		m.add(p.blob, overdue())
 	}
 }
 
@@ -245,4 +276,48 @@ func (m *missingBlobs) count(s *Stats) {
 			s.OldestMissing = max(s.OldestMissing, time.Since(p.since))
 		}
 	}
+}
+
+// missingList is a list of missing and displaced blobs.
+type missingList struct {
+	arriving []model.Blob // new uploads in their grace period
+	overdue  []model.Blob
+	noted    uint64 // the highest pending.number when the list was made
+}
+
+// list returns the blobs with a pending.number above after, or false if there are more than limit. It leaves out the
+// lost blobs of deleted images.
+func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	list.noted = m.noted
+	for _, p := range m.all {
+		switch {
+		case p.trash || p.number <= after:
+		case len(list.arriving)+len(list.overdue) == limit:
+			return missingList{}, false
+		case p.isArriving():
+			list.arriving = append(list.arriving, p.blob)
+		default:
+			list.overdue = append(list.overdue, p.blob)
+		}
+	}
+
+	return list, true
+}
+
+// untried counts the overdue blobs whose first download hasn't ended yet.
+func (m *missingBlobs) untried() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	count := 0
+	for _, p := range m.all {
+		if p.due.IsZero() && !p.isArriving() {
+			count++
+		}
+	}
+
+	return count
 }

@@ -93,25 +93,14 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	if err := cmp.Or(s.cfg.StateSpace.Ensure(n), s.cfg.StateDisk.Fault()); err != nil {
 		return err
 	}
-	nodes := s.peers.Nodes()
-	if err := s.checkCapacities(nodes); err != nil {
-		return err
+	layout := s.layout()
+	if layout.RefusesPushes() {
+		return &FewHoldersError{Nodes: layout.WithCapacity(), Replicas: max(1, layout.Settings().Replicas)}
 	}
-	layout := s.layoutOf(nodes)
 	s.refreshFull(ctx, layout)
 	storing := layout.Storing()
 	if roomy, _ := s.full.split(storing); len(roomy) < len(storing) && !layout.Durable(roomy) {
 		return ErrNodesFull
-	}
-	return nil
-}
-
-// checkCapacities returns a *FewHoldersError if caches leave too few holders. A cluster that merely has fewer nodes
-// than replicas takes pushes, since it may be growing, or may have lost a node.
-func (s *Sync) checkCapacities(nodes []model.Node) error {
-	storing := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return n.Capacity == 0 }))
-	if need := max(s.cfg.Replication().Replicas, 1); storing < len(nodes) && storing < need {
-		return &FewHoldersError{Nodes: storing, Replicas: need}
 	}
 	return nil
 }

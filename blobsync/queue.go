@@ -9,12 +9,13 @@ import (
 
 // pending is a missing blob.
 type pending struct {
-	blob  model.Blob
-	since time.Time
-	pause time.Duration // after the next failure
-	due   time.Time     // when to try again; zero: not tried yet
-	lost  time.Time     // since when no node has the blob; zero: a node may have it
-	trash bool          // it is lost, and only deleted images need it
+	blob   model.Blob
+	number uint64 // rises with each blob that is noted as missing
+	since  time.Time
+	pause  time.Duration // after the next failure
+	due    time.Time     // when to try again; zero: not tried yet
+	lost   time.Time     // since when no node has the blob; zero: a node may have it
+	trash  bool          // it is lost, and only deleted images need it
 	// displaced says that other nodes keep all replicas, since this disk has no room.
 	displaced bool
 	retry     *time.Timer // queues the blob when it is due
@@ -22,6 +23,9 @@ type pending struct {
 	reread      time.Time // when to read its file in quarantine again
 	rereadPause time.Duration
 }
+
+// isArriving reports whether the blob is a new upload that is expected here any moment.
+func (p *pending) isArriving() bool { return !p.displaced && time.Since(p.since) <= model.UploadGrace }
 
 // queue has the blobs to download next. Blobs that weren't tried yet are first, ordered by size. Failed ones follow,
 // ordered by the time of their next try. It implements heap.Interface.

@@ -152,6 +152,6 @@ func (s *Sync) refetchDamaged(d digest.Digest, err error) {
 		return
 	}
 	if b, err := s.index.Blob(d); err == nil {
-		s.compareOne(s.layout(), b)
+		s.compareOne(s.layout(), b, overdue())
 	}
 }

@@ -33,6 +33,7 @@ func (s *Sync) Handler() http.Handler {
 		serveList(func(list []model.Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), list) })(w, r)
 	})
 	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
+	mux.HandleFunc("POST /blobs/inventory", h.serveInventory)
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)
 	h.handleUploads(mux)

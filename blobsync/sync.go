@@ -52,7 +52,7 @@ func (e *ShortError) Error() string {
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
 
-// FewHoldersError says that the cluster has caches, and fewer nodes with a capacity than its blobs need.
+// FewHoldersError says that too many of the nodes are cache nodes, see placement.Layout.RefusesPushes.
 type FewHoldersError struct{ Nodes, Replicas int }
 
 func (e *FewHoldersError) Error() string {
@@ -126,6 +126,8 @@ type Sync struct {
 
 	*cluster
 	fetches   *fetcher
+	comparer  *comparer
+	surveyor  *surveyor
 	missing   *missingBlobs
 	surplus   *surplusBlobs
 	collector *collector
@@ -191,6 +193,8 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	s.surplus = &surplusBlobs{cluster: c, added: make(chan struct{}, 1), blobs: make(map[digest.Digest]*surplusBlob)}
 	s.collector = &collector{cluster: c, turn: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
+	s.comparer = &comparer{Sync: s}
+	s.surveyor = &surveyor{Sync: s, wanted: make(chan struct{}, 1)}
 	s.followUploads()
 	return s, nil
 }
@@ -205,14 +209,15 @@ func (s *Sync) Run(ctx context.Context) error {
 	work.Go(func() { s.surplus.run(ctx) })
 	work.Go(func() { s.collector.run(ctx) })
 	work.Go(func() { s.scrubber.run(ctx) })
-	s.compare(ctx)
+	work.Go(func() { s.surveyor.run(ctx) })
+	s.comparer.run(ctx)
 	return nil
 }
 
 // afterDownload notes a new copy as surplus if only other nodes should hold it.
 func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
 	if !layout.Holds(s.peers.ID(), b.Digest) {
-		s.compareOne(layout, b)
+		s.compareOne(layout, b, overdue())
 	}
 }
 

@@ -174,7 +174,12 @@ func TestUploadToACacheStaysUntilItsHoldersHaveIt(t *testing.T) {
 func TestCachesLeaveTooFewHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		err := newZones(t, Config{Replication: replication(3, 0)}, 0, "a", "b", "cache").nodes[0].EnsureSpace(t.Context(), 0)
-		if few, ok := errors.AsType[*FewHoldersError](err); !ok || *few != (FewHoldersError{Nodes: 2, Replicas: 3}) {
+		if err != nil {
+			t.Errorf("with two nodes that store blobs, a push gets %v", err)
+		}
+
+		err = newZones(t, Config{Replication: replication(3, 0)}, 0, "cache", "cache").nodes[0].EnsureSpace(t.Context(), 0)
+		if few, ok := errors.AsType[*FewHoldersError](err); !ok || *few != (FewHoldersError{Nodes: 0, Replicas: 3}) {
 			t.Errorf("a push gets %v", err)
 		}
 	})

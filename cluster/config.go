@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
@@ -71,6 +72,9 @@ type Metadata interface {
 
 // CopyChecker finds blobs that would be lost with a node.
 type CopyChecker interface {
+	// Census finds out where the blobs differ from a layout, without visiting all of them. backlogs has an entry for each
+	// node that answers.
+	Census(ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog) placement.Census
 	// OnlyOn returns at most limit of the blobs that only the node id holds, and the total number of such blobs.
 	OnlyOn(ctx context.Context, id model.NodeID, limit int) (digests []digest.Digest, total int, err error)
 	// ShortWithoutSelf counts the blobs that would have fewer copies than a push needs if this node left. It returns
@@ -88,6 +92,8 @@ type Figures struct {
 	MissingFor                                   time.Duration // how long the oldest missing blob has been missing
 	Full                                         bool          // the disk has no room for pushes
 	DiskFault                                    string        // why the disk takes no pushes although it has room
+	// LowOnSpace says that the node leaves new blobs to other nodes, although its disk may take small writes.
+	LowOnSpace bool `json:",omitempty"`
 }
 
 // Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.

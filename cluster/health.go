@@ -1,14 +1,101 @@
 package cluster
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"pier/cluster/raftnet"
+	"pier/internal/model"
 )
 
-// behind reports whether a node lags, in blobs or log entries, by more than is normal during pushes.
-func (n NodeStatus) behind(newest uint64) bool {
-	return n.BlobsMissing > 0 && n.MissingFor > usualCopying || n.AppliedIndex+raftnet.MaxAppend < newest
+// clusterProblems lists what keeps the cluster as a whole from being healthy.
+func (s Status) clusterProblems() []string {
+	var problems []string
+	if !s.Quorum {
+		problems = append(problems, "no majority of the voters answers")
+	} else if s.CanFail < 0 {
+		problems = append(problems, "too few nodes can take part in a push")
+	}
+
+	voters, candidates := 0, 0
+	for _, n := range s.Nodes {
+		if n.Votes {
+			voters++
+		}
+		if !n.NonVoter && n.Capacity > 0 {
+			candidates++
+		}
+	}
+	if voters < 3 && candidates >= 3 {
+		problems = append(problems, "fewer than three nodes vote")
+	}
+
+	if s.UnderReplicated || s.PullsCanFail < 0 {
+		problems = append(problems, "some layers have too few replicas, or have all of them in one zone")
+	}
+
+	if s.ReplicasUnknown && !s.SettingsDecided {
+		problems = append(problems, "each node still follows its own --replicas and --write-quorum; check that they agree")
+	}
+
+	return problems
+}
+
+// nodeProblems lists the most important problem of each node that has one.
+func (s Status) nodeProblems() []string {
+	var newest uint64
+	for _, n := range s.Nodes {
+		newest = max(newest, n.AppliedIndex)
+	}
+
+	var problems []string
+	for _, n := range s.Nodes {
+		problem := cmp.Or(n.fault(), n.lag(newest))
+		if problem == "" && slices.Contains(s.now.census.Unconfirmed, n.ID) {
+			problem = "has not confirmed its replicas yet"
+		}
+
+		if problem != "" {
+			problems = append(problems, n.label()+" "+problem)
+		}
+	}
+
+	return problems
+}
+
+// label names a member for the operator.
+func (m Member) label() string { return cmp.Or(m.Name, string(m.ID)) }
+
+// fault says why a node can't do all its work, in words that follow its name. It is empty if the node can.
+func (n NodeStatus) fault() string {
+	switch {
+	case !n.answers:
+		return "does not answer"
+	case n.Full:
+		return "has a full disk"
+	case n.DiskFault != "":
+		return "can't write to its disk"
+	case !n.fit:
+		return "is not ready to take part in the cluster yet"
+	}
+
+	return ""
+}
+
+// lag says how a node lags by more than is normal during pushes, in words that follow its name. It is empty if the node
+// doesn't. newest is the highest index that any node has applied.
+func (n NodeStatus) lag(newest uint64) string {
+	switch {
+	case n.AppliedIndex+raftnet.MaxAppend < newest:
+		return "is still catching up with the Raft log"
+	case n.BlobsMissing > 0 && n.MissingFor > model.UploadGrace:
+		return "has yet to fetch " + english.Plural(int(n.BlobsMissing), "blob", "")
+	}
+
+	return ""
 }
 
 func (f Figures) takesPushes() bool { return !f.Full && f.DiskFault == "" }

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/cluster/rotation"
 	"pier/internal/model"
 )
@@ -427,6 +428,10 @@ type fakeCopies struct {
 
 	leaving bool
 	late    int // how often a blob arrives on a leaving node in the last moment
+}
+
+func (*fakeCopies) Census(context.Context, *placement.Layout, map[model.NodeID]model.Backlog) placement.Census {
+	return placement.Census{}
 }
 
 func (g *fakeCopies) OnlyOn(_ context.Context, id model.NodeID, limit int) ([]digest.Digest, int, error) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"pier/blobsync/placement"
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
@@ -22,8 +21,14 @@ type Status struct {
 	Term      uint64
 	Quorum    bool
 	Healthy   bool
+	Problems  []string // why the cluster isn't healthy, as sentences for the operator
 	Outlook
-	Nodes []NodeStatus
+	// Settings are the replication settings in use. Unless SettingsDecided is true, they come from this node's flags.
+	Settings        model.Replication
+	SettingsDecided bool
+	Nodes           []NodeStatus
+
+	now scenario
 }
 
 // NodeStatus describes one member. Version and the fields after Member are its own answer, or empty.
@@ -36,10 +41,6 @@ type NodeStatus struct {
 	answers   bool
 	fit       bool // the member answers, is ready, and may vote
 }
-
-// usualCopying is how long a node may lack a blob and still count as healthy: while clients push, some blobs are always
-// on their way.
-const usualCopying = 10 * time.Second
 
 // report is a node's answer about itself.
 type report struct {
@@ -134,38 +135,67 @@ func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 	})
 }
 
-// Status asks every member, for at most two seconds. Quorum says whether this node reaches a working majority.
-func (c *Cluster) Status(ctx context.Context) (Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	leader, _ := c.Leader()
-	id, err := c.records.ClusterID()
+// Status asks every member about itself and its replicas, for at most five seconds. Quorum says whether this node
+// reaches a working majority. The only errors are those of reading the local state.
+func (m *membership) Status(ctx context.Context) (Status, error) {
+	id, err := m.records.ClusterID()
 	if err != nil {
 		return Status{}, err
 	}
-	out := Status{ClusterID: id, Name: c.cfg.Name, Leader: leader, Term: c.Term()}
-	quorum := make(chan bool, 1)
-	go func() {
-		err := c.ReadIndex(ctx)
-		quorum <- err == nil || errors.Is(err, ErrBehind)
-	}()
-	members := c.Members()
-	out.Nodes = make([]NodeStatus, len(members))
-	parallel(members, func(i int, m Member) { out.Nodes[i] = c.statusOf(ctx, m) })
-	out.Quorum = <-quorum
-	out.summarize(c.Replication())
-	return out, nil
+
+	status := m.askMembers(ctx)
+	status.ClusterID = id
+	status.now.census = m.copies.Census(ctx, status.now.layout, status.backlogs())
+	status.summarize()
+
+	return status, nil
 }
 
-func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
+// askMembers returns the part of the status that needs no census.
+func (m *membership) askMembers(ctx context.Context) Status {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+
+	quorum := make(chan bool, 1)
+	go func() {
+		err := m.reads.ReadIndex(ctx)
+		quorum <- err == nil || errors.Is(err, ErrBehind)
+	}()
+
+	members := m.Members()
+	nodes := make([]NodeStatus, len(members))
+	parallel(members, func(i int, member Member) { nodes[i] = m.statusOf(ctx, member) })
+
+	status := Status{Name: m.cfg.Name, Term: m.Term(), Quorum: <-quorum, Nodes: nodes}
+	status.Leader, _ = m.Leader()
+	status.Settings = m.Replication()
+	status.SettingsDecided = m.ReplicationDecided()
+	status.now = newScenario(nodes, status.Settings)
+
+	return status
+}
+
+// backlogs returns what each node that answers has yet to fetch.
+func (s Status) backlogs() map[model.NodeID]model.Backlog {
+	backlogs := make(map[model.NodeID]model.Backlog)
+	for _, n := range s.Nodes {
+		if n.answers {
+			backlogs[n.ID] = model.Backlog{Missing: n.BlobsMissing, Displaced: n.Displaced, Oldest: n.MissingFor}
+		}
+	}
+
+	return backlogs
+}
+
+func (n *node) statusOf(ctx context.Context, m Member) NodeStatus {
 	s := NodeStatus{Member: m}
 	s.Version = ""
-	if m.ID == c.id {
-		s.Cluster = c.advertise // after a recovery, the configuration has no address yet
+	if m.ID == n.id {
+		s.Cluster = n.advertise // after a recovery, the configuration has no address yet
 	}
-	r, err := c.reportWithFigures(ctx, m.ID)
+	r, err := n.reportWithFigures(ctx, m.ID)
 	if err != nil {
-		if _, heard := c.gossip.Hint(m.ID); !heard {
+		if _, heard := n.gossip.Hint(m.ID); !heard {
 			s.State = gossip.Dead
 		} else if s.State == gossip.Alive {
 			s.State = gossip.Suspect
@@ -180,26 +210,16 @@ func (c *Cluster) statusOf(ctx context.Context, m Member) NodeStatus {
 	return s
 }
 
-// summarize sets Healthy and Outlook from what the nodes have answered.
-func (s *Status) summarize(cfg model.Replication) {
-	var nodes []model.Node
-	health, free := make(map[model.NodeID]placement.Health), make(map[model.NodeID]int64)
-	var newest uint64
-	voters, candidates := 0, 0
+// summarize sets the Outlook and the health from what the nodes have answered.
+func (s *Status) summarize() {
+	free := make(map[model.NodeID]int64)
 	for _, n := range s.Nodes {
-		nodes, newest = append(nodes, n.Node), max(newest, n.AppliedIndex)
 		if n.answers {
-			health[n.ID] = placement.Health{Serves: true, Stores: n.takesPushes(), Elects: n.fit}
 			free[n.ID] = n.Room
 		}
-		if n.Votes {
-			voters++
-		}
-		if !n.NonVoter && n.Capacity > 0 {
-			candidates++
-		}
 	}
-	s.Outlook = newOutlook(nodes, cfg, health, free)
-	s.Healthy = s.Quorum && s.CanFail >= 0 && (voters >= 3 || candidates < 3) &&
-		!slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return !n.fit || !n.takesPushes() || n.behind(newest) })
+
+	s.Outlook = s.now.outlook(free)
+	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems())
+	s.Healthy = len(s.Problems) == 0
 }

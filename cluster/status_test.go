@@ -24,7 +24,7 @@ func TestBehind(t *testing.T) {
 		{"log on its way", NodeStatus{AppliedIndex: 1000 - raftnet.MaxAppend}, false},
 		{"log that doesn't come", NodeStatus{AppliedIndex: 999 - raftnet.MaxAppend}, true},
 	} {
-		if got := c.node.behind(1000); got != c.want {
+		if got := c.node.lag(1000) != ""; got != c.want {
 			t.Errorf("%s: behind is %v", c.name, got)
 		}
 	}
@@ -66,7 +66,9 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 		for i, n := range s.Nodes {
 			s.Nodes[i].ID, s.Nodes[i].Votes = model.NodeID(rune('a'+i)), n.Role != "nonvoter"
 		}
-		if s.summarize(model.Replication{}); s.CanFail != c.canFail || s.Healthy != c.healthy {
+		s.now = newScenario(s.Nodes, model.Replication{})
+		s.summarize()
+		if s.CanFail != c.canFail || s.Healthy != c.healthy {
 			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
 		}
 	}

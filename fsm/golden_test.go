@@ -42,6 +42,10 @@ func releasedRecords() map[string]any {
 			Provider: "d", ExternalID: "e", Secrets: []RobotSecret{{ID: "f"}},
 			Tokens: []PersonalToken{{ID: "g", ExternalName: "h"}},
 		},
+		"replication": replicationRecord{
+			Decided: true, Settings: model.Replication{Replicas: 3, WriteQuorum: 2},
+			Agreed: model.ReplicationOptions{Replicas: model.Given(1)}, Nodes: []nodeFlags{{ID: "a", Name: "b"}},
+		},
 		"repository": repoRecord{
 			Name: "a", Manifests: 1, Tags: 2, Links: 3, Trash: 4, Bytes: 5, Pushed: 6, Pulled: 7, Deleted: 8,
 			DeletedBy: "b", Purging: true, Restored: 9, Upstream: "c",

@@ -16,8 +16,13 @@ func describeCluster(s cluster.Status) client.Status {
 		LacksLayers: s.PullsCanFail < 0, PullsCanFail: max(0, s.PullsCanFail),
 		Replicas: s.Replicas, WriteQuorum: s.WriteQuorum, Room: s.Room,
 		MissingNodes: s.MissingNodes, RefusesPushes: s.RefusesPushes, Copying: describeCopying(s.Nodes),
-		Nodes: make([]client.NodeStatus, 0, len(s.Nodes)),
+		Nodes:    make([]client.NodeStatus, 0, len(s.Nodes)),
+		Problems: s.Problems, UnderReplicated: s.UnderReplicated, ReplicasUnknown: s.ReplicasUnknown,
 	}
+	if s.SettingsDecided {
+		out.Settings = (*client.Replication)(&s.Settings)
+	}
+
 	for _, n := range s.Nodes {
 		out.Nodes = append(out.Nodes, client.NodeStatus{
 			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,

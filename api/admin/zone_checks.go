@@ -11,7 +11,7 @@ import (
 
 // checkPlacement finds zones, capacities and replicas that give less than they seem to.
 func checkPlacement(s client.Status) []client.Finding {
-	out := slices.Concat(checkReplicas(s), checkZoneFailures(s))
+	out := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkZoneFailures(s))
 	for _, z := range s.Zones {
 		if z.Limits {
 			out = append(out, client.Warning("zone-capacity",
@@ -29,8 +29,28 @@ func checkPlacement(s client.Status) []client.Finding {
 	return out
 }
 
+// checkConfirmedReplicas finds layers that are less safe than the settings intend.
+func checkConfirmedReplicas(s client.Status) []client.Finding {
+	const check = "redundancy"
+	const remedy = "stop no more nodes; `pier cluster status` shows which nodes are down, full or still copying"
+
+	switch {
+	case len(s.Nodes) == 0:
+		return nil
+	case s.LacksLayers:
+		return []client.Finding{client.Problem(check, "some layers may have no replica on the nodes that answer", remedy)}
+	case s.UnderReplicated:
+		return []client.Finding{client.Warning(check,
+			"some layers have too few replicas, or have all of them in one zone", remedy)}
+	case s.ReplicasUnknown:
+		return []client.Finding{client.Warning(check, "some nodes have not confirmed their replicas yet", remedy)}
+	}
+
+	return []client.Finding{client.Fine(check, "the nodes have confirmed all replicas")}
+}
+
 func checkReplicas(s client.Status) []client.Finding {
-	const remedy = "add nodes with a capacity, or lower the setting replicas on all nodes"
+	const remedy = "add nodes with a capacity, or lower the setting with `pier cluster set --replicas`"
 	switch {
 	case s.RefusesPushes:
 		return []client.Finding{client.Problem("replicas",
@@ -43,7 +63,7 @@ func checkReplicas(s client.Status) []client.Finding {
 	case s.HasOneCopy() && len(s.Zones) > 0:
 		return []client.Finding{client.Warning("replicas",
 			"a push waits for only one copy, so an acknowledged push may not survive the loss of a zone",
-			"raise the settings replicas and write-quorum to 2 or more, or remove them")}
+			"raise the replicas and the write quorum to 2 or more with `pier cluster set`")}
 	}
 	return nil
 }
@@ -73,5 +93,5 @@ func checkZoneFailures(s client.Status) []client.Finding {
 	}
 	return []client.Finding{client.Warning("zones",
 		"pushes stop if one of these zones fails: "+strings.Join(needed, ", "),
-		"set replicas to 3, remove the setting write-quorum, and let at least three nodes vote (max-voters)")}
+		"run `pier cluster set --replicas 3 --write-quorum 0`, and let at least three nodes vote (max-voters)")}
 }

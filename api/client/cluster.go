@@ -17,11 +17,22 @@ type Status struct {
 	Healthy      bool   `json:"healthy"`
 	TakesPushes  bool   `json:"takes_pushes"`
 	CanFail      int    `json:"can_fail"`       // nodes that can fail before pushes stop
-	LacksLayers  bool   `json:"lacks_layers"`   // all holders of some layers may be down
-	PullsCanFail int    `json:"pulls_can_fail"` // nodes that can fail before pulls stop, once all layers are copied
-	Replicas     int    `json:"replicas"`       // nodes that hold each layer now
+	LacksLayers  bool   `json:"lacks_layers"`   // some layers may have no replica on a node that answers
+	PullsCanFail int    `json:"pulls_can_fail"` // nodes that can fail before pulls stop, by the confirmed replicas
+	Replicas     int    `json:"replicas"`       // nodes that should hold each layer now
 	WriteQuorum  int    `json:"write_quorum"`   // copies that a push waits for
 	Room         int64  `json:"room"`           // bytes of layers that still fit, with all their copies
+	// Problems says why the cluster isn't healthy. The wording may change between versions.
+	Problems []string `json:"problems,omitempty"`
+	// UnderReplicated says that some layers have too few replicas on the nodes that answer, or have all of them in one
+	// zone. Layers that were uploaded in the last ten seconds don't count.
+	UnderReplicated bool `json:"under_replicated"`
+	// ReplicasUnknown says that some nodes haven't confirmed their replicas yet. Until they have, the cluster isn't
+	// healthy, and the fault tolerance of pulls counts only the other nodes.
+	ReplicasUnknown bool `json:"replicas_unknown"`
+	// Settings are the cluster's replication settings. They are absent while each node follows its own flags, as during
+	// an upgrade from version 0.1.0.
+	Settings *Replication `json:"settings,omitempty"`
 	// MissingNodes is how many more nodes with a capacity the setting replicas needs. RefusesPushes says that the cluster
 	// takes no pushes until it has them.
 	MissingNodes  int          `json:"missing_nodes,omitempty"`
@@ -29,6 +40,12 @@ type Status struct {
 	Copying       *Copying     `json:"copying,omitempty"`
 	Zones         []ZoneStatus `json:"zones,omitempty"`
 	Nodes         []NodeStatus `json:"nodes"` // sorted by zone and name
+}
+
+// Replication holds the cluster-wide settings for layers.
+type Replication struct {
+	Replicas    int `json:"replicas"`     // nodes that store each layer; 0 means all nodes with a capacity
+	WriteQuorum int `json:"write_quorum"` // replicas that a push waits for; 0 means a majority of them
 }
 
 // Copying is the work that is left after pushes, or after a change of nodes, zones or capacities.

@@ -181,7 +181,7 @@ func TestDurable(t *testing.T) {
 		"the zone of the majority":   {inZones("aaabb"), Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, true},
 		"the zone of half":           {inZones("aabb"), Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, true},
 		"the zone of the minority":   {inZones("aaabb"), Settings{Replicas: 3}, []model.NodeID{"b3", "b4"}, false},
-		"a write quorum of 1":        {inZones("aabbcc"), Settings{3, 1}, []model.NodeID{"a0"}, true},
+		"a write quorum of 1":        {inZones("aabbcc"), Settings{Replicas: 3, WriteQuorum: 1}, []model.NodeID{"a0"}, true},
 		"a witness holds nothing":    {witness, Settings{Replicas: 3}, []model.NodeID{"a0", "c4"}, false},
 		"a witness votes":            {witness, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
 		"no other zone has capacity": {alone, Settings{}, []model.NodeID{"a0", "a1"}, true},

@@ -62,3 +62,27 @@ func (l *Layout) Targets(d digest.Digest, usable func(model.Node) bool) []model.
 	}
 	return ids(targets)
 }
+
+// MissingNodes returns how many more nodes with a capacity the setting Replicas needs.
+func (l *Layout) MissingNodes() int { return max(0, max(1, l.settings.Replicas)-l.WithCapacity()) }
+
+// WithCapacity counts the nodes that aren't cache nodes.
+func (l *Layout) WithCapacity() int {
+	return len(filter(l.storing, func(n *node) bool { return n.Capacity > 0 }))
+}
+
+// RefusesPushes reports whether the cluster refuses pushes because too many of its nodes are cache nodes. One node with
+// a capacity is enough, so that a cluster can grow, and can go on after a dead node was removed. Version 0.1.0 needs as
+// many such nodes as replicas, and its rule holds while a member runs it.
+func (l *Layout) RefusesPushes() bool {
+	hasCacheNodes := slices.ContainsFunc(l.nodes, func(n node) bool { return n.Capacity == 0 })
+	if !hasCacheNodes {
+		return false
+	}
+
+	if slices.ContainsFunc(l.nodes, node.IsLegacy) {
+		return l.MissingNodes() > 0
+	}
+
+	return l.WithCapacity() == 0
+}

@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"maps"
 	"slices"
 
 	"pier/internal/model"
@@ -17,33 +16,38 @@ type Health struct {
 // Tolerance says how many more nodes can fail, in any choice, before something stops. -1 means that it has stopped.
 type Tolerance struct {
 	Pushes int
-	// Pulls is for blobs that all their holders have. A blob that was just pushed may have only a Quorum of copies.
-	Pulls int
+	Pulls  int
 }
 
-// Tolerance returns what can fail in addition to the nodes that health shows as failed.
-func (l *Layout) Tolerance(health map[model.NodeID]Health) Tolerance {
-	return Tolerance{Pushes: max(0, l.stopPushes(health)) - 1, Pulls: l.stopPulls(health) - 1}
+// Tolerance returns what can fail in addition to the nodes that health shows as failed. For pulls, it counts only the
+// replicas that the census confirms.
+func (l *Layout) Tolerance(health map[model.NodeID]Health, census Census) Tolerance {
+	return Tolerance{Pushes: max(0, l.stopPushes(health)) - 1, Pulls: l.fewestReplicas(health, census) - 1}
 }
 
-// ToleranceWithout returns the Tolerance after the nodes of a zone have failed too.
-func (l *Layout) ToleranceWithout(zone string, health map[model.NodeID]Health) Tolerance {
-	health = maps.Clone(health)
-	maps.DeleteFunc(health, func(id model.NodeID, _ Health) bool { return l.Node(id).Zone == zone })
-	return l.Tolerance(health)
+// Voters returns how many nodes have a vote, and how many of them can use it.
+func (l *Layout) Voters(health map[model.NodeID]Health) (voters, electing int) {
+	for _, n := range l.nodes {
+		if !n.Votes {
+			continue
+		}
+
+		voters++
+		if health[n.ID].Elects {
+			electing++
+		}
+	}
+
+	return voters, electing
 }
 
 // stopPushes returns the fewest failures after which the voters have no majority, or no copies are Durable.
 func (l *Layout) stopPushes(health map[model.NodeID]Health) int {
-	voters, electing := 0, 0
-	for _, n := range l.nodes {
-		if n.Votes {
-			voters++
-			if health[n.ID].Elects {
-				electing++
-			}
-		}
+	if l.RefusesPushes() {
+		return 0
 	}
+
+	voters, electing := l.Voters(health)
 	writable := filter(l.storing, func(n *node) bool { return health[n.ID].Stores })
 	fewest := min(electing-voters/2, len(writable)-l.Quorum()+1)
 	for _, zone := range l.byZone(writable) {
@@ -54,12 +58,12 @@ func (l *Layout) stopPushes(health map[model.NodeID]Health) int {
 	return fewest
 }
 
-// stopPulls returns the fewest holders that any blob can have among the nodes that serve.
-func (l *Layout) stopPulls(health map[model.NodeID]Health) int {
+// fewestHolders returns the fewest holders that any blob can have among the nodes that count.
+func (l *Layout) fewestHolders(counts func(model.NodeID) bool) int {
 	zones := l.byZone(l.active)
 	down, damagedZones := 0, 0
 	for _, zone := range zones {
-		n := len(filter(zone, func(n *node) bool { return !health[n.ID].Serves }))
+		n := len(filter(zone, func(n *node) bool { return !counts(n.ID) }))
 		down, damagedZones = down+n, damagedZones+min(n, 1)
 	}
 	// A blob has one holder in each of some zones, and the others anywhere.

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"maps"
 	"math/bits"
 	"math/rand/v2"
 	"slices"
@@ -81,7 +82,11 @@ func TestToleranceAgainstAllFailures(t *testing.T) {
 				health[n.ID] = Health{Serves: true, Stores: random.IntN(10) > 0, Elects: random.IntN(10) > 0}
 			}
 		}
-		for zone, got := range map[string]Tolerance{"none": l.Tolerance(health), "a": l.ToleranceWithout("a", health)} {
+		for _, zone := range []string{"none", "a"} {
+			survivors := maps.Clone(health)
+			maps.DeleteFunc(survivors, func(id model.NodeID, _ Health) bool { return l.Node(id).Zone == zone })
+
+			got := l.Tolerance(survivors, Census{})
 			if want := tryAllFailures(l, sets, health, zone); got != want {
 				t.Fatalf("%+v, %+v, %+v, without zone %s: %+v, want %+v", l.Nodes(), l.settings, health, zone, got, want)
 			}
@@ -144,7 +149,7 @@ func TestPushesNeedASecondZone(t *testing.T) {
 	for _, n := range nodes {
 		health[n.ID] = Health{Serves: true, Stores: true, Elects: true}
 	}
-	if got := New(nodes, Settings{Replicas: 3}).Tolerance(health); got != (Tolerance{Pushes: 0, Pulls: 2}) {
+	if got := New(nodes, Settings{Replicas: 3}).Tolerance(health, Census{}); got != (Tolerance{Pushes: 0, Pulls: 2}) {
 		t.Errorf("got %+v", got)
 	}
 }

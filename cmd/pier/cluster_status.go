@@ -41,6 +41,9 @@ func printStatus(w io.Writer, s client.Status) {
 		health = "degraded"
 	}
 	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
+	for _, problem := range s.Problems {
+		fmt.Fprintln(w, "  - "+problem)
+	}
 	for _, n := range s.Nodes {
 		if n.DiskFault != "" {
 			fmt.Fprintf(w, "%s takes no pushes: %s\n", n.Name, n.DiskFault)
@@ -51,7 +54,7 @@ func printStatus(w io.Writer, s client.Status) {
 	}
 	printTolerance(w, s)
 	printCopies(w, s)
-	printZones(w, s.Zones)
+	printZones(w, s)
 	printNodes(w, s)
 }
 
@@ -61,7 +64,7 @@ func printTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintln(w, "pushes are refused: all nodes are caches; restart some without --capacity 0")
 	case s.RefusesPushes:
 		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n", counted(s.MissingNodes, "node"))
-	case s.TakesPushes && !s.LacksLayers:
+	case s.TakesPushes && !s.LacksLayers && !s.ReplicasUnknown:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop, and %d before pulls stop\n",
 			s.CanFail, len(s.Nodes), s.PullsCanFail)
 		return
@@ -74,9 +77,13 @@ func printTolerance(w io.Writer, s client.Status) {
 	default:
 		fmt.Fprintln(w, model.MajorityRemedy)
 	}
-	if s.LacksLayers {
-		fmt.Fprintln(w, "some pulls may fail: all nodes that hold a layer can be among those that are down")
-	} else {
+
+	switch {
+	case s.LacksLayers:
+		fmt.Fprintln(w, "some pulls may fail: some layers may have no replica on the nodes that answer")
+	case s.ReplicasUnknown:
+		fmt.Fprintln(w, "it is not known yet how many nodes can fail before pulls stop")
+	default:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pulls stop\n", s.PullsCanFail, len(s.Nodes))
 	}
 }
@@ -94,9 +101,6 @@ func printCopies(w io.Writer, s client.Status) {
 	if m := s.Copying; m != nil {
 		fmt.Fprintf(w, "copying layers: %d%% in place, %d to fetch (%s), %d to hand over\n",
 			m.Percent, m.Missing, size(m.MissingBytes), m.Surplus)
-		if m.Missing > 0 {
-			fmt.Fprintln(w, "until that ends, pulls may survive fewer failures")
-		}
 	}
 	for _, n := range s.Nodes {
 		if n.Displaced > 0 {
@@ -105,15 +109,21 @@ func printCopies(w io.Writer, s client.Status) {
 	}
 }
 
-func printZones(w io.Writer, zones []client.ZoneStatus) {
-	if len(zones) == 0 {
+func printZones(w io.Writer, s client.Status) {
+	if len(s.Zones) == 0 {
 		return
 	}
+
 	verbs := map[bool]string{true: "work", false: "STOP"}
 	fmt.Fprintln(w, "\nZONE\tNODES\tCAPACITY\tIF IT FAILS")
-	for _, z := range zones {
+	for _, z := range s.Zones {
+		pulls := verbs[z.PullsSurvive]
+		if s.ReplicasUnknown && !z.PullsSurvive {
+			pulls = "UNKNOWN"
+		}
+
 		fmt.Fprintf(w, "%s\t%d\t%s\tpushes %s, pulls %s\n",
-			z.Name, z.Nodes, capacity(z.Capacity), verbs[z.PushesSurvive], verbs[z.PullsSurvive])
+			z.Name, z.Nodes, capacity(z.Capacity), verbs[z.PushesSurvive], pulls)
 	}
 }
 

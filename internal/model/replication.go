@@ -1,5 +1,7 @@
 package model
 
+import "time"
+
 // Replication holds the cluster-wide settings for blobs. The replicated state stores the fields in this order.
 type Replication struct {
 	Replicas    int // how many nodes store each blob; 0 means all nodes with a capacity
@@ -33,4 +35,15 @@ func (r Replication) With(options ReplicationOptions) Replication {
 	}
 
 	return r
+}
+
+// UploadGrace is how long a node may lack a newly uploaded blob and still count as healthy. While clients push, some
+// blobs are always on their way.
+const UploadGrace = 10 * time.Second
+
+// Backlog counts the blobs that a node should hold but lacks, as every version reports them.
+type Backlog struct {
+	Missing   int64         // blobs that the node has yet to fetch
+	Displaced int64         // blobs that other nodes keep because the node has no free space
+	Oldest    time.Duration // how long the oldest of the Missing blobs has been missing
 }

@@ -183,6 +183,7 @@ func (p *parts) clusterFigures() cluster.Figures {
 	out := cluster.Figures{
 		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
 		MissingBytes: f.MissingBytes, Surplus: f.Surplus, Displaced: f.Displaced, CacheBytes: f.CacheBytes,
+		LowOnSpace: p.blobs.LacksRoom(),
 	}
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
 		out.Room = max(0, usage.Free-usage.Reserve)
@@ -225,6 +226,5 @@ func (p *parts) apiFigures() api.Figures {
 		LostLogLines:    p.opts.LostLogLines(),
 		Zone:            p.cfg.Zone,
 		Capacity:        p.disks.capacity,
-		Outlook:         p.cluster.LocalOutlook(),
 	}
 }

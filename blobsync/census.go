@@ -1,0 +1,213 @@
+package blobsync
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+
+	"pier/blobsync/placement"
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+const (
+	// censusTimeout bounds a whole census.
+	censusTimeout = 3 * time.Second
+	// settleTime is how long a node waits for the latest uploads to arrive before it reports them as missing, so that
+	// ordinary pushes don't show in the status. settlePause is how often it looks.
+	settleTime  = time.Second
+	settlePause = 10 * time.Millisecond
+)
+
+// errUnconfirmed says that a node can't tell yet where the blobs that it should hold are.
+var errUnconfirmed = errors.New("this node is still checking which blobs it lacks")
+
+// inventoryRequest asks a node about the blobs that it should hold but lacks.
+type inventoryRequest struct {
+	Placement string         `json:"placement"` // the Fingerprint of the caller's layout
+	Index     uint64         `json:"index"`     // uploads after this index of the state don't matter
+	Nodes     []model.NodeID `json:"nodes"`     // the nodes whose replicas count
+}
+
+// inventory is a node's confirmation that it has all its blobs up to an index of the state, except for some. Groups say
+// where the replicas of those are.
+type inventory struct {
+	Index  uint64            `json:"index"`
+	Groups []placement.Group `json:"groups"`
+}
+
+// Census finds out where the blobs differ from a layout, within three seconds. backlogs has an entry for each node that
+// answers; the replicas on other nodes don't count. The work grows with the number of missing replicas, and not with
+// the number of blobs, because each node already knows which blobs it lacks.
+func (s *Sync) Census(
+	ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog,
+) placement.Census {
+	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
+	defer cancel()
+
+	silent := func(id model.NodeID) bool {
+		_, answers := backlogs[id]
+		return !answers
+	}
+	holders := slices.DeleteFunc(layout.Active(), silent)
+
+	_, index, _ := s.index.Uploads(0)
+	request := inventoryRequest{Placement: layout.Fingerprint(), Index: index, Nodes: slices.Sorted(maps.Keys(backlogs))}
+
+	results := askAll(ctx, holders, func(id model.NodeID) ([]placement.Group, error) {
+		if layout.Node(id).IsLegacy() && id != s.peers.ID() {
+			return s.legacyGroups(ctx, id, backlogs[id], request)
+		}
+		return s.groupsOf(ctx, id, request)
+	})
+
+	var census placement.Census
+	for _, id := range holders {
+		groups, confirmed := results[id]
+		if !confirmed {
+			census.Unconfirmed = append(census.Unconfirmed, id)
+		}
+		census.Groups = append(census.Groups, groups...)
+	}
+
+	return census
+}
+
+// groupsOf returns the groups of the blobs that a node lacks.
+func (s *Sync) groupsOf(ctx context.Context, id model.NodeID, request inventoryRequest) ([]placement.Group, error) {
+	own, err := s.askInventory(ctx, id, request)
+	if err != nil || own.Index >= request.Index {
+		return own.Groups, err
+	}
+
+	// The node hasn't heard of the latest uploads yet.
+	uploads, _, complete := s.index.Uploads(own.Index)
+	if !complete {
+		return nil, errUnconfirmed
+	}
+
+	latest, err := s.survey(ctx, request.Nodes, uploads, true)
+	return append(own.Groups, latest...), err
+}
+
+// legacyGroups is groupsOf for a node with version 0.1.0, which only counts the blobs that it lacks. The node is
+// confirmed if it places blobs as this node does, and lacks nothing but new uploads.
+func (s *Sync) legacyGroups(
+	ctx context.Context, id model.NodeID, backlog model.Backlog, request inventoryRequest,
+) ([]placement.Group, error) {
+	if _, err := s.askKeeps(ctx, id, nil); err != nil {
+		return nil, err
+	}
+
+	// This node's own comparison is the best guess of whether the other node has finished its comparison.
+	done := s.comparer.progress()
+	stableFor := time.Since(done.since)
+	if done.placement != request.Placement || stableFor < settleTime {
+		return nil, errUnconfirmed
+	}
+
+	// Version 0.1.0 also gives the grace period to the blobs that a change of the nodes has moved.
+	onlyNewUploads := backlog.Oldest <= model.UploadGrace && backlog.Oldest+settleTime <= stableFor
+	if !onlyNewUploads {
+		return nil, errUnconfirmed
+	}
+
+	if backlog.Missing == 0 && backlog.Displaced == 0 {
+		return nil, nil
+	}
+
+	// Displaced blobs may stay displaced for good, and only a survey of all blobs can tell which they are.
+	var groups []placement.Group
+	if backlog.Displaced > 0 {
+		result := s.surveyor.latest(request.Placement, true)
+		if result == nil {
+			return nil, errUnconfirmed
+		}
+		groups = result.groups
+	}
+
+	uploads, _, _ := s.index.Uploads(0)
+	latest, err := s.survey(ctx, request.Nodes, uploads[max(0, len(uploads)-pageSize):], true)
+	return slices.Concat(groups, latest), err
+}
+
+func (s *Sync) askInventory(ctx context.Context, id model.NodeID, request inventoryRequest) (inventory, error) {
+	if id == s.peers.ID() {
+		return s.takeInventory(ctx, request)
+	}
+
+	return askJSON[inventory](ctx, s.cluster, id, "inventory", request)
+}
+
+func (s server) serveInventory(w http.ResponseWriter, r *http.Request) {
+	var request inventoryRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxList)).Decode(&request); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+
+	own, err := s.takeInventory(r.Context(), request)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+
+	_ = json.NewEncoder(w).Encode(own)
+}
+
+// takeInventory looks up the replicas of the blobs that this node lacks.
+func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inventory, error) {
+	settling, cancel := context.WithTimeout(ctx, settleTime)
+	defer cancel()
+
+	var done comparison
+	_ = wait.Retry(settling, settlePause, func() bool {
+		done = s.comparer.progress()
+		return done.placement == request.Placement && done.index >= request.Index
+	})
+	if done.placement != request.Placement {
+		return inventory{}, errUnconfirmed
+	}
+
+	lacking, surveyed, err := s.surveyor.unsurveyed(request.Placement)
+	if err != nil {
+		return inventory{}, err
+	}
+
+	arriving := slices.DeleteFunc(lacking.arriving, func(b model.Blob) bool { return b.Since > request.Index })
+	_ = wait.Retry(settling, settlePause, func() bool {
+		arriving = slices.DeleteFunc(arriving, s.keepsFile)
+		return len(arriving) == 0
+	})
+
+	late, err := s.survey(ctx, request.Nodes, lacking.overdue, false)
+	if err != nil {
+		return inventory{}, err
+	}
+
+	recent, err := s.survey(ctx, request.Nodes, arriving, true)
+	return inventory{Index: done.index, Groups: slices.Concat(surveyed, late, recent)}, err
+}
+
+// CheckCaughtUp returns an error that says what is left until this node has the blobs that it should hold. New uploads
+// don't count, and neither do blobs that the node has failed to fetch, for example because another node is down.
+func (s *Sync) CheckCaughtUp() error {
+	done := s.comparer.progress()
+	if done.placement != s.layout().Fingerprint() {
+		return errUnconfirmed
+	}
+
+	if left := s.missing.untried(); left > 0 {
+		return fmt.Errorf("this node has yet to fetch %s", english.Plural(left, "blob", ""))
+	}
+
+	return nil
+}
