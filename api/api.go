@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -56,8 +57,8 @@ type Config struct {
 	Version string
 	// Ready returns an error unless this node can serve pulls. If push is true, it must be able to serve pushes too.
 	Ready func(push bool) error
-	// CaughtUp reports whether this node has caught up with a leader since its start.
-	CaughtUp  func() bool
+	// CaughtUp returns an error that says what this node is still waiting for after its start, or nil.
+	CaughtUp  func() error
 	AccessLog *slog.Logger // may be nil
 }
 
@@ -73,6 +74,7 @@ type API struct {
 	hints    rate.Sometimes // limits how often the log suggests trusted-proxies
 	ui       *ui.UI         // nil without a web UI
 	started  time.Time
+	caughtUp atomic.Bool // Config.CaughtUp has returned nil
 }
 
 // New checks cfg and returns an API.

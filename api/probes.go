@@ -30,9 +30,24 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
 
-// restartWait is how long /readyz?for=restart waits for a leader. Without the limit, a node that starts without a
-// majority would never get clients, although it can serve pulls.
+// restartWait is how long /readyz?for=restart waits for this node to catch up. Without the limit, a node that starts
+// without a majority would never get clients, although it can serve pulls.
 const restartWait = time.Minute
+
+// checkRestart returns an error until this node has caught up, or restartWait has passed. From then on it always
+// succeeds: load balancers use the probe too, and another node's failure must not take this one out of service.
+func (a *API) checkRestart() error {
+	if a.caughtUp.Load() || time.Since(a.started) >= restartWait {
+		return nil
+	}
+
+	if err := a.cfg.CaughtUp(); err != nil {
+		return err
+	}
+
+	a.caughtUp.Store(true)
+	return nil
+}
 
 // readyz answers whether this node can serve pulls, or with ?for=push also pushes. With ?for=restart it answers whether
 // a rollout may stop the next node.
@@ -42,9 +57,7 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	case "", "push":
 		err = a.cfg.Ready(purpose == "push")
 	case "restart":
-		if !a.cfg.CaughtUp() && time.Since(a.started) < restartWait {
-			err = errors.New("this node has not caught up with a leader yet")
-		}
+		err = a.checkRestart()
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported, "unknown value of for; use push, restart, or none")
 	}

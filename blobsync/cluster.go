@@ -157,6 +157,14 @@ func (c *cluster) askHave(ctx context.Context, id model.NodeID, blobs []model.Bl
 	return c.askList(ctx, id, "has", blobs)
 }
 
+// askReads returns those of the blobs that a node can read from its disk, also if they are only cached.
+func (c *cluster) askReads(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
+	if id == c.peers.ID() {
+		return c.readable(blobs), nil
+	}
+	return c.askList(ctx, id, "reads", blobs)
+}
+
 // have returns those of the blobs that are on this disk, and synced.
 func (c *cluster) have(blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })

@@ -528,7 +528,7 @@ func TestQueueOrder(t *testing.T) {
 			cluster: x.cluster, fetches: x.fetches, added: make(chan struct{}, 1), all: make(map[digest.Digest]*pending),
 		}
 		for _, n := range []int64{30, 10, 20, 10} {
-			m.add(model.Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n})
+			m.add(model.Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n}, overdue())
 		}
 		var first *pending
 		for _, n := range []int64{10, 20, 30} {

@@ -158,9 +158,13 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 		done = m.dropLost(ctx, p, current)
 	}
 	displaced := disk.IsRefused(err) && m.displace(ctx, current)
+	arrived := err == nil && m.keepsFile(current) // not under the lock, since it may find damage and call add
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if done || err == nil && m.keepsFile(current) { // it may have been found damaged already
+
+	_, absent := m.store.Stat(current.Digest) // damage may have been found a moment ago
+	if done || (arrived && absent == nil) {
 		delete(m.all, p.blob.Digest)
 		return true
 	}

@@ -58,7 +58,6 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 		s.store.Cache.Use(b.Digest)
 		return f, nil
 	}
-	s.refetchDamaged(b.Digest, err)
 	if !errors.Is(err, store.ErrUnknown) && !isDamaged(err) {
 		s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
 		r := s.remoteReader(ctx, b)
@@ -142,7 +141,6 @@ func (r *Reader) part(n int64) (io.Reader, int64, error) {
 			r.at += m
 			return part, m, nil
 		}
-		r.s.refetchDamaged(r.blob.Digest, err)
 		if r.reopens == 0 || !errors.Is(err, errReopen) && !isDamaged(err) {
 			return nil, 0, err
 		}

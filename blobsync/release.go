@@ -99,14 +99,14 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 }
 
 // release moves the copies that aren't needed to the cache. It asks twice, so that other nodes can rely on the needed
-// copies all the time.
+// copies all the time. The first time, a node that would be left with the last replica verifies it.
 func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
-	unneeded := s.unneeded(ctx, blobs)
+	unneeded := s.unneeded(ctx, blobs, true)
 	for _, b := range unneeded {
 		s.releasing.Store(b.Digest, true)
 	}
 	defer s.releasing.Clear()
-	for _, b := range s.unneeded(ctx, unneeded) {
+	for _, b := range s.unneeded(ctx, unneeded, false) {
 		if err := s.store.Cache.Add(b.Digest, b.Size); err != nil {
 			s.cfg.Logger.Warn("can't move a blob to the cache", "digest", b.Digest, "err", err)
 			continue
@@ -120,7 +120,7 @@ func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
 
 // unneeded returns the blobs that have all their replicas on better nodes than this one. It asks the holders first, and
 // the other nodes only about the rest.
-func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob) []model.Blob {
+func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob, verify bool) []model.Blob {
 	self, layout := s.peers.ID(), s.layout()
 	if n := layout.Node(self); n.ID == "" || n.Draining && !layout.IsCache(self) {
 		return nil // the state can't be read, or this node will soon hold the blobs again
@@ -150,6 +150,17 @@ func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob) []model
 		}
 		s.collectKeeps(ctx, layout, questions, copies)
 	}
+
+	if verify && layout.Replicas() == 1 {
+		blobs = slices.DeleteFunc(blobs, needed)
+		for _, b := range blobs { // all other nodes that have the blob will release it too
+			copies[b.Digest] = layout.Targets(b.Digest, func(n model.Node) bool {
+				return slices.Contains(copies[b.Digest], n.ID)
+			})
+		}
+		s.dropDamagedLastReplicas(ctx, blobs, copies)
+	}
+
 	return slices.DeleteFunc(blobs, needed)
 }
 

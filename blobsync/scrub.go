@@ -97,7 +97,6 @@ func (c *scrubber) next(ctx context.Context) {
 		c.files.Add(1)
 		if isDamaged(err) {
 			c.damaged.Add(1)
-			c.s.refetchDamaged(d, err)
 			err = nil
 		}
 		if err != nil {
@@ -146,12 +145,10 @@ func isDamaged(err error) bool {
 	return damaged
 }
 
-// refetchDamaged downloads a blob again if err says that its file was damaged.
-func (s *Sync) refetchDamaged(d digest.Digest, err error) {
-	if !isDamaged(err) {
-		return
-	}
-	if b, err := s.index.Blob(d); err == nil {
-		s.compareOne(s.layout(), b, overdue())
+// refetchDamaged notes a blob as missing after its file has gone to quarantine, if this node should hold it.
+func (s *Sync) refetchDamaged(d digest.Digest) {
+	b, err := s.index.Blob(d)
+	if err == nil && s.layout().Holds(s.peers.ID(), d) {
+		s.missing.add(b, overdue())
 	}
 }

@@ -26,7 +26,7 @@ func (s *Sync) Handler() http.Handler {
 	h := server{s}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
-	mux.HandleFunc("POST /blobs/has", serveList(s.have))
+	mux.HandleFunc("POST /blobs/has", h.serveHas)
 	mux.HandleFunc("POST /blobs/reads", serveList(s.readable))
 	mux.HandleFunc("POST /blobs/sends", serveList(s.fetches.sendable))
 	mux.HandleFunc("POST /blobs/lacks", func(w http.ResponseWriter, r *http.Request) {
@@ -101,7 +101,6 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	}
 	src := &Reader{s: s.Sync, ctx: r.Context(), blob: model.Blob{Digest: d}}
 	f, err := s.store.Open(d)
-	s.refetchDamaged(d, err)
 	if err == nil {
 		s.store.Cache.Use(d)
 		src.blob.Size, src.from = f.Size(), f

@@ -195,6 +195,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
 	s.comparer = &comparer{Sync: s}
 	s.surveyor = &surveyor{Sync: s, wanted: make(chan struct{}, 1)}
+	st.Quarantined = s.refetchDamaged
 	s.followUploads()
 	return s, nil
 }

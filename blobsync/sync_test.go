@@ -15,6 +15,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync/placement"
 	"pier/internal/model"
 	"pier/test/bubble"
 	"pier/test/wait"
@@ -181,7 +182,22 @@ func TestNewNodeGetsOldBlobs(t *testing.T) {
 	})
 }
 
-func TestOnlyOn(t *testing.T) {
+// strandedWithout returns the blobs that have too few replicas without one node.
+func (x *testNode) strandedWithout(id model.NodeID, successor *placement.Layout) placement.Stranded {
+	t := x.cluster.t
+	departing := []model.NodeID{id}
+
+	stranded, err := x.Stranded(t.Context(), placement.Departure{
+		Departing: departing, Remaining: without(x.layout().Storing(), departing), Successor: successor,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return stranded
+}
+
+func TestStranded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		shared := g.nodes[0].push(payload(10, "s"))
@@ -193,34 +209,32 @@ func TestOnlyOn(t *testing.T) {
 			g.nodes[1].arrives(alone)
 		}
 		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
-		found, total, err := g.nodes[1].OnlyOn(context.Background(), "n2", 10)
-		if err != nil || total != 0 || len(found) != 0 {
-			t.Errorf("n2 alone holds %v (%d), %v", found, total, err)
+		if got := g.nodes[1].strandedWithout("n2", nil); got.Blobs != 0 {
+			t.Errorf("n2 alone holds %+v", got)
 		}
 		g.nodes[1].down.Store(true)
-		if _, total, err := g.nodes[0].OnlyOn(context.Background(), "n1", 10); err != nil || total != 2 {
-			t.Errorf("with n2 down n1 alone holds %d, %v", total, err)
+		if got := g.nodes[0].strandedWithout("n1", nil); got.Blobs != 2 {
+			t.Errorf("with n2 down n1 alone holds %+v", got)
 		}
 	})
 }
 
 // A dead node can be removed although it took layers of an interrupted push with it, but not with layers of an image.
-func TestOnlyOnADeadNode(t *testing.T) {
+func TestStrandedOnADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.nodes[1].down.Store(true)
 		image := g.link(model.Blob{Digest: digest.FromString("of an image"), Size: 1})
 		g.link(model.Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
 		g.needed = []digest.Digest{image.Digest}
-		found, total, err := g.nodes[0].OnlyOn(t.Context(), "n2", 10)
-		if err != nil || total != 1 || !slices.Equal(found, g.needed) {
-			t.Errorf("the dead node alone has %v (%d), %v", found, total, err)
+		if got := g.nodes[0].strandedWithout("n2", nil); !slices.Equal(got.Examples, g.needed) {
+			t.Errorf("the dead node alone has %+v", got)
 		}
 	})
 }
 
 // A node that leaves must not take one of two copies with it: the other one could be lost before it is copied.
-func TestShortWithoutSelf(t *testing.T) {
+func TestStrandedByLeaving(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		data := payload(10, "b")
@@ -228,18 +242,19 @@ func TestShortWithoutSelf(t *testing.T) {
 		leaver := g.named(holders[0])
 		b := leaver.push(data)
 		g.named(holders[1]).arrives(b)
-		_, only, err := leaver.OnlyOn(t.Context(), leaver.id, 1)
-		short, shortErr := leaver.ShortWithoutSelf(t.Context())
-		if only != 0 || short != 1 || err != nil || shortErr != nil {
-			t.Errorf("a blob has one other copy: %d have none, %d too few; %v, %v", only, short, err, shortErr)
+		successor := leaver.layoutOf(slices.DeleteFunc(leaver.Nodes(), func(n model.Node) bool { return n.ID == leaver.id }))
+		only := leaver.strandedWithout(leaver.id, nil).Blobs
+		short := leaver.strandedWithout(leaver.id, successor).Blobs
+		if only != 0 || short != 1 {
+			t.Errorf("a blob has one other copy: %d have none, %d too few", only, short)
 		}
 		for _, x := range g.nodes {
 			x.marks.Store(&map[model.NodeID]model.Node{leaver.id: {Draining: true}})
 		}
-		err = leaver.Ensure(t.Context(), []model.Blob{b})
+		err := leaver.Ensure(t.Context(), []model.Blob{b})
 		g.link(model.Blob{Digest: digest.FromString("on its way between others"), Size: 1})
-		if short, shortErr = leaver.ShortWithoutSelf(t.Context()); short != 0 || err != nil || shortErr != nil {
-			t.Errorf("with two other copies, %d have too few; %v, %v", short, err, shortErr)
+		if got := leaver.strandedWithout(leaver.id, successor); got.Blobs != 0 || err != nil {
+			t.Errorf("with two other copies, %+v have too few; %v", got, err)
 		}
 	})
 }
@@ -331,21 +346,6 @@ func TestPushWithAFullHolder(t *testing.T) {
 			t.Fatalf("with one of two holders full: %v", err)
 		}
 		g.nodes[1].arrives(push(2000))
-	})
-}
-
-// Two nodes that are drained at the same time don't count on each other's copies.
-func TestOnlyOnDrainingNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 3, Config{Replication: replication(1, 0)}, 0)
-		g.nodes[2].down.Store(true)
-		for _, x := range g.nodes[:2] {
-			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}})
-			x.push(payload(10, "d"))
-		}
-		if _, total, err := g.nodes[0].OnlyOn(t.Context(), "n1", 10); err != nil || total == 0 {
-			t.Errorf("n1 can stop though only n2 has its blob: %d, %v", total, err)
-		}
 	})
 }
 

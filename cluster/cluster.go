@@ -52,7 +52,9 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	}
 	c.reader = newReader(n)
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
-	c.membership = &membership{node: n, reads: c.reader, copies: copies, left: make(chan struct{})}
+	c.membership = &membership{
+		node: n, reads: c.reader, copies: copies, left: make(chan struct{}), turn: make(chan struct{}, 1),
+	}
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
 	if err := c.bootstrap.checkSettings(); err != nil {
 		n.Close()

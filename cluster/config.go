@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/blobsync/placement"
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
@@ -70,16 +68,13 @@ type Metadata interface {
 	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
 }
 
-// CopyChecker finds blobs that would be lost with a node.
+// CopyChecker finds out which nodes have replicas of the blobs.
 type CopyChecker interface {
 	// Census finds out where the blobs differ from a layout, without visiting all of them. backlogs has an entry for each
 	// node that answers.
 	Census(ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog) placement.Census
-	// OnlyOn returns at most limit of the blobs that only the node id holds, and the total number of such blobs.
-	OnlyOn(ctx context.Context, id model.NodeID, limit int) (digests []digest.Digest, total int, err error)
-	// ShortWithoutSelf counts the blobs that would have fewer copies than a push needs if this node left. It returns
-	// model.ErrDrained if the other nodes won't make enough copies.
-	ShortWithoutSelf(ctx context.Context) (int, error)
+	// Stranded visits all blobs, and finds those that a departure would leave with too few replicas.
+	Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error)
 	// SetLeaving makes pushes and other nodes ignore this node's copies, or rely on them again.
 	SetLeaving(leaving bool)
 }

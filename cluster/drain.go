@@ -4,57 +4,192 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 
 	"pier/internal/model"
 	"pier/internal/wait"
 )
 
-// Drain prepares a node for a stop: it gives up leadership, and others copy the blobs that only it has. It still votes.
-// Until Undrain, it gets new blobs only if too few other nodes can take them. Drain returns ErrNodeUnknown if the node
-// isn't a member, and ErrCantLead if it leads and no other node can.
-func (m *membership) Drain(ctx context.Context, id model.NodeID) error {
-	if err := m.markDraining(ctx, id, true); err != nil {
-		return err
-	}
-	if leader, ok := m.raft.Leader(); ok && leader == id {
-		if err := m.Transfer(ctx, ""); err != nil {
-			return err
+// forcedIdleTime is how long a forced departure goes on waiting for replicas while no node is fetching any.
+const forcedIdleTime = 5 * time.Second
+
+// Drain prepares a node for a stop: it gives up leadership, and other nodes copy the blobs that only it has. It still
+// votes. Until Undrain, it gets new blobs only if too few other nodes can take them, and every other departure has to be
+// safe without it.
+//
+// Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
+// node, and ErrCantLead if the node leads and no other node can. It returns ErrNodeUnknown if the node isn't a member.
+// After any error the node is drained only if it was before.
+func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) error {
+	d := departure{Nodes: []model.NodeID{id}, Force: force}
+
+	return m.withReservation(ctx, d, func() error {
+		if leader, ok := m.raft.Leader(); ok && leader == id {
+			m.waits.set(id, "another node to take over the leadership")
+			if err := m.Transfer(ctx, ""); err != nil && !force {
+				return err
+			}
 		}
-	}
-	return m.waitCopied(ctx, id, func(ctx context.Context) (int, error) {
-		_, total, err := m.copies.OnlyOn(ctx, id, 1)
-		return total, err
+
+		return m.awaitVerifiedReplicas(ctx, d, replicaCheck{})
 	})
 }
 
-// waitCopied waits until other nodes have copied enough blobs of node id. count returns how many they must still copy,
-// or model.ErrDrained if they won't.
-func (m *membership) waitCopied(ctx context.Context, id model.NodeID, count func(context.Context) (int, error)) error {
-	logged := -1
-	for {
-		total, err := count(ctx)
-		if err == nil && total == 0 || errors.Is(err, model.ErrDrained) {
+// Undrain lets the cluster place new blobs on a drained node again. It returns ErrNodeUnknown if the node isn't a
+// member.
+func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
+	if _, ok := m.raft.Server(id); !ok {
+		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
+	}
+
+	return m.records.Mark(ctx, id, m.recordOf(id).Away, false)
+}
+
+// withReservation marks the one node of a departure as drained if the cluster can do without it, and then calls do. If
+// do fails, the mark is taken back.
+//
+// The leader grants one reservation at a time, so of two operators who act at once, the second is refused. Safety
+// doesn't depend on that, since leaders change: do assesses the departure again, and then sees every earlier mark.
+func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
+	id := d.Nodes[0]
+	m.waits.set(id, "the leader to check that the cluster can do without it")
+	defer m.waits.clear(id)
+
+	if err := m.reads.ReadIndex(ctx); err != nil {
+		return err
+	}
+	wasDrained := m.recordOf(id).Draining
+
+	err := m.retry(ctx, func() error {
+		if leader, _ := m.raft.Leader(); m.recordOf(leader).IsLegacy() {
+			return m.reserveHere(ctx, d)
+		}
+		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
+	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown)
+	if IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) {
+		return err
+	}
+
+	if err == nil {
+		err = do()
+	}
+	if err == nil || wasDrained {
+		return err
+	}
+
+	if failed := m.records.Mark(context.WithoutCancel(ctx), id, m.recordOf(id).Away, false); failed != nil {
+		return fmt.Errorf("%w; the node may still be drained, which `pier cluster undrain` ends", err)
+	}
+
+	return err
+}
+
+// reserveHere marks the node of a departure as drained if pushes would work without it.
+func (m *membership) reserveHere(ctx context.Context, d departure) error {
+	return m.inTurn(ctx, func() error {
+		result, err := m.assess(ctx, d, replicaCheck{skip: true})
+		if err != nil {
 			return err
 		}
-		if total != logged {
-			logged = total
-			m.cfg.Logger.Info("waiting until others have copied a node's blobs", "peer", id, "blobs", total, "err", err)
+
+		if result.pushes != nil && !d.Force {
+			return result.pushes
 		}
+
+		id := d.Nodes[0]
+		return m.records.Mark(ctx, id, m.recordOf(id).Away, true)
+	})
+}
+
+// awaitVerifiedReplicas is awaitReplicas followed by a verification of the last replicas. Verifying reads whole blobs,
+// so it isn't part of each round of the wait.
+func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, check replicaCheck) error {
+	verifying := check
+	verifying.verify = true
+
+	for round := 0; ; round++ {
+		if err := m.awaitReplicas(ctx, d, check); err != nil {
+			return err
+		}
+
+		if d.Force && round > 0 {
+			return nil
+		}
+
+		m.waits.set(d.Nodes[0], "other nodes to verify the blobs of which they will have the last replica")
+		result, err := m.reassess(ctx, d, verifying)
+		if err != nil || result.stranded.Blobs == 0 {
+			return err
+		}
+
 		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
 	}
 }
 
-// Undrain lets the cluster place new blobs on a drained node again. It returns ErrNodeUnknown if the node isn't a
-// member.
-func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
-	return m.markDraining(ctx, id, false)
+// awaitReplicas waits until the other nodes have enough replicas of a reserved node's blobs. A forced departure waits
+// only as long as other nodes are fetching blobs.
+func (m *membership) awaitReplicas(ctx context.Context, d departure, check replicaCheck) error {
+	id := d.Nodes[0]
+	m.waits.set(id, "other nodes to list their replicas of its blobs")
+
+	for lastFetch := time.Now(); ; {
+		began := time.Now()
+		result, err := m.reassess(ctx, d, check)
+		if err != nil || result.stranded.Blobs == 0 {
+			return err
+		}
+
+		if slices.ContainsFunc(result.status.Nodes, NodeStatus.isFetching) {
+			lastFetch = time.Now()
+		}
+		if d.Force && began.Sub(lastFetch) > forcedIdleTime {
+			m.cfg.Logger.Warn("going on by force although blobs have too few replicas on other nodes",
+				"peer", id, "blobs", result.stranded.Blobs, "examples", result.stranded.Examples)
+			return nil
+		}
+
+		copying := fmt.Sprintf("other nodes to copy %s (%s)",
+			english.Plural(result.stranded.Blobs, "blob", ""), humanize.IBytes(uint64(result.stranded.Bytes)))
+		waitingFor := strings.Join(append([]string{copying}, result.status.obstacles(d)...), "; ")
+		if m.waits.set(id, waitingFor) {
+			m.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
+		}
+
+		if err := wait.Sleep(ctx, max(formPause, time.Since(began))); err != nil {
+			return err
+		}
+	}
 }
 
-func (m *membership) markDraining(ctx context.Context, id model.NodeID, draining bool) error {
-	if _, ok := m.raft.Server(id); !ok {
-		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
+// isFetching reports whether a node lacks blobs and is able to store them.
+func (n NodeStatus) isFetching() bool { return n.BlobsMissing > 0 && n.obstacle() == "" }
+
+// reassess is assess for a departure that has its reservation. It fails if the reservation is gone, or if pushes would
+// no longer work, for example because another node has died since.
+func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
+	var result assessment
+	err := m.retry(ctx, func() (err error) { // an election must not end a long wait
+		result, err = m.assess(ctx, d, check)
+		return err
+	}, ErrNodeUnknown, ErrNotMember)
+	if err != nil {
+		return result, err
 	}
-	return m.records.Mark(ctx, id, false, draining)
+
+	if record := m.recordOf(d.Nodes[0]); record.ID != "" && !record.Draining {
+		return result, ErrUndrained
+	}
+
+	if d.Force {
+		return result, nil
+	}
+
+	return result, result.pushes
 }

@@ -41,14 +41,18 @@ var (
 	ErrLeft = errors.New(
 		"this node has left its cluster, was removed, or found another cluster after a recovery or restore; " +
 			"to use it again, " + StartAnew)
-	ErrWouldLoseQuorum = errors.New("without this node the cluster would have no quorum")
-	ErrLastCopy        = errors.New("some of the node's blobs are on no other node; " +
-		"keep the node running until they are copied, or use --force and lose them")
-	ErrCantLead     = errors.New("can't transfer leadership")
-	ErrNodeUnknown  = errors.New("no such node")
-	ErrTokenInvalid = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
-	ErrTokenExpired = errors.New("the invite has expired; make a new one with `pier cluster invite`")
-	ErrOwnInvite    = errors.New("the invite names this node's own address; run `pier cluster join` on the new node; " +
+	// ErrWouldLoseQuorum, ErrWouldStopPushes and ErrLastCopy are the reasons for which an action is unsafe.
+	ErrWouldLoseQuorum = errors.New("the cluster would have no quorum")
+	ErrWouldStopPushes = errors.New("pushes would fail")
+	ErrLastCopy        = errors.New("some blobs would have no replica left")
+	ErrLastVoter       = errors.New("no other node votes, so the cluster can't exist without this one; add a node first")
+	ErrUndrained       = errors.New("the node was undrained in the meantime; run the command again")
+	ErrBadSetting      = errors.New("the setting can't be applied")
+	ErrCantLead        = errors.New("can't transfer leadership")
+	ErrNodeUnknown     = errors.New("no such node")
+	ErrTokenInvalid    = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
+	ErrTokenExpired    = errors.New("the invite has expired; make a new one with `pier cluster invite`")
+	ErrOwnInvite       = errors.New("the invite names this node's own address; run `pier cluster join` on the new node; " +
 		"if this is the new node, restart the other one with --cluster-listen and --cluster-advertise, and make a new invite")
 	ErrTokenUsed = errors.New(
 		"the invite is unknown or was used, revoked, or ended with its maker's login; make a new one with `pier cluster invite`")
@@ -100,4 +104,9 @@ func AsUnavailable(err error) error {
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 	return err
+}
+
+// IsUnsafe reports whether err refuses an action that would make pushes or pulls fail.
+func IsUnsafe(err error) bool {
+	return errors.Is(err, ErrWouldLoseQuorum) || errors.Is(err, ErrWouldStopPushes) || errors.Is(err, ErrLastCopy)
 }

@@ -15,6 +15,8 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[joinReply](t, "message-invite-reply")
 	golden.JSON[hello](t, "message-hello")
 	golden.JSON[memberInfo](t, "message-join")
+	golden.JSON[departure](t, "message-reserve")
+	golden.JSON[replicationRequest](t, "message-replication")
 	golden.JSON[removeRequest](t, "message-remove")
 	golden.JSON[bootHistory](t, "message-boot-request")
 	golden.JSON[bootReply](t, "message-boot-reply")

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -105,3 +106,30 @@ func (n *node) DiskFailure() error { return n.cfg.Disk.Failure() }
 
 // Alone reports whether this node has reached no majority for longer than an election takes.
 func (n *node) Alone() bool { return n.raft.Leaderless() > max(3*n.cfg.RaftTimeout, 2*time.Second) }
+
+// CheckRejoined returns an error that says what this node is still waiting for after its start: to catch up with the
+// leader and, if it is to be a voter, to vote. It asks no other node.
+func (n *node) CheckRejoined() error {
+	if !n.IsReady() {
+		return errors.New("this node has not caught up with a leader yet")
+	}
+
+	if n.hasPredecessor() {
+		return errors.New("the leader has not yet retired the member that this node replaces")
+	}
+
+	members := n.expectedHealth()
+	if !votersAfterPromotions(members, n.cfg.MaxVoters)[n.id] {
+		return nil
+	}
+
+	if !slices.ContainsFunc(members, func(m memberHealth) bool { return m.self && m.voter }) {
+		return errors.New("the leader has not made this node a voter yet")
+	}
+
+	if reason := n.NotVoting(); reason != "" {
+		return errors.New("this node does not vote yet: " + reason)
+	}
+
+	return nil
+}

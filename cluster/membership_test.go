@@ -273,7 +273,7 @@ func TestMembershipChangesNeedAMajority(t *testing.T) {
 		_, _, invited := last.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		for what, err := range map[string]error{
 			"invite": invited, "remove": last.cluster.Remove(ctx, gone, false), "by force": last.cluster.Remove(ctx, gone, true),
-			"leave": last.cluster.Leave(ctx, func() {}),
+			"leave": last.cluster.Leave(ctx, false, func() {}),
 		} {
 			if !errors.Is(err, ErrNoQuorum) {
 				t.Errorf("%s: %v", what, err)

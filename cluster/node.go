@@ -40,6 +40,7 @@ type node struct {
 	ready     chan struct{} // closed when this node is a member, has caught up once, and its boot is recorded
 	leaving   atomic.Bool
 	upgraded  bool // at this start, the state knew a member with version 0.1.0, which may be this node
+	waits     waits
 	log       onceLogger
 }
 
@@ -171,6 +172,18 @@ func (n *node) Nodes() []model.Node {
 		nodes[i].Votes = s.Suffrage == raft.Voter
 	}
 	return nodes
+}
+
+// recordOf returns what the state has recorded about a node, or the zero value.
+func (n *node) recordOf(id model.NodeID) model.Node {
+	records, _ := n.records.Nodes() // a state that can't be read stops the node
+	for _, record := range records {
+		if record.ID == id {
+			return record
+		}
+	}
+
+	return model.Node{}
 }
 
 // IsUp reports whether a node is a member that gossip has not declared dead.

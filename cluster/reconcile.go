@@ -70,8 +70,9 @@ func (r *reconciler) step(ctx context.Context) {
 	case "retire":
 		err = r.members.removeServer(ctx, next.id, configuration)
 	case "away", "back":
-		i := slices.IndexFunc(members, func(m memberHealth) bool { return m.id == next.id })
-		err = r.records.Mark(ctx, next.id, next.kind == "away", members[i].draining)
+		err = r.members.inTurn(ctx, func() error { // the mark must not overwrite a new reservation
+			return r.records.Mark(ctx, next.id, next.kind == "away", r.recordOf(next.id).Draining)
+		})
 	}
 	r.logAction(next.kind, next.id, err)
 }

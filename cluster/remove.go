@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -20,16 +18,53 @@ type removeRequest struct {
 	Force bool
 }
 
-// Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum (ErrWouldLoseQuorum)
-// or the last copy of a blob (ErrLastCopy). It never removes the last voter. It returns ErrNodeUnknown if the node
-// isn't a member, and ErrNoQuorum or a *model.UnavailableError if the cluster can't decide now.
+// Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum
+// (ErrWouldLoseQuorum), stops pushes (ErrWouldStopPushes) or loses the last replica of a blob (ErrLastCopy). It never
+// removes the last voter (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a
+// *model.UnavailableError if the cluster can't decide now.
 func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
 	if _, ok := m.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 	}
-	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(v model.NodeID) bool { return v != id }) {
-		return fmt.Errorf("%w: no other node votes", ErrWouldLoseQuorum) // force can't change that
+
+	if err := m.checkOtherVoter(id); err != nil {
+		return err
 	}
+
+	d := departure{Nodes: []model.NodeID{id}, Permanent: true, Force: force}
+	return m.withReservation(ctx, d, func() error {
+		if force {
+			return m.requestRemoval(ctx, id, true)
+		}
+
+		// The leader checks the replicas in any case. Verifying them first helps only while the node can repair them.
+		m.waits.set(id, "other nodes to verify the blobs of which they will have the last replica")
+		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.answers(id)})
+		if err != nil {
+			return err
+		}
+
+		if err := result.status.explain(result.pulls(), d); err != nil {
+			return err
+		}
+
+		return m.requestRemoval(ctx, id, false)
+	})
+}
+
+// checkOtherVoter returns ErrLastVoter unless another node than id votes.
+func (m *membership) checkOtherVoter(id model.NodeID) error {
+	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(voter model.NodeID) bool { return voter != id }) {
+		return ErrLastVoter
+	}
+
+	return nil
+}
+
+// requestRemoval asks the leader to remove a node.
+func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force bool) error {
+	m.waits.set(id, "the leader to check the replicas of all blobs and remove it")
+
 	return m.retry(ctx, func() error {
 		err := m.reads.ReadIndex(ctx)
 		if err == nil {
@@ -39,7 +74,7 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 			return nil // it worked, and only the answer was lost
 		}
 		return err
-	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrLastCopy)
+	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrLastCopy)
 }
 
 // removeHere removes a node. It runs on the leader. Two removals may each be safe alone, but not together. So each
@@ -96,38 +131,13 @@ func (m *membership) formerMembers() []model.NodeID {
 	return out
 }
 
-// checkRemoval returns an error if the remaining nodes would have no quorum, or would lack a blob.
+// checkRemoval returns an error if pushes or pulls would fail after a node's removal.
 func (m *membership) checkRemoval(ctx context.Context, id model.NodeID) error {
-	if err := m.checkQuorumWithout(ctx, id); err != nil {
+	d := departure{Nodes: []model.NodeID{id}, Permanent: true}
+	result, err := m.assess(ctx, d, replicaCheck{})
+	if err != nil {
 		return err
 	}
-	digests, total, err := m.copies.OnlyOn(ctx, id, 10)
-	if err != nil {
-		return fmt.Errorf("look for blobs that only the removed node holds: %w", err)
-	}
-	if total > 0 {
-		return fmt.Errorf("%w: %d, such as %v", ErrLastCopy, total, digests)
-	}
-	return nil
-}
 
-func (m *membership) checkQuorumWithout(ctx context.Context, id model.NodeID) error {
-	rest := slices.DeleteFunc(votersOf(m.raft.Servers()), func(v model.NodeID) bool { return v == id })
-	if live := m.countLive(ctx, rest); live < len(rest)/2+1 {
-		return fmt.Errorf("%w: %d of the %d remaining voters are alive", ErrWouldLoseQuorum, live, len(rest))
-	}
-	return nil
-}
-
-// countLive calls the nodes themselves, since gossip takes seconds to notice a dead one.
-func (m *membership) countLive(ctx context.Context, ids []model.NodeID) int {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	var live atomic.Int64
-	parallel(ids, func(_ int, id model.NodeID) {
-		if _, err := m.report(ctx, id); err == nil {
-			live.Add(1)
-		}
-	})
-	return int(live.Load())
+	return cmp.Or(result.pushes, result.status.explain(result.pulls(), d))
 }

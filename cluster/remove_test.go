@@ -107,7 +107,7 @@ func TestRemoveRefuses(t *testing.T) {
 		h.copies.mu.Lock()
 		h.copies.only[id] = []digest.Digest{"sha256:1"}
 		h.copies.mu.Unlock()
-		if err := victim.cluster.Leave(ctx, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
+		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
 			t.Fatalf("a node leaves, and a majority would be lost: %v", err)
 		}
 		h.copies.mu.Lock()
@@ -194,7 +194,7 @@ func TestLeaveUnderLoad(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		h.copies.late = 2
-		if err := goes.cluster.Leave(ctx, func() {}); err != nil {
+		if err := goes.cluster.Leave(ctx, false, func() {}); err != nil {
 			t.Fatal(err)
 		}
 		stop()

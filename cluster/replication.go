@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -26,6 +27,76 @@ func (n *node) Replication() model.Replication {
 func (n *node) ReplicationDecided() bool {
 	_, decided := n.records.Replication()
 	return decided
+}
+
+// replicationRequest asks the leader to change the replication settings.
+type replicationRequest struct {
+	Options model.ReplicationOptions
+	Force   bool
+}
+
+// SetReplication changes the given replication settings for the whole cluster, and returns all of them. The nodes then
+// copy or release blobs in the background.
+//
+// It returns ErrBadSetting if the values contradict each other, and a *model.UnavailableError during an upgrade from
+// version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for the values, and
+// ErrWouldStopPushes if too few of the nodes work.
+func (m *membership) SetReplication(
+	ctx context.Context, options model.ReplicationOptions, force bool,
+) (model.Replication, error) {
+	if err := m.reads.ReadIndex(ctx); err != nil {
+		return model.Replication{}, err
+	}
+
+	for _, member := range m.Members() {
+		if member.IsLegacy() { // it may be the leader, which wouldn't understand the request
+			return model.Replication{}, model.NeedsUpgrade(member.label())
+		}
+	}
+
+	request := replicationRequest{Options: options, Force: force}
+	err := m.retry(ctx, func() error {
+		if err := atLeader(ctx, m.node, "replication", request, m.setReplicationHere); err != nil {
+			return err
+		}
+		return m.reads.ReadIndex(ctx)
+	}, ErrBadSetting, ErrWouldStopPushes)
+
+	return m.Replication(), err
+}
+
+// setReplicationHere changes the settings. It runs on the leader.
+func (m *membership) setReplicationHere(ctx context.Context, request replicationRequest) error {
+	return m.inTurn(ctx, func() error {
+		if err := m.reads.ReadIndex(ctx); err != nil {
+			return err
+		}
+
+		settings := m.Replication().With(request.Options)
+		if err := settings.Check(); err != nil {
+			return fmt.Errorf("%w: %w", ErrBadSetting, err)
+		}
+
+		if !request.Force {
+			if err := m.askMembers(ctx).checkReplication(request.Options); err != nil {
+				return err
+			}
+		}
+
+		return m.records.SetReplication(ctx, settings)
+	})
+}
+
+// checkReplication returns an error if the cluster has too few nodes, or too few working nodes, for new settings.
+func (s Status) checkReplication(options model.ReplicationOptions) error {
+	needed := max(options.Replicas.Value, options.WriteQuorum.Value)
+	if available := s.now.layout.WithCapacity(); needed > available {
+		return fmt.Errorf("%w: it needs %d nodes with a capacity, and the cluster has %d; "+
+			"add nodes first, or use --force to store it for later", ErrBadSetting, needed, available)
+	}
+
+	after := newScenario(s.Nodes, s.Settings.With(options))
+	return s.explain(checkNoWorse(s.now, after), departure{})
 }
 
 // IgnoredFlag is a flag of this node that contradicts the cluster's setting.

@@ -28,7 +28,7 @@ const (
 var sharedErrors = []error{
 	nil, errNotLeader, errRemoved, ErrNotMember, ErrOutdatedDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
 	ErrNodeUnknown, rotation.ErrRotating, rotation.ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed,
-	ErrCopied,
+	ErrCopied, ErrWouldStopPushes, ErrBadSetting,
 }
 
 // remoteError is an error of another node.

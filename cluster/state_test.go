@@ -434,11 +434,16 @@ func (*fakeCopies) Census(context.Context, *placement.Layout, map[model.NodeID]m
 	return placement.Census{}
 }
 
-func (g *fakeCopies) OnlyOn(_ context.Context, id model.NodeID, limit int) ([]digest.Digest, int, error) {
+func (g *fakeCopies) Stranded(_ context.Context, departure placement.Departure) (placement.Stranded, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := g.only[id]
-	return all[:min(limit, len(all))], len(all), nil
+
+	if departure.Successor != nil {
+		return placement.Stranded{Blobs: len(g.only)}, nil
+	}
+
+	only := g.only[departure.Departing[0]]
+	return placement.Stranded{Blobs: len(only), Examples: only}, nil
 }
 
 func (g *fakeCopies) SetLeaving(leaving bool) {
@@ -451,10 +456,4 @@ func (g *fakeCopies) SetLeaving(leaving bool) {
 	} else if !leaving {
 		delete(g.only, "late")
 	}
-}
-
-func (g *fakeCopies) ShortWithoutSelf(context.Context) (int, error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.only), nil
 }

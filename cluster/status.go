@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -38,8 +39,12 @@ type NodeStatus struct {
 	Figures
 	Started   time.Time
 	NotVoting string // why a voter takes no part in elections
-	answers   bool
-	fit       bool // the member answers, is ready, and may vote
+	// WaitingFor says what a drain, leave or removal of this member is waiting for, on whichever node it runs.
+	WaitingFor string
+
+	waits   map[model.NodeID]string // see report.Waits
+	answers bool
+	fit     bool // the member answers, is ready, and may vote
 }
 
 // report is a node's answer about itself.
@@ -59,6 +64,9 @@ type report struct {
 	Leads         bool
 	LastIndex     uint64 // of its log
 	Traits        traits
+
+	// Waits says what the departures that run on the node are waiting for. It is only in the answer to "figures".
+	Waits map[model.NodeID]string `json:",omitempty"`
 }
 
 // caughtUp reports whether a member has nearly all committed entries.
@@ -106,6 +114,7 @@ func (n *node) reportWithFigures(ctx context.Context, id model.NodeID) (r report
 	}
 	r = n.ownReport()
 	r.Figures = n.cfg.Figures()
+	r.Waits = n.waits.all()
 	return r, nil
 }
 
@@ -166,6 +175,12 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	nodes := make([]NodeStatus, len(members))
 	parallel(members, func(i int, member Member) { nodes[i] = m.statusOf(ctx, member) })
 
+	for i := range nodes {
+		for _, other := range nodes {
+			nodes[i].WaitingFor = cmp.Or(nodes[i].WaitingFor, other.waits[nodes[i].ID])
+		}
+	}
+
 	status := Status{Name: m.cfg.Name, Term: m.Term(), Quorum: <-quorum, Nodes: nodes}
 	status.Leader, _ = m.Leader()
 	status.Settings = m.Replication()
@@ -203,6 +218,7 @@ func (n *node) statusOf(ctx context.Context, m Member) NodeStatus {
 		return s
 	}
 	s.State, s.answers, s.fit = gossip.Alive, true, r.Member
+	s.waits = r.Waits
 	if m.Role == "voter" {
 		s.NotVoting = r.NotVoting
 	}

@@ -167,14 +167,16 @@ func (v voterSet) nextToDemote() (memberHealth, bool) {
 	return memberHealth{}, false
 }
 
-// canSpare reports whether most of the other voters are alive, and one of those is eligible.
+// canSpare reports whether most of the other voters are alive and not drained, and one of those is eligible.
 func (v voterSet) canSpare(voter memberHealth) bool {
 	others, alive, successor := 0, 0, false
 	for _, m := range v.members {
 		if !m.voter || m.id == voter.id {
 			continue
 		}
-		if others++; m.alive {
+
+		others++
+		if m.alive && !m.draining {
 			alive, successor = alive+1, successor || m.eligible
 		}
 	}

@@ -168,7 +168,7 @@ func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 			t.Errorf("the first configuration was changed at index %d", index)
 		}
 		waitVoters(t, nodes[1])
-		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID()) == nil {
+		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID(), false) == nil {
 			t.Error("the only voter gave up leadership")
 		}
 		nodes[1].stop()

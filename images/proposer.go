@@ -103,8 +103,7 @@ func (p *Proposer) checkLevel(ctx context.Context, level int) error {
 	}
 	for _, m := range p.Cluster.Members() {
 		if !slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == m.ID && n.Level >= level }) {
-			const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
-			return &model.UnavailableError{Reason: fmt.Sprintf(text, cmp.Or(m.Name, string(m.ID)))}
+			return model.NeedsUpgrade(cmp.Or(m.Name, string(m.ID)))
 		}
 	}
 	return nil

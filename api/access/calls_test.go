@@ -130,6 +130,7 @@ var calls = map[string]string{
 	"POST /access/trust/test":      admins,
 
 	"GET /cluster/status":         monitors + backups,
+	"GET /cluster/ok-to-stop":     monitors + backups,
 	"POST /cluster/invite":        admins,
 	"GET /cluster/invites":        admins,
 	"POST /cluster/invite/revoke": admins,
@@ -137,6 +138,7 @@ var calls = map[string]string{
 	"POST /cluster/leave":         admins,
 	"POST /cluster/remove":        admins,
 	"POST /cluster/drain":         admins,
+	"POST /cluster/set":           admins,
 	"POST /cluster/transfer":      admins,
 	"GET /cluster/secret/status":  admins,
 	"POST /cluster/secret/rotate": admins,

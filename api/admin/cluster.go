@@ -17,11 +17,15 @@ type Cluster interface {
 	// Join makes this node a member of the cluster that an invite is for.
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	// Leave removes this node from its cluster.
-	Leave(ctx context.Context) error
+	Leave(ctx context.Context, r client.LeaveRequest) error
 	// Remove removes another node from the cluster.
 	Remove(ctx context.Context, r client.RemoveRequest) error
 	// Drain moves a node's blobs and leadership to other nodes, or ends that.
 	Drain(ctx context.Context, r client.DrainRequest) error
+	// CheckStop says whether nodes can be stopped now.
+	CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error)
+	// SetReplication changes the cluster's replication settings.
+	SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error)
 	// Transfer makes another node the leader.
 	Transfer(ctx context.Context, r client.TransferRequest) error
 	// SecretStatus describes the cluster's secrets and their rotation.
@@ -38,9 +42,11 @@ func clusterRoutes(c Cluster) []route {
 	return []route{
 		answer(client.GetStatus, get(c.Status)),
 		answer(client.JoinCluster, do(c.Join)),
-		answer(client.LeaveCluster, run(func(ctx context.Context, _ client.None) error { return c.Leave(ctx) })),
+		answer(client.LeaveCluster, run(c.Leave)),
 		answer(client.RemoveNode, run(c.Remove)),
 		answer(client.DrainNode, run(c.Drain)),
+		answer(client.CheckStop, do(c.CheckStop)),
+		answer(client.SetReplication, do(c.SetReplication)),
 		answer(client.TransferLeadership, run(c.Transfer)),
 		answer(client.GetSecretStatus, get(c.SecretStatus)),
 		answer(client.DropSecret, get(c.DropSecret)),

@@ -26,7 +26,7 @@ func describeCluster(s cluster.Status) client.Status {
 	for _, n := range s.Nodes {
 		out.Nodes = append(out.Nodes, client.NodeStatus{
 			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,
-			Draining: n.Draining, NotVoting: n.NotVoting,
+			Draining: n.Draining, NotVoting: n.NotVoting, WaitingFor: n.WaitingFor,
 			AppliedIndex: n.AppliedIndex, Blobs: n.Blobs, BlobsMissing: n.BlobsMissing, Bytes: n.Bytes,
 			DiskFree: n.DiskFree, DiskFull: n.Full, DiskFault: n.DiskFault, Version: n.Version, Started: n.Started,
 			Zone: n.Zone, Capacity: n.Capacity, NeverVotes: n.NonVoter,

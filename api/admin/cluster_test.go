@@ -21,6 +21,7 @@ import (
 
 // recordingCluster is a cluster that records the last call and returns err.
 type recordingCluster struct {
+	apitest.NoCluster
 	heard any
 	takes time.Duration
 	err   error
@@ -40,7 +41,7 @@ func (c *recordingCluster) Join(_ context.Context, r client.JoinRequest) (client
 	return client.Joined{ID: "i", ClusterID: "c"}, c.err
 }
 
-func (c *recordingCluster) Leave(ctx context.Context) error {
+func (c *recordingCluster) Leave(ctx context.Context, _ client.LeaveRequest) error {
 	c.heard = "leave"
 	if c.takes > 0 {
 		select {
@@ -128,7 +129,7 @@ func TestControl(t *testing.T) {
 				_, err := client.JoinCluster.Do(t.Context(), c, client.JoinRequest{Token: "x", Discard: true})
 				return err
 			}, client.JoinRequest{Token: "x", Discard: true}},
-			{func() error { return client.LeaveCluster.Run(t.Context(), c, client.None{}) }, "leave"},
+			{func() error { return client.LeaveCluster.Run(t.Context(), c, client.LeaveRequest{}) }, "leave"},
 			{func() error {
 				return client.RemoveNode.Run(t.Context(), c, client.RemoveRequest{Node: "n", Force: true})
 			}, client.RemoveRequest{Node: "n", Force: true}},
@@ -260,7 +261,7 @@ func TestControlMayTakeLong(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		c := control(f, &recordingCluster{takes: 6 * request.BodyIdle})
-		if err := client.LeaveCluster.Run(t.Context(), c, client.None{}); err != nil {
+		if err := client.LeaveCluster.Run(t.Context(), c, client.LeaveRequest{}); err != nil {
 			t.Errorf("a long call: %v", err)
 		}
 	})

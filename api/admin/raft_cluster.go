@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"pier/api/apierr"
 	"pier/api/certs"
@@ -28,7 +29,7 @@ type RaftCluster struct {
 // Lifecycle has the calls that stop this node, or start it again.
 type Lifecycle interface {
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
-	Leave(ctx context.Context) error
+	Leave(ctx context.Context, r client.LeaveRequest) error
 }
 
 // refuse returns an error that the client sees with this status and code.
@@ -81,7 +82,48 @@ func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
 	case r.End:
 		return ClusterError(c.Cluster.Undrain(ctx, id))
 	}
-	return ClusterError(c.Cluster.Drain(ctx, id))
+	return ClusterError(c.Cluster.Drain(ctx, id, r.Force))
+}
+
+// CheckStop says whether nodes can be stopped now.
+func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error) {
+	if r.Nodes == "" {
+		return client.StopVerdict{}, invalid(errors.New("name at least one node"))
+	}
+
+	var ids []model.NodeID
+	for name := range strings.SplitSeq(r.Nodes, ",") {
+		id, err := c.findNode(name)
+		if err != nil {
+			return client.StopVerdict{}, err
+		}
+		ids = append(ids, id)
+	}
+
+	reasons, err := c.Cluster.CheckStop(ctx, ids)
+	if err != nil {
+		return client.StopVerdict{}, ClusterError(err)
+	}
+
+	return client.StopVerdict{OK: len(reasons) == 0, Reasons: reasons}, nil
+}
+
+// SetReplication changes the cluster's replication settings.
+func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error) {
+	if r.Replicas == nil && r.WriteQuorum == nil {
+		return client.Replication{}, invalid(errors.New("give the replicas, the write quorum, or both"))
+	}
+
+	var options model.ReplicationOptions
+	if r.Replicas != nil {
+		options.Replicas = model.Given(*r.Replicas)
+	}
+	if r.WriteQuorum != nil {
+		options.WriteQuorum = model.Given(*r.WriteQuorum)
+	}
+
+	settings, err := c.Cluster.SetReplication(ctx, options, r.Force)
+	return client.Replication(settings), ClusterError(err)
 }
 
 // Transfer makes another node the leader.
@@ -129,9 +171,14 @@ func ClusterError(err error) error {
 		return refuse(http.StatusNotFound, "NODE_UNKNOWN", err)
 	case errors.Is(err, rotation.ErrRotating), errors.Is(err, rotation.ErrNotReady),
 		errors.Is(err, rotation.ErrSecretAlone),
-		errors.Is(err, cluster.ErrWouldLoseQuorum), errors.Is(err, cluster.ErrCantLead),
-		errors.Is(err, cluster.ErrLastCopy), errors.Is(err, model.ErrDrained):
+		errors.Is(err, cluster.ErrCantLead), errors.Is(err, cluster.ErrLastVoter), errors.Is(err, cluster.ErrUndrained):
 		return refuse(http.StatusConflict, apierr.Conflict, err)
+	case errors.Is(err, cluster.ErrBadSetting):
+		return invalid(err)
+	case errors.Is(err, cluster.ErrLastCopy):
+		return Conflict("%v; run `pier cluster leave` on the node to copy them first, or use --force and lose them", err)
+	case cluster.IsUnsafe(err):
+		return Conflict("%v; repair or add a node first, or use --force to go on anyway", err)
 	}
 	return cluster.AsUnavailable(err)
 }

@@ -76,12 +76,12 @@ func TestRefusals(t *testing.T) {
 		} {
 			answer = body
 			var got *Error
-			if err := LeaveCluster.Run(t.Context(), c, None{}); !errors.As(err, &got) || *got != want {
+			if err := LeaveCluster.Run(t.Context(), c, LeaveRequest{}); !errors.As(err, &got) || *got != want {
 				t.Errorf("%q: %v, want %v", body, err, want)
 			}
 		}
 		status = http.StatusInternalServerError
-		if err := LeaveCluster.Run(t.Context(), c, None{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
+		if err := LeaveCluster.Run(t.Context(), c, LeaveRequest{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
 			t.Errorf("a fault of the server's own: %v", err)
 		}
 	})

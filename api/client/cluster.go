@@ -112,6 +112,8 @@ type NodeStatus struct {
 	Surplus      int64     `json:"surplus,omitempty"`     // blobs that wait here until their holders have them
 	Displaced    int64     `json:"displaced,omitempty"`   // blobs that other nodes keep because this one has no room
 	CacheBytes   int64     `json:"cache_bytes,omitempty"` // of blobs that it keeps only for its clients
+	// WaitingFor says what a running drain, leave or removal of the node is waiting for.
+	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
 // InviteRequest asks for an invite that is valid for TTL, such as 30m or 7d; an hour if empty.
@@ -172,7 +174,7 @@ type Joined struct {
 	Cluster   string `json:"cluster"`
 }
 
-// RemoveRequest removes a node by its name or ID. Force accepts the loss of blobs that only this node has.
+// RemoveRequest removes a node by its name or ID. Force removes it even if pushes then fail or blobs are lost.
 type RemoveRequest struct {
 	Node  string `json:"node"`
 	Force bool   `json:"force,omitempty"`
@@ -184,6 +186,8 @@ func (r RemoveRequest) target() string { return r.Node }
 type DrainRequest struct {
 	Node string `json:"node"`
 	End  bool   `json:"end,omitempty"`
+	// Force drains the node even if pushes or pulls would fail without it.
+	Force bool `json:"force,omitempty"`
 }
 
 func (r DrainRequest) target() string {
@@ -191,6 +195,42 @@ func (r DrainRequest) target() string {
 		return r.Node + " end"
 	}
 	return r.Node
+}
+
+// LeaveRequest asks the called node to leave. With Force, it leaves even if pushes then fail or blobs are lost.
+type LeaveRequest struct {
+	Force bool `json:"force,omitempty"`
+}
+
+// StopRequest asks whether some nodes can be stopped together.
+type StopRequest struct {
+	Nodes string `json:"nodes"` // names or IDs, separated by commas
+}
+
+// StopVerdict says whether pushes and pulls would go on without some nodes.
+type StopVerdict struct {
+	OK      bool     `json:"ok"`
+	Reasons []string `json:"reasons,omitempty"` // why not; the wording may change between versions
+}
+
+// ReplicationRequest changes the cluster's Replication. A value that is left out stays as it is.
+type ReplicationRequest struct {
+	Replicas    *int `json:"replicas,omitempty"`
+	WriteQuorum *int `json:"write_quorum,omitempty"`
+	// Force stores the values even if the cluster has too few nodes for them, or if pushes then fail.
+	Force bool `json:"force,omitempty"`
+}
+
+func (r ReplicationRequest) target() string {
+	var changes []string
+	if r.Replicas != nil {
+		changes = append(changes, fmt.Sprint("replicas=", *r.Replicas))
+	}
+	if r.WriteQuorum != nil {
+		changes = append(changes, fmt.Sprint("write-quorum=", *r.WriteQuorum))
+	}
+
+	return strings.Join(changes, ",")
 }
 
 // TransferRequest names the new leader by its name or ID. If it is empty, the most up-to-date node becomes leader.
@@ -224,11 +264,16 @@ var (
 	// JoinCluster makes the called node a member of another cluster.
 	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join"}
 	// LeaveCluster removes the called node from its cluster. It returns after the removal.
-	LeaveCluster = Call[None, None]{Path: "/cluster/leave"}
+	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave"}
 	// RemoveNode removes another node.
 	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target}
 	// DrainNode prepares a node for a stop. It returns once the node can be stopped.
 	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target}
+	// CheckStop says whether nodes can be stopped now. It reserves nothing, so the answer may change at once.
+	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true}
+	// SetReplication changes the number of replicas or the write quorum, and returns both. The nodes copy or release
+	// layers after the call, and the status shows the progress.
+	SetReplication = Call[ReplicationRequest, Replication]{Path: "/cluster/set", Target: ReplicationRequest.target}
 	// TransferLeadership makes another node the leader.
 	TransferLeadership = Call[TransferRequest, None]{Path: "/cluster/transfer", Target: TransferRequest.target}
 	// RenewCertificates replaces certificates that an ACME server issued. It returns once the called node uses the new

@@ -251,6 +251,10 @@ var predicates = map[string]predicate{
 	"/cluster/remove":    {"remove", "removed", "the node `1`|a node", "`1` 노드를 제거|노드를 제거"},
 	"/cluster/drain":     {"drain", "drained", "the node `1`|a node", "`1` 노드를 drain|노드를 drain"},
 	"/cluster/drain end": {"stop", "stopped", "draining the node `1`", "`1` 노드의 drain을 중단"},
+	"/cluster/set": {
+		"change", "changed", "the replication settings to `1`|the replication settings",
+		"복제 설정을 `1` 값으로 변경|복제 설정을 변경",
+	},
 	"/cluster/transfer": {
 		"make", "made", "`1` the leader|another node the leader",
 		"`1` 노드를 리더로 지정|다른 노드를 리더로 지정",

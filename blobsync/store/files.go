@@ -34,6 +34,10 @@ type files struct {
 	blobs    atomic.Int64
 	bytes    atomic.Int64
 
+	// Quarantined is called after a blob has gone to quarantine, whoever found the damage. It may be nil, and must be set
+	// before the store is used concurrently.
+	Quarantined func(digest.Digest)
+
 	largeSize int64 // see defaultLargeSize
 }
 
@@ -175,6 +179,9 @@ func (s *files) moveOut(d digest.Digest, folder string) error {
 	}
 	if err := s.move(d, size, s.movedPath(folder, d)); err != nil {
 		return err
+	}
+	if folder == "quarantine" && s.Quarantined != nil {
+		s.Quarantined(d)
 	}
 	return errors.Join(s.syncPath(s.path(folder)), s.syncPath(filepath.Dir(s.blobPath(d))))
 }

@@ -15,7 +15,7 @@ func newCluster() *cobra.Command {
 	return o.group("cluster", "Manage the nodes of the cluster",
 		"  pier cluster status\n  pier cluster remove node3 --data-dir /var/lib/pier",
 		newStatus(o), newInvite(o), newJoin(o), newRemove(o), newDrain(o), newUndrain(o), newSecret(o), newRecover(o),
-		newRejoin(o),
+		newRejoin(o), newLeave(o), newOKToStop(o), newClusterSet(o),
 		&cobra.Command{
 			Use: "transfer [NODE]", Short: "Make another node the leader", Args: cobra.MaximumNArgs(1),
 			ValidArgsFunction: o.completeNodes,
@@ -24,13 +24,6 @@ func newCluster() *cobra.Command {
 			RunE: act(o, client.TransferLeadership, func(args []string) (client.TransferRequest, string) {
 				return client.TransferRequest{Node: strings.Join(args, "")}, "transferred the leadership"
 			}),
-		},
-		&cobra.Command{
-			Use: "leave", Short: "Copy this node's data to the others, remove it from the cluster and stop it",
-			Args:    cobra.NoArgs,
-			Long:    "To use the node again, stop it, run `pier cluster rejoin` and start it. It joins as a new node.",
-			Example: "  pier cluster leave\n  pier cluster leave --data-dir /var/lib/pier",
-			RunE:    fetch(o, client.LeaveCluster, printLine("this node has left the cluster and stops")),
 		},
 	)
 }

@@ -7,18 +7,29 @@ import (
 )
 
 func newDrain(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	cmd := &cobra.Command{
 		Use: "drain NODE", Short: "Prepare a node to be stopped", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: o.completeNodes,
 		Long: "Other nodes copy the layers that only NODE has. If NODE is the leader, another node takes over. When\n" +
 			"the command returns, you can stop NODE. It stays a member and keeps its layers, but gets no new\n" +
-			"layers until you run `pier cluster undrain`.",
+			"layers until you run `pier cluster undrain`.\n\n" +
+			"The command is refused if pushes would fail without NODE and the nodes that are drained already.",
 		Example: "  pier cluster drain node3",
-		RunE: act(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
-			return client.DrainRequest{Node: args[0]}, args[0] + " can be stopped; when it is back, run `pier cluster undrain " +
-				args[0] + "`"
-		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			node := args[0]
+			outcome := node + " can be stopped"
+			if force {
+				outcome = node + " was drained by force, so pushes or pulls may fail without it"
+			}
+
+			request := client.DrainRequest{Node: node, Force: force}
+			return depart(cmd, o, client.DrainNode, request, outcome+"; when it is back, run `pier cluster undrain "+node+"`")
+		},
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if pushes or pulls would fail without it")
+
+	return cmd
 }
 
 func newUndrain(o *controlOptions) *cobra.Command {

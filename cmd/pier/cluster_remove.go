@@ -14,7 +14,7 @@ func newRemove(o *controlOptions) *cobra.Command {
 		Use: "remove NODE", Short: "Remove a dead node from the cluster", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: o.completeNodes,
 		Long: "NODE is its name or ID. For a node that is alive, use `pier cluster leave` on that node.\n\n" +
-			"The command fails if the cluster would lose its quorum or the last copy of a layer that an image needs.",
+			"The command is refused if it would stop pushes, or lose the last replica of a layer that an image needs.",
 		Example: "  pier cluster remove node3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !force {
@@ -22,13 +22,10 @@ func newRemove(o *controlOptions) *cobra.Command {
 					return err
 				}
 			}
-			_, err := call(cmd, o, client.RemoveNode, client.RemoveRequest{Node: args[0], Force: force},
-				printLine("removed "+args[0]))
-			return err
+			return depart(cmd, o, client.RemoveNode, client.RemoveRequest{Node: args[0], Force: force}, "removed "+args[0])
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false,
-		"remove the node even if the cluster loses its quorum or the last copy of a blob")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if pushes then fail or layers are lost")
 	confirm.add(cmd)
 	return cmd
 }

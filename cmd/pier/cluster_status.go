@@ -98,15 +98,25 @@ func printCopies(w io.Writer, s client.Status) {
 	if s.HasOneCopy() {
 		fmt.Fprintln(w, "a push waits for only one copy, so an acknowledged push may not survive the loss of a node or zone")
 	}
-	if m := s.Copying; m != nil {
-		fmt.Fprintf(w, "copying layers: %d%% in place, %d to fetch (%s), %d to hand over\n",
-			m.Percent, m.Missing, size(m.MissingBytes), m.Surplus)
+	if s.Settings != nil {
+		printReplication(w, *s.Settings)
+	}
+	if s.Copying != nil {
+		fmt.Fprintln(w, describeCopying(*s.Copying))
+	}
+	for _, line := range describeWaits(s) {
+		fmt.Fprintln(w, line)
 	}
 	for _, n := range s.Nodes {
 		if n.Displaced > 0 {
 			fmt.Fprintf(w, "other nodes keep %s for %s, which has no room\n", counted(int(n.Displaced), "blob"), n.Name)
 		}
 	}
+}
+
+func describeCopying(c client.Copying) string {
+	return fmt.Sprintf("copying layers: %d%% in place, %d to fetch (%s), %d to hand over",
+		c.Percent, c.Missing, size(c.MissingBytes), c.Surplus)
 }
 
 func printZones(w io.Writer, s client.Status) {

@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -10,13 +11,8 @@ import (
 const MajorityRemedy = "start the nodes that are down; if half of the nodes or more are lost for good, " +
 	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), and `pier cluster rejoin` on the others"
 
-var (
-	// ErrUnavailable matches every UnavailableError.
-	ErrUnavailable = errors.New("not available at the moment")
-	// ErrDrained says that a node can't leave or be drained, because the other nodes won't make enough copies.
-	ErrDrained = errors.New("too many other nodes are drained or down to take this node's data; " +
-		"run `pier cluster undrain NODE` for those that are drained, and start the others")
-)
+// ErrUnavailable matches every UnavailableError.
+var ErrUnavailable = errors.New("not available at the moment")
 
 // UnavailableError says why the cluster can't answer now. A command that ends with it may have been applied.
 type UnavailableError struct {
@@ -33,4 +29,10 @@ func (e *UnavailableError) Unwrap() []error {
 		return []error{ErrUnavailable}
 	}
 	return []error{ErrUnavailable, e.Err}
+}
+
+// NeedsUpgrade returns the error for a change that the named node is too old to apply.
+func NeedsUpgrade(node string) error {
+	const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
+	return &UnavailableError{Reason: fmt.Sprintf(text, node)}
 }

@@ -1,11 +1,29 @@
 package model
 
-import "time"
+import (
+	"errors"
+	"fmt"
+	"time"
+)
 
 // Replication holds the cluster-wide settings for blobs. The replicated state stores the fields in this order.
 type Replication struct {
 	Replicas    int // how many nodes store each blob; 0 means all nodes with a capacity
 	WriteQuorum int // how many replicas a push waits for; 0 means a majority of the replicas
+}
+
+// Check returns an error if the values are negative or contradict each other.
+func (r Replication) Check() error {
+	if r.Replicas < 0 || r.WriteQuorum < 0 {
+		return errors.New("the replicas and the write quorum must be 0 or more")
+	}
+
+	if r.Replicas > 0 && r.WriteQuorum > r.Replicas {
+		return fmt.Errorf("the write quorum (%d) must not exceed the replicas (%d); change both together",
+			r.WriteQuorum, r.Replicas)
+	}
+
+	return nil
 }
 
 // ReplicationOptions holds the values that an operator has asked for, in a node's flags or with `pier cluster set`.

@@ -139,7 +139,7 @@ func (g *securedCluster) checkMembershipErrors(c *client.Client) {
 	ctx := g.T.Context()
 	_, invited := client.CreateInvite.Do(ctx, c, client.InviteRequest{})
 	for what, err := range map[string]error{
-		"invite": invited, "leave": client.LeaveCluster.Run(ctx, c, client.None{}),
+		"invite": invited, "leave": client.LeaveCluster.Run(ctx, c, client.LeaveRequest{}),
 		"remove": client.RemoveNode.Run(ctx, c, client.RemoveRequest{Node: g.Nodes[0].Name, Force: true}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "no majority") ||

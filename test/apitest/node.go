@@ -97,7 +97,7 @@ func (n *Node) healthyConfig() api.Config {
 			Audit:          audit.Open(audit.Config{Dir: n.Dir, ID: string(n.ID), Name: string(n.ID), Logger: logger}),
 		},
 		Figures: func() api.Figures { return api.Figures{} },
-		Ready:   func(bool) error { return nil }, CaughtUp: func() bool { return true },
+		Ready:   func(bool) error { return nil }, CaughtUp: func() error { return nil },
 	}
 }
 

@@ -70,13 +70,13 @@ func TestLeaveWithADrainedNode(t *testing.T) {
 				c.Must(err)
 			}
 			drain(false)
-			err := client.LeaveCluster.Run(ctx, leaver.Control(), client.None{})
+			err := client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{})
 			if replicas > 0 {
 				if err == nil || !strings.Contains(err.Error(), "pier cluster undrain") {
 					t.Fatalf("leave: %v", err)
 				}
 				drain(true)
-				err = client.LeaveCluster.Run(ctx, leaver.Control(), client.None{})
+				err = client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{})
 			}
 			c.Must(err)
 			leaver.Kill()

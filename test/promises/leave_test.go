@@ -43,7 +43,7 @@ func TestLeaveFinishesRequests(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			left := make(chan error, 1)
-			go func() { left <- client.LeaveCluster.Run(ctx, leaver.Control(), client.None{}) }()
+			go func() { left <- client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}) }()
 			c.Eventually("the node accepts no more clients", func() bool {
 				_, _, err := leaver.Do("GET", "/readyz", nil)
 				return err != nil

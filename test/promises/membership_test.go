@@ -57,7 +57,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 		}
 		leader.Kill()
 		pushes.stopOn(leaver)
-		c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.None{}))
+		c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}))
 		c.Eventually("status shows three", func() bool { return other.LiveMembers() == 3 })
 		leaver.Kill()
 		c.Whole(pushes.stop()...)

@@ -81,9 +81,9 @@ func (l lifecycle) join(ctx context.Context, r client.JoinRequest) (cluster.Join
 
 // Leave moves this node's duties to others and removes it from the cluster. Run then returns. If the removal fails
 // after the node has stopped accepting clients, the node has to start again.
-func (l lifecycle) Leave(ctx context.Context) error {
+func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	drained := false
-	err := l.parts.cluster.Leave(ctx, func() {
+	err := l.parts.cluster.Leave(ctx, r.Force, func() {
 		drained = true
 		l.drain(l.public)
 	})

@@ -84,7 +84,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		DiskUsage: p.diskUsage, HistoryFile: filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
 		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
 	}
-	cfg.CaughtUp = p.cluster.IsReady
+	cfg.CaughtUp = p.caughtUp
 	if settings.PublicURL != "" || len(settings.Hostnames) > 0 {
 		cfg.Options.PublicURL = n.uiURL()
 	}

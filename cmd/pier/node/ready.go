@@ -49,3 +49,12 @@ func (p *parts) serves() error {
 	p.joined.Store(true)
 	return nil
 }
+
+// caughtUp returns nil when this node has the state, the vote and the blobs that it should have after its start.
+func (p *parts) caughtUp() error {
+	if err := p.cluster.CheckRejoined(); err != nil {
+		return err
+	}
+
+	return p.blobs.CheckCaughtUp()
+}

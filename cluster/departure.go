@@ -1,0 +1,212 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
+	"pier/blobsync/placement"
+	"pier/internal/model"
+)
+
+// departure is a plan to do without some nodes. Nodes send it to the leader as JSON.
+type departure struct {
+	Nodes []model.NodeID
+	// Permanent says that the nodes are removed from the cluster, and not just stopped.
+	Permanent bool
+	// Force carries the plan out although it is unsafe.
+	Force bool
+}
+
+func (d departure) includes(n model.Node) bool { return slices.Contains(d.Nodes, n.ID) }
+
+// replicaCheck says how assess examines the replicas. The zero value accepts one remaining replica of each blob.
+type replicaCheck struct {
+	skip        bool // only pushes matter for now
+	trustCensus bool // don't visit all blobs if the census shows that enough replicas remain
+	durable     bool // each blob must keep as many replicas as a push waits for
+	verify      bool // nodes verify the blobs of which they would have the last replica
+}
+
+// assessment says what would stop working after a departure.
+type assessment struct {
+	status   Status
+	pushes   error // why pushes would fail: ErrWouldLoseQuorum or ErrWouldStopPushes
+	stranded placement.Stranded
+}
+
+// pulls returns ErrLastCopy if pulls would fail.
+func (a assessment) pulls() error {
+	if a.stranded.Blobs == 0 {
+		return nil
+	}
+
+	return fmt.Errorf("%w: %d, such as %v", ErrLastCopy, a.stranded.Blobs, a.stranded.Examples)
+}
+
+// assess answers what would still work without some nodes. CheckStop, Drain, Leave and Remove all decide by it. Drained
+// nodes count as stopped, because their operators were told that they can stop them.
+//
+// It returns ErrNodeUnknown if a node isn't a member, and the errors of ReadIndex.
+func (m *membership) assess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
+	if err := m.reads.ReadIndex(ctx); err != nil { // another node may have been drained a moment ago
+		return assessment{}, err
+	}
+
+	status := m.askMembers(ctx)
+	for _, id := range d.Nodes {
+		if status.now.layout.Node(id).ID == "" {
+			return assessment{}, fmt.Errorf("%w: %s", ErrNodeUnknown, id)
+		}
+	}
+
+	result := assessment{status: status, pushes: status.checkPushesWithout(d)}
+	if check.skip || (result.pushes != nil && !d.Force) {
+		return result, ctx.Err()
+	}
+
+	after := status.now.without(d).stop(isDrained)
+	if check.trustCensus {
+		after.census = m.copies.Census(ctx, after.layout, status.backlogs())
+		if after.tolerance().Pulls >= 0 {
+			return result, ctx.Err()
+		}
+	}
+
+	plan := placement.Departure{Departing: d.Nodes, Verify: check.verify}
+	plan.Remaining = slices.DeleteFunc(after.layout.Storing(), func(id model.NodeID) bool {
+		return !after.health[id].Serves
+	})
+	if check.durable {
+		plan.Successor = after.layout
+	}
+
+	var err error
+	result.stranded, err = m.copies.Stranded(ctx, plan)
+	return result, err
+}
+
+func isDrained(n model.Node) bool { return n.Draining }
+
+// without returns the scenario after a departure.
+func (s scenario) without(d departure) scenario {
+	s = s.stop(d.includes)
+	if d.Permanent {
+		s.layout = placement.New(slices.DeleteFunc(s.layout.Nodes(), d.includes), s.layout.Settings())
+	}
+
+	return s
+}
+
+// checkPushesWithout returns the reason why pushes would fail after a departure, or nil.
+func (s Status) checkPushesWithout(d departure) error {
+	runs := slices.ContainsFunc(d.Nodes, func(id model.NodeID) bool { return s.now.health[id].Serves })
+	if runs || !d.Permanent {
+		return s.explain(s.now.without(d).stop(isDrained).checkPushes(), d)
+	}
+
+	// Removing a dead node is often the first step of a repair, so pushes needn't work afterwards unless they do now.
+	after := s.now.without(d)
+	if err := after.checkPushes(); errors.Is(err, ErrWouldLoseQuorum) {
+		return s.explain(err, d)
+	}
+
+	return s.explain(checkNoWorse(s.now, after), d)
+}
+
+// checkNoWorse returns an error if pushes work before a change but not after it, with or without the drained nodes.
+func checkNoWorse(before, after scenario) error {
+	switch {
+	case before.stop(isDrained).checkPushes() == nil:
+		return after.stop(isDrained).checkPushes()
+	case before.checkPushes() == nil:
+		return after.checkPushes()
+	}
+
+	return nil
+}
+
+// checkPushes returns the reason why pushes fail in the scenario, or nil.
+func (s scenario) checkPushes() error {
+	if s.tolerance().Pushes >= 0 {
+		return nil
+	}
+
+	voters, electing := s.layout.Voters(s.health)
+	writable := slices.DeleteFunc(s.layout.Storing(), func(id model.NodeID) bool { return !s.health[id].Stores })
+
+	switch {
+	case electing <= voters/2:
+		return fmt.Errorf("%w: %d of %s would be left, and a majority is %d",
+			ErrWouldLoseQuorum, electing, english.Plural(voters, "voter", ""), voters/2+1)
+	case s.layout.RefusesPushes():
+		return fmt.Errorf("%w: too few nodes would have a capacity, so add one first", ErrWouldStopPushes)
+	case len(writable) < s.layout.Quorum():
+		return fmt.Errorf("%w: a push waits for %s, and only %s could store it", ErrWouldStopPushes,
+			english.Plural(s.layout.Quorum(), "replica", ""), english.Plural(len(writable), "node", ""))
+	}
+
+	return fmt.Errorf("%w: a push waits for replicas in two zones, and only one zone could store it", ErrWouldStopPushes)
+}
+
+// explain adds the obstacles to an error. It returns nil if err is nil.
+func (s Status) explain(err error, d departure) error {
+	obstacles := s.obstacles(d)
+	if err == nil || len(obstacles) == 0 {
+		return err
+	}
+
+	return fmt.Errorf("%w; %s", err, strings.Join(obstacles, "; "))
+}
+
+// obstacles says which of the other nodes can't take over from the departing ones, and why.
+func (s Status) obstacles(d departure) []string {
+	var obstacles []string
+	for _, n := range s.Nodes {
+		matters := n.Votes || n.Capacity > 0
+		if obstacle := n.obstacle(); obstacle != "" && matters && !d.includes(n.Node) {
+			obstacles = append(obstacles, n.label()+" "+obstacle)
+		}
+	}
+
+	return obstacles
+}
+
+// obstacle says why a node can't take over from another one, in words that follow its name. It is empty if it can.
+func (n NodeStatus) obstacle() string {
+	switch {
+	case n.Draining:
+		return "is drained, and counts as stopped until `pier cluster undrain " + n.label() + "`"
+	case n.fault() != "":
+		return n.fault()
+	case n.LowOnSpace || n.Displaced > 0 || n.MissingBytes > n.Room:
+		return "has only " + humanize.IBytes(uint64(n.Room)) + " of free space"
+	}
+
+	return ""
+}
+
+// CheckStop returns the reasons why pushes or pulls would fail if these nodes stopped now, or none if they can stop. It
+// reserves nothing, so the answer may change at once. It returns ErrNodeUnknown if a node isn't a member.
+func (m *membership) CheckStop(ctx context.Context, nodes []model.NodeID) (reasons []string, err error) {
+	d := departure{Nodes: nodes}
+	result, err := m.assess(ctx, d, replicaCheck{trustCensus: true})
+
+	switch {
+	case errors.Is(err, ErrNoQuorum), errors.Is(err, ErrBehind):
+		return []string{err.Error()}, nil
+	case err != nil:
+		return nil, err
+	case result.pushes != nil:
+		return []string{result.pushes.Error()}, nil
+	case result.pulls() != nil:
+		return append([]string{result.pulls().Error()}, result.status.obstacles(d)...), nil
+	}
+
+	return nil, nil
+}

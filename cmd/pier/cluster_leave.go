@@ -1,0 +1,26 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+)
+
+func newLeave(o *controlOptions) *cobra.Command {
+	var request client.LeaveRequest
+	cmd := &cobra.Command{
+		Use: "leave", Short: "Copy this node's data to the others, remove it from the cluster and stop it",
+		Args: cobra.NoArgs,
+		Long: "The command is refused if pushes would fail without this node. Otherwise it waits until the other nodes\n" +
+			"have enough replicas of its layers, and says what it is waiting for.\n\n" +
+			"To use the node again, stop it, run `pier cluster rejoin` and start it. It joins as a new node.",
+		Example: "  pier cluster leave\n  pier cluster leave --data-dir /var/lib/pier",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return depart(cmd, o, client.LeaveCluster, request, "this node has left the cluster and stops")
+		},
+	}
+	cmd.Flags().BoolVar(&request.Force, "force", false,
+		"leave even if pushes then fail, and give up the layers that no other node can take")
+
+	return cmd
+}

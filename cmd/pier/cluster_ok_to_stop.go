@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/internal/wait"
+)
+
+func newOKToStop(o *controlOptions) *cobra.Command {
+	var waitForOK bool
+	var timeout time.Duration
+
+	cmd := &cobra.Command{
+		Use: "ok-to-stop NODE...", Short: "Check whether pushes and pulls would go on without some nodes",
+		Args: cobra.MinimumNArgs(1), ValidArgsFunction: o.completeNodes,
+		Long: "Nodes that are down or drained count as stopped too. The command reserves nothing: two operators who ask\n" +
+			"at the same time may both get a yes. `pier cluster drain` reserves a stop.\n\n" +
+			"Exit code: 0 the nodes can be stopped, 3 they can't, 1 no answer.",
+		Example: "  pier cluster ok-to-stop node2 node3\n" +
+			"  pier cluster ok-to-stop node2 --wait --timeout 10m && ssh node2 systemctl restart pier",
+		RunE: func(cmd *cobra.Command, nodes []string) error {
+			ctx := cmd.Context()
+			if timeout != 0 {
+				limited, cancel := context.WithTimeout(ctx, timeout)
+				defer cancel()
+				ctx = limited
+			}
+
+			request := client.StopRequest{Nodes: strings.Join(nodes, ",")}
+			verdict, err := client.CheckStop.Do(ctx, o.client(), request)
+			if err != nil {
+				return err
+			}
+
+			if waitForOK {
+				verdict, err = awaitStop(ctx, o.client(), request, verdict, cmd.ErrOrStderr())
+				if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+					return err
+				}
+			}
+
+			err = o.print(cmd, verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
+			return exitUnless(verdict.OK, exitDegraded, err)
+		},
+	}
+	cmd.Flags().BoolVar(&waitForOK, "wait", false, "wait until the nodes can be stopped")
+	cmd.Flags().DurationVar(&timeout, "timeout", 0, "give up after this time; 0 means never")
+
+	return cmd
+}
+
+// awaitStop asks again until the verdict is a yes. With an error, it returns the last verdict.
+func awaitStop(
+	ctx context.Context, api *client.Client, request client.StopRequest, verdict client.StopVerdict, notices io.Writer,
+) (client.StopVerdict, error) {
+	notice := waitNotice{to: notices}
+
+	for !verdict.OK {
+		notice.show("waiting, because " + strings.Join(verdict.Reasons, "; "))
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
+			return verdict, err
+		}
+
+		next, err := client.CheckStop.Do(ctx, api, request)
+		if err != nil {
+			return verdict, err
+		}
+		verdict = next
+	}
+
+	return verdict, nil
+}
+
+func printVerdict(w io.Writer, nodes []string, verdict client.StopVerdict) {
+	names := english.WordSeries(nodes, "and")
+	if verdict.OK {
+		fmt.Fprintln(w, names+" can be stopped now; this check reserves nothing, but `pier cluster drain` does")
+		return
+	}
+
+	fmt.Fprintln(w, "it is not safe to stop "+names+":")
+	for _, reason := range verdict.Reasons {
+		fmt.Fprintln(w, "  - "+reason)
+	}
+}

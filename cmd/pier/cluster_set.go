@@ -1,0 +1,98 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/internal/wait"
+)
+
+func newClusterSet(o *controlOptions) *cobra.Command {
+	var values client.Replication
+	var force, noWait bool
+
+	cmd := &cobra.Command{
+		Use: "set", Short: "Change the number of replicas or the write quorum of the cluster", Args: cobra.NoArgs,
+		Long: "The change takes effect on all nodes without a restart, and overrides their flags. The command then shows\n" +
+			"the progress until all layers have their replicas. If you interrupt it, the nodes go on copying.",
+		Example: "  pier cluster set --replicas 3\n  pier cluster set --replicas 3 --write-quorum 2 --no-wait",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			request := client.ReplicationRequest{Force: force}
+			if cmd.Flags().Changed("replicas") {
+				request.Replicas = &values.Replicas
+			}
+			if cmd.Flags().Changed("write-quorum") {
+				request.WriteQuorum = &values.WriteQuorum
+			}
+			if request.Replicas == nil && request.WriteQuorum == nil {
+				return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
+			}
+
+			_, err := call(cmd, o, client.SetReplication, request, printReplication)
+			if err != nil || noWait {
+				return err
+			}
+
+			return followCopying(cmd, o)
+		},
+	}
+
+	flags := cmd.Flags()
+	flags.IntVar(&values.Replicas, "replicas", 0, "number of nodes that store each layer; 0 means all")
+	flags.IntVar(&values.WriteQuorum, "write-quorum", 0, "number of replicas that a push waits for; 0 means a majority")
+	flags.BoolVar(&force, "force", false, "store the values even if there are too few nodes for them, or pushes then fail")
+	flags.BoolVar(&noWait, "no-wait", false, "return without waiting for the layers")
+
+	return cmd
+}
+
+func printReplication(w io.Writer, settings client.Replication) {
+	describe := func(value int, zero string) string {
+		if value == 0 {
+			return zero
+		}
+		return strconv.Itoa(value)
+	}
+
+	fmt.Fprintf(w, "replicas: %s, write quorum: %s\n",
+		describe(settings.Replicas, "all nodes"), describe(settings.WriteQuorum, "a majority"))
+}
+
+// followCopying shows the progress on standard error until the nodes have copied all the layers that they can.
+func followCopying(cmd *cobra.Command, o *controlOptions) error {
+	notice := waitNotice{to: cmd.ErrOrStderr()}
+
+	for {
+		if err := wait.Sleep(cmd.Context(), pollInterval); err != nil {
+			return err
+		}
+
+		status, err := do(cmd, o, client.GetStatus, client.None{})
+		if err != nil {
+			return fmt.Errorf("the settings were changed, but the progress is unknown: %w", err)
+		}
+
+		isStuck := status.LacksLayers || slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool {
+			return n.BlobsMissing > 0 && (n.DiskFull || n.DiskFault != "")
+		})
+
+		switch {
+		case !status.UnderReplicated && !status.ReplicasUnknown:
+			fmt.Fprintln(notice.to, "all layers have their replicas")
+			return nil
+		case status.Copying != nil && !isStuck:
+			notice.show(describeCopying(*status.Copying))
+		case status.ReplicasUnknown:
+			notice.show("waiting, because " + strings.Join(status.Problems, "; "))
+		default:
+			fmt.Fprintln(notice.to, "the settings were changed, but "+strings.Join(status.Problems, "; "))
+			return nil
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/internal/wait"
+)
+
+// pollInterval is how often a command that waits asks the cluster again.
+const pollInterval = time.Second
+
+// waitNotice tells the user what a command is waiting for: at once, and then every few seconds if that has changed.
+type waitNotice struct {
+	to    io.Writer
+	last  string
+	shown time.Time
+}
+
+const noticeInterval = 5 * time.Second
+
+func (n *waitNotice) show(text string) {
+	if text == "" || text == n.last || time.Since(n.shown) < noticeInterval {
+		return
+	}
+
+	n.last = text
+	n.shown = time.Now()
+	fmt.Fprintln(n.to, text)
+}
+
+// depart makes a call that drains or removes a node, and prints the outcome. While the call runs, it shows on standard
+// error what the cluster is waiting for.
+func depart[In any](
+	cmd *cobra.Command, o *controlOptions, c client.Call[In, client.None], request In, outcome string,
+) error {
+	ctx, stopWatching := context.WithCancel(cmd.Context())
+	notice := waitNotice{to: cmd.ErrOrStderr()}
+	api := o.client()
+
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		wait.Every(ctx, pollInterval, func() {
+			status, _ := client.GetStatus.Do(ctx, api, client.None{}) // the call itself reports failures
+			notice.show(strings.Join(describeWaits(status), "\n"))
+		})
+	})
+
+	result, err := do(cmd, o, c, request)
+	stopWatching()
+	watching.Wait()
+	if err != nil {
+		return err
+	}
+
+	return o.print(cmd, result, func(w io.Writer) { fmt.Fprintln(w, outcome) })
+}
+
+// describeWaits returns a sentence for each node whose drain, leave or removal is under way.
+func describeWaits(status client.Status) []string {
+	var lines []string
+	for _, n := range status.Nodes {
+		if n.WaitingFor != "" {
+			lines = append(lines, cmp.Or(n.Name, n.ID)+" is waiting for "+n.WaitingFor)
+		}
+	}
+
+	return lines
+}
