@@ -198,14 +198,14 @@ func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inv
 }
 
 // CheckCaughtUp returns an error that says what is left until this node has the blobs that it should hold. New uploads
-// don't count, and neither do blobs that the node has failed to fetch, for example because another node is down.
+// don't count, and neither do blobs that the node keeps failing to fetch, for example because another node is down.
 func (s *Sync) CheckCaughtUp() error {
 	done := s.comparer.progress()
 	if done.placement != s.layout().Fingerprint() {
 		return errUnconfirmed
 	}
 
-	if left := s.missing.untried(); left > 0 {
+	if left := s.missing.fetchable(); left > 0 {
 		return fmt.Errorf("this node has yet to fetch %s", english.Plural(left, "blob", ""))
 	}
 

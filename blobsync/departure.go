@@ -18,8 +18,8 @@ func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 // Census, it asks the nodes about every blob, so it takes long in a large registry.
 //
 // A remaining node that doesn't answer counts as having no blobs. A departing node that doesn't answer counts as having
-// all blobs that an image needs, which leaves out those of a push that its failure has interrupted. The errors are those
-// of ctx and of reading the state.
+// all blobs that an image needs, which leaves out those of a push that its failure has interrupted. The errors are
+// those of ctx and of reading the state.
 func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error) {
 	check := departureCheck{Sync: s, Departure: departure}
 

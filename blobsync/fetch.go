@@ -216,6 +216,21 @@ func (f *fetcher) isRunning(d digest.Digest) bool {
 	return f.downloads[d] != nil
 }
 
+// receiving returns the blobs whose downloads are under way and have got bytes.
+func (f *fetcher) receiving() map[digest.Digest]bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	blobs := make(map[digest.Digest]bool)
+	for d, download := range f.downloads {
+		if download.partial.Size() > 0 {
+			blobs[d] = true
+		}
+	}
+
+	return blobs
+}
+
 // count returns the number of downloads under way.
 func (f *fetcher) count() int {
 	f.mu.Lock()

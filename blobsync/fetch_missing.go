@@ -311,14 +311,18 @@ func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete
 	return list, true
 }
 
-// untried counts the overdue blobs whose first download hasn't ended yet.
-func (m *missingBlobs) untried() int {
+// fetchable counts the overdue blobs that this node can expect to get: it is downloading them, or has not failed to do
+// so more than twice.
+func (m *missingBlobs) fetchable() int {
+	running := m.fetches.receiving()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	count := 0
-	for _, p := range m.all {
-		if p.due.IsZero() && !p.isArriving() {
+	for d, p := range m.all {
+		keepsFailing := p.pause > 4*firstPause && !running[d]
+		if !keepsFailing && !p.displaced && !p.isArriving() {
 			count++
 		}
 	}

@@ -82,7 +82,8 @@ func TestNewBlobEntersAZoneOnce(t *testing.T) {
 
 func TestReadsEnterAZoneOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g := newZones(t, Config{Replication: replication(3, 0)}, 1<<20, "a", "b", "c", "cache", "cache", "cache", "cache", "cache")
+		g := newZones(t, Config{Replication: replication(3, 0)}, 1<<20,
+			"a", "b", "c", "cache", "cache", "cache", "cache", "cache")
 		branch := g.nodes[3:]
 		b := g.nodes[0].push(payload(3<<20, "branch"))
 		time.Sleep(time.Minute)
@@ -110,7 +111,7 @@ func TestHotBlobSpreadsAsATree(t *testing.T) {
 				t.Errorf("%s has sent %d copies", x.id, before[i]/b.Size)
 			}
 		}
-		time.Sleep(2 * compareAll * compareInterval)
+		time.Sleep(2 * compareAllIntervals * compareInterval)
 		readAtOnce(t, g.nodes, b)
 		for i, x := range g.nodes {
 			if x.Stats().ServedBytes > before[i] {

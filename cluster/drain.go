@@ -19,8 +19,8 @@ import (
 const forcedIdleTime = 5 * time.Second
 
 // Drain prepares a node for a stop: it gives up leadership, and other nodes copy the blobs that only it has. It still
-// votes. Until Undrain, it gets new blobs only if too few other nodes can take them, and every other departure has to be
-// safe without it.
+// votes. Until Undrain, it gets new blobs only if too few other nodes can take them, and every other departure has to
+// be safe without it.
 //
 // Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
 // node, and ErrCantLead if the node leads and no other node can. It returns ErrNodeUnknown if the node isn't a member.

@@ -39,8 +39,8 @@ type replicationRequest struct {
 // copy or release blobs in the background.
 //
 // It returns ErrBadSetting if the values contradict each other, and a *model.UnavailableError during an upgrade from
-// version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for the values, and
-// ErrWouldStopPushes if too few of the nodes work.
+// version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for the values,
+// and ErrWouldStopPushes if too few of the nodes work.
 func (m *membership) SetReplication(
 	ctx context.Context, options model.ReplicationOptions, force bool,
 ) (model.Replication, error) {

@@ -55,9 +55,11 @@ func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
 	for _, n := range nodes {
 		left.Missing += n.BlobsMissing
 		left.MissingBytes += n.MissingBytes
-		left.Surplus += n.Surplus
+		left.Surplus += n.Surplus - n.Displaced // a substitute keeps the replica of a full node for good
 		stored += n.Bytes
 	}
+	left.Surplus = max(0, left.Surplus)
+
 	silent := slices.ContainsFunc(nodes, func(n cluster.NodeStatus) bool { return n.Version == "" })
 	if left.Missing == 0 && (left.Surplus == 0 || silent) { // the surplus then waits for a node, and not for copying
 		return nil

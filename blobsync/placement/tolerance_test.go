@@ -60,7 +60,7 @@ func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]He
 				lead--
 			}
 		}
-		if lead <= 0 || !l.Durable(storing) {
+		if lead <= 0 || !l.Durable(storing) || l.WithCapacity() == 0 {
 			out.Pushes = min(out.Pushes, bits.OnesCount(failed)-1)
 		}
 		for _, set := range sets {

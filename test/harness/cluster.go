@@ -66,7 +66,7 @@ type Node struct {
 	address string
 	listen  string
 	scheme  string
-	partial bool   // it holds only a share of the blobs
+	isCache bool
 	secret  string // path of the cluster's secret; empty: the node creates its own
 	log     *logRecorder
 	stop    context.CancelFunc
@@ -259,7 +259,7 @@ func (x *Node) TryStart() error {
 	if err := x.applyFlags(&cfg); err != nil {
 		return err
 	}
-	x.partial = cfg.Replicas > 0 || cfg.Capacity.IsCache()
+	x.isCache = cfg.Capacity.IsCache()
 	scheme := "http://"
 	if cfg.Access.TLS != "" || cfg.Access.TLSCert != "" {
 		scheme = "https://"

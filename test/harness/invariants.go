@@ -119,7 +119,7 @@ func (c *Cluster) alike(members []*Node) error {
 			return err
 		}
 		for _, b := range wanted {
-			if !x.partial && !x.Holds(b.Digest) {
+			if x.holdsAll() && !x.Holds(b.Digest) {
 				return fmt.Errorf("%s should have %s, but doesn't", x.Name, b.Digest)
 			}
 		}
@@ -190,7 +190,7 @@ func (x *Node) checkBlobs() error {
 	}
 	for _, b := range wanted {
 		f, err := os.Open(x.BlobPath(b.Digest))
-		if errors.Is(err, os.ErrNotExist) && x.partial {
+		if errors.Is(err, os.ErrNotExist) && !x.holdsAll() {
 			continue
 		}
 		if err != nil {
@@ -207,3 +207,6 @@ func (x *Node) checkBlobs() error {
 	}
 	return nil
 }
+
+// holdsAll reports whether the node should have a replica of every blob.
+func (x *Node) holdsAll() bool { return !x.isCache && x.Cluster().Replication().Replicas == 0 }

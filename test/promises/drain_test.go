@@ -49,7 +49,7 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// A node leaves while another one is drained. With two copies of each layer, it can't: one node alone would get both.
+// One of three nodes can't leave while another one is drained, since the drained node may be stopped at any time.
 func TestLeaveWithADrainedNode(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{0, 2} {
@@ -71,14 +71,12 @@ func TestLeaveWithADrainedNode(t *testing.T) {
 			}
 			drain(false)
 			err := client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{})
-			if replicas > 0 {
-				if err == nil || !strings.Contains(err.Error(), "pier cluster undrain") {
-					t.Fatalf("leave: %v", err)
-				}
-				drain(true)
-				err = client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{})
+			if err == nil || !strings.Contains(err.Error(), "pier cluster undrain") {
+				t.Fatalf("leave: %v", err)
 			}
-			c.Must(err)
+
+			drain(true)
+			c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}))
 			leaver.Kill()
 			c.Whole(images...)
 		})

@@ -96,13 +96,19 @@ func TestStatusOfZones(t *testing.T) {
 		restart(cache, "--replicas=3 --capacity=0 --voter=false")
 		restart(c.Nodes[2], "--replicas=3 --zone=b --capacity=1EiB")
 		wantWarnings(c, "capacity", "zone", "zones")
-		restart(c.Nodes[0], "--replicas=2 --zone=c --capacity=1MB")
+		setReplicas := func(replicas int) {
+			request := client.ReplicationRequest{Replicas: &replicas, Force: true}
+			c.Must(client.SetReplication.Run(t.Context(), c.Nodes[0].Control(), request))
+		}
+		restart(c.Nodes[0], "--zone=c --capacity=1MB")
+		setReplicas(2)
 		wantWarnings(c, "capacity", "zone", "zone-capacity", "zones")
-		restart(c.Nodes[0], "--replicas=4 --zone=c")
-		if s := status(c); s.TakesPushes || s.Healthy || !s.RefusesPushes || s.MissingNodes != 1 {
+		restart(c.Nodes[0], "--zone=c")
+		setReplicas(4)
+		if s := status(c); !s.TakesPushes || s.Replicas != 3 || s.MissingNodes != 1 {
 			t.Errorf("with too few nodes: %+v", s)
 		}
-		wantWarnings(c, "capacity", "replicas", "zone")
+		wantWarnings(c, "capacity", "replicas", "zone", "zones")
 	})
 }
 

@@ -1,0 +1,119 @@
+package blobsync
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync/placement"
+	"pier/internal/model"
+	"pier/test/bubble"
+)
+
+// census takes a census of all nodes. Those in legacy count as nodes of version 0.1.0.
+func (x *testNode) census(legacy map[model.NodeID]model.Backlog) placement.Census {
+	nodes := x.Nodes()
+	backlogs := make(map[model.NodeID]model.Backlog)
+	for i, n := range nodes {
+		backlog, isLegacy := legacy[n.ID]
+		backlogs[n.ID] = backlog
+		if isLegacy {
+			nodes[i].Level = 1
+		}
+	}
+
+	return x.Census(x.cluster.t.Context(), x.layoutOf(nodes), backlogs)
+}
+
+// withholdBlobs makes a node answer questions, but send no blob.
+func (x *testNode) withholdBlobs() {
+	x.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+		if r.Method == http.MethodGet {
+			<-r.Context().Done()
+		}
+		return r.Method == http.MethodGet
+	})
+}
+
+func wantCensus(t *testing.T, got, want placement.Census) {
+	t.Helper()
+
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("the census is %+v, want %+v", got, want)
+	}
+}
+
+func TestCensusOfALargeBacklog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		origin := g.nodes[0]
+		origin.withholdBlobs()
+		for i := range maxInstantSurvey + 1 {
+			origin.push([]byte(fmt.Sprint("blob ", i)))
+		}
+		time.Sleep(model.UploadGrace + time.Second)
+		scans := g.whole.Load()
+
+		wantCensus(t, origin.census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
+
+		time.Sleep(time.Second)
+		wantCensus(t, origin.census(nil), placement.Census{Groups: []placement.Group{{Nodes: []model.NodeID{"n1"}}}})
+
+		if g.whole.Load() != scans {
+			t.Error("a census has listed all blobs")
+		}
+	})
+}
+
+func TestCensusCountsOnlyBlobsThatWerePromised(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 1, Config{}, 0)
+		lost := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 1})
+		time.Sleep(model.UploadGrace + time.Second)
+		wantCensus(t, g.nodes[0].census(nil), placement.Census{})
+
+		g.needed = []digest.Digest{lost.Digest}
+		wantCensus(t, g.nodes[0].census(nil), placement.Census{Groups: []placement.Group{{}}})
+	})
+}
+
+func TestCensusDistrustsAnotherPlacement(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n2": {Draining: true}})
+		g.nodes[0].push(payload(10, "a"))
+
+		wantCensus(t, g.nodes[0].census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
+	})
+}
+
+func TestCensusDuringAnUpgrade(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		g.nodes[1].arrives(g.nodes[0].push(payload(10, "a")))
+		time.Sleep(5 * time.Second)
+
+		isConfirmed := func(backlog model.Backlog) bool {
+			return len(g.nodes[0].census(map[model.NodeID]model.Backlog{"n2": backlog}).Unconfirmed) == 0
+		}
+
+		for backlog, want := range map[model.Backlog]bool{
+			{}:                                    true,
+			{Missing: 1, Oldest: time.Second}:     true,
+			{Missing: 1, Oldest: 5 * time.Second}: false, // since the placement changed
+			{Displaced: 1}:                        false,
+		} {
+			if isConfirmed(backlog) != want {
+				t.Errorf("with the backlog %+v, the node is confirmed: %t", backlog, !want)
+			}
+		}
+
+		time.Sleep(5 * time.Second)
+		if !isConfirmed(model.Backlog{Displaced: 1}) {
+			t.Error("the displaced blobs of the old node were not surveyed")
+		}
+	})
+}
