@@ -199,6 +199,7 @@ type Image struct {
 
 // Node is a member of the cluster.
 type Node struct {
+	WaitingFor             string // what its drain, leave or removal is waiting for, in English
 	Name, Address, Version string
 	State                  string // up, behind, down, left, draining, not voting, or fault (of its disk)
 	NotVoting              string // the reason
@@ -218,8 +219,9 @@ func (n Node) Runs() bool { return n.State != "down" && n.State != "left" }
 
 // Problem is what is wrong with the cluster. Only visitors that may see the page Cluster get the names of nodes.
 type Problem struct {
-	NoPushes    bool
-	LacksLayers bool // all holders of some layers may be down
+	NoPushes        bool
+	LacksLayers     bool // all holders of some layers may be down
+	UnderReplicated bool
 	// These have the nodes that don't answer, can't write to their disks, and don't vote.
 	Down, Unwritable, NotVoting []string
 }
@@ -235,6 +237,8 @@ type Cluster struct {
 	Day                                           *Day
 	TakesPushes, RefusesPushes, LacksLayers       bool
 	CanFail, PullsCanFail, MissingNodes, Replicas int
+	UnderReplicated, ReplicasUnknown              bool
+	Settings                                      *Replication // only for visitors who may change them
 	OneCopy, UsesCapacities                       bool
 	Room                                          int64
 	Copying                                       *Copying

@@ -14,6 +14,9 @@ type Copying struct {
 	Percent                        int
 }
 
+// Replication holds the cluster-wide settings for layers, see client.Replication.
+type Replication struct{ Replicas, WriteQuorum int }
+
 // NodeGroup has the nodes of a zone, or those without one.
 type NodeGroup struct {
 	Zone
@@ -47,7 +50,19 @@ var koreanZones = map[string]string{
 		"push가 사본 하나만 기다리므로, 노드나 영역을 잃으면 완료된 push도 잃을 수 있습니다.",
 	"Copying layers: %d percent in place, %s to fetch (%s), %s to hand over.": "" +
 		"레이어 복사 중: %d퍼센트 완료, 가져올 것 %s개(%s), 넘겨줄 것 %s개.",
-	"Until that ends, pulls may survive fewer failures.":  "끝날 때까지는 더 적은 장애에도 pull이 멈출 수 있습니다.",
+	"It is not known yet how many nodes can fail before pulls stop.": "" +
+		"노드가 몇 개까지 멈춰도 pull할 수 있는지 아직 알 수 없습니다.",
+	"It is not known yet whether pulls work without it.": "이 영역 없이 pull이 되는지 아직 알 수 없습니다.",
+	"Some layers have too few replicas, or have all of them in one zone.": "" +
+		"일부 레이어의 복제본이 부족하거나 모두 한 영역에 있습니다.",
+	"%s is waiting for:":                                  "%s 노드가 기다리는 것:",
+	"Replication":                                         "복제",
+	"Replicas of each layer: %d.":                         "레이어마다 복제본 %d개를 둡니다.",
+	"Every node stores every layer.":                      "모든 노드가 모든 레이어를 저장합니다.",
+	"Replicas that a push waits for: %d.":                 "push는 복제본 %d개를 기다립니다.",
+	"A push waits for a majority of the replicas.":        "push는 복제본의 과반수를 기다립니다.",
+	"Replicas (0 for all nodes)":                          "복제본 수(0은 모든 노드)",
+	"Write quorum (0 for a majority)":                     "쓰기 정족수(0은 과반수)",
 	"%s has no room for %s blobs. Other nodes keep them.": "%s: 공간이 없어 blob %s개를 다른 노드가 보관합니다.",
 	"No zone":                                       "영역 없음",
 	"If it fails, pushes and pulls work.":           "이 영역이 멈춰도 push와 pull이 됩니다.",

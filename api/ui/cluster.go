@@ -2,6 +2,8 @@ package ui
 
 import (
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"pier/api/access"
 	"pier/api/admin"
@@ -15,6 +17,21 @@ type clusterPage struct{ *UI }
 func (p clusterPage) route() {
 	p.mux.Handle("GET /-/cluster", p.page(needs(access.Status), p.nodes))
 	p.mux.Handle("POST /-/cluster/invite/revoke", submit(p.UI, client.RevokeInvite, parseName))
+	p.mux.Handle("POST /-/cluster/set", submit(p.UI, client.SetReplication, parseReplication))
+}
+
+// parseReplication reads the form of the replication settings. A value that isn't a number becomes one that the call
+// refuses, since 0 has a meaning.
+func parseReplication(form url.Values) client.ReplicationRequest {
+	number := func(field string) *int {
+		value, err := strconv.Atoi(form.Get(field))
+		if err != nil {
+			return new(-1)
+		}
+		return &value
+	}
+
+	return client.ReplicationRequest{Replicas: number("replicas"), WriteQuorum: number("write-quorum")}
 }
 
 // nodes shows the cluster. With the right monitor, visitors can also run the checks of `pier doctor`.
@@ -32,6 +49,8 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	}
 	out.MayCheck = s.MayMonitor()
 	if s.IsAdmin() && s.Stale == nil {
+		out.Settings = (*html.Replication)(status.Settings)
+
 		// The page must show the nodes even if this call fails, as it does without a majority.
 		invites, _ := admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
 		for _, i := range invites {
@@ -58,6 +77,7 @@ func (p clusterPage) describe(s client.Status) html.Cluster {
 		TakesPushes: s.TakesPushes, CanFail: s.CanFail, LacksLayers: s.LacksLayers, PullsCanFail: s.PullsCanFail,
 		RefusesPushes: s.RefusesPushes, MissingNodes: s.MissingNodes, OneCopy: s.HasOneCopy(),
 		Room: s.Room, Replicas: s.Replicas, UsesCapacities: s.UsesCapacities(), Copying: (*html.Copying)(s.Copying),
+		UnderReplicated: s.UnderReplicated, ReplicasUnknown: s.ReplicasUnknown,
 	}
 	for _, z := range s.Zones {
 		out.Zones = append(out.Zones, html.Zone{Name: z.Name, PushesSurvive: z.PushesSurvive, PullsSurvive: z.PullsSurvive})
@@ -67,7 +87,7 @@ func (p clusterPage) describe(s client.Status) html.Cluster {
 			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",
 			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
 			NotVoting: n.NotVoting, Zone: n.Zone, Capacity: n.Capacity, NeverVotes: n.NeverVotes,
-			Blobs: n.Blobs, Displaced: n.Displaced, Cached: n.CacheBytes,
+			Blobs: n.Blobs, Displaced: n.Displaced, Cached: n.CacheBytes, WaitingFor: n.WaitingFor,
 		})
 	}
 	return out

@@ -31,7 +31,11 @@ func (h *healthCache) isDue() bool {
 }
 
 func (h *healthCache) note(status client.Status) {
-	p := html.Problem{NoPushes: len(status.Nodes) > 0 && !status.TakesPushes, LacksLayers: status.LacksLayers}
+	p := html.Problem{
+		NoPushes:        len(status.Nodes) > 0 && !status.TakesPushes,
+		LacksLayers:     status.LacksLayers,
+		UnderReplicated: status.UnderReplicated,
+	}
 	for _, n := range status.Nodes {
 		switch {
 		case n.State != "alive":

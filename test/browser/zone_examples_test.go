@@ -9,6 +9,7 @@ func zonedCluster() html.Cluster {
 	c := html.Cluster{
 		TakesPushes: true, CanFail: 2, PullsCanFail: 2, Replicas: 3, Room: 820 << 30, UsesCapacities: true, MayCheck: true,
 		Checked: true, Passed: 84, Copying: &html.Copying{Missing: 1238, MissingBytes: 41 << 30, Surplus: 1238, Percent: 96},
+		UnderReplicated: true, Settings: &html.Replication{Replicas: 3},
 	}
 	for _, zone := range []string{"office", "rack-1", "rack-2", "rack-3"} {
 		c.Zones = append(c.Zones, html.Zone{Name: zone, PushesSurvive: true, PullsSurvive: true})
