@@ -22,6 +22,11 @@ type cluster struct {
 // Export returns the configuration of a cluster. It has all sections, and paths below secrets/ in place of secrets.
 func Export(ctx context.Context, c *client.Client) (File, error) {
 	now, err := read(ctx, c)
+	if err != nil {
+		return File{}, err
+	}
+
+	now.Replication, err = readReplication(ctx, c)
 	return now.File, err
 }
 

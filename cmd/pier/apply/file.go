@@ -24,14 +24,15 @@ const maxFile = 2 << 20
 
 // File is the configuration of a cluster. A section is nil if the file doesn't have it.
 type File struct {
-	Robots    []robot            `json:"robots"`
-	Grants    []client.Grant     `json:"grants"`
-	Trust     []client.TrustRule `json:"trust"`
-	Providers []provider         `json:"providers"`
-	Policies  []client.Policy    `json:"policies"`
-	Upstreams []upstream         `json:"upstreams"`
-	Signers   []client.Signer    `json:"signers"`
-	Webhooks  []hook             `json:"webhooks"`
+	Replication *client.Replication `json:"replication"`
+	Robots      []robot             `json:"robots"`
+	Grants      []client.Grant      `json:"grants"`
+	Trust       []client.TrustRule  `json:"trust"`
+	Providers   []provider          `json:"providers"`
+	Policies    []client.Policy     `json:"policies"`
+	Upstreams   []upstream          `json:"upstreams"`
+	Signers     []client.Signer     `json:"signers"`
+	Webhooks    []hook              `json:"webhooks"`
 }
 
 // hiddenKeys are the fields of the API's types that no entry has: secrets, and what is only in requests or answers.

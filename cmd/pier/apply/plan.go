@@ -81,10 +81,12 @@ func Plan(ctx context.Context, c *client.Client, f File, o Options) ([]Change, e
 	p.caller = p.findCaller(ctx)
 	robots, grants, trust, providers := p.robots(), p.grants(), p.trust(), p.providers()
 	signers, policies, upstreams, hooks := p.signers(), p.policies(ctx), p.upstreams(), p.webhooks()
+	replication := p.replication(ctx)
 	if len(p.faults) > 0 {
 		return nil, errors.Join(p.faults[:min(len(p.faults), maxFaults)]...)
 	}
 	return slices.Concat(
+		replication, // first, since the cluster refuses it if too few nodes work
 		robots.put, grants.put, trust.put, signers.put, policies.put, hooks.put,
 		upstreams.removed, upstreams.put, // a new upstream may need the prefix of an old one
 		hooks.removed, policies.removed, signers.removed, trust.removed, grants.removed, robots.removed,
