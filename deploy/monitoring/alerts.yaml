@@ -26,7 +26,23 @@ groups:
           summary: Pushes stop if one more node fails.
           remedy: Run `pier cluster status`, and start or replace the nodes that are down.
 
-      # With --replicas, a small disk may be full while others keep its share. That is no fault.
+      - alert: PierLayersUnavailable
+        expr: max by (job) (pier_tolerated_node_failures{operation="pull"}) < 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Some layers may have no replica on the nodes that answer, so pulls may fail.
+          remedy: Start the nodes that are down. `pier doctor` names the images that have lost a layer.
+
+      - alert: PierUnderReplicated
+        expr: max by (job) (pier_cluster_under_replicated + pier_cluster_replicas_unknown) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Some layers have too few confirmed replicas, or have all of them in one zone.
+          remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
+
+      # With --replicas, a small disk may be full while others keep its share. PierUnderReplicated fires if that is unsafe.
       - alert: PierDiskFillsUp
         expr: predict_linear(pier_disk_free_bytes[6h], 86400) < pier_disk_reserve_bytes unless pier_blobs_displaced > 0
         for: 1h

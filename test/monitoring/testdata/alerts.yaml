@@ -168,3 +168,29 @@ tests:
             exp_annotations:
               summary: "a has found damaged files, so its disk may be failing."
               remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
+  - interval: 1m
+    input_series:
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="pull"}', values: '-1x20'}
+      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="pull"}', values: '0x20'}
+    alert_rule_test:
+      - alertname: PierLayersUnavailable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: Some layers may have no replica on the nodes that answer, so pulls may fail.
+              remedy: Start the nodes that are down. `pier doctor` names the images that have lost a layer.
+  - interval: 1m
+    input_series:
+      - {series: 'pier_cluster_under_replicated{job="bad", instance="a"}', values: '1x20'}
+      - {series: 'pier_cluster_under_replicated{job="good", instance="b"}', values: '0x20'}
+      - {series: 'pier_cluster_replicas_unknown{job="bad", instance="a"}', values: '0x20'}
+      - {series: 'pier_cluster_replicas_unknown{job="good", instance="b"}', values: '0x20'}
+    alert_rule_test:
+      - alertname: PierUnderReplicated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: Some layers have too few confirmed replicas, or have all of them in one zone.
+              remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
