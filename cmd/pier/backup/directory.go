@@ -85,9 +85,15 @@ func (d directory) prepare() (*os.File, error) {
 	if err != nil {
 		return nil, disk.WithPath(root, err)
 	}
-	if err := disk.Lock(f); err != nil {
+
+	err = disk.Lock(f)
+	if errors.Is(err, disk.ErrLocked) {
 		return nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
 	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("can't lock %s: %w; use a file system that supports locks", d, err), f.Close())
+	}
+
 	for _, name := range append(blobFolders(), "points", "images") {
 		if err := os.MkdirAll(d.at(name), 0o700); err != nil {
 			return nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), disk.Unlock(f), f.Close())
