@@ -117,6 +117,8 @@ var answers = []struct {
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
 	{blobsync.ErrNodesFull, 408, Unavailable, long,
 		"too many of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
+	{disk.ErrNoInodes, 408, Unavailable, long,
+		"the disk of this node is full: it has run out of inodes; delete files or push to another node"},
 	{disk.ErrNoSpace, 408, Unavailable, long,
 		"the disk of this node is full; free space or push to another node"},
 	{blobsync.ErrLost, 503, Unavailable, soon,

@@ -229,6 +229,8 @@ var messages = []struct{ format, korean string }{
 	{"stop other programs that keep the disk busy, and see the system's log for errors of the disk",
 		"디스크를 많이 쓰는 다른 프로그램을 중지하고, 시스템 로그에서 디스크 오류를 확인하세요."},
 	{"the disk is full, so the node refuses pushes: %s", "디스크가 가득 차서 노드가 push를 거부합니다: %s"},
+	{"the disk has run out of inodes, so the node refuses pushes", "디스크의 inode가 부족하여 노드가 푸시를 거부합니다"},
+	{"delete files on this disk or enlarge its file system; `df -i` shows the free inodes", "이 디스크의 파일을 삭제하거나 파일 시스템을 늘리세요. 남은 inode는 `df -i`로 확인할 수 있습니다"},
 	{"the disk is nearly full: %s", "디스크가 거의 가득 찼습니다: %s"},
 	{"%s free, %s of it reserved", "%s 남음, 그중 %s 예비"},
 	{"`pier gc --now` frees %s of deleted and replaced images; or %s",

@@ -11,6 +11,17 @@ import (
 // ErrNoSpace says that a write would use the reserve, or that the disk has refused it for lack of space.
 var ErrNoSpace = errors.New("the disk is full except for its reserved space; add disk space")
 
+// ErrNoInodes says that the disk can't take more files, however many bytes are free. It matches ErrNoSpace.
+var ErrNoInodes error = noInodesError{}
+
+type noInodesError struct{}
+
+func (noInodesError) Unwrap() error { return ErrNoSpace }
+
+func (noInodesError) Error() string {
+	return "the disk is full: it has run out of inodes; delete files, or enlarge the file system"
+}
+
 // IsFull reports whether the file system has refused a write because the disk or a quota is full.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
@@ -73,6 +84,8 @@ type Usage struct {
 	Size    int64
 	Free    int64 // 0 if the disk has no room for more files
 	Reserve int64 // the part of Free that must stay free
+
+	OutOfInodes bool // too few inodes are free
 }
 
 // Fits reports whether n more bytes leave the reserve free.
@@ -105,17 +118,24 @@ func (s *Space) measure() (Usage, error) {
 	}
 	if stats.FreeInodes < min(minFiles, stats.Inodes/20) {
 		u.Free = 0
+		u.OutOfInodes = true
 	}
 	return u, nil
 }
 
-// Check returns ErrNoSpace if n more bytes would use the reserve, unless files are removed first.
+// Check returns ErrNoSpace if n more bytes would use the reserve, unless files are removed first. If the disk
+// lacks inodes, the error is ErrNoInodes.
 func (s *Space) Check(n int64) error {
 	u, err := s.measure()
-	if err == nil && !u.Fits(n) {
+	switch {
+	case err != nil:
+		return err
+	case u.OutOfInodes:
+		return ErrNoInodes
+	case !u.Fits(n):
 		return ErrNoSpace
 	}
-	return err
+	return nil
 }
 
 // Ensure is like Check, but calls Reclaim before it returns ErrNoSpace.

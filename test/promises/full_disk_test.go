@@ -24,6 +24,9 @@ func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "full") {
 				t.Fatalf("a push to a full disk returned %v", err)
 			}
+			if strings.Contains(err.Error(), "inodes") != (name == "inodes") {
+				t.Errorf("the disk lacks %s, but the push returned %v", name, err)
+			}
 			c.Must(x.Pull(stored))
 
 			x.Disk.Free()

@@ -65,6 +65,11 @@ func describeSpace(u disk.Usage) string {
 		humanize.IBytes(uint64(max(u.Reserve, 0))))
 }
 
+func outOfInodes(check string) client.Finding {
+	return client.Problem(check, "the disk has run out of inodes, so the node refuses pushes",
+		"delete files on this disk or enlarge its file system; `df -i` shows the free inodes")
+}
+
 // checkDataDisk checks the disk of the log and the state, if the blobs are on another one.
 func (d *Doctor) checkDataDisk() client.Finding {
 	const check, remedy = "data-disk", "enlarge the disk of the data directory, or delete other files on it"
@@ -74,6 +79,8 @@ func (d *Doctor) checkDataDisk() client.Finding {
 	switch u, err := d.DataSpace.Usage(); {
 	case err != nil:
 		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+	case u.OutOfInodes:
+		return outOfInodes(check)
 	case !u.Fits(0):
 		return client.Problem(check, "the disk is full, so the node refuses pushes: "+describeSpace(u), remedy)
 	case !u.Fits(u.Reserve):
@@ -104,6 +111,8 @@ func (d *Doctor) checkDisk() client.Finding {
 	switch {
 	case err != nil:
 		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+	case u.OutOfInodes:
+		return outOfInodes(check)
 	case u.Fits(u.Reserve):
 		return client.Fine(check, space)
 	}
