@@ -155,7 +155,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 		}
 	}
 	if errors.Is(err, ErrNoHolder) {
-		done = m.dropLost(ctx, p, current)
+		done = m.resolveLost(ctx, p, current)
 	}
 	displaced := disk.IsRefused(err) && m.displace(ctx, current)
 	arrived := err == nil && m.keepsFile(current) // not under the lock, since it may find damage and call add
@@ -204,9 +204,9 @@ func (m *missingBlobs) reread(p *pending) bool {
 	return err == nil
 }
 
-// dropLost removes a blob from the state once it has been lost (see lostOf) for compareInterval. It reports whether the
-// blob is now gone from all repositories.
-func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b model.Blob) bool {
+// resolveLost handles a blob that has been lost (see lostOf) for compareInterval. It fetches the blob from an upstream,
+// or removes it from the state if no image needs it. It reports whether the blob is no longer missing.
+func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob) bool {
 	lost, now := len(m.lostOf(ctx, []model.Blob{b})) > 0, time.Now()
 	m.mu.Lock()
 	if !lost {
@@ -219,6 +219,10 @@ func (m *missingBlobs) dropLost(ctx context.Context, p *pending, b model.Blob) b
 	if !drop {
 		return false
 	}
+	if m.refetch(ctx, p, b) {
+		return true
+	}
+
 	err := m.index.Drop(ctx, b)
 	if err != nil {
 		m.cfg.Logger.Debug("can't drop a lost blob from the state", "digest", b.Digest, "err", err)

@@ -113,8 +113,12 @@ func (c *cluster) lacksRoom(layout *placement.Layout, n int64) bool {
 		return false
 	}
 	usage, _ := c.store.Space.Usage() // zero if the disk can't be measured
-	return !c.store.Fits(n + store.UploadSpace + usage.Size/100)
+	return !c.store.Fits(n + UploadMargin(usage))
 }
+
+// UploadMargin returns how many bytes must be free above a disk's reserve for its node to take new blobs in any
+// cluster.
+func UploadMargin(usage disk.Usage) int64 { return store.UploadSpace + usage.Size/100 }
 
 // LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
 func (c *cluster) LacksRoom() bool {

@@ -22,6 +22,7 @@ type pending struct {
 
 	reread      time.Time // when to read its file in quarantine again
 	rereadPause time.Duration
+	refetch     time.Time // when to ask an upstream for the lost blob again
 }
 
 // isArriving reports whether the blob is a new upload that is expected here any moment.

@@ -2,9 +2,12 @@ package blobsync
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
 	"pier/internal/disk"
@@ -16,6 +19,8 @@ import (
 type Upstreams interface {
 	// OpenBlob returns the bytes of a blob from an offset on. The caller checks the digest, and closes the reader.
 	OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error)
+	// MirroredIn returns the mirrored repositories that have a blob, as values for CopyIn.
+	MirroredIn(d digest.Digest) ([]string, error)
 }
 
 // upstreamID stands for the upstream among the nodes to download from. No node has such an ID.
@@ -23,6 +28,9 @@ const upstreamID model.NodeID = "the upstream"
 
 // resumeTime is how long a large part of a blob is kept after its download from an upstream has failed.
 const resumeTime = time.Hour
+
+// maxRefetchPause is the longest time between two attempts to get a lost blob from an upstream.
+const maxRefetchPause = time.Hour
 
 // UseUpstreams sets where blobs with CopyIn come from.
 func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
@@ -60,6 +68,53 @@ func (s *Sync) Usage() (disk.Usage, error) {
 	usage, err := s.store.Space.Usage()
 	usage.Free = max(usage.Free-arriving, 0)
 	return usage, err
+}
+
+// Layout returns the placement of blobs on the current nodes. It has no nodes if the state can't be read.
+func (s *Sync) Layout() *placement.Layout { return s.layout() }
+
+// Keeps reports whether a blob takes space on this disk that the node can't reclaim by itself.
+func (s *Sync) Keeps(b model.Blob) bool { return s.keepsFile(b) }
+
+// EnsureClusterSpace is like EnsureSpace, but accepts that this node's disk is full if the other nodes can take a push
+// without it. Use it for changes that a pull causes: any other node would make them, and replicate them to this one.
+func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
+	err := s.EnsureSpace(ctx, n)
+	if !errors.Is(err, disk.ErrNoSpace) {
+		return err
+	}
+
+	layout := s.layout()
+	s.refreshFull(ctx, layout)
+	_, answering := s.full.split(without(layout.Storing(), []model.NodeID{s.peers.ID()}))
+	if !layout.Durable(answering) {
+		return err
+	}
+	return nil
+}
+
+// refetch downloads a blob that no node has from an upstream, and reports whether that worked. The upstream may have
+// deleted the blob, so the pause between attempts doubles.
+func (m *missingBlobs) refetch(ctx context.Context, p *pending, b model.Blob) bool {
+	upstreams := m.upstreams.Load()
+	if upstreams == nil || time.Now().Before(p.refetch) {
+		return false
+	}
+	p.refetch = time.Now().Add(min(time.Since(p.lost), maxRefetchPause))
+
+	repositories, err := (*upstreams).MirroredIn(b.Digest)
+	if err != nil {
+		return false
+	}
+
+	for _, name := range repositories {
+		b.CopyIn = name
+		if m.fetches.fetch(ctx, b, func() {}) == nil {
+			m.cfg.Logger.Info("fetched a lost layer from its upstream", "repository", name, "digest", b.Digest)
+			return true
+		}
+	}
+	return false
 }
 
 // IsArriving reports whether a blob is being downloaded to this disk, or is there.

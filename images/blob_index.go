@@ -26,17 +26,11 @@ func (x BlobIndex) Blob(d digest.Digest) (model.Blob, error) {
 	return b, err
 }
 
-// Drop unlinks a lost blob from the repositories where no manifest references it, and from copies, which can
-// fetch it again. For the others it returns an *fsm.ReferencedError.
+// Drop unlinks a lost blob from the repositories where no manifest references it. For the others it returns an
+// *fsm.ReferencedError. That includes mirrored repositories: a node that rejoins later may bring the blob back.
 func (x BlobIndex) Drop(ctx context.Context, b model.Blob) error {
 	reasons, err := x.Why(b.Digest)
 	for _, r := range reasons {
-		if info, _ := x.RepoInfo(r.Repo); info.Upstream != "" {
-			evict := fsm.EvictBlobs{Upstream: info.Upstream, Repo: r.Repo, Digests: []digest.Digest{b.Digest}}
-			if _, failed := x.Propose(ctx, evict); failed == nil {
-				continue
-			}
-		}
 		if len(r.Path) > 0 {
 			err = errors.Join(err, &fsm.ReferencedError{Manifests: r.Path[:1]})
 		} else if len(r.Tags) == 0 {

@@ -11,6 +11,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -76,6 +77,10 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		return r, nil, c.explain(b.Digest, err)
 	}
 	known, err := c.prepare(ctx, b)
+	delegated := errors.Is(err, disk.ErrNoSpace)
+	if delegated {
+		err = c.delegate(ctx, b)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -83,7 +88,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 	_, _, failedBefore := cached[bool](c.upstream.answers, c.key("failed", b.Digest))
 	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
 	c.prefetch(b.Digest)
-	if known || b.Size <= smallBlob {
+	if known || delegated || b.Size <= smallBlob {
 		if err := fill.wait(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -130,6 +135,14 @@ func (c *Copy) fill(ctx context.Context, b model.Blob) error {
 	return c.propose(ctx, 0, cmd)
 }
 
+// fillOnce is fill, shared by all concurrent callers.
+func (c *Copy) fillOnce(ctx context.Context, b model.Blob) error {
+	_, err := share(ctx, &c.m.tasks, c.key("fill", b.Digest), func(ctx context.Context) (any, error) {
+		return nil, c.fill(ctx, b)
+	})
+	return err
+}
+
 // explain turns the error of a download into an *Error if the upstream is the cause. It remembers wrong and missing
 // bytes, so that the client learns the reason when it tries again.
 func (c *Copy) explain(d digest.Digest, err error) error {
@@ -159,18 +172,22 @@ func (c *Copy) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fe
 	if b, err = c.statRemote(ctx, d); err == errNotFound {
 		return b, false, &Error{Upstream: c.Upstream(), Status: 404, Reason: "it lacks the layer " + d.String()}
 	}
-	known := false
-	if err == nil {
-		known, err = c.prepare(ctx, b)
+	if err != nil {
+		return b, false, err
 	}
-	if err == nil {
-		_, err = share(ctx, &c.m.tasks, c.key("fill", d), func(ctx context.Context) (any, error) {
-			return nil, c.fill(ctx, b)
-		})
+
+	known, err := c.prepare(ctx, b)
+	if errors.Is(err, disk.ErrNoSpace) {
+		err = c.delegate(ctx, b)
 	}
-	if err == nil {
-		b, err = c.m.cfg.State.BlobByDigest(d)
+	if err != nil {
+		return b, false, err
 	}
+
+	if err := c.fillOnce(ctx, b); err != nil {
+		return b, false, err
+	}
+	b, err = c.m.cfg.State.BlobByDigest(d)
 	return b, !known, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -21,15 +22,19 @@ const (
 	evictPause = 10 * time.Second
 	// futilePause is how long the evictor rests after it has found too little to evict, unless a download needs room.
 	futilePause = 10 * time.Minute
+	// collectPause is the time between two garbage collections on a disk that stays low on space.
+	collectPause = time.Minute
 )
 
 // evictor removes the layers of the copies that were pulled least recently, if the upstream still has them. Their tags
-// and manifests stay, so that a delay still knows what a tag pointed at. Each node makes room on its own disk, and the
-// leader keeps the limits of upstreams.
+// and manifests stay, so that a delay still knows what a tag pointed at. An eviction affects all nodes, so it
+// happens only when an upstream exceeds its limit, which the leader checks, or when the cluster is out of space.
 type evictor struct {
 	m      *Mirror
 	turn   chan struct{} // full during an eviction
 	futile atomic.Bool   // the last eviction for the disk has freed too little
+
+	collected time.Time // when keepFree last removed the files of deleted blobs; guarded by turn
 }
 
 func (e *evictor) run(ctx context.Context) {
@@ -56,12 +61,12 @@ func (e *evictor) run(ctx context.Context) {
 	})
 }
 
-// makeRoom evicts layers if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob still
-// doesn't fit.
+// makeRoom calls keepFree if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob
+// still doesn't fit.
 func (e *evictor) makeRoom(ctx context.Context, b model.Blob) error {
 	blobs := e.m.cfg.Blobs
 	usage, err := blobs.Usage()
-	if err != nil || usage.Fits(b.Size+usage.Reserve/4) || blobs.IsArriving(b) {
+	if err != nil || spareBytes(usage) >= b.Size || blobs.IsArriving(b) {
 		return nil
 	}
 	// Without a candidate, each try asks the upstream about all images. A blob that fits doesn't wait for that.
@@ -77,37 +82,66 @@ func (e *evictor) makeRoom(ctx context.Context, b model.Blob) error {
 
 var errNothingToEvict = errors.New("the other layers were copied ahead, or the upstream fails or no longer has them")
 
-// keepFree evicts layers if less than a quarter of the reserve is free above it after size more bytes. It then frees
-// half of the reserve, so that it needn't run again at once.
+// keepFree frees space if this disk would be low on it after size more bytes. It first removes this node's files of
+// deleted blobs, and evicts layers only if the cluster as a whole is out of space.
 func (e *evictor) keepFree(ctx context.Context, size int64) error {
 	release, err := acquire(ctx, e.turn)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	usage, err := e.m.cfg.Blobs.Usage()
-	if err != nil || usage.Fits(size+usage.Reserve/4) {
+	if err != nil || spareBytes(usage) >= size {
 		return nil
 	}
-	least := size + usage.Reserve - usage.Free // evicting less than this is of no use to the blob
-	if size == 0 {
+
+	extent := e.m.measureShortage(ctx, size)
+	if extent == localShortage && time.Since(e.collected) < collectPause {
+		return nil
+	}
+
+	usage, err = e.collect(ctx)
+	if err != nil || extent == localShortage || spareBytes(usage) >= size {
+		return err
+	}
+
+	// While other nodes have space, the cache is only given up if that gets this disk above its reserve.
+	var least int64
+	if size > 0 || extent == quorumShortage {
+		least = size + usage.Reserve - usage.Free
+	}
+
+	// Free a little more than necessary, so that the next download needs no eviction.
+	err = e.evictUntilSpare(ctx, usage, size+usage.Reserve/4, least)
+	e.futile.Store(err != nil)
+	return err
+}
+
+// evictUntilSpare evicts layers until this disk, which now has the given usage, has that many spare bytes.
+func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, least int64) error {
+	upstreams := slices.Collect(maps.Values(e.m.settings().clients))
+
+	for spareBytes(usage) < spare {
+		evictErr := e.evict(ctx, upstreams, goal{bytes: spare - spareBytes(usage), least: least, onThisDisk: true})
 		least = 0
-	}
-	size += usage.Reserve / 2
-	var all []*client
-	for _, c := range e.m.settings().clients {
-		all = append(all, c)
-	}
-	for short := error(nil); ; {
-		if _, err := e.m.cfg.Blobs.Collect(ctx); err != nil {
-			return err
+
+		var err error
+		usage, err = e.collect(ctx) // even a failed eviction may have unlinked some layers
+		if err != nil || evictErr != nil {
+			return cmp.Or(err, evictErr)
 		}
-		if usage, err = e.m.cfg.Blobs.Usage(); err != nil || usage.Fits(size) || short != nil {
-			e.futile.Store(short != nil)
-			return cmp.Or(err, short)
-		}
-		short, least = e.evict(ctx, all, size+usage.Reserve-usage.Free, least), 0
 	}
+	return nil
+}
+
+// collect removes this node's files of deleted and evicted blobs, and measures the disk again.
+func (e *evictor) collect(ctx context.Context) (disk.Usage, error) {
+	e.collected = time.Now()
+	if _, err := e.m.cfg.Blobs.Collect(ctx); err != nil {
+		return disk.Usage{}, err
+	}
+	return e.m.cfg.Blobs.Usage()
 }
 
 // keepLimit evicts layers while the copies of an upstream are larger than its limit.
@@ -117,7 +151,7 @@ func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 		if err != nil || bytes <= c.Limit {
 			return err
 		}
-		if err := e.evict(ctx, []*client{c}, bytes-c.Limit, 0); err != nil {
+		if err := e.evict(ctx, []*client{c}, goal{bytes: bytes - c.Limit}); err != nil {
 			return err
 		}
 	}
@@ -130,9 +164,16 @@ type candidate struct {
 	users map[digest.Digest]int // of each blob: the images of the repository that stay
 }
 
-// evict unlinks layers of at least that many bytes. It returns errNothingToEvict if there are fewer, and then unlinks
-// none if there are fewer than least. It returns fsm.ErrHeld during a backup, when unlinking frees nothing.
-func (e *evictor) evict(ctx context.Context, from []*client, bytes, least int64) error {
+// goal says how much an eviction should free.
+type goal struct {
+	bytes      int64
+	least      int64 // if fewer bytes can be freed, evicting them is of no use
+	onThisDisk bool  // only images with layers on this node's disk help
+}
+
+// evict unlinks layers until it reaches a goal. It returns errNothingToEvict if there are too few, and fsm.ErrHeld
+// during a backup, when unlinking frees nothing.
+func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 	if held, err := e.m.cfg.State.IsHeld(); err != nil || held {
 		return cmp.Or(err, fsm.ErrHeld)
 	}
@@ -141,17 +182,16 @@ func (e *evictor) evict(ctx context.Context, from []*client, bytes, least int64)
 	if err != nil {
 		return err
 	}
-	counted := make(map[digest.Digest]bool)
-	for _, img := range candidates {
-		for _, b := range img.Blobs {
-			if !counted[b.Digest] {
-				least, counted[b.Digest] = least-b.Size, true
-			}
-		}
+
+	if want.onThisDisk {
+		candidates = slices.DeleteFunc(candidates, func(img candidate) bool {
+			return !slices.ContainsFunc(img.Blobs, e.m.cfg.Blobs.Keeps)
+		})
 	}
-	if least > 0 {
+	if e.evictableBytes(candidates, want) < want.least {
 		return errNothingToEvict
 	}
+
 	slices.SortStableFunc(candidates, func(a, b candidate) int { // pulls that were reported together have the same time
 		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))
 	})
@@ -166,17 +206,42 @@ func (e *evictor) evict(ctx context.Context, from []*client, bytes, least int64)
 		} else if err != nil {
 			return err
 		}
-		if bytes -= freed; bytes <= 0 {
+
+		want.bytes -= freed
+		if want.bytes <= 0 {
 			return nil
 		}
 	}
 	return errNothingToEvict
 }
 
+// evictableBytes returns an upper bound for what evicting all candidates contributes to a goal.
+func (e *evictor) evictableBytes(candidates []candidate, want goal) int64 {
+	var total int64
+	seen := make(map[digest.Digest]bool)
+	for _, img := range candidates {
+		for _, b := range img.Blobs {
+			contributes := !want.onThisDisk || e.m.cfg.Blobs.Keeps(b)
+			if contributes && !seen[b.Digest] {
+				total += b.Size
+			}
+			seen[b.Digest] = true
+		}
+	}
+	return total
+}
+
+// mayEvict reports whether the current settings let Pier evict an upstream's layers from a repository: a pull would
+// fetch them again, and no scheduled sync selects them.
+func (m *Mirror) mayEvict(upstream string, name fsm.Repo) bool {
+	c := m.Copy(name)
+	return c != nil && c.Upstream() == upstream && !c.upstream.selects(c.upstream.Ahead, name)
+}
+
 func (e *evictor) candidates(from []*client) (all []candidate, err error) {
 	for _, c := range from {
 		err = errors.Join(err, e.m.eachRepository(c.Upstream, func(info fsm.RepoInfo) error {
-			if info.Upstream != c.Name || c.selects(c.Ahead, info.Name) {
+			if !e.m.mayEvict(c.Name, info.Name) {
 				return nil
 			}
 			stored, err := e.m.cfg.State.StoredImages(info.Name)
@@ -214,7 +279,7 @@ func (img candidate) evict(ctx context.Context) (freed int64, err error) {
 	for _, b := range img.Blobs {
 		img.users[b.Digest]--
 	}
-	if len(cmd.Digests) == 0 {
+	if len(cmd.Digests) == 0 || !c.m.mayEvict(c.Upstream(), c.name) { // the settings may have changed meanwhile
 		return 0, nil
 	}
 	if _, err := c.m.cfg.Log.Propose(ctx, cmd); err != nil {

@@ -13,4 +13,6 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[question](t, "message-manifest-request")
 	golden.JSON[answer](t, "message-manifest-reply")
 	golden.JSON[map[string]Activity](t, "message-activity")
+	golden.JSON[spaceReport](t, "message-space")
+	golden.JSON[blobRequest](t, "message-blob-request")
 }

@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
 	"pier/fsm"
@@ -206,7 +209,7 @@ func (c *client) self() images.Caller { return images.Internal("upstream " + c.N
 
 // propose makes a change for the upstream, if the disks have space for that many more bytes of state.
 func (c *Copy) propose(ctx context.Context, bytes int64, cmd fsm.Command) error {
-	if err := c.m.cfg.Blobs.EnsureSpace(ctx, bytes); err != nil {
+	if err := c.m.cfg.Blobs.EnsureClusterSpace(ctx, bytes); err != nil {
 		return err
 	}
 	_, err := c.m.cfg.Images.Log.Propose(ctx, c.upstream.self(), cmd)
@@ -225,6 +228,21 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 		return nil, err
 	}
 	return c.upstream.openBlob(ctx, c.name, b.Digest, offset)
+}
+
+func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {
+	if len(s.m.settings().clients) == 0 {
+		return nil, nil
+	}
+
+	reasons, err := s.m.cfg.State.Why(d)
+	var names []string
+	for _, reason := range reasons {
+		if s.m.Copy(reason.Repo) != nil {
+			names = append(names, string(reason.Repo))
+		}
+	}
+	return slices.Compact(names), err
 }
 
 // acquire takes a place in a semaphore.

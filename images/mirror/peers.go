@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -40,7 +41,39 @@ func (m *Mirror) Handler() http.Handler {
 	mux.HandleFunc("POST "+PeerPrefix+"pulls", func(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(m.cfg.Images.Leases.ReportPulls(r.Context()) == nil)
 	})
+	mux.HandleFunc("POST "+PeerPrefix+"space", m.serveSpace)
+	mux.HandleFunc("POST "+PeerPrefix+"blob", m.serveBlob)
 	return mux
+}
+
+func (m *Mirror) serveSpace(w http.ResponseWriter, r *http.Request) {
+	report, err := m.reportSpace(r.Context())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(report)
+}
+
+func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
+	var request blobRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&request); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+
+	c := m.Copy(request.Repo)
+	if c == nil {
+		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
+		return
+	}
+
+	err := c.storeForPeer(r.Context(), request)
+	if errors.Is(err, disk.ErrNoSpace) {
+		http.Error(w, err.Error(), http.StatusInsufficientStorage)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(c.answerOf(manifest{}, err))
 }
 
 // askOwner asks the node that is in charge of the repository: the first in rendezvous order that is up. It reports

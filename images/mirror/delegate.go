@@ -1,0 +1,60 @@
+package mirror
+
+import (
+	"context"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/disk"
+	"pier/internal/model"
+)
+
+// delegateTimeout bounds how long a node waits for another node's download of one blob.
+const delegateTimeout = time.Hour
+
+// blobRequest asks another node to download a blob from the upstream, and to link it to a mirrored repository.
+type blobRequest struct {
+	Repo       fsm.Repo      `json:"repo"`
+	Digest     digest.Digest `json:"digest"`
+	Size       int64         `json:"size"`
+	Background bool          `json:"background,omitempty"` // no client is waiting
+}
+
+// delegate lets another node store a blob that doesn't fit on this node's disk. When it returns nil, the local state
+// has the blob. It returns disk.ErrNoSpace if no other node answers.
+func (c *Copy) delegate(ctx context.Context, b model.Blob) error {
+	_, err := share(ctx, &c.m.tasks, c.key("delegate", b.Digest), func(ctx context.Context) (any, error) {
+		peer := c.m.roomiestPeer(ctx)
+		if peer == "" {
+			return nil, disk.ErrNoSpace
+		}
+
+		request := blobRequest{Repo: c.name, Digest: b.Digest, Size: b.Size, Background: isPatient(ctx)}
+		var result answer
+		if err := c.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
+			c.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
+			return nil, disk.ErrNoSpace
+		}
+		if err := result.err(); err != nil {
+			return nil, c.explain(b.Digest, err)
+		}
+
+		return nil, c.m.cfg.Log.Current(ctx)
+	})
+	return err
+}
+
+// storeForPeer serves a blobRequest. It never delegates the download again.
+func (c *Copy) storeForPeer(ctx context.Context, request blobRequest) error {
+	if request.Background {
+		ctx = patiently(ctx)
+	}
+
+	b := model.Blob{Digest: request.Digest, Size: request.Size, CopyIn: string(c.name)}
+	if _, err := c.prepare(ctx, b); err != nil {
+		return err
+	}
+	return c.fillOnce(ctx, b)
+}

@@ -1,0 +1,129 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"pier/blobsync"
+	"pier/internal/disk"
+	"pier/internal/model"
+)
+
+// spareBytes returns how many more bytes a disk can take before it is low on space. The result is negative if it is low
+// already. A disk is low before its node refuses pushes, so that eviction can prevent the refusal.
+func spareBytes(usage disk.Usage) int64 {
+	return usage.Free - usage.Reserve - max(usage.Reserve/4, blobsync.UploadMargin(usage))
+}
+
+// spaceReport is what a node tells other nodes about its disk.
+type spaceReport struct {
+	Spare int64 `json:"spare"` // see spareBytes
+}
+
+// reportSpace describes this node's disk. It fails if the disk is faulty, which eviction can't repair.
+func (m *Mirror) reportSpace(ctx context.Context) (spaceReport, error) {
+	err := m.cfg.Blobs.CheckDisks(ctx)
+	refusesPushes := errors.Is(err, disk.ErrNoSpace) // the cause may be a separate data disk
+	if err != nil && !refusesPushes {
+		return spaceReport{}, err
+	}
+
+	usage, err := m.cfg.Blobs.Usage()
+	if err != nil {
+		return spaceReport{}, err
+	}
+
+	report := spaceReport{Spare: spareBytes(usage)}
+	if refusesPushes {
+		report.Spare = min(report.Spare, -1)
+	}
+	return report, nil
+}
+
+// peerSpace returns the spare bytes of the other nodes that store blobs. It omits the nodes that don't report any:
+// those that are unreachable, have a faulty disk, or run version 0.1.0.
+func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
+	layout := m.cfg.Blobs.Layout()
+	spare := make(map[model.NodeID]int64)
+	var mu sync.Mutex
+
+	m.eachPeer(func(id model.NodeID) {
+		if layout.IsCache(id) {
+			return
+		}
+
+		var report spaceReport
+		if err := m.post(ctx, id, "space", peerTime, nil, &report); err != nil {
+			return
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+		spare[id] = report.Spare
+	})
+	return spare
+}
+
+// roomiestPeer returns the other storing node with the most spare bytes, or "" if no such node answers.
+func (m *Mirror) roomiestPeer(ctx context.Context) model.NodeID {
+	spare := m.peerSpace(ctx)
+
+	var best model.NodeID
+	for _, id := range slices.Sorted(maps.Keys(spare)) {
+		if best == "" || spare[id] > spare[best] {
+			best = id
+		}
+	}
+	return best
+}
+
+// shortage says how much of the cluster is low on space, given that this node is.
+type shortage int
+
+const (
+	// localShortage means that the cluster can store new blobs without this node.
+	localShortage shortage = iota
+	// quorumShortage means that some nodes have space, but too few for a write quorum.
+	quorumShortage
+	// totalShortage means that no storing node that answers has space.
+	totalShortage
+)
+
+// measureShortage asks the other nodes whether they have space for size more bytes. A node that doesn't answer is
+// assumed to have space, so that an outage causes no eviction. The exception is a node that has been down for so long
+// that it is marked as away, while all remaining nodes are low on space.
+func (m *Mirror) measureShortage(ctx context.Context, size int64) shortage {
+	self, layout := m.cfg.Peers.ID(), m.cfg.Blobs.Layout()
+	if !slices.Contains(layout.Storing(), self) {
+		return localShortage
+	}
+
+	spare := m.peerSpace(ctx)
+	var roomy, silent, away []model.NodeID
+	for _, id := range layout.Storing() {
+		if id == self {
+			continue
+		}
+
+		bytes, answered := spare[id]
+		switch {
+		case !answered && layout.Node(id).Away:
+			away = append(away, id)
+		case !answered:
+			silent = append(silent, id)
+		case bytes >= size:
+			roomy = append(roomy, id)
+		}
+	}
+
+	if len(roomy) == 0 && !layout.Durable(silent) {
+		return totalShortage
+	}
+	if !layout.Durable(slices.Concat(roomy, silent, away)) {
+		return quorumShortage
+	}
+	return localShortage
+}

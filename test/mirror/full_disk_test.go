@@ -1,0 +1,152 @@
+package mirror
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"pier/cmd/pier/config"
+	"pier/images/mirror"
+	"pier/test/bubble"
+	"pier/test/harness"
+	"pier/test/upstream"
+)
+
+// The nodes of startInZones are low on space when fewer than lowSpace bytes are free.
+const (
+	diskSize    = 100 << 20
+	diskReserve = 2 << 20
+	lowSpace    = 11 << 20
+)
+
+// startInZones starts one node with a small disk for each letter, which names its zone. A "-" is a cache node.
+func startInZones(t *testing.T, zones string, replicas int) *site {
+	indexes := make(map[string]int)
+	configure := func(x *harness.Node, cfg *config.Config) {
+		if _, known := indexes[x.Name]; !known {
+			indexes[x.Name] = len(indexes)
+		}
+
+		calm(x, cfg)
+		x.Disk.Resize(diskSize)
+		cfg.DiskReserve = config.Reserve{Bytes: diskReserve}
+		cfg.Replicas = replicas
+
+		zone := zones[indexes[x.Name]]
+		if zone == '-' {
+			cfg.Capacity = config.Capacity{Explicit: true}
+		} else {
+			cfg.Zone = string(zone)
+		}
+	}
+	return withHub(harness.StartConfigured(t, len(zones), configure), nil)
+}
+
+// cacheImages pulls n new images with one layer of the given size, and waits for their replicas.
+func (s *site) cacheImages(n, size int) []harness.Image {
+	s.T.Helper()
+
+	var cached []harness.Image
+	for i := range n {
+		img := s.publish(fmt.Sprint("base", i), "1", size)
+		s.Must(s.Nodes[0].Pull(img))
+		cached = append(cached, img)
+		time.Sleep(time.Second)
+	}
+	return cached
+}
+
+func (s *site) fillDisks(free int64, nodes ...int) {
+	for _, i := range nodes {
+		s.Nodes[i].Disk.Fill(free)
+	}
+}
+
+func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
+	for name, test := range map[string]struct {
+		zones    string
+		replicas int
+		fault    func(*site)
+	}{
+		"cache node":      {"abc-", 3, func(s *site) { s.fillDisks(0, 3) }},
+		"nearly full":     {"abc", 0, func(s *site) { s.fillDisks(lowSpace-1000, 1) }},
+		"leader":          {"abc", 0, func(s *site) { s.Leader().Disk.Fill(0) }},
+		"inodes":          {"abc", 0, func(s *site) { s.Nodes[1].Disk.ExhaustInodes() }},
+		"small zone":      {"aaabb", 3, func(s *site) { s.fillDisks(0, 3, 4) }},
+		"futile eviction": {"abc", 0, func(s *site) { s.fillDisks(0, 1, 2) }},
+		"unreachable node": {"abc", 0, func(s *site) {
+			s.Nodes[2].Stop()
+			s.fillDisks(lowSpace-1000, 1)
+		}},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := startInZones(t, test.zones, test.replicas)
+			cached := s.cacheImages(4, 10_000)
+
+			test.fault(s)
+			time.Sleep(time.Minute)
+
+			s.hub.Fail(upstream.Status(502))
+			for _, img := range cached {
+				s.Must(s.Nodes[0].PullDigests(img))
+			}
+		})
+	}
+}
+
+func TestClusterOutOfSpaceEvicts(t *testing.T) {
+	for name, test := range map[string]struct {
+		zones string
+		fault func(*site)
+	}{
+		"single node":          {"a", func(s *site) { s.fillDisks(lowSpace-1000, 0) }},
+		"all but a cache node": {"abc-", func(s *site) { s.fillDisks(lowSpace-1000, 0, 1, 2) }},
+		"no write quorum":      {"abc", func(s *site) { s.fillDisks(lowSpace-1000, 1, 2) }},
+		"all that answer": {"abc", func(s *site) {
+			s.Nodes[2].Stop()
+			s.fillDisks(lowSpace-1000, 0, 1)
+		}},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := startInZones(t, test.zones, 0)
+			cached := s.cacheImages(5, 600_000)
+
+			test.fault(s)
+			time.Sleep(time.Minute)
+
+			kept := 0
+			for _, img := range cached {
+				if s.has(img) {
+					kept++
+				}
+			}
+			if kept == 0 || kept == len(cached) {
+				t.Errorf("the cluster kept %d of %d images, want it to evict only some", kept, len(cached))
+			}
+			s.Must(s.Nodes[0].Pull(s.publish("new", "1", 1<<20)))
+		})
+	}
+}
+
+func TestFullNodeDelegatesDownloads(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startInZones(t, "abc-", 3)
+		leader, cache := s.Leader(), s.Nodes[3]
+		leader.Disk.Fill(0)
+		cache.Disk.Fill(0)
+
+		// With this many repositories, the full leader is almost certainly in charge of some.
+		for i := range 16 {
+			img := s.publish(fmt.Sprint("app", i), "1", 300_000)
+			through := []*harness.Node{leader, cache}[i%2]
+			s.Must(through.Pull(img))
+		}
+
+		synced := s.publish("synced", "1", 300_000)
+		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"synced"} })
+		s.Eventually("the full leader has synced the image", func() bool { return s.status().Sync.Last.Changed == 1 })
+
+		s.hub.Fail(upstream.Status(502))
+		s.Must(cache.PullDigests(synced))
+	})
+}

@@ -1,0 +1,55 @@
+package mirror
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"pier/test/bubble"
+	"pier/test/upstream"
+)
+
+// After a recovery, a layer can seem lost until another survivor rejoins with it.
+func TestLostLayerStaysLinked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x, img := s.Nodes[0], s.cacheImages(1, 10_000)[0]
+		s.hub.Fail(upstream.Status(404))
+		layer, elsewhere := x.BlobPath(largest(img)), filepath.Join(t.TempDir(), "layer")
+
+		x.Stop()
+		s.Must(os.Rename(layer, elsewhere))
+		x.Start()
+		time.Sleep(5 * time.Minute)
+
+		x.Stop()
+		s.Must(os.Rename(elsewhere, layer))
+		x.Start()
+		s.WaitReady()
+		s.Must(x.PullDigests(img))
+	})
+}
+
+func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		img := s.cacheImages(1, 10_000)[0]
+
+		s.hub.Fail(upstream.Status(502))
+		for _, x := range s.Nodes {
+			x.Stop()
+			s.Must(os.Remove(x.BlobPath(largest(img))))
+		}
+		for _, x := range s.Nodes {
+			x.Start()
+		}
+		time.Sleep(2 * time.Minute)
+
+		s.hub.Fail(nil)
+		time.Sleep(5 * time.Minute)
+
+		s.hub.Fail(upstream.Status(404))
+		s.Must(s.Nodes[0].PullDigests(img))
+	})
+}
