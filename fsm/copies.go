@@ -133,6 +133,35 @@ func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, left *int) bool {
 		slices.ContainsFunc(p.Manifests, func(part Descriptor) bool { return isWhole(tx, name, part.Digest, left) })
 }
 
+// IncompleteImages returns the images of a repository that aren't whole (see IsWhole): at most n with a tag, as
+// NAME:TAG, and at most n without one, as NAME@DIGEST. The untagged manifests of an index aren't listed separately.
+func (s *State) IncompleteImages(name Repo, n int) (tagged, untagged []string, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		r := findRepo(tx, name)
+		for _, h := range keysBelow[hash](tx, bucketManifests, r.key(), math.MaxInt) {
+			k := r.key(string(h))
+			record, _, err := read[manifestRecord](tx, bucketManifests, k)
+			if err != nil {
+				return err
+			}
+			if !record.Partial || isWhole(tx, name, h.digest(), new(maxReferences)) {
+				continue
+			}
+
+			for _, tag := range keysBelow[Tag](tx, bucketTagged, k, n-len(tagged)) {
+				tagged = append(tagged, string(name)+":"+string(tag))
+			}
+
+			standsAlone := !hasPrefix(tx, bucketTagged, k) && !hasPrefix(tx, bucketNeeds, k)
+			if standsAlone && len(untagged) < n {
+				untagged = append(untagged, string(name)+"@"+h.digest().String())
+			}
+		}
+		return nil
+	})
+	return tagged, untagged, err
+}
+
 // NewestParent returns the manifest that was stored last among those that reference a digest, or "" if there is none.
 func (s *State) NewestParent(name Repo, d digest.Digest) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {

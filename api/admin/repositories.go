@@ -246,7 +246,14 @@ func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client
 		err = apierr.New(409, apierr.Conflict,
 			"this node's copy of the deleted manifest is damaged; restore the image through another node, or push it again")
 	}
-	return client.None{}, err
+	if err != nil {
+		return client.None{}, err
+	}
+
+	if !rs.state.IsWhole(cmd.Repo, d) {
+		rs.warnIfStranded(s, cmd.Repo)
+	}
+	return client.None{}, nil
 }
 
 func isDamaged(err error) bool {
@@ -324,10 +331,19 @@ func (rs Repositories) renameRepository(
 		return client.RuleChange{}, err
 	}
 	repo := fsm.Repo(in.Repository)
+	if err := s.Wait(ctx, images.Latest); err != nil { // another node may just have evicted a layer
+		return client.RuleChange{}, err
+	}
+	if err := rs.mirror.CheckRename(repo); err != nil {
+		return client.RuleChange{}, err
+	}
+
 	_, err := rs.changes.propose(ctx, s, fsm.RenameRepository{Repo: repo, To: fsm.Repo(in.To), Force: s.MayAdmin(repo)})
 	if err != nil {
 		return client.RuleChange{}, err
 	}
+
+	rs.warnIfStranded(s, fsm.Repo(in.To))
 	return rs.RulesAfterRename(in)
 }
 
@@ -349,7 +365,21 @@ func (rs Repositories) restoreRepository(
 	if err != nil {
 		return client.RuleChange{}, err
 	}
+
+	rs.warnIfStranded(s, fsm.Repo(in.To))
 	return rs.RulesAfterRename(in)
+}
+
+// warnIfStranded warns the caller if a repository has images whose layers no upstream will fetch. A restore only warns,
+// because refusing it would leave the complete images in the trash too.
+func (rs Repositories) warnIfStranded(s *access.Session, repo fsm.Repo) {
+	stranded, err := rs.mirror.Stranded(repo)
+	if err != nil || len(stranded) == 0 {
+		return
+	}
+
+	s.Request.Warn("images such as " + strings.Join(stranded, ", ") +
+		" can't be pulled, because they lack layers and have no upstream; push or import them again")
 }
 
 // mayRename checks the rights to rename a repository. The caller needs push on the new name. It also needs delete on

@@ -107,12 +107,15 @@ func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 	return err
 }
 
-// Check returns a *SettingError if an upstream is invalid, or doesn't fit to the others in the local state.
+// Check returns a *SettingError if an upstream is invalid, conflicts with the others in the local state, or would
+// detach a repository from an upstream that its tags still need.
 func (m *Mirror) Check(u Upstream) error {
 	if err := errors.Join(u.Check(), m.Upstreams().admit(u)); err != nil {
 		return &SettingError{err}
 	}
-	return nil
+
+	return m.checkTransition(u, m.Upstreams().with(u),
+		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
 }
 
 // admit returns an error if an upstream doesn't fit to the others.
@@ -176,8 +179,9 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	if why := r.lacks(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
 		return &SettingError{fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
 	}
-	if !force && !u.Offline {
-		if err := m.checkWhole(u); err != nil {
+	if !force {
+		remedy := "pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`"
+		if err := m.checkTransition(u, m.Upstreams().without(name), remedy); err != nil {
 			return err
 		}
 	}
@@ -191,26 +195,4 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 		_ = m.Moves.forget(ctx, move.Repo, move.Tag)
 	}
 	return nil
-}
-
-// checkWhole returns a *SettingError if a tag of an upstream's copies can't be pulled without the upstream.
-func (m *Mirror) checkWhole(u Upstream) error {
-	var lacking []string
-	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
-		if info.Upstream != u.Name {
-			return nil
-		}
-		stored, err := m.cfg.State.StoredImages(info.Name)
-		for _, img := range stored {
-			if len(img.Tags) > 0 && len(lacking) < 5 && !m.cfg.State.IsWhole(info.Name, img.Digest) {
-				lacking = append(lacking, string(info.Name)+":"+string(img.Tags[0]))
-			}
-		}
-		return err
-	})
-	if err != nil || len(lacking) == 0 {
-		return err
-	}
-	return &SettingError{fmt.Errorf("%s stays: images such as %s have no layers here, and could no longer be pulled; "+
-		"--force removes it anyway", u.Name, strings.Join(lacking, ", "))}
 }

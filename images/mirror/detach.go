@@ -1,0 +1,75 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"pier/fsm"
+)
+
+// maxExamples is how many incomplete images a message names.
+const maxExamples = 5
+
+// mirrors reports whether one of the upstreams fetches the missing layers of an existing repository.
+func (all Upstreams) mirrors(repo fsm.RepoInfo) bool {
+	u, ok := all.Covering(repo.Name)
+	return ok && !u.Offline && u.Name == repo.Upstream
+}
+
+// without returns the upstreams except for the one with the given name.
+func (all Upstreams) without(name string) Upstreams {
+	return slices.DeleteFunc(slices.Clone(all), func(u Upstream) bool { return u.Name == name })
+}
+
+// with returns the upstreams after u has been added or replaced.
+func (all Upstreams) with(u Upstream) Upstreams {
+	next := append(all.without(u.Name), u)
+	slices.SortFunc(next, func(a, b Upstream) int { return strings.Compare(a.Name, b.Name) })
+	return next
+}
+
+// CheckRename returns a *SettingError if renaming a repository would detach it from an upstream that its tags still
+// need. It reads the local state.
+func (m *Mirror) CheckRename(name fsm.Repo) error {
+	if m.Copy(name) == nil {
+		return nil
+	}
+	return m.checkDetach(name, "pull or delete these tags before you rename the repository")
+}
+
+// checkTransition calls checkDetach for each repository that is mirrored now, but wouldn't be under the upstreams in
+// next. Only the repositories below the prefix of the changed upstream can be affected.
+func (m *Mirror) checkTransition(changed Upstream, next Upstreams, remedy string) error {
+	current := m.Upstreams()
+	return m.eachRepository(changed, func(repo fsm.RepoInfo) error {
+		if !current.mirrors(repo) || next.mirrors(repo) {
+			return nil
+		}
+		return m.checkDetach(repo.Name, remedy)
+	})
+}
+
+// checkDetach guards every change that turns a mirrored repository into an ordinary one. It returns a *SettingError
+// that ends with the remedy if a tag can only be pulled with the upstream's help.
+func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
+	tagged, _, err := m.cfg.State.IncompleteImages(name, maxExamples)
+	if err != nil || len(tagged) == 0 {
+		return err
+	}
+
+	return &SettingError{fmt.Errorf(
+		"images such as %s have no layers here, and could no longer be pulled without their upstream; %s",
+		strings.Join(tagged, ", "), remedy)}
+}
+
+// Stranded returns a few references to images of an ordinary repository that lack layers, because the repository used
+// to be mirrored. It returns none while an upstream can still fetch the layers.
+func (m *Mirror) Stranded(name fsm.Repo) ([]string, error) {
+	if m.Copy(name) != nil {
+		return nil, nil
+	}
+
+	tagged, untagged, err := m.cfg.State.IncompleteImages(name, maxExamples)
+	return append(tagged, untagged...), err
+}
