@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -19,6 +20,31 @@ const collectWait = 30 * time.Second
 type collector struct {
 	*cluster
 	turn chan struct{} // full during a collection
+
+	mu     sync.Mutex
+	pinned []digest.Digest // one element for each call of Pin that is in effect
+}
+
+// Pin protects a blob's file from garbage collection until unpin is called, which must happen exactly once. Use it
+// while a download from an upstream isn't linked to a repository yet.
+func (s *Sync) Pin(d digest.Digest) (unpin func()) {
+	c := s.collector
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pinned = append(c.pinned, d)
+
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		i := slices.Index(c.pinned, d)
+		c.pinned = slices.Delete(c.pinned, i, i+1)
+	}
+}
+
+func (c *collector) isPinned(d digest.Digest) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Contains(c.pinned, d)
 }
 
 // run collects every collectInterval until ctx ends, and sixty times as often while the disk is full. If a collection
@@ -66,6 +92,9 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 		return 0, ctx.Err()
 	}
 	unwanted := func(d digest.Digest) bool {
+		if c.isPinned(d) { // checked first, because a blob is unpinned after it was linked
+			return false
+		}
 		_, err := c.index.Blob(d)
 		return errors.Is(err, ErrUnwanted)
 	}

@@ -122,6 +122,9 @@ func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error
 
 // fill links a blob to the repository. It downloads the blob first, unless the cluster has it.
 func (c *Copy) fill(ctx context.Context, b model.Blob) error {
+	unpin := c.m.cfg.Blobs.Pin(b.Digest)
+	defer unpin()
+
 	cmd := fsm.CopyBlob{Upstream: c.Upstream(), Link: fsm.LinkBlob{Repo: c.name, Digest: b.Digest, Size: b.Size}}
 	if _, err := c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
 		if err := c.m.cfg.Blobs.Fetch(ctx, b); err != nil {

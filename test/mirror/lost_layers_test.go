@@ -1,11 +1,14 @@
 package mirror
 
 import (
+	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
+	"pier/internal/wait"
 	"pier/test/bubble"
 	"pier/test/upstream"
 )
@@ -51,5 +54,29 @@ func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
 
 		s.hub.Fail(upstream.Status(404))
 		s.Must(s.Nodes[0].PullDigests(img))
+	})
+}
+
+// A node that is low on space collects garbage often, also between the download of a layer and its link.
+func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+
+		var collecting sync.WaitGroup
+		defer collecting.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for _, x := range s.Nodes {
+			collecting.Go(func() {
+				wait.Every(ctx, time.Millisecond, func() { _, _ = x.Blobs().Collect(ctx) })
+			})
+		}
+
+		for i := range 12 {
+			img := s.publish("app", "", 1000)
+			s.Must(s.Nodes[i%3].PullDigests(img))
+			s.hub.Delete("app", largest(img).String())
+			s.Must(s.Nodes[i%3].PullDigests(img))
+		}
 	})
 }

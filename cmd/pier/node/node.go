@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"pier/blobsync"
 	"pier/cluster"
 	"pier/cluster/raftlog"
 	"pier/cluster/transport"
@@ -291,6 +292,9 @@ func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }
 
 // Images returns the images of the cluster, as this node serves them.
 func (n *Node) Images() *images.Images { return n.parts.images }
+
+// Blobs returns the part of the node that stores and replicates blobs.
+func (n *Node) Blobs() *blobsync.Sync { return n.parts.blobs }
 
 // Mirror returns the upstreams of the cluster, as this node uses them.
 func (n *Node) Mirror() *mirror.Mirror { return n.parts.mirror }
