@@ -15,6 +15,9 @@ import (
 
 var update = flag.Bool("update", false, "add a backup of the previous version to testdata, if it has none")
 
+// firstBackup predates createRecords.
+const firstBackup = "c7a92af4dbe6.tar"
+
 // This version restores the backup of each release. COMMIT.tar is the backup, and COMMIT.id names its image.
 func TestBackups(t *testing.T) {
 	newest := filepath.Join("testdata", previousCommit(t)[:12]+".tar")
@@ -37,8 +40,12 @@ func saveBackup(t *testing.T, p program, archive string) {
 	n := p.start(t, t.TempDir(), 1).Nodes[0]
 	img, id, err := newImage()
 	must(t, err)
-	must(t, login{}.push(t.Context(), n, "v1", img)) // before the webhook exists, so that it sends nothing
-	configure(t, n, "https://deploy.example.org/hook")
+	must(t, login{}.push(t.Context(), n, "v1", img))
+
+	robot := login{"ci", configure(t, n, "http://127.0.0.1:1/hook")}
+	createRecords(t, n, robot)
+	wantEveryKind(t, n)
+
 	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
 	must(t, err)
 	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
@@ -54,20 +61,11 @@ func testRestore(t *testing.T, p program, archive string) {
 	must(t, err)
 	n := p.start(t, dir, 1).Nodes[0]
 
-	for command, words := range map[string]string{
-		"user ls": "root alice dev", "robot ls": "ci", "access ls": "group:dev push team/**",
-		"policy ls": "team/** v*", "webhook ls": "deploy deploy.example.org",
-	} {
-		var out string
-		must(t, repeat(ctx, func(ctx context.Context) (err error) {
-			out, err = n.Pier(ctx, strings.Fields(command)...)
-			return err
-		}))
-		for word := range strings.FieldsSeq(words) {
-			if !strings.Contains(out, word) {
-				t.Errorf("pier %s lacks %s:\n%s", command, word, out)
-			}
-		}
+	wantRecords(t, n, configuredRecords)
+	if filepath.Base(archive) == firstBackup {
+		wantRecords(t, n, map[string]string{"webhook ls": "deploy.example.org"})
+	} else {
+		wantRecords(t, n, lastingRecords)
 	}
 
 	text, err := os.ReadFile(idFile(archive))

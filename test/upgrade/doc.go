@@ -4,7 +4,8 @@
 // The file previous names the commit of the last release, and the tests build it with git archive. They have the build
 // tag upgrade, because they need the repository's history.
 //
-// After a release, write its commit to previous, and add its backup to testdata:
+// After a release, write its commit to previous, add its new kinds of records to createRecords and to
+// TestReleasedNames in package fsm, and add its backup to testdata:
 //
 //	go test -tags upgrade ./test/upgrade -run Backups -update
 //

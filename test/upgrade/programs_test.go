@@ -49,8 +49,11 @@ func buildCurrent(t *testing.T) program {
 func build(t *testing.T, version, source string) program {
 	t.Helper()
 	p := program{version: version, path: filepath.Join(t.TempDir(), "pier")}
-	_, err := output(exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-buildvcs=false",
-		"-ldflags", "-s -w -X main.version="+version, "-o", p.path, "./cmd/pier"))
+
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-buildvcs=false",
+		"-ldflags", "-s -w -X main.version="+version, "-o", p.path, "./cmd/pier")
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local") // the go.mod of 0.1.0 names a toolchain to download
+	_, err := output(cmd)
 	must(t, err)
 	return p
 }

@@ -27,7 +27,10 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Cleanup(server.Close)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes
 	robot := login{"ci", configure(t, nodes[0], server.URL)}
+	createRecords(t, nodes[0], robot)
+	wantEveryKind(t, nodes[0])
 	wantEqualStates(t, nodes)
+
 	r := &rollout{t: t, nodes: nodes, robot: robot, programs: []program{previous, current}, pushers: []*pusher{
 		newPusher("previous", importWith(t, previous, robot.secret)),
 		newPusher("current", importWith(t, current, robot.secret)),
@@ -42,6 +45,11 @@ func TestRollingUpgrade(t *testing.T) {
 	r.step("the first node goes back", func() { r.replace(a, previous) })
 	r.step("upgrade the first node again", func() { r.replace(a, current) })
 	r.step("upgrade the last node", func() { r.replace(c, current) })
+
+	for _, n := range nodes {
+		wantEveryKind(t, n)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords)
+	}
 
 	for _, p := range slices.Concat(r.pushers, r.finished) {
 		t.Logf("%s has pushed %d images", p.name, len(p.images))
