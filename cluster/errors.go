@@ -45,7 +45,7 @@ var (
 	ErrWouldLoseQuorum = errors.New("the cluster would have no quorum")
 	ErrWouldStopPushes = errors.New("pushes would fail")
 	ErrLastCopy        = errors.New("some blobs would have no replica left")
-	ErrLastVoter       = errors.New("no other node votes, so the cluster can't exist without this one; add a node first")
+	ErrLastVoter       = errors.New("no other node votes, so there would be no quorum without this one; add a node first")
 	ErrUndrained       = errors.New("the node was undrained in the meantime; run the command again")
 	ErrBadSetting      = errors.New("the setting can't be applied")
 	ErrCantLead        = errors.New("can't transfer leadership")

@@ -159,7 +159,9 @@ func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
 		for _, f := range faults(c, c.Leader()) {
 			messages += f.Node + ": " + f.Message + "\n"
 		}
-		for _, want := range []string{"3 nodes vote", "its setting replicas is 2", "its setting max-voters is 1"} {
+		for _, want := range []string{
+			"3 nodes vote", "the node was started with --replicas 2", "its setting max-voters is 1",
+		} {
 			if !strings.Contains(messages, x.Name+": "+want) {
 				t.Errorf("no %q in\n%s", want, messages)
 			}

@@ -30,6 +30,9 @@ func content(c *harness.Cluster, x *harness.Node) map[string]string {
 	maps.DeleteFunc(all, func(k, _ string) bool {
 		return slices.ContainsFunc(ofTheCluster, func(prefix string) bool { return strings.HasPrefix(k, prefix) })
 	})
+
+	// The record of the replication settings also has the flags of the nodes.
+	all["settings replication"] = fmt.Sprint(x.State().Replication())
 	return all
 }
 
@@ -53,6 +56,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 	c.Must(err)
 	c.Must(client.SetPolicy.Run(t.Context(), admin,
 		client.Policy{Pattern: "team/**", Undo: "7d", Immutable: []string{"v*"}}))
+	c.Must(client.SetReplication.Run(t.Context(), admin, client.ReplicationRequest{Replicas: new(2)}))
 	c.Eventually("the second node turns access control on", func() bool { // it refuses a push that began before
 		_, _, err := c.Nodes[1].Want(401, "GET", "/v2/", nil)
 		return err == nil

@@ -78,11 +78,11 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 }
 
 // start starts a cluster in dir. It stops when the test ends.
-func (p program) start(t *testing.T, dir string, nodes int) *process.Cluster {
+func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Host) *process.Cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes})
+	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes, Hosts: hosts})
 	must(t, err)
 	t.Cleanup(func() {
 		if err := c.Stop(); err != nil {
