@@ -102,6 +102,10 @@ func (i *Images) Run(ctx context.Context) error {
 	return nil
 }
 
+// ApplyRetention deletes the tags that retention policies don't keep, which Run does once an hour on the leader. It
+// returns model.ErrUnavailable if the cluster can't make changes, and only logs the failures of single repositories.
+func (i *Images) ApplyRetention(ctx context.Context) error { return i.collector.retain(ctx) }
+
 // CheckMajority returns ErrNoMajority if a push couldn't be finished. Each push checks that. A caller can ask earlier,
 // before it receives the bytes.
 func (s *shared) CheckMajority(who Caller) error {
