@@ -41,8 +41,8 @@ check: lint test ## what must pass before a commit: format, vet, staticcheck, te
 .PHONY: lint
 lint: $(BIN)/staticcheck ## gofmt, vet and staticcheck, also of the tests behind tags
 	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "gofmt: $$bad"; exit 1; fi
-	go vet -tags docker,disks,slapd,browser,upgrade,release ./...
-	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade,release ./...
+	go vet -tags docker,disks,slapd,browser,upgrade,release,planted ./...
+	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade,release,planted ./...
 
 $(BIN)/staticcheck:
 	GOBIN=$(abspath $(BIN)) go install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
@@ -156,6 +156,18 @@ $(BIN)/helm3/helm:
 .PHONY: test-disks
 test-disks: ## run the tests that mount small disks, as root
 	go test -tags disks -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/promises
+
+# The simulation syncs many small files, which is faster in memory.
+SIMULATE := GOGC=400 $(if $(wildcard /dev/shm),TMPDIR=/dev/shm)
+SEEDS ?= 1-200
+COUNT ?= 1
+.PHONY: simulate
+simulate: ## run random operations and faults against a model; SEEDS=1-200, COUNT=1, ONLY=operation,...
+	SEEDS=$(SEEDS) go test -exec 'env $(SIMULATE)' -count=$(COUNT) -timeout 0 -run '^TestSimulation$$' ./test/simulation
+
+.PHONY: planted-bugs
+planted-bugs: ## check that the simulation finds each bug in test/simulation/bugs_test.go; BUG=name selects one
+	go test -tags planted -count=1 -timeout 0 -v -run '^TestPlantedBugs$$/$(BUG)' ./test/simulation
 
 .PHONY: chaos
 chaos: ## run real nodes through ten minutes of power cuts and other faults, ten more in zones, and every case, as root

@@ -1,0 +1,74 @@
+package simulation
+
+import (
+	"net/http"
+
+	"pier/api/client"
+	"pier/test/harness"
+)
+
+// guest models a robot whose permission to pull the base images comes and goes.
+type guest struct {
+	credentials string
+	mayPull     bool
+	inDoubt     bool // a change of the permission has failed, and may still take effect
+}
+
+// addAccounts turns access control on, and logs the clients in.
+func (s *simulation) addAccounts() {
+	s.cluster.Must(call(s, s.nodes[0], client.AddUser, client.UserRequest{Name: "root", Password: "root's password"}))
+	s.guest.credentials = s.addRobot("guest")
+	credentials := s.addRobot("ci", client.Grant{Right: "push", Pattern: "**"})
+
+	impatient := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{DialContext: s.cluster.DialContext}}
+	s.t.Cleanup(impatient.CloseIdleConnections)
+	for _, x := range s.nodes {
+		x.registry = x.Over(impatient).As(credentials)
+	}
+}
+
+func (s *simulation) addRobot(name string, grants ...client.Grant) (credentials string) {
+	robot, err := query(s.nodes[0], client.AddRobot, client.RobotRequest{Name: name, Grants: grants})
+	s.cluster.Must(err)
+	return harness.Basic(robot.Name, robot.Secret)
+}
+
+// toggleGrant grants or revokes the guest's permission.
+func toggleGrant(s *simulation) {
+	change := client.AddGrant
+	if s.guest.mayPull {
+		change = client.RevokeGrant
+	}
+
+	via := s.anyNode()
+	if call(s, via, change, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}) != nil {
+		s.guest.inDoubt = true
+		return
+	}
+
+	s.guest.mayPull = !s.guest.mayPull
+	s.checkGuest(via)
+}
+
+// checkGuest checks that those of the nodes that are up to date enforce the guest's permission.
+func (s *simulation) checkGuest(nodes ...*node) {
+	if s.guest.inDoubt {
+		return
+	}
+
+	for _, x := range nodes {
+		if _, err := resolve(x, "base:0"); err != nil {
+			continue // a node without a quorum may use old permissions
+		}
+
+		response, _, err := x.registry.As(s.guest.credentials).Do(http.MethodGet, "/v2/base/manifests/0", nil)
+		if err != nil || response.StatusCode == http.StatusServiceUnavailable {
+			continue
+		}
+
+		allowed := response.StatusCode == http.StatusOK
+		if allowed != s.guest.mayPull {
+			s.failf("%s answers the guest with %s, but its pull permission is %t", x, response.Status, s.guest.mayPull)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package simulation
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// bug is a mistake that the simulation must find. `make planted-bugs` compiles each one into Pier in turn, without
+// changing any file.
+type bug struct {
+	name  string
+	edits []edit
+}
+
+// edit replaces a piece of code that occurs exactly once in a file.
+type edit struct{ file, correct, wrong string }
+
+var bugs = []bug{
+	{"push-does-not-wait-for-replicas", []edit{
+		{"images/put_manifest.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
+	}},
+	{"link-count-is-ignored", []edit{
+		{"fsm/blobs.go", "rec.Links--; rec.Links > 0", "rec.Links--; false"},
+	}},
+	{"replica-is-released-without-asking", []edit{
+		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, copies[b.Digest])", "return false"},
+	}},
+	{"tag-is-read-without-read-index", []edit{
+		{"images/manifests.go", "m.log.Wait(ctx, who, LatestUnlessCutOff)", "error(nil), error(nil)"},
+	}},
+}
+
+// plant returns the contents of the files that the bug changes, by absolute path.
+func (b bug) plant(t *testing.T) map[string]string {
+	files := map[string]string{}
+	for _, e := range b.edits {
+		path, err := filepath.Abs(filepath.Join("..", "..", e.file))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if files[path] == "" {
+			source, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			files[path] = string(source)
+		}
+
+		count := strings.Count(files[path], e.correct)
+		if count != 1 {
+			t.Fatalf("%s contains %q %d times; update the bug %s in bugs_test.go", e.file, e.correct, count, b.name)
+		}
+		files[path] = strings.Replace(files[path], e.correct, e.wrong, 1)
+	}
+	return files
+}
+
+func TestBugsMatchTheCode(t *testing.T) {
+	for _, b := range bugs {
+		t.Run(b.name, func(t *testing.T) { b.plant(t) })
+	}
+}

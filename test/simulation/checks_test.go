@@ -1,0 +1,117 @@
+package simulation
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// minWriteQuorum is the lowest number of replicas that a push waits for in any of the simulation's clusters.
+const minWriteQuorum = 2
+
+// checkStep checks what must hold whatever faults there are.
+func (s *simulation) checkStep() {
+	s.supervise()
+
+	want := max(1, minWriteQuorum-s.lostDisks)
+	for _, img := range s.promisedImages() {
+		s.checkReplicas(img, s.nodes, want, "after the step")
+	}
+
+	_ = s.pull(s.anyNode(), pick(s, s.tags.names())) // the node may be unavailable
+}
+
+// checkRound checks what must hold in a healthy cluster.
+func (s *simulation) checkRound() {
+	s.tags.endDoubts()
+	s.trash.inDoubt = false
+
+	for _, img := range s.promisedImages() {
+		s.checkReplicas(img, s.nodes, s.wantedReplicas(), "although the cluster is healthy")
+	}
+
+	via := s.anyNode()
+	for _, name := range s.tags.names() {
+		s.require(retryTimeout, "a pull fails in a healthy cluster", func() error { return s.pull(via, name) })
+	}
+
+	s.requirePushes("in a healthy cluster")
+	s.checkCachedImages()
+	s.checkWebhook()
+	s.checkGuest(s.nodes...)
+	s.checkSettings()
+}
+
+// require retries something that must succeed. If it doesn't, require reports the violation and ends the test.
+func (s *simulation) require(timeout time.Duration, violation string, try func() error) {
+	s.t.Helper()
+
+	err := s.retry(timeout, try)
+	if err != nil {
+		s.failf("%s: %v", violation, err)
+		s.t.FailNow()
+	}
+}
+
+// promisedImages returns the images that Pier must not lose.
+func (s *simulation) promisedImages() []image {
+	return slices.Concat(s.tags.certain(""), s.trash.images, s.hub.promised())
+}
+
+// availableImages returns the promised images that the running nodes have replicas of.
+func (s *simulation) availableImages() []image {
+	return filter(s.promisedImages(), func(img image) bool { return len(holders(img, s.running())) > 0 })
+}
+
+// holders returns those of the nodes that hold the image's least replicated blob. It looks at their disks instead of
+// asking Pier. A cached file is not a replica.
+func holders(img image, nodes []*node) []*node {
+	fewest := nodes
+	for d := range img.Blobs {
+		found := filter(nodes, func(x *node) bool { return x.Holds(d) })
+		if len(found) < len(fewest) {
+			fewest = found
+		}
+	}
+	return fewest
+}
+
+// checkReplicas checks that at least want of the nodes hold each blob of an image.
+func (s *simulation) checkReplicas(img image, nodes []*node, want int, when string) {
+	found := holders(img, nodes)
+	if len(found) < want {
+		s.failf("a blob of %s has %d replicas %v instead of %d %s", nameOf(img), len(found), found, want, when)
+	}
+}
+
+// tryPush pushes a new image through a random node that has free space.
+func (s *simulation) tryPush() error {
+	candidates := filter(s.running(), func(x *node) bool { return !x.full })
+	if len(candidates) == 0 {
+		return errors.New("no running node has free space")
+	}
+	return s.push(pick(s, candidates), s.nextImage())
+}
+
+// requirePushes checks that the cluster accepts a push from a client that retries.
+func (s *simulation) requirePushes(when string) {
+	s.require(retryTimeout, "pushes fail "+when, s.tryPush)
+}
+
+// requirePulls checks that the running nodes hold the images, and serve them to a client that tries one after another.
+func (s *simulation) requirePulls(images []image, when string) {
+	for _, img := range images {
+		s.checkReplicas(img, s.running(), 1, when)
+	}
+
+	via := s.anyNode()
+	for _, img := range images {
+		s.require(retryTimeout, "pulls fail "+when, func() error {
+			err := s.pullByDigest(via, img)
+			if err != nil {
+				via = s.anyNode()
+			}
+			return err
+		})
+	}
+}

@@ -1,0 +1,157 @@
+package simulation
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"pier/api/client"
+)
+
+// The operations in this file take Pier at its word: when it says that nodes can fail, they fail.
+
+// probeFallback is when the restart probe succeeds although its node hasn't caught up.
+const probeFallback = time.Minute
+
+// status asks a random node for the status. If that fails, it returns the zero value, which claims nothing.
+func (s *simulation) status() client.Status {
+	via := s.anyNode()
+	status, err := query(via, client.GetStatus, client.None{})
+	if err != nil {
+		s.notef("status via %s: %s", via, outcome(err))
+		return client.Status{}
+	}
+
+	s.notef("status via %s: %s", via, describe(status))
+	return status
+}
+
+// loseToleratedNodes takes away as many nodes as the status says can fail.
+func loseToleratedNodes(s *simulation) {
+	repairNetwork(s)
+	s.loseNodes(s.status(), len(s.nodes))
+}
+
+// loseNodes takes away the nodes that matter most, as many as the status allows for pushes or for pulls, up to limit.
+func (s *simulation) loseNodes(status client.Status, limit int) {
+	count := min(limit, pick(s, []int{status.CanFail, status.PullsCanFail, status.PullsCanFail}))
+	if count < 1 {
+		return
+	}
+	if count >= len(s.running()) {
+		s.failf("the status says that %d nodes can fail, but only %v are running", count, s.running())
+		return
+	}
+
+	s.lose(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.PullsCanFail)
+}
+
+// mostNeededFirst returns the running nodes, beginning with the holders of the least replicated blob.
+func (s *simulation) mostNeededFirst() []*node {
+	nodes := shuffled(s, s.running())
+
+	fewest := nodes
+	for _, img := range s.promisedImages() {
+		found := holders(img, nodes)
+		if len(found) < len(fewest) {
+			fewest = found
+		}
+	}
+	return slices.Concat(fewest, without(nodes, fewest...))
+}
+
+// loseToleratedZone takes away the largest zone that the status says can fail.
+func loseToleratedZone(s *simulation) {
+	repairNetwork(s)
+	status := s.status()
+
+	tolerated := filter(status.Zones, func(z client.ZoneStatus) bool { return z.PushesSurvive || z.PullsSurvive })
+	if len(tolerated) == 0 {
+		s.loseNodes(status, len(s.nodes))
+		return
+	}
+	zone := slices.MaxFunc(shuffled(s, tolerated), func(a, b client.ZoneStatus) int { return a.Nodes - b.Nodes })
+	s.notef("without zone %s: pushes_survive=%t pulls_survive=%t", zone.Name, zone.PushesSurvive, zone.PullsSurvive)
+
+	victims := filter(s.running(), func(x *node) bool {
+		return slices.ContainsFunc(status.Nodes, func(member client.NodeStatus) bool {
+			return member.ID == x.ID() && member.Zone == zone.Name
+		})
+	})
+	s.lose(victims, zone.PushesSurvive, zone.PullsSurvive)
+}
+
+// lose kills nodes, and checks what Pier said would survive. If that is everything, their disks are destroyed too.
+func (s *simulation) lose(victims []*node, pushesSurvive, pullsSurvive bool) {
+	s.crash(victims...)
+
+	const when = "after a failure that the status said was tolerated"
+	if pullsSurvive {
+		s.requirePulls(s.promisedImages(), when)
+	}
+	if pushesSurvive {
+		s.requirePushes(when)
+	}
+
+	if pushesSurvive && pullsSurvive {
+		s.destroy(victims...)
+	} else {
+		s.boot(victims...)
+	}
+}
+
+// loseNodeAfterRemoval acts like a script that replaces machines: it removes a node, and destroys the next one the
+// moment that the status is healthy.
+func loseNodeAfterRemoval(s *simulation) {
+	s.heal()
+	removal := s.removeRequest(s.anyStorageNode())
+	if removal.ask() != nil {
+		return
+	}
+	removal.carryOut()
+
+	var status client.Status
+	_ = s.retry(requestTimeout, func() error { // the claims of a degraded cluster must be true as well
+		status = s.status()
+		if !status.Healthy {
+			return errors.New("the cluster is degraded")
+		}
+		return nil
+	})
+	s.loseNodes(status, 1)
+}
+
+// loseNodesWithFullDisk pushes while a node, preferably that of the second site, has no space for its replicas. The
+// status must not count them.
+func loseNodesWithFullDisk(s *simulation) {
+	s.fill(s.remoteNode())
+	_ = s.tryPush()
+	s.sleep(s.duration(30 * time.Second))
+	loseToleratedZone(s)
+}
+
+// followRestartProbe acts like a rollout: it restarts a node, possibly with a new disk, and stops the next node the
+// moment that the restart probe succeeds.
+func followRestartProbe(s *simulation) {
+	s.heal()
+	if s.status().CanFail < 1 {
+		return
+	}
+
+	nodes := shuffled(s, s.nodes)
+	restarted, next := nodes[0], nodes[1]
+	s.stop(restarted)
+	if !s.oneIn(3) {
+		s.destroy(restarted)
+	}
+	s.boot(restarted)
+
+	s.require(probeFallback, "the restart probe fails", func() error {
+		_, _, err := restarted.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
+		return err
+	})
+	s.stop(next)
+	s.requirePushes("after the restart probe let the rollout continue")
+	s.boot(next)
+}

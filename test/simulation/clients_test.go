@@ -1,0 +1,125 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/test/harness"
+)
+
+const (
+	// requestTimeout is when a client gives up on one request. It is short because simulated time costs CPU time.
+	requestTimeout = 8 * time.Second
+	// retryTimeout is how long clients retry something that Pier has promised to work.
+	retryTimeout = time.Minute
+
+	smallLayer = 3 << 10
+	// largeLayer takes seconds to copy under slowReplication.
+	largeLayer = 200 << 10
+)
+
+var errUnconfirmed = errors.New("the node warns that the tag may be stale")
+
+func newImage(repo, tag string) image { return harness.NewImage(repo, tag, smallLayer) }
+
+// query makes an admin call through a node's control socket.
+func query[In, Out any](via *node, endpoint client.Call[In, Out], request In) (Out, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+
+	return endpoint.Do(ctx, via.Control(), request)
+}
+
+// call makes an admin call that changes something, and adds it to the report.
+func call[In, Out any](s *simulation, via *node, endpoint client.Call[In, Out], request In) error {
+	what := endpoint.Path
+	if endpoint.Target != nil {
+		what += " " + endpoint.Target(request)
+	}
+
+	_, err := query(via, endpoint, request)
+	s.notef("%s via %s: %s", what, via, outcome(err))
+	return err
+}
+
+// isRefusal reports whether Pier has rejected an admin call. After any other error, the call may still take effect.
+func isRefusal(err error) bool {
+	response, ok := errors.AsType[*client.Error](err)
+	return ok && response.Status/100 == 4 && response.Status != http.StatusRequestTimeout
+}
+
+// push pushes an image once. If Pier acknowledges the push, the image must already be on enough disks.
+func (s *simulation) push(via *node, img image) error {
+	acknowledge := s.tags.begin(img)
+	err := via.registry.Push(img)
+	s.notef("push %s (%.15s) via %s: %s", nameOf(img), img.Digest, via, outcome(err))
+	if err != nil {
+		return err
+	}
+
+	acknowledge()
+	s.receiver.expect(img)
+	s.checkReplicas(img, s.nodes, minWriteQuorum, "when its push was acknowledged")
+	return nil
+}
+
+// pull pulls a tag once. A wrong response is a violation, whereas an unavailable node only causes an error.
+func (s *simulation) pull(via *node, name string) error {
+	began := s.tags.now()
+	found, err := resolve(via, name)
+	if err != nil {
+		return err
+	}
+
+	img, allowed := s.tags.observe(name, found, began)
+	if !allowed {
+		s.failf("%s resolves %s to the stale or unknown image %.15q, without a warning", via, name, found)
+	}
+	if !exists(img) {
+		return nil
+	}
+	return s.pullByDigest(via, img)
+}
+
+// resolve returns the digest of the manifest that a node serves for a tag, or "" if the node says that there is none.
+func resolve(via *node, name string) (digest.Digest, error) {
+	path := "/v2/" + strings.Replace(name, ":", "/manifests/", 1)
+	manifest, response, err := via.registry.Want(http.StatusOK, http.MethodGet, path, nil)
+
+	switch {
+	case response != nil && response.StatusCode == http.StatusNotFound:
+		return "", nil
+	case err != nil:
+		return "", err
+	case response.Header.Get("Warning") != "":
+		return "", errUnconfirmed
+	}
+	return digest.FromBytes(manifest), nil
+}
+
+// pullByDigest downloads an image, which needs no quorum. Wrong bytes are a violation.
+func (s *simulation) pullByDigest(via *node, img image) error {
+	contents := map[string][]byte{"manifests/" + img.Digest.String(): img.Manifest}
+	for d, blob := range img.Blobs {
+		contents["blobs/"+d.String()] = blob
+	}
+
+	for path, want := range contents {
+		got, _, err := via.registry.Want(http.StatusOK, http.MethodGet, "/v2/"+img.Repo+"/"+path, nil)
+		if err != nil {
+			return fmt.Errorf("pull %s: %w", nameOf(img), err)
+		}
+		if !bytes.Equal(got, want) {
+			s.failf("%s serves wrong bytes for %s of %s", via, path, nameOf(img))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,218 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"pier/api/client"
+	"pier/cluster"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
+	"pier/test/harness"
+)
+
+const (
+	diskSize    = 32 << 20
+	repairDelay = 15 * time.Second
+	// healTimeout is longer than Pier's longest backoff between two attempts to copy or release a blob.
+	healTimeout = 7 * time.Minute
+
+	nonVoter        = " --voter=false"
+	cacheOnly       = " --capacity=0"
+	slowReplication = " --replication-rate=96KiB"
+)
+
+// topology is the shape in which a cluster starts.
+type topology struct {
+	name     string
+	replicas int
+	nodes    []string // the flags of each node
+}
+
+var topologies = []topology{
+	{"three equal nodes", 0, []string{"", "", ""}},
+	{"five nodes that share the blobs", 2, []string{"", "", "", "", ""}},
+	{"three racks and a cache", 3, []string{"--zone=a", "--zone=b", "--zone=c", "--zone=office" + cacheOnly + nonVoter}},
+	{"unequal racks", 2, []string{"--zone=a", "--zone=a", "--zone=b", "--zone=c"}},
+	{"a main site and a second site", 3, []string{"--zone=a", "--zone=a", "--zone=a", "--zone=b" + nonVoter}},
+}
+
+// node is a machine, and what the simulation has done to it.
+type node struct {
+	*harness.Node
+	registry *harness.Client // may push to and pull from all repositories
+	full     bool
+	departed bool // it may have left the cluster, or have been removed
+}
+
+func (x *node) String() string { return x.Name }
+func (x *node) isDown() bool   { return !x.Running() }
+func (x *node) stores() bool   { return !strings.Contains(x.Flags, cacheOnly) }
+func (x *node) mayLead() bool  { return !strings.Contains(x.Flags, nonVoter) }
+
+func (s *simulation) startCluster(shape topology) {
+	common := fmt.Sprint("--ui=false --replicas=", shape.replicas)
+	if s.oneIn(2) {
+		common += slowReplication
+	}
+	s.notef("%s: %s %q", shape.name, common, shape.nodes)
+	s.replicas = shape.replicas
+
+	configure := func(x *harness.Node, cfg *config.Config) {
+		cfg.RepairDelay = repairDelay
+		cfg.AccessLog = false
+
+		isFirstStart := len(s.nodes) < len(shape.nodes)
+		if isFirstStart {
+			x.Flags = common + " " + shape.nodes[len(s.nodes)]
+			x.Disk.Resize(diskSize)
+			s.nodes = append(s.nodes, &node{Node: x})
+		}
+	}
+	s.cluster = harness.StartConfigured(quietTest{s.t, s.report}, len(shape.nodes), configure)
+}
+
+// serve starts a server outside the cluster, and returns its URL.
+func (s *simulation) serve(name string, handler http.Handler) string {
+	listener, err := s.cluster.Net.Of(name).Listen(s.cluster.Net.Address())
+	s.cluster.Must(err)
+
+	server := &http.Server{Handler: handler}
+	go func() { _ = server.Serve(listener) }()
+	s.t.Cleanup(func() { _ = server.Close() })
+	return "http://" + listener.Addr().String()
+}
+
+func (s *simulation) running() []*node { return filter(s.nodes, (*node).Running) }
+
+// anyNode returns a random running node. If all nodes are down, it starts one.
+func (s *simulation) anyNode() *node {
+	if len(s.running()) == 0 {
+		s.boot(pick(s, s.nodes))
+	}
+	return pick(s, s.running())
+}
+
+func without(nodes []*node, excluded ...*node) []*node {
+	return filter(nodes, func(x *node) bool { return !slices.Contains(excluded, x) })
+}
+
+// boot starts those of the nodes that are down. A node that is no longer a member rejoins, as the manual advises.
+func (s *simulation) boot(nodes ...*node) {
+	for _, x := range filter(nodes, (*node).isDown) {
+		s.notef("%s starts", x)
+		err := x.TryStart()
+		if errors.Is(err, cluster.ErrLeft) {
+			s.notef("%s is no longer a member, and rejoins", x)
+			s.cluster.Must(repair.Rejoin(x.Dir))
+			err = x.TryStart()
+		}
+		s.cluster.Must(err)
+	}
+}
+
+// stop shuts a node down gracefully.
+func (s *simulation) stop(x *node) {
+	if x.Running() {
+		s.notef("%s stops", x)
+		x.Stop()
+	}
+}
+
+// restartWith restarts a node with additional flags, which it keeps.
+func (s *simulation) restartWith(x *node, flags string) {
+	s.stop(x)
+	s.notef("%s gets %s", x, strings.TrimSpace(flags))
+	x.Flags += " " + flags
+	s.boot(x)
+}
+
+// crash kills nodes at the same instant.
+func (s *simulation) crash(nodes ...*node) {
+	var crashes sync.WaitGroup
+	for _, x := range filter(nodes, (*node).Running) {
+		s.notef("%s crashes", x)
+		crashes.Go(x.Kill)
+	}
+	crashes.Wait()
+}
+
+// destroy kills nodes and erases their disks.
+func (s *simulation) destroy(nodes ...*node) {
+	s.crash(nodes...)
+	for _, x := range nodes {
+		s.notef("%s loses its disk", x)
+		x.Wipe()
+		s.lostDisks++
+	}
+}
+
+// supervise restarts the nodes that have exited by themselves, as systemd would.
+func (s *simulation) supervise() {
+	for _, x := range s.running() {
+		if x.Ended() {
+			s.notef("%s has exited", x)
+			s.boot(x)
+		}
+	}
+}
+
+// heal ends all faults, and waits until the cluster is healthy and has exactly one member for each machine.
+func (s *simulation) heal() {
+	s.notef("all faults end")
+	s.cluster.Net.Heal()
+	s.hub.Fail(nil)
+	freeDisks(s)
+	s.boot(s.nodes...)
+
+	s.require(healTimeout, "the cluster doesn't heal", func() error {
+		s.supervise()
+		return s.undrainAndCheckHealth()
+	})
+
+	s.notef("the cluster is healthy")
+	s.lostDisks = 0
+	for _, x := range s.nodes {
+		x.departed = false
+	}
+}
+
+func (s *simulation) undrainAndCheckHealth() error {
+	via := s.nodes[0]
+	status, err := query(via, client.GetStatus, client.None{})
+	if err != nil {
+		return err
+	}
+
+	for _, member := range status.Nodes {
+		if member.Draining {
+			err := call(s, via, client.DrainNode, client.DrainRequest{Node: member.ID, End: true})
+			return errors.Join(fmt.Errorf("%s is drained", member.Name), err)
+		}
+	}
+
+	if !status.Healthy || status.Copying != nil || len(status.Nodes) != len(s.nodes) {
+		return errors.New(describe(status))
+	}
+	return nil
+}
+
+// describe summarizes a status in one line.
+func describe(status client.Status) string {
+	var members []string
+	for _, member := range status.Nodes {
+		members = append(members, member.Name+" "+member.State+" "+member.Role)
+	}
+
+	text := fmt.Sprintf("healthy=%t can_fail=%d pulls_can_fail=%d (%s)",
+		status.Healthy, status.CanFail, status.PullsCanFail, strings.Join(members, ", "))
+	if status.Copying != nil {
+		text += fmt.Sprintf(" copying=%+v", *status.Copying)
+	}
+	return text
+}

@@ -1,0 +1,102 @@
+package simulation
+
+import "time"
+
+// crashNode kills a node, which stays down.
+func crashNode(s *simulation) { s.crash(s.anyNode()) }
+
+// cutPower kills all nodes while clients push, and starts them again.
+func cutPower(s *simulation) {
+	clients := s.startClients()
+	s.crash(s.nodes...)
+	clients.Wait()
+
+	s.boot(s.nodes...)
+}
+
+// restartNode starts a node that is down, or else restarts a running one.
+func restartNode(s *simulation) {
+	if len(s.running()) == len(s.nodes) {
+		s.stop(s.anyNode())
+	}
+	s.boot(pick(s, filter(s.nodes, (*node).isDown)))
+}
+
+// partitionNetwork separates up to half of the nodes from the others. Clients still reach both sides.
+func partitionNetwork(s *simulation) {
+	nodes := shuffled(s, s.nodes)
+	size := 1 + s.random.IntN(len(nodes)/2)
+
+	s.notef("the network separates %v from %v", nodes[:size], nodes[size:])
+	for _, a := range nodes[:size] {
+		for _, b := range nodes[size:] {
+			s.cluster.Net.Cut(a.Name, b.Name)
+		}
+	}
+}
+
+// cutLink drops the traffic between two nodes in one direction.
+func cutLink(s *simulation) {
+	nodes := shuffled(s, s.nodes)
+	s.notef("the network drops traffic from %s to %s", nodes[0], nodes[1])
+	s.cluster.Net.CutOneWay(nodes[0].Name, nodes[1].Name)
+}
+
+// slowDownLinks puts a node far away from the others, so that its state and its blobs lag behind.
+func slowDownLinks(s *simulation) {
+	distant := s.anyNode()
+	roundTrip := pick(s, []time.Duration{40 * time.Millisecond, 200 * time.Millisecond})
+
+	s.notef("round trips to %s take %s", distant, roundTrip)
+	for _, x := range without(s.nodes, distant) {
+		s.cluster.Net.RoundTrip(distant.Name, x.Name, roundTrip)
+	}
+}
+
+// repairNetwork ends all partitions and delays.
+func repairNetwork(s *simulation) {
+	s.notef("the network works")
+	s.cluster.Net.Heal()
+}
+
+// slowDownReplication limits the rate at which a node copies blobs, for the rest of the run.
+func slowDownReplication(s *simulation) { s.restartWith(s.anyNode(), slowReplication) }
+
+// fillDisk lets another program fill the disk of a node.
+func fillDisk(s *simulation) { s.fill(s.anyNode()) }
+
+func (s *simulation) fill(x *node) {
+	if s.oneIn(3) {
+		s.notef("%s runs out of inodes", x)
+		x.Disk.ExhaustInodes()
+	} else {
+		s.notef("%s runs out of disk space", x)
+		x.Disk.Fill(-diskSize)
+	}
+
+	x.full = true
+	if s.mayBeOutOfSpace() {
+		s.hub.cached = nil
+	}
+}
+
+// remoteNode returns the cache node or the node of the second site, or any node if the topology has neither.
+func (s *simulation) remoteNode() *node {
+	for _, x := range s.nodes {
+		if !x.mayLead() {
+			return x
+		}
+	}
+	return s.anyNode()
+}
+
+// freeDisks deletes the other program's files from all disks.
+func freeDisks(s *simulation) {
+	for _, x := range s.nodes {
+		x.Disk.Free()
+		x.full = false
+	}
+}
+
+// outlastRepairDelay waits until the cluster replaces the replicas and the votes of nodes that are down.
+func outlastRepairDelay(s *simulation) { s.sleep(repairDelay + 5*time.Second) }

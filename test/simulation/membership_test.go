@@ -1,0 +1,212 @@
+package simulation
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"pier/api/client"
+	"pier/cluster"
+	"pier/cmd/pier/repair"
+)
+
+// stopRequest is an operator's request to take a node out of service.
+type stopRequest struct {
+	ask      func() error // returns nil if Pier approves; may run concurrently with other requests
+	carryOut func()
+}
+
+// takeOut makes the requests at the same time, and carries out those that Pier approves. All pushes and pulls that
+// worked before must still work.
+func (s *simulation) takeOut(requests ...stopRequest) {
+	repairNetwork(s)
+	pushesWorked := s.tryPush() == nil
+	available := s.availableImages()
+
+	approved := make([]bool, len(requests))
+	var operators sync.WaitGroup
+	for i, request := range requests {
+		operators.Go(func() { approved[i] = request.ask() == nil })
+	}
+	operators.Wait()
+	if !slices.Contains(approved, true) {
+		return
+	}
+
+	for i, request := range requests {
+		if approved[i] {
+			request.carryOut()
+		}
+	}
+	s.supervise()
+
+	const when = "after Pier approved taking a node out"
+	s.requirePulls(available, when)
+	if pushesWorked {
+		s.requirePushes(when)
+	}
+}
+
+func (s *simulation) drainRequest(x *node) stopRequest {
+	via := s.anyNode()
+	return stopRequest{
+		ask:      func() error { return call(s, via, client.DrainNode, client.DrainRequest{Node: x.Name}) },
+		carryOut: func() { s.stop(x) },
+	}
+}
+
+// leaveRequest falls back to a drain if the cluster is too small to shrink.
+func (s *simulation) leaveRequest(x *node) stopRequest {
+	if !s.canShrink(x) {
+		return s.drainRequest(x)
+	}
+
+	x.departed = true
+	return stopRequest{
+		ask: func() error { return call(s, x, client.LeaveCluster, client.None{}) },
+		carryOut: func() {
+			s.stop(x)
+			x.Wipe() // this is no lost disk, because the node has handed its replicas over
+		},
+	}
+}
+
+// removeRequest kills a node so that it can be removed. It falls back to a drain if the cluster is too small to shrink.
+func (s *simulation) removeRequest(x *node) stopRequest {
+	others := without(s.running(), x)
+	if !s.canShrink(x) || len(others) == 0 {
+		return s.drainRequest(x)
+	}
+
+	s.crash(x)
+	x.departed = true
+	via := pick(s, others)
+	return stopRequest{
+		ask:      func() error { return call(s, via, client.RemoveNode, client.RemoveRequest{Node: x.ID()}) },
+		carryOut: func() { s.destroy(x) },
+	}
+}
+
+// canShrink reports whether pushes would still wait for minWriteQuorum replicas without a node, as the checks assume.
+func (s *simulation) canShrink(leaving *node) bool {
+	remaining := filter(without(s.nodes, leaving), func(x *node) bool { return x.stores() && !x.departed })
+	return len(remaining) >= minWriteQuorum
+}
+
+// drainNodes drains and stops one node, and then tries a second one.
+func drainNodes(s *simulation) {
+	for range 2 {
+		s.takeOut(s.drainRequest(s.anyNode()))
+	}
+}
+
+// leaveCluster lets a node leave. Its machine joins as a new node when it is started again.
+func leaveCluster(s *simulation) { s.takeOut(s.leaveRequest(s.anyNode())) }
+
+// removeDeadNode removes a node that is down, or one that has only just crashed.
+func removeDeadNode(s *simulation) {
+	candidates := filter(s.nodes, func(x *node) bool { return x.isDown() && !x.departed })
+	if len(candidates) == 0 {
+		candidates = s.nodes
+	}
+	s.takeOut(s.removeRequest(pick(s, candidates)))
+}
+
+// runTwoOperators takes two nodes out at once. Each request may be safe alone, although both together are not.
+func runTwoOperators(s *simulation) {
+	kinds := []func(*node) stopRequest{s.drainRequest, s.drainRequest, s.leaveRequest, s.removeRequest}
+	first, second := pick(s, kinds), pick(s, kinds)
+	nodes := shuffled(s, s.nodes)
+
+	s.takeOut(first(nodes[0]), second(nodes[1]))
+}
+
+// joinByInvite lets a node leave, start as a registry of its own, and come back with an invite.
+func joinByInvite(s *simulation) {
+	s.heal()
+	x := pick(s, filter(s.nodes, (*node).mayLead))
+	s.takeOut(s.leaveRequest(x))
+	if x.Running() {
+		return
+	}
+
+	invite, err := query(s.anyNode(), client.CreateInvite, client.InviteRequest{})
+	s.cluster.Must(err)
+
+	flags := x.Flags
+	s.restartWith(x, "--join= --bootstrap-expect=0 --cluster-secret-file=")
+	s.cluster.WaitReady()
+	x.Flags = flags
+
+	s.notef("%s joins with an invite", x)
+	s.cluster.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+}
+
+// replaceDisk restarts a node with an empty, reset or copied disk. A crash may interrupt the replacement, and the old
+// member must be retired all the same.
+func replaceDisk(s *simulation) {
+	s.heal()
+	if s.status().CanFail < 1 {
+		return
+	}
+
+	x := s.anyNode()
+	s.crash(x)
+	switch s.random.IntN(5) {
+	case 0:
+		s.notef("%s gets a copy of its disk", x)
+		x.RestoreDisk(x.SaveDisk())
+	case 1:
+		s.notef("%s is reset to rejoin", x)
+		s.cluster.Must(repair.Rejoin(x.Dir))
+	default:
+		s.destroy(x)
+	}
+
+	leader := s.leader()
+	s.boot(x)
+	if s.oneIn(4) {
+		return
+	}
+
+	s.awaitMembershipChange(leader)
+	s.sleep(s.duration(20 * time.Millisecond))
+	victim := pick(s, []*node{x, x, leader})
+	s.crash(victim)
+	s.boot(victim)
+}
+
+// leader waits until a node leads, and returns it.
+func (s *simulation) leader() *node {
+	return s.nodes[slices.Index(s.cluster.Nodes, s.cluster.Leader())]
+}
+
+// awaitMembershipChange returns as soon as the leader adds a member or changes an address, or else after a second.
+func (s *simulation) awaitMembershipChange(leader *node) {
+	before := leader.Cluster().Members()
+	sameAddress := func(a, b cluster.Member) bool { return a.Cluster == b.Cluster }
+
+	for range 1000 {
+		if !slices.EqualFunc(before, leader.Cluster().Members(), sameAddress) {
+			s.notef("%s begins to change the membership", leader)
+			return
+		}
+		s.sleep(time.Millisecond)
+	}
+}
+
+// changeAddress restarts a node at another address, which the others must learn.
+func changeAddress(s *simulation) {
+	s.heal()
+
+	x := s.anyNode()
+	s.stop(x)
+	s.notef("%s gets a new address", x)
+	x.Move()
+	s.heal()
+}
+
+// transferLeadership asks for another leader.
+func transferLeadership(s *simulation) {
+	_ = call(s, s.anyNode(), client.TransferLeadership, client.TransferRequest{Node: s.anyNode().Name})
+}

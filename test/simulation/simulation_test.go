@@ -1,0 +1,169 @@
+package simulation
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/bubble"
+	"pier/test/harness"
+	"pier/test/wait"
+)
+
+const (
+	rounds        = 2
+	stepsPerRound = 10
+)
+
+func TestMain(m *testing.M) { wait.Main(m) }
+
+func TestSimulation(t *testing.T) {
+	first, last := seedRange(t)
+	choices := weightedOperations(t)
+
+	for seed := first; seed <= last; seed++ {
+		bubble.Run(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
+			start(t, seed).run(choices)
+		})
+	}
+}
+
+// seedRange parses the variable SEEDS. The default is one seed for each topology.
+func seedRange(t *testing.T) (first, last uint64) {
+	seeds := os.Getenv("SEEDS")
+	if seeds == "" {
+		return 1, uint64(len(topologies))
+	}
+
+	from, to, _ := strings.Cut(seeds, "-")
+	first, firstErr := strconv.ParseUint(from, 10, 63)
+	last, lastErr := strconv.ParseUint(cmp.Or(to, from), 10, 63)
+	if firstErr != nil || lastErr != nil || first > last {
+		t.Fatalf("SEEDS=%s is invalid; use a seed such as 17, or a range such as 1-200", seeds)
+	}
+	return first, last
+}
+
+// simulation is the run of one seed. Concurrent clients may use push, pull, call and the report. Everything else
+// belongs to the test's goroutine.
+type simulation struct {
+	*report
+	random *rand.Rand
+
+	// The cluster and the servers around it.
+	cluster  *harness.Cluster
+	nodes    []*node
+	hub      *hub
+	receiver *receiver
+
+	// What the simulation expects of them.
+	tags      *tagModel
+	trash     trash
+	guest     guest
+	replicas  int // the cluster's setting; 0 means all nodes
+	lostDisks int // since the cluster was last healthy
+
+	repo  string // the repository that most operations work on
+	names int    // how many names newName has returned
+}
+
+// start returns a healthy cluster that has accounts, policies, upstreams, a webhook and a few images.
+func start(t *testing.T, seed uint64) *simulation {
+	s := &simulation{
+		report: newReport(t, seed),
+		random: rand.New(rand.NewPCG(seed, 0)),
+		tags:   newTagModel(),
+		repo:   "team/app",
+	}
+
+	s.beginStep("start")
+	s.startCluster(topologies[seed%uint64(len(topologies))])
+	s.addAccounts()
+	s.addPolicies()
+	s.addUpstreams()
+	s.addWebhook()
+	s.heal()
+
+	s.pushBaseImages()
+	pullThrough(s)
+	return s
+}
+
+func (s *simulation) run(choices []operation) {
+	// Each step has its own generator, so that a step that goes differently in a rerun doesn't change all later ones.
+	plan := rand.New(rand.NewPCG(s.seed, 1))
+
+	for range rounds {
+		for range stepsPerRound {
+			s.random = rand.New(rand.NewPCG(s.seed, plan.Uint64()))
+			op := pick(s, choices)
+
+			s.beginStep(op.name)
+			op.run(s)
+			s.sleep(s.duration(2 * time.Second))
+			s.checkStep()
+		}
+
+		s.beginStep("end of the round")
+		s.heal()
+		s.checkRound()
+	}
+}
+
+// sleep lets simulated time pass.
+func (s *simulation) sleep(d time.Duration) { time.Sleep(d) }
+
+// retry calls try until it succeeds or the timeout has passed, and returns its last error.
+func (s *simulation) retry(timeout time.Duration, try func() error) error {
+	deadline := time.Now().Add(timeout)
+	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+		err := try()
+		if err == nil || time.Now().After(deadline) || s.t.Failed() {
+			return err
+		}
+		s.sleep(backoff)
+	}
+}
+
+// newName returns a name that the run hasn't used yet.
+func (s *simulation) newName(prefix string) string {
+	s.names++
+	return fmt.Sprint(prefix, s.names)
+}
+
+// oneIn returns true with a probability of 1/n.
+func (s *simulation) oneIn(n int) bool { return s.random.IntN(n) == 0 }
+
+// duration returns a random time below limit. It favors short times, because most races have short windows.
+func (s *simulation) duration(limit time.Duration) time.Duration {
+	limit >>= s.random.IntN(8)
+	return time.Duration(s.random.Int64N(int64(limit)))
+}
+
+// pick returns a random element of a list that isn't empty.
+func pick[T any](s *simulation, list []T) T { return list[s.random.IntN(len(list))] }
+
+// shuffled returns the elements of a list in random order.
+func shuffled[T any](s *simulation, list []T) []T {
+	var result []T
+	for _, i := range s.random.Perm(len(list)) {
+		result = append(result, list[i])
+	}
+	return result
+}
+
+// filter returns the elements of a list for which keep returns true.
+func filter[T any](list []T, keep func(T) bool) []T {
+	var result []T
+	for _, element := range list {
+		if keep(element) {
+			result = append(result, element)
+		}
+	}
+	return result
+}

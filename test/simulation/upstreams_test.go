@@ -1,0 +1,139 @@
+package simulation
+
+import (
+	"errors"
+	"net/http"
+	"path"
+	"slices"
+	"time"
+
+	"pier/api/client"
+	"pier/test/upstream"
+)
+
+// evictionTime is long enough for every node to check its free space and the upstreams' limits.
+const evictionTime = 11 * time.Second
+
+// hub is the registry behind two upstreams. Pier caches it without a limit as hub/, and with a limit that no image fits
+// into as tiny/.
+type hub struct {
+	upstream.Registry
+	cached        []image // Pier may evict these only if the whole cluster is out of space
+	irreplaceable []image // the hub has deleted these, so Pier must never evict them
+}
+
+func (h *hub) promised() []image { return slices.Concat(h.cached, h.irreplaceable) }
+
+func (s *simulation) addUpstreams() {
+	s.hub = &hub{}
+	url := s.serve("hub", s.hub)
+
+	requests := []client.UpstreamRequest{
+		{Name: "hub.example", Settings: client.UpstreamSettings{"url": url, "as": "hub"}},
+		{Name: "tiny.example", Settings: client.UpstreamSettings{"url": url, "as": "tiny", "limit": "2KiB"}},
+	}
+	for _, request := range requests {
+		s.cluster.Must(call(s, s.nodes[0], client.AddUpstream, request))
+	}
+}
+
+// cache publishes an image at the hub, pulls it through the cluster, and waits for its replicas, which a pull doesn't.
+func (s *simulation) cache(img image) error {
+	s.hub.Put(path.Base(img.Repo), img.Tag, img.Manifest, img.Blobs)
+
+	via := s.anyNode()
+	err := via.registry.Pull(img)
+	s.notef("pull %s via %s: %s", nameOf(img), via, outcome(err))
+	if err != nil {
+		return err
+	}
+
+	return s.retry(time.Second, func() error {
+		if len(holders(img, s.nodes)) < minWriteQuorum {
+			return errors.New("the image has too few replicas")
+		}
+		return nil
+	})
+}
+
+// pullThrough adds an image to the pull-through cache.
+func pullThrough(s *simulation) {
+	img := newImage(s.newName("hub/lib"), "latest")
+	if s.cache(img) == nil && !s.mayBeOutOfSpace() {
+		s.hub.cached = append(s.hub.cached, img)
+	}
+}
+
+// mayBeOutOfSpace reports whether too few disks have space for all replicas of a new blob.
+func (s *simulation) mayBeOutOfSpace() bool {
+	return slices.ContainsFunc(s.nodes, func(x *node) bool { return x.full && x.stores() })
+}
+
+// deleteAtUpstream deletes a cached image at the hub.
+func deleteAtUpstream(s *simulation) {
+	if len(s.hub.cached) == 0 {
+		return
+	}
+	img := s.hub.cached[0]
+	s.hub.cached = s.hub.cached[1:]
+	s.hub.irreplaceable = append(s.hub.irreplaceable, img)
+
+	s.notef("the hub deletes %s", nameOf(img))
+	s.hub.Delete(path.Base(img.Repo), img.Digest.String())
+	for d := range img.Blobs {
+		s.hub.Delete(path.Base(img.Repo), d.String())
+	}
+}
+
+// failUpstream makes the hub fail or limit its rate until the cluster is healed.
+func failUpstream(s *simulation) {
+	status := pick(s, []int{http.StatusServiceUnavailable, http.StatusTooManyRequests})
+	s.notef("the hub answers all requests with %d", status)
+	s.hub.Fail(upstream.Status(status))
+}
+
+// evictAtLimit lets Pier evict a cached image. A pushed image with the same layers must keep them, and Pier must not
+// turn the evicted image into an ordinary one that can't be pulled.
+func evictAtLimit(s *simulation) {
+	pushed := s.nextImage()
+	evicted := inRepo(s.newName("tiny/lib"), pushed)
+	if s.cache(evicted) != nil {
+		return
+	}
+	if s.oneIn(2) {
+		_ = s.push(s.anyNode(), pushed)
+	}
+	s.sleep(evictionTime)
+
+	renamed := inRepo(s.newName("team/lib"), evicted)
+	acknowledge := s.tags.begin(renamed)
+	request := client.RepositoryRequest{Repository: evicted.Repo, To: renamed.Repo}
+	if call(s, s.anyNode(), client.RenameRepository, request) == nil {
+		acknowledge()
+	}
+}
+
+// fillCacheBeforeOutage fills one disk, preferably that of a cache node. The cached images must survive that, and the
+// upstream outage that follows.
+func fillCacheBeforeOutage(s *simulation) {
+	s.heal()
+	pullThrough(s)
+
+	s.fill(s.remoteNode())
+	s.sleep(evictionTime)
+	s.checkCachedImages()
+}
+
+// checkCachedImages checks that the cached images can be pulled by tag and by digest while the hub is down.
+func (s *simulation) checkCachedImages() {
+	failUpstream(s)
+	defer s.hub.Fail(nil)
+
+	for _, img := range s.hub.promised() {
+		s.require(retryTimeout, "a cached tag is lost", func() error {
+			_, _, err := s.anyNode().registry.Want(http.StatusOK, http.MethodGet, "/v2/"+img.Repo+"/manifests/"+img.Tag, nil)
+			return err
+		})
+	}
+	s.requirePulls(s.hub.promised(), "during an upstream outage")
+}

@@ -1,0 +1,96 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+
+	"pier/api/client"
+)
+
+const webhookName = "deploy"
+
+// receiver is the server behind the cluster's webhook. It is safe for concurrent use.
+type receiver struct {
+	report *report
+	down   atomic.Bool
+
+	mu        sync.Mutex
+	expected  []string        // acknowledged pushes, as REPOSITORY:TAG@DIGEST
+	announced map[string]bool // in the same form
+	sequence  uint64          // the highest one so far
+}
+
+func (s *simulation) addWebhook() {
+	s.receiver = &receiver{report: s.report, announced: map[string]bool{}}
+	url := s.serve("receiver", s.receiver)
+
+	request := client.WebhookRequest{Name: webhookName, URL: &url, Registry: new("registry.example")}
+	s.cluster.Must(call(s, s.nodes[0], client.AddWebhook, request))
+}
+
+// ServeHTTP accepts an event. Events may be repeated, but must first arrive in order.
+func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	var event struct {
+		Subject string
+		Data    client.Event
+	}
+	err := json.NewDecoder(request.Body).Decode(&event)
+	if err != nil || r.down.Load() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	push := event.Subject + "@" + event.Data.Digest
+	if !r.announced[push] && event.Data.Sequence <= r.sequence {
+		r.report.failf("the webhook announces %s as event %d, after event %d", push, event.Data.Sequence, r.sequence)
+	}
+	r.announced[push] = true
+	r.sequence = max(r.sequence, event.Data.Sequence)
+}
+
+func (r *receiver) expect(img image) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.expected = append(r.expected, nameOf(img)+"@"+img.Digest.String())
+}
+
+// reset prepares for a cluster that was restored from a backup, and numbers its events from an earlier point.
+func (r *receiver) reset() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.expected = nil
+	r.sequence = 0
+}
+
+func (r *receiver) checkComplete() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, push := range r.expected {
+		if !r.announced[push] {
+			return fmt.Errorf("%s is missing", push)
+		}
+	}
+	return nil
+}
+
+// failReceiver takes the receiver down until the end of the round.
+func failReceiver(s *simulation) { s.receiver.down.Store(true) }
+
+// checkWebhook checks that every acknowledged push is announced.
+func (s *simulation) checkWebhook() {
+	wasDown := s.receiver.down.Swap(false)
+	if wasDown {
+		_ = call(s, s.anyNode(), client.SetWebhook, client.WebhookRequest{Name: webhookName}) // only cuts the backoff short
+	}
+
+	s.require(healTimeout, "the webhook doesn't announce every push", s.receiver.checkComplete)
+}
