@@ -154,6 +154,7 @@ func (r *reconciler) observe(ctx context.Context, s raft.Server, commit uint64) 
 	}
 	report, err := r.report(ctx, m.id) // also if gossip calls it dead: gossip itself may be broken
 	m.alive = m.alive || err == nil
+	m.hasLog = err == nil && report.hasLog(commit)
 	m.caughtUp, m.traits = err == nil && report.caughtUp(commit), report.Traits
 	return m
 }

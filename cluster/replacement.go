@@ -45,7 +45,9 @@ func canRetire(members []memberHealth, dead memberHealth) bool {
 	}
 
 	return slices.ContainsFunc(members, func(m memberHealth) bool {
-		works := m.alive && (m.voter || m.caughtUp)
+		// A node with an outdated disk can't vote before all voters have answered it, and the dead member never will.
+		waitsToVote := m.recorded && m.hasLog
+		works := m.alive && (m.voter || m.caughtUp || waitsToVote)
 		return works && m.replaces(dead)
 	})
 }

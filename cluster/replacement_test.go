@@ -58,3 +58,19 @@ func TestReplacementLosesItsDiskToo(t *testing.T) {
 		})
 	}
 }
+
+// A crash during its first snapshot leaves the new node with an outdated disk. It then waits for an answer from every
+// voter, which includes the member that it replaces.
+func TestReplacementWithAnOutdatedDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		lost := others(nodes, leader(t, nodes))[0]
+
+		lost.kill()
+		lost.wipe()
+		startAll(lost)
+		lost.cluster.bootstrap.votes.setOutdated()
+
+		waitReplaced(t, nodes)
+	})
+}

@@ -69,10 +69,11 @@ type report struct {
 	Waits map[model.NodeID]string `json:",omitempty"`
 }
 
-// caughtUp reports whether a member has nearly all committed entries.
-func (r report) caughtUp(commit uint64) bool {
-	return r.Member && r.AppliedIndex+raftnet.MaxAppend >= commit
-}
+// hasLog reports whether a member has nearly all committed entries.
+func (r report) hasLog(commit uint64) bool { return r.AppliedIndex+raftnet.MaxAppend >= commit }
+
+// caughtUp reports whether a member has the log, and would vote if asked.
+func (r report) caughtUp(commit uint64) bool { return r.Member && r.hasLog(commit) }
 
 func (n *node) register(mux *http.ServeMux) {
 	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) { return n.ownReport(), nil })

@@ -44,7 +44,8 @@ type memberHealth struct {
 	alive       bool
 	aliveFor    time.Duration
 	deadFor     time.Duration
-	caughtUp    bool
+	hasLog      bool // it has nearly all committed entries
+	caughtUp    bool // it has the log, and would vote if asked
 	recorded    bool // it has a record in the state
 	away        bool
 	draining    bool
