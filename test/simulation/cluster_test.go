@@ -194,6 +194,9 @@ func (s *simulation) undrainAndCheckHealth() error {
 			err := call(s, via, client.DrainNode, client.DrainRequest{Node: member.ID, End: true})
 			return errors.Join(fmt.Errorf("%s is drained", member.Name), err)
 		}
+		if member.State == "alive" && member.AppliedIndex != status.Nodes[0].AppliedIndex {
+			return fmt.Errorf("the nodes have applied different parts of the log: %s", describe(status))
+		}
 	}
 
 	if !status.Healthy || status.Copying != nil || len(status.Nodes) != len(s.nodes) {
