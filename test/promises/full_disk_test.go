@@ -3,7 +3,9 @@ package promises
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"pier/api/client"
 	"pier/test/bubble"
 	"pier/test/harness"
 )
@@ -33,4 +35,22 @@ func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
 			c.Must(x.PushPatiently(img))
 		})
 	}
+}
+
+func TestFreedDiskFetchesItsShare(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "--zone=main", "--zone=main", "--zone=second --voter=false")
+		second := c.Nodes[2]
+		img := harness.NewImage("team/app", "1")
+
+		second.Disk.Fill(0)
+		c.Must(c.Nodes[0].Push(img))
+		c.Eventually("the main site keeps the second site's replica", func() bool {
+			status, err := client.GetStatus.Do(t.Context(), second.Control(), client.None{})
+			return err == nil && status.Nodes[2].Displaced == 1
+		})
+
+		second.Disk.Free()
+		c.Within(time.Minute, "the second site has its replica", func() bool { return second.Holds(img.AnyBlob()) })
+	})
 }
