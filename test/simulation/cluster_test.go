@@ -214,6 +214,9 @@ func describe(status client.Status) string {
 
 	text := fmt.Sprintf("healthy=%t can_fail=%d pulls_can_fail=%d (%s)",
 		status.Healthy, status.CanFail, status.PullsCanFail, strings.Join(members, ", "))
+	if len(status.Problems) > 0 {
+		text += fmt.Sprintf(" problems=%q", status.Problems)
+	}
 	if status.Copying != nil {
 		text += fmt.Sprintf(" copying=%+v", *status.Copying)
 	}

@@ -75,9 +75,7 @@ func (s *simulation) fill(x *node) {
 	}
 
 	x.full = true
-	if s.mayBeOutOfSpace() {
-		s.hub.cached = nil
-	}
+	s.allowEvictionIfOutOfSpace()
 }
 
 // remoteNode returns the cache node or the node of the second site, or any node if the topology has neither.

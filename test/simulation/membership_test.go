@@ -62,6 +62,8 @@ func (s *simulation) leaveRequest(x *node) stopRequest {
 	}
 
 	x.departed = true
+	s.allowEvictionIfOutOfSpace()
+
 	return stopRequest{
 		ask: func() error { return call(s, x, client.LeaveCluster, client.None{}) },
 		carryOut: func() {
@@ -80,6 +82,8 @@ func (s *simulation) removeRequest(x *node) stopRequest {
 
 	s.crash(x)
 	x.departed = true
+	s.allowEvictionIfOutOfSpace()
+
 	via := pick(s, others)
 	return stopRequest{
 		ask:      func() error { return call(s, via, client.RemoveNode, client.RemoveRequest{Node: x.ID()}) },

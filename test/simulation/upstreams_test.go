@@ -59,14 +59,22 @@ func (s *simulation) cache(img image) error {
 // pullThrough adds an image to the pull-through cache.
 func pullThrough(s *simulation) {
 	img := newImage(s.newName("hub/lib"), "latest")
-	if s.cache(img) == nil && !s.mayBeOutOfSpace() {
-		s.hub.cached = append(s.hub.cached, img)
+	if s.cache(img) != nil {
+		return
 	}
+
+	s.hub.cached = append(s.hub.cached, img)
+	s.allowEvictionIfOutOfSpace()
 }
 
-// mayBeOutOfSpace reports whether too few disks have space for all replicas of a new blob.
-func (s *simulation) mayBeOutOfSpace() bool {
-	return slices.ContainsFunc(s.nodes, func(x *node) bool { return x.full && x.stores() })
+// allowEvictionIfOutOfSpace stops expecting the cached images if the nodes with free space may form no write quorum.
+// One full disk is never enough for that, unless the cluster has shrunk.
+func (s *simulation) allowEvictionIfOutOfSpace() {
+	full := filter(s.nodes, func(x *node) bool { return x.stores() && x.full })
+	unusable := filter(s.nodes, func(x *node) bool { return x.stores() && (x.full || x.departed) })
+	if len(full) > 0 && len(unusable) > 1 {
+		s.hub.cached = nil
+	}
 }
 
 // deleteAtUpstream deletes a cached image at the hub.
