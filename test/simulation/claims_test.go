@@ -14,9 +14,8 @@ import (
 // probeFallback is when the restart probe succeeds although its node hasn't caught up.
 const probeFallback = time.Minute
 
-// status asks a random node for the status. If that fails, it returns the zero value, which claims nothing.
-func (s *simulation) status() client.Status {
-	via := s.anyNode()
+// status asks a node for the status. If that fails, it returns the zero value, which claims nothing.
+func (s *simulation) status(via *node) client.Status {
 	status, err := query(via, client.GetStatus, client.None{})
 	if err != nil {
 		s.notef("status via %s: %s", via, outcome(err))
@@ -30,7 +29,7 @@ func (s *simulation) status() client.Status {
 // loseToleratedNodes takes away as many nodes as the status says can fail.
 func loseToleratedNodes(s *simulation) {
 	repairNetwork(s)
-	s.loseNodes(s.status(), len(s.nodes))
+	s.loseNodes(s.status(s.anyNode()), len(s.nodes))
 }
 
 // loseNodes takes away the nodes that matter most, as many as the status allows for pushes or for pulls, up to limit.
@@ -64,7 +63,7 @@ func (s *simulation) mostNeededFirst() []*node {
 // loseToleratedZone takes away the largest zone that the status says can fail.
 func loseToleratedZone(s *simulation) {
 	repairNetwork(s)
-	status := s.status()
+	status := s.status(s.anyNode())
 
 	tolerated := filter(status.Zones, func(z client.ZoneStatus) bool { return z.PushesSurvive || z.PullsSurvive })
 	if len(tolerated) == 0 {
@@ -113,7 +112,7 @@ func loseNodeAfterRemoval(s *simulation) {
 
 	var status client.Status
 	_ = s.retry(requestTimeout, func() error { // the claims of a degraded cluster must be true as well
-		status = s.status()
+		status = s.status(s.anyNode())
 		if !status.Healthy {
 			return errors.New("the cluster is degraded")
 		}
@@ -131,11 +130,23 @@ func loseNodesWithFullDisk(s *simulation) {
 	loseToleratedZone(s)
 }
 
+// loseNodesAfterPartition believes the status of a node that has only just come back from a partition, and has missed
+// a push or a part of one.
+func loseNodesAfterPartition(s *simulation) {
+	lagging := s.anyNode()
+	clients := s.startClients()
+	s.separate([]*node{lagging}, without(s.nodes, lagging))
+	clients.Wait()
+
+	repairNetwork(s)
+	s.loseNodes(s.status(lagging), len(s.nodes))
+}
+
 // followRestartProbe acts like a rollout: it restarts a node, possibly with a new disk, and stops the next node the
 // moment that the restart probe succeeds.
 func followRestartProbe(s *simulation) {
 	s.heal()
-	if s.status().CanFail < 1 {
+	if s.status(s.anyNode()).CanFail < 1 {
 		return
 	}
 
@@ -147,11 +158,15 @@ func followRestartProbe(s *simulation) {
 	}
 	s.boot(restarted)
 
-	s.require(probeFallback, "the restart probe fails", func() error {
-		_, _, err := restarted.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
-		return err
-	})
+	s.awaitRestartProbe(restarted)
 	s.stop(next)
 	s.requirePushes("after the restart probe let the rollout continue")
 	s.boot(next)
+}
+
+func (s *simulation) awaitRestartProbe(x *node) {
+	s.require(probeFallback, "the restart probe fails", func() error {
+		_, _, err := x.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
+		return err
+	})
 }

@@ -50,10 +50,11 @@ type node struct {
 	departed bool // it may have left the cluster, or have been removed
 }
 
-func (x *node) String() string { return x.Name }
-func (x *node) isDown() bool   { return !x.Running() }
-func (x *node) stores() bool   { return !strings.Contains(x.Flags, cacheOnly) }
-func (x *node) mayLead() bool  { return !strings.Contains(x.Flags, nonVoter) }
+func (x *node) String() string    { return x.Name }
+func (x *node) isDown() bool      { return !x.Running() }
+func (x *node) stores() bool      { return !strings.Contains(x.Flags, cacheOnly) }
+func (x *node) isThrottled() bool { return strings.Contains(x.Flags, slowReplication) }
+func (x *node) mayLead() bool     { return !strings.Contains(x.Flags, nonVoter) }
 
 func (s *simulation) startCluster(shape topology) {
 	common := fmt.Sprint("--ui=false --replicas=", shape.replicas)
@@ -61,7 +62,8 @@ func (s *simulation) startCluster(shape topology) {
 		common += slowReplication
 	}
 	s.notef("%s: %s %q", shape.name, common, shape.nodes)
-	s.replicas = shape.replicas
+	s.settings.Replicas = shape.replicas
+	s.replicasFlag = shape.replicas
 
 	configure := func(x *harness.Node, cfg *config.Config) {
 		cfg.RepairDelay = repairDelay

@@ -26,10 +26,13 @@ func restartNode(s *simulation) {
 func partitionNetwork(s *simulation) {
 	nodes := shuffled(s, s.nodes)
 	size := 1 + s.random.IntN(len(nodes)/2)
+	s.separate(nodes[:size], nodes[size:])
+}
 
-	s.notef("the network separates %v from %v", nodes[:size], nodes[size:])
-	for _, a := range nodes[:size] {
-		for _, b := range nodes[size:] {
+func (s *simulation) separate(some, others []*node) {
+	s.notef("the network separates %v from %v", some, others)
+	for _, a := range some {
+		for _, b := range others {
 			s.cluster.Net.Cut(a.Name, b.Name)
 		}
 	}

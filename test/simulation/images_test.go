@@ -173,11 +173,17 @@ func purgeSharedImage(s *simulation) {
 		return
 	}
 
-	acknowledge := s.tags.begin(deleted(purged))
-	request := client.PurgeRequest{Repository: purged.Repo, Digest: purged.Digest.String()}
-	if call(s, via, client.Purge, request) == nil {
+	_ = s.purge(via, purged)
+}
+
+// purge removes an image for good.
+func (s *simulation) purge(via *node, img image) error {
+	acknowledge := s.tags.begin(deleted(img))
+	err := call(s, via, client.Purge, client.PurgeRequest{Repository: img.Repo, Digest: img.Digest.String()})
+	if err == nil {
 		acknowledge()
 	}
+	return err
 }
 
 // collectGarbage removes everything without a tag while a client pushes. The push may fail, but must be complete if it

@@ -1,7 +1,9 @@
 package simulation
 
 import (
+	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -65,7 +67,7 @@ func (s *simulation) leaveRequest(x *node) stopRequest {
 	s.allowEvictionIfOutOfSpace()
 
 	return stopRequest{
-		ask: func() error { return call(s, x, client.LeaveCluster, client.None{}) },
+		ask: func() error { return call(s, x, client.LeaveCluster, client.LeaveRequest{}) },
 		carryOut: func() {
 			s.stop(x)
 			x.Wipe() // this is no lost disk, because the node has handed its replicas over
@@ -101,6 +103,36 @@ func (s *simulation) canShrink(leaving *node) bool {
 func drainNodes(s *simulation) {
 	for range 2 {
 		s.takeOut(s.drainRequest(s.anyNode()))
+	}
+}
+
+// stopIfOK asks whether one or two nodes can be stopped together.
+func stopIfOK(s *simulation) {
+	via := s.anyNode()
+	nodes := s.mostNeededFirst()
+	nodes = nodes[:min(len(nodes), 1+s.random.IntN(2))]
+
+	var ids []string
+	for _, x := range nodes {
+		ids = append(ids, x.ID())
+	}
+
+	ask := func() error {
+		verdict, err := query(via, client.CheckStop, client.StopRequest{Nodes: strings.Join(ids, ",")})
+		if err == nil && !verdict.OK {
+			err = errors.New(strings.Join(verdict.Reasons, "; "))
+		}
+		s.notef("ok-to-stop %v via %s: %s", nodes, via, outcome(err))
+		return err
+	}
+	s.takeOut(stopRequest{ask: ask, carryOut: func() { s.crash(nodes...) }})
+}
+
+// forceDrain drains and stops a node even if that is unsafe. Pushes and pulls may fail then, but no image may be lost.
+func forceDrain(s *simulation) {
+	x := s.anyNode()
+	if call(s, s.anyNode(), client.DrainNode, client.DrainRequest{Node: x.Name, Force: true}) == nil {
+		s.stop(x)
 	}
 }
 
@@ -150,7 +182,7 @@ func joinByInvite(s *simulation) {
 // member must be retired all the same.
 func replaceDisk(s *simulation) {
 	s.heal()
-	if s.status().CanFail < 1 {
+	if s.status(s.anyNode()).CanFail < 1 {
 		return
 	}
 

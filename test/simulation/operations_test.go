@@ -54,6 +54,8 @@ var operations = []operation{
 
 	// membership_test.go
 	{"drain", 2, drainNodes},
+	{"force-drain", 1, forceDrain},
+	{"ok-to-stop", 2, stopIfOK},
 	{"leave", 2, leaveCluster},
 	{"remove", 2, removeDeadNode},
 	{"two-operators", 2, runTwoOperators},
@@ -65,6 +67,9 @@ var operations = []operation{
 	// settings_test.go
 	{"change-zone", 1, changeZone},
 	{"change-capacity", 2, changeCapacity},
+	{"set-replication", 2, setReplication},
+	{"change-flags", 1, changeFlagEverywhere},
+	{"last-replica", 1, keepOneReplicaOfDamagedBlob},
 	{"contradicting-flag", 2, startWithContradictingFlag},
 
 	// claims_test.go
@@ -72,6 +77,7 @@ var operations = []operation{
 	{"lose-zone", 1, loseToleratedZone},
 	{"lose-after-removal", 2, loseNodeAfterRemoval},
 	{"lose-with-full-disk", 2, loseNodesWithFullDisk},
+	{"lose-after-partition", 2, loseNodesAfterPartition},
 	{"rollout", 2, followRestartProbe},
 
 	// disasters_test.go

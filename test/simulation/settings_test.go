@@ -1,10 +1,16 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
+	"os"
+	"slices"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/client"
+	"pier/test/harness"
 )
 
 // anyStorageNode returns a random node that isn't a cache. It may be down.
@@ -12,10 +18,10 @@ func (s *simulation) anyStorageNode() *node { return pick(s, filter(s.nodes, (*n
 
 // wantedReplicas returns how many replicas each blob has in a healthy cluster.
 func (s *simulation) wantedReplicas() int {
-	if s.replicas == 0 {
+	if s.settings.Replicas == 0 {
 		return len(filter(s.nodes, (*node).stores))
 	}
-	return s.replicas
+	return s.settings.Replicas
 }
 
 // changeZone moves a node to another zone, which moves blobs and votes.
@@ -32,6 +38,84 @@ func changeCapacity(s *simulation) {
 		s.fill(x)
 	}
 	s.sleep(3 * time.Second)
+}
+
+// anyReplicas returns a random value for the replicas setting other than the current one. 0 means all nodes.
+func (s *simulation) anyReplicas(current int) int {
+	return pick(s, filter([]int{0, 2, 3}, func(replicas int) bool { return replicas != current }))
+}
+
+// setReplication changes the settings online. The following steps run while the blobs move.
+func setReplication(s *simulation) {
+	s.heal()
+	s.mustSet(client.Replication{
+		Replicas:    s.anyReplicas(s.settings.Replicas),
+		WriteQuorum: pick(s, []int{0, minWriteQuorum}),
+	})
+}
+
+func (s *simulation) mustSet(settings client.Replication) {
+	request := client.ReplicationRequest{Replicas: &settings.Replicas, WriteQuorum: &settings.WriteQuorum}
+	s.require(retryTimeout, "a healthy cluster refuses valid settings", func() error {
+		return call(s, s.anyNode(), client.SetReplication, request)
+	})
+	s.settings = settings
+}
+
+// changeFlagEverywhere restarts one node after another with a new value of --replicas, as the Helm chart does.
+func changeFlagEverywhere(s *simulation) {
+	s.heal()
+	s.replicasFlag = s.anyReplicas(s.replicasFlag)
+
+	for _, x := range shuffled(s, s.nodes) {
+		s.restartWith(x, fmt.Sprint("--replicas=", s.replicasFlag))
+		s.awaitRestartProbe(x)
+	}
+
+	s.settings.Replicas = s.replicasFlag
+	s.checkSettings()
+}
+
+// keepOneReplicaOfDamagedBlob damages all replicas of a blob but one, and lowers the setting to one replica for a
+// while. The replica that remains must be intact.
+func keepOneReplicaOfDamagedBlob(s *simulation) {
+	s.heal()
+	if slices.ContainsFunc(s.nodes, (*node).isThrottled) {
+		return // the push would time out
+	}
+
+	const size = 1<<20 + 1 // nodes verify smaller blobs whenever they count them
+	img := harness.NewImage(s.newName("team/large"), "latest", size)
+	s.require(retryTimeout, "pushes fail in a healthy cluster", func() error { return s.push(s.anyNode(), img) })
+	s.heal()
+
+	var layer digest.Digest
+	for d, blob := range img.Blobs {
+		if len(blob) == size {
+			layer = d
+		}
+	}
+	holdsLayer := func(x *node) bool { return x.Holds(layer) }
+	isIntact := func(x *node) bool {
+		content, err := os.ReadFile(x.BlobPath(layer))
+		return err == nil && digest.FromBytes(content) == layer
+	}
+
+	for _, x := range shuffled(s, filter(s.nodes, holdsLayer))[1:] {
+		s.notef("the disk of %s damages the layer", x)
+		s.cluster.Must(os.WriteFile(x.BlobPath(layer), make([]byte, size), 0o600))
+	}
+
+	settings := s.settings
+	s.mustSet(client.Replication{Replicas: 1})
+	s.heal()
+	if !slices.ContainsFunc(filter(s.nodes, holdsLayer), isIntact) {
+		s.failf("the intact replica of %s was given up for a damaged one", nameOf(img))
+	}
+
+	s.cluster.Must(s.purge(s.anyNode(), img)) // the other checks take every file for intact
+	s.mustSet(settings)
+	s.heal()
 }
 
 // startWithContradictingFlag restarts one node with --replicas=1. Pushes through that node must still wait for the
@@ -55,6 +139,11 @@ func (s *simulation) checkSettings() {
 			}
 			if status.Replicas != s.wantedReplicas() {
 				return fmt.Errorf("%s keeps %d replicas instead of %d", x, status.Replicas, s.wantedReplicas())
+			}
+
+			quorum := cmp.Or(s.settings.WriteQuorum, status.Replicas/2+1)
+			if status.WriteQuorum != quorum {
+				return fmt.Errorf("%s has a write quorum of %d instead of %d", x, status.WriteQuorum, quorum)
 			}
 			return nil
 		})

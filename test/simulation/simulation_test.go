@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/client"
 	"pier/test/bubble"
 	"pier/test/harness"
 	"pier/test/wait"
@@ -65,11 +66,12 @@ type simulation struct {
 	tags      *tagModel
 	trash     trash
 	guest     guest
-	replicas  int // the cluster's setting; 0 means all nodes
+	settings  client.Replication
 	lostDisks int // since the cluster was last healthy
 
-	repo  string // the repository that most operations work on
-	names int    // how many names newName has returned
+	repo         string // the repository that most operations work on
+	replicasFlag int    // the value of --replicas that all nodes last had in common
+	names        int    // how many names newName has returned
 }
 
 // start returns a healthy cluster that has accounts, policies, upstreams, a webhook and a few images.
