@@ -193,7 +193,13 @@ func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inv
 		return inventory{}, err
 	}
 
-	recent, err := s.survey(ctx, request.Nodes, arriving, true)
+	// A survey of arriving blobs skips those without a manifest. A node that lags may just not have the manifest yet.
+	upToDate := done.index >= request.Index
+	recent, err := s.survey(ctx, request.Nodes, arriving, upToDate)
+	for i := range recent {
+		recent[i].Arriving = true
+	}
+
 	return inventory{Index: done.index, Groups: slices.Concat(surveyed, late, recent)}, err
 }
 

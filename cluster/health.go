@@ -38,6 +38,10 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, "some layers have too few replicas, or have all of them in one zone")
 	}
 
+	if s.lagging {
+		problems = append(problems, "this node lacks the latest changes, so it can't count the replicas; ask another node")
+	}
+
 	if s.ReplicasUnknown && !s.SettingsDecided {
 		problems = append(problems, "each node still follows its own --replicas and --write-quorum; check that they agree")
 	}
@@ -55,7 +59,7 @@ func (s Status) nodeProblems() []string {
 	var problems []string
 	for _, n := range s.Nodes {
 		problem := cmp.Or(n.fault(), n.lag(newest))
-		if problem == "" && slices.Contains(s.now.census.Unconfirmed, n.ID) {
+		if problem == "" && !s.lagging && slices.Contains(s.now.census.Unconfirmed, n.ID) {
 			problem = "has not confirmed its replicas yet"
 		}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -29,7 +30,8 @@ type Status struct {
 	SettingsDecided bool
 	Nodes           []NodeStatus
 
-	now scenario
+	now     scenario
+	lagging bool // other nodes have applied changes that this node can't get now
 }
 
 // NodeStatus describes one member. Version and the fields after Member are its own answer, or empty.
@@ -156,6 +158,9 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	status := m.askMembers(ctx)
 	status.ClusterID = id
 	status.now.census = m.copies.Census(ctx, status.now.layout, status.backlogs())
+	if status.lagging { // the census covers only the pushes that this node knows of
+		status.now.census.Unconfirmed = slices.Sorted(maps.Keys(status.now.health))
+	}
 	status.summarize()
 
 	return status, nil
@@ -166,11 +171,8 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	quorum := make(chan bool, 1)
-	go func() {
-		err := m.reads.ReadIndex(ctx)
-		quorum <- err == nil || errors.Is(err, ErrBehind)
-	}()
+	read := make(chan error, 1)
+	go func() { read <- m.reads.ReadIndex(ctx) }()
 
 	members := m.Members()
 	nodes := make([]NodeStatus, len(members))
@@ -182,7 +184,12 @@ func (m *membership) askMembers(ctx context.Context) Status {
 		}
 	}
 
-	status := Status{Name: m.cfg.Name, Term: m.Term(), Quorum: <-quorum, Nodes: nodes}
+	readErr := <-read
+	isAhead := func(n NodeStatus) bool { return n.AppliedIndex > m.state.AppliedIndex() }
+
+	status := Status{Name: m.cfg.Name, Term: m.Term(), Nodes: nodes}
+	status.Quorum = readErr == nil || errors.Is(readErr, ErrBehind)
+	status.lagging = readErr != nil && (status.Quorum || slices.ContainsFunc(nodes, isAhead))
 	status.Leader, _ = m.Leader()
 	status.Settings = m.Replication()
 	status.SettingsDecided = m.ReplicationDecided()
