@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"errors"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -103,28 +103,35 @@ func isNeeded(tx *bolt.Tx, r repoID, h hash) bool {
 }
 
 // Needed returns those of the blobs that a manifest references. Deleted manifests count while they can be restored. A
-// sweep removes the other blobs when their leases end.
+// sweep removes the other blobs when their leases end. Needed looks the blobs up in each repository, so its cost grows
+// with the number of repositories, and not with the number of blobs in the registry.
 func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (out []digest.Digest, err error) {
-		others := make(map[hash]uint64, len(blobs)) // the number of links that no manifest references
-		for _, d := range blobs {
-			others[hashOf(d)] = 0
-		}
-		cur := tx.Bucket(bucketDue).Cursor()
-		for k, _ := cur.First(); k != nil; k, _ = cur.Next() {
-			i := parseItem(k[dueBytes:])
-			h := hash(i.name)
-			if _, asked := others[h]; asked && i.kind == kindLink && exists(tx, i) && !isNeeded(tx, i.repo, h) {
-				others[h]++
+	asked := make([]hash, len(blobs))
+	for i, d := range blobs {
+		asked[i] = hashOf(d)
+	}
+	slices.Sort(asked)
+
+	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+		needed := make(map[hash]bool)
+		links := tx.Bucket(bucketLinks).Cursor()
+
+		for k, _ := links.First(); k != nil; {
+			repo := repoID(binary.BigEndian.Uint32(k))
+			h := hash(k[repoBytes:])
+
+			switch next, found := slices.BinarySearch(asked, h); {
+			case found:
+				needed[h] = needed[h] || isNeeded(tx, repo, h)
+				k, _ = links.Next()
+			case next < len(asked):
+				k, _ = links.Seek(repo.key(string(asked[next])))
+			default:
+				k, _ = links.Seek((repo + 1).key())
 			}
 		}
-		for _, d := range blobs {
-			rec, _, failed := read[blobRecord](tx, bucketBlobs, []byte(hashOf(d)))
-			if err = errors.Join(err, failed); rec.Links > others[hashOf(d)] {
-				out = append(out, d)
-			}
-		}
-		return out, err
+
+		return slices.DeleteFunc(slices.Clone(blobs), func(d digest.Digest) bool { return !needed[hashOf(d)] }), nil
 	})
 }
 
