@@ -37,7 +37,7 @@ type nodeFlags struct {
 //
 // When all nodes have recorded their flags for the first time, the safest values become the cluster's settings. Later,
 // a setting changes only when a node's changed flag makes all nodes agree on a new value. A restart with the same flags
-// therefore never undoes a SetReplication, and neither does the removal of a node.
+// therefore never undoes a SetReplication, and neither does a node that joins or is removed.
 type RecordFlags struct {
 	ID    model.NodeID
 	Flags model.ReplicationOptions
@@ -59,7 +59,11 @@ func (r RecordFlags) apply(c *change) (Answer, error) {
 
 	var record replicationRecord
 	c.record(bucketSettings, []byte(settingReplication), &record)
-	previous := record.previousFlags(node)
+
+	previous, known := record.previousFlags(node, members)
+	if !known { // a node that joins hasn't changed its flags
+		previous = r.Flags
+	}
 
 	record.Upgraded = record.Upgraded || r.Upgraded
 	record.Nodes = slices.DeleteFunc(record.Nodes, func(n nodeFlags) bool {
@@ -75,20 +79,23 @@ func (r RecordFlags) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// previousFlags returns the flags that a node had before this start. A recovered or replaced node has a new ID, and is
-// recognized by its name.
-func (r *replicationRecord) previousFlags(node model.Node) model.ReplicationOptions {
-	var namesake model.ReplicationOptions
+// previousFlags returns the flags that a node had before this start, or false if the node is new. A recovered or
+// replaced node has a new ID, and is recognized by the name of a former member.
+func (r *replicationRecord) previousFlags(
+	node model.Node, members []model.Node,
+) (flags model.ReplicationOptions, known bool) {
 	for _, n := range r.Nodes {
 		if n.ID == node.ID {
-			return n.Flags
+			return n.Flags, true
 		}
-		if n.Name == node.Name {
-			namesake = n.Flags
+
+		isMember := slices.ContainsFunc(members, func(member model.Node) bool { return member.ID == n.ID })
+		if n.Name == node.Name && !isMember {
+			flags, known = n.Flags, true
 		}
 	}
 
-	return namesake
+	return flags, known
 }
 
 // followFlags updates the settings once the flags of all members are known. previous has the former flags of the node
@@ -106,11 +113,15 @@ func (r *replicationRecord) followFlags(previous model.ReplicationOptions, membe
 	}
 	if r.Decided {
 		r.Settings = r.Settings.With(changes)
-		return
+	} else {
+		r.Settings = safestSettings(r.candidates(replicas), r.candidates(quorums), members)
+		r.Decided = true
 	}
 
-	r.Decided = true
-	r.Settings = safestSettings(r.candidates(replicas), r.candidates(quorums), members)
+	// The two values may come from different sources, but a push can't wait for more replicas than there are.
+	if r.Settings.Replicas > 0 {
+		r.Settings.WriteQuorum = min(r.Settings.WriteQuorum, r.Settings.Replicas)
+	}
 }
 
 // newAgreement notes in agreed the value that all nodes give for a flag, if they give the same one. It returns that

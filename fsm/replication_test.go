@@ -45,6 +45,9 @@ func TestReplicationFollowsFlags(t *testing.T) {
 		"a rollback keeps a command":         {steps: "a=2 b=2 c=2 set=3 a=1 a=2", want: "3"},
 		"each flag changes by itself":        {steps: "a=2 b=2 c=2 set=3 a=2/1 b=2/1 c=2/1", want: "3/1"},
 		"removals change nothing":            {steps: "a=1 b=3 c=3 remove=b remove=c a=1", want: "3"},
+		"a new node changes nothing":         {steps: "a=2 b=2 c=- set=3 remove=c boot=d d=2", want: "3"},
+		"a new disk brings the last change":  {steps: "a=2 b=2 c=2 a=3 b=3 remove=c boot=c2 c2=3", want: "3"},
+		"the quorum follows the replicas":    {steps: "a=3 b=3 c=3 set=3/3 a=2 b=2 c=2", want: "2/2"},
 		"a recovery changes nothing":         {steps: "a=1 b=3 c=3 remove=a remove=b remove=c boot=a2 a2=1", want: "3"},
 	} {
 		t.Run(name, func(t *testing.T) {
