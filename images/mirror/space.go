@@ -119,7 +119,7 @@ func (m *Mirror) measureShortage(ctx context.Context, size int64) shortage {
 		}
 	}
 
-	if len(roomy) == 0 && !layout.Durable(silent) {
+	if len(roomy) == 0 && len(silent) == 0 {
 		return totalShortage
 	}
 	if !layout.Durable(slices.Concat(roomy, silent, away)) {

@@ -74,6 +74,10 @@ func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
 		"inodes":          {"abc", 0, func(s *site) { s.Nodes[1].Disk.ExhaustInodes() }},
 		"small zone":      {"aaabb", 3, func(s *site) { s.fillDisks(0, 3, 4) }},
 		"futile eviction": {"abc", 0, func(s *site) { s.fillDisks(0, 1, 2) }},
+		"futile eviction during an outage": {"abc", 0, func(s *site) {
+			s.Nodes[2].Stop()
+			s.fillDisks(0, 0, 1)
+		}},
 		"unreachable node": {"abc", 0, func(s *site) {
 			s.Nodes[2].Stop()
 			s.fillDisks(lowSpace-1000, 1)
