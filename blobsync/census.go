@@ -127,7 +127,7 @@ func (s *Sync) legacyGroups(
 	// Displaced blobs may stay displaced for good, and only a survey of all blobs can tell which they are.
 	var groups []placement.Group
 	if backlog.Displaced > 0 {
-		result := s.surveyor.latest(request.Placement, true)
+		result := s.surveyor.latest(request, true)
 		if result == nil {
 			return nil, errUnconfirmed
 		}
@@ -177,7 +177,7 @@ func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inv
 		return inventory{}, errUnconfirmed
 	}
 
-	lacking, surveyed, err := s.surveyor.unsurveyed(request.Placement)
+	lacking, surveyed, err := s.surveyor.unsurveyed(request)
 	if err != nil {
 		return inventory{}, err
 	}
@@ -207,7 +207,8 @@ func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inv
 // don't count, and neither do blobs that the node keeps failing to fetch, for example because another node is down.
 func (s *Sync) CheckCaughtUp() error {
 	done := s.comparer.progress()
-	if done.placement != s.layout().Fingerprint() {
+	layout := s.layout()
+	if done.placement != layout.Fingerprint() || done.epoch != layout.Node(s.peers.ID()).Epoch {
 		return errUnconfirmed
 	}
 
@@ -217,3 +218,6 @@ func (s *Sync) CheckCaughtUp() error {
 
 	return nil
 }
+
+// IsFetching reports whether this node is catching up on blobs, and can expect to get them.
+func (s *Sync) IsFetching() bool { return s.CheckCaughtUp() != nil }

@@ -24,6 +24,7 @@ type comparison struct {
 	placement string    // the Fingerprint of the layout; empty until all blobs have been compared under it
 	since     time.Time // when all blobs had first been compared under this placement
 	index     uint64    // the uploads up to this index of the state have been compared
+	epoch     uint64    // the start of this node, see model.Node.Epoch, before which no upload has a grace period any more
 }
 
 // comparer compares the blobs in the state with those on this disk. Usually it reads only new uploads from the state.
@@ -53,6 +54,7 @@ func (c *comparer) run(ctx context.Context) {
 		if nodesChanged {
 			// Uploads from before a restart or a removal are no longer just on their way.
 			c.missing.endGrace()
+			c.update(func(done *comparison) { done.epoch = c.current.Node(c.peers.ID()).Epoch })
 		}
 
 		if nodesChanged || c.skipped || ticks >= compareAllIntervals {

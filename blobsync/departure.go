@@ -32,6 +32,7 @@ func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (pla
 		return cmp.Or(err, ctx.Err())
 	})
 
+	stranded.Unverified = check.unverified
 	return stranded, err
 }
 
@@ -39,7 +40,8 @@ func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (pla
 type departureCheck struct {
 	*Sync
 	placement.Departure
-	silent []model.NodeID // aren't asked again, since asking a dead machine takes seconds
+	silent     []model.NodeID // aren't asked again, since asking a dead machine takes seconds
+	unverified int
 }
 
 func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) ([]model.Blob, error) {
@@ -58,7 +60,9 @@ func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) (
 
 	remaining := c.locate(ctx, askRemaining, c.Remaining, page)
 	if c.Verify {
+		located := len(remaining)
 		c.dropDamagedLastReplicas(ctx, page, remaining)
+		c.unverified += located - len(remaining)
 	}
 
 	layout := c.layout()

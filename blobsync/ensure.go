@@ -38,7 +38,12 @@ func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
 		return len(without(targets, copies)) == 0
 	}
 	r := &copyRequest{s: s, blobs: []model.Blob{b}, enough: allTargets, full: map[model.NodeID]bool{s.peers.ID(): true}}
-	return r.run(ctx) == nil && complete
+	if r.run(ctx) != nil || !complete {
+		return false
+	}
+
+	s.surveyor.noteDisplaced()
+	return true
 }
 
 // copyRequest asks nodes to copy blobs.

@@ -290,7 +290,7 @@ func (m *missingBlobs) count(s *Stats) {
 type missingList struct {
 	arriving []model.Blob // new uploads in their grace period
 	overdue  []model.Blob
-	noted    uint64 // the highest pending.number when the list was made
+	noted    uint64 // no blob with a pending.number up to this one is arriving, or was noted later
 }
 
 // list returns the blobs with a pending.number above after, or false if there are more than limit. It leaves out the
@@ -307,6 +307,7 @@ func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete
 			return missingList{}, false
 		case p.isArriving():
 			list.arriving = append(list.arriving, p.blob)
+			list.noted = min(list.noted, p.number-1)
 		default:
 			list.overdue = append(list.overdue, p.blob)
 		}

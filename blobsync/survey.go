@@ -21,6 +21,9 @@ const (
 	// maxInstantSurvey is how many missing blobs a node looks up while a census waits. It surveys a larger backlog in the
 	// background.
 	maxInstantSurvey = 500
+	// surveyAfter is after how many displaced blobs a node surveys them although nobody has asked, so that ordinary pushes
+	// don't leave too many for the next census.
+	surveyAfter = maxInstantSurvey / 5
 	// After a survey in the background, a node rests for surveyRest times as long as the survey took, and at least for
 	// minSurveyPause.
 	surveyRest     = 20
@@ -124,14 +127,16 @@ type surveyor struct {
 	*Sync
 	wanted    chan struct{} // wakes run
 	wantsFull atomic.Bool   // the next survey is to cover all blobs, see Sync.legacyGroups
+	displaced atomic.Int64  // calls of noteDisplaced
 	last      atomic.Pointer[surveyResult]
 }
 
 // surveyResult is the result of a survey in the background.
 type surveyResult struct {
-	comparison        // the placement under which it was made
-	noted      uint64 // it covers the missing blobs up to this pending.number
-	full       bool   // it covers all other blobs too
+	comparison                // the placement under which it was made
+	nodes      []model.NodeID // the nodes that were asked
+	noted      uint64         // it covers the missing blobs up to this pending.number
+	full       bool           // it covers all other blobs too
 	groups     []placement.Group
 }
 
@@ -157,7 +162,7 @@ func (s *surveyor) run(ctx context.Context) {
 	}
 }
 
-// surveyBacklog surveys the blobs that this node lacks, or all blobs if full is true.
+// surveyBacklog surveys the overdue blobs that this node lacks, or all blobs if full is true.
 func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult, error) {
 	done := s.comparer.progress()
 	lacking, _ := s.missing.list(0, math.MaxInt)
@@ -170,17 +175,15 @@ func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult,
 	}
 
 	groups := make(groupSet)
-	surveyPage := func(page []model.Blob, arriving bool) error {
-		found, err := s.survey(ctx, nodes, page, arriving)
+	surveyPage := func(page []model.Blob) error {
+		found, err := s.survey(ctx, nodes, page, false)
 		groups.add(found...)
 		return err
 	}
 
-	for arriving, blobs := range map[bool][]model.Blob{false: lacking.overdue, true: lacking.arriving} {
-		for page := range slices.Chunk(blobs, pageSize) {
-			if err := surveyPage(page, arriving); err != nil {
-				return nil, err
-			}
+	for page := range slices.Chunk(lacking.overdue, pageSize) {
+		if err := surveyPage(page); err != nil {
+			return nil, err
 		}
 	}
 
@@ -192,35 +195,50 @@ func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult,
 
 		err := s.eachPage(ctx, func(page []model.Blob) error {
 			earlier := slices.DeleteFunc(slices.Clone(page), func(b model.Blob) bool { return b.Since > done.index })
-			return surveyPage(earlier, false)
+			return surveyPage(earlier)
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	return &surveyResult{comparison: done, noted: lacking.noted, full: full, groups: groups.list()}, nil
+	return &surveyResult{comparison: done, nodes: nodes, noted: lacking.noted, full: full, groups: groups.list()}, nil
 }
 
-// latest asks for a new survey, and returns the last one. It returns nil if there is none under the given placement, or
-// if full is true and the last survey didn't cover all blobs.
-func (s *surveyor) latest(fingerprint string, full bool) *surveyResult {
-	if full {
-		s.wantsFull.Store(true)
-	}
-
+func (s *surveyor) wake() {
 	select {
 	case s.wanted <- struct{}{}:
 	default:
 	}
+}
+
+// noteDisplaced is called for each blob that this node has left to a substitute.
+func (s *surveyor) noteDisplaced() {
+	if s.displaced.Add(1)%surveyAfter == 0 {
+		s.wake()
+	}
+}
+
+// latest asks for a new survey, and returns the last one. It returns nil if there is none that fits the request, or
+// if full is true and the last survey didn't cover all blobs.
+func (s *surveyor) latest(request inventoryRequest, full bool) *surveyResult {
+	if full {
+		s.wantsFull.Store(true)
+	}
+
+	s.wake()
 
 	result := s.last.Load()
 	if result == nil || (full && !result.full) {
 		return nil
 	}
 
+	if len(without(request.Nodes, result.nodes)) > 0 { // a node has come back since
+		return nil
+	}
+
 	// The same placement may have come back after a different one, under which blobs have moved.
-	if result.placement != fingerprint || !result.since.Equal(s.comparer.progress().since) {
+	if result.placement != request.Placement || !result.since.Equal(s.comparer.progress().since) {
 		return nil
 	}
 
@@ -229,12 +247,12 @@ func (s *surveyor) latest(fingerprint string, full bool) *surveyResult {
 
 // unsurveyed returns the missing blobs that a census has to look up, and the groups of all other missing blobs. It
 // returns errUnconfirmed if there are too many to look up.
-func (s *surveyor) unsurveyed(fingerprint string) (missingList, []placement.Group, error) {
+func (s *surveyor) unsurveyed(request inventoryRequest) (missingList, []placement.Group, error) {
 	if all, complete := s.missing.list(0, maxInstantSurvey); complete {
 		return all, nil, nil
 	}
 
-	result := s.latest(fingerprint, false)
+	result := s.latest(request, false)
 	if result == nil {
 		return missingList{}, nil, errUnconfirmed
 	}

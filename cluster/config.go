@@ -89,6 +89,8 @@ type Figures struct {
 	DiskFault                                    string        // why the disk takes no pushes although it has room
 	// LowOnSpace says that the node leaves new blobs to other nodes, although its disk may take small writes.
 	LowOnSpace bool `json:",omitempty"`
+	// Fetching says that the node is catching up on blobs, and can expect to get them.
+	Fetching bool `json:",omitempty"`
 }
 
 // Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.

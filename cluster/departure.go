@@ -19,6 +19,10 @@ type departure struct {
 	Nodes []model.NodeID
 	// Permanent says that the nodes are removed from the cluster, and not just stopped.
 	Permanent bool
+	// Drains says that the nodes are drained before they stop, so that pushes no longer wait for them.
+	Drains bool
+	// Coordinator is the node on which the command runs.
+	Coordinator model.NodeID
 	// Force carries the plan out although it is unsafe.
 	Force bool
 }
@@ -38,10 +42,16 @@ type assessment struct {
 	status   Status
 	pushes   error // why pushes would fail: ErrWouldLoseQuorum or ErrWouldStopPushes
 	stranded placement.Stranded
+	// unconfirmed names the nodes without whose replicas it isn't known whether pulls would work.
+	unconfirmed []string
 }
 
-// pulls returns ErrLastCopy if pulls would fail.
+// pulls returns ErrLastCopy if pulls would fail, and another error if that isn't known yet.
 func (a assessment) pulls() error {
+	if len(a.unconfirmed) > 0 {
+		return fmt.Errorf("the replicas on %s are not confirmed yet", english.WordSeries(a.unconfirmed, "and"))
+	}
+
 	if a.stranded.Blobs == 0 {
 		return nil
 	}
@@ -76,6 +86,16 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		if after.tolerance().Pulls >= 0 {
 			return result, ctx.Err()
 		}
+
+		// A node that is still checking its disk will soon say more than a visit of all blobs would.
+		for _, n := range status.Nodes {
+			if after.health[n.ID].Serves && !n.IsLegacy() && slices.Contains(after.census.Unconfirmed, n.ID) {
+				result.unconfirmed = append(result.unconfirmed, n.label())
+			}
+		}
+		if len(result.unconfirmed) > 0 {
+			return result, ctx.Err()
+		}
 	}
 
 	plan := placement.Departure{Departing: d.Nodes, Verify: check.verify}
@@ -95,11 +115,19 @@ func isDrained(n model.Node) bool { return n.Draining }
 
 // without returns the scenario after a departure.
 func (s scenario) without(d departure) scenario {
-	s = s.stop(d.includes)
-	if d.Permanent {
-		s.layout = placement.New(slices.DeleteFunc(s.layout.Nodes(), d.includes), s.layout.Settings())
+	nodes := s.layout.Nodes()
+	for i, n := range nodes {
+		if d.Drains && d.includes(n) {
+			nodes[i].Draining = true
+		}
 	}
 
+	if d.Permanent {
+		nodes = slices.DeleteFunc(nodes, d.includes)
+	}
+
+	s = s.stop(d.includes)
+	s.layout = placement.New(nodes, s.layout.Settings())
 	return s
 }
 

@@ -15,8 +15,9 @@ import (
 	"pier/internal/wait"
 )
 
-// forcedIdleTime is how long a forced departure goes on waiting for replicas while no node is fetching any.
-const forcedIdleTime = 5 * time.Second
+// stallTime is how long no node must have been fetching blobs for a wait to count as hopeless. New uploads count as
+// being fetched only after their grace period.
+const stallTime = model.UploadGrace + 2*time.Second
 
 // Drain prepares a node for a stop: it gives up leadership, and other nodes copy the blobs that only it has. It still
 // votes. Until Undrain, it gets new blobs only if too few other nodes can take them, and every other departure has to
@@ -24,9 +25,10 @@ const forcedIdleTime = 5 * time.Second
 //
 // Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
 // node, and ErrCantLead if the node leads and no other node can. It returns ErrNodeUnknown if the node isn't a member.
+// ErrDeparting says that another command is draining or removing the node.
 // After any error the node is drained only if it was before.
 func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) error {
-	d := departure{Nodes: []model.NodeID{id}, Force: force}
+	d := departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
 
 	return m.withReservation(ctx, d, func() error {
 		if leader, ok := m.raft.Leader(); ok && leader == id {
@@ -57,7 +59,11 @@ func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 // doesn't depend on that, since leaders change: do assesses the departure again, and then sees every earlier mark.
 func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
 	id := d.Nodes[0]
-	m.waits.set(id, "the leader to check that the cluster can do without it")
+	d.Coordinator = m.id
+
+	if !m.waits.begin(id, "the leader to check that the cluster can do without it") && !d.Force {
+		return ErrDeparting
+	}
 	defer m.waits.clear(id)
 
 	if err := m.reads.ReadIndex(ctx); err != nil {
@@ -70,8 +76,8 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 			return m.reserveHere(ctx, d)
 		}
 		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
-	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown)
-	if IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) {
+	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown, ErrDeparting)
+	if IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) || errors.Is(err, ErrDeparting) {
 		return err
 	}
 
@@ -101,7 +107,13 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 			return result.pushes
 		}
 
+		// Two commands must not share a reservation, because the one that fails would take it back.
 		id := d.Nodes[0]
+		runsAnother := func(n NodeStatus) bool { return n.ID != d.Coordinator && n.waits[id] != "" }
+		if slices.ContainsFunc(result.status.Nodes, runsAnother) && !d.Force {
+			return ErrDeparting
+		}
+
 		return m.records.Mark(ctx, id, m.recordOf(id).Away, true)
 	})
 }
@@ -127,6 +139,10 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 			return err
 		}
 
+		if result.stranded.Unverified == 0 { // the rest are new uploads, which nodes verify as they receive them
+			return m.awaitReplicas(ctx, d, check)
+		}
+
 		if err := wait.Sleep(ctx, formPause); err != nil {
 			return err
 		}
@@ -149,7 +165,13 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		if slices.ContainsFunc(result.status.Nodes, NodeStatus.isFetching) {
 			lastFetch = time.Now()
 		}
-		if d.Force && began.Sub(lastFetch) > forcedIdleTime {
+
+		stalled := began.Sub(lastFetch) > stallTime
+		if stalled && !d.Force && !result.status.now.health[id].Serves { // nobody can copy from a node that is down
+			return result.pulls()
+		}
+
+		if stalled && d.Force {
 			m.cfg.Logger.Warn("going on by force although blobs have too few replicas on other nodes",
 				"peer", id, "blobs", result.stranded.Blobs, "examples", result.stranded.Examples)
 			return nil
@@ -168,8 +190,14 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 	}
 }
 
-// isFetching reports whether a node lacks blobs and is able to store them.
-func (n NodeStatus) isFetching() bool { return n.BlobsMissing > 0 && n.obstacle() == "" }
+// isFetching reports whether a node is catching up on blobs. For version 0.1.0, which doesn't say, it is a guess.
+func (n NodeStatus) isFetching() bool {
+	if n.IsLegacy() {
+		return n.BlobsMissing > 0 && n.obstacle() == ""
+	}
+
+	return n.Fetching
+}
 
 // reassess is assess for a departure that has its reservation. It fails if the reservation is gone, or if pushes would
 // no longer work, for example because another node has died since.

@@ -46,13 +46,15 @@ var (
 	ErrWouldStopPushes = errors.New("pushes would fail")
 	ErrLastCopy        = errors.New("some blobs would have no replica left")
 	ErrLastVoter       = errors.New("no other node votes, so there would be no quorum without this one; add a node first")
-	ErrUndrained       = errors.New("the node was undrained in the meantime; run the command again")
-	ErrBadSetting      = errors.New("the setting can't be applied")
-	ErrCantLead        = errors.New("can't transfer leadership")
-	ErrNodeUnknown     = errors.New("no such node")
-	ErrTokenInvalid    = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
-	ErrTokenExpired    = errors.New("the invite has expired; make a new one with `pier cluster invite`")
-	ErrOwnInvite       = errors.New("the invite names this node's own address; run `pier cluster join` on the new node; " +
+	ErrDeparting       = errors.New("another drain, leave or removal of this node is under way; " +
+		"`pier cluster status` shows what it is waiting for")
+	ErrUndrained    = errors.New("the node was undrained in the meantime; run the command again")
+	ErrBadSetting   = errors.New("the setting can't be applied")
+	ErrCantLead     = errors.New("can't transfer leadership")
+	ErrNodeUnknown  = errors.New("no such node")
+	ErrTokenInvalid = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
+	ErrTokenExpired = errors.New("the invite has expired; make a new one with `pier cluster invite`")
+	ErrOwnInvite    = errors.New("the invite names this node's own address; run `pier cluster join` on the new node; " +
 		"if this is the new node, restart the other one with --cluster-listen and --cluster-advertise, and make a new invite")
 	ErrTokenUsed = errors.New(
 		"the invite is unknown or was used, revoked, or ended with its maker's login; make a new one with `pier cluster invite`")

@@ -45,14 +45,27 @@ type waits struct {
 	byNode map[model.NodeID]string // words that follow "waiting for"
 }
 
-// set notes what the departure of a node is waiting for, and reports whether that has changed.
-func (w *waits) set(id model.NodeID, what string) (changed bool) {
+// begin notes what a new departure of a node is waiting for. It returns false if one is under way already.
+func (w *waits) begin(id model.NodeID, what string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
+	if w.byNode[id] != "" {
+		return false
+	}
 
 	if w.byNode == nil {
 		w.byNode = make(map[model.NodeID]string)
 	}
+
+	w.byNode[id] = what
+	return true
+}
+
+// set notes what the departure of a node is waiting for, and reports whether that has changed.
+func (w *waits) set(id model.NodeID, what string) (changed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
 	changed = w.byNode[id] != what
 	w.byNode[id] = what

@@ -28,7 +28,7 @@ const (
 var sharedErrors = []error{
 	nil, errNotLeader, errRemoved, ErrNotMember, ErrOutdatedDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
 	ErrNodeUnknown, rotation.ErrRotating, rotation.ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed,
-	ErrCopied, ErrWouldStopPushes, ErrBadSetting,
+	ErrCopied, ErrWouldStopPushes, ErrBadSetting, ErrDeparting,
 }
 
 // remoteError is an error of another node.

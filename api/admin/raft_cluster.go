@@ -170,13 +170,14 @@ func ClusterError(err error) error {
 	case errors.Is(err, cluster.ErrNodeUnknown):
 		return refuse(http.StatusNotFound, "NODE_UNKNOWN", err)
 	case errors.Is(err, rotation.ErrRotating), errors.Is(err, rotation.ErrNotReady),
-		errors.Is(err, rotation.ErrSecretAlone),
+		errors.Is(err, rotation.ErrSecretAlone), errors.Is(err, cluster.ErrDeparting),
 		errors.Is(err, cluster.ErrCantLead), errors.Is(err, cluster.ErrLastVoter), errors.Is(err, cluster.ErrUndrained):
 		return refuse(http.StatusConflict, apierr.Conflict, err)
 	case errors.Is(err, cluster.ErrBadSetting):
 		return invalid(err)
 	case errors.Is(err, cluster.ErrLastCopy):
-		return Conflict("%v; run `pier cluster leave` on the node to copy them first, or use --force and lose them", err)
+		return Conflict("%v; start the node if it is down, and let `pier cluster drain` copy them first; "+
+			"or use --force to go on without them", err)
 	case cluster.IsUnsafe(err):
 		return Conflict("%v; repair or add a node first, or use --force to go on anyway", err)
 	}

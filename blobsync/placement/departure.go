@@ -23,6 +23,8 @@ type Stranded struct {
 	Blobs    int
 	Bytes    int64
 	Examples []digest.Digest // at most three
+	// Unverified counts those of the blobs whose last replica has failed its verification.
+	Unverified int
 }
 
 const maxExamples = 3

@@ -36,7 +36,11 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 			}
 
 			request := client.StopRequest{Nodes: strings.Join(nodes, ",")}
+			slow := time.AfterFunc(noticeInterval, func() {
+				fmt.Fprintln(cmd.ErrOrStderr(), "waiting for the nodes to list their replicas")
+			})
 			verdict, err := client.CheckStop.Do(ctx, o.client(), request)
+			slow.Stop()
 			if err != nil {
 				return err
 			}
@@ -63,18 +67,22 @@ func awaitStop(
 	ctx context.Context, api *client.Client, request client.StopRequest, verdict client.StopVerdict, notices io.Writer,
 ) (client.StopVerdict, error) {
 	notice := waitNotice{to: notices}
+	pause := pollInterval
 
 	for !verdict.OK {
 		notice.show("waiting, because " + strings.Join(verdict.Reasons, "; "))
-		if err := wait.Sleep(ctx, pollInterval); err != nil {
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return verdict, err
 		}
 
+		began := time.Now()
 		next, err := client.CheckStop.Do(ctx, api, request)
 		if err != nil {
 			return verdict, err
 		}
+
 		verdict = next
+		pause = max(pollInterval, 2*time.Since(began)) // a check may have to visit all blobs
 	}
 
 	return verdict, nil

@@ -98,6 +98,10 @@ func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
 			return strings.Contains(status(c, c.Nodes[0]).Nodes[2].WaitingFor, "copy 1 blob (12 MiB); n2 has only")
 		})
 
+		for _, through := range c.Nodes { // the interrupted leave would take a second command's reservation back
+			wantRefusal(t, drain(c, through, leaver), "under way")
+		}
+
 		interrupt()
 		c.Eventually("the reservation ends", func() bool { return !status(c, c.Nodes[0]).Nodes[2].Draining })
 
@@ -158,5 +162,31 @@ func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
 				t.Errorf("%s isn't ready", x.Name)
 			}
 		}
+	})
+}
+
+// A drain lowers a write quorum that needs every node. Without a drain, the stop isn't safe.
+func TestDrainWithAWriteQuorumOfAllNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--write-quorum=3", "", "", "")
+		if okToStop(c, "n3") {
+			t.Error("a node may stop although pushes wait for it")
+		}
+
+		c.Must(drain(c, c.Nodes[0], c.Nodes[2]))
+		c.Nodes[2].Stop()
+		push(c, 1, 1000)
+	})
+}
+
+func TestDrainOfADeadNodeEnds(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB", "--capacity=1MB")
+		dead, through := c.Nodes[0], c.Nodes[1]
+		push(c, 1, 1000)
+		kill(dead)
+
+		wantRefusal(t, drain(c, through, dead), "start the node if it is down")
+		c.Must(client.DrainNode.Run(t.Context(), through.Control(), client.DrainRequest{Node: dead.Name, Force: true}))
 	})
 }

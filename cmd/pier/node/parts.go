@@ -183,7 +183,7 @@ func (p *parts) clusterFigures() cluster.Figures {
 	out := cluster.Figures{
 		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
 		MissingBytes: f.MissingBytes, Surplus: f.Surplus, Displaced: f.Displaced, CacheBytes: f.CacheBytes,
-		LowOnSpace: p.blobs.LacksRoom(),
+		LowOnSpace: p.blobs.LacksRoom(), Fetching: p.blobs.IsFetching(),
 	}
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
 		out.Room = max(0, usage.Free-usage.Reserve)
