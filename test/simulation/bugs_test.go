@@ -30,6 +30,31 @@ var bugs = []bug{
 	{"tag-is-read-without-read-index", []edit{
 		{"images/manifests.go", "m.log.Wait(ctx, who, LatestUnlessCutOff)", "error(nil), error(nil)"},
 	}},
+	{"status-trusts-the-placement", []edit{
+		{"cluster/status.go", "status.now.census = m.copies.Census(", "_ = m.copies.Census("},
+	}},
+	{"stop-is-approved-although-pushes-fail", []edit{
+		{"cluster/departure.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
+	}},
+	{"one-full-disk-evicts-everywhere", []edit{
+		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},
+		{"images/mirror/evict.go", "onThisDisk: true", "onThisDisk: false"},
+	}},
+	{"replacement-is-recognized-only-by-its-id", []edit{
+		{"cluster/replacement.go", "m.id == id || m.address == old.lastAddress", "m.id == id"},
+	}},
+	{"flags-override-the-settings", []edit{
+		{"cluster/replication.go", "return settings\n", "return settings.With(n.cfg.ReplicationFlags)\n"},
+	}},
+	{"drained-node-counts-as-running", []edit{
+		{"cluster/departure.go", "bool { return n.Draining }", "bool { return false }"},
+	}},
+	{"restart-probe-does-not-wait-for-the-vote", []edit{
+		{"cluster/health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
+	}},
+	{"last-replica-is-not-verified", []edit{
+		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
+	}},
 }
 
 // plant returns the contents of the files that the bug changes, by absolute path.

@@ -18,7 +18,7 @@ import (
 
 const (
 	rounds        = 2
-	stepsPerRound = 10
+	stepsPerRound = 13
 )
 
 func TestMain(m *testing.M) { wait.Main(m) }
