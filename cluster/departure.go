@@ -208,6 +208,8 @@ func (s Status) obstacles(d departure) []string {
 // obstacle says why a node can't take over from another one, in words that follow its name. It is empty if it can.
 func (n NodeStatus) obstacle() string {
 	switch {
+	case n.Draining && n.WaitingFor != "":
+		return "is being drained or removed, and counts as stopped"
 	case n.Draining:
 		return "is drained, and counts as stopped until `pier cluster undrain " + n.label() + "`"
 	case n.fault() != "":
@@ -233,7 +235,11 @@ func (m *membership) CheckStop(ctx context.Context, nodes []model.NodeID) (reaso
 	case result.pushes != nil:
 		return []string{result.pushes.Error()}, nil
 	case result.pulls() != nil:
-		return append([]string{result.pulls().Error()}, result.status.obstacles(d)...), nil
+		reasons = append(reasons, result.pulls().Error())
+		if result.stranded.Blobs > 0 {
+			reasons = append(reasons, "`pier cluster drain` copies a node's last replicas to other nodes")
+		}
+		return append(reasons, result.status.obstacles(d)...), nil
 	}
 
 	return nil, nil

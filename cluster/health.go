@@ -35,7 +35,11 @@ func (s Status) clusterProblems() []string {
 	}
 
 	if s.UnderReplicated || s.PullsCanFail < 0 {
-		problems = append(problems, "some layers have too few replicas, or have all of them in one zone")
+		problem := "some layers have too few replicas"
+		if len(s.Zones) > 0 {
+			problem += ", or have all of them in one zone"
+		}
+		problems = append(problems, problem)
 	}
 
 	if s.lagging {

@@ -89,10 +89,8 @@ func (m *membership) setReplicationHere(ctx context.Context, request replication
 
 // checkReplication returns an error if the cluster has too few nodes, or too few working nodes, for new settings.
 func (s Status) checkReplication(options model.ReplicationOptions) error {
-	needed := max(options.Replicas.Value, options.WriteQuorum.Value)
-	if available := s.now.layout.WithCapacity(); needed > available {
-		return fmt.Errorf("%w: it needs %d nodes with a capacity, and the cluster has %d; "+
-			"add nodes first, or use --force to store it for later", ErrBadSetting, needed, available)
+	if err := options.CheckNodes(s.now.layout.WithCapacity()); err != nil {
+		return fmt.Errorf("%w: %w", ErrBadSetting, err)
 	}
 
 	after := newScenario(s.Nodes, s.Settings.With(options))

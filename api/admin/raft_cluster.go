@@ -123,6 +123,10 @@ func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationReq
 	}
 
 	settings, err := c.Cluster.SetReplication(ctx, options, r.Force)
+	if cluster.IsUnsafe(err) { // the web UI and `pier apply` have no --force of their own
+		return client.Replication{}, Conflict("%v; repair or add a node first, or use `pier cluster set --force`", err)
+	}
+
 	return client.Replication(settings), ClusterError(err)
 }
 

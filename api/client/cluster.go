@@ -48,6 +48,20 @@ type Replication struct {
 	WriteQuorum int `json:"write_quorum"` // replicas that a push waits for; 0 means a majority of them
 }
 
+// ReplicasText returns Replicas for people, with the meaning of 0 spelled out.
+func (r Replication) ReplicasText() string { return numberOr(r.Replicas, "all nodes") }
+
+// WriteQuorumText returns WriteQuorum for people, with the meaning of 0 spelled out.
+func (r Replication) WriteQuorumText() string { return numberOr(r.WriteQuorum, "a majority") }
+
+func numberOr(value int, zero string) string {
+	if value == 0 {
+		return zero
+	}
+
+	return strconv.Itoa(value)
+}
+
 // Copying is the work that is left after pushes, or after a change of nodes, zones or capacities.
 type Copying struct {
 	Missing      int64 `json:"missing"` // copies to make
@@ -68,14 +82,18 @@ type ZoneStatus struct {
 }
 
 // HasOneCopy reports whether a push is acknowledged with one copy, although several nodes could store it.
-func (s Status) HasOneCopy() bool {
+func (s Status) HasOneCopy() bool { return s.WriteQuorum == 1 && s.StoringNodes() > 1 }
+
+// StoringNodes counts the members that aren't cache nodes.
+func (s Status) StoringNodes() int {
 	storing := 0
 	for _, n := range s.Nodes {
 		if n.Capacity > 0 {
 			storing++
 		}
 	}
-	return s.WriteQuorum == 1 && storing > 1
+
+	return storing
 }
 
 // UsesCapacities reports whether the nodes' capacities are worth showing: there are zones or caches, or nodes hold only

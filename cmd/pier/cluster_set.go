@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,7 +19,9 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "set", Short: "Change the number of replicas or the write quorum of the cluster", Args: cobra.NoArgs,
 		Long: "The change takes effect on all nodes without a restart, and overrides their flags. The command then shows\n" +
-			"the progress until all layers have their replicas. If you interrupt it, the nodes go on copying.",
+			"the progress until the nodes have copied all that they can. If you interrupt it, they go on copying.\n\n" +
+			"The exit code 0 means that the settings were changed. If a node is down or full, the command says that\n" +
+			"replicas are missing, and `pier cluster status` exits with 3.",
 		Example: "  pier cluster set --replicas 3\n  pier cluster set --replicas 3 --write-quorum 2 --no-wait",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			request := client.ReplicationRequest{Force: force}
@@ -34,12 +35,21 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 				return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
 			}
 
-			_, err := call(cmd, o, client.SetReplication, request, printReplication)
-			if err != nil || noWait {
+			settings, err := call(cmd, o, client.SetReplication, request, printReplication)
+			if err != nil {
 				return err
 			}
 
-			return followCopying(cmd, o)
+			if settings.Replicas == 1 || settings.WriteQuorum == 1 {
+				o.warn("a push now waits for only one replica, so the loss of one disk can lose images")
+			}
+
+			if noWait {
+				return nil
+			}
+
+			err = followCopying(cmd, o)
+			return orInterrupted(cmd, err, "the settings were changed, and the nodes go on copying")
 		},
 	}
 
@@ -53,15 +63,7 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 }
 
 func printReplication(w io.Writer, settings client.Replication) {
-	describe := func(value int, zero string) string {
-		if value == 0 {
-			return zero
-		}
-		return strconv.Itoa(value)
-	}
-
-	fmt.Fprintf(w, "replicas: %s, write quorum: %s\n",
-		describe(settings.Replicas, "all nodes"), describe(settings.WriteQuorum, "a majority"))
+	fmt.Fprintf(w, "replicas: %s, write quorum: %s\n", settings.ReplicasText(), settings.WriteQuorumText())
 }
 
 // followCopying shows the progress on standard error until the nodes have copied all the layers that they can.

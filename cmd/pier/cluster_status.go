@@ -53,6 +53,11 @@ func printStatus(w io.Writer, s client.Status) {
 		}
 	}
 	printTolerance(w, s)
+	for _, n := range s.Nodes {
+		if n.Draining && n.State == "alive" {
+			fmt.Fprintf(w, "these numbers count %s as running, although it is reserved for a stop\n", n.Name)
+		}
+	}
 	printCopies(w, s)
 	printZones(w, s)
 	printNodes(w, s)

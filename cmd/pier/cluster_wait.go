@@ -58,7 +58,7 @@ func depart[In any](
 	stopWatching()
 	watching.Wait()
 	if err != nil {
-		return err
+		return orInterrupted(cmd, err, "unless the change was complete, it is undone; `pier cluster status` shows it")
 	}
 
 	return o.print(cmd, result, func(w io.Writer) { fmt.Fprintln(w, outcome) })

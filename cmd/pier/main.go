@@ -106,6 +106,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		code, err = exit.code, exit.err
 	} else if err == nil {
 		code = 0
+	} else if ctx.Err() != nil && errors.Is(err, context.Canceled) { // the error itself may blame the node
+		code, err = exitInterrupted, errors.New("interrupted")
 	}
 	if err == nil {
 		return code

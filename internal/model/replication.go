@@ -33,6 +33,18 @@ type ReplicationOptions struct {
 	WriteQuorum OptionalInt
 }
 
+// CheckNodes returns an error if the given values need more nodes than the cluster has. storing doesn't count cache
+// nodes.
+func (o ReplicationOptions) CheckNodes(storing int) error {
+	needed := max(o.Replicas.Value, o.WriteQuorum.Value)
+	if needed <= storing {
+		return nil
+	}
+
+	return fmt.Errorf("the value needs %d nodes that store layers, and the cluster has %d; "+
+		"add nodes first, or store it for later with `pier cluster set --force`", needed, storing)
+}
+
 // OptionalInt is a number that may have been left out. Value is 0 unless Given is true.
 type OptionalInt struct {
 	Value int

@@ -152,3 +152,16 @@ func TestLastReplicaIsVerified(t *testing.T) {
 		})
 	}
 }
+
+// A node needs some free space above its reserve to take an upload, however small the reserve is.
+func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		c.Nodes[0].Disk.Fill(6 << 20)
+
+		if !status(c, c.Nodes[0]).Nodes[0].DiskFull {
+			t.Fatal("the status doesn't call the disk full")
+		}
+		wantFinding(c, "the disk is full")
+	})
+}

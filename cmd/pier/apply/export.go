@@ -26,7 +26,8 @@ func Export(ctx context.Context, c *client.Client) (File, error) {
 		return File{}, err
 	}
 
-	now.Replication, err = readReplication(ctx, c)
+	status, err := readStatus(ctx, c)
+	now.Replication = status.Settings
 	return now.File, err
 }
 

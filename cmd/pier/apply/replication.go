@@ -9,13 +9,11 @@ import (
 	"pier/internal/model"
 )
 
-// readReplication returns the cluster's replication settings, or nil while each node follows its own flags.
-func readReplication(ctx context.Context, c *client.Client) (*client.Replication, error) {
+func readStatus(ctx context.Context, c *client.Client) (client.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	status, err := client.GetStatus.Do(ctx, c, client.None{})
-	return status.Settings, err
+	return client.GetStatus.Do(ctx, c, client.None{})
 }
 
 // replication plans the section replication, which is a single entry that can't be added or pruned.
@@ -25,7 +23,8 @@ func (p *planner) replication(ctx context.Context) []Change {
 		return nil
 	}
 
-	have, err := readReplication(ctx, p.client)
+	status, err := readStatus(ctx, p.client)
+	have := status.Settings
 	if err == nil && have == nil {
 		err = errors.New("the cluster has no such settings until all its nodes have started with this version")
 	}
@@ -41,13 +40,23 @@ func (p *planner) replication(ctx context.Context) []Change {
 
 	change := Change{Action: actionChange, Kind: "cluster", Name: "replication"}
 	var request client.ReplicationRequest
+	var changed model.ReplicationOptions
+
 	if want.Replicas != have.Replicas {
 		request.Replicas = &want.Replicas
-		change.Details = append(change.Details, fmt.Sprintf("replicas %d → %d", have.Replicas, want.Replicas))
+		changed.Replicas = model.Given(want.Replicas)
+		change.Details = append(change.Details, "replicas "+have.ReplicasText()+" → "+want.ReplicasText())
 	}
+
 	if want.WriteQuorum != have.WriteQuorum {
 		request.WriteQuorum = &want.WriteQuorum
-		change.Details = append(change.Details, fmt.Sprintf("write_quorum %d → %d", have.WriteQuorum, want.WriteQuorum))
+		changed.WriteQuorum = model.Given(want.WriteQuorum)
+		change.Details = append(change.Details, "write_quorum "+have.WriteQuorumText()+" → "+want.WriteQuorumText())
+	}
+
+	if err := changed.CheckNodes(status.StoringNodes()); err != nil {
+		p.faults = append(p.faults, fmt.Errorf("replication: %w", err))
+		return nil
 	}
 
 	queue(p, &change, client.SetReplication, request)

@@ -113,7 +113,7 @@ func (d *Doctor) checkDisk() client.Finding {
 		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
 	case u.OutOfInodes:
 		return outOfInodes(check)
-	case u.Fits(u.Reserve):
+	case u.Fits(max(u.Reserve, store.UploadSpace)):
 		return client.Fine(check, space)
 	}
 	if n := d.reclaimable(); n > 0 {
