@@ -147,7 +147,7 @@ func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 	})
 }
 
-// Status asks every member about itself and its replicas, for at most five seconds. Quorum says whether this node
+// Status asks every member about itself and its replicas, for a few seconds at most. Quorum says whether this node
 // reaches a working majority. The only errors are those of reading the local state.
 func (m *membership) Status(ctx context.Context) (Status, error) {
 	id, err := m.records.ClusterID()
@@ -156,6 +156,10 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	}
 
 	status := m.askMembers(ctx)
+	if !slices.EqualFunc(status.Nodes, m.Members(), NodeStatus.hasDutiesOf) { // this node has only just caught up
+		status = m.askMembers(ctx)
+	}
+
 	status.ClusterID = id
 	status.now.census = m.copies.Census(ctx, status.now.layout, status.backlogs())
 	if status.lagging { // the census covers only the pushes that this node knows of
@@ -164,6 +168,12 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	status.summarize()
 
 	return status, nil
+}
+
+// hasDutiesOf reports whether the status describes a member with the same vote and the same share of the blobs.
+func (n NodeStatus) hasDutiesOf(m Member) bool {
+	sameShare := n.Zone == m.Zone && n.Capacity == m.Capacity && n.Away == m.Away && n.Draining == m.Draining
+	return n.ID == m.ID && n.Votes == m.Votes && sameShare
 }
 
 // askMembers returns the part of the status that needs no census.
@@ -244,6 +254,10 @@ func (s *Status) summarize() {
 	}
 
 	s.Outlook = s.now.outlook(free)
+	if !s.Quorum { // nodes may all answer, and still have no leader
+		s.CanFail = -1
+	}
+
 	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems())
 	s.Healthy = len(s.Problems) == 0
 }

@@ -71,6 +71,12 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 		if s.CanFail != c.canFail || s.Healthy != c.healthy {
 			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
 		}
+
+		s.Quorum = false
+		s.summarize()
+		if s.CanFail != -1 || s.Healthy {
+			t.Errorf("%s, without a quorum: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
+		}
 	}
 }
 
