@@ -32,3 +32,39 @@ func TestLastDayAndLastBackup(t *testing.T) {
 			"Pushes: 0", "made 9 days ago", "The last complete backup was made at")
 	})
 }
+
+// counting is a cluster whose nodes haven't confirmed their replicas. Its settings can be changed.
+type counting struct {
+	threeNodes
+	settings client.Replication
+}
+
+func (c *counting) Status(ctx context.Context) (client.Status, error) {
+	status, err := c.threeNodes.Status(ctx)
+	status.ReplicasUnknown = true
+	status.Settings = &c.settings
+	return status, err
+}
+
+func (c *counting) SetReplication(_ context.Context, r client.ReplicationRequest) (client.Replication, error) {
+	c.settings = client.Replication{Replicas: *r.Replicas, WriteQuorum: *r.WriteQuorum}
+	return c.settings, nil
+}
+
+func TestReplicationOnTheClusterPage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		n.Cluster = &counting{}
+		n.Renew()
+		f.User("root", "admin:**")
+		f.User("alice", "monitor:**")
+		root := logIn(f, n, "root")
+
+		f.Want(submit(f, n, "/-/cluster/set", logIn(f, n, "alice"), "replicas=1", "write-quorum=1"), 403, "")
+		f.See(n, "/-/cluster", 200, root, "It is not known yet how many nodes can fail", "Every node stores every layer.")
+
+		f.Want(submit(f, n, "/-/cluster/set", root, "replicas=3", "write-quorum=2"), 303, "")
+		f.See(n, "/-/cluster", 200, root, "Replicas of each layer: 3.", "Replicas that a push waits for: 2.")
+	})
+}
