@@ -25,6 +25,7 @@ type cluster struct {
 	store *store.Store
 	index Index
 	peers Peers
+	full  fullNodes
 	// leaving is true when this node is about to leave the cluster: neither pushes nor other nodes may rely on its copies.
 	leaving   atomic.Bool
 	upstreams atomic.Pointer[Upstreams]

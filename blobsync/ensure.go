@@ -288,8 +288,18 @@ func (s *Sync) arrived(blobs []model.Blob) []model.Blob {
 // one may not show that this node has begun to drain, and the drain could miss the file.
 func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	self := c.peers.ID()
-	return !c.leaving.Load() && (!layout.Node(self).Draining || layout.Holds(self, d) ||
-		slices.Contains(layout.Targets(d, func(n model.Node) bool { return n.Up }), self))
+	if !layout.Node(self).Draining || layout.Holds(self, d) {
+		return !c.leaving.Load()
+	}
+
+	// This node must judge the other nodes as the push does, or the push would wait for it in vain.
+	c.refreshFull(context.Background(), layout)
+	roomy, _ := c.full.split(layout.Storing())
+	targets := c.layoutOf(c.full.silentAsDown(layout.Nodes())).Targets(d, func(n model.Node) bool {
+		return n.Up && slices.Contains(roomy, n.ID)
+	})
+
+	return slices.Contains(targets, self) && !c.leaving.Load()
 }
 
 // counted lists the blobs on this disk that a push may count, and the others.

@@ -126,15 +126,15 @@ func (c *cluster) LacksRoom() bool {
 }
 
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
-func (s *Sync) refreshFull(ctx context.Context, layout *placement.Layout) {
-	last, now := s.full.asked.Load(), time.Now()
-	if now.Sub(time.Unix(0, last)).Abs() > fullInterval && s.full.asked.CompareAndSwap(last, now.UnixNano()) {
+func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
+	last, now := c.full.asked.Load(), time.Now()
+	if now.Sub(time.Unix(0, last)).Abs() > fullInterval && c.full.asked.CompareAndSwap(last, now.UnixNano()) {
 		// Later requests use the answers too, so the questions continue if this client disconnects.
-		s.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
+		c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
 			if err == nil && !isFull {
-				s.full.all.Delete(id)
+				c.full.all.Delete(id)
 			} else {
-				s.full.all.Store(id, isFull)
+				c.full.all.Store(id, isFull)
 			}
 		})
 	}
@@ -158,13 +158,15 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 }
 
 // askSpace asks the other nodes whether their disks are full, and calls fn for each of them, possibly concurrently.
-func (s *Sync) askSpace(ctx context.Context, nodes []model.NodeID, fn func(id model.NodeID, isFull bool, err error)) {
+func (c *cluster) askSpace(
+	ctx context.Context, nodes []model.NodeID, fn func(id model.NodeID, isFull bool, err error),
+) {
 	ctx, cancel := context.WithTimeout(ctx, fullTimeout)
 	defer cancel()
 	var asked sync.WaitGroup
-	for _, id := range without(nodes, []model.NodeID{s.peers.ID()}) {
+	for _, id := range without(nodes, []model.NodeID{c.peers.ID()}) {
 		asked.Go(func() {
-			resp, err := s.post(ctx, id, "space", nil)
+			resp, err := c.post(ctx, id, "space", nil)
 			if err != nil {
 				fn(id, false, err)
 				return

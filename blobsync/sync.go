@@ -132,7 +132,6 @@ type Sync struct {
 	surplus   *surplusBlobs
 	collector *collector
 	scrubber  *scrubber
-	full      fullNodes
 	referrals referrals
 	confirmed *lru.Cache   // confirmation → time
 	served    atomic.Int64 // bytes to other nodes

@@ -190,3 +190,17 @@ func TestDrainOfADeadNodeEnds(t *testing.T) {
 		c.Must(client.DrainNode.Run(t.Context(), through.Control(), client.DrainRequest{Node: dead.Name, Force: true}))
 	})
 }
+
+// The status counts a drained node as long as it runs, so pushes must be able to use it.
+func TestDrainedNodeStandsInForAFullOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
+		c.Must(drain(c, c.Nodes[0], c.Nodes[1]))
+		c.Nodes[2].Disk.Fill(0)
+
+		if s := status(c, c.Nodes[0]); !s.TakesPushes {
+			t.Fatalf("the status is %+v", s)
+		}
+		c.Must(c.Nodes[0].Push(harness.NewImage("team/app", "1", 1000)))
+	})
+}
