@@ -102,7 +102,7 @@ func (r *copyRequest) try(ctx context.Context) error {
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	defer cancel()
-	layout := s.layoutOf(s.full.silentAsDown(s.peers.Nodes()))
+	layout := s.silentAsDown(s.peers.Nodes())
 	short, answers := r.choose(layout), make(chan ensureAnswer, 64)
 	ask := func(question string, nodes func(*shortBlob) []model.NodeID) {
 		for id, list := range byNode(short, nodes) {
@@ -295,7 +295,7 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	// This node must judge the other nodes as the push does, or the push would wait for it in vain.
 	c.refreshFull(context.Background(), layout)
 	roomy, _ := c.full.split(layout.Storing())
-	targets := c.layoutOf(c.full.silentAsDown(layout.Nodes())).Targets(d, func(n model.Node) bool {
+	targets := c.silentAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
 		return n.Up && slices.Contains(roomy, n.ID)
 	})
 

@@ -179,3 +179,19 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 		}
 	})
 }
+
+// Gossip never declares a member dead that it hasn't heard of, such as one that crashed while it joined. A push must
+// get past any number of them.
+func TestPushPassesOverManySilentMembers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
+		for _, x := range g.nodes[2:] {
+			x.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
+		}
+
+		b := g.nodes[0].push(g.placedOn(100, "n3", "n4"))
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
+			t.Fatal(err)
+		}
+	})
+}

@@ -45,21 +45,26 @@ func (f *fullNodes) split(nodes []model.NodeID) (roomy, answering []model.NodeID
 	return roomy, answering
 }
 
-// silentAsDown clears Up in the nodes that didn't answer. Gossip reports a node as alive even if it answers only by
-// UDP. If no majority would be left, silentAsDown changes nothing, since this node may be the slow one.
-func (f *fullNodes) silentAsDown(nodes []model.Node) []model.Node {
-	out, up := slices.Clone(nodes), 0
-	for i, n := range out {
-		if isFull, ok := f.all.Load(n.ID); ok && !isFull.(bool) {
-			out[i].Up = false
+// silentAsDown returns the layout of the nodes, with Up cleared in those that didn't answer. Gossip reports a node as
+// alive even if it answers only by UDP, or has never been heard of. If the other nodes couldn't take a push,
+// silentAsDown clears nothing, since this node may be the slow one.
+func (c *cluster) silentAsDown(nodes []model.Node) *placement.Layout {
+	marked := slices.Clone(nodes)
+
+	var up []model.NodeID
+	for i, n := range marked {
+		if isFull, ok := c.full.all.Load(n.ID); ok && !isFull.(bool) {
+			marked[i].Up = false
 		} else if n.Up {
-			up++
+			up = append(up, n.ID)
 		}
 	}
-	if 2*up <= len(nodes) {
-		return nodes
+
+	if layout := c.layoutOf(marked); layout.Durable(up) {
+		return layout
 	}
-	return out
+
+	return c.layoutOf(nodes)
 }
 
 // Fault returns an error if one of this node's disks refuses writes (disk.ErrFaulty) or hangs (disk.ErrHangs). It

@@ -162,18 +162,17 @@ func (s *surveyor) run(ctx context.Context) {
 	}
 }
 
-// surveyBacklog surveys the overdue blobs that this node lacks, or all blobs if full is true.
+// surveyBacklog surveys the overdue blobs that this node lacks, or all blobs if full is true. It returns nil if there
+// is nothing to survey.
 func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult, error) {
 	done := s.comparer.progress()
 	lacking, _ := s.missing.list(0, math.MaxInt)
 
-	var nodes []model.NodeID
-	for _, n := range s.peers.Nodes() {
-		if n.Up {
-			nodes = append(nodes, n.ID)
-		}
+	if len(lacking.overdue) == 0 && !full {
+		return nil, nil
 	}
 
+	nodes := s.answering(ctx)
 	groups := make(groupSet)
 	surveyPage := func(page []model.Blob) error {
 		found, err := s.survey(ctx, nodes, page, false)
@@ -203,6 +202,20 @@ func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult,
 	}
 
 	return &surveyResult{comparison: done, nodes: nodes, noted: lacking.noted, full: full, groups: groups.list()}, nil
+}
+
+// answering returns the nodes that answer a question now. Gossip may take a dead node for alive.
+func (s *surveyor) answering(ctx context.Context) []model.NodeID {
+	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
+	defer cancel()
+
+	var members []model.NodeID
+	for _, n := range s.peers.Nodes() {
+		members = append(members, n.ID)
+	}
+
+	answers := askAll(ctx, members, func(id model.NodeID) ([]digest.Digest, error) { return s.askHave(ctx, id, nil) })
+	return slices.Sorted(maps.Keys(answers))
 }
 
 func (s *surveyor) wake() {
