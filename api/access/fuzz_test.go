@@ -77,7 +77,7 @@ func FuzzAuthorization(f *testing.F) {
 		x, r := request.New(httptest.NewRecorder(), r, time.Minute, false)
 		_, err := n.Access.Authorize(x, r, access.Permission{Need: access.Login})
 		c := x.Caller
-		scheme, value, _ := strings.Cut(header, " ")
+		scheme, value, _ := strings.Cut(strings.TrimSpace(header), " ")
 		switch {
 		case err != nil:
 			answer := apierr.From(err)
@@ -90,9 +90,9 @@ func FuzzAuthorization(f *testing.F) {
 				t.Errorf("%q lets %+v in", header, c)
 			}
 		default:
-			said, _ := base64.StdEncoding.DecodeString(value)
-			if name, password, _ := strings.Cut(string(said), ":"); c.Name != "alice" || name != "alice" ||
-				password != fuzzPassword {
+			// Pier deliberately accepts base64 with any padding, with spaces, and with a newline after the password.
+			said, _ := base64.RawStdEncoding.DecodeString(strings.NewReplacer("=", "", " ", "").Replace(value))
+			if c.Name != "alice" || strings.TrimRight(string(said), "\r\n") != "alice:"+fuzzPassword {
 				t.Errorf("%q lets %+v in", header, c)
 			}
 		}
