@@ -100,6 +100,8 @@ func (n NodeStatus) lag(newest uint64) string {
 	switch {
 	case n.AppliedIndex+raftnet.MaxAppend < newest:
 		return "is still catching up with the Raft log"
+	case n.Away: // the placement leaves the node out, so nothing counts as missing on it
+		return "is back, but has not been given its share of the layers yet"
 	case n.BlobsMissing > 0 && n.MissingFor > model.UploadGrace:
 		return "has yet to fetch " + english.Plural(int(n.BlobsMissing), "blob", "")
 	}

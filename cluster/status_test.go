@@ -21,6 +21,7 @@ func TestBehind(t *testing.T) {
 			false},
 		{"blobs that don't come", NodeStatus{AppliedIndex: 1000, Figures: Figures{BlobsMissing: 1, MissingFor: time.Minute}},
 			true},
+		{"still marked as away", NodeStatus{AppliedIndex: 1000, Member: Member{Node: model.Node{Away: true}}}, true},
 		{"log on its way", NodeStatus{AppliedIndex: 1000 - raftnet.MaxAppend}, false},
 		{"log that doesn't come", NodeStatus{AppliedIndex: 999 - raftnet.MaxAppend}, true},
 	} {
