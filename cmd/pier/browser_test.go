@@ -201,7 +201,7 @@ func TestBrowserLoginFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	_, end = startLogin(t, ctx, "--server", server, "corp")
 	cancel()
-	if code, said := end(); code != 1 {
+	if code, said := end(); code != exitInterrupted {
 		t.Errorf("%d: %s", code, said)
 	}
 	address, end = startLogin(t, t.Context(), "--server", server, "corp")
