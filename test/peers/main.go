@@ -58,7 +58,7 @@ func main() {
 }
 
 // roundsPerDisk is after how many rounds the servers start again with empty disks. Three nodes write 5 GB in a round.
-const roundsPerDisk = 4
+const roundsPerDisk = 3
 
 func run(ctx context.Context, all []program, dir string, rounds, share int) error {
 	var claim ports.Claim
