@@ -21,8 +21,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/blobsync"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // /metrics requires pull on `**`, except for requests from the node's own machine.

@@ -19,9 +19,9 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/model"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // stuckPulls sends n GET requests for path on separate connections, and doesn't read the answers.

@@ -19,9 +19,9 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // Clients may be slow. If one machine is slow on all its connections, other clients are still served, and so are the

@@ -7,8 +7,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestEachFormOfAMirroredName(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"pier/api"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Ollama needs a whole URL for an upload, and a Location for a blob. Other clients get paths, which work behind any

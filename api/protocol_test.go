@@ -12,8 +12,8 @@ import (
 
 	"pier/api"
 	"pier/api/apierr"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Requests in unusual forms that HTTP allows work.

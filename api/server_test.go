@@ -19,8 +19,8 @@ import (
 
 	"pier/api"
 	"pier/api/certs"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // connections is the limit of the servers in these tests.

@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/cosign"
+	"pier/test/kit/apitest"
+	"pier/test/kit/cosign"
 )
 
 // discardWriter is a ResponseWriter that counts the body's bytes and discards them.

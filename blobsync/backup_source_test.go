@@ -17,8 +17,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // folder is a source that keeps blobs as files.

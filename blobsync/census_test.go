@@ -10,7 +10,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // census takes a census of all nodes. Those in legacy count as nodes of version 0.1.0.

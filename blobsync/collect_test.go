@@ -14,8 +14,8 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // Only files that the latest state doesn't want go.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 func TestEnsureNeedsAMajorityAlive(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // ordered returns a payload of n bytes whose chain has the nodes in the listed order.

@@ -25,8 +25,8 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
-	"pier/test/faultnet"
-	"pier/test/wait"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/wait"
 )
 
 // testCluster is a cluster with one list of wanted blobs. Unlike with package harness, a test decides

@@ -17,8 +17,8 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // largeUpload is an upload to the first node of a cluster that follows uploads from 100 kB on.

@@ -5,7 +5,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
-	"pier/test/golden"
+	"pier/test/kit/golden"
 )
 
 func TestReleasedFormats(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Ranges come from nodes that have the blob, whatever the state of this node's own download.

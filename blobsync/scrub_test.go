@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/blobsync/store"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // A pass that was asked for takes longer than the pause between two folders. It stays complete during the next pause.

@@ -17,8 +17,8 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 func TestEveryNodeGetsEveryBlob(t *testing.T) {

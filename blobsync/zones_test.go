@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // received returns how many bytes the nodes have got from others, less those that they have sent. If they send only to

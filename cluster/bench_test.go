@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"pier/cluster/transport"
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // BenchmarkPropose measures commands a second through all three nodes with fsynced logs and the given number in flight.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestSingleNodeFormsACluster(t *testing.T) {

@@ -22,8 +22,8 @@ import (
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/faultnet"
-	"pier/test/wait"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/wait"
 )
 
 const patience = time.Minute

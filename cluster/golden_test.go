@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"pier/cluster/rotation"
-	"pier/test/golden"
+	"pier/test/kit/golden"
 )
 
 func TestReleasedFormats(t *testing.T) {

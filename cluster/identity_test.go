@@ -8,7 +8,7 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/disk"
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // Requests ask whether this node was removed. They don't wait while the disk stores a change.

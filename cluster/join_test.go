@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // Connections that send no request don't keep an invited node from joining.

@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 func TestMain(m *testing.M) {

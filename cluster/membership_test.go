@@ -16,7 +16,7 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // load writes through the nodes until stop is called, with a pause after each write. Every failed write fails the test.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pier/cluster/raftlog"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // waitVoting waits until a node takes part in elections without conditions.

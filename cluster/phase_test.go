@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestTransitions(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Writes through a follower survive the death of the leader. None fails, and none is applied twice.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func up(id model.NodeID, voter bool) memberHealth {

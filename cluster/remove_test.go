@@ -15,7 +15,7 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestRemoveTheLeaderUnderLoad(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // waitReplaced waits until the cluster consists of exactly these nodes, and can lose one of them.

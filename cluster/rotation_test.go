@@ -17,8 +17,8 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // startConnected starts n nodes that can begin a rotation.

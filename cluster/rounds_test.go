@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pier/cluster/raftnet"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // largestRead is an empty body that records the size of the buffer that it is read into.

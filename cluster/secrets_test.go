@@ -11,7 +11,7 @@ import (
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Only members can give the others a new secret.

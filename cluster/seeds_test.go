@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pier/cluster/gossip"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // newNamedNodes returns three nodes that know each other, and listen, by names such as n1:7000.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/internal/disk"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func wantRunning(t *testing.T, nodes ...*testNode) {

@@ -7,7 +7,7 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestBehind(t *testing.T) {

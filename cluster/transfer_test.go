@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Leadership can be transferred while entries are written: the new leader gets the last ones in time.

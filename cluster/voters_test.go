@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // parseMembers makes a member of each word, such as a1. The letter is the zone, and x is none. After the name, * marks

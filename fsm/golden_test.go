@@ -7,7 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
-	"pier/test/golden"
+	"pier/test/kit/golden"
 )
 
 // releasedRecords has an example of each record in the state file, by the name of its golden file.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"

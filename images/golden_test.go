@@ -3,7 +3,7 @@ package images
 import (
 	"testing"
 
-	"pier/test/golden"
+	"pier/test/kit/golden"
 )
 
 func TestReleasedFormats(t *testing.T) {

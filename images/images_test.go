@@ -14,8 +14,8 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // push stores an image as a client would: first the blobs, then the manifest.

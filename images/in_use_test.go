@@ -12,8 +12,8 @@ import (
 
 	"pier/fsm"
 	"pier/images"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // leadFor does the leader's regular work for a while.

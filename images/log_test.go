@@ -9,7 +9,7 @@ import (
 	"pier/images"
 	"pier/internal/disk"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // lateLog fails to become current until a time.

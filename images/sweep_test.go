@@ -12,8 +12,8 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 var errRefused = errors.New("the test refuses it")

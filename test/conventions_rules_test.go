@@ -33,14 +33,15 @@ func TestRulesFindViolations(t *testing.T) {
 	}{
 		{"arrow turned round", "fsm/a.go", "package fsm\nimport _ \"pier/api\"\n", importFaults, 1},
 		{"arrow past a neighbour", "blobsync/a.go", "package blobsync\nimport _ \"pier/cluster\"\n", importFaults, 1},
-		{"arrow to test", "cmd/pier/node/a.go", "package node\nimport _ \"pier/test/harness\"\n", importFaults, 1},
+		{"arrow to test", "cmd/pier/node/a.go", "package node\nimport _ \"pier/test/kit/harness\"\n", importFaults, 1},
 		{"arrow from a new package", "extra/a.go", "package extra\nimport _ \"pier/fsm\"\n", importFaults, 1},
 		{"arrow of a test file", "fsm/a_test.go", "package fsm_test\nimport _ \"pier/cluster\"\n", importFaults, 1},
 		{"fixture of a test file", "api/a_test.go", "package api\nimport _ \"pier/blobsync/store\"\n", importFaults, 0},
 		{"fixture outside a test", "api/a.go", "package api\nimport _ \"pier/blobsync/store\"\n", importFaults, 1},
-		{"tool of a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/ports\"\n", importFaults, 0},
-		{"tool outside a test", "cmd/pier/a.go", "package main\nimport _ \"pier/test/ports\"\n", importFaults, 1},
-		{"harness in a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/harness\"\n", importFaults, 1},
+		{"tool of a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importFaults, 0},
+		{"tool outside a test", "cmd/pier/a.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importFaults, 1},
+		{"harness in a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/kit/harness\"\n",
+			importFaults, 1},
 		{"arrow as drawn", "api/a.go", "package api\nimport _ \"pier/fsm\"\n", importFaults, 0},
 		{"no package comment", "fsm/doc.go", "package fsm\n", docFaults, 1},
 		{"no doc.go", "fsm/fsm.go", comment + "package fsm\n", docFaults, 1},
@@ -65,7 +66,7 @@ func TestRulesFindViolations(t *testing.T) {
 		{"long file", "a/a.go", huge, lengthFaults, 1},
 		{"sleep in a test", "a/a_test.go",
 			"package a\nimport zzz \"time\"\nfunc f() { zzz.Sleep(1) }\n", testFaults, 1}, // input of the rule: never run
-		{"sleep in a helper of test", "test/harness/a.go",
+		{"sleep in a helper of test", "test/kit/harness/a.go",
 			"package a\nimport \"time\"\nfunc f() { time.Sleep(1) }\n", testFaults, 1}, // input of the rule: never run
 		{"skip", "a/a_test.go",
 			"package a\nfunc TestA(t *testing.T) { t.Skip() }\n", testFaults, 1}, // input of the rule: never run

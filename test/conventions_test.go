@@ -261,7 +261,7 @@ func testFaults(all []source) []string {
 // usesBubbles reports whether a file has tests on the fake clock.
 func usesBubbles(s source) bool {
 	return slices.ContainsFunc(s.file.Imports, func(spec *ast.ImportSpec) bool {
-		return spec.Path.Value == `"pier/test/bubble"` || spec.Path.Value == `"testing/synctest"`
+		return spec.Path.Value == `"pier/test/kit/bubble"` || spec.Path.Value == `"testing/synctest"`
 	})
 }
 

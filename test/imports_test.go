@@ -87,23 +87,23 @@ var arrows = map[string][]string{
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/layout",
 	},
-	"test/bubble":   {},
-	"test/cosign":   {},
-	"test/golden":   {},
-	"test/stranger": {},
-	"test/testca":   {},
-	"test/faultnet": {},
-	"test/oidc":     {},
-	"test/ports":    {},
-	"test/upstream": {},
-	"test/wait":     {},
-	"test":          {"*"},
+	"test/kit/bubble":   {},
+	"test/kit/cosign":   {},
+	"test/kit/golden":   {},
+	"test/kit/stranger": {},
+	"test/kit/testca":   {},
+	"test/kit/faultnet": {},
+	"test/kit/oidc":     {},
+	"test/kit/ports":    {},
+	"test/kit/upstream": {},
+	"test/kit/wait":     {},
+	"test":              {"*"},
 }
 
 // tools are the packages below test/ that every test may use. They import nothing of this module.
 var tools = []string{
-	"test/bubble", "test/testca", "test/faultnet", "test/oidc", "test/ports",
-	"test/cosign", "test/golden", "test/stranger", "test/upstream", "test/wait",
+	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/oidc", "test/kit/ports",
+	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
 }
 
 // The table itself points down, so that no new line in it can turn an import round.
@@ -160,10 +160,10 @@ func importFaults(all []source) []string {
 				list = append(reachable(list), tools...)
 			}
 			if s.test && strings.HasPrefix(dir+"/", "api/") && strings.HasSuffix(s.file.Name.Name, "_test") {
-				list = append(reachable([]string{"api"}), append(tools, "test/apitest")...) // they test through the whole API
+				list = append(reachable([]string{"api"}), append(tools, "test/kit/apitest")...) // they test through the whole API
 			}
 			if s.test && dir == "images" && strings.HasSuffix(s.file.Name.Name, "_test") {
-				list = append(list, "test/apitest", "test/harness") // they need whole nodes
+				list = append(list, "test/kit/apitest", "test/kit/harness") // they need whole nodes
 			}
 			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
 			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {

@@ -16,8 +16,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A caller with delete but without pull can't find out whether a repository exists: the answers are the same.

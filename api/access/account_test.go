@@ -17,8 +17,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func post(f *apitest.Fixture, path string, in any, header string) apitest.Answer {

@@ -22,8 +22,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // resign changes a token's header and claims, and signs it with the given key.

@@ -9,9 +9,9 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/oidc"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/oidc"
 )
 
 // withAccounts starts two nodes that accept the ID tokens of a provider's users.

@@ -14,8 +14,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.

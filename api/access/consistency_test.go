@@ -16,8 +16,8 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A change is checked with the latest permissions. It is refused if the caller was removed or the registry was closed,

@@ -9,8 +9,8 @@ import (
 	"pier/api"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 const pushScope = "repository:team/app:push,pull"

@@ -20,7 +20,7 @@ import (
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/test/apitest"
+	"pier/test/kit/apitest"
 )
 
 const (

@@ -20,8 +20,8 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // endpoint is a request to an endpoint of the registry, and the permission that it needs.

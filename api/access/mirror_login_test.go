@@ -10,8 +10,8 @@ import (
 	"pier/api"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 const (

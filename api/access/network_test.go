@@ -9,8 +9,8 @@ import (
 
 	"pier/api"
 	"pier/api/apierr"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // An open registry rejects a web page whose host name resolves to this machine.

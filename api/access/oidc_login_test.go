@@ -16,9 +16,9 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/oidc"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/oidc"
 )
 
 const loginVerifier = "a-verifier-that-only-the-program-knows-0123456789"

@@ -9,8 +9,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A deleted and a replaced image share a layer with a current one, and are signed. No list or page may tell their

@@ -20,8 +20,8 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A thief of an old secret makes a refresh token with it. All that he gets for it ends with that secret.

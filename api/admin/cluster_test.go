@@ -15,8 +15,8 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/model"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // recordingCluster is a cluster that records the last call and returns err.

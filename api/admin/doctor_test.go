@@ -12,8 +12,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Findings always have the same order.

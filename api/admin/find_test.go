@@ -11,8 +11,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // pushDescribed pushes an image, and attaches a document unless it is nil.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pier/api/apierr"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Calls of the admin API take little memory while they wait: for the rest of a long request, which is refused if there

@@ -12,8 +12,8 @@ import (
 
 	"pier/api/client"
 	"pier/images"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestReportsOfImagesInUse(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"pier/api/admin"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestNodeServesOpenAPI(t *testing.T) {

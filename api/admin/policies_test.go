@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // Otherwise a restored tag would count as the newest, and retention would delete a newer one in its place.

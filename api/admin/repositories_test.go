@@ -9,8 +9,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // An image names its platforms itself. They can't forge lines in a terminal, and many of them can't keep a node busy.

@@ -7,8 +7,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A robot is added with all of its grants or not at all. After a failure its name is still free.

@@ -9,8 +9,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // withUpstream returns a registry with the upstream hub, which has one manifest. While status isn't 0, the upstream

@@ -19,8 +19,8 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/internal/disk"
-	"pier/test/bubble"
-	"pier/test/stranger"
+	"pier/test/kit/bubble"
+	"pier/test/kit/stranger"
 )
 
 func open(dir string) *Log {

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Each pause lets one guess through, however many arrive at its end.

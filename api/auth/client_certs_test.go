@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"pier/internal/limits"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/testca"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/testca"
 )
 
 // signed returns a client's certificate that expires after life.

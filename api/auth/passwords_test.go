@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/internal/limits"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // clock is a clock that the test controls.

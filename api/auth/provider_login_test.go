@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // fakeProvider is a provider with names and passwords. It records its calls.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // A fleet that logs in at once with one password needs one check, even if the first client gives up.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // Programs parse this JSON, so its names and their order must not change.

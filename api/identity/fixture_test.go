@@ -8,9 +8,9 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"pier/test/faultnet"
-	"pier/test/oidc"
-	"pier/test/wait"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/oidc"
+	"pier/test/kit/wait"
 )
 
 // forge signs with any method, key and key ID.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/test/golden"
+	"pier/test/kit/golden"
 )
 
 func TestReleasedFormats(t *testing.T) {

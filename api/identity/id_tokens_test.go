@@ -23,9 +23,9 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
-	"pier/test/bubble"
-	"pier/test/oidc"
-	"pier/test/testca"
+	"pier/test/kit/bubble"
+	"pier/test/kit/oidc"
+	"pier/test/kit/testca"
 )
 
 func isRejected(err error) bool {

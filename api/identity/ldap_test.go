@@ -18,7 +18,7 @@ import (
 
 	"pier/api/auth"
 	"pier/api/client"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func example() client.LDAP {

@@ -19,8 +19,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestBlobReads(t *testing.T) {

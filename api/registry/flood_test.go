@@ -16,8 +16,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // A client that starts too many uploads loses its own oldest ones. Uploads of other clients continue.

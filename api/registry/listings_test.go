@@ -12,8 +12,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // follow reads all pages of a listing by their links, and returns the items and the number of pages.

@@ -17,8 +17,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // replacingLog deletes a blob and uploads it again before it applies the first command.

@@ -11,8 +11,8 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 const typeIndex = "Content-Type: " + fsm.TypeOCIIndex

@@ -10,8 +10,8 @@ import (
 	"pier/api"
 	"pier/api/apierr"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestRoot(t *testing.T) {

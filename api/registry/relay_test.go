@@ -22,9 +22,9 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/internal/disk"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // A body with invalid chunked encoding gets a 400, both from the upload's node and through a relay. The upload keeps

@@ -16,9 +16,9 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/cosign"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
 )
 
 // signing is a registry with a policy: images in prod/** need a signature of the signer release.

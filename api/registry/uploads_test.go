@@ -17,9 +17,9 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/internal/disk"
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // A body shorter than its Content-Length gets a 400. The upload keeps the received bytes.

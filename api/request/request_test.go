@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // LimitBody sets a time limit for the whole body, which progress doesn't extend.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"pier/api/apierr"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // secretOf returns the secret that a page shows.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestPageOfActivity(t *testing.T) {

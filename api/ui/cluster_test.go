@@ -7,8 +7,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestLastDayAndLastBackup(t *testing.T) {

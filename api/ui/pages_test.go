@@ -17,8 +17,8 @@ import (
 	"pier/api/client"
 	"pier/api/ui"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // submit sends a form as the registry's own page does.

@@ -12,8 +12,8 @@ import (
 
 	"pier/fsm"
 	"pier/images/report"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 const cycloneDX = "application/vnd.cyclonedx+json"

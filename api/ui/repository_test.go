@@ -12,8 +12,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 // pushVersions pushes a different image for each tag.

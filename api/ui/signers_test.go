@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"pier/test/apitest"
-	"pier/test/bubble"
-	"pier/test/cosign"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
 )
 
 func TestCheckMarkMeansVerified(t *testing.T) {

@@ -3,8 +3,8 @@ package ui_test
 import (
 	"testing"
 
-	"pier/test/apitest"
-	"pier/test/bubble"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
 )
 
 func TestUpstreamPages(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // cacheBlobs stores blobs of 100 bytes, one after the other, and moves them to the cache.

@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // An upload of the right bytes replaces a damaged file.

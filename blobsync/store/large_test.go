@@ -12,7 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // openLarge opens a store that stores checksums from 256 KiB on, and a hash state after each MiB.

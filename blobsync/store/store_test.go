@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func open(t testing.TB, dir string) *Store {

@@ -8,7 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 func never(digest.Digest) bool { return false }

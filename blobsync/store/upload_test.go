@@ -9,7 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestIdleUploadsExpire(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // start starts gossip at an address of this machine. Other nodes are told the host in advertise.

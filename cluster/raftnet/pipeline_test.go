@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // plainStream is a raft.StreamLayer without TLS.

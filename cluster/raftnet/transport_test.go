@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // Wait returns only when heartbeats are answered: their handler may have to write to the log, which is closed after

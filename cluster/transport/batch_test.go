@@ -7,8 +7,8 @@ import (
 	"net"
 	"testing"
 
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // countingConn counts its writes.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // An invited node accepts only a server with the CA's key. The CA's certificate is public.

@@ -18,9 +18,9 @@ import (
 
 	"pier/internal/limits"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/wait"
 )
 
 // log collects a port's log messages.

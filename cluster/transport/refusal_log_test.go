@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/wait"
 )
 
 // tryHandshake does a handshake with a certificate for some protocols, and returns its result.

@@ -18,7 +18,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
-	"pier/test/oidc"
+	"pier/test/kit/oidc"
 )
 
 // withProvider runs a node with an administrator and the OpenID provider corp.

@@ -5,7 +5,7 @@ import (
 	"crypto/x509/pkix"
 	"testing"
 
-	"pier/test/testca"
+	"pier/test/kit/testca"
 )
 
 func sign(by *testca.Pair, name string, isCA bool) *testca.Pair {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"pier/test/testca"
+	"pier/test/kit/testca"
 )
 
 // certificates creates a CA and certificates: `certificates CA NAME…` writes CA.crt, NAME.crt and NAME.key.

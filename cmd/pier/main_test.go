@@ -22,8 +22,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"pier/test/ports"
-	"pier/test/wait"
+	"pier/test/kit/ports"
+	"pier/test/kit/wait"
 )
 
 func TestMain(m *testing.M) {

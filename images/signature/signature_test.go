@@ -14,7 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/test/cosign"
+	"pier/test/kit/cosign"
 )
 
 // file returns a file that cosign 3.1.1 wrote for an image. The file "image" has that digest.

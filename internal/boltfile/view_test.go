@@ -8,7 +8,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // A child process that starts during View doesn't keep the file locked.

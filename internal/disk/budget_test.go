@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // queue is a disk that does one write at a time.

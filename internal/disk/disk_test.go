@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // runDisk runs a Disk whose probe returns the error in fault.

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 func text(s string, result error) func(*os.File) error {

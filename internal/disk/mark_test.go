@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 func TestClaim(t *testing.T) {

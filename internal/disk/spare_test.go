@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 func TestSpareKeepsLinkedFiles(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // The other side can send more only when it may.

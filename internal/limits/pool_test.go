@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // holder is a Holder with a fixed idle time.

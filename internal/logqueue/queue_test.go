@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // reader is the other end of a log.

@@ -13,8 +13,8 @@ import (
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // serving returns the certificate that a node uses for a new connection.

@@ -8,9 +8,9 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/oidc"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/oidc"
 )
 
 // jobs starts an OIDC issuer. job creates a robot with a grant, and with a trust rule for the issuer's ID tokens. stop

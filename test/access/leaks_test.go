@@ -24,8 +24,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/cluster/transport"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // leakTest is a cluster of real processes, with a ledger of everything that they print and answer.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"pier/fsm"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // A node with an empty disk joins a cluster with users. While it starts, it never behaves like an open registry:

@@ -9,8 +9,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The leader still receives a node's messages, but the node doesn't receive the leader's. So the node doesn't know that

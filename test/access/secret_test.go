@@ -24,8 +24,8 @@ import (
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // rotating is a cluster with access control, HTTPS with its own CA, and a separate secret file for each node.

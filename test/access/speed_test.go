@@ -18,7 +18,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // pullers is the number of clients that pull at the same time.

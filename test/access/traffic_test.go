@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // traffic is clients that push to one node and pull from the next, over TLS, until they are stopped.

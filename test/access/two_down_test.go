@@ -11,8 +11,8 @@ import (
 
 	"pier/api/client"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and

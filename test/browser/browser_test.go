@@ -20,7 +20,7 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // patience is how long a test waits for the browser.

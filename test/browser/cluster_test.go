@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // start starts three nodes with two users: root, an administrator, and alice, who may push to team/**.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // TestSessions logs in at one node and continues at the others. Failed logins of clients don't end the session;

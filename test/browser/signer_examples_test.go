@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pier/api/html"
-	"pier/test/cosign"
+	"pier/test/kit/cosign"
 )
 
 // signerExamples are the pages about signatures, and about the images in use.

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"pier/api/client"
-	"pier/test/harness"
-	"pier/test/wait"
+	"pier/test/kit/harness"
+	"pier/test/kit/wait"
 )
 
 // TestUpstream adds another cluster as an upstream with a delay, accepts a move, and moves its images in.

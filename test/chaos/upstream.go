@@ -14,7 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/test/upstream"
+	"pier/test/kit/upstream"
 )
 
 const (

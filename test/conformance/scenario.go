@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"pier/test/kit/proxy"
 	"pier/test/process"
-	"pier/test/proxy"
 )
 
 // runScenario starts a cluster of its own, runs the suite against it and stops the cluster.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/api/certs"
+	"pier/test/kit/proxy"
 	"pier/test/process"
-	"pier/test/proxy"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/proxy"
-	"pier/test/wait"
+	"pier/test/kit/proxy"
+	"pier/test/kit/wait"
 )
 
 const healthLimit = 90 * time.Second

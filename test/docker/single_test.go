@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // TestClassicSteps follows the usual tutorial for private registries: start a container, push, pull.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func describe(all []client.Event) string {

@@ -24,8 +24,8 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // registry is a cluster of three nodes with users from an LDAP directory, and an image that developers may pull.

@@ -14,7 +14,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/identity"
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // provider returns a cluster's settings for this server. Each group maps a group of the server to one of the cluster,

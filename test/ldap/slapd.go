@@ -23,7 +23,7 @@ import (
 	"github.com/go-ldap/ldap/v3"
 
 	"pier/api/certs"
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // The entries that every directory of these tests has.

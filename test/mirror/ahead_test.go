@@ -16,9 +16,9 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/egress"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 func copyAll(u *mirror.Upstream) { u.Ahead = []string{"**"} }

@@ -8,8 +8,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/datadir"
 	"pier/images/mirror"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // evictedImage returns the image hub/team/app:1 after its layers were evicted.

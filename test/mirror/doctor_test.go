@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // Prometheus scrapes all the time, but the checks behind the metrics rarely log in at an upstream. `pier doctor` always

@@ -12,8 +12,8 @@ import (
 
 	"pier/fsm"
 	"pier/images/mirror"
-	"pier/test/bubble"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/upstream"
 )
 
 func TestUpstreamSays404(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 
 	"pier/cmd/pier/config"
 	"pier/images/mirror"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // The nodes of startInZones are low on space when fewer than lowSpace bytes are free.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pier/internal/wait"
-	"pier/test/bubble"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/upstream"
 )
 
 // After a recovery, a layer can seem lost until another survivor rejoins with it.

@@ -17,8 +17,8 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/egress"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

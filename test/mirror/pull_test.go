@@ -18,9 +18,9 @@ import (
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/images/mirror"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // expire waits until no answer of the upstream is remembered.

@@ -16,9 +16,9 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images/mirror"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // passDays lets the leader apply the policies, and then begins the hours of some days at once, so that leases end.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/cosign"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // demandSignatures lets anonymous clients pull the copies that the returned key has signed.

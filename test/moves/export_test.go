@@ -10,7 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/layout"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // exports writes a bundle of factory/** into a directory.

@@ -11,7 +11,7 @@ import (
 
 	"pier/images/layout"
 	"pier/images/mirror"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // hostileRegistry has the repositories in its catalog, each with the tag 1, and misbehaves as their names say.

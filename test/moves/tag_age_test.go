@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A tag gets the time that its push names, but none in the future, and none before the time that the tag has. Its

@@ -24,9 +24,9 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
-	"pier/test/harness"
-	"pier/test/ports"
-	"pier/test/wait"
+	"pier/test/kit/harness"
+	"pier/test/kit/ports"
+	"pier/test/kit/wait"
 )
 
 const (

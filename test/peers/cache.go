@@ -15,7 +15,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // cachePrograms are Pier and distribution, each as a cache of the registry at a URL.

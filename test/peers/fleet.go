@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"pier/test/ports"
-	"pier/test/testca"
+	"pier/test/kit/ports"
+	"pier/test/kit/testca"
 )
 
 const (

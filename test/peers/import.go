@@ -7,7 +7,7 @@ import (
 	"path"
 	"strings"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // runImport compares `pier import` with `skopeo sync`. Both copy a repository from distribution to one node of Pier.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 func main() {

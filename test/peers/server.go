@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // program is a registry. The shell runs start in an empty directory; $ADDR is 127.0.0.1:$PORT, and $KEYS is

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // webhooks is how many webhooks get each push.

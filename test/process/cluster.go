@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
 )
 
 // Config describes a cluster.

@@ -19,8 +19,8 @@ import (
 	"pier/api/client"
 	"pier/cluster/transport"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // askAs sends a request from a cluster port to a node. It returns the answer, or 0 and the error.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // shortLog is a number of log entries that a few pushes exceed.

@@ -9,8 +9,8 @@ import (
 	"pier/blobsync/placement"
 	"pier/cmd/pier/config"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A leader that accepts no connections is replaced, though its heartbeats arrive.

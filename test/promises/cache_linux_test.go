@@ -12,9 +12,9 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/egress"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/upstream"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // Clients pull twice as much as a disk holds. The cache makes room, and keeps what was pushed and what the

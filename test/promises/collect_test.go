@@ -15,8 +15,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // calm makes an idle cluster cheaper, for tests in which hours pass.

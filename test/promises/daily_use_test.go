@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A list on one node has the push and the pull that other nodes have just answered, also if they aren't the first.

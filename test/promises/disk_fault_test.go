@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // wantFault checks that readiness, status, doctor, the metrics and the cluster's page all report a node's disk.

@@ -20,8 +20,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/backup"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A node with a full disk refuses uploads with a clear error, and still serves pulls. When there is space again, it

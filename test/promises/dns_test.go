@@ -7,9 +7,9 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
 )
 
 // All addresses in the settings are names, and DNS stops answering. Nodes restart, take pushes and copy layers.

@@ -9,8 +9,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // Each layer is on one node. One that is drained can be stopped, though it led and had the only copies, and it still

@@ -18,9 +18,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
 )
 
 // Two thousand idle connections, 500 concurrent pushes and a list of 10,000 tags: memory stays bounded, nothing

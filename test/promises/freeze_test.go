@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The leader hangs, as after SIGSTOP, while the others elect a new one and accept a push. The hung node never serves

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {

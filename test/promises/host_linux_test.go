@@ -17,8 +17,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/internal/disk"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A disk that is mounted on blobs/ alone can't take a push, and the node says so before a client tries.

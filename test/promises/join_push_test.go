@@ -9,8 +9,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A push that ends while its node joins another cluster either fails or isn't lost: joining without --discard keeps

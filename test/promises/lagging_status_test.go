@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A node with a full disk misses a push, or only its manifest, because it can't reach the leader. The image has two

@@ -9,8 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // Another node copies a large layer during its upload, also if the upload is relayed and its node restarts.

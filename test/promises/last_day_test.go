@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"pier/cmd/pier/datadir"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The charts of the web UI keep the last day over a restart. A damaged file costs only the charts.

@@ -15,8 +15,8 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // tagOp is a push or a read of one tag; the value is the image's number, 0 for none.

@@ -3,7 +3,7 @@ package promises
 import (
 	"testing"
 
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

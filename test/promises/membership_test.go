@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. No push fails, no blob is

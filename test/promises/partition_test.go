@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The minority of a partition serves digests, marks tags that may be old, and refuses writes with a Retry-After header.

@@ -10,8 +10,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A push to any node can be pulled from every node as soon as it returns.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 
 	"pier/api/client"
 )

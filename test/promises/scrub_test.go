@@ -10,8 +10,8 @@ import (
 
 	"pier/api/client"
 	"pier/blobsync/store"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // skipToScrubOf waits until the nodes have read the folder of a blob. They read one folder after the other in 30 days,

@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The same requests to the whole API get the same answers from one node, from three nodes through one of them, and from

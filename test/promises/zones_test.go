@@ -12,8 +12,8 @@ import (
 	"pier/api/client"
 	"pier/blobsync/placement"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestNodesKnowEachOthersSettings(t *testing.T) {

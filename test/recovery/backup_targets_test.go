@@ -28,9 +28,9 @@ import (
 	"pier/blobsync/store"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
 )
 
 // newKey returns an age recipient, and a file with its identity.

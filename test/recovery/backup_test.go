@@ -14,8 +14,8 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func noProgress(int64, int64) {}

@@ -14,8 +14,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/doctor"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // An operator moves the blobs of a node to another directory, and back. Each mistake on the way is refused.

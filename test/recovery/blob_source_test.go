@@ -8,9 +8,9 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/faultnet"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
 )
 
 // save makes a backup of the cluster in a directory.

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The only voter has lost its state, and a cache that never votes has the other copy of it.

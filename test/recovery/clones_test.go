@@ -12,8 +12,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/doctor"
 	"pier/cmd/pier/node"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // Pier has run once in the template of three machines, which then get the setting join.

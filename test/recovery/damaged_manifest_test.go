@@ -11,8 +11,8 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // The only node of a registry gets a damaged manifest back from a new push and from a backup.

@@ -13,8 +13,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/doctor"
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // fsck reports each kind of damage to a stopped node's files, and nothing about a healthy node. If it advises to

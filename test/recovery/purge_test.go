@@ -15,8 +15,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // filesWith returns the files below a directory that contain a text, compressed or not.

@@ -21,8 +21,8 @@ import (
 	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // recoverNode does what `pier cluster recover` does with a node that doesn't run.

@@ -16,8 +16,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // putManifest pushes a manifest by its digest, or by a tag.

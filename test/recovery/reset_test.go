@@ -18,8 +18,8 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // A node that can't start can be reset with `pier cluster rejoin`, as the error messages advise. It finds its cluster

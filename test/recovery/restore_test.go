@@ -16,8 +16,8 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // ofTheCluster are the parts of a state that a new cluster doesn't take over.

@@ -12,8 +12,8 @@ import (
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 // startRotated starts two nodes that have replaced the cluster's secret and still accept the old one, and kills them.

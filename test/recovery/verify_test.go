@@ -11,8 +11,8 @@ import (
 
 	"pier/blobsync/store"
 	"pier/cmd/pier/backup"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestVerifyFailsWhereRestoreFails(t *testing.T) {

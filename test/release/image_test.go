@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // startARM starts a node from the archive for arm64, under QEMU, and returns its address.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestSetReplicasOnline(t *testing.T) {

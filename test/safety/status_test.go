@@ -8,8 +8,8 @@ import (
 
 	"pier/api/client"
 	"pier/internal/model"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestStatusRightAfterARemoval(t *testing.T) {

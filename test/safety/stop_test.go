@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestSecondDrainIsRefused(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // guest models a robot whose permission to pull the base images comes and goes.

@@ -12,7 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"pier/cluster"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // trash models the deletions that can be undone.

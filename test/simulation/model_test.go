@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // image is the value of a tag. An image without a digest says that its tag doesn't exist.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 const quota = 16 << 10

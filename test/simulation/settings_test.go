@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/test/harness"
+	"pier/test/kit/harness"
 )
 
 // anyStorageNode returns a random node that isn't a cache. It may be down.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/bubble"
-	"pier/test/harness"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/wait"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/upstream"
+	"pier/test/kit/upstream"
 )
 
 // evictionTime is long enough for every node to check its free space and the upstreams' limits.

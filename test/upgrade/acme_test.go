@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/test/kit/wait"
 	"pier/test/pebble"
-	"pier/test/wait"
 )
 
 // This version serves the certificate that the previous version has stored, even while the ACME server is down.

@@ -24,8 +24,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 const repository = "team/app"

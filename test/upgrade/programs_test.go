@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // patience limits each wait. Only a failing test reaches it.

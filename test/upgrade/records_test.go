@@ -17,11 +17,11 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/test/cosign"
-	"pier/test/oidc"
+	"pier/test/kit/cosign"
+	"pier/test/kit/oidc"
+	"pier/test/kit/upstream"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/upstream"
-	"pier/test/wait"
 )
 
 // createRecords adds every kind of stored record that configure doesn't add, except for those of TestACME.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // The nodes of version 0.1.0 disagree about the replicas. During the upgrade, the first new node doesn't call that

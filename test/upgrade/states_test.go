@@ -15,8 +15,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/datadir"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // indexKey has the index of the last log entry that a state contains.

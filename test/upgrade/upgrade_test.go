@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api/client"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 // Three nodes of the previous version are replaced one by one, and one goes back halfway. Meanwhile the commands of

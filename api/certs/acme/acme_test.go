@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/crypto/acme"
 
-	"pier/test/bubble"
-	"pier/test/testca"
+	"pier/test/kit/bubble"
+	"pier/test/kit/testca"
 )
 
 const (

@@ -3,7 +3,7 @@ package backup
 import (
 	"testing"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // A child process that starts during a backup doesn't keep the directory locked.

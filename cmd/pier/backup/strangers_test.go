@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // eachTarget runs a test with a directory, a prefix in a bucket, and a whole bucket.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"pier/test/stranger"
+	"pier/test/kit/stranger"
 )
 
 // A directory has one user at a time. A child process that starts meanwhile doesn't keep it locked.

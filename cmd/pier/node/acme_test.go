@@ -6,7 +6,7 @@ import (
 
 	"pier/api/certs/acme"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 func TestACMEStore(t *testing.T) {

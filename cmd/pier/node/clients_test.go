@@ -21,9 +21,9 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/testca"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/testca"
+	"pier/test/kit/wait"
 )
 
 // issue returns a client certificate for a common name.

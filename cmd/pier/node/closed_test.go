@@ -9,7 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // A new registry that others can reach answers 401 with the remedy, unless it is opened. Its first user closes it.

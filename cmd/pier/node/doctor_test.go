@@ -14,9 +14,9 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
-	"pier/test/bubble"
-	"pier/test/testca"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/testca"
+	"pier/test/kit/wait"
 )
 
 // writeCert writes a server certificate and its key.

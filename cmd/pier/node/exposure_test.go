@@ -15,8 +15,8 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // The exposure depends on the address, TLS, and whether the registry has users.

@@ -12,7 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // failingLog is a log that refuses some commands before it accepts one.

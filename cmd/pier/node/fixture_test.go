@@ -11,7 +11,7 @@ import (
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
-	"pier/test/faultnet"
+	"pier/test/kit/faultnet"
 )
 
 // run starts a node on a new network in memory, and waits until it accepts pushes. The node stops with the test.

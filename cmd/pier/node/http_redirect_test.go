@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // rawRequest sends a request and returns everything that the server sends until it closes the connection.

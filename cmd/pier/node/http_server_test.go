@@ -14,8 +14,8 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // Only the owner of the data directory can use the control socket. The test needs a real socket, and so the real clock.

@@ -11,8 +11,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/faultnet"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 )
 
 // The metrics of a node match its content.

@@ -11,7 +11,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
 	"pier/internal/model"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // futureCommand is a command of the next release. This build can't encode it.

@@ -13,7 +13,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // The doctor reports a rotation that can't continue.

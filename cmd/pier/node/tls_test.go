@@ -17,8 +17,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/test/bubble"
-	"pier/test/wait"
+	"pier/test/kit/bubble"
+	"pier/test/kit/wait"
 )
 
 // A node with --tls auto and an administrator in its settings is never open and never serves HTTP.

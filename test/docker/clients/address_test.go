@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // Each name of docs/clients.md leads to all nodes, but in a different way.

@@ -21,7 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // These addresses are in the network of testdata/lan.sh.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // insideLAN is set if a test runs on the client of the network that testdata/lan.sh creates.

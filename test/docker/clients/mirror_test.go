@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // TestMirror pulls images of a distribution, which stands for Docker Hub, through three nodes with HTTPS and access

@@ -32,9 +32,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	api "pier/api/client"
-	"pier/test/ports"
+	"pier/test/kit/ports"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/wait"
 )
 
 const (

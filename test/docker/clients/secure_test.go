@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // TestSecure follows "Secure it" of docs/install.md on three machines and a separate client. Then it tests each

@@ -24,10 +24,10 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 
-	"pier/test/ports"
+	"pier/test/kit/ports"
+	"pier/test/kit/testca"
+	"pier/test/kit/wait"
 	"pier/test/process"
-	"pier/test/testca"
-	"pier/test/wait"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/test/harness"
-	"pier/test/ports"
+	"pier/test/kit/harness"
+	"pier/test/kit/ports"
 )
 
 // hooks makes the program create a file that is named after the tag, if X-Signature is right.

@@ -17,7 +17,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/oidc"
+	"pier/test/kit/oidc"
 )
 
 // TokenAnswer is an answer of the token service.

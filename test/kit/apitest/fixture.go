@@ -12,8 +12,8 @@ import (
 	"pier/api"
 	"pier/fsm"
 	"pier/internal/model"
-	"pier/test/faultnet"
-	"pier/test/wait"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/wait"
 )
 
 // Fixture is a cluster of nodes for one test.

@@ -7,7 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/test/cosign"
+	"pier/test/kit/cosign"
 )
 
 // AddSigner adds a signer with a new key.

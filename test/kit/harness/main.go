@@ -3,7 +3,7 @@ package harness
 import (
 	"testing"
 
-	"pier/test/wait"
+	"pier/test/kit/wait"
 )
 
 // Main is the TestMain of packages that start clusters. It also checks that the tests leave no goroutine behind.

@@ -23,9 +23,9 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
-	"pier/test/faultnet"
-	"pier/test/ports"
-	"pier/test/wait"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/ports"
+	"pier/test/kit/wait"
 )
 
 // patience is how long the harness waits for a condition.

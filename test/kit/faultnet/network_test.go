@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/test/bubble"
+	"pier/test/kit/bubble"
 )
 
 // pair returns a connection from node a to node b. Reads and writes fail after a minute.
