@@ -60,7 +60,7 @@ var arrows = map[string][]string{
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm"},
 	"images/signature": {},
-	"images/layout":    {"fsm", "images/mirror"},
+	"images/transfer":  {"fsm", "images/mirror"},
 	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/signature"},
 	"cluster/records":  {"cluster", "cluster/rotation", "fsm"},
 	"api/certs":        {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
@@ -74,7 +74,7 @@ var arrows = map[string][]string{
 	"cmd/pier/apply": {
 		"api/auth", "api/client", "api/identity", "fsm", "images/mirror", "images/signature", "images/webhook",
 	},
-	"cmd/pier/backup":  {"api/client", "fsm", "images/layout"},
+	"cmd/pier/backup":  {"api/client", "fsm", "images/transfer"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
@@ -85,7 +85,7 @@ var arrows = map[string][]string{
 	"cmd/pier/workloads": {},
 	"cmd/pier": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
-		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/layout",
+		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/transfer",
 	},
 	"test/kit/bubble":   {},
 	"test/kit/cosign":   {},

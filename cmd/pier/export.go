@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pier/images/layout"
+	"pier/images/transfer"
 )
 
 func newExport() *cobra.Command {
-	o, export := &controlOptions{}, layout.ExportOptions{}
+	o, export := &controlOptions{}, transfer.ExportOptions{}
 	cmd := &cobra.Command{
 		Use: "export FILE PATTERN...", Short: "Write images to a bundle, for a site without a network",
 		Args: cobra.MinimumNArgs(2),
@@ -22,7 +22,7 @@ func newExport() *cobra.Command {
 		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			export.Patterns = args[1:]
-			if err := (layout.Selection{Patterns: export.Patterns}).Check(); err != nil {
+			if err := (transfer.Selection{Patterns: export.Patterns}).Check(); err != nil {
 				return usageError("%w", err)
 			} else if args[0] == "-" {
 				return usageError("a bundle can't go to standard output; name a file")
@@ -33,7 +33,7 @@ func newExport() *cobra.Command {
 			}
 			bar := newProgress(cmd)
 			export.Progress = copyProgress(bar)
-			r, err := layout.Export(cmd.Context(), o.client(), args[0], export)
+			r, err := transfer.Export(cmd.Context(), o.client(), args[0], export)
 			if bar.clear(); err != nil {
 				return orInterrupted(cmd, err, "no bundle was written")
 			}
@@ -51,7 +51,7 @@ func newExport() *cobra.Command {
 	return cmd
 }
 
-func describeBundle(r layout.Exported) string {
+func describeBundle(r transfer.Exported) string {
 	text := counted(r.Added+r.Moved, "tag")
 	if r.Referrers > 0 {
 		text += " and " + counted(r.Referrers, "referrer")

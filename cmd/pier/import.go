@@ -11,7 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"pier/images/layout"
+	"pier/images/transfer"
 )
 
 const importHelp = "SOURCE is one of these. The command only reads it.\n\n" +
@@ -27,8 +27,8 @@ const importHelp = "SOURCE is one of these. The command only reads it.\n\n" +
 // importOptions are the flags of `pier import`.
 type importOptions struct {
 	controlOptions
-	copy                 layout.ImportOptions
-	open                 layout.OpenOptions
+	copy                 transfer.ImportOptions
+	open                 transfer.OpenOptions
 	passwordFile, caFile string
 }
 
@@ -72,7 +72,7 @@ func (o *importOptions) check(cmd *cobra.Command, source string) (err error) {
 		return usageError("import one file at a time")
 	case err != nil:
 		return usageError("%w", err)
-	case o.open.User+o.passwordFile+o.caFile != "" && !layout.IsRegistry(source):
+	case o.open.User+o.passwordFile+o.caFile != "" && !transfer.IsRegistry(source):
 		return usageError("--user, --password-file and --ca are for a registry; name it by its URL, such as https://old.lan")
 	case (o.open.User == "") != (o.passwordFile == ""):
 		return usageError("use --user and --password-file together")
@@ -99,16 +99,16 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 	if o.open.Version = versionText(); name == "-" {
 		name = "/dev/stdin"
 	}
-	source, err := layout.Open(cmd.Context(), name, o.open)
+	source, err := transfer.Open(cmd.Context(), name, o.open)
 	if err != nil {
 		return orInterrupted(cmd, err, "nothing was changed")
 	}
 	defer func() { _ = source.Close() }()
 	bar := newProgress(cmd)
 	o.copy.Progress, o.copy.Warn = copyProgress(bar), o.warn
-	r, err := layout.Import(cmd.Context(), source, o.client(), o.copy)
+	r, err := transfer.Import(cmd.Context(), source, o.client(), o.copy)
 	bar.clear()
-	if _, refused := errors.AsType[*layout.OrderError](err); refused {
+	if _, refused := errors.AsType[*transfer.OrderError](err); refused {
 		return fmt.Errorf("%w, or add --any-order", err)
 	} else if err != nil {
 		printFailures(cmd.ErrOrStderr(), r)
@@ -117,7 +117,7 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 	return exitUnless(r.Failed == 0, 1, o.print(cmd, r, func(w io.Writer) { o.summarize(w, r) }))
 }
 
-func (o *importOptions) summarize(w io.Writer, r layout.Result) {
+func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
 	tags := []string{counted(r.Added, "tag") + " added"}
 	if r.Moved > 0 {
 		tags = append(tags, humanize.Comma(int64(r.Moved))+" moved")
@@ -134,14 +134,14 @@ func (o *importOptions) summarize(w io.Writer, r layout.Result) {
 	}
 }
 
-func copyProgress(bar *progress) func(layout.Result) {
-	return func(r layout.Result) {
+func copyProgress(bar *progress) func(transfer.Result) {
+	return func(r transfer.Result) {
 		text := fmt.Sprintf("%s of %s, %s", humanize.Comma(int64(r.Done)), counted(r.Images, "image"), size(r.Bytes))
 		bar.update(int64(r.Fraction()*1000), 1000, text)
 	}
 }
 
-func printFailures(w io.Writer, r layout.Result) {
+func printFailures(w io.Writer, r transfer.Result) {
 	if r.Failed > 0 {
 		fmt.Fprintf(w, "%d could not be copied:\n", r.Failed)
 	}

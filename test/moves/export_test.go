@@ -9,19 +9,19 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/images/layout"
+	"pier/images/transfer"
 	"pier/test/kit/harness"
 )
 
 // exports writes a bundle of factory/** into a directory.
-func (s site) exports(dir, name, since string, failures ...string) (string, layout.Exported) {
+func (s site) exports(dir, name, since string, failures ...string) (string, transfer.Exported) {
 	s.T.Helper()
-	o := layout.ExportOptions{Patterns: []string{"factory/**"}, Since: since, DryRun: true}
+	o := transfer.ExportOptions{Patterns: []string{"factory/**"}, Since: since, DryRun: true}
 	file := filepath.Join(dir, name)
-	planned, err := layout.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
+	planned, err := transfer.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
 	s.Must(err)
 	o.DryRun = false
-	out, err := layout.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
+	out, err := transfer.Export(s.T.Context(), s.Nodes[0].Control(), file, o)
 	s.Must(err)
 	wantFailures(s.T, out.Result, failures...)
 	if len(failures) == 0 && (planned.Bytes != out.Bytes || planned.Referrers != out.Referrers) {
@@ -61,21 +61,21 @@ func TestBundlesCarryChanges(t *testing.T) {
 
 		refused := func(file, needs string) {
 			t.Helper()
-			_, err := away.tryImport(file, layout.ImportOptions{})
-			if order, ok := errors.AsType[*layout.OrderError](err); !ok || order.Needs != needs {
+			_, err := away.tryImport(file, transfer.ImportOptions{})
+			if order, ok := errors.AsType[*transfer.OrderError](err); !ok || order.Needs != needs {
 				t.Errorf("%s needs %s: %v", file, needs, err)
 			}
 		}
 		refused(tuesday, "monday.tar")
 		away.hasTags("factory/app", "")
-		early := layout.ImportOptions{Options: selecting("early", "factory/app:1.9"), AnyOrder: true}
+		early := transfer.ImportOptions{Options: selecting("early", "factory/app:1.9"), AnyOrder: true}
 		r, err := away.tryImport(tuesday, early)
 		away.Must(err)
 		wantFailures(t, r, "factory/app:1.9 came with monday.tar")
-		away.imports(monday, layout.Options{})
+		away.imports(monday, transfer.Options{})
 		refused(friday, "tuesday.tar")
 		for _, file := range []string{tuesday, quiet, friday, tuesday} {
-			away.imports(file, layout.Options{})
+			away.imports(file, transfer.Options{})
 		}
 		away.has("factory/app", images)
 		away.has("factory/released", released)
@@ -100,7 +100,7 @@ func TestBundleAfterAPartialOne(t *testing.T) {
 		s.imports(monday, selecting("away"))
 		s.Must(client.DeleteImages.Run(t.Context(), s.Nodes[0].Control(),
 			client.DeleteRequest{Repository: "away/factory/app", Tags: []client.TagAt{{Tag: "1"}}}))
-		_, err := s.tryImport(tuesday, layout.ImportOptions{Options: selecting("away"), Warn: func(text string) {
+		_, err := s.tryImport(tuesday, transfer.ImportOptions{Options: selecting("away"), Warn: func(text string) {
 			wantError(t, errors.New(text), "only 1 of the 2 changes of monday.tar")
 			monday = ""
 		}})
@@ -132,25 +132,25 @@ func TestUnfinishedBundles(t *testing.T) {
 		dir := t.TempDir()
 		s.push("factory/app", sample())
 		ctx, interrupt := context.WithCancel(t.Context())
-		o := layout.ExportOptions{Patterns: []string{"**"}, Progress: func(r layout.Result) {
+		o := transfer.ExportOptions{Patterns: []string{"**"}, Progress: func(r transfer.Result) {
 			if r.Blobs == 3 {
 				interrupt()
 			}
 		}}
-		_, err := layout.Export(ctx, s.Nodes[0].Control(), filepath.Join(dir, "monday.tar"), o)
+		_, err := transfer.Export(ctx, s.Nodes[0].Control(), filepath.Join(dir, "monday.tar"), o)
 		if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
 			t.Errorf("an interrupted export left %v; %v", left, err)
 		}
 
 		monday, _ := s.exports(dir, "monday.tar", "")
 		o.Since = monday
-		_, err = layout.Export(t.Context(), s.Nodes[0].Control(), monday, o)
+		_, err = transfer.Export(t.Context(), s.Nodes[0].Control(), monday, o)
 		wantError(t, err, "can't replace it")
 		data, err := os.ReadFile(monday)
 		s.Must(err)
 		for size := len(data) - 1024 - 512; size > 512; size -= 256 { // the end is empty
 			s.Must(os.Truncate(monday, int64(size)))
-			_, err := s.tryImport(monday, layout.ImportOptions{})
+			_, err := s.tryImport(monday, transfer.ImportOptions{})
 			wantError(t, err, "cut short")
 		}
 	})
@@ -170,7 +170,7 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 	}
 	dir := files.write(t)
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(dir, layout.Options{})
+		s.imports(dir, transfer.Options{})
 		monday, _ := s.exports(t.TempDir(), "monday.tar", "")
 		s.imports(monday, selecting("away"))
 		for _, repo := range []string{"factory/public9", "away/factory/public9"} {

@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/images/layout"
+	"pier/images/transfer"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -189,27 +189,27 @@ func inBubble(t *testing.T, test func(t *testing.T, s site)) {
 	})
 }
 
-func (s site) tryImport(name string, o layout.ImportOptions) (layout.Result, error) {
-	source, err := layout.Open(s.T.Context(), name, layout.OpenOptions{})
+func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result, error) {
+	source, err := transfer.Open(s.T.Context(), name, transfer.OpenOptions{})
 	if err != nil {
-		return layout.Result{}, err
+		return transfer.Result{}, err
 	}
 	defer func() { s.Must(source.Close()) }()
-	return layout.Import(s.T.Context(), source, s.Nodes[0].Control(), o)
+	return transfer.Import(s.T.Context(), source, s.Nodes[0].Control(), o)
 }
 
 // imports imports a source, and checks its failures. Each is the name of an image, a space, and a part of the reason.
-func (s site) imports(name string, o layout.Options, failures ...string) layout.Result {
+func (s site) imports(name string, o transfer.Options, failures ...string) transfer.Result {
 	s.T.Helper()
-	r, err := s.tryImport(name, layout.ImportOptions{Options: o})
+	r, err := s.tryImport(name, transfer.ImportOptions{Options: o})
 	s.Must(err)
 	wantFailures(s.T, r, failures...)
 	return r
 }
 
-func wantFailures(t testing.TB, r layout.Result, failures ...string) {
+func wantFailures(t testing.TB, r transfer.Result, failures ...string) {
 	t.Helper()
-	if !slices.EqualFunc(r.Failures, failures, func(got layout.Failure, want string) bool {
+	if !slices.EqualFunc(r.Failures, failures, func(got transfer.Failure, want string) bool {
 		image, reason, _ := strings.Cut(want, " ")
 		return got.Image == image && strings.Contains(got.Reason, reason)
 	}) {
@@ -286,6 +286,6 @@ func (s site) push(repo string, images map[string]object) {
 	}
 }
 
-func selecting(as string, patterns ...string) layout.Options {
-	return layout.Options{Selection: layout.Selection{Patterns: patterns, As: as}}
+func selecting(as string, patterns ...string) transfer.Options {
+	return transfer.Options{Selection: transfer.Selection{Patterns: patterns, As: as}}
 }

@@ -16,7 +16,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/layout"
+	"pier/images/transfer"
 )
 
 // sample has an index, signatures as tags and as referrers, and a referrer of a referrer.
@@ -87,10 +87,10 @@ func TestImportDockerSave(t *testing.T) {
 		}}),
 	}.tar(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "b/layer.tar", Linkname: "../a/layer.tar"}))
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(file, layout.Options{})
-		source, err := layout.Open(t.Context(), file, layout.OpenOptions{FullNames: true})
+		s.imports(file, transfer.Options{})
+		source, err := transfer.Open(t.Context(), file, transfer.OpenOptions{FullNames: true})
 		s.Must(err)
-		_, err = layout.Copy(t.Context(), source, s.Nodes[0].Control(), layout.Options{})
+		_, err = transfer.Copy(t.Context(), source, s.Nodes[0].Control(), transfer.Options{})
 		s.Must(errors.Join(err, source.Close()))
 		for repo, tag := range map[string]string{
 			"alpine": "3", "team/app": "1", "docker.io/library/alpine": "3", "old.lan-5000/team/app": "1",
@@ -115,9 +115,9 @@ func TestImportSelects(t *testing.T) {
 		s.imports(dir, selecting("/", "team/**"))
 		s.has("app", images)
 		s.hasTags("other", "")
-		_, err := s.tryImport(dir, layout.ImportOptions{Options: selecting("", "nothing/**")})
+		_, err := s.tryImport(dir, transfer.ImportOptions{Options: selecting("", "nothing/**")})
 		wantError(t, err, "no images that match")
-		s.imports(tree{}.layout("", images).write(t), layout.Options{}, "layout give it one with --as")
+		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "layout give it one with --as")
 	})
 }
 
@@ -132,10 +132,10 @@ func TestImportCanBeInterrupted(t *testing.T) {
 	}
 	dir := files.write(t)
 	inBubble(t, func(t *testing.T, s site) {
-		source, err := layout.Open(t.Context(), dir, layout.OpenOptions{})
+		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})
 		s.Must(err)
 		ctx, interrupt := context.WithCancel(t.Context())
-		first, err := layout.Copy(ctx, source, s.Nodes[0].Control(), layout.Options{Progress: func(r layout.Result) {
+		first, err := transfer.Copy(ctx, source, s.Nodes[0].Control(), transfer.Options{Progress: func(r transfer.Result) {
 			if r.Added == 5 {
 				interrupt()
 			}
@@ -143,7 +143,7 @@ func TestImportCanBeInterrupted(t *testing.T) {
 		if s.Must(source.Close()); !errors.Is(err, context.Canceled) || first.Failed > 0 || first.Added == 40 {
 			t.Fatalf("%+v, %v", first, err)
 		}
-		if r := s.imports(dir, layout.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
+		if r := s.imports(dir, transfer.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
 			t.Errorf("%+v\nafter %+v", r, first)
 		}
 		for repo, images := range all {
@@ -157,9 +157,9 @@ func TestImportKeepsNewerTags(t *testing.T) {
 	dir := tree{}.distribution("app", theirs).write(t)
 	inBubble(t, func(t *testing.T, s site) {
 		s.push("app", ours)
-		s.imports(dir, layout.Options{}, "app:1 --replace")
+		s.imports(dir, transfer.Options{}, "app:1 --replace")
 		s.has("app", ours)
-		s.imports(dir, layout.Options{Replace: true})
+		s.imports(dir, transfer.Options{Replace: true})
 		s.has("app", theirs)
 	})
 }
@@ -170,7 +170,7 @@ func TestImageWithoutDateMovesNoTag(t *testing.T) {
 	dir := tree{}.distribution("app", theirs).write(t)
 	inBubble(t, func(t *testing.T, s site) {
 		s.push("app", ours)
-		s.imports(dir, layout.Options{ByCreation: true}, "app:1 --replace")
+		s.imports(dir, transfer.Options{ByCreation: true}, "app:1 --replace")
 		s.has("app", ours)
 	})
 }
@@ -189,7 +189,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 			},
 		})
 		s.Must(err)
-		s.imports(dir, layout.Options{})
+		s.imports(dir, transfer.Options{})
 		s.has("hub/app", map[string]object{"1": img})
 	})
 }
@@ -224,7 +224,7 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(dir, top, "repositories/elsewhere")))
 	must(t, syscall.Mkfifo(filepath.Join(dir, layerOf("pipe")), 0o600))
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(dir, layout.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
+		s.imports(dir, transfer.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
 			"app:other lacks the layer", "app:path has no digest", "app:pipe not a regular file", "app:short wrong bytes",
 			"app:sparse --sparse-indexes", "app:wrong wrong bytes", "app:wrong-manifest wrong bytes",
 			"app@"+images["@"].Digest.String()+" lacks the layer", "deep:1 levels", "elsewhere escapes")
@@ -259,9 +259,9 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 		{tree{"index.json": []byte(`{"manifests":[` + strings.Repeat("{},", 2_100_000) + "{}]}")}.tar(t), "more than"},
 		{bytes.Repeat(gzipped(t, make([]byte, 16<<20)), 40), "times its size"},
 	} {
-		_, err := layout.Open(t.Context(), writeFile(t, test.data), layout.OpenOptions{})
+		_, err := transfer.Open(t.Context(), writeFile(t, test.data), transfer.OpenOptions{})
 		wantError(t, err, test.want)
 	}
-	_, err := layout.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), layout.OpenOptions{})
+	_, err := transfer.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), transfer.OpenOptions{})
 	wantError(t, err, "no directory of distribution or zot")
 }

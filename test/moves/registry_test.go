@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"pier/images/layout"
 	"pier/images/mirror"
+	"pier/images/transfer"
 	"pier/test/kit/harness"
 )
 
@@ -65,7 +65,7 @@ func TestImportFromARegistry(t *testing.T) {
 	start := func() site { return site{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
 	from, to, images := start(), start(), sample()
 	from.push("team/app", images)
-	to.imports(from.Nodes[0].URL(), layout.Options{})
+	to.imports(from.Nodes[0].URL(), transfer.Options{})
 	to.has("team/app", images)
 	to.hasTags("team/app", "amd64=2021 1.10=2021 1.9=2019")
 
@@ -81,7 +81,7 @@ func TestImportFromARegistry(t *testing.T) {
 	}
 	to.imports(hostile.URL, selecting("", "good"))
 	to.has("good", map[string]object{"1": img})
-	_, err := to.tryImport(hostile.URL, layout.ImportOptions{Options: selecting("", "limited")})
+	_, err := to.tryImport(hostile.URL, transfer.ImportOptions{Options: selecting("", "limited")})
 	if !errors.Is(err, mirror.ErrDown) {
 		t.Errorf("a registry that limits requests: %v", err)
 	}

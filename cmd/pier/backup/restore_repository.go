@@ -16,7 +16,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images/layout"
+	"pier/images/transfer"
 )
 
 // Restored counts what was restored into a running cluster.
@@ -56,9 +56,9 @@ func (t *Target) RestoreRepositories(
 		}
 		total += info.Bytes
 	}
-	r, err := layout.Copy(ctx, source, to, layout.Options{
-		Selection: layout.Selection{Patterns: []string{pattern}, As: as}, Thorough: true, Holders: source.holders,
-		Progress: func(r layout.Result) { progress(int64(r.Fraction()*float64(total)), total) },
+	r, err := transfer.Copy(ctx, source, to, transfer.Options{
+		Selection: transfer.Selection{Patterns: []string{pattern}, As: as}, Thorough: true, Holders: source.holders,
+		Progress: func(r transfer.Result) { progress(int64(r.Fraction()*float64(total)), total) },
 	})
 	out = Restored{
 		Repositories: uint64(len(names)), Tags: uint64(r.Added + r.Unchanged), SentBlobs: r.Blobs, SentBytes: r.Bytes,
@@ -76,7 +76,7 @@ func (t *Target) RestoreRepositories(
 // isLost reports whether an error says that the backup lacks a part of an image.
 func isLost(err error) bool {
 	_, damaged := errors.AsType[*fsm.DamagedManifestError](err)
-	return damaged || errors.Is(err, ErrDamaged) || errors.Is(err, layout.ErrWrongBytes) || errors.Is(err, fs.ErrNotExist)
+	return damaged || errors.Is(err, ErrDamaged) || errors.Is(err, transfer.ErrWrongBytes) || errors.Is(err, fs.ErrNotExist)
 }
 
 // openState opens a copy of a point's state. The caller must call done.
@@ -122,7 +122,7 @@ func repositories(state *fsm.State, pattern string) ([]fsm.Repo, error) {
 	return out, nil
 }
 
-// pointSource is a point of a backup as a source for layout.Copy.
+// pointSource is a point of a backup as a source for transfer.Copy.
 type pointSource struct {
 	target *Target
 	state  *fsm.State
@@ -149,7 +149,7 @@ func (s pointSource) Repositories(context.Context) (all []string, err error) {
 }
 
 // Images returns the tags, and all manifests without a tag.
-func (s pointSource) Images(_ context.Context, repo string) (all []layout.Image, err error) {
+func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
 	tagged := make(map[digest.Digest]bool)
 	for next, more := "", true; more; more = next != "" {
 		var page []fsm.TagInfo
@@ -157,7 +157,7 @@ func (s pointSource) Images(_ context.Context, repo string) (all []layout.Image,
 			return nil, err
 		}
 		for _, t := range page {
-			all, tagged[t.Digest] = append(all, layout.Image{Tag: string(t.Tag), Digest: t.Digest, Pushed: t.Pushed}), true
+			all, tagged[t.Digest] = append(all, transfer.Image{Tag: string(t.Tag), Digest: t.Digest, Pushed: t.Pushed}), true
 		}
 	}
 	slices.Reverse(all)
@@ -168,7 +168,7 @@ func (s pointSource) Images(_ context.Context, repo string) (all []layout.Image,
 		}
 		for _, last = range page {
 			if !tagged[last] {
-				all = append(all, layout.Image{Digest: last})
+				all = append(all, transfer.Image{Digest: last})
 			}
 		}
 	}
