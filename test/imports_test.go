@@ -162,8 +162,8 @@ func importFaults(all []source) []string {
 			if s.test && strings.HasPrefix(dir+"/", "api/") && strings.HasSuffix(s.file.Name.Name, "_test") {
 				list = append(reachable([]string{"api"}), append(tools, "test/kit/apitest")...) // they test through the whole API
 			}
-			if s.test && dir == "images" && strings.HasSuffix(s.file.Name.Name, "_test") {
-				list = append(list, "test/kit/apitest", "test/kit/harness") // they need whole nodes
+			if s.test && strings.HasPrefix(dir+"/", "images/") && strings.HasSuffix(s.file.Name.Name, "_test") {
+				list = []string{"*"} // they need whole nodes
 			}
 			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
 			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {

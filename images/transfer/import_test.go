@@ -1,4 +1,4 @@
-package moves
+package transfer_test
 
 import (
 	"archive/tar"

@@ -1,4 +1,4 @@
-package events
+package webhook_test
 
 import (
 	"bytes"
