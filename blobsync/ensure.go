@@ -253,7 +253,7 @@ func (s *Sync) ensureOnPeer(
 	unknown := make(map[digest.Digest]model.Blob)
 	for _, b := range list {
 		at, known := s.confirmed.Get(confirmation{id, node.Epoch, b.Digest, b.Since})
-		if known && node.Up && time.Since(at.(time.Time)) < confirmationAge {
+		if known && node.Up && time.Since(at) < confirmationAge {
 			report(b.Digest)
 		} else {
 			unknown[b.Digest] = b

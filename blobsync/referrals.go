@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
@@ -24,7 +24,7 @@ const (
 // refers later ones to them. They serve the blob while they download it.
 type referrals struct {
 	mu    sync.Mutex
-	trees *lru.Cache // digest → *readerTree
+	trees *lru.Cache[digest.Digest, *readerTree]
 }
 
 type readerTree struct {
@@ -47,8 +47,8 @@ func (r *referrals) choose(layout *placement.Layout, d digest.Digest, self, read
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	tree := &readerTree{nodes: []treeNode{{id: self}}}
-	if known, ok := r.trees.Get(d); ok && time.Since(known.(*readerTree).asked) < referralTime {
-		tree = known.(*readerTree)
+	if known, ok := r.trees.Get(d); ok && time.Since(known.asked) < referralTime {
+		tree = known
 	}
 	r.trees.Add(d, tree)
 	tree.asked = time.Now()

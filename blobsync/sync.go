@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
@@ -133,7 +133,7 @@ type Sync struct {
 	collector *collector
 	scrubber  *scrubber
 	referrals referrals
-	confirmed *lru.Cache   // confirmation → time
+	confirmed *lru.Cache[confirmation, time.Time]
 	served    atomic.Int64 // bytes to other nodes
 }
 
@@ -168,11 +168,11 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.StateDisk, cfg.StateSpace = cmp.Or(cfg.StateDisk, st.Disk), cmp.Or(cfg.StateSpace, st.Space)
 	c := &cluster{cfg: cfg, store: st, index: index, peers: peers}
-	confirmed, err := lru.New(maxConfirmations)
+	confirmed, err := lru.New[confirmation, time.Time](maxConfirmations)
 	if err != nil {
 		return nil, err
 	}
-	trees, err := lru.New(maxReferrals)
+	trees, err := lru.New[digest.Digest, *readerTree](maxReferrals)
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func (c *check) hasAttachingTag(d digest.Digest) bool {
 // gives its signatures such a configuration.
 func (c *check) cannotRun(ctx context.Context, d digest.Digest) (inert bool, err error) {
 	key := resultKey{manifest: d}
-	if inert, ok := c.cached(key); ok {
+	if inert, ok := c.results.Get(key); ok {
 		return inert, nil
 	}
 	if c.reads++; c.reads > maxReads {

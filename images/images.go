@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
@@ -78,7 +78,7 @@ func New(cfg Config) *Images {
 	}
 	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest}
-	results, _ := lru.New(maxCached) // fails only for a size below 1
+	results, _ := lru.New[resultKey, bool](maxCached) // fails only for a size below 1
 	manifests.signatures = &Signatures{shared: s, manifests: manifests, results: results}
 	return &Images{
 		Blobs: &Blobs{shared: s, open: limits.Pool{

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
@@ -41,7 +41,7 @@ const (
 type Signatures struct {
 	*shared
 	manifests *Manifests
-	results   *lru.Cache // resultKey → bool
+	results   *lru.Cache[resultKey, bool]
 	refused   atomic.Int64
 }
 
@@ -50,11 +50,6 @@ type Signatures struct {
 type resultKey struct {
 	manifest, subject digest.Digest
 	generation        uint64
-}
-
-func (s *Signatures) cached(key resultKey) (result, ok bool) {
-	value, ok := s.results.Get(key)
-	return value == true, ok
 }
 
 // Upstream adds to a copy what a check needs.
@@ -159,7 +154,7 @@ func (c *check) signersOf(
 	read, whole := false, false
 	result := func(generation uint64, compute func() bool) bool {
 		key := resultKey{manifest, subject, generation}
-		if value, ok := c.cached(key); ok {
+		if value, ok := c.results.Get(key); ok {
 			return value
 		}
 		if !read {

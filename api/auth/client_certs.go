@@ -15,6 +15,8 @@ import (
 	"slices"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"pier/internal/limits"
 	"pier/internal/reload"
 )
@@ -49,8 +51,8 @@ type ClientCertVerifier struct {
 // bundle holds the CAs of a file.
 type bundle struct {
 	pool *x509.CertPool
-	ends time.Time                           // when the first of the CAs expires
-	seen cache[[sha256.Size]byte, certLogin] // by the hash of the chain
+	ends time.Time                                // when the first of the CAs expires
+	seen *lru.Cache[[sha256.Size]byte, certLogin] // by the hash of the chain
 }
 
 // certLogin is the result of checking a certificate: either its name and the expiry of its chain, or an error.
@@ -93,8 +95,13 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 
 // parseBundle rejects a file if any part of it is invalid: a truncated file would silently lock clients out.
 func parseBundle(data []byte) (*bundle, error) {
+	seen, err := lru.New[[sha256.Size]byte, certLogin](maxCached)
+	if err != nil {
+		return nil, err
+	}
+
 	found := 0
-	b := &bundle{pool: x509.NewCertPool()}
+	b := &bundle{pool: x509.NewCertPool(), seen: seen}
 	for {
 		var block *pem.Block
 		if block, data = pem.Decode(data); block == nil {
@@ -193,7 +200,7 @@ func (c *ClientCertVerifier) Verify(
 	}
 	key := sha256.Sum256(chain)
 	current := c.Current()
-	v, ok := current.seen.get(key)
+	v, ok := current.seen.Get(key)
 	if !ok || !now.Before(v.until) {
 		// Any client can send a chain that takes a tenth of a second to verify.
 		lease, err := enter(ctx, &c.checks, limits.SourceKey(source))
@@ -204,7 +211,7 @@ func (c *ClientCertVerifier) Verify(
 		if v.name, v.until, v.err = verifyChain(current.pool, shown, now); v.err != nil {
 			v = certLogin{until: now.Add(rejectedFor), err: fmt.Errorf("%w: %w", ErrCertificate, v.err)}
 		}
-		current.seen.put(key, v)
+		current.seen.Add(key, v)
 	}
 	if v.err != nil {
 		return "", time.Time{}, v.err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	lru "github.com/hashicorp/golang-lru/v2"
 )
 
 // Token errors. Both lead to a 401. ErrTokenExpired tells the client to request a new token.
@@ -37,13 +38,16 @@ const (
 	UseSession Use = "session" // the web pages
 )
 
+// maxCached is how many verified tokens a node caches, and also how many verified client certificates.
+const maxCached = 4096
+
 // Keys are the cluster's token keys. The first key signs, and all keys verify, so that keys can be replaced without
 // an interruption. Keys are safe for concurrent use.
 type Keys struct {
 	sign   ed25519.PrivateKey
 	signID string
 	all    map[string]ed25519.PrivateKey // by ID
-	seen   cache[string, *claims]        // tokens with a valid signature
+	seen   *lru.Cache[string, *claims]   // tokens with a valid signature
 }
 
 // NewKeys derives keys from 32-byte seeds, one for each secret of the cluster, the newest first.
@@ -51,7 +55,13 @@ func NewKeys(seeds [][]byte) (*Keys, error) {
 	if len(seeds) == 0 {
 		return nil, errors.New("there is no key to sign tokens with")
 	}
-	k := &Keys{all: make(map[string]ed25519.PrivateKey, len(seeds))}
+
+	seen, err := lru.New[string, *claims](maxCached)
+	if err != nil {
+		return nil, err
+	}
+
+	k := &Keys{all: make(map[string]ed25519.PrivateKey, len(seeds)), seen: seen}
 	for _, seed := range seeds {
 		if len(seed) != ed25519.SeedSize {
 			return nil, fmt.Errorf("a token key's seed has %d bytes, not %d", len(seed), ed25519.SeedSize)
@@ -120,7 +130,7 @@ func (k *Keys) ThatSigned(text string) *Keys {
 	}
 	id, _ := t.Header["kid"].(string)
 	if key, ok := k.all[id]; ok {
-		return &Keys{sign: key, signID: id}
+		return &Keys{sign: key, signID: id, all: k.all, seen: k.seen}
 	}
 	return k
 }
@@ -132,14 +142,14 @@ func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 	if k == nil || len(text) > maxToken {
 		return Caller{}, ErrTokenInvalid
 	}
-	cl, ok := k.seen.get(text)
+	cl, ok := k.seen.Get(text)
 	if !ok {
 		var err error
 		if cl, err = k.parse(text, now); err != nil {
 			return Caller{}, err
 		}
 		if len(text) <= maxKept {
-			k.seen.put(strings.Clone(text), cl) // text may be a part of a long form, which would stay in memory
+			k.seen.Add(strings.Clone(text), cl) // text may be a part of a long form, which would stay in memory
 		}
 	}
 	switch {

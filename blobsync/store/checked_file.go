@@ -103,8 +103,7 @@ func (f *File) Close() error {
 // readSmall reads and checks a small blob that was verified before. It returns nil if the blob is larger or must be
 // verified again. It uses system calls, since creating an os.File costs more than the read.
 func (s *verifier) readSmall(d digest.Digest) *File {
-	v, _ := s.verified.Get(d)
-	known, ok := v.(*checked)
+	known, ok := s.verified.Get(d)
 	if !ok || known.version.Size > smallSize || known.version.Size == 0 {
 		return nil
 	}

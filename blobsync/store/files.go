@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
 
@@ -29,7 +29,7 @@ var folders = []string{
 type files struct {
 	cfg      Config
 	fsync    func(*os.File) error
-	verified *lru.Cache // digest → *checked; a file that is moved has to be verified again
+	verified *lru.Cache[digest.Digest, *checked] // a file that is moved has to be verified again
 	cache    *Cache
 	blobs    atomic.Int64
 	bytes    atomic.Int64

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
@@ -60,7 +60,7 @@ func Open(cfg Config) (*Store, error) {
 	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
-	verified, err := lru.New(maxVerified)
+	verified, err := lru.New[digest.Digest, *checked](maxVerified)
 	if err != nil {
 		return nil, err
 	}

@@ -67,8 +67,8 @@ func (s *verifier) known(d digest.Digest, f *os.File) *checked {
 	if err != nil {
 		return nil
 	}
-	if known, ok := s.verified.Get(d); ok && known.(*checked).version == now {
-		return known.(*checked)
+	if known, ok := s.verified.Get(d); ok && known.version == now {
+		return known
 	}
 	sums := s.loadChecksums(d, now)
 	if sums == nil {

@@ -1,12 +1,6 @@
 package report
 
-import (
-	"math"
-	"sync"
-
-	"github.com/hashicorp/golang-lru/simplelru"
-	"github.com/opencontainers/go-digest"
-)
+import "github.com/opencontainers/go-digest"
 
 // cacheSize is how many bytes the cached reports may take.
 const cacheSize = 64 << 20
@@ -40,36 +34,4 @@ func (p parsed) size() int {
 		n += len(c.Readme) + len(c.Values)
 	}
 	return n
-}
-
-// cache keeps the most recently used results. It is safe for concurrent use.
-type cache struct {
-	mu      sync.Mutex
-	results *simplelru.LRU
-	free    int // bytes
-}
-
-func newCache(size int) *cache {
-	c := &cache{free: size}
-	// NewLRU fails only for a size below 1.
-	c.results, _ = simplelru.NewLRU(math.MaxInt, func(_, value any) { c.free += value.(parsed).size() })
-	return c
-}
-
-func (c *cache) get(key cacheKey) (parsed, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	value, ok := c.results.Get(key)
-	result, _ := value.(parsed)
-	return result, ok
-}
-
-func (c *cache) add(key cacheKey, result parsed) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.results.Remove(key)
-	c.results.Add(key, result)
-	for c.free -= result.size(); c.free < 0; {
-		c.results.RemoveOldest()
-	}
 }

@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/opencontainers/go-digest"
 )
 
 func file(t testing.TB, name string) string {
@@ -154,16 +152,10 @@ func TestParseChart(t *testing.T) {
 	}
 }
 
-func TestCacheIsBounded(t *testing.T) {
+func TestCachedSizeIncludesTexts(t *testing.T) {
 	result := parsed{report: &Report{Chart: &Chart{Readme: strings.Repeat("x", 5000)}}}
-	c := newCache(2*5000 + 3000)
-	for _, name := range []digest.Digest{"a", "b", "b", "a", "c"} {
-		c.add(cacheKey{digest: name}, result)
-	}
-	for name, want := range map[digest.Digest]bool{"a": true, "b": false, "c": true} {
-		if _, ok := c.get(cacheKey{digest: name}); ok != want {
-			t.Errorf("%s is cached: %v", name, ok)
-		}
+	if size := result.size(); size < 5000 {
+		t.Errorf("a chart with a README of 5000 bytes counts as %d bytes", size)
 	}
 }
 

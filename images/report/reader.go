@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/cache"
 	"pier/internal/model"
 )
 
@@ -27,7 +28,7 @@ var ErrPending = errors.New("the document is not read yet")
 type Reader struct {
 	state *fsm.State
 	open  func(context.Context, model.Blob) (io.ReadCloser, error)
-	cache *cache
+	cache *cache.LRU[cacheKey, parsed]
 	turns chan struct{}
 	queue chan source
 }
@@ -43,7 +44,7 @@ func (s source) key() cacheKey { return cacheKey{s.blob.Digest, s.chart} }
 // NewReader returns a Reader that opens blobs with open.
 func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
 	return &Reader{
-		state: state, open: open, cache: newCache(cacheSize), turns: make(chan struct{}, parsers),
+		state: state, open: open, cache: cache.New[cacheKey, parsed](cacheSize), turns: make(chan struct{}, parsers),
 		queue: make(chan source, maxQueued),
 	}
 }
@@ -83,7 +84,7 @@ func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer Layer) (*Report,
 
 // load returns a document from the cache, or else parses it unless ctx has ended.
 func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
-	if result, ok := r.cache.get(s.key()); ok {
+	if result, ok := r.cache.Get(s.key()); ok {
 		return result.report, result.err
 	}
 	if ctx.Err() != nil {
@@ -95,7 +96,7 @@ func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
 	case r.turns <- struct{}{}:
 		defer func() { <-r.turns }()
 	}
-	result, ok := r.cache.get(s.key()) // another caller may have parsed it meanwhile
+	result, ok := r.cache.Get(s.key()) // another caller may have parsed it meanwhile
 	if ok {
 		return result.report, result.err
 	}
@@ -111,7 +112,7 @@ func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
 	if result.size() > cacheSize/4 { // it would push all others out of the cache
 		result = parsed{err: errTooMany}
 	}
-	r.cache.add(s.key(), result)
+	r.cache.Add(s.key(), result, result.size())
 	return result.report, result.err
 }
 
