@@ -1,0 +1,106 @@
+package fsm
+
+import (
+	"iter"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+)
+
+// iteratorPage is how many items an iterator reads in one transaction.
+const iteratorPage = 1000
+
+// AllRepositories iterates over the repositories whose names begin with prefix, in byte order, starting after the name
+// prefix+after.
+//
+// Like the other iterators of State, it reads one page in each transaction, and no transaction is open while the body
+// of the loop runs. The body may therefore be slow or propose commands, but the loop doesn't see a consistent snapshot.
+// If a page can't be read, the iterator yields the error and ends.
+func (s *State) AllRepositories(prefix, after string) iter.Seq2[Repo, error] {
+	return paginate(after, func(after string) ([]Repo, string, error) {
+		page, more, err := s.Repositories(prefix, after, iteratorPage)
+		return page, strings.TrimPrefix(string(lastIfMore(page, more)), prefix), err
+	})
+}
+
+// AllDeletedRepositories iterates over the repositories in the trash, sorted by name. It yields an error if the state
+// can't be read.
+func (s *State) AllDeletedRepositories() iter.Seq2[Deleted, error] {
+	return paginate("", func(after string) ([]Deleted, string, error) {
+		return s.DeletedRepositories(after, iteratorPage, func(Repo) bool { return true })
+	})
+}
+
+// AllTags iterates over the tags of a repository in byte order, starting after the given tag, or at the first tag if
+// after is empty. It yields ErrNameUnknown if the repository doesn't exist.
+func (s *State) AllTags(repo Repo, after string) iter.Seq2[Tag, error] {
+	return paginate(after, func(after string) ([]Tag, string, error) {
+		page, more, err := s.Tags(repo, after, iteratorPage)
+		return page, string(lastIfMore(page, more)), err
+	})
+}
+
+// AllTagsByTime iterates over the tags of a repository, the most recently pushed first. It yields ErrNameUnknown if the
+// repository doesn't exist.
+func (s *State) AllTagsByTime(repo Repo) iter.Seq2[TagInfo, error] {
+	return paginate("", func(after string) ([]TagInfo, string, error) {
+		return s.TagsByTime(repo, after, iteratorPage)
+	})
+}
+
+// AllManifests iterates over the manifests of a repository, sorted by digest. It yields the errors of Manifests.
+func (s *State) AllManifests(repo Repo) iter.Seq2[digest.Digest, error] {
+	return paginate("", func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
+		page, more, err := s.Manifests(repo, after, iteratorPage)
+		return page, lastIfMore(page, more), err
+	})
+}
+
+// AllBlobs iterates over the blobs of all repositories, sorted by digest. It yields an error if the state can't be
+// read.
+func (s *State) AllBlobs() iter.Seq2[model.Blob, error] {
+	return paginate("", func(after digest.Digest) ([]model.Blob, digest.Digest, error) {
+		page, more, err := s.Blobs(after, iteratorPage)
+		return page, lastIfMore(page, more).Digest, err
+	})
+}
+
+// paginate turns a paged query into an iterator. readPage returns the page that follows a cursor, and the cursor for
+// the next page, which is empty after the last page.
+func paginate[T any, Cursor ~string](start Cursor, readPage func(Cursor) ([]T, Cursor, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		cursor := start
+
+		for {
+			page, next, err := readPage(cursor)
+			if err != nil {
+				var zero T
+				yield(zero, err)
+				return
+			}
+
+			for _, item := range page {
+				if !yield(item, nil) {
+					return
+				}
+			}
+
+			if next == "" {
+				return
+			}
+			cursor = next
+		}
+	}
+}
+
+// lastIfMore returns the last item of a page if another page follows, and otherwise the zero value.
+func lastIfMore[T any](page []T, more bool) T {
+	if !more || len(page) == 0 {
+		var zero T
+		return zero
+	}
+
+	return page[len(page)-1]
+}
