@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 // MaxEvents is how many events the state keeps.
@@ -171,7 +172,7 @@ func (s *State) EventPrefix(ctx context.Context) (string, error) {
 
 // EventFilter selects events. An empty list selects all. Tags applies only to the tags of images.
 type EventFilter struct {
-	Repositories []string `json:"repositories,omitempty"` // see IsPattern
+	Repositories []string `json:"repositories,omitempty"` // see pattern.Pattern
 	Tags         []string `json:"tags,omitempty"`         // patterns such as v*
 	Types        []string `json:"types,omitempty"`
 }
@@ -186,15 +187,25 @@ func (f EventFilter) Check() error {
 	if len(f.Repositories)+len(f.Tags)+len(f.Types) > 100 {
 		return errors.New("a filter can have 100 patterns and types")
 	}
-	return CheckPatterns(f.Repositories, f.Tags)
+	return pattern.CheckAll(f.Repositories, f.Tags)
 }
 
-// Matches reports whether the filter selects an event.
+// Matches reports whether the filter selects an event. A rename matches by its old name and by its new name.
 func (f EventFilter) Matches(e Event) bool {
-	inRepo := func(p string) bool { return MatchRepo(p, string(e.Repo)) || e.To != "" && MatchRepo(p, string(e.To)) }
-	return (len(f.Types) == 0 || slices.Contains(f.Types, e.Type)) &&
-		(len(f.Repositories) == 0 || slices.ContainsFunc(f.Repositories, inRepo)) &&
-		(len(f.Tags) == 0 || e.Tag == "" || e.Type == EventAttached || matchesTag(f.Tags, e.Tag))
+	if len(f.Types) > 0 && !slices.Contains(f.Types, e.Type) {
+		return false
+	}
+
+	selectsRepository := func(text string) bool {
+		p := pattern.Pattern(text)
+		return p.Match(string(e.Repo)) || p.Match(string(e.To))
+	}
+	if len(f.Repositories) > 0 && !slices.ContainsFunc(f.Repositories, selectsRepository) {
+		return false
+	}
+
+	hasImageTag := e.Tag != "" && e.Type != EventAttached
+	return len(f.Tags) == 0 || !hasImageTag || matchesTag(f.Tags, e.Tag)
 }
 
 // PauseWebhooks pauses all webhooks of a state that Raft doesn't use yet.

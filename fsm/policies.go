@@ -2,11 +2,12 @@ package fsm
 
 import (
 	"cmp"
-	"path"
 	"slices"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/pattern"
 )
 
 // Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is not set, and
@@ -54,7 +55,7 @@ func (p Policy) check() error {
 			return ErrPolicyInvalid
 		}
 		for _, tag := range list {
-			if _, err := path.Match(tag, ""); err != nil || tag == "" || len(tag) > maxID {
+			if pattern.CheckTag(tag) != nil || len(tag) > maxID {
 				return ErrPolicyInvalid
 			}
 		}
@@ -209,12 +210,7 @@ func (p Policy) isImmutable(t Tag) bool {
 }
 
 func matchesTag(patterns []string, t Tag) bool {
-	for _, p := range patterns {
-		if ok, _ := path.Match(p, string(t)); ok {
-			return true
-		}
-	}
-	return false
+	return pattern.MatchTag(string(t), patterns...)
 }
 
 var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}

@@ -9,6 +9,7 @@ import (
 	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/pattern"
 	"pier/internal/wait"
 )
 
@@ -31,6 +32,9 @@ type Log interface {
 	// Current returns nil once the local state has everything that was acknowledged before the call. Without a majority
 	// the error is model.ErrUnavailable. If this node reaches a majority but lags behind, it also matches ErrBehind.
 	Current(ctx context.Context) error
+	// CheckLevel returns the error of model.NeedsUpgrade unless every member runs a version with at least the given
+	// command level.
+	CheckLevel(ctx context.Context, level int) error
 	// Leading reports whether this node is the leader.
 	Leading() bool
 	// Leaderless returns for how long this node has known no leader, or 0 if it knows one.
@@ -156,4 +160,18 @@ func lookUp[T any](ctx context.Context, log *GuardedLog, who Caller, look func()
 		}
 	}
 	return found, err
+}
+
+// CheckPatterns returns the error of model.NeedsUpgrade if a member still runs version 0.1.0 and would misread one of
+// the repository patterns. Call it before storing patterns that every node matches for itself.
+func (g *GuardedLog) CheckPatterns(ctx context.Context, patterns []string) error {
+	const levelOfInnerDoubleStar = 2
+
+	for _, text := range patterns {
+		if pattern.Pattern(text).HasInnerDoubleStar() {
+			return g.log.CheckLevel(ctx, levelOfInnerDoubleStar)
+		}
+	}
+
+	return nil
 }

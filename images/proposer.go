@@ -35,7 +35,7 @@ type Proposer struct {
 // After a push it doesn't wait: a node that doesn't find a layer or a manifest first waits for the latest state.
 // The errors are those of fsm, and model.ErrUnavailable.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
-	if err := p.checkLevel(ctx, fsm.LevelOf(cmd)); err != nil {
+	if err := p.CheckLevel(ctx, fsm.LevelOf(cmd)); err != nil {
 		return nil, err
 	}
 	var id fsm.CommandID
@@ -88,9 +88,9 @@ func changesLocalAnswers(cmd fsm.Command) bool {
 	return false
 }
 
-// checkLevel returns an error unless all members can apply commands of a level. A member stops at a command that it
+// CheckLevel returns an error unless all members can apply commands of a level. A member stops at a command that it
 // doesn't know. A member that hasn't recorded its start yet may run any version.
-func (p *Proposer) checkLevel(ctx context.Context, level int) error {
+func (p *Proposer) CheckLevel(ctx context.Context, level int) error {
 	if level == 1 {
 		return nil
 	}

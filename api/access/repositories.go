@@ -1,57 +1,83 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
+	"pier/api/apierr"
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
-// namesRead is how many names EachRepository reads at a time.
-const namesRead = 1000
-
-// EachRepository calls fn for each repository that matches pattern and that the caller may pull, in the order of names.
-// It begins with the first name greater than after, and stops when fn returns false. It reads only names that a grant
-// can match, so hidden repositories cost nothing.
+// EachRepository calls visit for each repository that matches a pattern and that the caller may pull, sorted by name.
+// It begins with the first name greater than after, and stops when visit returns false. It reads only names that a
+// grant can match, so hidden repositories cost nothing.
+//
+// It returns the first error of ParsePattern, visit, the state or ctx.
 func (s *Session) EachRepository(
-	ctx context.Context, pattern, after string, fn func(fsm.Repo) (next bool, err error),
+	ctx context.Context, patternText, after string, visit func(fsm.Repo) (next bool, err error),
 ) error {
-	begin, _ := strings.CutSuffix(pattern, "**")
-	for _, prefix := range s.PullPrefixes() {
-		if strings.HasPrefix(begin, prefix) {
-			prefix = begin
-		}
-		position, within := strings.CutPrefix(after, prefix)
-		if !strings.HasPrefix(prefix, begin) || !within && after > prefix {
+	selected, err := ParsePattern(patternText)
+	if err != nil {
+		return err
+	}
+
+	for _, granted := range s.PullPrefixes() {
+		prefix, position, ok := searchRange(granted, selected.Prefix(), after)
+		if !ok {
 			continue
 		}
-		if !within {
-			position = ""
-		}
-		for more := true; more && ctx.Err() == nil; {
-			var found []fsm.Repo
-			var err error
-			if found, more, err = s.control.state.Repositories(prefix, position, namesRead); err != nil {
+
+		for name, err := range s.control.state.AllRepositories(prefix, position) {
+			if err != nil {
 				return err
 			}
-			for _, name := range found {
-				position = strings.TrimPrefix(string(name), prefix)
-				if string(name) <= after || !Matches(pattern, name) || !s.MayPull(name) {
-					continue
-				}
-				if next, err := fn(name); err != nil || !next {
-					return err
-				}
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+
+			if string(name) <= after || !selected.Match(string(name)) || !s.MayPull(name) {
+				continue
+			}
+
+			if next, err := visit(name); err != nil || !next {
+				return err
 			}
 		}
 	}
+
 	return ctx.Err()
 }
 
-// Matches reports whether a repository matches a pattern: NAME, PREFIX**, or empty for all.
-func Matches(pattern string, r fsm.Repo) bool {
-	prefix, all := strings.CutSuffix(pattern, "**")
-	return pattern == "" || string(r) == pattern || all && strings.HasPrefix(string(r), prefix)
+// searchRange returns the arguments for State.AllRepositories that cover the names which begin with both granted and
+// requested, and are greater than after. It reports false if no such name is possible.
+func searchRange(granted, requested, after string) (prefix, position string, ok bool) {
+	switch {
+	case strings.HasPrefix(requested, granted):
+		prefix = requested
+	case strings.HasPrefix(granted, requested):
+		prefix = granted
+	default:
+		return "", "", false
+	}
+
+	if position, within := strings.CutPrefix(after, prefix); within {
+		return prefix, position, true
+	}
+
+	return prefix, "", after < prefix
+}
+
+// ParsePattern parses the repository pattern of a request. An empty pattern selects all repositories. The error is an
+// *apierr.Error with status 400.
+func ParsePattern(text string) (pattern.Pattern, error) {
+	parsed, err := pattern.Parse(cmp.Or(text, pattern.All))
+	if err != nil {
+		return "", apierr.New(400, apierr.Invalid, "%v", err)
+	}
+
+	return parsed, nil
 }
 
 // HidesTag reports whether lists must leave out a tag, because its name has the digest of a deleted or replaced image,

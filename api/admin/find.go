@@ -41,8 +41,9 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 		return client.Found{}, apierr.New(400, apierr.Invalid,
 			"search for a package such as openssl, or a vulnerability such as CVE-2026-1234")
 	}
-	if strings.Contains(strings.TrimSuffix(in.Pattern, "**"), "*") { // it would find nothing, which looks like good news
-		return client.Found{}, apierr.New(400, apierr.Invalid, "invalid pattern; use NAME, PREFIX/** or **")
+	selected, err := access.ParsePattern(in.Pattern)
+	if err != nil {
+		return client.Found{}, err
 	}
 	q := search{Finder: f, text: text, deadline: time.Now().Add(findTime), found: client.Found{Matches: []client.Match{}}}
 	if in.InUse {
@@ -53,12 +54,12 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 		q.usage, q.mayPush = &usage, s.MayPush
 	}
 	name, tag, _ := strings.Cut(in.After, ":")
-	if repo := fsm.Repo(name); repo != "" && access.Matches(in.Pattern, repo) && s.MayPull(repo) {
+	if repo := fsm.Repo(name); repo != "" && selected.Match(name) && s.MayPull(repo) {
 		if more, err := q.repository(ctx, repo, tag); !more {
 			return q.found, err
 		}
 	}
-	err := s.EachRepository(ctx, in.Pattern, name, func(repo fsm.Repo) (bool, error) {
+	err = s.EachRepository(ctx, in.Pattern, name, func(repo fsm.Repo) (bool, error) {
 		return q.repository(ctx, repo, "")
 	})
 	return q.found, err

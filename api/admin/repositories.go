@@ -421,7 +421,11 @@ func (rs Repositories) listTrash(
 		}
 		return next == ""
 	}
-	mayList := func(name fsm.Repo) bool { return access.Matches(in.Pattern, name) && s.MayPush(name) }
+	selected, err := access.ParsePattern(in.Pattern)
+	if err != nil {
+		return out, err
+	}
+	mayList := func(name fsm.Repo) bool { return selected.Match(string(name)) && s.MayPush(name) }
 	addFrom := func(name fsm.Repo) (more bool, err error) {
 		if !s.MayPush(name) {
 			return true, nil

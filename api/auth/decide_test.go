@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"pier/internal/pattern"
 )
 
 func TestPatterns(t *testing.T) {
@@ -237,16 +239,28 @@ func TestActivePrincipals(t *testing.T) {
 	}
 }
 
+// The tree of grants, the matcher that all other features use, and the naive definition must agree.
 func FuzzPattern(f *testing.F) {
 	f.Add("a/**/b*", "a/x/bc")
-	f.Fuzz(func(t *testing.T, pattern, repo string) {
-		if checkPattern(pattern) != nil {
+	f.Add("**/a/*/**", "a/a/b")
+
+	f.Fuzz(func(t *testing.T, text, repo string) {
+		parsed, err := pattern.ParseStrict(text)
+		if err != nil {
 			return
 		}
-		d := NewPermissions(true, nil, []Grant{{"u", Pull, pattern}})
-		_, got := d.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo)
-		if want := slowMatch(strings.Split(pattern, "/"), strings.Split(repo, "/")); got != want {
-			t.Errorf("%q matches %q: %v", pattern, repo, got)
+
+		segments := strings.Split(repo, "/")
+		want := slowMatch(strings.Split(text, "/"), segments)
+
+		permissions := NewPermissions(true, nil, []Grant{{"u", Pull, text}})
+		if _, got := permissions.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo); got != want {
+			t.Errorf("a grant on %q applies to %q: %v", text, repo, got)
+		}
+
+		// Match is defined only for repository names, which have no empty segment.
+		if got := parsed.Match(repo); got != want && !slices.Contains(segments, "") {
+			t.Errorf("%q matches %q: %v", text, repo, got)
 		}
 	})
 }

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+
+	"pier/internal/pattern"
 )
 
 // Right is what a grant allows on the repositories that match its pattern.
@@ -45,7 +46,7 @@ func (r Right) String() string {
 }
 
 // Everything is the pattern that matches all repositories. A grant of Admin on it also allows changing the cluster.
-const Everything = "**"
+const Everything = pattern.All
 
 // Anonymous is the subject of grants that apply to every caller, with or without credentials.
 const Anonymous = "anonymous"
@@ -85,30 +86,9 @@ func (g Grant) Validate() error {
 	return errors.Join(append(faults, checkSubject(g.Subject), checkPattern(g.Pattern))...)
 }
 
-// checkPattern accepts a repository name with wildcards: * matches any characters within a segment, and ** matches any
-// number of whole segments. At the end of the pattern, ** matches at least one segment.
-func checkPattern(p string) error {
-	if p == "" || len(p) > maxPattern {
-		return fmt.Errorf("pattern %.80q: want 1 to %d characters", p, maxPattern)
-	}
-	before := ""
-	for segment := range strings.SplitSeq(p, "/") {
-		switch {
-		case segment == "":
-			return fmt.Errorf("pattern %q: a segment is empty; remove the leading, trailing or double slash", p)
-		case segment == Everything && before == Everything:
-			return fmt.Errorf("pattern %q: write ** instead of **/**", p)
-		case segment != Everything && strings.Contains(segment, "**"):
-			return fmt.Errorf("pattern %q: ** must be a whole segment; use * for a part of a segment", p)
-		}
-		for _, c := range []byte(segment) {
-			if (c < 'a' || c > 'z') && (c < '0' || c > '9') && strings.IndexByte("._-*", c) < 0 {
-				return fmt.Errorf("pattern %q: use only lower-case letters, digits and . _ - / *", p)
-			}
-		}
-		before = segment
-	}
-	return nil
+func checkPattern(text string) error {
+	_, err := pattern.ParseStrict(text)
+	return err
 }
 
 func isEverybody(subject string) bool { return subject == Anonymous || subject == Authenticated }

@@ -1,13 +1,15 @@
 package auth
 
 import (
-	"path"
 	"slices"
 	"strings"
+
+	"pier/internal/pattern"
 )
 
-// patterns holds one subject's grants as a tree of path segments, so that the cost of a decision depends on the
-// length of the repository's name and not on the number of grants.
+// patterns holds one subject's grants as a tree of path segments, so that the cost of a decision depends on the length
+// of the repository's name and not on the number of grants. The tree is only an index: it must agree with
+// pattern.Pattern.Match, which FuzzPattern checks.
 type patterns struct {
 	grants []Grant // patterns that end here
 	exact  map[string]*patterns
@@ -79,7 +81,7 @@ func (p *patterns) step(to []*patterns, segment string) []*patterns {
 	}
 	for i := range min(p.head, len(segment)) + 1 { // only the globs that begin like the segment
 		for _, g := range p.globs[segment[:i]] {
-			if ok, _ := path.Match(g.text[i:], segment[i:]); ok {
+			if pattern.MatchSegment(g.text[i:], segment[i:]) {
 				to = append(to, g.next)
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 // image is an argument that names a repository, a tag or an image by its digest.
@@ -76,49 +76,55 @@ func userName(by string) string { return cmp.Or(by, "anonymous") }
 
 func day(t time.Time) string { return t.Local().Format("2006-01-02") }
 
-// pattern converts a command's argument to an API pattern. The API supports no wildcard except a final **, so the
-// pattern may match too much. The caller filters the answer with matchesName.
-func pattern(name string) string {
-	fixed, _, wild := strings.Cut(name, "*")
-	if !wild {
-		return name
+// listMatching returns the items whose repository matches a pattern. list asks the node, which does the filtering.
+//
+// A node of version 0.1.0 understands no wildcard but a final **, and returns an empty list for other patterns. So that
+// the result is also right during an upgrade, an empty list is confirmed with a pattern that every version understands.
+func listMatching[T any](text string, list func(string) ([]T, error), repository func(T) string) ([]T, error) {
+	selected, err := pattern.Parse(cmp.Or(text, pattern.All))
+	if err != nil {
+		return nil, usageError("%v", err)
 	}
-	if i := strings.LastIndexByte(fixed, '/'); i >= 0 {
-		return fixed[:i] + "/**"
+
+	items, err := list(text)
+	if err != nil || len(items) > 0 {
+		return items, err
 	}
-	return "**"
+
+	wider := selected.Prefix() + pattern.All
+	if selected.IsLiteral() || string(selected) == wider {
+		return items, nil
+	}
+
+	items, err = list(wider)
+	if err != nil {
+		return nil, err
+	}
+
+	return slices.DeleteFunc(items, func(item T) bool { return !selected.Match(repository(item)) }), nil
 }
 
-// matchesName reports whether a repository matches an argument: * matches within a path segment, and ** at the end
-// matches any segments.
-func matchesName(pattern, name string) bool {
-	if prefix, all := strings.CutSuffix(pattern, "**"); all {
-		return strings.HasPrefix(name, prefix)
-	}
-	ok, _ := path.Match(pattern, name)
-	return ok
-}
+// repositories returns the repositories that match a pattern, or all repositories if the pattern is empty.
+func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimable bool) ([]client.Repository, error) {
+	list := func(text string) ([]client.Repository, error) {
+		var all []client.Repository
+		request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
 
-// repositories returns all repositories that match an argument, or all if it is empty.
-func (o *controlOptions) repositories(cmd *cobra.Command, name string, reclaimable bool) ([]client.Repository, error) {
-	var out []client.Repository
-	in := client.ListRequest{Reclaimable: reclaimable}
-	if name != "" {
-		in.Pattern = pattern(name)
-	}
-	for {
-		page, err := do(cmd, o, client.ListRepositories, in)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, page.Repositories...)
-		if in.After = page.Next; in.After == "" {
-			break
+		for {
+			page, err := do(cmd, o, client.ListRepositories, request)
+			if err != nil {
+				return nil, err
+			}
+
+			all = append(all, page.Repositories...)
+			if page.Next == "" {
+				return all, nil
+			}
+			request.After = page.Next
 		}
 	}
-	return slices.DeleteFunc(out, func(r client.Repository) bool {
-		return name != "" && !matchesName(name, r.Name)
-	}), nil
+
+	return listMatching(text, list, func(r client.Repository) string { return r.Name })
 }
 
 // tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.
@@ -293,7 +299,7 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 		}
 		var matching []client.TagAt
 		for _, t := range tags {
-			if ok, _ := path.Match(i.tag, t.Name); !ok || !hasDigest(t.Digest, i.digest) {
+			if !pattern.MatchTag(t.Name, i.tag) || !hasDigest(t.Digest, i.digest) {
 				continue
 			}
 			matching = append(matching, client.TagAt{Tag: t.Name, Digest: t.Digest})

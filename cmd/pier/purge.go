@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"path"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 // purge is `pier rm --purge`.
@@ -87,7 +87,7 @@ func (o *controlOptions) toPurge(cmd *cobra.Command, i image) (out []client.Purg
 		if d.Digest == "" {
 			continue
 		}
-		if ok, _ := path.Match(i.tag, d.Tag); ok && hasDigest(d.Digest, i.digest) {
+		if pattern.MatchTag(d.Tag, i.tag) && hasDigest(d.Digest, i.digest) {
 			out = append(out, client.PurgeRequest{Repository: d.Repository, Digest: d.Digest})
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 func newRepo() *cobra.Command {
@@ -61,9 +62,13 @@ func newRepoList(o *controlOptions) *cobra.Command {
 			if !ok {
 				return usageError("--sort %s: want name, size, tags, pushed or pulled", order)
 			}
-			repos, err := o.repositories(cmd, strings.Join(args, ""), false)
-			if err == nil && len(repos) == 0 && len(args) == 1 && !strings.Contains(args[0], "*") {
-				repos, err = o.repositories(cmd, strings.TrimSuffix(args[0], "/")+"/**", false)
+			text := strings.Join(args, "")
+			if strings.HasSuffix(text, "/") {
+				text += pattern.All
+			}
+			repos, err := o.repositories(cmd, text, false)
+			if err == nil && len(repos) == 0 && text != "" && pattern.Pattern(text).IsLiteral() {
+				repos, err = o.repositories(cmd, text+"/**", false)
 			}
 			if err != nil {
 				return err

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -13,6 +12,7 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
+	"pier/internal/pattern"
 )
 
 // restoreOptions are the flags of `pier restore`. With a REPOSITORY, the data directory belongs to a running node.
@@ -87,15 +87,15 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) (before time.T
 		}
 		return before, nil
 	}
-	prefix, pattern := strings.CutSuffix(args[1], "**")
+	selected, err := pattern.Parse(args[1])
 	switch {
 	case o.withoutLayers:
 		return before, usageError("--without-layers is only for a new cluster; leave REPOSITORY out")
 	case cmd.Flag("blob-dir").Changed:
 		return before, usageError("--blob-dir is only for a new cluster; leave REPOSITORY out")
-	case strings.Contains(prefix, "*") || pattern && prefix != "" && !strings.HasSuffix(prefix, "/"):
-		return before, usageError("%q: want a repository, or a pattern such as 'team/**' or '**'", args[1])
-	case pattern && o.as != "":
+	case err != nil:
+		return before, usageError("%v", err)
+	case !selected.IsLiteral() && o.as != "":
 		return before, usageError("--as needs a single repository, not the pattern %q", args[1])
 	}
 	return before, nil

@@ -16,27 +16,27 @@ func newTrash() *cobra.Command {
 		newTrashList(o), newRestore(o), newEmptyTrash(o))
 }
 
-// trash returns what was deleted in the repositories that match an argument.
-func (o *controlOptions) trash(cmd *cobra.Command, name string) ([]client.Deleted, error) {
-	out := []client.Deleted{}
-	in := client.ListRequest{}
-	if name != "" {
-		in.Pattern = pattern(name)
-	}
-	for {
-		page, err := do(cmd, o, client.ListTrash, in)
-		if err != nil {
-			return nil, err
-		}
-		for _, d := range page.Deleted {
-			if name == "" || matchesName(name, d.Repository) {
-				out = append(out, d)
+// trash returns what was deleted in the repositories that match a pattern, or in all of them if the pattern is empty.
+func (o *controlOptions) trash(cmd *cobra.Command, text string) ([]client.Deleted, error) {
+	list := func(text string) ([]client.Deleted, error) {
+		all := []client.Deleted{}
+		request := client.ListRequest{Pattern: text}
+
+		for {
+			page, err := do(cmd, o, client.ListTrash, request)
+			if err != nil {
+				return nil, err
 			}
-		}
-		if in.After = page.Next; in.After == "" {
-			return out, nil
+
+			all = append(all, page.Deleted...)
+			if page.Next == "" {
+				return all, nil
+			}
+			request.After = page.Next
 		}
 	}
+
+	return listMatching(text, list, func(d client.Deleted) string { return d.Repository })
 }
 
 func newTrashList(o *controlOptions) *cobra.Command {

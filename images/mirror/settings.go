@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -96,6 +97,9 @@ func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 		return err
 	}
 	if err := m.Check(u); err != nil {
+		return err
+	}
+	if err := m.cfg.Images.Log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
 		return err
 	}
 	body, err := json.Marshal(u)

@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/egress"
+	"pier/internal/pattern"
 )
 
 // DockerHub is the name of the upstream that clients mean if an image names no registry.
@@ -20,8 +21,7 @@ const DockerHub = "docker.io"
 
 // Upstream is a registry, or a part of one, that repositories are copied from. The state stores it as JSON.
 //
-// Allow and Ahead have patterns of repositories, with or without the prefix As: * matches within a segment, and a final
-// ** matches any segments.
+// Allow and Ahead have patterns of repositories, with or without the prefix As; see pattern.Pattern.
 type Upstream struct {
 	// Name is a host, such as docker.io or old.lan:5000. A path can follow, as in hq.example.org/hq: then only the
 	// repositories below that path are copied, without it.
@@ -112,7 +112,7 @@ func (u Upstream) Check() error {
 }
 
 func (u Upstream) checkPatterns() error {
-	if err := fsm.CheckPatterns(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
+	if err := pattern.CheckAll(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
 		return err
 	}
 	for _, p := range u.Platforms {
@@ -163,8 +163,9 @@ func (u Upstream) localName(remote string) (fsm.Repo, bool) {
 // selects reports whether one of the patterns matches a repository that is below As.
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name, _ := below(u.As, string(repo))
-	return slices.ContainsFunc(patterns, func(p string) bool {
-		return fsm.MatchRepo(p, name) || fsm.MatchRepo(p, string(repo)) || fsm.MatchRepo(u.official(p), name)
+	return slices.ContainsFunc(patterns, func(text string) bool {
+		p := pattern.Pattern(text)
+		return p.Match(name) || p.Match(string(repo)) || pattern.Pattern(u.official(text)).Match(name)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 const (
@@ -208,7 +209,7 @@ func (d *delivery) count(ctx context.Context, to Destination, s Selection) (foun
 			there[t.Name] = t.Digest
 		}
 		for _, i := range d.Changes[repo] {
-			if _, err := fsm.ParseDigest(string(i.Digest)); err != nil || !matchesTag(patterns, i.Tag) {
+			if _, err := fsm.ParseDigest(string(i.Digest)); err != nil || !pattern.MatchTag(i.Tag, patterns...) {
 				continue
 			}
 			has := there[i.Tag] == i.Digest

@@ -14,6 +14,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 const (
@@ -53,7 +54,7 @@ func (r *repository) list(ctx context.Context) (err error) {
 	for _, i := range all {
 		if i.subject() != "" {
 			r.attached = append(r.attached, i)
-		} else if matchesTag(r.patterns, i.Tag) {
+		} else if pattern.MatchTag(i.Tag, r.patterns...) {
 			r.selected = append(r.selected, i)
 		}
 	}

@@ -4,16 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 	"strings"
 
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 // Selection chooses images of a source, and names them at the destination. The zero value selects all images and keeps
 // their names.
 type Selection struct {
-	// Patterns are patterns of repositories (NAME, PREFIX/*, PREFIX/** or **). Each may end with a pattern of tags, as in
+	// Patterns are patterns of repositories (see pattern.Pattern). Each may end with a pattern of tags, as in
 	// team/app:v*.
 	Patterns []string
 	// As is a prefix for all names. With exactly one pattern, it replaces the pattern's segments before the first *.
@@ -25,8 +25,11 @@ type Selection struct {
 func (s Selection) Check() error {
 	for _, p := range s.Patterns {
 		repo, tag, hasTag := strings.Cut(p, ":")
-		if _, err := path.Match(tag, ""); err != nil || hasTag && tag == "" || !fsm.IsPattern(repo) {
-			return fmt.Errorf("%.80q is not a pattern; want one such as team/app, 'team/app:v*', 'team/**' or '**'", p)
+		if _, err := pattern.Parse(repo); err != nil {
+			return err
+		}
+		if err := pattern.CheckTag(tag); hasTag && err != nil {
+			return err
 		}
 	}
 	if _, err := fsm.ParseRepo(strings.TrimSuffix(s.As, "/")); err != nil && s.As != "" && s.As != "/" {
@@ -39,7 +42,7 @@ func (s Selection) Check() error {
 func (s Selection) names() (all []string) {
 	for _, p := range s.Patterns {
 		repo, _, _ := strings.Cut(p, ":")
-		if strings.Contains(repo, "*") {
+		if !pattern.Pattern(repo).IsLiteral() {
 			return nil
 		}
 		all = append(all, repo)
@@ -53,22 +56,15 @@ func (s Selection) tagPatterns(repo string) (all []string) {
 		return []string{"*"}
 	}
 	for _, p := range s.Patterns {
-		pattern, tag, hasTag := strings.Cut(p, ":")
+		repos, tag, hasTag := strings.Cut(p, ":")
 		if !hasTag {
 			tag = "*"
 		}
-		if fsm.MatchRepo(pattern, repo) {
+		if pattern.Pattern(repos).Match(repo) {
 			all = append(all, tag)
 		}
 	}
 	return all
-}
-
-func matchesTag(patterns []string, tag string) bool {
-	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		ok, _ := path.Match(pattern, tag)
-		return ok
-	})
 }
 
 // rename returns the name of a selected repository at the destination.

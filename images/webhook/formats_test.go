@@ -81,7 +81,7 @@ func TestCheck(t *testing.T) {
 		"one line":        func(w *Webhook) { w.Secret = "hunter2\nx" },
 		"--header-file":   func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
 		"not a type":      func(w *Webhook) { w.Types = []string{"push"} },
-		"not a pattern o": func(w *Webhook) { w.Repositories = []string{"**/x"} },
+		"a whole segment": func(w *Webhook) { w.Repositories = []string{"a**/x"} },
 	} {
 		w := NewWebhook("argo")
 		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {

@@ -87,6 +87,9 @@ func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error
 	if err := w.Check(); err != nil {
 		return &SettingError{err}
 	}
+	if err := ws.cfg.Guarded.CheckPatterns(ctx, w.Repositories); err != nil {
+		return err
+	}
 	if w.Generation == 0 {
 		all, err := ws.latest(ctx, who)
 		if err != nil {

@@ -44,6 +44,8 @@ func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 	upgrade(nodes[0])
 	await("cluster status", "follows its own --replicas")
 	await("cluster set --replicas 3", "needs a newer version of pier on node n2")
+	await("upstream add old.lan --offline --allow **/app", "needs a newer version of pier on node n2")
+	await("webhook add ci http://ci.lan --registry r.lan --repository **/app", "needs a newer version of pier")
 	await("cluster drain n1", "can be stopped")
 	await("cluster drain n2", "n1 is drained")
 	await("cluster undrain n1", "gets layers again")

@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/transfer"
+	"pier/internal/pattern"
 )
 
 // Restored counts what was restored into a running cluster.
@@ -28,19 +29,19 @@ type Restored struct {
 	Lost         []string `json:"lost,omitempty"` // images that are incomplete or damaged in the backup
 }
 
-// RestoreRepositories pushes the repositories that match a pattern (NAME, PREFIX/** or **) to a running cluster. If the
+// RestoreRepositories pushes the repositories that match a pattern to a running cluster. If the
 // argument as isn't empty, it is the new name of the only matching repository. Only what the cluster lacks is added. If
 // a tag points at another image there, RestoreRepositories fails and changes nothing. After an interruption, call it
 // again. If the node refuses a call, the error is a *client.Error.
 func (t *Target) RestoreRepositories(
-	ctx context.Context, p Point, pattern, as string, to *client.Client, progress Progress,
+	ctx context.Context, p Point, patternText, as string, to *client.Client, progress Progress,
 ) (out Restored, err error) {
 	state, done, err := t.openState(ctx, p)
 	if err != nil {
 		return out, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
-	names, err := repositories(state, pattern)
+	names, err := repositories(state, patternText)
 	if err != nil {
 		return out, err
 	}
@@ -57,7 +58,8 @@ func (t *Target) RestoreRepositories(
 		total += info.Bytes
 	}
 	r, err := transfer.Copy(ctx, source, to, transfer.Options{
-		Selection: transfer.Selection{Patterns: []string{pattern}, As: as}, Thorough: true, Holders: source.holders,
+		Selection: transfer.Selection{Patterns: []string{patternText}, As: as},
+		Thorough:  true, Holders: source.holders,
 		Progress: func(r transfer.Result) { progress(int64(r.Fraction()*float64(total)), total) },
 	})
 	out = Restored{
@@ -95,31 +97,28 @@ func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, done
 	return state, func() error { return errors.Join(state.Close(), os.RemoveAll(temp)) }, nil
 }
 
-// repositories lists the repositories of a state that match a pattern.
-func repositories(state *fsm.State, pattern string) ([]fsm.Repo, error) {
-	prefix, several := strings.CutSuffix(pattern, "**")
-	if !several {
-		_, err := state.RepoInfo(fsm.Repo(pattern))
-		if errors.Is(err, fsm.ErrNameUnknown) {
-			err = fmt.Errorf("the backup has no repository %s", pattern)
-		}
-		return []fsm.Repo{fsm.Repo(pattern)}, err
+// repositories lists the repositories of a state that match a pattern. It returns an error if there are none.
+func repositories(state *fsm.State, patternText string) ([]fsm.Repo, error) {
+	selected, err := pattern.Parse(patternText)
+	if err != nil {
+		return nil, err
 	}
-	var out []fsm.Repo
-	for after, more := "", true; more; {
-		page, next, err := state.Repositories(prefix, after, pageSize)
+
+	var names []fsm.Repo
+	for name, err := range state.AllRepositories(selected.Prefix(), "") {
 		if err != nil {
 			return nil, err
 		}
-		for _, name := range page {
-			after = strings.TrimPrefix(string(name), prefix)
+		if selected.Match(string(name)) {
+			names = append(names, name)
 		}
-		out, more = append(out, page...), next
 	}
-	if len(out) == 0 {
-		return nil, fmt.Errorf("the backup has no repository %s", pattern)
+
+	if len(names) == 0 {
+		return nil, fmt.Errorf("the backup has no repository %s", selected)
 	}
-	return out, nil
+
+	return names, nil
 }
 
 // pointSource is a point of a backup as a source for transfer.Copy.

@@ -1,0 +1,29 @@
+package pattern
+
+import (
+	"fmt"
+	"path"
+)
+
+// The replicated state validates and matches the tag patterns of policies with the functions in this file. Their
+// results must never change, or nodes of different versions would apply the same command differently.
+
+// CheckTag returns an error unless text is a tag pattern, such as v* or 1.[0-9]. The syntax is that of path.Match.
+func CheckTag(text string) error {
+	if _, err := path.Match(text, ""); err != nil || text == "" {
+		return fmt.Errorf("%.80q is not a valid tag pattern; use a pattern such as v*", text)
+	}
+
+	return nil
+}
+
+// MatchTag reports whether any of the patterns matches the tag. An invalid pattern matches nothing.
+func MatchTag(tag string, patterns ...string) bool {
+	for _, text := range patterns {
+		if matched, _ := path.Match(text, tag); matched {
+			return true
+		}
+	}
+
+	return false
+}
