@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -229,24 +230,26 @@ func eachBlob(
 	var done atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
-	var last digest.Digest
-	for more := true; more && ctx.Err() == nil; {
-		var page []model.Blob
-		if page, more, err = state.Blobs(last, pageSize); err != nil {
-			break
+
+	for b, err := range state.AllBlobs() {
+		if err != nil {
+			return errors.Join(err, group.Wait())
 		}
-		for _, b := range page {
-			last = b.Digest
-			group.Go(func() error {
-				if err := do(ctx, b); err != nil {
-					return fmt.Errorf("copy %s: %w", b.Digest, err)
-				}
-				progress(done.Add(b.Size), counts.Bytes)
-				return nil
-			})
+		if err := ctx.Err(); err != nil {
+			// Report the failed copy that canceled the context, if there is one.
+			return cmp.Or(group.Wait(), err)
 		}
+
+		group.Go(func() error {
+			if err := do(ctx, b); err != nil {
+				return fmt.Errorf("copy %s: %w", b.Digest, err)
+			}
+			progress(done.Add(b.Size), counts.Bytes)
+			return nil
+		})
 	}
-	return errors.Join(err, group.Wait())
+
+	return group.Wait()
 }
 
 // leaveOut removes a blob that no node has from the point. It counts the blob as missing only if an image needs it.

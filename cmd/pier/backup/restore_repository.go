@@ -150,27 +150,24 @@ func (s pointSource) Repositories(context.Context) (all []string, err error) {
 // Images returns the tags, and all manifests without a tag.
 func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
 	tagged := make(map[digest.Digest]bool)
-	for next, more := "", true; more; more = next != "" {
-		var page []fsm.TagInfo
-		if page, next, err = s.state.TagsByTime(fsm.Repo(repo), next, pageSize); err != nil {
+	for t, err := range s.state.AllTagsByTime(fsm.Repo(repo)) {
+		if err != nil {
 			return nil, err
 		}
-		for _, t := range page {
-			all, tagged[t.Digest] = append(all, transfer.Image{Tag: string(t.Tag), Digest: t.Digest, Pushed: t.Pushed}), true
-		}
+		all = append(all, transfer.Image{Tag: string(t.Tag), Digest: t.Digest, Pushed: t.Pushed})
+		tagged[t.Digest] = true
 	}
 	slices.Reverse(all)
-	for last, more := digest.Digest(""), true; more; {
-		var page []digest.Digest
-		if page, more, err = s.state.Manifests(fsm.Repo(repo), last, pageSize); err != nil {
+
+	for d, err := range s.state.AllManifests(fsm.Repo(repo)) {
+		if err != nil {
 			return nil, err
 		}
-		for _, last = range page {
-			if !tagged[last] {
-				all = append(all, transfer.Image{Digest: last})
-			}
+		if !tagged[d] {
+			all = append(all, transfer.Image{Digest: d})
 		}
 	}
+
 	return all, nil
 }
 

@@ -15,7 +15,6 @@ import (
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
-	"pier/internal/model"
 )
 
 // Fsck reads all files of a stopped node, and returns what is wrong with them. Damaged layers go to quarantine, so the
@@ -97,17 +96,13 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 		return nil, err
 	}
 	var out []client.Finding
-	missing, last := 0, digest.Digest("")
-	for more := true; more; {
-		var page []model.Blob
-		if page, more, err = state.Blobs(last, 1000); err != nil {
+	missing := 0
+	for b, err := range state.AllBlobs() {
+		if err != nil {
 			return nil, err
 		}
-		for _, b := range page {
-			last = b.Digest
-			if _, err := files.Stat(last); err != nil {
-				missing++
-			}
+		if _, err := files.Stat(b.Digest); err != nil {
+			missing++
 		}
 	}
 	if missing > 0 {

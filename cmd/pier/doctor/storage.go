@@ -14,7 +14,6 @@ import (
 
 	"pier/api/client"
 	"pier/blobsync/store"
-	"pier/fsm"
 	"pier/internal/disk"
 )
 
@@ -127,31 +126,24 @@ func (d *Doctor) checkDisk() client.Finding {
 
 // reclaimable returns the size of the blobs that only deleted and replaced images need.
 func (d *Doctor) reclaimable() (sum int64) {
-	for after, more := "", true; more; {
-		var repos []fsm.Repo
-		var err error
-		if repos, more, err = d.State.Repositories("", after, pageSize); err != nil {
+	for name, err := range d.State.AllRepositories("", "") {
+		if err != nil {
 			return 0
 		}
-		for _, name := range repos {
-			after = string(name)
-			days, _ := d.State.Reclaimable(name)
-			for _, day := range days {
-				sum += day.Bytes
-			}
+
+		days, _ := d.State.Reclaimable(name)
+		for _, day := range days {
+			sum += day.Bytes
 		}
 	}
-	for after, more := "", true; more; more = after != "" {
-		var deleted []fsm.Deleted
-		var err error
-		all := func(fsm.Repo) bool { return true }
-		if deleted, after, err = d.State.DeletedRepositories(after, pageSize, all); err != nil {
+
+	for repo, err := range d.State.AllDeletedRepositories() {
+		if err != nil {
 			return sum
 		}
-		for _, repo := range deleted {
-			sum += repo.ImageSize
-		}
+		sum += repo.ImageSize
 	}
+
 	return sum
 }
 
