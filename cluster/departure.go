@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/units"
 )
 
 // departure is a plan to do without some nodes. Nodes send it to the leader as JSON.
@@ -215,7 +215,7 @@ func (n NodeStatus) obstacle() string {
 	case n.fault() != "":
 		return n.fault()
 	case n.LowOnSpace || n.Displaced > 0 || n.MissingBytes > n.Room:
-		return "has only " + humanize.IBytes(uint64(n.Room)) + " of free space"
+		return "has only " + units.FormatSize(n.Room) + " of free space"
 	}
 
 	return ""

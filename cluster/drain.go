@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"pier/internal/model"
+	"pier/internal/units"
 	"pier/internal/wait"
 )
 
@@ -178,7 +178,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		}
 
 		copying := fmt.Sprintf("other nodes to copy %s (%s)",
-			english.Plural(result.stranded.Blobs, "blob", ""), humanize.IBytes(uint64(result.stranded.Bytes)))
+			english.Plural(result.stranded.Blobs, "blob", ""), units.FormatSize(result.stranded.Bytes))
 		waitingFor := strings.Join(append([]string{copying}, result.status.obstacles(d)...), "; ")
 		if m.waits.set(id, waitingFor) {
 			m.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)

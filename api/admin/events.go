@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/limits"
+	"pier/internal/units"
 )
 
 const (
@@ -73,7 +74,7 @@ func eventsAfter(ctx context.Context, state *fsm.State, cursor, since string) (u
 	case cursor == "" && since == "":
 		return kept.First - 1, nil
 	case cursor == "":
-		d, err := client.ParseLifetime(since)
+		d, err := units.ParsePositiveDuration(since)
 		if err != nil {
 			return 0, invalid(errors.New("--since: want a time such as 10m, 12h or 3d"))
 		}

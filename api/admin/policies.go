@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/units"
 )
 
 const (
@@ -41,7 +42,7 @@ func stateHours(name, text string) (uint32, error) {
 	if text == "" {
 		return 0, nil
 	}
-	d, err := client.ParseLifetime(text)
+	d, err := units.ParsePositiveDuration(text)
 	if err != nil || d < time.Hour {
 		return 0, invalid(fmt.Errorf("%s %q: at least 1h, such as 24h or 14d", name, text))
 	}

@@ -14,6 +14,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/internal/units"
 )
 
 // upstreamFields returns pointers to the settings of an upstream, by the names in client.UpstreamSettingNames.
@@ -83,7 +84,7 @@ func formatDuration(d time.Duration) string {
 
 // formatSize returns a text that parses to exactly n again, since a form sends it back.
 func formatSize(n int64) string {
-	for _, text := range []string{humanize.IBytes(uint64(n)), humanize.Bytes(uint64(n))} {
+	for _, text := range []string{units.FormatSize(n), humanize.Bytes(uint64(n))} {
 		if parsed, _ := humanize.ParseBytes(text); parsed == uint64(n) {
 			return text
 		}
@@ -102,7 +103,7 @@ func parseSetting(field any, text string) (err error) {
 	case *time.Duration:
 		if d, err := time.ParseDuration(text); err == nil && d == 0 {
 			*f = 0
-		} else if *f, err = client.ParseLifetime(text); err != nil {
+		} else if *f, err = units.ParsePositiveDuration(text); err != nil {
 			return errors.New("want a time such as 10m, 12h or 3d")
 		}
 	case *bool:

@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/units"
 )
 
 // users adds users, and changes and removes users and robots.
@@ -231,7 +232,7 @@ func (u users) extend(p *fsm.Principal, ttl string) error {
 		p.Expires = 0
 		return nil
 	}
-	life, err := client.ParseLifetime(ttl)
+	life, err := units.ParsePositiveDuration(ttl)
 	if err != nil {
 		return fmt.Errorf("expires %w, or never", err)
 	}
@@ -270,7 +271,7 @@ func lifetime(field, s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil
 	}
-	d, err := client.ParseLifetime(s)
+	d, err := units.ParsePositiveDuration(s)
 	if err != nil {
 		err = fmt.Errorf("%s %w", field, err)
 	}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"pier/internal/units"
 )
 
 // Status is the cluster as one node sees it.
@@ -144,23 +146,9 @@ func (r InviteRequest) Lifetime() (time.Duration, error) {
 	if r.TTL == "" {
 		return 0, nil
 	}
-	d, err := ParseLifetime(r.TTL)
+	d, err := units.ParsePositiveDuration(r.TTL)
 	if err != nil || d > 30*24*time.Hour {
 		return 0, fmt.Errorf("ttl %q: want a time such as 30m or 7d, at most 30d", r.TTL)
-	}
-	return d, nil
-}
-
-// ParseLifetime parses a duration above zero such as 12h, or a number of days such as 90d.
-func ParseLifetime(s string) (time.Duration, error) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		if n, err := strconv.Atoi(days); err == nil && n > 0 && n <= 36500 {
-			return time.Duration(n) * 24 * time.Hour, nil
-		}
-	}
-	d, err := time.ParseDuration(s)
-	if err != nil || d <= 0 {
-		return 0, fmt.Errorf("%q: want a time such as 12h or 90d", s)
 	}
 	return d, nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
+	"pier/internal/units"
 )
 
 // Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule that is zero or empty is not set.
@@ -67,7 +67,7 @@ func RulesOf(policies ...Policy) []Rule {
 		}
 		add("undo", p.Undo != "", p.Undo)
 		add("immutable", len(p.Immutable) > 0, p.Immutable...)
-		add("quota", p.Quota > 0, humanize.IBytes(uint64(p.Quota)))
+		add("quota", p.Quota > 0, units.FormatSize(p.Quota))
 		add("keep-last", p.KeepLast > 0, strconv.Itoa(p.KeepLast))
 		add("keep-versions", p.KeepVersions > 0, strconv.Itoa(p.KeepVersions))
 		add("keep-used", p.KeepUsed != "", p.KeepUsed)

@@ -3,6 +3,8 @@ package client
 import (
 	"fmt"
 	"time"
+
+	"pier/internal/units"
 )
 
 // DefaultGrace is how long the old secret is accepted after all nodes use the new one. It is the longest lifetime of a
@@ -23,7 +25,7 @@ func (r RotateSecretRequest) GracePeriod() (time.Duration, error) {
 	case "0", "0s":
 		return 0, nil
 	}
-	keep, err := ParseLifetime(r.Grace)
+	keep, err := units.ParsePositiveDuration(r.Grace)
 	if err != nil {
 		return 0, fmt.Errorf("grace %w, or 0 to drop the old secret as soon as possible", err)
 	}

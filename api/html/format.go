@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
+
+	"pier/internal/units"
 )
 
 // functions are what the templates of a language can call.
@@ -25,7 +27,7 @@ func (rd *Renderer) functions(language string) template.FuncMap {
 		"describe": func(e Event) []string { return e.sentence(language) },
 		"notice":   func(l Line) string { return l.text(say) },
 		"number":   number,
-		"bytes":    func(n int64) string { return humanize.IBytes(uint64(max(n, 0))) },
+		"bytes":    func(n int64) string { return units.FormatSize(n) },
 		"ago":      func(t time.Time) string { return ago(say, time.Since(t)) },
 		"lasts":    func(d time.Duration) string { return lasts(say, d) },
 		"stamp":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },

@@ -7,14 +7,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dustin/go-humanize"
-
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
+	"pier/internal/units"
 )
 
 const (
@@ -132,8 +131,9 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		}
 	}
 	if text := form.Get("quota"); text != "" {
-		n, err := humanize.ParseBytes(text)
-		if out.Quota = int64(n); err != nil || n == 0 || n > 1<<62 {
+		n, err := units.ParseSize(text)
+		out.Quota = n
+		if err != nil || n == 0 {
 			return out, apierr.New(400, apierr.Invalid, "%s %.40q: want a size above zero, such as 500GiB", "quota", text)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/units"
 	"pier/internal/wait"
 )
 
@@ -25,7 +26,7 @@ func newAudit() *cobra.Command {
 		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if since != "" {
-				age, err := client.ParseLifetime(since)
+				age, err := units.ParsePositiveDuration(since)
 				if err != nil {
 					return usageError("--since %w", err)
 				}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/units"
 	"pier/internal/wait"
 )
 
@@ -57,7 +58,7 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&waitForOK, "wait", false, "wait until the nodes can be stopped")
-	cmd.Flags().DurationVar(&timeout, "timeout", 0, "give up after this time; 0 means never")
+	cmd.Flags().Var((*units.DurationFlag)(&timeout), "timeout", "give up after this time; 0 means never")
 
 	return cmd
 }

@@ -14,6 +14,7 @@ import (
 
 	"pier/api/client"
 	"pier/internal/pattern"
+	"pier/internal/units"
 )
 
 // image is an argument that names a repository, a tag or an image by its digest.
@@ -155,7 +156,7 @@ func (o *controlOptions) undo(cmd *cobra.Command, repos ...string) (shortest str
 		if i := slices.IndexFunc(policies, func(p client.Policy) bool { return p.Undo != "" }); i >= 0 {
 			undo = policies[i].Undo
 		}
-		d, err := client.ParseLifetime(undo)
+		d, err := units.ParsePositiveDuration(undo)
 		if err != nil {
 			return "", err
 		}

@@ -8,9 +8,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
+
+	"pier/internal/units"
 )
 
 // output prints a command's answer as text or JSON.
@@ -55,7 +56,7 @@ const timeLayout = "2006-01-02 15:04 MST"
 
 func localTime(t time.Time) string { return t.Local().Format(timeLayout) }
 
-func size(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
+func size(n int64) string { return units.FormatSize(n) }
 
 // counted returns a number with its noun, such as "1 tag" or "2 tags".
 func counted(n int, noun string) string { return english.Plural(n, noun, "") }

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/units"
 )
 
 func newPolicy() *cobra.Command {
@@ -60,11 +60,11 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 		*list = strings.Fields(strings.Join(*list, " "))
 	}
 	if p.quota != "" {
-		n, err := humanize.ParseBytes(p.quota)
-		if err != nil || n > 1<<62 {
+		n, err := units.ParseSize(p.quota)
+		if err != nil {
 			return p.Policy, usageError("--quota %s: want a size above zero, such as 500GiB", p.quota)
 		}
-		p.Quota = int64(n)
+		p.Quota = n
 	}
 	rules := client.RulesOf(p.Policy)
 	for _, name := range client.RuleNames {

@@ -13,10 +13,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"go.yaml.in/yaml/v3"
 
 	"pier/api/client"
+	"pier/internal/units"
 )
 
 // maxFile bounds the bytes of a file, and so the memory of the parser.
@@ -58,7 +58,7 @@ func Parse(r io.Reader) (f File, err error) {
 		return f, err
 	}
 	if len(data) > maxFile {
-		return f, fmt.Errorf("the file is larger than %s; put its sections into several files", humanize.IBytes(maxFile))
+		return f, fmt.Errorf("the file is larger than %s; put its sections into several files", units.FormatSize(maxFile))
 	}
 	var document yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
@@ -113,11 +113,11 @@ func decode(n *yaml.Node, v reflect.Value, key string) error {
 			return want("true or false")
 		}
 	case reflect.Int64: // a quota
-		size, err := humanize.ParseBytes(n.Value)
-		if err != nil || size > 1<<62 {
+		size, err := units.ParseSize(n.Value)
+		if err != nil {
 			return want("a size, such as 500GiB")
 		}
-		v.SetInt(int64(size))
+		v.SetInt(size)
 	default:
 		if n.ShortTag() != "!!int" || n.Decode(v.Addr().Interface()) != nil || v.Int() < 0 {
 			return want("a whole number that isn't negative")

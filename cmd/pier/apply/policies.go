@@ -12,6 +12,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/signature"
+	"pier/internal/units"
 )
 
 var validSigner = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
@@ -113,7 +114,7 @@ func checkPolicy(e client.Policy, signers map[string]client.Signer, all map[stri
 
 // wholeHours returns a time as a cluster shows it. It leaves an invalid time for the cluster to refuse.
 func wholeHours(text string) string {
-	d, err := client.ParseLifetime(text)
+	d, err := units.ParsePositiveDuration(text)
 	switch hours := d / time.Hour; {
 	case err != nil || hours == 0:
 		return text

@@ -15,6 +15,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/internal/units"
 )
 
 type upstream struct {
@@ -53,7 +54,7 @@ func (e upstream) parse() (mirror.Upstream, error) {
 			u.Limit = int64(min(size, 1<<62))
 		case times[key] != nil:
 			if *times[key], err = time.ParseDuration(text); err != nil {
-				*times[key], err = client.ParseLifetime(text)
+				*times[key], err = units.ParsePositiveDuration(text)
 			}
 		}
 		if err != nil {

@@ -5,7 +5,6 @@ import (
 	"encoding"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"reflect"
 	"strconv"
@@ -13,11 +12,10 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/dustin/go-humanize"
-
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/units"
 )
 
 // Config has the settings of a node, one field for each.
@@ -167,8 +165,8 @@ func (s Setting) Set(value string) error {
 		*field.given = true
 		return Setting{field: field.value}.Set(value)
 	case *time.Duration:
-		*field, err = time.ParseDuration(value)
-		want = "a duration such as 500ms or 15m"
+		*field, err = units.ParseDuration(value)
+		return err
 	case encoding.TextUnmarshaler:
 		return field.UnmarshalText([]byte(value))
 	}
@@ -192,13 +190,13 @@ func (s Setting) String() string {
 // Size is a number of bytes.
 type Size int64
 
-func (s *Size) String() string { return humanize.IBytes(uint64(*s)) }
+func (s *Size) String() string { return units.FormatSize(int64(*s)) }
 
 // UnmarshalText parses a size such as 50MiB.
 func (s *Size) UnmarshalText(text []byte) error {
-	n, err := humanize.ParseBytes(string(text))
-	if err != nil || n > math.MaxInt64 {
-		return errors.New("want a size such as 50MiB")
+	n, err := units.ParseSize(string(text))
+	if err != nil {
+		return err
 	}
 	*s = Size(n)
 	return nil
@@ -217,7 +215,7 @@ func (c *Capacity) String() string {
 	if !c.Explicit {
 		return "auto"
 	}
-	return humanize.IBytes(uint64(c.Bytes))
+	return units.FormatSize(c.Bytes)
 }
 
 // UnmarshalText parses auto, 0, or a size such as 2TiB.
@@ -240,7 +238,7 @@ type Reserve disk.Reserve
 
 func (r *Reserve) String() string {
 	if r.Bytes > 0 {
-		return humanize.IBytes(uint64(r.Bytes))
+		return units.FormatSize(r.Bytes)
 	}
 	return strconv.FormatFloat(r.Share*100, 'g', 6, 64) + "%"
 }

@@ -10,11 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"pier/api/client"
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/units"
 )
 
 const (
@@ -60,8 +59,8 @@ func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
 }
 
 func describeSpace(u disk.Usage) string {
-	return fmt.Sprintf("%s free, %s of it reserved", humanize.IBytes(uint64(max(u.Free, 0))),
-		humanize.IBytes(uint64(max(u.Reserve, 0))))
+	return fmt.Sprintf("%s free, %s of it reserved", units.FormatSize(u.Free),
+		units.FormatSize(u.Reserve))
 }
 
 func outOfInodes(check string) client.Finding {
@@ -96,7 +95,7 @@ func (d *Doctor) checkCapacity() client.Finding {
 	}
 	return client.Warning("capacity",
 		fmt.Sprintf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
-			d.Config.Capacity.String(), humanize.IBytes(uint64(u.Size))),
+			d.Config.Capacity.String(), units.FormatSize(u.Size)),
 		"lower the setting capacity, or remove it")
 }
 
@@ -116,7 +115,7 @@ func (d *Doctor) checkDisk() client.Finding {
 		return client.Fine(check, space)
 	}
 	if n := d.reclaimable(); n > 0 {
-		remedy = "`pier gc --now` frees " + humanize.IBytes(uint64(n)) + " of deleted and replaced images; or " + remedy
+		remedy = "`pier gc --now` frees " + units.FormatSize(n) + " of deleted and replaced images; or " + remedy
 	}
 	if !u.Fits(store.UploadSpace) {
 		return client.Problem(check, "the disk is full, so the node refuses pushes: "+space, remedy)

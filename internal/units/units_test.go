@@ -1,0 +1,62 @@
+package units
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestSizes(t *testing.T) {
+	for text, want := range map[string]int64{"0 B": 0, "1.5 GiB": 3 << 29, "2.0 TB": 2e12, "1048577 B": 1<<20 + 1} {
+		if got, err := ParseSize(text); err != nil || got != want {
+			t.Errorf("ParseSize(%q) = %d, %v", text, got, err)
+		}
+		if got := FormatExactSize(want); got != text {
+			t.Errorf("FormatExactSize(%d) = %q, want %q", want, got, text)
+		}
+	}
+
+	for _, text := range []string{"", "-1", "much", "5 apples", "5EiB"} {
+		if _, err := ParseSize(text); !errors.Is(err, ErrSize) {
+			t.Errorf("ParseSize(%q) returns %v", text, err)
+		}
+	}
+}
+
+func TestDurations(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"0s": 0, "1.5s": 1500 * time.Millisecond, "90m": 90 * time.Minute, "36h": 36 * time.Hour, "2d": 48 * time.Hour,
+	} {
+		if got, err := ParseDuration(text); err != nil || got != want {
+			t.Errorf("ParseDuration(%q) = %v, %v", text, got, err)
+		}
+		if got := FormatDuration(want); got != text {
+			t.Errorf("FormatDuration(%v) = %q, want %q", want, got, text)
+		}
+	}
+
+	for _, text := range []string{"", "5", "0", "0d", "-1h", "-1d", "1.5d", "999999d"} {
+		if _, err := ParsePositiveDuration(text); !errors.Is(err, ErrDuration) {
+			t.Errorf("ParsePositiveDuration(%q) returns %v", text, err)
+		}
+	}
+}
+
+// FuzzRoundTrip checks that a value which a form shows means the same when the form sends it back.
+func FuzzRoundTrip(f *testing.F) {
+	f.Add("1.5GiB")
+
+	f.Fuzz(func(t *testing.T, text string) {
+		if duration, err := ParseDuration(text); err == nil {
+			if again, err := ParseDuration(FormatDuration(duration)); err != nil || again != duration {
+				t.Errorf("%v comes back as %v, %v", duration, again, err)
+			}
+		}
+
+		if size, err := ParseSize(text); err == nil {
+			if again, err := ParseSize(FormatExactSize(size)); err != nil || again != size {
+				t.Errorf("%d bytes come back as %d, %v", size, again, err)
+			}
+		}
+	})
+}
