@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/units"
 )
@@ -46,17 +46,6 @@ func (es events) routes() []route {
 		answer(client.ListEvents, latest(es.list)),
 		{method: http.MethodGet, path: client.PathEventStream, serve: es.serveStream},
 	}
-}
-
-// eventTypes returns the types that a request names. They may have the prefix of CloudEvents, and "all" names all.
-func eventTypes(names []string) (types []string) {
-	if slices.Contains(names, "all") {
-		return fsm.EventTypes
-	}
-	for _, name := range names {
-		types = append(types, strings.TrimPrefix(name, "pier."))
-	}
-	return types
 }
 
 // eventsAfter returns the number of the event after which a request begins: by a cursor, or else by a time such as 2h.
@@ -108,7 +97,7 @@ type eventReader struct {
 func (es events) open(ctx context.Context, s *access.Session, in client.EventsRequest) (r *eventReader, err error) {
 	r = &eventReader{state: es.state, caller: s, filter: fsm.EventFilter{
 		Repositories: strings.Fields(in.Repositories), Tags: strings.Fields(in.Tags),
-		Types: eventTypes(strings.Fields(in.Types)),
+		Types: webhook.ExpandEventTypes(strings.Fields(in.Types)),
 	}}
 	if err := r.filter.Check(); err != nil {
 		return nil, invalid(err)

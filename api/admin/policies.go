@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/internal/units"
 )
 
 const (
@@ -38,17 +36,6 @@ func (ps policies) routes() []route {
 	}
 }
 
-func stateHours(name, text string) (uint32, error) {
-	if text == "" {
-		return 0, nil
-	}
-	d, err := units.ParsePositiveDuration(text)
-	if err != nil || d < time.Hour {
-		return 0, invalid(fmt.Errorf("%s %q: at least 1h, such as 24h or 14d", name, text))
-	}
-	return uint32(d / time.Hour), nil
-}
-
 // policyCommand converts a request to change a policy.
 func policyCommand(in client.Policy) (out fsm.PutPolicy, err error) {
 	for _, name := range in.Unset {
@@ -61,28 +48,19 @@ func policyCommand(in client.Policy) (out fsm.PutPolicy, err error) {
 		KeepVersions: in.KeepVersions, KeepTags: in.KeepTags, SparseIndexes: in.SparseIndexes,
 		Signers: in.Signers, SignedTags: in.SignedTags,
 	}
-	if p.Undo, err = stateHours("undo", in.Undo); err == nil {
-		p.KeepUsed, err = stateHours("keep-used", in.KeepUsed)
+	p.Undo, p.KeepUsed, err = in.Hours()
+	if err != nil {
+		return out, invalid(err)
 	}
-	return fsm.PutPolicy{Policy: p, Unset: in.Unset}, err
-}
-
-func hours(n uint32) string {
-	switch {
-	case n == 0:
-		return ""
-	case n%24 == 0:
-		return fmt.Sprintf("%dd", n/24)
-	}
-	return fmt.Sprintf("%dh", n)
+	return fsm.PutPolicy{Policy: p, Unset: in.Unset}, nil
 }
 
 func clientPolicies(list []fsm.PolicyUse) []client.Policy {
 	out := make([]client.Policy, 0, len(list))
 	for _, p := range list {
 		out = append(out, client.Policy{
-			Pattern: p.Pattern, Undo: hours(p.Undo), Immutable: p.Immutable, Quota: p.Quota, KeepLast: p.KeepLast,
-			KeepVersions: p.KeepVersions, KeepUsed: hours(p.KeepUsed), KeepTags: p.KeepTags,
+			Pattern: p.Pattern, Undo: client.FormatHours(p.Undo), Immutable: p.Immutable, Quota: p.Quota, KeepLast: p.KeepLast,
+			KeepVersions: p.KeepVersions, KeepUsed: client.FormatHours(p.KeepUsed), KeepTags: p.KeepTags,
 			SparseIndexes: p.SparseIndexes, Signers: p.Signers, SignedTags: p.SignedTags, Used: p.Used,
 		})
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -46,7 +45,7 @@ func (us upstreams) list(ctx context.Context) ([]client.Upstream, error) {
 	out := []client.Upstream{}
 	for _, s := range all {
 		u := client.Upstream{
-			Name: s.Name, Settings: settingsOf(s.Upstream), Repositories: s.Repositories, Tags: s.Images, Bytes: s.Bytes,
+			Name: s.Name, Settings: s.Settings(), Repositories: s.Repositories, Tags: s.Images, Bytes: s.Bytes,
 			Hits: s.Hits, Misses: s.Misses, HitBytes: s.HitBytes, FetchedBytes: s.FetchedBytes,
 			Asked: s.Contact.Time, Failure: s.Contact.Failure, FailsSince: s.Contact.Since,
 			Due: s.Sync.Due, Waiting: s.Waiting,
@@ -111,8 +110,6 @@ func (us upstreams) waitingMove(m mirror.Move) client.WaitingMove {
 func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNew bool) (mirror.Upstream, error) {
 	old, exists := us.mirror.Upstreams().Named(upstreamName(in.Name))
 	switch {
-	case strings.Contains(in.Name, "@"):
-		return old, invalid(errors.New("the name of an upstream has no login; use --user and --password-file"))
 	case isNew && exists:
 		return old, apierr.New(409, apierr.Conflict, "%s is an upstream already; `pier upstream set` changes it", old.Name)
 	case isNew:
@@ -120,9 +117,9 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 	case !exists:
 		return old, mirror.ErrUnknown
 	}
-	u, err := applySettings(old, in)
+	u, err := old.WithSettings(in.Name, in.Settings, in.Password)
 	if err != nil {
-		return u, invalid(err)
+		return u, err
 	}
 	if isNew || u.URL != old.URL || u.Offline {
 		if u, err = us.mirror.Complete(ctx, u); err != nil {
@@ -151,7 +148,7 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 
 // inspect tests an upstream and looks for collisions.
 func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.UpstreamChange, error) {
-	out := client.UpstreamChange{Name: u.Name, Settings: settingsOf(u), Registry: us.registry}
+	out := client.UpstreamChange{Name: u.Name, Settings: u.Settings(), Registry: us.registry}
 	if !u.Offline {
 		out.Failure = us.ping(ctx, u).Failure
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -74,14 +73,8 @@ func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.
 	replace(&w.Repositories, in.Repositories)
 	replace(&w.Tags, in.Tags)
 	replace(&w.Types, in.Types)
-	if w.Types = eventTypes(w.Types); len(w.Types) == 0 {
-		w.Types = []string{fsm.EventPushed}
-	}
-	w.Registry = strings.TrimRight(cmp.Or(w.Registry, ws.registry), "/")
-	if w.Registry != "" && !strings.Contains(w.Registry, "://") {
-		w.Registry = "https://" + w.Registry
-	}
-	return w
+
+	return w.WithDefaults(ws.registry)
 }
 
 func (ws webhooks) add(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.WebhookAdded, error) {

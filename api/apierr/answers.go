@@ -170,18 +170,15 @@ func fromTyped(err error) *Error {
 	var wrongDigest *images.DigestError
 	var wrongSize *fsm.SizeError
 	var isCopy *mirror.CopyError
-	var setting *mirror.SettingError
+	var setting *model.SettingError
 	var unsigned *images.UnsignedError
-	var hookSetting *webhook.SettingError
 	switch {
 	case errors.As(err, &unsigned):
 		return New(403, Denied, "%v", unsigned)
 	case errors.As(err, &isCopy):
 		return New(405, Unsupported, "%v", isCopy)
 	case errors.As(err, &setting):
-		return New(400, Invalid, "%v", setting)
-	case errors.As(err, &hookSetting):
-		return New(400, Invalid, "%v", hookSetting)
+		return fromSetting(setting)
 	case errors.As(err, &wrongDigest):
 		return New(400, DigestInvalid, "%v", wrongDigest)
 	case errors.As(err, &wrongSize):
@@ -231,4 +228,15 @@ func digestDetail(key string, digests []digest.Digest) map[string]any {
 		out["more"] = len(digests) - maxDetails
 	}
 	return out
+}
+
+// fromSetting answers an invalid setting. The detail names the setting, so that a client can point at its own flag or
+// form field.
+func fromSetting(err *model.SettingError) *Error {
+	response := New(400, Invalid, "%v", err)
+	if err.Setting != "" {
+		response.Detail = map[string]string{"setting": err.Setting}
+	}
+
+	return response
 }

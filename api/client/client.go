@@ -175,11 +175,16 @@ func errorOf(resp *http.Response) error {
 	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	status := resp.StatusCode
 	var body struct {
-		Errors []struct{ Code, Message string } `json:"errors"`
+		Errors []struct {
+			Code, Message string
+			Detail        any
+		} `json:"errors"`
 	}
 	e := &Error{Status: status, Code: "UNKNOWN", Message: fmt.Sprintf("%d: %.200s", status, bytes.TrimSpace(data))}
 	if json.Unmarshal(data, &body) == nil && len(body.Errors) > 0 {
 		e.Code, e.Message = body.Errors[0].Code, body.Errors[0].Message
+		detail, _ := body.Errors[0].Detail.(map[string]any)
+		e.Setting, _ = detail["setting"].(string)
 	}
 	if id := resp.Header.Get("X-Request-Id"); id != "" && status == http.StatusInternalServerError {
 		e.Message += ": " + id
@@ -192,6 +197,8 @@ type Error struct {
 	Status  int
 	Code    string
 	Message string
+	// Setting is the name of the invalid setting that Message begins with. It is empty for other errors.
+	Setting string
 }
 
 func (e *Error) Error() string { return e.Message }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -173,3 +174,37 @@ var (
 		Path: "/policy/explain", Right: MayPull, Repo: ListRequest.repo, Read: true,
 	}
 )
+
+// Hours parses Undo and KeepUsed into whole hours, rounded down, which is how a cluster stores them. A rule that isn't
+// set has 0 hours. It returns an error if a duration is invalid or shorter than an hour.
+func (p Policy) Hours() (undo, keepUsed uint32, err error) {
+	undo, err = parseHours("undo", p.Undo)
+	if err != nil {
+		return 0, 0, err
+	}
+
+	keepUsed, err = parseHours("keep-used", p.KeepUsed)
+	return undo, keepUsed, err
+}
+
+func parseHours(rule, text string) (uint32, error) {
+	if text == "" {
+		return 0, nil
+	}
+
+	duration, err := units.ParseDuration(text)
+	if err != nil || duration < time.Hour {
+		return 0, fmt.Errorf("%s %q: at least 1h, such as 24h or 14d", rule, text)
+	}
+
+	return uint32(duration / time.Hour), nil
+}
+
+// FormatHours returns the value of Policy.Undo or Policy.KeepUsed for a number of hours. It is empty for 0.
+func FormatHours(hours uint32) string {
+	if hours == 0 {
+		return ""
+	}
+
+	return units.FormatDuration(time.Duration(hours) * time.Hour)
+}

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -128,7 +129,25 @@ func do[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Ou
 		defer cancel()
 		ctx = limited
 	}
-	return c.Do(ctx, o.client(), in)
+
+	out, err := c.Do(ctx, o.client(), in)
+	nameFlag(cmd, err)
+	return out, err
+}
+
+// settingFlags has the flags whose names differ from those of their settings in the admin API.
+var settingFlags = map[string]string{"types": "type", "headers": "header-file"}
+
+// nameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
+func nameFlag(cmd *cobra.Command, err error) {
+	refusal, ok := errors.AsType[*client.Error](err)
+	if !ok {
+		return
+	}
+
+	if flag := cmd.Flags().Lookup(cmp.Or(settingFlags[refusal.Setting], refusal.Setting)); flag != nil {
+		refusal.Message = "--" + flag.Name + strings.TrimPrefix(refusal.Message, refusal.Setting)
+	}
 }
 
 // call makes a call and prints its answer as JSON, or with the function text.

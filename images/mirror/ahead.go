@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -90,7 +91,7 @@ func (r syncRecord) put(upstream string) fsm.PutDocument {
 }
 
 // Request asks for a pass now. Status.Sync.Due is true until that pass has ended. The error is ErrUnknown, a
-// *SettingError if the upstream copies nothing ahead, or one of images.GuardedLog.
+// *model.SettingError if the upstream copies nothing ahead, or one of images.GuardedLog.
 func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) error {
 	for {
 		u, err := a.m.latest(ctx, who, name)
@@ -98,7 +99,7 @@ func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) err
 			return err
 		}
 		if len(u.Ahead) == 0 {
-			return &SettingError{errors.New(name + " copies nothing ahead; use `pier upstream set` with --ahead")}
+			return &model.SettingError{Err: errors.New(name + " copies nothing ahead; use `pier upstream set` with --ahead")}
 		}
 		r, err := a.record(u)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 )
 
 // Move is a tag that has moved at an upstream with a delay, and still has its old image here.
@@ -97,8 +98,8 @@ func (v *Moves) List(upstream string) ([]Move, error) {
 }
 
 // Accept ends the wait of a tag, and moves it to the image that List shows. That image's digest must begin with to,
-// since the upstream may have moved the tag again after the caller looked. The error is ErrNotWaiting, a *SettingError,
-// an *Error, or one of images.GuardedLog.
+// since the upstream may have moved the tag again after the caller looked. The error is ErrNotWaiting, a
+// *model.SettingError, an *Error, or one of images.GuardedLog.
 func (v *Moves) Accept(
 	ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag, to digest.Digest,
 ) (Move, error) {
@@ -118,7 +119,7 @@ func (v *Moves) Accept(
 		return move, errors.Join(err, ErrNotWaiting)
 	}
 	if !strings.HasPrefix(move.To.String(), to.String()) {
-		return move, &SettingError{errors.New("the tag waits for another image now: " + move.To.String())}
+		return move, &model.SettingError{Err: errors.New("the tag waits for another image now: " + move.To.String())}
 	}
 	current, _ := v.m.cfg.State.ResolveTag(repo, tag)
 	if err = c.cache(patiently(ctx), move.To, tagMove{tag, current}); err == errNotFound {

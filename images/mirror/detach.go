@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // maxExamples is how many incomplete images a message names.
@@ -22,15 +23,15 @@ func (all Upstreams) without(name string) Upstreams {
 	return slices.DeleteFunc(slices.Clone(all), func(u Upstream) bool { return u.Name == name })
 }
 
-// with returns the upstreams after u has been added or replaced.
-func (all Upstreams) with(u Upstream) Upstreams {
+// With returns the upstreams after u has been added or replaced.
+func (all Upstreams) With(u Upstream) Upstreams {
 	next := append(all.without(u.Name), u)
 	slices.SortFunc(next, func(a, b Upstream) int { return strings.Compare(a.Name, b.Name) })
 	return next
 }
 
-// CheckRename returns a *SettingError if renaming a repository would detach it from an upstream that its tags still
-// need. It reads the local state.
+// CheckRename returns a *model.SettingError if renaming a repository would detach it from an upstream that its tags
+// still need. It reads the local state.
 func (m *Mirror) CheckRename(name fsm.Repo) error {
 	if m.Copy(name) == nil {
 		return nil
@@ -50,15 +51,15 @@ func (m *Mirror) checkTransition(changed Upstream, next Upstreams, remedy string
 	})
 }
 
-// checkDetach guards every change that turns a mirrored repository into an ordinary one. It returns a *SettingError
-// that ends with the remedy if a tag can only be pulled with the upstream's help.
+// checkDetach guards every change that turns a mirrored repository into an ordinary one. It returns a
+// *model.SettingError that ends with the remedy if a tag can only be pulled with the upstream's help.
 func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
 	tagged, _, err := m.cfg.State.IncompleteImages(name, maxExamples)
 	if err != nil || len(tagged) == 0 {
 		return err
 	}
 
-	return &SettingError{fmt.Errorf(
+	return &model.SettingError{Err: fmt.Errorf(
 		"images such as %s have no layers here, and could no longer be pulled without their upstream; %s",
 		strings.Join(tagged, ", "), remedy)}
 }

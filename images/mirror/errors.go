@@ -58,9 +58,6 @@ func (e *CopyError) Error() string {
 	return fmt.Sprintf("%s is a copy of %s; push there, or use another name", e.Repo, e.Home)
 }
 
-// SettingError says what is wrong with the settings of an upstream, or why it can't be removed yet.
-type SettingError struct{ error }
-
 // invalidContent describes an answer that can't be used. It says nothing about the upstream's other answers.
 type invalidContent string
 

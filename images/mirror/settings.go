@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/egress"
+	"pier/internal/model"
 )
 
 // maxUpstreams bounds the upstreams of a cluster.
@@ -32,7 +33,7 @@ func (m *Mirror) latest(ctx context.Context, who images.Caller, name string) (Up
 
 // Complete sets the Network of an upstream, and adds the scheme if its URL has none. That is https, unless a server on
 // a private network answers with plain HTTP; a login is sent that way only to this machine. Call it for a new upstream
-// and for a new URL. The error is a *SettingError.
+// and for a new URL. The error is a *model.SettingError.
 func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	host, guess := u.URL, !strings.Contains(u.URL, "://")
 	if guess {
@@ -42,7 +43,7 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 		u.URL = ""
 	}
 	if err := u.Check(); err != nil {
-		return u, &SettingError{err}
+		return u, err
 	}
 	if u.Offline {
 		return u, nil
@@ -52,7 +53,7 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	parsed, _ := url.Parse(u.URL)                        // Check has parsed it
 	u.Network, _ = egress.LookUp(ctx, parsed.Hostname()) // behind a proxy, public names may not resolve
 	if u.Network == egress.Metadata {
-		return u, &SettingError{fmt.Errorf("%s is a link-local or metadata address, not a registry", parsed.Hostname())}
+		return u, model.InvalidSetting("", "%s is a link-local or metadata address, not a registry", parsed.Hostname())
 	}
 	if !guess || u.Network == egress.Public {
 		return u, nil
@@ -63,7 +64,7 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	defer c.transport.CloseIdleConnections()
 	if errors.Is(c.ping(ctx), http.ErrSchemeMismatch) {
 		if u.User != "" && u.Network != egress.Loopback {
-			return u, &SettingError{fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", host)}
+			return u, model.InvalidSetting("", "%s has no TLS; to send the password unencrypted, name it http://%[1]s", host)
 		}
 		u.URL = "http://" + parsed.Host
 	}
@@ -91,7 +92,8 @@ func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 }
 
 // Put stores an upstream that Complete has returned: a new one if its Generation is 0, else in place of that
-// generation. The error is a *SettingError, fsm.ErrDocumentExists, fsm.ErrDocumentChanged, or one of images.GuardedLog.
+// generation. The error is a *model.SettingError, fsm.ErrDocumentExists, fsm.ErrDocumentChanged, or one of
+// images.GuardedLog.
 func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 	if _, err := m.latest(ctx, who, u.Name); err != nil && !errors.Is(err, ErrUnknown) {
 		return err
@@ -111,31 +113,43 @@ func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
 	return err
 }
 
-// Check returns a *SettingError if an upstream is invalid, conflicts with the others in the local state, or would
+// Check returns a *model.SettingError if an upstream is invalid, conflicts with the others in the local state, or would
 // detach a repository from an upstream that its tags still need.
 func (m *Mirror) Check(u Upstream) error {
-	if err := errors.Join(u.Check(), m.Upstreams().admit(u)); err != nil {
-		return &SettingError{err}
+	if err := m.Upstreams().Admit(u); err != nil {
+		return err
 	}
 
-	return m.checkTransition(u, m.Upstreams().with(u),
+	return m.checkTransition(u, m.Upstreams().With(u),
 		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
 }
 
-// admit returns an error if an upstream doesn't fit to the others.
-func (all Upstreams) admit(u Upstream) error {
+// Admit checks whether u can join the list, or replace the upstream with its name. It returns a *model.SettingError if
+// u is invalid or conflicts with another upstream. It needs no cluster, so `pier apply` can check a whole file with it.
+func (all Upstreams) Admit(u Upstream) error {
+	if err := u.Check(); err != nil {
+		return err
+	}
+
+	old, exists := all.Named(u.Name)
+	if exists && old.As != u.As {
+		return model.InvalidSetting("as", "the prefix of an upstream can't change, because its mirrored repositories "+
+			"are named after it; remove the upstream and add it again")
+	}
+	if !exists && len(all) >= maxUpstreams {
+		return model.InvalidSetting("", "a cluster can have at most %d upstreams; remove one first", maxUpstreams)
+	}
+
 	for _, other := range all {
-		switch {
-		case other.Name == u.Name && other.As != u.As && u.Generation != 0:
-			return errors.New("the prefix of an upstream can't change, since its copies have it; remove it and add it again")
-		case other.Name != u.Name && other.As == u.As && !other.Offline && !u.Offline &&
-			(len(other.Allow) == 0 || len(u.Allow) == 0):
-			return fmt.Errorf("%s has the same prefix; use another --as, or separate the two with --allow", other.Name)
+		bothFetch := !other.Offline && !u.Offline
+		separated := len(other.Allow) > 0 && len(u.Allow) > 0
+
+		if other.Name != u.Name && other.As == u.As && bothFetch && !separated {
+			return model.InvalidSetting("as",
+				`%s has the same prefix; choose another prefix, or give both upstreams an "allow" list`, other.Name)
 		}
 	}
-	if u.Generation == 0 && len(all) >= maxUpstreams {
-		return fmt.Errorf("a cluster can have %d upstreams; remove one first", maxUpstreams)
-	}
+
 	return nil
 }
 
@@ -166,7 +180,7 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm
 
 // Remove removes an upstream. Its copies become ordinary repositories. Without force, all their tags must have their
 // layers, and an upstream that copies ahead must have copied all; see Ahead.Request. The error is ErrUnknown, a
-// *SettingError, or one of images.GuardedLog.
+// *model.SettingError, or one of images.GuardedLog.
 func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, force bool) error {
 	u, err := m.latest(ctx, who, name)
 	if err != nil {
@@ -181,7 +195,7 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 		return err
 	}
 	if why := r.lacks(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
-		return &SettingError{fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
+		return &model.SettingError{Err: fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
 	}
 	if !force {
 		remedy := "pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`"

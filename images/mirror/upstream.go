@@ -3,8 +3,6 @@ package mirror
 import (
 	"cmp"
 	"crypto/x509"
-	"errors"
-	"fmt"
 	"net/url"
 	"path"
 	"slices"
@@ -13,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/egress"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -79,47 +78,89 @@ func (u Upstream) Host() string {
 	return host
 }
 
-// Check returns an error that names an invalid setting.
+// Check returns a *model.SettingError if a setting is invalid or contradicts another one. The URL may still lack the
+// scheme that Mirror.Complete adds.
 func (u Upstream) Check() error {
-	_, below, hasPath := strings.Cut(u.Name, "/")
-	if _, err := fsm.ParseRepo(below); !isOrigin("https://"+u.Host()) || hasPath && err != nil || len(u.Name) > 200 {
-		return fmt.Errorf("%.80q is not a registry; want a name such as docker.io, old.lan:5000 or hq.lan/team", u.Name)
-	}
-	if _, err := fsm.ParseRepo(u.As); u.As != "" && err != nil {
-		return fmt.Errorf("--as %.80q: want the beginning of a repository's name, such as docker.io, or /", u.As)
-	}
-	switch {
-	case u.Offline && (u.User != "" || len(u.Ahead) > 0 || u.Delay > 0 || u.Limit > 0):
-		return errors.New("an offline upstream fetches nothing; leave out --user, --ahead, --delay and --limit")
-	case !u.Offline && !isOrigin(u.URL):
-		return errors.New("--url: want a URL without a path or a login, such as https://old.lan:5000")
-	case u.Name == DockerHub && u.As == "" && !u.Offline:
-		return errors.New("--as /: anyone could then publish a name of yours on Docker Hub; use a prefix, or --offline")
-	case (u.User == "") != (u.Password == ""):
-		return errors.New("a login needs a user and a password")
-	case u.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(u.CA)):
-		return errors.New("--ca: the file has no PEM certificate")
-	case u.Fresh < 0 || u.Delay < 0 || u.Limit < 0:
-		return errors.New("--fresh, --delay and --limit can't be negative")
-	case u.Timeout < time.Second || u.Timeout > patience:
-		return fmt.Errorf("--timeout: want 1s to %s", patience)
-	case u.Every < time.Second:
-		return errors.New("--every: want a time such as 10m or 1d")
-	case len(u.Ahead) == 0 && len(u.Tags)+len(u.Platforms) > 0:
-		return errors.New("--tags and --platform narrow --ahead; add that too")
-	}
-	return u.checkPatterns()
-}
-
-func (u Upstream) checkPatterns() error {
-	if err := pattern.CheckAll(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
-		return err
-	}
-	for _, p := range u.Platforms {
-		if parts := strings.Split(p, "/"); len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
-			return fmt.Errorf("%.80q is not a platform; want one such as linux/amd64 or linux/arm/v7", p)
+	for _, check := range []func() error{u.checkNames, u.checkConnection, u.checkLimits, u.checkSelection} {
+		if err := check(); err != nil {
+			return err
 		}
 	}
+
+	return nil
+}
+
+func (u Upstream) checkNames() error {
+	const maxName = 200
+
+	_, namespace, hasNamespace := strings.Cut(u.Name, "/")
+	_, err := fsm.ParseRepo(namespace)
+	if !isOrigin("https://"+u.Host()) || (hasNamespace && err != nil) || len(u.Name) > maxName {
+		return model.InvalidSetting("",
+			"%.80q is not a registry; want a name such as docker.io, old.lan:5000 or hq.lan/team", u.Name)
+	}
+
+	if _, err := fsm.ParseRepo(u.As); u.As != "" && err != nil {
+		return model.InvalidSetting("as", "%.80q is not a repository prefix; use one such as docker.io, or /", u.As)
+	}
+
+	if u.Name == DockerHub && u.As == "" && !u.Offline {
+		return model.InvalidSetting("as", "without a prefix, anyone could publish one of your repository names on "+
+			"Docker Hub; use a prefix, or make the upstream offline")
+	}
+
+	return nil
+}
+
+func (u Upstream) checkConnection() error {
+	needsFetching := u.User != "" || len(u.Ahead) > 0 || u.Delay > 0 || u.Limit > 0
+
+	switch {
+	case u.Offline && needsFetching:
+		return model.InvalidSetting("offline",
+			`an offline upstream fetches nothing; leave out the settings "user", "ahead", "delay" and "limit"`)
+	case !u.Offline && !isOrigin(u.URL) && !isOrigin("https://"+u.URL):
+		return model.InvalidSetting("url", "want a URL without a path or credentials, such as https://old.lan:5000")
+	case (u.User == "") != (u.Password == ""):
+		return model.InvalidSetting("user", "credentials need both a user and a password")
+	case u.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(u.CA)):
+		return model.InvalidSetting("ca", "no PEM certificate was found")
+	}
+
+	return nil
+}
+
+func (u Upstream) checkLimits() error {
+	switch {
+	case u.Fresh < 0 || u.Delay < 0 || u.Limit < 0:
+		return model.InvalidSetting("", `the settings "fresh", "delay" and "limit" can't be negative`)
+	case u.Timeout < time.Second || u.Timeout > patience:
+		return model.InvalidSetting("timeout", "want a duration from 1s to %s", patience)
+	case u.Every < time.Second:
+		return model.InvalidSetting("every", "want an interval of at least 1s, such as 10m or 1d")
+	}
+
+	return nil
+}
+
+func (u Upstream) checkSelection() error {
+	if len(u.Ahead) == 0 && len(u.Tags)+len(u.Platforms) > 0 {
+		return model.InvalidSetting("ahead",
+			"name the repositories to sync, because tags and platforms only narrow a scheduled sync")
+	}
+
+	if err := pattern.CheckAll(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
+		return &model.SettingError{Err: err}
+	}
+
+	for _, platform := range u.Platforms {
+		parts := strings.Split(platform, "/")
+		if len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
+			return model.InvalidSetting("platform",
+				"%.80q is not a platform; want one such as linux/amd64 or linux/arm/v7", platform)
+		}
+	}
+
 	return nil
 }
 

@@ -70,16 +70,15 @@ func TestNameMayNotLeadToThisMachine(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for want, change := range map[string]func(*Webhook){
-		"small letters":   func(w *Webhook) { w.Name = "https://x/hunter2" },
-		"want a URL":      func(w *Webhook) { w.URL = "x.lan/hunter2" },
+		"lower-case":      func(w *Webhook) { w.Name = "https://x/hunter2" },
+		"needs a URL":     func(w *Webhook) { w.URL = "x.lan/hunter2" },
 		"metadata":        func(w *Webhook) { w.URL = "http://169.254.169.254/hunter2" },
 		"not a receiver":  func(w *Webhook) { w.URL = "http://[::]/hunter2" },
-		"--format":        func(w *Webhook) { w.Format = "xml" },
+		"format: ":        func(w *Webhook) { w.Format = "xml" },
 		"only pushes":     func(w *Webhook) { w.Format, w.Types = FormatHarbor, fsm.EventTypes },
-		"add --registry":  func(w *Webhook) { w.Registry = "" },
-		"--registry: ":    func(w *Webhook) { w.Registry = "https://r.lan/path" },
+		"registry: ":      func(w *Webhook) { w.Registry = "https://r.lan/path" },
 		"one line":        func(w *Webhook) { w.Secret = "hunter2\nx" },
-		"--header-file":   func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
+		"headers: ":       func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
 		"not a type":      func(w *Webhook) { w.Types = []string{"push"} },
 		"a whole segment": func(w *Webhook) { w.Repositories = []string{"a**/x"} },
 	} {

@@ -1,11 +1,10 @@
 package webhook
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
-	"errors"
-	"fmt"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -16,6 +15,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/egress"
+	"pier/internal/model"
 )
 
 // Webhook is a URL that events are sent to. The state stores it as JSON.
@@ -73,36 +73,94 @@ func (w Webhook) network() egress.Network {
 
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
-// Check returns an error that names an invalid setting. It repeats no secret.
-func (w Webhook) Check() error {
-	target, err := url.Parse(w.URL)
-	registry, registryErr := url.Parse(w.Registry)
-	switch {
-	case !validName.MatchString(w.Name):
-		return errors.New("the name of a webhook has up to 63 small letters, digits, dots, - and _")
-	case err != nil || !isHTTP(target) || len(w.URL) > 4096:
-		return errors.New("want a URL that begins with https:// or http://")
-	case w.network() == egress.Metadata:
-		return fmt.Errorf("%s is a link-local or metadata address, not a receiver", w.Host())
-	case !slices.Contains(Formats, w.Format):
-		return fmt.Errorf("--format %.40q: want one of %s", w.Format, strings.Join(Formats, ", "))
-	case w.Format == FormatHarbor && !slices.Equal(w.Types, []string{fsm.EventPushed}):
-		return errors.New("the format harbor sends only pushes; leave out --type")
-	case w.Registry == "":
-		return errors.New("receivers need this registry's name; add --registry, such as registry.lan:5000")
-	case registryErr != nil || !isHTTP(registry) || w.Registry != registry.Scheme+"://"+registry.Host:
-		return errors.New("--registry: want the host in the names of images, such as registry.lan:5000")
-	case w.Secret == "" || len(w.Secret) > 1024 || !httpguts.ValidHeaderFieldValue(w.Secret):
-		return errors.New("the secret must be one line of at most 1,024 bytes")
-	case w.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(w.CA)):
-		return errors.New("--ca: the file has no PEM certificate")
+// WithDefaults returns the webhook in the form in which it is stored: empty settings get their defaults, and the others
+// their canonical spelling. defaultRegistry is used if the webhook names no registry, and may be empty.
+func (w Webhook) WithDefaults(defaultRegistry string) Webhook {
+	w.Format = cmp.Or(w.Format, FormatCloudEvents)
+
+	w.Types = ExpandEventTypes(w.Types)
+	if len(w.Types) == 0 {
+		w.Types = []string{fsm.EventPushed}
 	}
+
+	w.Registry = strings.TrimRight(cmp.Or(w.Registry, defaultRegistry), "/")
+	if w.Registry != "" && !strings.Contains(w.Registry, "://") {
+		w.Registry = "https://" + w.Registry
+	}
+
+	return w
+}
+
+// ExpandEventTypes converts the event types that a user has typed to those of package fsm. A name may have the prefix
+// "pier.", as in CloudEvents, and "all" stands for every type. Unknown names are left for fsm.EventFilter.Check.
+func ExpandEventTypes(names []string) []string {
+	if slices.Contains(names, "all") {
+		return fsm.EventTypes
+	}
+
+	var types []string
+	for _, name := range names {
+		types = append(types, strings.TrimPrefix(name, "pier."))
+	}
+
+	return types
+}
+
+// Check returns a *model.SettingError if a setting is invalid. The message never contains a secret. Registry may be
+// empty, because only the node knows its default.
+func (w Webhook) Check() error {
+	if !validName.MatchString(w.Name) {
+		return model.InvalidSetting("", "the name of a webhook has up to 63 lower-case letters, digits, dots, - and _")
+	}
+
+	if err := w.checkReceiver(); err != nil {
+		return err
+	}
+
+	switch {
+	case !slices.Contains(Formats, w.Format):
+		return model.InvalidSetting("format", "%.40q is unknown; want one of %s", w.Format, strings.Join(Formats, ", "))
+	case w.Format == FormatHarbor && !slices.Equal(w.Types, []string{fsm.EventPushed}):
+		return model.InvalidSetting("types", "the harbor format sends only pushes; leave out the event types")
+	case w.Registry != "" && !isOrigin(w.Registry):
+		return model.InvalidSetting("registry", "want the host that image names begin with, such as registry.lan:5000")
+	}
+
+	if err := w.EventFilter.Check(); err != nil {
+		return &model.SettingError{Err: err}
+	}
+
+	return nil
+}
+
+// checkReceiver checks the settings that say where requests go, and how they are authenticated.
+func (w Webhook) checkReceiver() error {
+	target, err := url.Parse(w.URL)
+
+	switch {
+	case err != nil || !isHTTP(target) || len(w.URL) > 4096:
+		return model.InvalidSetting("", "a webhook needs a URL that begins with https:// or http://")
+	case w.network() == egress.Metadata:
+		return model.InvalidSetting("", "%s is a link-local or metadata address, not a receiver", w.Host())
+	case w.Secret == "" || len(w.Secret) > 1024 || !httpguts.ValidHeaderFieldValue(w.Secret):
+		return model.InvalidSetting("", "the secret must be one line of at most 1,024 bytes")
+	case w.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(w.CA)):
+		return model.InvalidSetting("ca", "no PEM certificate was found")
+	}
+
 	for name, value := range w.Headers {
 		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
-			return errors.New("--header-file: want lines of NAME: VALUE")
+			return model.InvalidSetting("headers", "want lines of the form NAME: VALUE")
 		}
 	}
-	return w.EventFilter.Check()
+
+	return nil
+}
+
+// isOrigin reports whether text is an HTTP URL with nothing but a scheme and a host.
+func isOrigin(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && isHTTP(u) && text == u.Scheme+"://"+u.Host
 }
 
 func isHTTP(u *url.URL) bool {

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/egress"
+	"pier/internal/model"
 )
 
 // maxWebhooks bounds the webhooks of a cluster.
@@ -20,9 +21,6 @@ const maxWebhooks = 100
 
 // ErrUnknown says that no webhook has the name.
 var ErrUnknown = errors.New("no such webhook; `pier webhook ls` lists them")
-
-// SettingError says what is wrong with the settings of a webhook.
-type SettingError struct{ error }
 
 // Config has the parts of a node that webhooks use. All fields but Dial must be set.
 type Config struct {
@@ -81,11 +79,14 @@ func (ws *Webhooks) Get(ctx context.Context, who images.Caller, name string) (We
 }
 
 // Put adds a webhook if its Generation is 0, and otherwise replaces that generation. A new webhook gets the events from
-// now on, and a changed one keeps its position. The error can be a *SettingError, fsm.ErrDocumentExists or
+// now on, and a changed one keeps its position. The error can be a *model.SettingError, fsm.ErrDocumentExists or
 // fsm.ErrDocumentChanged.
 func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error {
 	if err := w.Check(); err != nil {
-		return &SettingError{err}
+		return err
+	}
+	if w.Registry == "" {
+		return model.InvalidSetting("registry", "receivers need the name of this registry, such as registry.lan:5000")
 	}
 	if err := ws.cfg.Guarded.CheckPatterns(ctx, w.Repositories); err != nil {
 		return err
@@ -96,7 +97,7 @@ func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error
 			return err
 		}
 		if len(all) >= maxWebhooks {
-			return &SettingError{fmt.Errorf("a cluster can have %d webhooks; remove one first", maxWebhooks)}
+			return &model.SettingError{Err: fmt.Errorf("a cluster can have %d webhooks; remove one first", maxWebhooks)}
 		}
 		_, events, err := ws.cfg.State.Events(0, 0)
 		if err != nil {

@@ -49,7 +49,7 @@ func upstreamExamples() []example {
 		{"upstream-remove", html.UpstreamPage{Upstream: old, MayChange: true, Removing: true}, nil},
 		{"upstream-form", html.UpstreamForm{
 			New: true, Name: "docker.io", Values: map[string]string{"user": "acme"},
-			Failure: "a login needs a user and a password",
+			Failure: "user: credentials need both a user and a password",
 		}, nil},
 		{"copy", html.Tags{
 			Name: "docker.io/library/alpine", Count: 3, Bytes: 12 * mega, Pulled: ago(0), Tags: copies,

@@ -8,11 +8,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"pier/api/client"
 	"pier/images/signature"
-	"pier/internal/units"
 )
 
 var validSigner = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
@@ -66,7 +64,11 @@ func (p *planner) policies(ctx context.Context) changes {
 			if err := checkPolicy(e, signers, all); err != nil {
 				return err
 			}
-			e.Undo, e.KeepUsed = wholeHours(e.Undo), wholeHours(e.KeepUsed)
+			undo, keepUsed, err := e.Hours()
+			if err != nil {
+				return err
+			}
+			e.Undo, e.KeepUsed = client.FormatHours(undo), client.FormatHours(keepUsed)
 			if compare(c, old, e); old != nil {
 				if len(c.Details) == 0 {
 					return nil
@@ -110,19 +112,6 @@ func checkPolicy(e client.Policy, signers map[string]client.Signer, all map[stri
 		}
 	}
 	return errors.New("signed_tags needs signers, in this policy or in one with a shorter pattern")
-}
-
-// wholeHours returns a time as a cluster shows it. It leaves an invalid time for the cluster to refuse.
-func wholeHours(text string) string {
-	d, err := units.ParsePositiveDuration(text)
-	switch hours := d / time.Hour; {
-	case err != nil || hours == 0:
-		return text
-	case hours%24 == 0:
-		return fmt.Sprintf("%dd", hours/24)
-	default:
-		return fmt.Sprintf("%dh", hours)
-	}
 }
 
 // forecast lets the cluster check a request, and adds to the change how many tags would be deleted.

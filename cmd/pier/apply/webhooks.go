@@ -7,10 +7,8 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
-	"strings"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/webhook"
 )
 
@@ -29,22 +27,20 @@ type hook struct {
 	Paused       bool     `json:"paused"`
 }
 
-// withDefaults returns the entry as a cluster shows it. Without a registry, an existing webhook keeps its own.
-func (h hook) withDefaults(registry string) hook {
-	h.Format = cmp.Or(h.Format, webhook.FormatCloudEvents)
-	h.Registry = withScheme(strings.TrimRight(cmp.Or(h.Registry, registry), "/"))
-	h.Types = slices.Clone(h.Types)
-	for i, name := range h.Types {
-		h.Types[i] = strings.TrimPrefix(name, "pier.")
-	}
-	if slices.Contains(h.Types, "all") {
-		h.Types = fsm.EventTypes
-	} else if len(h.Types) == 0 {
-		h.Types = []string{fsm.EventPushed}
-	}
-	// In a request, null would mean no change.
-	h.Repositories, h.Tags = append([]string{}, h.Repositories...), append([]string{}, h.Tags...)
-	return h
+// stored converts the entry to the webhook that a cluster would store, without the contents of its secret files. If the
+// entry names no registry, the webhook keeps currentRegistry.
+func (h hook) stored(currentRegistry string) webhook.Webhook {
+	w := webhook.NewWebhook(h.Name)
+	w.Format = h.Format
+	w.Registry = h.Registry
+	w.CA = h.CA
+	w.Types = h.Types
+
+	// The lists must not be nil, because null in a request means "don't change".
+	w.Repositories = append([]string{}, h.Repositories...)
+	w.Tags = append([]string{}, h.Tags...)
+
+	return w.WithDefaults(currentRegistry)
 }
 
 func (p *planner) webhooks() changes {
@@ -63,8 +59,13 @@ func (p *planner) putWebhook(c *Change, old *hook, h hook) error {
 		return errors.New("add url_file, the path of a file with the URL")
 	}
 	shown := p.now.hooks[h.Name]
-	h = h.withDefaults(shown.Registry)
-	w := webhook.NewWebhook(h.Name)
+	w := h.stored(shown.Registry)
+
+	// Compare the values as the cluster would show them.
+	h.Format = w.Format
+	h.Registry = w.Registry
+	h.Types = w.Types
+
 	var urlErr, headersErr error
 	w.URL, urlErr = h.URLFile.line(p.Dir)
 	w.Headers, headersErr = h.HeaderFile.headers(p.Dir)
@@ -91,7 +92,7 @@ func (p *planner) putWebhook(c *Change, old *hook, h hook) error {
 	}
 	in := client.WebhookRequest{
 		Name: h.Name, URL: &w.URL, Headers: &w.Headers, Format: &h.Format, CA: &h.CA, Registry: &h.Registry,
-		Repositories: &h.Repositories, Tags: &h.Tags, Types: &h.Types,
+		Repositories: &w.Repositories, Tags: &w.Tags, Types: &h.Types,
 	}
 	if h.SecretFile != "" {
 		w.Secret, in.Secret = key, &key
@@ -106,7 +107,6 @@ func (p *planner) putWebhook(c *Change, old *hook, h hook) error {
 	} else if !h.Paused && shown.Paused {
 		queue(p, c, client.ResumeWebhook, client.WebhookName{Name: h.Name})
 	}
-	w.Format, w.CA, w.Registry = h.Format, h.CA, cmp.Or(h.Registry, "https://localhost") // the cluster has the default
-	w.Repositories, w.Tags, w.Types = h.Repositories, h.Tags, h.Types
+
 	return w.Check()
 }
