@@ -57,6 +57,7 @@ var arrows = map[string][]string{
 		"images/webhook",
 	},
 	"images":           {"blobsync", "cluster", "fsm", "images/report", "images/signature"},
+	"images/inspect":   {"fsm"},
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm"},
 	"images/signature": {},

@@ -1,0 +1,87 @@
+package inspect
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+)
+
+// maxEntriesTried limits how many entries of an index Created tries to load.
+const maxEntriesTried = 32
+
+// Source loads the parts of an image, from this registry or from elsewhere.
+type Source struct {
+	// Manifest loads a manifest that an index lists. It returns an error for a manifest that should be skipped.
+	Manifest func(context.Context, digest.Digest) (fsm.Parsed, error)
+	// Blob opens the configuration of an image.
+	Blob func(context.Context, digest.Digest) (io.ReadCloser, error)
+}
+
+// Created returns when an image was built, according to its annotation or else its configuration. An index without
+// the annotation has the time of the first entry that source can load. Created returns the zero time if the image
+// doesn't say, can't be read, or claims a time before 2000, as reproducible builds do.
+func Created(ctx context.Context, source Source, manifest fsm.Parsed) time.Time {
+	for range MaxDepth + 1 {
+		if created, ok := parseCreated(manifest.Annotations[v1.AnnotationCreated]); ok {
+			return created
+		}
+		if len(manifest.Blobs) > 0 {
+			return source.createdByConfig(ctx, manifest.Blobs[0])
+		}
+		manifest = source.firstEntry(ctx, manifest)
+	}
+	return time.Time{}
+}
+
+// CreatedAt applies the rule of Created to an image whose configuration is already decoded.
+func (m Manifest) CreatedAt(config Config) time.Time {
+	if created, ok := parseCreated(m.Annotations[v1.AnnotationCreated]); ok {
+		return created
+	}
+
+	created, _ := parseCreated(config.Created)
+	return created
+}
+
+// parseCreated parses an RFC 3339 timestamp, and reports whether it is valid. A time before 2000 is a placeholder, and
+// becomes the zero time.
+func parseCreated(text string) (time.Time, bool) {
+	created, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return time.Time{}, false
+	}
+	if created.Year() < 2000 {
+		return time.Time{}, true
+	}
+	return created, true
+}
+
+// firstEntry returns the first manifest of an index that can be loaded, or an empty manifest.
+func (s Source) firstEntry(ctx context.Context, index fsm.Parsed) fsm.Parsed {
+	for _, entry := range index.Manifests[:min(len(index.Manifests), maxEntriesTried)] {
+		if manifest, err := s.Manifest(ctx, entry.Digest); err == nil {
+			return manifest
+		}
+	}
+	return fsm.Parsed{}
+}
+
+func (s Source) createdByConfig(ctx context.Context, config fsm.Descriptor) time.Time {
+	if config.Size > MaxConfig {
+		return time.Time{}
+	}
+
+	content, err := s.Blob(ctx, config.Digest)
+	if err != nil {
+		return time.Time{}
+	}
+
+	fields := decode[struct{ Created string }](readAndClose(content, MaxConfig))
+	created, _ := parseCreated(fields.Created)
+	return created
+}

@@ -1,0 +1,11 @@
+// Package inspect answers questions about the contents of an image: its platforms, its configuration, its creation
+// time and its attachments. Pages, commands, signature checks and transfers all use it, so that they agree.
+//
+// Start with DecodeManifest, which works on bytes from any source, and with Reader, which works on the images in the
+// replicated state.
+//
+// Manifests and configurations come from untrusted clients, and an artifact may put anything in them. Decoding is
+// therefore lenient, and leaves a field empty if its value has the wrong type. Decoded JSON can take a hundred times
+// its size in memory, so callers choose a byte limit. This package does not decide whether a manifest is valid:
+// fsm.ParseManifest does that inside the state machine.
+package inspect

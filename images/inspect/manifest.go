@@ -1,0 +1,114 @@
+package inspect
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+)
+
+// MaxDepth is how many levels of nested indexes Pier follows when it inspects or copies an image.
+const MaxDepth = 8
+
+const (
+	dockerConfigType = "application/vnd.docker.container.image.v1+json"
+	helmConfigType   = "application/vnd.cncf.helm.config.v1+json"
+)
+
+// Manifest is a decoded image manifest or index, in the OCI or the Docker format. An image manifest has Config and
+// Layers, and an index has Manifests.
+type Manifest struct {
+	ArtifactType string            `json:"artifactType"`
+	Config       fsm.Descriptor    `json:"config"`
+	Layers       []fsm.Descriptor  `json:"layers"`
+	Manifests    []Entry           `json:"manifests"`
+	Subject      fsm.Descriptor    `json:"subject"`
+	Annotations  map[string]string `json:"annotations"`
+}
+
+// DecodeManifest decodes an image manifest or an index. It returns an empty Manifest if body is not JSON. The caller
+// must limit the size of body.
+func DecodeManifest(body []byte) Manifest {
+	return decode[Manifest](body)
+}
+
+// decode decodes as much of a JSON document as fits T. Fields whose values have the wrong type stay empty.
+func decode[T any](data []byte) T {
+	var value T
+	_ = json.Unmarshal(data, &value)
+	return value
+}
+
+// Subject returns the digest in a manifest's subject field, or "" if the manifest has no valid subject. It is much
+// cheaper than DecodeManifest, for callers that scan many manifests.
+func Subject(body []byte) digest.Digest {
+	if !bytes.Contains(body, []byte(`"subject"`)) {
+		return ""
+	}
+
+	manifest := decode[struct{ Subject struct{ Digest string } }](body)
+	subject, err := fsm.ParseDigest(manifest.Subject.Digest)
+	if err != nil {
+		return ""
+	}
+	return subject
+}
+
+// IsIndex reports whether mediaType is that of an OCI index or a Docker manifest list.
+func IsIndex(mediaType string) bool {
+	return mediaType == fsm.TypeOCIIndex || mediaType == fsm.TypeDockerList
+}
+
+// Kind says what sort of content a manifest describes.
+type Kind string
+
+// These are the kinds of content that Pier tells apart.
+const (
+	KindImage Kind = "image" // a container image, or an index
+	KindChart Kind = "chart" // a Helm chart
+	KindFile  Kind = "file"  // any other artifact
+)
+
+// Kind classifies the manifest by its media types. Clients choose those freely, so the result is suitable for display
+// but not for security decisions.
+func (m Manifest) Kind() Kind {
+	switch m.Config.MediaType {
+	case "", v1.MediaTypeImageConfig, dockerConfigType:
+		// Cosign 2 and BuildKit give their attachments the configuration type of an image, but only JSON layers.
+		isArchive := func(layer fsm.Descriptor) bool { return !strings.HasSuffix(layer.MediaType, "json") }
+		if len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, isArchive) {
+			return KindFile
+		}
+		return KindImage
+	case helmConfigType:
+		return KindChart
+	default:
+		return KindFile
+	}
+}
+
+// Entry is an index's reference to one manifest.
+type Entry struct {
+	fsm.Descriptor
+	Platform Platform `json:"platform"`
+}
+
+// Attests returns the digest of the image that a BuildKit attestation describes, or "" for any other entry.
+func (e Entry) Attests() digest.Digest {
+	return digest.Digest(e.Annotations["vnd.docker.reference.digest"])
+}
+
+// IsAttestation reports whether the entry is one of the attestation manifests that BuildKit adds to an index.
+func (e Entry) IsAttestation() bool {
+	return e.Attests() != "" || e.Annotations["vnd.docker.reference.type"] == "attestation-manifest"
+}
+
+// IsPlatform reports whether the entry is the image for a platform, rather than an attestation or another artifact.
+func (e Entry) IsPlatform() bool {
+	return e.Platform.IsKnown() && !e.IsAttestation()
+}
