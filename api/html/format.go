@@ -14,8 +14,8 @@ import (
 )
 
 // functions are what the templates of a language can call.
-func (rd *Renderer) functions(language string) template.FuncMap {
-	say := func(text string, values ...any) string { return translate(language, text, values...) }
+func (rd *Renderer) functions(l *locale) template.FuncMap {
+	say := l.translate
 	return template.FuncMap{
 		"t": say,
 		"count": func(n any, one, many string) string {
@@ -24,8 +24,8 @@ func (rd *Renderer) functions(language string) template.FuncMap {
 			}
 			return say(one)
 		},
-		"describe": func(e Event) []string { return e.sentence(language) },
-		"notice":   func(l Line) string { return l.text(say) },
+		"describe": func(e Event) []string { return e.sentence(l) },
+		"notice":   func(line Line) string { return line.text(say) },
 		"number":   number,
 		"bytes":    func(n int64) string { return units.FormatSize(n) },
 		"ago":      func(t time.Time) string { return ago(say, time.Since(t)) },

@@ -54,14 +54,3 @@ func (c Series) Bars(top int64) string {
 	}
 	return path.String()
 }
-
-// koreanHistory has the Korean of the texts about the last day.
-var koreanHistory = map[string]string{
-	"Last 24 hours":            "최근 24시간",
-	"Pushes: %s":               "push: %s회",
-	"Pulls: %s":                "pull: %s회",
-	"Fullest disk: %d percent": "가장 많이 찬 디스크: %d퍼센트",
-	"At this rate, the disk of %s is full in %s.": "이 속도라면 %s의 디스크는 %s 뒤에 가득 찹니다.",
-	"The last backup was made %s.":                "마지막 백업: %s.",
-	"No backup has been made.":                    "아직 백업한 적이 없습니다.",
-}

@@ -15,6 +15,16 @@ import (
 	"testing"
 )
 
+func loadKorean(t *testing.T) *locale {
+	t.Helper()
+
+	korean, err := loadLocale("ko")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return korean
+}
+
 // formatOf returns the text that an expression makes, with %s for each value.
 func formatOf(e ast.Expr) string {
 	switch e := e.(type) {
@@ -32,10 +42,8 @@ func formatOf(e ast.Expr) string {
 // TestMessagesHaveKorean reads the source of the messages. All texts of findings need Korean, and no others may be left
 // in the table. Findings of `pier fsck` are on no page.
 func TestMessagesHaveKorean(t *testing.T) {
-	known, used := map[string]bool{}, map[string]bool{}
-	for _, m := range messages {
-		known[m.format] = true
-	}
+	korean := loadKorean(t)
+	used := map[string]bool{}
 	prose := regexp.MustCompile(`[a-z] [a-z%=]`)
 	read := func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") ||
@@ -64,7 +72,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 			}
 			format := formatOf(n.(ast.Expr))
 			used[format] = true
-			if finds && prose.MatchString(format) && !known[format] {
+			if finds && prose.MatchString(format) && korean.Messages[format] == "" {
 				t.Errorf("%s: %q has no Korean", path, format)
 			}
 			return false
@@ -76,14 +84,14 @@ func TestMessagesHaveKorean(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, m := range messages {
-		if !used[m.format] {
-			t.Errorf("nothing says %q", m.format)
+	for format, translation := range korean.Messages {
+		if !used[format] {
+			t.Errorf("nothing says %q", format)
 		}
-		values := []any{"1", "2", "3", "4"}[:strings.Count(m.format, "%s")]
-		want := fmt.Sprintf(m.korean, values...)
-		if got := translate("ko", fmt.Sprintf(m.format, values...)); got != want || strings.Contains(want, "%!") {
-			t.Errorf("%q is %q in Korean, want %q", m.format, got, want)
+		values := []any{"1", "2", "3", "4"}[:strings.Count(format, "%s")]
+		want := fmt.Sprintf(translation, values...)
+		if got := korean.translate(fmt.Sprintf(format, values...)); got != want || strings.Contains(want, "%!") {
+			t.Errorf("%q is %q in Korean, want %q", format, got, want)
 		}
 	}
 }

@@ -46,7 +46,12 @@ func New() (*Renderer, error) {
 	}
 	rd.version = hex.EncodeToString(sum.Sum(nil)[:8])
 	for _, language := range languages {
-		t, err := template.New("").Funcs(rd.functions(language)).ParseFS(files, "files/*.html")
+		l, err := loadLocale(language)
+		if err != nil {
+			return nil, err
+		}
+
+		t, err := template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
 		if err != nil {
 			return nil, err
 		}

@@ -12,11 +12,7 @@ import (
 
 // TestEveryTextHasKorean finds the texts in the templates and in this package, and the Korean ones that nothing uses.
 func TestEveryTextHasKorean(t *testing.T) {
-	used, korean := map[string]bool{}, maps.Clone(korean)
-	maps.Copy(korean, koreanReports)
-	maps.Copy(korean, koreanWebhooks)
-	maps.Copy(korean, koreanZones)
-	maps.Copy(korean, koreanHistory)
+	used, korean := map[string]bool{}, loadKorean(t).Texts
 	for _, name := range []string{ // texts that templates get as values
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
 		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",

@@ -1,9 +1,11 @@
 package html
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -26,9 +28,17 @@ func TestEveryCallHasASentence(t *testing.T) {
 	if found < 40 {
 		t.Errorf("found only %d calls", found)
 	}
+
+	translations := loadKorean(t).Predicates
+	got := slices.Sorted(maps.Keys(translations))
+	want := slices.Sorted(maps.Keys(predicates))
+	if !slices.Equal(got, want) {
+		t.Errorf("ko.json has the predicates %q, want %q", got, want)
+	}
+
 	values := regexp.MustCompile("`[a-z1-3]+`")
 	for key, p := range predicates {
-		english, korean := strings.Split(p.object, "|"), strings.Split(p.korean, "|")
+		english, korean := strings.Split(p.object, "|"), strings.Split(translations[key], "|")
 		if len(english) != len(korean) {
 			t.Fatalf("%s has other alternatives in Korean", key)
 		}

@@ -1,0 +1,119 @@
+package html
+
+import (
+	"cmp"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+//go:embed locales
+var localeFiles embed.FS
+
+// locale holds the translations for one language, as read from locales/LANGUAGE.json. English is the source language,
+// so its locale is empty. Any text without a translation stays in English.
+type locale struct {
+	// Texts translates the texts of the templates, keyed by their English.
+	Texts map[string]string `json:"texts"`
+	// Messages translates API errors and the findings of `pier doctor`. Each key is the English format, with %s in
+	// place of every value.
+	Messages map[string]string `json:"messages"`
+	// Predicates translates the sentences of the Activity page. It has the same keys, and the same alternatives, as the
+	// predicates table. In Korean, each alternative ends with a verb stem, which Grammar completes.
+	Predicates map[string]string `json:"predicates"`
+	Grammar    grammar           `json:"grammar"`
+
+	// formats lists the keys of Messages with the longest first, so that the most specific format matches a message.
+	formats []string
+}
+
+// grammar turns a translated predicate into a sentence.
+type grammar struct {
+	// User, Address and Retention are the subjects for a named user, an anonymous client and a retention policy.
+	User      string `json:"user"`
+	Address   string `json:"address"`
+	Retention string `json:"retention"`
+	// Succeeded and Refused are formats that take the subject and the predicate.
+	Succeeded string `json:"succeeded"`
+	Refused   string `json:"refused"`
+}
+
+func loadLocale(language string) (*locale, error) {
+	l := &locale{}
+	if language == "en" {
+		return l, nil
+	}
+
+	name := "locales/" + language + ".json"
+	data, err := localeFiles.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(data, l); err != nil {
+		return nil, fmt.Errorf("parse %s: %w", name, err)
+	}
+
+	l.formats = slices.SortedFunc(maps.Keys(l.Messages), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(a, b))
+	})
+	return l, nil
+}
+
+// translate translates an English text, and then formats it with the values, if there are any.
+func (l *locale) translate(text string, values ...any) string {
+	translation, ok := l.Texts[text]
+	if !ok {
+		translation = l.translateError(text)
+	}
+
+	if len(values) == 0 {
+		return translation
+	}
+	return fmt.Sprintf(translation, values...)
+}
+
+// translateError translates an error message that is already formatted. It recovers the values by matching the message
+// against the known formats.
+func (l *locale) translateError(message string) string {
+	for _, format := range l.formats {
+		if values, ok := valuesOf(format, message); ok {
+			return l.fill(l.Messages[format], values)
+		}
+	}
+	return message
+}
+
+// fill inserts values into a translated format. A value can itself be an error message, so it is translated too.
+func (l *locale) fill(format string, values []string) string {
+	translated := make([]any, len(values))
+	for i, value := range values {
+		translated[i] = l.translateError(value)
+	}
+	return fmt.Sprintf(format, translated...)
+}
+
+// valuesOf reports whether message has the given format, and returns the text that stands in place of each %s.
+func valuesOf(format, message string) ([]string, bool) {
+	// The terminator makes a trailing %s extend to the end of the message.
+	const terminator = "\n"
+	literals := strings.Split(format+terminator, "%s")
+
+	rest, ok := strings.CutPrefix(message+terminator, literals[0])
+	if !ok {
+		return nil, false
+	}
+
+	var values []string
+	for _, literal := range literals[1:] {
+		value, after, found := strings.Cut(rest, literal)
+		if !found {
+			return nil, false
+		}
+		values = append(values, value)
+		rest = after
+	}
+	return values, rest == ""
+}
