@@ -78,6 +78,17 @@ func (l *locale) translate(text string, values ...any) string {
 // translateError translates an error message that is already formatted. It recovers the values by matching the message
 // against the known formats.
 func (l *locale) translateError(message string) string {
+	// An error about a setting begins with the setting's name, which is the same in every language.
+	if setting, problem, ok := strings.Cut(message, ": "); ok && !strings.Contains(setting, " ") {
+		if translated := l.translateFormatted(problem); translated != problem {
+			return setting + ": " + translated
+		}
+	}
+
+	return l.translateFormatted(message)
+}
+
+func (l *locale) translateFormatted(message string) string {
 	for _, format := range l.formats {
 		if values, ok := valuesOf(format, message); ok {
 			return l.fill(l.Messages[format], values)
