@@ -31,6 +31,10 @@ dev: ## run a three-node cluster on 127.0.0.1:5001-5003
 test: ## run the tests
 	go test ./...
 
+.PHONY: test-long
+test-long: ## run the tests with all their repetitions, as CI does
+	PIER_LONG_TESTS=1 go test ./...
+
 .PHONY: race
 race: ## run the tests with the race detector
 	.ci/race ./...

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"sync"
 
 	"github.com/klauspost/compress/gzhttp"
 )
@@ -28,14 +29,16 @@ var assetTypes = map[string]string{
 
 // Renderer renders pages. It is safe for concurrent use.
 type Renderer struct {
-	templates map[string]*template.Template // by language
-	version   string                        // changes with the assets
+	// templates has a function for each language, which parses the templates on its first call. Parsing is the most
+	// expensive step of starting an empty node, and many nodes never serve a page.
+	templates map[string]func() (*template.Template, error)
+	version   string // changes with the assets
 	compress  func(http.Handler) http.HandlerFunc
 }
 
 // New returns a Renderer.
 func New() (*Renderer, error) {
-	rd := &Renderer{templates: map[string]*template.Template{}}
+	rd := &Renderer{templates: map[string]func() (*template.Template, error){}}
 	sum := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(assetTypes)) {
 		body, err := files.ReadFile("files/" + name)
@@ -46,16 +49,14 @@ func New() (*Renderer, error) {
 	}
 	rd.version = hex.EncodeToString(sum.Sum(nil)[:8])
 	for _, language := range languages {
-		l, err := loadLocale(language)
-		if err != nil {
-			return nil, err
-		}
+		rd.templates[language] = sync.OnceValues(func() (*template.Template, error) {
+			l, err := loadLocale(language)
+			if err != nil {
+				return nil, err
+			}
 
-		t, err := template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
-		if err != nil {
-			return nil, err
-		}
-		rd.templates[language] = t
+			return template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
+		})
 	}
 	wrap, err := gzhttp.NewWrapper()
 	rd.compress = wrap
@@ -77,8 +78,14 @@ func (rd *Renderer) Render(f Frame, b Body) (Page, error) {
 	if raw, ok := b.(Raw); ok {
 		return Page{Body: raw, mediaType: "application/json"}, nil
 	}
+
+	templates, err := rd.templates[f.Language]()
+	if err != nil {
+		return Page{}, fmt.Errorf("parse the page templates: %w", err)
+	}
+
 	var page pageBuffer
-	err := rd.templates[f.Language].ExecuteTemplate(&page, b.page(), struct {
+	err = templates.ExecuteTemplate(&page, b.page(), struct {
 		Frame
 		Body Body
 		Page string

@@ -1,6 +1,7 @@
 package html
 
 import (
+	"html/template"
 	"maps"
 	"os"
 	"path/filepath"
@@ -61,7 +62,7 @@ func TestSentences(t *testing.T) {
 	}
 	say := func(language string, e Event) string {
 		var out strings.Builder
-		if err := rd.templates[language].ExecuteTemplate(&out, "sentence", e); err != nil {
+		if err := template.Must(rd.templates[language]()).ExecuteTemplate(&out, "sentence", e); err != nil {
 			t.Fatal(err)
 		}
 		return strings.ReplaceAll(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(out.String(), ""), "&#39;", "'")

@@ -89,7 +89,9 @@ func setPorts(e *testscript.Env) error {
 // await waits until the node of a data directory accepts pushes: `await DIR`.
 func await(ts *testscript.TestScript, _ bool, args []string) {
 	poll(ts, "the node of "+args[0]+" does not get ready", func() bool {
-		return ts.Exec("pier", "health", "--push", "--data-dir", args[0]) == nil
+		// The command runs in this process, because starting one for each attempt would starve the node of CPU time.
+		health := []string{"health", "--push", "--data-dir", ts.MkAbs(args[0])}
+		return run(context.Background(), health, io.Discard, io.Discard) == 0
 	})
 }
 

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/cluster/transport"
+	"pier/test/kit/long"
 	"pier/test/kit/wait"
 	"pier/test/process"
 )
@@ -55,7 +56,14 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	l.invites()
 	l.outages()
 	l.rotates()
-	l.allCommands("")
+	if long.Enabled() {
+		l.allCommands("")
+	} else {
+		// Trying every command starts some 700 processes. These groups list the records that have secrets.
+		for _, group := range []string{"robot", "provider"} {
+			l.allCommands(group)
+		}
+	}
 	l.gatherAll()
 	for _, leak := range l.Found() {
 		t.Error(leak)

@@ -14,6 +14,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/long"
 )
 
 func TestNodesKnowEachOthersSettings(t *testing.T) {
@@ -166,6 +167,11 @@ func TestPushSurvivesItsZone(t *testing.T) {
 				s := status(c)
 				return s.Healthy && len(s.Nodes) == 6 && s.Copying == nil && s.CanFail == 2
 			})
+
+			// The first zone is the hardest case, because its nodes copy faster than the others.
+			if !long.Enabled() {
+				break
+			}
 		}
 	})
 }

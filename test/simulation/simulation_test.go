@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/long"
 	"pier/test/kit/wait"
 )
 
@@ -37,8 +38,11 @@ func TestSimulation(t *testing.T) {
 // seedRange parses the variable SEEDS. The default is one seed for each topology.
 func seedRange(t *testing.T) (first, last uint64) {
 	seeds := os.Getenv("SEEDS")
-	if seeds == "" {
+	if seeds == "" && long.Enabled() {
 		return 1, uint64(len(topologies))
+	}
+	if seeds == "" {
+		return 1, 2
 	}
 
 	from, to, _ := strings.Cut(seeds, "-")
