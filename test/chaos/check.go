@@ -111,7 +111,7 @@ func (w *workload) check(all bool) {
 	w.mu.Lock()
 	images := slices.Concat(w.images, w.kept)
 	w.mu.Unlock()
-	next := make(chan *image)
+	next := make(chan *trackedImage)
 	var readers sync.WaitGroup
 	for range 6 {
 		readers.Go(func() {
@@ -189,7 +189,7 @@ func (w *workload) checkTags() {
 	report("%d tags with %d operations are linearizable, %d undecided", len(open)-undecided, operations, undecided)
 }
 
-func (w *workload) checkImage(img *image, again bool) {
+func (w *workload) checkImage(img *trackedImage, again bool) {
 	present := img.acknowledged && !img.deleting
 	for _, x := range w.cluster.nodes {
 		a := x.getManifest(requestTime, img.repo, img.digest.String())
@@ -217,7 +217,7 @@ func (w *workload) checkImage(img *image, again bool) {
 
 // checkBlob looks at a blob's file, and where that is damaged or absent, at what the node serves. In zones, it
 // asks for few of the absent blobs: the node then caches them, and caches everywhere would hide the loss of a zone.
-func (w *workload) checkBlob(x *node, img *image, d digest.Digest) {
+func (w *workload) checkBlob(x *node, img *trackedImage, d digest.Digest) {
 	data, err := os.ReadFile(x.blobFile(d))
 	if err == nil && digest.FromBytes(data) == d {
 		return

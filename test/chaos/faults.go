@@ -361,8 +361,8 @@ func (w *workload) must(err error) bool {
 }
 
 // put pushes an image through one node. Its sizes are those of the layers.
-func (w *workload) put(x *node, repo, tag string, sizes ...int) (*image, error) {
-	img := &image{repo: repo, tag: tag}
+func (w *workload) put(x *node, repo, tag string, sizes ...int) (*trackedImage, error) {
+	img := &trackedImage{repo: repo, tag: tag}
 	for _, n := range append([]int{500}, sizes...) {
 		b := newBlob(w.seed.Add(1), n)
 		if a := upload(func() *node { return x }, repo, b); !a.ok(201) {

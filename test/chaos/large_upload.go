@@ -134,7 +134,7 @@ func (u *largeUpload) cancel() error {
 
 // putLarge pushes an image with the upload's blob as its layer.
 func (w *workload) putLarge(u *largeUpload) error {
-	img := &image{repo: largeRepo, blobs: []blob{w.blob(), u.blob}, acknowledged: true}
+	img := &trackedImage{repo: largeRepo, blobs: []blob{w.blob(), u.blob}, acknowledged: true}
 	body := manifestOf("", img.blobs...)
 	img.digest = digest.FromBytes(body)
 	a := upload(func() *node { return u.origin }, largeRepo, img.blobs[0])

@@ -345,7 +345,7 @@ func lostBlob(w *workload) {
 func halfPushed(w *workload) {
 	x := w.leader()
 	cut := func() bool { return w.must(powerCut(len(w.cluster.nodes))(w)) && w.must(x.ready(readyTime)) }
-	img := &image{repo: "team/app", blobs: []blob{w.blob(), w.blob(), w.blob()}}
+	img := &trackedImage{repo: "team/app", blobs: []blob{w.blob(), w.blob(), w.blob()}}
 	for _, b := range img.blobs {
 		if a := upload(func() *node { return x }, img.repo, b); !a.ok(201) {
 			w.violate("upload: %s", a)
@@ -451,7 +451,7 @@ func breakages() [][2]string {
 // wrong, or harm the others.
 func brokenFiles(w *workload) {
 	x := w.others(w.leader())[0]
-	var images []*image
+	var images []*trackedImage
 	push := func(n int) bool {
 		for range n {
 			img, err := w.put(w.others(x)[0], "team/app", fmt.Sprint("t", len(images)%5), 2000)

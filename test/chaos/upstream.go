@@ -34,7 +34,7 @@ type cache struct {
 
 	mu        sync.Mutex
 	published [cachedTags][]digest.Digest
-	pulled    map[digest.Digest]*image // by checks; the upstream has deleted them
+	pulled    map[digest.Digest]*trackedImage // by checks; the upstream has deleted them
 	outages   int
 	pulls     int
 }
@@ -47,7 +47,7 @@ func startCache(w *workload) (*cache, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cache{w: w, pulled: map[digest.Digest]*image{}}
+	c := &cache{w: w, pulled: map[digest.Digest]*trackedImage{}}
 	for tag := range cachedTags {
 		c.publish(tag)
 	}
@@ -107,7 +107,7 @@ func (c *cache) run(ctx context.Context) {
 
 // pull pulls a tag, and returns its image if all of it has arrived. Whatever the fault, no node may serve other bytes,
 // pass on a 429, or forget a tag that it has served.
-func (c *cache) pull(x *node, tag int) *image {
+func (c *cache) pull(x *node, tag int) *trackedImage {
 	w, repo := c.w, "hub/"+cachedRepo(tag)
 	c.mu.Lock()
 	known := slices.ContainsFunc(c.published[tag], func(d digest.Digest) bool { return c.pulled[d] != nil })
@@ -120,7 +120,7 @@ func (c *cache) pull(x *node, tag int) *image {
 	if !a.ok(200) {
 		return nil
 	}
-	img := &image{repo: repo, digest: digest.FromBytes(a.body), acknowledged: true}
+	img := &trackedImage{repo: repo, digest: digest.FromBytes(a.body), acknowledged: true}
 	c.mu.Lock()
 	published := slices.Contains(c.published[tag], img.digest)
 	c.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// image is a push and what its client knows of it. The workload's lock guards the flags.
-type image struct {
+// trackedImage is a push and what its client knows of it. The workload's lock guards the flags.
+type trackedImage struct {
 	repo, tag string
 	digest    digest.Digest
 	blobs     []blob
@@ -41,8 +41,8 @@ type workload struct {
 	largeImages int
 
 	mu         sync.Mutex
-	images     []*image
-	kept       []*image            // no client deletes them, and their tags have no history
+	images     []*trackedImage
+	kept       []*trackedImage     // no client deletes them, and their tags have no history
 	histories  map[string]*history // by repo:tag
 	generation map[string]int      // by repo/slot: the tag in use
 	deletions  map[*history]int    // of a tag, that may still have their effect
@@ -180,7 +180,7 @@ func (w *workload) blob() blob {
 // push sends an image. Every fourth one mounts a layer of another image.
 func (w *workload) push() {
 	h := w.tag()
-	img := &image{repo: h.repo, tag: h.tag}
+	img := &trackedImage{repo: h.repo, tag: h.tag}
 	mounted := false
 	if old := w.present(); old != nil && rand.IntN(4) == 0 {
 		layer := old.blobs[1]
@@ -204,7 +204,7 @@ func (w *workload) push() {
 	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
 	img.digest = digest.FromBytes(body)
 	w.mu.Lock()
-	earlier := slices.DeleteFunc(w.imagesOf(h), func(old *image) bool { return !old.acknowledged })
+	earlier := slices.DeleteFunc(w.imagesOf(h), func(old *trackedImage) bool { return !old.acknowledged })
 	w.images, img.deleting = append(w.images, img), w.deletions[h] > 0
 	w.mu.Unlock()
 	op := h.begin(w.now(), opPush, img.digest.String())
@@ -227,7 +227,7 @@ func (w *workload) push() {
 }
 
 // uploadAgain tries a blob three times, as clients do.
-func (w *workload) uploadAgain(img *image, b blob) bool {
+func (w *workload) uploadAgain(img *trackedImage, b blob) bool {
 	for range 3 {
 		a := upload(w.pick, img.repo, b)
 		w.note("upload", a)
@@ -240,7 +240,7 @@ func (w *workload) uploadAgain(img *image, b blob) bool {
 }
 
 // present picks an image that must be there.
-func (w *workload) present() *image {
+func (w *workload) present() *trackedImage {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for range min(20, len(w.images)) {
@@ -295,7 +295,7 @@ func (w *workload) readDigest() {
 	w.judge(x, img, b.digest, a)
 }
 
-func (w *workload) judge(x *node, img *image, d digest.Digest, a answer) {
+func (w *workload) judge(x *node, img *trackedImage, d digest.Digest, a answer) {
 	w.mu.Lock()
 	deleting := img.deleting
 	w.mu.Unlock()
@@ -308,8 +308,8 @@ func (w *workload) judge(x *node, img *image, d digest.Digest, a answer) {
 }
 
 // imagesOf returns the images that a tag may point at. The caller holds mu.
-func (w *workload) imagesOf(h *history) []*image {
-	return slices.DeleteFunc(slices.Clone(w.images), func(img *image) bool {
+func (w *workload) imagesOf(h *history) []*trackedImage {
+	return slices.DeleteFunc(slices.Clone(w.images), func(img *trackedImage) bool {
 		return img.replaced || img.tag != h.tag || img.repo != h.repo
 	})
 }
@@ -343,7 +343,7 @@ func (w *workload) deleteTag() {
 }
 
 // deleteManifest deletes an image by digest and returns it when that was acknowledged.
-func (w *workload) deleteManifest() *image {
+func (w *workload) deleteManifest() *trackedImage {
 	img := w.present()
 	if img == nil {
 		return nil

@@ -87,17 +87,17 @@ func (w *workload) putKept(x *node) error {
 	return err
 }
 
-func (w *workload) keep(img *image) {
+func (w *workload) keep(img *trackedImage) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.kept = append(w.kept, img)
 }
 
 // acknowledged returns the images that must be there. The newest are near the end.
-func (w *workload) acknowledged() []*image {
+func (w *workload) acknowledged() []*trackedImage {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.DeleteFunc(slices.Concat(w.images, w.kept), func(img *image) bool {
+	return slices.DeleteFunc(slices.Concat(w.images, w.kept), func(img *trackedImage) bool {
 		return !img.acknowledged || img.deleting
 	})
 }
@@ -135,12 +135,12 @@ func (w *workload) destroyZone(name string, pushes int) error {
 
 // sample returns the newest acknowledged images, which have the fewest copies, and some older ones. To read all of them
 // would take minutes, and would fill the caches, which then hide a loss.
-func (w *workload) sample() []*image {
+func (w *workload) sample() []*trackedImage {
 	w.mu.Lock()
 	newest := slices.Concat(w.kept[max(0, len(w.kept)-8):], w.images[max(0, len(w.images)-40):])
 	w.mu.Unlock()
 	all := w.acknowledged()
-	return slices.DeleteFunc(all, func(img *image) bool {
+	return slices.DeleteFunc(all, func(img *trackedImage) bool {
 		return !slices.Contains(newest, img) && rand.IntN(len(all)) >= 40
 	})
 }
@@ -156,7 +156,7 @@ func (w *workload) retry(deadline time.Time, try func() error) error {
 
 // checkReadable pulls an image while a zone is gone. Until the deadline the node may fail, since the leader may be gone
 // too. It must never answer 404 or other bytes.
-func (w *workload) checkReadable(x *node, img *image, gone string, deadline time.Time) {
+func (w *workload) checkReadable(x *node, img *trackedImage, gone string, deadline time.Time) {
 	read := func(d digest.Digest, get func() answer) error {
 		return w.retry(deadline, func() error {
 			a := get()
