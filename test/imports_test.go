@@ -89,21 +89,22 @@ var arrows = map[string][]string{
 		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/transfer",
 	},
 	"test/kit/bubble":   {},
-	"test/kit/cosign":   {},
+	"test/kit/cosign":   {"test/kit/image"},
+	"test/kit/image":    {},
 	"test/kit/golden":   {},
 	"test/kit/stranger": {},
 	"test/kit/testca":   {},
 	"test/kit/faultnet": {},
 	"test/kit/oidc":     {},
 	"test/kit/ports":    {},
-	"test/kit/upstream": {},
+	"test/kit/upstream": {"test/kit/image"},
 	"test/kit/wait":     {},
 	"test":              {"*"},
 }
 
-// tools are the packages below test/ that every test may use. They import nothing of this module.
+// tools are the packages below test/ that every test may use. They import nothing of Pier itself.
 var tools = []string{
-	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/oidc", "test/kit/ports",
+	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/image", "test/kit/oidc", "test/kit/ports",
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -15,9 +14,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/blobsync/store"
 	"pier/fsm"
+	"pier/test/kit/image"
 )
 
 // requestTime bounds a request that waits for nothing but its node, pushTime a manifest, which also waits for copies.
@@ -50,26 +51,19 @@ func content(seed uint64, size int) []byte {
 	return out[:size]
 }
 
-// manifestOf returns the manifest of an image made of blobs. The first blob is the config.
+// manifestOf returns the manifest of an image with the first blob as its configuration and the others as its layers.
+// The note becomes an annotation, so that images with the same blobs can have different digests.
 func manifestOf(note string, blobs ...blob) []byte {
-	m := struct {
-		SchemaVersion int               `json:"schemaVersion"`
-		MediaType     string            `json:"mediaType"`
-		Config        fsm.Descriptor    `json:"config"`
-		Layers        []fsm.Descriptor  `json:"layers"`
-		Annotations   map[string]string `json:"annotations"`
-	}{SchemaVersion: 2, MediaType: fsm.TypeOCIManifest, Annotations: map[string]string{"note": note}}
-	for i, b := range blobs {
-		d := fsm.Descriptor{MediaType: "application/vnd.oci.image.layer.v1.tar", Digest: b.digest, Size: int64(b.size)}
-		if i == 0 {
-			d.MediaType = "application/vnd.oci.image.config.v1+json"
-			m.Config = d
-		} else {
-			m.Layers = append(m.Layers, d)
-		}
+	manifest := image.Manifest{Config: blobs[0].describe(v1.MediaTypeImageConfig), Annotations: image.Note(note)}
+	for _, layer := range blobs[1:] {
+		manifest.Layers = append(manifest.Layers, layer.describe(v1.MediaTypeImageLayer))
 	}
-	out, _ := json.Marshal(m) // strings and numbers
-	return out
+
+	return manifest.Build().Body
+}
+
+func (b blob) describe(mediaType string) v1.Descriptor {
+	return v1.Descriptor{MediaType: mediaType, Digest: b.digest, Size: int64(b.size)}
 }
 
 func (a answer) ok(code int) bool { return a.err == nil && a.code == code }

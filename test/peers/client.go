@@ -3,67 +3,57 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
 
-	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/test/kit/image"
 )
 
-// blob is content with its descriptor.
+// blob is content to push or pull. Its bytes are Body followed by sharedTail, and its descriptor covers both.
 type blob struct {
-	fsm.Descriptor
-	first, rest []byte
+	image.Blob
+	sharedTail []byte
 }
 
-func newBlob(mediaType string, data []byte) blob {
-	return blob{fsm.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(data), Size: int64(len(data))}, data, nil}
-}
-
-// newLayers makes random layers. They share all but their first bytes, to save memory.
+// newLayers returns n random layers of size bytes each. To save memory, they share all but their first eight bytes.
 func newLayers(n, size int) []blob {
-	data := make([]byte, size)
-	_, _ = rand.Read(data) // never fails
+	data := image.RandomBytes(size)
+
 	var layers []blob
 	for i := range n {
 		binary.BigEndian.PutUint64(data, uint64(i))
-		l := newBlob("application/vnd.oci.image.layer.v1.tar", data)
-		l.first, l.rest = bytes.Clone(data[:8]), data[8:]
-		layers = append(layers, l)
+		head := image.Blob{Descriptor: image.Describe(v1.MediaTypeImageLayer, data), Body: bytes.Clone(data[:8])}
+		layers = append(layers, blob{Blob: head, sharedTail: data[8:]})
 	}
+
 	return layers
 }
 
 func (b blob) reader() io.Reader {
-	return io.MultiReader(bytes.NewReader(b.first), bytes.NewReader(b.rest))
+	return io.MultiReader(bytes.NewReader(b.Body), bytes.NewReader(b.sharedTail))
 }
 
 func newConfig(author string) blob {
-	return newBlob("application/vnd.oci.image.config.v1+json",
-		fmt.Appendf(nil, `{"architecture":"amd64","os":"linux","author":%q}`, author))
+	body := fmt.Appendf(nil, `{"architecture":"amd64","os":"linux","author":%q}`, author)
+	return blob{Blob: image.NewBlob(v1.MediaTypeImageConfig, body)}
 }
 
-// newManifest makes the manifest of an image whose blobs are a config and layers.
+// newManifest returns the manifest of an image with the first blob as its configuration and the others as its layers.
+// The note becomes an annotation, so that images with the same blobs can have different digests.
 func newManifest(note string, blobs []blob) blob {
-	m := struct {
-		SchemaVersion int               `json:"schemaVersion"`
-		MediaType     string            `json:"mediaType"`
-		Config        fsm.Descriptor    `json:"config"`
-		Layers        []fsm.Descriptor  `json:"layers"`
-		Annotations   map[string]string `json:"annotations"`
-	}{2, fsm.TypeOCIManifest, blobs[0].Descriptor, nil, map[string]string{"note": note}}
-	for _, l := range blobs[1:] {
-		m.Layers = append(m.Layers, l.Descriptor)
+	manifest := image.Manifest{Config: blobs[0].Descriptor, Annotations: image.Note(note)}
+	for _, layer := range blobs[1:] {
+		manifest.Layers = append(manifest.Layers, layer.Descriptor)
 	}
-	data, _ := json.Marshal(m) // strings and numbers
-	return newBlob(fsm.TypeOCIManifest, data)
+
+	return blob{Blob: manifest.Build()}
 }
 
 // repository is a repository on a server.

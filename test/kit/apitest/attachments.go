@@ -1,12 +1,13 @@
 package apitest
 
 import (
-	"encoding/json"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/test/kit/cosign"
 )
 
 // File is an artifact with one file, as `oras push` and `oras attach` make it.
@@ -19,37 +20,34 @@ type File struct {
 	Tag, User string
 }
 
-// PushFile pushes an artifact to the first node.
-func (f *Fixture) PushFile(repo string, a File) digest.Digest {
+// PushFile pushes a file as an artifact through the first node, and returns the digest of its manifest.
+func (f *Fixture) PushFile(repo string, file File) digest.Digest {
 	f.Helper()
-	var login []string
-	if a.User != "" {
-		login = []string{f.As(a.User)}
+
+	configType := v1.MediaTypeEmptyJSON
+	if strings.Contains(file.Type, "helm") {
+		configType = "application/vnd.cncf.helm.config.v1+json"
 	}
-	blob := func(mediaType string, content []byte) fsm.Descriptor {
-		f.Want(f.Do("POST", "/v2/"+repo+"/blobs/uploads/?digest="+DigestOf(content), content, login...), 201, "")
-		return fsm.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(content), Size: int64(len(content))}
+
+	artifact := cosign.New(configType, []byte("{}"), file.Type, file.Content)
+	artifact.Tag = file.Tag
+	artifact.Manifest.ArtifactType = file.Type
+	artifact.Manifest.Layers[0].Annotations = map[string]string{v1.AnnotationTitle: file.Name}
+	if file.Subject != "" {
+		artifact.Manifest.Subject = new(f.Describe(repo, file.Subject))
 	}
-	file, config := blob(a.Type, a.Content), blob("application/vnd.oci.empty.v1+json", []byte("{}"))
-	file.Annotations = map[string]string{"org.opencontainers.image.title": a.Name}
-	if strings.Contains(a.Type, "helm") {
-		config.MediaType = "application/vnd.cncf.helm.config.v1+json"
+
+	if file.User != "" {
+		return f.PushArtifact(repo, artifact, f.As(file.User))
 	}
-	m := map[string]any{
-		"schemaVersion": 2, "mediaType": fsm.TypeOCIManifest, "artifactType": a.Type, "config": config,
-		"layers": []fsm.Descriptor{file},
-	}
-	if a.Subject != "" {
-		info, err := f.Nodes[0].State.StatManifest(fsm.Repo(repo), a.Subject)
-		f.Must(info, err)
-		m["subject"] = fsm.Descriptor{MediaType: info.MediaType, Digest: a.Subject, Size: info.Size}
-	}
-	body, err := json.Marshal(m)
-	f.Must(body, err)
-	if a.Tag == "" {
-		a.Tag = DigestOf(body)
-	}
-	f.Want(f.Do("PUT", "/v2/"+repo+"/manifests/"+a.Tag, body, append(login, "Content-Type: "+fsm.TypeOCIManifest)...),
-		201, "")
-	return digest.FromBytes(body)
+	return f.PushArtifact(repo, artifact)
+}
+
+// Describe returns the descriptor of a manifest that has been pushed, for use as a subject or as an entry of an index.
+func (f *Fixture) Describe(repo string, manifest digest.Digest) v1.Descriptor {
+	f.Helper()
+
+	info, err := f.Nodes[0].State.StatManifest(fsm.Repo(repo), manifest)
+	f.Must(info, err)
+	return v1.Descriptor{MediaType: info.MediaType, Digest: manifest, Size: info.Size}
 }

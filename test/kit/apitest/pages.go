@@ -1,14 +1,14 @@
 package apitest
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api"
-	"pier/fsm"
+	"pier/test/kit/image"
 )
 
 // WithPages starts n nodes with the web UI that share their token keys.
@@ -44,13 +44,18 @@ func (f *Fixture) Seen(a Answer, status int, texts ...string) Answer {
 	return a
 }
 
-// PushConfigured pushes a configuration of a type and one layer.
+// PushConfigured pushes an image with the given configuration and one layer through the first node, and returns the
+// digest of its manifest. configType is the media type of the configuration.
 func (f *Fixture) PushConfigured(repo, tag, configType, config, layer string) digest.Digest {
 	f.Helper()
-	n := f.Nodes[0]
-	f.PushBlob(n, repo, []byte(config))
-	f.PushBlob(n, repo, []byte(layer))
-	m := bytes.Replace(Image("", []byte(config), []byte(layer)), []byte("application/octet-stream"), []byte(configType), 1)
-	f.Want(f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/"+tag, m, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
-	return digest.FromBytes(m)
+
+	f.PushBlob(f.Nodes[0], repo, []byte(config))
+	f.PushBlob(f.Nodes[0], repo, []byte(layer))
+
+	manifest := image.Manifest{
+		Config: image.Describe(configType, []byte(config)),
+		Layers: []v1.Descriptor{image.Describe(genericType, []byte(layer))},
+	}.Build()
+	f.Want(f.Do("PUT", "/v2/"+repo+"/manifests/"+tag, manifest.Body, TypeManifest), 201, "")
+	return manifest.Digest
 }

@@ -3,9 +3,7 @@ package apitest
 import (
 	"bufio"
 	"bytes"
-	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -18,6 +16,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
+	"pier/test/kit/image"
 )
 
 // SomeDigest is the digest of no bytes.
@@ -96,11 +95,7 @@ func (f *Fixture) WantHeader(a Answer, headers ...string) {
 }
 
 // RandomBytes returns n random bytes.
-func RandomBytes(n int) []byte {
-	b := make([]byte, n)
-	_, _ = rand.Read(b)
-	return b
-}
+func RandomBytes(n int) []byte { return image.RandomBytes(n) }
 
 // PushBlob pushes content in one POST.
 func (f *Fixture) PushBlob(n *Node, repo string, content []byte) digest.Digest {
@@ -110,15 +105,19 @@ func (f *Fixture) PushBlob(n *Node, repo string, content []byte) digest.Digest {
 	return d
 }
 
-// Image returns a manifest with the first blob as its config and the others as its layers.
+// genericType is the media type of blobs whose type doesn't matter to the test.
+const genericType = "application/octet-stream"
+
+// Image returns a manifest with the first blob as its configuration and the others as its layers. The text in extra is
+// inserted before the closing brace, so it must be empty or begin with a comma, as in `,"artifactType":"a/b"`.
 func Image(extra string, blobs ...[]byte) []byte {
-	var parts []string
-	for _, b := range blobs {
-		parts = append(parts,
-			fmt.Sprintf(`{"mediaType":"application/octet-stream","digest":%q,"size":%d}`, digest.FromBytes(b), len(b)))
+	manifest := image.Manifest{Config: image.Describe(genericType, blobs[0])}
+	for _, layer := range blobs[1:] {
+		manifest.Layers = append(manifest.Layers, image.Describe(genericType, layer))
 	}
-	return fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"config":%s,"layers":[%s]%s}`,
-		fsm.TypeOCIManifest, parts[0], strings.Join(parts[1:], ","), extra)
+
+	unclosed := bytes.TrimSuffix(manifest.Build().Body, []byte("}"))
+	return append(unclosed, extra+"}"...)
 }
 
 // PushImage pushes a config, a layer and their manifest under a tag.
@@ -132,8 +131,8 @@ func (f *Fixture) PushImage(n *Node, repo, tag, extra string) (digest.Digest, []
 	return digest.FromBytes(m), m
 }
 
-// EmptyIndex returns an index without manifests.
-func EmptyIndex() []byte { return []byte(`{"schemaVersion":2,"manifests":[]}`) }
+// EmptyIndex returns an index without entries, which can be pushed without any blobs.
+func EmptyIndex() []byte { return image.Index{}.Build().Body }
 
 // TypeManifest is the header of a request with an OCI manifest.
 const TypeManifest = "Content-Type: " + fsm.TypeOCIManifest

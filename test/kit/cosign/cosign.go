@@ -7,13 +7,13 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
 	"encoding/pem"
 	"fmt"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/test/kit/image"
 )
 
 const bundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
@@ -42,29 +42,27 @@ func (k Key) sign(data []byte) string {
 // Artifact is a manifest with its blobs. Tag is empty for a referrer.
 type Artifact struct {
 	Tag      string
-	Manifest v1.Manifest
+	Manifest image.Manifest
 	Blobs    map[digest.Digest][]byte
 }
 
 // New returns an artifact with a configuration and one layer.
 func New(configType string, config []byte, layerType string, layer []byte) Artifact {
-	a := Artifact{Blobs: map[digest.Digest][]byte{}}
-	add := func(mediaType string, data []byte) v1.Descriptor {
-		a.Blobs[digest.FromBytes(data)] = data
-		return v1.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(data), Size: int64(len(data))}
+	configBlob := image.NewBlob(configType, config)
+	layerBlob := image.NewBlob(layerType, layer)
+
+	return Artifact{
+		Manifest: image.Manifest{
+			MediaType: v1.MediaTypeImageManifest,
+			Config:    configBlob.Descriptor,
+			Layers:    image.Descriptors(layerBlob),
+		},
+		Blobs: image.ByDigest(configBlob, layerBlob),
 	}
-	a.Manifest = v1.Manifest{
-		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageManifest,
-		Config: add(configType, config), Layers: []v1.Descriptor{add(layerType, layer)},
-	}
-	return a
 }
 
-// Body returns the bytes of the manifest.
-func (a Artifact) Body() []byte {
-	body, _ := json.Marshal(a.Manifest)
-	return body
-}
+// Body returns the manifest as JSON.
+func (a Artifact) Body() []byte { return a.Manifest.Build().Body }
 
 // Digest returns the digest of the manifest.
 func (a Artifact) Digest() digest.Digest { return digest.FromBytes(a.Body()) }

@@ -3,11 +3,9 @@ package harness
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -18,6 +16,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/kit/image"
 )
 
 // Image is an image for tests. Its layers are random, so no node has them before a push.
@@ -28,31 +27,23 @@ type Image struct {
 	Digest    digest.Digest
 }
 
-// NewImage makes an image with a config and layers of the given sizes.
+// NewImage returns an image with a unique configuration and one random layer for each size in bytes.
 func NewImage(repo, tag string, sizes ...int) Image {
-	img := Image{Repo: repo, Tag: tag, Blobs: map[digest.Digest][]byte{}}
-	add := func(mediaType string, data []byte) fsm.Descriptor {
-		d := digest.FromBytes(data)
-		img.Blobs[d] = data
-		return fsm.Descriptor{MediaType: mediaType, Digest: d, Size: int64(len(data))}
-	}
-	nonce := make([]byte, 16)
-	_, _ = rand.Read(nonce) // never fails
-	m := struct {
-		SchemaVersion int              `json:"schemaVersion"`
-		MediaType     string           `json:"mediaType"`
-		Config        fsm.Descriptor   `json:"config"`
-		Layers        []fsm.Descriptor `json:"layers"`
-	}{SchemaVersion: 2, MediaType: fsm.TypeOCIManifest}
-	m.Config = add("application/vnd.oci.image.config.v1+json", fmt.Appendf(nil, `{"nonce":"%x"}`, nonce))
+	var layers []image.Blob
 	for _, size := range sizes {
-		layer := make([]byte, size)
-		_, _ = rand.Read(layer) // never fails
-		m.Layers = append(m.Layers, add("application/vnd.oci.image.layer.v1.tar", layer))
+		layers = append(layers, image.RandomLayer(size))
 	}
-	img.Manifest, _ = json.Marshal(m) // strings and numbers
-	img.Digest = digest.FromBytes(img.Manifest)
-	return img
+
+	config := image.RandomConfig()
+	manifest := image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layers...)}.Build()
+
+	return Image{
+		Repo:     repo,
+		Tag:      tag,
+		Blobs:    image.ByDigest(append(layers, config)...),
+		Manifest: manifest.Body,
+		Digest:   manifest.Digest,
+	}
 }
 
 // AnyBlob returns one of the image's blobs.

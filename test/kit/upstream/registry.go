@@ -13,6 +13,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/test/kit/image"
 )
 
 // Fault answers a request in the registry's place. It can call next for the right answer.
@@ -160,8 +162,7 @@ func (g *Registry) find(path string) (body []byte, mediaType string) {
 		body, _ = json.Marshal(map[string]any{"tags": slices.Sorted(maps.Keys(r.tags))})
 		return body, "application/json"
 	case "referrers":
-		body, _ = json.Marshal(r.referrers(ref))
-		return body, v1.MediaTypeImageIndex
+		return r.referrers(ref).Build().Body, v1.MediaTypeImageIndex
 	}
 	if d, ok := r.tags[ref]; ok {
 		ref = d
@@ -174,15 +175,19 @@ func parse(manifest []byte) (m v1.Manifest) {
 	return m
 }
 
-func (r *repository) referrers(subject string) v1.Index {
-	index := v1.Index{MediaType: v1.MediaTypeImageIndex, Manifests: []v1.Descriptor{}}
-	index.SchemaVersion = 2
-	for d, body := range r.manifests {
-		if m := parse(body); m.Subject != nil && m.Subject.Digest.String() == subject {
-			index.Manifests = append(index.Manifests, v1.Descriptor{
-				MediaType: m.MediaType, Digest: digest.Digest(d), Size: int64(len(body)), ArtifactType: m.ArtifactType,
-			})
+// referrers lists the manifests whose subject has the given digest.
+func (r *repository) referrers(subject string) image.Index {
+	var index image.Index
+	for _, body := range r.manifests {
+		manifest := parse(body)
+		if manifest.Subject == nil || manifest.Subject.Digest.String() != subject {
+			continue
 		}
+
+		entry := image.Describe(manifest.MediaType, body)
+		entry.ArtifactType = manifest.ArtifactType
+		index.Manifests = append(index.Manifests, entry)
 	}
+
 	return index
 }
