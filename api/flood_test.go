@@ -22,6 +22,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
+	"pier/test/kit/image"
 )
 
 // stuckPulls sends n GET requests for path on separate connections, and doesn't read the answers.
@@ -41,7 +42,7 @@ func stuckPulls(f *apitest.Fixture, address string, trust *tls.Config, source, p
 // bigManifest pushes a manifest of about size bytes and returns its path.
 func bigManifest(f *apitest.Fixture, size int) string {
 	f.Helper()
-	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"x":%q}}`, strings.Repeat("x", size-100))
+	body := image.Index{Annotations: image.Note(strings.Repeat("x", size-150))}.Build().Body
 	f.Want(f.Do("PUT", "/v2/a/manifests/big", body, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 	return "/v2/a/manifests/" + digest.FromBytes(body).String()
 }

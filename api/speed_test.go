@@ -5,16 +5,17 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/cosign"
+	"pier/test/kit/image"
 )
 
 // discardWriter is a ResponseWriter that counts the body's bytes and discards them.
@@ -100,17 +101,16 @@ func BenchmarkPage(b *testing.B) {
 	config := []byte(`{"os":"linux","architecture":"amd64"}`)
 	f.PushBlob(n, "team/app", config)
 	for i := range 200 {
-		var parts []string
+		var parts []v1.Descriptor
 		for _, arch := range []string{"amd64", "arm64", "arm"} {
 			m := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%s%d"}`, arch, i), config)
 			f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(m).String(), m, "Content-Type: "+fsm.TypeOCIManifest),
 				201, "")
-			parts = append(parts,
-				fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d,"platform":{"os":"linux","architecture":%q}}`,
-					fsm.TypeOCIManifest, digest.FromBytes(m), len(m), arch))
+			part := image.Describe(fsm.TypeOCIManifest, m)
+			part.Platform = &v1.Platform{OS: "linux", Architecture: arch}
+			parts = append(parts, part)
 		}
-		index := fmt.Sprintf(`{"schemaVersion":2,"mediaType":%q,"manifests":[%s]}`,
-			fsm.TypeOCIIndex, strings.Join(parts, ","))
+		index := image.Index{Manifests: parts}.Build().Body
 		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 	}
 	million(f, n, config)

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/images"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 // leadFor does the leader's regular work for a while.
@@ -40,11 +42,8 @@ func TestImagesInUseStay(t *testing.T) {
 			push(name, name)
 		}
 		push("platform", "new")
-		part, err := n.State.StatManifest("app", pushed["platform"])
-		f.Must(part, err)
-		f.Want(f.Do("PUT", "/v2/app/manifests/index", fmt.Sprintf(
-			`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`, part.MediaType, part.Digest, part.Size),
-			"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		index := image.Index{Manifests: []v1.Descriptor{f.Describe("app", pushed["platform"])}}.Build()
+		f.Want(f.Do("PUT", "/v2/app/manifests/index", index.Body, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 		push("replaced", "new")
 		push("new", "new")
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1}})

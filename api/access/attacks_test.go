@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 // resign changes a token's header and claims, and signs it with the given key.
@@ -218,7 +219,7 @@ func TestPathTricks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		const marker = "what-only-root-may-see"
-		index := []byte(`{"schemaVersion":2,"manifests":[],"annotations":{"x":"` + marker + `"}}`)
+		index := image.Index{Annotations: image.Note(marker)}.Build().Body
 		f.User("root")
 		f.User("alice", "push:team/**", "delete:team/**")
 		root, alice := f.Basic("root"), f.Basic("alice")

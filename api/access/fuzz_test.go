@@ -21,6 +21,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/test/kit/apitest"
+	"pier/test/kit/image"
 )
 
 const (
@@ -36,7 +37,7 @@ func fuzzNode(t testing.TB) (*apitest.Node, *auth.Keys) {
 	n := f.Nodes[0]
 	hash, err := bcrypt.GenerateFromPassword([]byte(fuzzPassword), bcrypt.MinCost)
 	f.Must(hash, err)
-	index := []byte(`{"schemaVersion":2,"manifests":[],"annotations":{"x":"` + fuzzMarker + `"}}`)
+	index := image.Index{Annotations: image.Note(fuzzMarker)}.Build().Body
 	for _, c := range []fsm.Command{
 		fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}},
 		fsm.PutPrincipal{Principal: fsm.Principal{Name: "alice", Password: hash}},

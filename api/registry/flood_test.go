@@ -18,6 +18,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 // A client that starts too many uploads loses its own oldest ones. Uploads of other clients continue.
@@ -64,8 +65,9 @@ func TestManySmallChanges(t *testing.T) {
 			method, body := "POST", strconv.Itoa(i)
 			path := "/v2/a/blobs/uploads/?digest=" + digest.FromString(body).String()
 			if i%2 == 0 {
-				method, body = "PUT", fmt.Sprintf(`{"schemaVersion":2,"manifests":[],"annotations":{"x":"%d"}}`, i)
-				path = "/v2/a/manifests/" + digest.FromString(body).String()
+				index := image.Index{Annotations: image.Note(strconv.Itoa(i))}.Build()
+				method, body = "PUT", string(index.Body)
+				path = "/v2/a/manifests/" + index.Digest.String()
 			}
 			f.Want(f.Do(method, path, []byte(body), "Content-Type: "+fsm.TypeOCIIndex, "X-Forwarded-For: "+from), 201, "")
 		})

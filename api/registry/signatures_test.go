@@ -19,6 +19,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/image"
 )
 
 // signing is a registry with a policy: images in prod/** need a signature of the signer release.
@@ -55,19 +56,18 @@ func (f signing) push(a cosign.Artifact) digest.Digest {
 // pushIndex pushes an index of manifests. The subject may be empty.
 func (f signing) pushIndex(tag string, subject digest.Digest, parts ...digest.Digest) digest.Digest {
 	f.Helper()
-	index := v1.Index{MediaType: fsm.TypeOCIIndex, Annotations: map[string]string{"tag": tag}}
-	if index.SchemaVersion = 2; subject != "" {
+
+	index := image.Index{Annotations: image.Note(tag)}
+	if subject != "" {
 		index.Subject = &v1.Descriptor{Digest: subject}
 	}
-	for _, d := range parts {
-		m, err := f.Nodes[0].State.StatManifest("prod/app", d)
-		f.Must(m, err)
-		index.Manifests = append(index.Manifests, v1.Descriptor{MediaType: m.MediaType, Digest: d, Size: m.Size})
+	for _, part := range parts {
+		index.Manifests = append(index.Manifests, f.Describe("prod/app", part))
 	}
-	body, _ := json.Marshal(index)
-	d := digest.FromBytes(body)
-	f.Want(f.Do("PUT", prodManifests+cmp.Or(tag, d.String()), body, f.As("ci")), 201, "")
-	return d
+
+	built := index.Build()
+	f.Want(f.Do("PUT", prodManifests+cmp.Or(tag, built.Digest.String()), built.Body, f.As("ci")), 201, "")
+	return built.Digest
 }
 
 // pull checks the status that a caller without the right to push gets at the last node, for HEAD and for GET.
@@ -240,18 +240,14 @@ var attacks = map[string]attack{
 		return f.pushIndex("", signed, signed)
 	},
 	"an attached index that embeds a deleted image": func(f signing, signed digest.Digest) any {
-		image := apitest.Runnable("")
-		image.Manifest.Subject = &v1.Descriptor{Digest: signed}
-		part := f.push(image)
-		m, err := f.Nodes[0].State.Manifest("prod/app", part)
-		f.Must(m, err)
-		index := v1.Index{MediaType: fsm.TypeOCIIndex, Subject: &v1.Descriptor{Digest: signed}}
-		index.SchemaVersion = 2
-		index.Manifests = []v1.Descriptor{{MediaType: m.MediaType, Digest: part, Size: m.Size, Data: m.Body}}
-		body, _ := json.Marshal(index)
-		f.Want(f.Do("PUT", prodManifests+digest.FromBytes(body).String(), body, f.As("ci")), 201, "")
-		f.Propose(fsm.DeleteManifest{Repo: "prod/app", Digest: part})
-		return digest.FromBytes(body)
+		embedded := apitest.Runnable("").AttachedTo(signed)
+		entry := f.Describe("prod/app", f.push(embedded))
+		entry.Data = embedded.Body()
+
+		index := image.Index{Manifests: []v1.Descriptor{entry}, Subject: &v1.Descriptor{Digest: signed}}.Build()
+		f.Want(f.Do("PUT", prodManifests+index.Digest.String(), index.Body, f.As("ci")), 201, "")
+		f.Propose(fsm.DeleteManifest{Repo: "prod/app", Digest: entry.Digest})
+		return index.Digest
 	},
 	"1,000 junk signatures": func(f signing, _ digest.Digest) any {
 		d := f.push(apitest.Runnable(""))

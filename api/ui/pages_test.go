@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 // submit sends a form as the registry's own page does.
@@ -133,9 +134,10 @@ func TestListsReadLittle(t *testing.T) {
 			signature := apitest.Image(`,"artifactType":"application/sig"`, []byte("x"))
 			f.PushBlob(n, tag, []byte("x"))
 			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/signature", signature, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
-			list := fmt.Sprintf(
-				`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d,"artifactType":"application/sig"}],"annotations":{"x":%q}}`,
-				fsm.TypeOCIManifest, digest.FromBytes(signature), len(signature), strings.Repeat("x", size))
+			entry := image.NewBlob(fsm.TypeOCIManifest, signature)
+			entry.ArtifactType = "application/sig"
+			padding := image.Note(strings.Repeat("x", size))
+			list := image.Index{Manifests: image.Descriptors(entry), Annotations: padding}.Build().Body
 			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/"+strings.Replace(d.String(), ":", "-", 1), list,
 				"Content-Type: "+fsm.TypeOCIIndex), 201, "")
 		}

@@ -2,18 +2,19 @@ package ui_test
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/images/report"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 const cycloneDX = "application/vnd.cyclonedx+json"
@@ -65,10 +66,10 @@ func TestReportsOfAnIndex(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		entry := func(d digest.Digest, rest string) string {
-			info, err := n.State.StatManifest("app", d)
-			f.Must(info, err)
-			return fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d,%s}`, info.MediaType, d, info.Size, rest)
+		entry := func(d digest.Digest, system, architecture string) v1.Descriptor {
+			descriptor := f.Describe("app", d)
+			descriptor.Platform = &v1.Platform{OS: system, Architecture: architecture}
+			return descriptor
 		}
 		amd := f.PushConfigured("app", "amd", imageConfig, "{}", "amd")
 		arm := f.PushConfigured("app", "arm", imageConfig, "{}", "arm")
@@ -79,10 +80,13 @@ func TestReportsOfAnIndex(t *testing.T) {
 			Type: "application/vnd.dsse.envelope.v1+json", Content: document(f, "cosign.bundle.json"),
 			Tag: "sha256-" + arm.Encoded() + ".att",
 		})
-		index := `{"schemaVersion":2,"manifests":[` + entry(amd, `"platform":{"os":"linux","architecture":"amd64"}`) + "," +
-			entry(arm, `"platform":{"os":"linux","architecture":"arm64"}`) + "," +
-			entry(built, `"platform":{"os":"unknown","architecture":"unknown"},"annotations":{
-				"vnd.docker.reference.type":"attestation-manifest","vnd.docker.reference.digest":"`+amd.String()+`"}`) + "]}"
+		attestation := entry(built, "unknown", "unknown")
+		attestation.Annotations = map[string]string{
+			"vnd.docker.reference.type":   "attestation-manifest",
+			"vnd.docker.reference.digest": amd.String(),
+		}
+		entries := []v1.Descriptor{entry(amd, "linux", "amd64"), entry(arm, "linux", "arm64"), attestation}
+		index := image.Index{Manifests: entries}.Build().Body
 		f.Want(f.Do("PUT", "/v2/app/manifests/both", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
 
 		f.See(n, "/app:both", 200, "", "https://git.lan/app", "c0ffee", "Not scanned")

@@ -18,6 +18,7 @@ import (
 	"pier/images/mirror"
 	"pier/internal/egress"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 	"pier/test/kit/upstream"
 )
 
@@ -113,8 +114,7 @@ func (s *site) attach(subject harness.Image) harness.Image {
 
 // publishIndex puts an index with an image for each architecture into the upstream.
 func (s *site) publishIndex(repo, tag string, architectures ...string) (harness.Image, []harness.Image) {
-	index := v1.Index{MediaType: fsm.TypeOCIIndex}
-	index.SchemaVersion = 2
+	var index image.Index
 	var parts []harness.Image
 	for _, name := range architectures {
 		part := s.publish(repo, "", 1000, 2000)
@@ -122,8 +122,8 @@ func (s *site) publishIndex(repo, tag string, architectures ...string) (harness.
 		d.Platform = &v1.Platform{OS: "linux", Architecture: name}
 		parts, index.Manifests = append(parts, part), append(index.Manifests, d)
 	}
-	body, _ := json.Marshal(index)
-	return s.put(harness.Image{Repo: repo, Tag: tag, Manifest: body, Digest: digest.FromBytes(body)}), parts
+	built := index.Build()
+	return s.put(harness.Image{Repo: repo, Tag: tag, Manifest: built.Body, Digest: built.Digest}), parts
 }
 
 func tagPath(img harness.Image) string { return "/v2/" + img.Repo + "/manifests/" + img.Tag }

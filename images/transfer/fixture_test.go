@@ -15,12 +15,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/images/transfer"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	testimage "pier/test/kit/image"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
@@ -34,8 +34,7 @@ type object struct {
 }
 
 func blob(mediaType string, data []byte) object {
-	d := v1.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(data), Size: int64(len(data))}
-	return object{Descriptor: d, data: data}
+	return object{Descriptor: testimage.Describe(mediaType, data), data: data}
 }
 
 func layer() object { return blob(v1.MediaTypeImageLayer, []byte(strings.Repeat(rand.Text(), 100))) }
@@ -45,11 +44,9 @@ func marshal(v any) []byte {
 	return data
 }
 
-func manifest(mediaType string, fields map[string]any, parts ...object) object {
-	fields["schemaVersion"], fields["mediaType"] = 2, mediaType
-	o := blob(mediaType, marshal(fields))
-	o.parts, o.isManifest = parts, true
-	return o
+// manifest returns a manifest or an index together with the objects that it references.
+func manifest(built testimage.Blob, parts ...object) object {
+	return object{Descriptor: built.Descriptor, data: built.Body, parts: parts, isManifest: true}
 }
 
 func descriptors(all []object) []v1.Descriptor {
@@ -69,18 +66,17 @@ func image(year int, layers ...object) object {
 		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, l.Digest)
 	}
 	c := blob(v1.MediaTypeImageConfig, marshal(config))
-	return manifest(v1.MediaTypeImageManifest, map[string]any{"config": c.Descriptor, "layers": descriptors(layers)},
-		append(layers, c)...)
+	built := testimage.Manifest{Config: c.Descriptor, Layers: descriptors(layers)}.Build()
+	return manifest(built, append(layers, c)...)
 }
 
 func index(images ...object) object {
-	return manifest(v1.MediaTypeImageIndex, map[string]any{"manifests": descriptors(images)}, images...)
+	return manifest(testimage.Index{Manifests: descriptors(images)}.Build(), images...)
 }
 
 func signature(subject object) object {
 	c := blob("application/example.signature", []byte(rand.Text()))
-	return manifest(v1.MediaTypeImageManifest,
-		map[string]any{"config": c.Descriptor, "layers": []any{}, "subject": subject.Descriptor}, c)
+	return manifest(testimage.Manifest{Config: c.Descriptor, Subject: &subject.Descriptor}.Build(), c)
 }
 
 func signatureTag(subject object) string { return "sha256-" + subject.Digest.Encoded() + ".sig" }
@@ -110,7 +106,7 @@ func (files tree) layout(dir string, images map[string]object) tree {
 		}
 	}
 	files[path.Join(dir, "oci-layout")] = []byte(`{"imageLayoutVersion":"1.0.0"}`)
-	files[path.Join(dir, "index.json")] = marshal(map[string]any{"schemaVersion": 2, "manifests": list})
+	files[path.Join(dir, "index.json")] = testimage.Index{Manifests: list}.Build().Body
 	return files
 }
 

@@ -9,6 +9,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	testimage "pier/test/kit/image"
 )
 
 // A tag gets the time that its push names, but none in the future, and none before the time that the tag has. Its
@@ -18,7 +19,7 @@ func TestTagsKeepTheirAge(t *testing.T) {
 		c := harness.Start(t, 1)
 		put := func(status int, tag, note, pushed string) {
 			t.Helper()
-			body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"note":%q}}`, note)
+			body := testimage.Index{Annotations: testimage.Note(note)}.Build().Body
 			_, _, err := c.Nodes[0].Want(status, "PUT", "/v2/a/manifests/"+tag, body, model.HeaderPushed, pushed)
 			c.Must(err)
 		}

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/cluster/transport"
+	"pier/test/kit/image"
 	"pier/test/kit/long"
 	"pier/test/kit/wait"
 	"pier/test/process"
@@ -365,9 +366,9 @@ func (l *leakTest) pushes() {
 		l.get(other, "PATCH", resp.Header.Get("Location"), []byte("x"), nil, "Authorization", root)
 		l.get(other, "PUT", resp.Header.Get("Location")+
 			"?digest=sha256:2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881", nil, nil, "Authorization", root)
-		index := `{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[]}`
-		if _, status := l.get(n, "PUT", "/v2/team/app/manifests/1", []byte(index), nil, "Authorization", root,
-			"Content-Type", "application/vnd.oci.image.index.v1+json"); status != 201 {
+		index := image.Index{}.Build()
+		if _, status := l.get(n, "PUT", "/v2/team/app/manifests/1", index.Body, nil, "Authorization", root,
+			"Content-Type", index.MediaType); status != 201 {
 			l.Errorf("a push by root: %d", status)
 		}
 		l.get(other, "GET", "/v2/team/app/manifests/1", nil, nil, "Authorization", root)

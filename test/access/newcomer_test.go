@@ -6,6 +6,7 @@ import (
 
 	"pier/fsm"
 	"pier/test/kit/bubble"
+	"pier/test/kit/image"
 )
 
 // A node with an empty disk joins a cluster with users. While it starts, it never behaves like an open registry:
@@ -17,7 +18,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 		fresh.Kill()
 		fresh.Wipe()
 		fresh.Start()
-		index := []byte(`{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`)
+		index := image.Index{}.Build().Body
 		requests := []struct {
 			method, path string
 			body         []byte

@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // The leader still receives a node's messages, but the node doesn't receive the leader's. So the node doesn't know that
@@ -31,7 +32,7 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 		basic := func(name string) string {
 			return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+name+"'s password"))
 		}
-		index := []byte(`{"schemaVersion":2,"manifests":[]}`)
+		index := image.Index{}.Build().Body
 		put := func(x *harness.Node, tag, name string) (int, string) {
 			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", fsm.TypeOCIIndex,
 				"Authorization", basic(name))

@@ -16,11 +16,13 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // Two thousand idle connections, 500 concurrent pushes and a list of 10,000 tags: memory stays bounded, nothing
@@ -147,9 +149,8 @@ func pushShared(x *harness.Node, repo string, shared []byte) error {
 	if resp.StatusCode != http.StatusCreated {
 		return fmt.Errorf("PUT: %s %s", resp.Status, answer)
 	}
-	manifest := fmt.Appendf(nil,
-		`{"schemaVersion":2,"mediaType":%q,"config":{"mediaType":"application/x","digest":%q,"size":%d},"layers":[]}`,
-		fsm.TypeOCIManifest, d, size)
+	blob := v1.Descriptor{MediaType: "application/x", Digest: d, Size: int64(size)}
+	manifest := image.Manifest{Config: blob}.Build().Body
 	_, _, err = x.Want(http.StatusCreated, "PUT", "/v2/"+repo+"/manifests/1", manifest, "Content-Type",
 		fsm.TypeOCIManifest)
 	return err

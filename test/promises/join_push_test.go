@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // A push that ends while its node joins another cluster either fails or isn't lost: joining without --discard keeps
@@ -21,7 +22,7 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 		x := c.StartAlone()
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
-		index := `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`
+		index := string(image.Index{}.Build().Body)
 		body, rest := io.Pipe()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, x.URL()+"/v2/first/app/manifests/1", body)
 		c.Must(err)

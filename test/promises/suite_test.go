@@ -11,10 +11,12 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // The same requests to the whole API get the same answers from one node, from three nodes through one of them, and from
@@ -166,14 +168,20 @@ func (s *suite) mounts() {
 	s.holds(to, d, data)
 }
 
+// image uploads the blobs of an image, and returns its manifest and the manifest's digest.
 func (s *suite) image(repo, note string) ([]byte, digest.Digest) {
-	config := s.blob(repo, []byte("{}"))
-	layer := s.blob(repo, []byte("layer of "+repo+note))
-	m := fmt.Appendf(nil,
-		`{"schemaVersion":2,"mediaType":%q,"config":{"mediaType":"application/vnd.oci.image.config.v1+json","digest":%q,"size":2},`+
-			`"layers":[{"mediaType":"application/vnd.oci.image.layer.v1.tar","digest":%q,"size":%d}]%s}`, fsm.TypeOCIManifest,
-		config, layer, len("layer of "+repo+note), note)
-	return m, digest.FromBytes(m)
+	built := s.uploadBlobs(repo, note).Build()
+	return built.Body, built.Digest
+}
+
+// uploadBlobs uploads a configuration and a layer that contains the note, and returns a manifest that lists both.
+func (s *suite) uploadBlobs(repo, note string) image.Manifest {
+	config := image.NewBlob(v1.MediaTypeImageConfig, []byte("{}"))
+	layer := image.NewBlob(v1.MediaTypeImageLayer, []byte("layer of "+repo+note))
+	s.blob(repo, config.Body)
+	s.blob(repo, layer.Body)
+
+	return image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layer)}
 }
 
 func (s *suite) manifests() {
@@ -181,7 +189,7 @@ func (s *suite) manifests() {
 	path := "/v2/" + repo + "/manifests/"
 	kind := []string{"Content-Type", fsm.TypeOCIManifest}
 	s.do(404, "GET", path+"latest", nil)
-	for _, note := range []string{"", `,"annotations":{"n":"2"}`} {
+	for _, note := range []string{"", "second"} {
 		m, d := s.image(repo, note)
 		s.do(201, "PUT", path+"latest", m, kind...)
 		for _, ref := range []string{"latest", d.String()} { // the tag has moved, and every node knows it
@@ -245,13 +253,17 @@ func (s *suite) referrers() {
 	s.do(200, "GET", path, nil)
 	var want []string
 	for i := range 3 { // the first one comes before its subject
-		a, d := s.image(repo, fmt.Sprintf(`,"artifactType":"a/b%d","subject":{"mediaType":%q,"digest":%q,"size":%d}`,
-			i%2, fsm.TypeOCIManifest, subject, len(m)))
-		h, _ := s.do(201, "PUT", "/v2/"+repo+"/manifests/"+d.String(), a, "Content-Type", fsm.TypeOCIManifest)
+		artifactType := fmt.Sprint("a/b", i%2)
+		referrer := s.uploadBlobs(repo, artifactType)
+		referrer.ArtifactType = artifactType
+		referrer.Subject = new(image.Describe(fsm.TypeOCIManifest, m))
+		built := referrer.Build()
+
+		h, _ := s.do(201, "PUT", "/v2/"+repo+"/manifests/"+built.Digest.String(), built.Body, "Content-Type", built.MediaType)
 		if h.Get("OCI-Subject") != subject.String() {
 			s.Errorf("OCI-Subject is %q", h.Get("OCI-Subject"))
 		}
-		want = append(want, d.String())
+		want = append(want, built.Digest.String())
 		if i == 0 {
 			s.do(201, "PUT", "/v2/"+repo+"/manifests/subject", m, "Content-Type", fsm.TypeOCIManifest)
 		}

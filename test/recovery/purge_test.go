@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"bytes"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,12 +10,14 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // filesWith returns the files below a directory that contain a text, compressed or not.
@@ -46,11 +47,11 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 		layer, note := []byte("a secret in a layer"), "a secret in a manifest "
 		c.Must(c.Nodes[0].PushBlob(kept.Repo, digest.FromBytes(layer), layer))
 		shared := kept.AnyBlob()
-		descriptor := func(data []byte) string {
-			return fmt.Sprintf(`{"mediaType":"a/b","digest":%q,"size":%d}`, digest.FromBytes(data), len(data))
-		}
-		body := fmt.Appendf(nil, `{"schemaVersion":2,"config":%s,"layers":[%s],"annotations":{"note":%q}}`,
-			descriptor(kept.Blobs[shared]), descriptor(layer), strings.Repeat(note, 10_000))
+		body := image.Manifest{
+			Config:      image.Describe("a/b", kept.Blobs[shared]),
+			Layers:      []v1.Descriptor{image.Describe("a/b", layer)},
+			Annotations: image.Note(strings.Repeat(note, 10_000)),
+		}.Build().Body
 		_, _, err := c.Nodes[0].Want(201, "PUT", "/v2/"+kept.Repo+"/manifests/leak", body,
 			"Content-Type", fsm.TypeOCIManifest)
 		c.Must(err)

@@ -1,7 +1,7 @@
 package recovery
 
 import (
-	"encoding/json"
+	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -11,28 +11,22 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
-// putManifest pushes a manifest by its digest, or by a tag.
-func putManifest(c *harness.Cluster, repo, tag, mediaType string, content map[string]any) fsm.Descriptor {
+// putManifest pushes a manifest and returns it. If tag is empty, the manifest is pushed by its digest.
+func putManifest(c *harness.Cluster, repo, tag string, manifest image.Blob) image.Blob {
 	c.T.Helper()
-	content["schemaVersion"], content["mediaType"] = 2, mediaType
-	body, err := json.Marshal(content)
+
+	path := "/v2/" + repo + "/manifests/" + cmp.Or(tag, manifest.Digest.String())
+	_, _, err := c.Nodes[0].Want(http.StatusCreated, "PUT", path, manifest.Body, "Content-Type", manifest.MediaType)
 	c.Must(err)
-	d := digest.FromBytes(body)
-	if tag == "" {
-		tag = d.String()
-	}
-	_, _, err = c.Nodes[0].Want(http.StatusCreated, "PUT", "/v2/"+repo+"/manifests/"+tag, body, "Content-Type", mediaType)
-	c.Must(err)
-	return fsm.Descriptor{MediaType: mediaType, Digest: d, Size: int64(len(body))}
+	return manifest
 }
 
 // images returns the tags and manifests of a repository, with the digests that refer to each manifest.
@@ -70,15 +64,14 @@ func TestRestoreOneRepository(t *testing.T) {
 		first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)
 		c.Must(c.Nodes[0].Push(first))
 		c.Must(c.Nodes[0].Push(second))
-		manifest := fsm.Descriptor{MediaType: fsm.TypeOCIManifest, Digest: first.Digest, Size: int64(len(first.Manifest))}
-		index := putManifest(c, "team/app", "multi", fsm.TypeOCIIndex,
-			map[string]any{"manifests": []fsm.Descriptor{manifest}})
-		nested := putManifest(c, "team/app", "", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{index}})
-		config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
-		config.Size = int64(len(first.Blobs[config.Digest]))
-		putManifest(c, "team/app", "", fsm.TypeOCIManifest, map[string]any{
-			"config": config, "layers": []fsm.Descriptor{}, "subject": nested, "artifactType": "application/signature",
-		})
+		manifest := image.NewBlob(fsm.TypeOCIManifest, first.Manifest)
+		index := putManifest(c, "team/app", "multi", image.Index{Manifests: image.Descriptors(manifest)}.Build())
+		nested := putManifest(c, "team/app", "", image.Index{Manifests: image.Descriptors(index)}.Build())
+		putManifest(c, "team/app", "", image.Manifest{
+			ArtifactType: "application/signature",
+			Config:       image.Describe("application/example", first.Blobs[first.AnyBlob()]),
+			Subject:      &nested.Descriptor,
+		}.Build())
 		want := images(c, "team/app")
 		saved, p := save(c, t.TempDir())
 		admin := c.Nodes[1].Control()
@@ -178,10 +171,9 @@ func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 		first, last := harness.NewImage("a", "1", 1000), harness.NewImage("b", "1", 1000)
 		c.Must(c.Nodes[0].Push(first))
 		c.Must(c.Nodes[0].Push(last))
-		config := fsm.Descriptor{MediaType: "application/example", Digest: first.AnyBlob()}
-		config.Size = int64(len(first.Blobs[config.Digest]))
-		signature := putManifest(c, "a", "", fsm.TypeOCIManifest, map[string]any{"config": config, "subject": config})
-		putManifest(c, "a", "index", fsm.TypeOCIIndex, map[string]any{"manifests": []fsm.Descriptor{signature}})
+		config := image.Describe("application/example", first.Blobs[first.AnyBlob()])
+		signature := putManifest(c, "a", "", image.Manifest{Config: config, Subject: &config}.Build())
+		putManifest(c, "a", "index", image.Index{Manifests: image.Descriptors(signature)}.Build())
 		_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/a/manifests/"+signature.Digest.String(), nil)
 		c.Must(err)
 		saved, p := save(c, t.TempDir())

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/test/kit/image"
 )
 
 // begin returns a locked directory for backups, and an empty state.
@@ -36,16 +37,17 @@ func TestDeepManifests(t *testing.T) {
 	dir, state := begin(t)
 	const depth = 2000
 	var d digest.Digest
-	body, entries := []byte(`{"schemaVersion":2,"manifests":[]}`), []*raft.Log(nil)
+	var entries []*raft.Log
+	index := image.Index{}.Build()
 	for i := range uint64(depth) {
-		d = digest.FromBytes(body)
-		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIIndex, Body: body, Tags: []fsm.Tag{"1"}}
+		d = index.Digest
+		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIIndex, Body: index.Body, Tags: []fsm.Tag{"1"}}
 		data, err := fsm.Encode(fsm.CommandID{}, put)
 		if err != nil {
 			t.Fatal(err)
 		}
 		entries = append(entries, &raft.Log{Index: i + 1, Term: 1, Type: raft.LogCommand, Data: data, AppendedAt: time.Now()})
-		body = fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":%d}]}`, d, len(body))
+		index = image.Index{Manifests: image.Descriptors(index)}.Build()
 	}
 	state.ApplyBatch(entries)
 	if err := state.Commit(); err != nil {
