@@ -25,10 +25,10 @@ type Fixture struct {
 	// Client follows no redirects, and doesn't ask for compression.
 	Client *http.Client
 
-	entries entries
-	answers validator
-	mu      sync.Mutex
-	peers   map[string]string // node ID to address
+	entries   entries
+	validator validator
+	mu        sync.Mutex
+	peers     map[string]string // node ID to address
 }
 
 // New starts n nodes of an open registry. If change isn't nil, it edits the configuration of each node. The test fails
@@ -51,7 +51,7 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	}
 	t.Cleanup(func() {
 		transport.CloseIdleConnections()
-		if err := f.answers.err(); err != nil {
+		if err := f.validator.err(); err != nil {
 			t.Error(err)
 		}
 		defer func() {
@@ -102,7 +102,7 @@ func (f *Fixture) Listen() net.Listener {
 func (f *Fixture) Serve(server *http.Server, lis net.Listener) *Node {
 	handler := server.Handler
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		handler.ServeHTTP(f.answers.watch(w, r), r)
+		handler.ServeHTTP(f.validator.watch(w, r), r)
 	})
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.Serve(lis) })

@@ -29,8 +29,8 @@ type validator struct {
 			Schemas   map[string]json.RawMessage
 		}
 	}
-	compiled map[string]*jsonschema.Resolved // by the schema's text
-	faults   []error
+	compiled   map[string]*jsonschema.Resolved // by the schema's text
+	mismatches []error
 }
 
 type response struct {
@@ -50,14 +50,14 @@ func (v *validator) watch(w http.ResponseWriter, r *http.Request) http.ResponseW
 func (v *validator) err() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return errors.Join(v.faults...)
+	return errors.Join(v.mismatches...)
 }
 
 func (v *validator) record(method, path string, status int, body []byte) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if err := v.validate(method, path, status, body); err != nil {
-		v.faults = append(v.faults, fmt.Errorf("the answer %d to %s %s doesn't match openapi.json: %w",
+		v.mismatches = append(v.mismatches, fmt.Errorf("the answer %d to %s %s doesn't match openapi.json: %w",
 			status, method, path, err))
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// settle is the time that goroutines get to end after a test. memberlist v0.6.0 doesn't wait for its last probe, nor
+// gracePeriod is the time that goroutines get to end after a test. memberlist v0.6.0 doesn't wait for its last probe, nor
 // net/http for its dials and closing connections.
-const settle = time.Minute
+const gracePeriod = time.Minute
 
 // Test runs f in a bubble, in parallel with other tests. It panics if f leaves a goroutine behind. f can't call t.Run.
 func Test(t *testing.T, f func(*testing.T)) {
@@ -28,7 +28,7 @@ func Serial(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC))) // CAs are valid from 2020
-		t.Cleanup(func() { time.Sleep(settle) })
+		t.Cleanup(func() { time.Sleep(gracePeriod) })
 		f(t)
 	})
 }

@@ -203,7 +203,7 @@ var retryableErrors = []string{
 }
 
 func retry(do func() error, on ...string) error {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := do()
 		if err == nil || time.Now().After(deadline) ||

@@ -28,8 +28,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// patience is how long the harness waits for a condition.
-const patience = 60 * time.Second
+// waitTimeout is how long the harness waits for a condition.
+const waitTimeout = 60 * time.Second
 
 // Options change how a cluster is started.
 type Options struct {
@@ -317,7 +317,7 @@ func (x *Node) wait(what string) {
 		if err != nil && !errors.Is(err, context.Canceled) {
 			x.cluster.T.Logf("%s ended: %v", x.Name, err)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		x.cluster.T.Errorf("%s does not %s", x.Name, what)
 	}
 	<-time.After(2 * faultnet.Latency) // until clients know that their connections are closed
@@ -419,7 +419,7 @@ func (c *Cluster) WaitReady() {
 		case <-x.Ready():
 		case err := <-x.done:
 			c.T.Fatalf("%s ended: %v", x.Name, err)
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			c.T.Fatalf("%s does not become ready", x.Name)
 		}
 	}
@@ -477,7 +477,7 @@ func (c *Cluster) Eventually(what string, ok func() bool) {
 // Within is like Eventually, but for a condition that takes up to d longer.
 func (c *Cluster) Within(d time.Duration, what string, ok func() bool) {
 	c.T.Helper()
-	wait.Until(c.T, d+patience, what, func() error {
+	wait.Until(c.T, d+waitTimeout, what, func() error {
 		if !ok() {
 			return errors.New("it is still not true")
 		}

@@ -24,7 +24,7 @@ func (c *Cluster) end() {
 		c.Net.Heal()
 	}
 	if !c.T.Failed() {
-		c.check()
+		c.checkInvariants()
 	}
 	var all sync.WaitGroup
 	for _, x := range c.Nodes {
@@ -33,12 +33,12 @@ func (c *Cluster) end() {
 	all.Wait()
 }
 
-var errUnequal = errors.New("two states at the same index differ")
+var errStatesDiffer = errors.New("two states at the same index differ")
 
-// check fails the test if the running nodes break an invariant: after the same log index their states are equal, each
+// checkInvariants fails the test if the running nodes break an invariant: after the same log index their states are equal, each
 // node has every blob that its state wants, and the bytes of each blob match its digest.
-func (c *Cluster) check() {
-	deadline := time.Now().Add(patience)
+func (c *Cluster) checkInvariants() {
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		groups := c.groups()
 		fault := errors.New("there is no leader")
@@ -46,12 +46,12 @@ func (c *Cluster) check() {
 			fault = nil
 		}
 		for _, members := range groups {
-			fault = errors.Join(fault, c.alike(members))
+			fault = errors.Join(fault, c.checkConverged(members))
 		}
 		if fault == nil {
 			break
 		}
-		if errors.Is(fault, errUnequal) || time.Now().After(deadline) {
+		if errors.Is(fault, errStatesDiffer) || time.Now().After(deadline) {
 			c.T.Errorf("an invariant is broken: %v", fault)
 			return
 		}
@@ -88,8 +88,8 @@ func (c *Cluster) groups() [][]*Node {
 	return groups
 }
 
-// alike returns an error unless the members have equal states, and each has the blobs that its state wants.
-func (c *Cluster) alike(members []*Node) error {
+// checkConverged returns an error unless the members have equal states, and each has the blobs that its state wants.
+func (c *Cluster) checkConverged(members []*Node) error {
 	var first map[string]string
 	var index uint64
 	for i, x := range members {
@@ -106,15 +106,15 @@ func (c *Cluster) alike(members []*Node) error {
 		}
 		for k := range content {
 			if first[k] != content[k] {
-				return fmt.Errorf("%w: %s and %s, entry %d, key %q", errUnequal, members[0].Name, x.Name, at, k)
+				return fmt.Errorf("%w: %s and %s, entry %d, key %q", errStatesDiffer, members[0].Name, x.Name, at, k)
 			}
 		}
 		if len(first) != len(content) {
-			return fmt.Errorf("%w: %s has %d keys, %s %d", errUnequal, members[0].Name, len(first), x.Name, len(content))
+			return fmt.Errorf("%w: %s has %d keys, %s %d", errStatesDiffer, members[0].Name, len(first), x.Name, len(content))
 		}
 	}
 	for _, x := range members {
-		wanted, err := x.wanted()
+		wanted, err := x.wantedBlobs()
 		if err != nil {
 			return err
 		}
@@ -169,7 +169,7 @@ func (x *Node) Content() (index uint64, keys map[string]string, err error) {
 	return meta.Index, keys, errors.Join(err, db.Close(), os.Remove(path))
 }
 
-func (x *Node) wanted() ([]model.Blob, error) {
+func (x *Node) wantedBlobs() ([]model.Blob, error) {
 	var all []model.Blob
 	var last digest.Digest
 	for {
@@ -184,7 +184,7 @@ func (x *Node) wanted() ([]model.Blob, error) {
 
 // checkBlobs checks the digest of every wanted blob on the node's disk.
 func (x *Node) checkBlobs() error {
-	wanted, err := x.wanted()
+	wanted, err := x.wantedBlobs()
 	if err != nil {
 		return err
 	}

@@ -11,10 +11,10 @@ import (
 
 // logRecorder keeps a node's log, also over restarts, and passes it to t.Log.
 type logRecorder struct {
-	t     testing.TB
-	mu    sync.Mutex
-	over  bool // t.Log must not be called when the test has ended
-	lines []string
+	t         testing.TB
+	mu        sync.Mutex
+	testEnded bool // t.Log must not be called when the test has ended
+	lines     []string
 }
 
 func newLogRecorder(t testing.TB) *logRecorder {
@@ -22,7 +22,7 @@ func newLogRecorder(t testing.TB) *logRecorder {
 	t.Cleanup(func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		j.over = true
+		j.testEnded = true
 	})
 	return j
 }
@@ -40,7 +40,7 @@ func (j *logRecorder) Write(p []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.lines = append(j.lines, line)
-	if !j.over {
+	if !j.testEnded {
 		j.t.Log(line)
 	}
 	return len(p), nil

@@ -19,11 +19,11 @@ type Server struct {
 	*mockoidc.MockOIDC
 	t testing.TB
 
-	mu     sync.RWMutex // also guards the key that the issuer uses
-	down   bool
-	hangs  <-chan struct{}
-	asked  map[string]int    // number of requests by path
-	answer map[string]string // replaces the issuer's own answer, by path
+	mu        sync.RWMutex // also guards the key that the issuer uses
+	down      bool
+	hangUntil <-chan struct{}
+	requests  map[string]int    // number of requests by path
+	overrides map[string]string // replaces the issuer's own answer, by path
 }
 
 // New starts a server on the machine's network. It uses TLS if cfg isn't nil.
@@ -46,8 +46,8 @@ func Serve(t testing.TB, lis net.Listener, cfg *tls.Config) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{MockOIDC: m, t: t, asked: map[string]int{}, answer: map[string]string{}}
-	if err := m.AddMiddleware(s.between); err != nil {
+	s := &Server{MockOIDC: m, t: t, requests: map[string]int{}, overrides: map[string]string{}}
+	if err := m.AddMiddleware(s.intercept); err != nil {
 		t.Fatal(err)
 	}
 	if cfg != nil {
@@ -60,11 +60,11 @@ func Serve(t testing.TB, lis net.Listener, cfg *tls.Config) *Server {
 	return s
 }
 
-func (s *Server) between(next http.Handler) http.Handler {
+func (s *Server) intercept(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
-		s.asked[r.URL.Path]++
-		down, hangs, answer := s.down, s.hangs, s.answer[r.URL.Path]
+		s.requests[r.URL.Path]++
+		down, hangs, answer := s.down, s.hangUntil, s.overrides[r.URL.Path]
 		s.mu.Unlock()
 		if hangs != nil {
 			<-hangs
@@ -97,16 +97,16 @@ func (s *Server) set(change func()) {
 func (s *Server) Down(down bool) { s.set(func() { s.down = down }) }
 
 // Hang delays all answers until the channel is closed.
-func (s *Server) Hang(until <-chan struct{}) { s.set(func() { s.hangs = until }) }
+func (s *Server) Hang(until <-chan struct{}) { s.set(func() { s.hangUntil = until }) }
 
 // Answer replaces the answer for a path with a text. The text "redirect:URL" redirects to the URL.
-func (s *Server) Answer(path, text string) { s.set(func() { s.answer[path] = text }) }
+func (s *Server) Answer(path, text string) { s.set(func() { s.overrides[path] = text }) }
 
 // Asked returns the number of requests for a path. An empty path means all requests.
 func (s *Server) Asked(path string) (n int) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for at, times := range s.asked {
+	for at, times := range s.requests {
 		if path == "" || path == at {
 			n += times
 		}

@@ -77,16 +77,16 @@ func guardOne(p int) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if foreign(address(p)) {
+	if inUse(address(p)) {
 		_ = g.Close()
 		return nil, fmt.Errorf("another program has port %d", p)
 	}
 	return g, nil
 }
 
-// foreign reports whether a program outside these tests listens at the address. It connects instead of listening there
+// inUse reports whether a program outside these tests listens at the address. It connects instead of listening there
 // itself: a child process that starts at that moment would inherit the listener, and keep it open for a while.
-func foreign(address string) bool {
+func inUse(address string) bool {
 	c, err := net.DialTimeout("tcp", address, time.Second)
 	if err != nil {
 		return !errors.Is(err, syscall.ECONNREFUSED)

@@ -79,7 +79,7 @@ type Proxy struct {
 	random   *rand.Rand
 	stats    Stats
 	inFlight []int
-	resting  []bool
+	paused   []bool
 }
 
 // New returns a proxy. It starts nothing.
@@ -97,7 +97,7 @@ func New(cfg Config) (*Proxy, error) {
 		spool:    cfg.Spool,
 		random:   rand.New(rand.NewPCG(seed, seed)),
 		inFlight: make([]int, len(cfg.Backends)),
-		resting:  make([]bool, len(cfg.Backends)),
+		paused:   make([]bool, len(cfg.Backends)),
 	}
 	p.changed = sync.NewCond(&p.mu)
 	p.stats.Backend, p.stats.Status = make([]uint64, len(cfg.Backends)), make(map[int]uint64)
@@ -162,14 +162,14 @@ func (p *Proxy) Stats() Stats {
 // that node, but requests from other nodes may be in progress.
 func (p *Proxy) Quiet(backend int, f func()) {
 	p.mu.Lock()
-	p.resting[backend] = true
+	p.paused[backend] = true
 	for p.inFlight[backend] > 0 {
 		p.changed.Wait()
 	}
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
-		p.resting[backend] = false
+		p.paused[backend] = false
 		p.mu.Unlock()
 	}()
 	f()
@@ -190,7 +190,7 @@ func (p *Proxy) begin(last int) int {
 	defer p.mu.Unlock()
 	var free []int
 	for i := range p.backends {
-		if !p.resting[i] && i != last {
+		if !p.paused[i] && i != last {
 			free = append(free, i)
 		}
 	}
@@ -265,7 +265,7 @@ func (c *chooser) send(r *http.Request, choice int, body spooled) (*http.Respons
 		return nil, err
 	}
 	c.proxy.count(resp.StatusCode)
-	resp.Body = &ending{ReadCloser: resp.Body, end: sync.OnceFunc(func() { c.proxy.end(choice) })}
+	resp.Body = &trackedBody{ReadCloser: resp.Body, end: sync.OnceFunc(func() { c.proxy.end(choice) })}
 	return resp, nil
 }
 
@@ -308,14 +308,14 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// ending calls end when the answer's body is closed.
-type ending struct {
+// trackedBody calls end when the answer's body is closed.
+type trackedBody struct {
 	io.ReadCloser
 	end func()
 }
 
 // Close closes the body.
-func (e *ending) Close() error {
+func (e *trackedBody) Close() error {
 	defer e.end()
 	return e.ReadCloser.Close()
 }

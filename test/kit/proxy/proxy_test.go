@@ -226,7 +226,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.resting[1] = true
+	p.paused[1] = true
 	url, client := front(t, p)
 	done := make(chan error, 1)
 	go func() {
@@ -238,7 +238,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 	}()
 	<-entered
 	p.mu.Lock()
-	p.resting[1] = false
+	p.paused[1] = false
 	p.mu.Unlock()
 	quiet := make(chan error, 1)
 	go p.Quiet(0, func() {

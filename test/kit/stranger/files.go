@@ -17,7 +17,7 @@ func Files(t testing.TB, dir string, names ...string) {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		must(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(Content), 0o600)))
-		keep(t, path)
+		watch(t, path)
 	}
 }
 
@@ -38,7 +38,7 @@ func HardLink(t testing.TB, path string) {
 	}
 	other := filepath.Join(t.TempDir(), "copy-of-"+filepath.Base(path))
 	must(t, os.Link(path, other))
-	keep(t, other)
+	watch(t, other)
 }
 
 // Links are the two kinds of links, by name.
@@ -46,7 +46,7 @@ func Links() map[string]func(t testing.TB, path string) {
 	return map[string]func(testing.TB, string){"symbolic link": Symlink, "hard link": HardLink}
 }
 
-func keep(t testing.TB, path string) {
+func watch(t testing.TB, path string) {
 	t.Helper()
 	want, err := os.ReadFile(path)
 	must(t, err)
