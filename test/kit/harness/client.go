@@ -19,7 +19,7 @@ import (
 	"pier/test/kit/image"
 )
 
-// Image is an image for tests. Its layers are random, so no node has them before a push.
+// Image is a test image together with the repository and tag to push it to.
 type Image struct {
 	Repo, Tag string
 	Blobs     map[digest.Digest][]byte
@@ -46,7 +46,7 @@ func NewImage(repo, tag string, sizes ...int) Image {
 	}
 }
 
-// AnyBlob returns one of the image's blobs.
+// AnyBlob returns the digest of an arbitrary layer or of the configuration. Each call may return a different one.
 func (img Image) AnyBlob() digest.Digest {
 	for d := range img.Blobs {
 		return d
@@ -54,39 +54,41 @@ func (img Image) AnyBlob() digest.Digest {
 	return ""
 }
 
-// Client sends requests to one node, with or without credentials.
+// Client sends registry requests to one node. It is safe for concurrent use.
 type Client struct {
-	name        string
-	url         func() string
-	http        *http.Client
-	credentials string // the Authorization header; empty: none
+	name string
+	url  func() string
+	http *http.Client
+	// credentials is the value of the Authorization header, or empty for anonymous requests.
+	credentials string
 }
 
-// As returns a client that sends the credentials, for example from Basic, with each request.
+// As returns a copy of the client that sends credentials, such as the result of Basic, in the Authorization header.
 func (c *Client) As(credentials string) *Client {
-	as := *c
-	as.credentials = credentials
-	return &as
+	clone := *c
+	clone.credentials = credentials
+	return &clone
 }
 
-// Over returns a client that sends its requests with h.
-func (c *Client) Over(h *http.Client) *Client {
-	over := *c
-	over.http = h
-	return &over
+// Over returns a copy of the client that sends its requests with the given HTTP client.
+func (c *Client) Over(httpClient *http.Client) *Client {
+	clone := *c
+	clone.http = httpClient
+	return &clone
 }
 
-// Basic returns the Authorization header for a name and a password.
+// Basic returns the value of the Authorization header for HTTP basic authentication.
 func Basic(name, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }
 
-// Do sends a request to the node, and returns the answer and its body.
+// Do sends a request to the node, and returns the response and its whole body. header holds alternating names and
+// values. Do fails if no complete response arrives, but doesn't treat any status code as an error.
 func (c *Client) Do(method, path string, body []byte, header ...string) (*http.Response, []byte, error) {
 	return c.Send(context.Background(), method, path, bytes.NewReader(body), header...)
 }
 
-// Send is like Do, but streams the body, and stops when ctx ends.
+// Send is like Do, but streams the request body, and fails when ctx is canceled.
 func (c *Client) Send(
 	ctx context.Context, method, path string, body io.Reader, header ...string,
 ) (*http.Response, []byte, error) {
@@ -94,22 +96,26 @@ func (c *Client) Send(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if c.credentials != "" {
 		req.Header.Set("Authorization", c.credentials)
 	}
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	data, err := io.ReadAll(resp.Body)
 	return resp, data, err
 }
 
-// Want sends a request, and returns an error unless the answer has the given status.
+// Want is like Do, but also returns an error if the response doesn't have the given status. In that case it still
+// returns the response and its body.
 func (c *Client) Want(status int, method, path string, body []byte, header ...string) ([]byte, *http.Response, error) {
 	resp, data, err := c.Do(method, path, body, header...)
 	if err != nil {
@@ -121,110 +127,134 @@ func (c *Client) Want(status int, method, path string, body []byte, header ...st
 	return data, resp, nil
 }
 
-// Push pushes the image through the node, without retries.
+// Push uploads the image's blobs and then its manifest. It returns the error of the first request that fails, and
+// doesn't retry.
 func (c *Client) Push(img Image) error {
 	for d, data := range img.Blobs {
 		if err := c.PushBlob(img.Repo, d, data); err != nil {
 			return err
 		}
 	}
-	_, _, err := c.Want(http.StatusCreated, http.MethodPut, fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Tag),
-		img.Manifest, "Content-Type", fsm.TypeOCIManifest)
+
+	path := fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Tag)
+	_, _, err := c.Want(http.StatusCreated, http.MethodPut, path, img.Manifest, "Content-Type", fsm.TypeOCIManifest)
 	return err
 }
 
-// PushBlob uploads one blob in two requests.
+// PushBlob uploads a blob with one POST and one PUT request. It fails if the node rejects either of them.
 func (c *Client) PushBlob(repo string, d digest.Digest, data []byte) error {
 	_, resp, err := c.Want(http.StatusAccepted, http.MethodPost, "/v2/"+repo+"/blobs/uploads/", nil)
 	if err != nil {
 		return err
 	}
-	_, _, err = c.Want(http.StatusCreated, http.MethodPut, resp.Header.Get("Location")+"?digest="+d.String(), data)
+
+	location := resp.Header.Get("Location")
+	_, _, err = c.Want(http.StatusCreated, http.MethodPut, location+"?digest="+d.String(), data)
 	return err
 }
 
-// Pull fetches the image by its tag and checks every byte.
+// Pull fetches the whole image by its tag. It fails if any part is missing or differs from img, or if the node warns
+// that the tag may be stale.
 func (c *Client) Pull(img Image) error {
-	body, resp, err := c.Want(http.StatusOK, http.MethodGet, fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Tag), nil)
+	path := fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Tag)
+	body, resp, err := c.Want(http.StatusOK, http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
-	if w := resp.Header.Get("Warning"); w != "" {
-		return fmt.Errorf("%s answered the tag with a warning: %s", c.name, w)
+
+	if warning := resp.Header.Get("Warning"); warning != "" {
+		return fmt.Errorf("%s answered the tag with a warning: %s", c.name, warning)
 	}
 	if !bytes.Equal(body, img.Manifest) {
 		return fmt.Errorf("%s serves another manifest for %s: %.200s", c.name, img.Tag, body)
 	}
+
 	return c.PullDigests(img)
 }
 
-// PullDigests pulls the manifest and the blobs by digest only.
+// PullDigests fetches the image's manifest and blobs by digest. It fails if any of them is missing or differs from img.
 func (c *Client) PullDigests(img Image) error {
-	body, _, err := c.Want(http.StatusOK, http.MethodGet, fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Digest), nil)
+	if err := c.pullDigest("/v2/"+img.Repo+"/manifests/", img.Digest, img.Manifest); err != nil {
+		return err
+	}
+
+	for d, data := range img.Blobs {
+		if err := c.pullDigest("/v2/"+img.Repo+"/blobs/", d, data); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (c *Client) pullDigest(pathPrefix string, d digest.Digest, want []byte) error {
+	got, _, err := c.Want(http.StatusOK, http.MethodGet, pathPrefix+d.String(), nil)
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(body, img.Manifest) {
-		return fmt.Errorf("%s serves other bytes under %s", c.name, img.Digest)
-	}
-	for d, data := range img.Blobs {
-		got, _, err := c.Want(http.StatusOK, http.MethodGet, fmt.Sprintf("/v2/%s/blobs/%s", img.Repo, d), nil)
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(got, data) {
-			return fmt.Errorf("%s serves other bytes under %s", c.name, d)
-		}
+
+	if !bytes.Equal(got, want) {
+		return fmt.Errorf("%s serves other bytes under %s", c.name, d)
 	}
 	return nil
 }
 
-// PushPatiently pushes like docker: it starts again after an error that may be temporary.
+// PushPatiently is like Push, but retries after errors that may be temporary, as Docker does. After a minute it gives
+// up and returns the last error.
 func (c *Client) PushPatiently(img Image) error {
 	return retry(func() error { return c.Push(img) }, retryableErrors...)
 }
 
-// PullPatiently repeats a pull if the node is unreachable or can't confirm the current tag. It doesn't repeat a pull
-// after a 404.
+// PullPatiently is like Pull, but retries for up to a minute while the node is unreachable or can't confirm that the
+// tag is current. Other errors, including a 404, are returned at once.
 func (c *Client) PullPatiently(img Image) error {
 	return retry(func() error { return c.Pull(img) }, ": 503 ", "EOF", "reset", "refused", "with a warning")
 }
 
-// Patiently repeats do after errors that make clients repeat a push.
+// Patiently calls do, and retries for up to a minute after the errors that would make a client retry a push. It returns
+// the result of the last call.
 func (c *Cluster) Patiently(do func() error) error {
 	return retry(do, retryableErrors...)
 }
 
-// retryableErrors are parts of the errors that make clients repeat a push. A node closes idle connections when it stops
-// or has too many. A request that was about to use one of them fails with one of the last errors.
+// retryableErrors are substrings of the errors after which clients retry a push. The last few occur when a request
+// picks an idle connection that the node has just closed, because the node is stopping or has too many connections.
 var retryableErrors = []string{
 	": 503 ", ": 408 ", ": 404 ", "EOF", "refused", "reset", "broken pipe", "closed idle connection",
 	"use of closed network connection",
 }
 
-func retry(do func() error, on ...string) error {
+// retry calls do again as long as its error contains one of the retryable substrings, for at most waitTimeout.
+func retry(do func() error, retryable ...string) error {
 	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := do()
-		if err == nil || time.Now().After(deadline) ||
-			!slices.ContainsFunc(on, func(s string) bool { return strings.Contains(err.Error(), s) }) {
+		if err == nil {
+			return nil
+		}
+
+		temporary := slices.ContainsFunc(retryable, func(text string) bool { return strings.Contains(err.Error(), text) })
+		if !temporary || time.Now().After(deadline) {
 			return err
 		}
+
 		<-time.After(50 * time.Millisecond)
 	}
 }
 
-// Trust makes the cluster's own clients trust only the given CA (PEM). Call it before their first request.
+// Trust makes the Client of every node trust only the given PEM-encoded CA. Call it before the first request.
 func (c *Cluster) Trust(ca []byte) {
 	c.T.Helper()
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(ca) {
 		c.T.Fatal("the CA has no PEM certificate")
 	}
+
 	c.http.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: roots}
 }
 
-// Must ends the test when err isn't nil.
+// Must fails the test immediately if err isn't nil.
 func (c *Cluster) Must(err error) {
 	c.T.Helper()
 	if err != nil {
@@ -232,25 +262,14 @@ func (c *Cluster) Must(err error) {
 	}
 }
 
-// Whole waits until every running node has all blobs of the images on its disk. Then it pulls each image from each
-// node.
+// Whole waits until the images are fully replicated to every running node, and then checks that each of those nodes
+// serves them.
 func (c *Cluster) Whole(images ...Image) {
 	c.T.Helper()
-	c.Eventually("every node holds every blob", func() bool {
-		for _, x := range c.Nodes {
-			if !x.Running() {
-				continue
-			}
-			for _, img := range images {
-				for d := range img.Blobs {
-					if !x.Holds(d) {
-						return false
-					}
-				}
-			}
-		}
-		return true
-	})
+
+	lacksBlobs := func(x *Node) bool { return x.Running() && !x.holdsImages(images) }
+	c.Eventually("every node holds every blob", func() bool { return !slices.ContainsFunc(c.Nodes, lacksBlobs) })
+
 	for _, x := range c.Nodes {
 		if !x.Running() {
 			continue
@@ -259,4 +278,15 @@ func (c *Cluster) Whole(images ...Image) {
 			c.Must(x.PullPatiently(img))
 		}
 	}
+}
+
+func (x *Node) holdsImages(images []Image) bool {
+	for _, img := range images {
+		for d := range img.Blobs {
+			if !x.Holds(d) {
+				return false
+			}
+		}
+	}
+	return true
 }

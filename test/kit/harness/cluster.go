@@ -28,64 +28,79 @@ import (
 	"pier/test/kit/wait"
 )
 
-// waitTimeout is how long the harness waits for a condition.
+// waitTimeout is how long the harness waits for a condition before it fails the test.
 const waitTimeout = 60 * time.Second
 
 // Options change how a cluster is started.
 type Options struct {
 	// Configure changes a node's settings before each start. It may be nil.
 	Configure func(x *Node, cfg *config.Config)
-	// Loopback puts the nodes on the machine's network, for tests outside a bubble that use other programs.
+	// Loopback makes the nodes listen on real sockets, so that other programs can reach them. Such a test can't use the
+	// fake clock of package bubble.
 	Loopback bool
-	// Net is the network to use if the test has started a server on it. By default the cluster gets a new one.
+	// Net is the in-memory network to use. Set it if the nodes must reach a server that the test has already started.
+	// By default, the cluster gets a new network.
 	Net *faultnet.Net
-	// Clock and TrailingLogs are those of node.Options.
+	// Clock and TrailingLogs are passed on to each node; see node.Options.
 	Clock        func() time.Time
 	TrailingLogs uint64
 }
 
-// Cluster is the nodes of a test, named n1, n2 …
+// Cluster holds the nodes of one test, which are named n1, n2 and so on.
 type Cluster struct {
-	T     testing.TB
-	Net   *faultnet.Net // nil on the machine's network
+	T testing.TB
+	// Net lets the test inject network faults. It is nil if Options.Loopback is set.
+	Net   *faultnet.Net
 	Nodes []*Node
-	dir   string
-	http  *http.Client
-	opts  Options
+
+	dir  string
+	http *http.Client
+	opts Options
 }
 
-// Node is a node of a Cluster, running or not.
+// Node is a node of a Cluster. It keeps its addresses and its data directory across restarts. Its embedded Client sends
+// requests to it. Don't start or stop the same node from several goroutines at once.
 type Node struct {
 	*node.Node
 	*Client
-	Name    string
-	Dir     string
-	Flags   string // settings for the next start, such as "--zone=a --voter=false"; later ones override earlier ones
-	Disk    *Disk
+
+	Name string
+	Dir  string
+	// Flags are the settings for the next start, such as "--zone=a --voter=false". Later flags override earlier ones.
+	Flags string
+	Disk  *Disk
+
 	cluster *Cluster
+	// The node listens for other nodes at address, and for clients at listen.
 	address string
 	listen  string
 	scheme  string
 	isCache bool
-	secret  string // path of the cluster's secret; empty: the node creates its own
-	log     *logRecorder
-	stop    context.CancelFunc
-	done    chan error
+	// secret is the path of the cluster secret. If it is empty, the node generates a secret and forms its own cluster.
+	secret string
+	log    *logRecorder
+
+	// stop shuts the node down, and is nil while the node isn't running. done receives the result of its Run method.
+	stop context.CancelFunc
+	done chan error
 }
 
-// Start starts a cluster of n nodes, and waits until all of them accept pushes. Call it in a bubble.
+// Start starts a cluster of n nodes, and waits until all of them accept pushes. Call it inside bubble.Test. The nodes
+// are stopped when the test ends.
 func Start(t testing.TB, n int) *Cluster {
 	t.Helper()
 	return StartWith(t, n, Options{})
 }
 
-// StartWithImage is like Start, but all nodes hold an image.
+// StartWithImage is like Start, but also pushes the image team/app:1 and waits until it is replicated to all nodes.
 func StartWithImage(t testing.TB, n int) (*Cluster, Image) {
 	t.Helper()
 	c := Start(t, n)
+
 	img := NewImage("team/app", "1", 1000)
 	c.Must(c.Nodes[0].Push(img))
 	c.Whole(img)
+
 	return c, img
 }
 
@@ -112,28 +127,33 @@ func StartWith(t testing.TB, n int, opts Options) *Cluster {
 	return newCluster(t, n, opts).start()
 }
 
-// newCluster creates n nodes, and starts none.
+// newCluster creates a cluster of n nodes without starting them.
 func newCluster(t testing.TB, n int, opts Options) *Cluster {
 	t.Helper()
+
 	c := &Cluster{T: t, dir: t.TempDir(), opts: opts}
 	if !opts.Loopback {
 		c.Net = cmp.Or(opts.Net, faultnet.New())
 	}
+
 	c.http = &http.Client{Transport: &http.Transport{DialContext: c.DialContext}}
 	t.Cleanup(c.http.CloseIdleConnections)
-	secret := filepath.Join(c.dir, "secret")
-	if err := transport.SaveSecrets(secret, transport.Secrets{transport.NewSecret()}); err != nil {
-		t.Fatal(err)
-	}
-	for i := range n {
-		c.add(fmt.Sprintf("n%d", i+1))
+
+	secretFile := filepath.Join(c.dir, "secret")
+	c.Must(transport.SaveSecrets(secretFile, transport.Secrets{transport.NewSecret()}))
+
+	for range n {
+		c.add()
 	}
 	return c
 }
 
 func (c *Cluster) start() *Cluster {
 	c.T.Helper()
-	c.T.Cleanup(c.end) // before the disks are removed
+
+	// Cleanups run in reverse order, so the nodes stop before their disks are removed.
+	c.T.Cleanup(c.end)
+
 	for _, x := range c.Nodes {
 		x.Start()
 	}
@@ -141,7 +161,7 @@ func (c *Cluster) start() *Cluster {
 	return c
 }
 
-// network returns the network of a node, or nil for the machine's.
+// network returns the named node's view of the in-memory network, or nil if the nodes use real sockets.
 func (c *Cluster) network(name string) transport.Network {
 	if c.Net == nil {
 		return nil
@@ -156,7 +176,8 @@ func (c *Cluster) newAddress() string {
 	return c.Net.Address()
 }
 
-// DialContext opens a connection as a client. Faults between nodes don't affect it.
+// DialContext opens a client connection, which faults between nodes don't affect. It fails if nothing listens at the
+// address.
 func (c *Cluster) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if c.Net == nil {
 		return new(net.Dialer).DialContext(ctx, network, address)
@@ -173,54 +194,67 @@ func (c *Cluster) Dial(address string) net.Conn {
 	return conn
 }
 
-func (c *Cluster) add(name string) *Node {
+// add appends a new node to c.Nodes without starting it.
+func (c *Cluster) add() *Node {
+	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	x := &Node{
-		Name: name, Dir: filepath.Join(c.dir, name), cluster: c, address: c.newAddress(), listen: c.newAddress(),
-		secret: filepath.Join(c.dir, "secret"), log: newLogRecorder(c.T),
+		Name:    name,
+		Dir:     filepath.Join(c.dir, name),
+		cluster: c,
+		address: c.newAddress(),
+		listen:  c.newAddress(),
+		secret:  filepath.Join(c.dir, "secret"),
+		log:     newLogRecorder(c.T),
 	}
 	x.Disk = &Disk{dataDir: x.Dir}
 	x.Client = &Client{name: name, url: x.URL, http: c.http}
+
 	c.Nodes = append(c.Nodes, x)
 	return x
 }
 
-// StartAlone starts one more node, which forms its own cluster.
+// StartAlone starts an additional node that forms a single-node cluster of its own, and waits until it is ready.
 func (c *Cluster) StartAlone() *Node {
 	c.T.Helper()
-	x := c.add(fmt.Sprintf("n%d", len(c.Nodes)+1))
+
+	x := c.add()
 	x.secret = ""
+
 	x.Start()
 	c.WaitReady()
 	return x
 }
 
-// AddStranger adds a node that is configured to join the cluster, but has another secret. It doesn't start the node.
+// AddStranger adds a node that is configured to join the cluster, but reads a different secret file. It doesn't start
+// the node.
 func (c *Cluster) AddStranger() *Node {
 	c.T.Helper()
-	x := c.add(fmt.Sprintf("n%d", len(c.Nodes)+1))
+
+	x := c.add()
 	x.secret = filepath.Join(c.dir, "another-secret")
 	return x
 }
 
-// SecretFile returns the path of the cluster's secret.
+// SecretFile returns the path from which the node reads the cluster secret. It is empty for a node from StartAlone.
 func (x *Node) SecretFile() string { return x.secret }
 
-// Control returns a client for the node's control socket.
+// Control returns an admin API client that connects to the node's control socket, and therefore needs no credentials.
 func (x *Node) Control() *client.Client {
 	return client.New(client.Options{Socket: filepath.Join(x.Dir, datadir.SocketFile), Dial: x.cluster.DialContext})
 }
 
-func (c *Cluster) peers(but string) []string {
-	var out []string
+// peers returns the addresses that the named node should join. It leaves out nodes that form their own cluster.
+func (c *Cluster) peers(name string) []string {
+	var addresses []string
 	for _, x := range c.Nodes {
-		if x.Name != but && x.secret != "" {
-			out = append(out, x.address)
+		if x.Name != name && x.secret != "" {
+			addresses = append(addresses, x.address)
 		}
 	}
-	return out
+	return addresses
 }
 
-// Start starts the node with its existing data directory.
+// Start starts the node with its existing data directory. Use Cluster.WaitReady to wait until it accepts pushes.
 func (x *Node) Start() {
 	x.cluster.T.Helper()
 	if err := x.TryStart(); err != nil {
@@ -228,7 +262,7 @@ func (x *Node) Start() {
 	}
 }
 
-// applyFlags changes cfg as x.Flags says.
+// applyFlags parses x.Flags into cfg.
 func (x *Node) applyFlags(cfg *config.Config) error {
 	settings := cfg.Settings()
 	for flag := range strings.FieldsSeq(x.Flags) {
@@ -237,50 +271,78 @@ func (x *Node) applyFlags(cfg *config.Config) error {
 		if i < 0 {
 			return fmt.Errorf("unknown flag %s", name)
 		}
+
 		if err := settings[i].Set(value); err != nil {
 			return fmt.Errorf("%s: %w", flag, err)
 		}
 	}
+
 	return nil
 }
 
-// TryStart is like Start, but returns the error if the node refuses to start.
-func (x *Node) TryStart() error {
+// buildConfig returns the settings for the node's next start. Options.Configure overrides the defaults, and x.Flags
+// overrides both.
+func (x *Node) buildConfig() (config.Config, error) {
 	cfg := config.Default()
-	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Name, x.Dir, x.listen, x.address
-	cfg.DiskReserve = config.Reserve{Bytes: 1} // the machine's disk may be nearly full
+	cfg.Name = x.Name
+	cfg.DataDir = x.Dir
+	cfg.Listen = x.listen
+	cfg.ClusterListen = x.address
 	cfg.ClusterSecretFile = x.secret
+	cfg.DiskReserve = config.Reserve{Bytes: 1} // Tests must also pass on a machine whose disk is nearly full.
+
 	if len(x.cluster.Nodes) > 1 && x.secret != "" {
-		cfg.Join, cfg.BootstrapExpect = x.cluster.peers(x.Name), len(x.cluster.Nodes)
+		cfg.Join = x.cluster.peers(x.Name)
+		cfg.BootstrapExpect = len(x.cluster.Nodes)
 	}
+
 	if x.cluster.opts.Configure != nil {
 		x.cluster.opts.Configure(x, &cfg)
 	}
-	if err := x.applyFlags(&cfg); err != nil {
+
+	err := x.applyFlags(&cfg)
+	return cfg, err
+}
+
+// TryStart is like Start, but returns an error instead of failing the test if the node refuses to start.
+func (x *Node) TryStart() error {
+	cfg, err := x.buildConfig()
+	if err != nil {
 		return err
 	}
 	x.isCache = cfg.Capacity.IsCache()
+
 	scheme := "http://"
 	if cfg.Access.TLS != "" || cfg.Access.TLSCert != "" {
 		scheme = "https://"
 	}
-	if x.scheme != scheme { // don't write without need: clients may still be reading it
+	// Clients may be reading x.scheme during a restart, so even writing the same value would be a data race.
+	if x.scheme != scheme {
 		x.scheme = scheme
 	}
+
 	n, err := node.New(cfg, node.Options{
-		Network: x.cluster.network(x.Name), Logger: x.log.logger(x.Name), Version: "test",
-		Clock: x.cluster.opts.Clock, TrailingLogs: x.cluster.opts.TrailingLogs, StatDisk: x.Disk.stat,
+		Network:      x.cluster.network(x.Name),
+		Logger:       x.log.logger(x.Name),
+		Version:      "test",
+		Clock:        x.cluster.opts.Clock,
+		TrailingLogs: x.cluster.opts.TrailingLogs,
+		StatDisk:     x.Disk.stat,
 	})
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
-	x.Node, x.stop, x.done = n, cancel, make(chan error, 1)
+	x.Node = n
+	x.stop = cancel
+	x.done = make(chan error, 1)
 	go func() { x.done <- n.Run(ctx) }()
 	return nil
 }
 
-// Join makes the node a member of another cluster, and restarts it as `pier serve` does.
+// Join makes the node a member of another cluster, and then restarts it as `pier serve` would. It returns the admin
+// API's error if the join is refused.
 func (x *Node) Join(r client.JoinRequest) error {
 	if _, err := client.JoinCluster.Do(x.cluster.T.Context(), x.Control(), r); err != nil {
 		return err
@@ -290,10 +352,10 @@ func (x *Node) Join(r client.JoinRequest) error {
 	return nil
 }
 
-// URL returns the node's address for clients. It stays the same after a restart.
+// URL returns the base URL at which the node serves clients. It stays the same after a restart.
 func (x *Node) URL() string { return x.scheme + x.listen }
 
-// Stop shuts the node down and waits for it.
+// Stop shuts the node down gracefully, and waits until it has stopped. It does nothing if the node isn't running.
 func (x *Node) Stop() {
 	if x.stop == nil {
 		return
@@ -311,20 +373,23 @@ func (x *Node) Kill() {
 	x.wait("die")
 }
 
-func (x *Node) wait(what string) {
+// wait blocks until the node has exited. The verb in action, such as "stop", appears in the message after a timeout.
+func (x *Node) wait(action string) {
 	select {
 	case err := <-x.done:
 		if err != nil && !errors.Is(err, context.Canceled) {
 			x.cluster.T.Logf("%s ended: %v", x.Name, err)
 		}
 	case <-time.After(waitTimeout):
-		x.cluster.T.Errorf("%s does not %s", x.Name, what)
+		x.cluster.T.Errorf("%s does not %s", x.Name, action)
 	}
-	<-time.After(2 * faultnet.Latency) // until clients know that their connections are closed
+
+	// Give clients time to notice that their connections are closed.
+	<-time.After(2 * faultnet.Latency)
 	x.stop = nil
 }
 
-// Ended reports whether the node has ended by itself. If so, it can be started again.
+// Ended reports whether the node was stopped or has exited by itself. In both cases it can be started again.
 func (x *Node) Ended() bool {
 	if x.stop == nil {
 		return true
@@ -341,7 +406,8 @@ func (x *Node) Ended() bool {
 
 // Move gives the node new addresses, as a new DHCP lease or a new container would. The node must not be running.
 func (x *Node) Move() {
-	x.address, x.listen = x.cluster.newAddress(), x.cluster.newAddress()
+	x.address = x.cluster.newAddress()
+	x.listen = x.cluster.newAddress()
 }
 
 // Wipe deletes the node's data. The node must not be running.
@@ -368,15 +434,18 @@ func (x *Node) RestoreDisk(from string) {
 	}
 }
 
-// DamageManifest restarts the node with a changed byte in its copy of an image's manifest.
+// DamageManifest stops the node, corrupts one byte of the image's manifest in its state file, and starts it again.
 func (x *Node) DamageManifest(img Image) {
 	x.cluster.T.Helper()
 	x.Stop()
+
 	path := filepath.Join(x.Dir, "state.db")
 	data, err := os.ReadFile(path)
 	x.cluster.Must(err)
+
 	damaged := append([]byte("x"), img.Manifest[1:]...)
 	x.cluster.Must(os.WriteFile(path, bytes.ReplaceAll(data, img.Manifest, damaged), 0o600))
+
 	x.Start()
 	x.cluster.WaitReady()
 }
@@ -386,23 +455,28 @@ func (x *Node) BlobPath(d digest.Digest) string {
 	return store.Path(datadir.BlobDir(x.Dir), d)
 }
 
-// Holds reports whether the node's disk has a blob, and not only in the cache.
+// Holds reports whether the node has a replica of a blob on its disk. A blob that is only cached doesn't count.
 func (x *Node) Holds(d digest.Digest) bool {
-	_, err := os.Stat(x.BlobPath(d))
-	_, absent := os.Stat(filepath.Join(datadir.BlobDir(x.Dir), "cached", d.Algorithm().String()+"-"+d.Encoded()))
-	return err == nil && absent != nil
+	if _, err := os.Stat(x.BlobPath(d)); err != nil {
+		return false
+	}
+
+	cacheMarker := filepath.Join(datadir.BlobDir(x.Dir), "cached", d.Algorithm().String()+"-"+d.Encoded())
+	_, err := os.Stat(cacheMarker)
+	return err != nil
 }
 
-// Files returns the digests of all blobs on the node's disk.
+// Files returns the digests of all blobs on the node's disk, including cached ones.
 func (x *Node) Files() map[digest.Digest]bool {
-	out := map[digest.Digest]bool{}
-	files, err := filepath.Glob(filepath.Join(datadir.BlobDir(x.Dir), "blobs", "*", "*", "*"))
+	paths, err := filepath.Glob(filepath.Join(datadir.BlobDir(x.Dir), "blobs", "*", "*", "*"))
 	x.cluster.Must(err)
-	for _, f := range files {
-		algorithm := filepath.Base(filepath.Dir(filepath.Dir(f)))
-		out[digest.NewDigestFromEncoded(digest.Algorithm(algorithm), filepath.Base(f))] = true
+
+	digests := map[digest.Digest]bool{}
+	for _, path := range paths {
+		algorithm := digest.Algorithm(filepath.Base(filepath.Dir(filepath.Dir(path))))
+		digests[digest.NewDigestFromEncoded(algorithm, filepath.Base(path))] = true
 	}
-	return out
+	return digests
 }
 
 // Running reports whether the node was started and not yet stopped.
@@ -415,6 +489,7 @@ func (c *Cluster) WaitReady() {
 		if !x.Running() {
 			continue
 		}
+
 		select {
 		case <-x.Ready():
 		case err := <-x.done:
@@ -425,20 +500,21 @@ func (c *Cluster) WaitReady() {
 	}
 }
 
-// Leader waits until a running node is the leader, and returns it.
+// Leader waits until a running node is the leader, and returns that node.
 func (c *Cluster) Leader() *Node {
 	c.T.Helper()
-	var found *Node
+
+	var leader *Node
 	c.Eventually("there is a leader", func() bool {
-		found = nil
 		for _, x := range c.Nodes {
 			if x.Running() && x.Cluster().Role() == "leader" {
-				found = x
+				leader = x
 			}
 		}
-		return found != nil
+		return leader != nil
 	})
-	return found
+
+	return leader
 }
 
 // Follower returns a running node that isn't the leader.
@@ -453,28 +529,35 @@ func (c *Cluster) Follower() *Node {
 	return nil
 }
 
-// Others returns all nodes except one.
-func (c *Cluster) Others(but *Node) []*Node {
-	return slices.DeleteFunc(slices.Clone(c.Nodes), func(x *Node) bool { return x == but })
+// Others returns all nodes except the given one, whether they are running or not.
+func (c *Cluster) Others(except *Node) []*Node {
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(x *Node) bool { return x == except })
 }
 
-// LiveMembers returns the number of the cluster's members, or 0 unless all of them are alive and have a quorum.
+// LiveMembers returns the number of cluster members in the node's status. It returns 0 if the status is unavailable,
+// the cluster has no quorum, or any member isn't alive.
 func (x *Node) LiveMembers() int {
-	s, err := client.GetStatus.Do(context.WithoutCancel(x.cluster.T.Context()), x.Control(), client.None{})
-	isDead := func(n client.NodeStatus) bool { return n.State != "alive" }
-	if err != nil || !s.Quorum || slices.ContainsFunc(s.Nodes, isDead) {
+	ctx := context.WithoutCancel(x.cluster.T.Context())
+	status, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
+	if err != nil {
 		return 0
 	}
-	return len(s.Nodes)
+
+	isDead := func(n client.NodeStatus) bool { return n.State != "alive" }
+	if !status.Quorum || slices.ContainsFunc(status.Nodes, isDead) {
+		return 0
+	}
+	return len(status.Nodes)
 }
 
-// Eventually waits until ok returns true, and fails the test after a minute. what describes the condition.
+// Eventually polls ok until it returns true, and fails the test if that takes more than a minute. The failure message
+// quotes what, which should describe the condition.
 func (c *Cluster) Eventually(what string, ok func() bool) {
 	c.T.Helper()
 	c.Within(0, what, ok)
 }
 
-// Within is like Eventually, but for a condition that takes up to d longer.
+// Within is like Eventually, but extends the timeout by d. Use it for a condition that is known to take that long.
 func (c *Cluster) Within(d time.Duration, what string, ok func() bool) {
 	c.T.Helper()
 	wait.Until(c.T, d+waitTimeout, what, func() error {

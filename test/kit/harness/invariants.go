@@ -17,46 +17,36 @@ import (
 	"pier/internal/model"
 )
 
-// end runs when the test ends. It heals the network, checks the invariants unless the test has failed, and kills the
-// nodes.
+// end is the cluster's test cleanup. It heals the network, checks the invariants unless the test has already failed,
+// and kills the nodes.
 func (c *Cluster) end() {
 	if c.Net != nil {
 		c.Net.Heal()
 	}
+
 	if !c.T.Failed() {
 		c.checkInvariants()
 	}
-	var all sync.WaitGroup
+
+	var kills sync.WaitGroup
 	for _, x := range c.Nodes {
-		all.Go(x.Kill)
+		kills.Go(x.Kill)
 	}
-	all.Wait()
+	kills.Wait()
 }
 
 var errStatesDiffer = errors.New("two states at the same index differ")
 
-// checkInvariants fails the test if the running nodes break an invariant: after the same log index their states are equal, each
-// node has every blob that its state wants, and the bytes of each blob match its digest.
+// checkInvariants fails the test if the running nodes violate one of these invariants:
+//   - Nodes that have applied the same log index have equal states.
+//   - A node that should replicate all blobs has every blob that its state lists.
+//   - The content of each blob matches its digest.
 func (c *Cluster) checkInvariants() {
-	deadline := time.Now().Add(waitTimeout)
-	for {
-		groups := c.groups()
-		fault := errors.New("there is no leader")
-		if len(groups) > 0 {
-			fault = nil
-		}
-		for _, members := range groups {
-			fault = errors.Join(fault, c.checkConverged(members))
-		}
-		if fault == nil {
-			break
-		}
-		if errors.Is(fault, errStatesDiffer) || time.Now().After(deadline) {
-			c.T.Errorf("an invariant is broken: %v", fault)
-			return
-		}
-		<-time.After(50 * time.Millisecond)
+	if err := c.awaitConvergence(); err != nil {
+		c.T.Errorf("an invariant is broken: %v", err)
+		return
 	}
+
 	for _, members := range c.groups() {
 		for _, x := range members {
 			if err := x.checkBlobs(); err != nil {
@@ -66,109 +56,180 @@ func (c *Cluster) checkInvariants() {
 	}
 }
 
-// groups returns the running members of each cluster that has a leader. Removed nodes are in no group.
+// awaitConvergence gives lagging nodes time to catch up. It returns errStatesDiffer at once, because waiting can't
+// repair diverged states.
+func (c *Cluster) awaitConvergence() error {
+	deadline := time.Now().Add(waitTimeout)
+	for {
+		err := c.checkConverged()
+		if err == nil || errors.Is(err, errStatesDiffer) || time.Now().After(deadline) {
+			return err
+		}
+
+		<-time.After(50 * time.Millisecond)
+	}
+}
+
+// groups returns the running members of each cluster that has a leader, since a test may run several clusters. A node
+// that was removed from its cluster is in no group.
 func (c *Cluster) groups() [][]*Node {
 	var groups [][]*Node
 	for _, leader := range c.Nodes {
 		if leader.Ended() || leader.Cluster().Role() != "leader" {
 			continue
 		}
-		in := map[string]bool{}
-		for _, m := range leader.Cluster().Members() {
-			in[string(m.ID)] = true
+
+		isMember := map[string]bool{}
+		for _, member := range leader.Cluster().Members() {
+			isMember[string(member.ID)] = true
 		}
+
 		var group []*Node
 		for _, x := range c.Nodes {
-			if !x.Ended() && in[x.ID()] {
+			if !x.Ended() && isMember[x.ID()] {
 				group = append(group, x)
 			}
 		}
 		groups = append(groups, group)
 	}
+
 	return groups
 }
 
-// checkConverged returns an error unless the members have equal states, and each has the blobs that its state wants.
-func (c *Cluster) checkConverged(members []*Node) error {
-	var first map[string]string
-	var index uint64
-	for i, x := range members {
-		at, content, err := x.Content()
+// checkConverged returns an error unless the members of each cluster have equal states and all of their replicas.
+func (c *Cluster) checkConverged() error {
+	groups := c.groups()
+	if len(groups) == 0 {
+		return errors.New("there is no leader")
+	}
+
+	var errs []error
+	for _, members := range groups {
+		if err := checkEqualStates(members); err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		errs = append(errs, checkReplicas(members))
+	}
+
+	return errors.Join(errs...)
+}
+
+// checkEqualStates compares the state of each member with that of the first. It returns errStatesDiffer if two states
+// differ at the same log index, and another error if a member lags behind.
+func checkEqualStates(members []*Node) error {
+	if len(members) == 0 {
+		return nil
+	}
+
+	first := members[0]
+	wantIndex, want, err := first.Content()
+	if err != nil {
+		return err
+	}
+
+	for _, x := range members[1:] {
+		index, got, err := x.Content()
 		if err != nil {
 			return err
 		}
-		if i == 0 {
-			first, index = content, at
-			continue
+		if index != wantIndex {
+			return fmt.Errorf("%s has applied %d, %s %d", x.Name, index, first.Name, wantIndex)
 		}
-		if at != index {
-			return fmt.Errorf("%s has applied %d, %s %d", x.Name, at, members[0].Name, index)
-		}
-		for k := range content {
-			if first[k] != content[k] {
-				return fmt.Errorf("%w: %s and %s, entry %d, key %q", errStatesDiffer, members[0].Name, x.Name, at, k)
+
+		for key := range got {
+			if got[key] != want[key] {
+				return fmt.Errorf("%w: %s and %s, entry %d, key %q", errStatesDiffer, first.Name, x.Name, index, key)
 			}
 		}
-		if len(first) != len(content) {
-			return fmt.Errorf("%w: %s has %d keys, %s %d", errStatesDiffer, members[0].Name, len(first), x.Name, len(content))
+		if len(got) != len(want) {
+			return fmt.Errorf("%w: %s has %d keys, %s %d", errStatesDiffer, first.Name, len(want), x.Name, len(got))
 		}
 	}
+
+	return nil
+}
+
+// checkReplicas returns an error if a member that should have a replica of every blob is missing one.
+func checkReplicas(members []*Node) error {
 	for _, x := range members {
 		wanted, err := x.wantedBlobs()
 		if err != nil {
 			return err
 		}
-		for _, b := range wanted {
-			if x.holdsAll() && !x.Holds(b.Digest) {
-				return fmt.Errorf("%s should have %s, but doesn't", x.Name, b.Digest)
+
+		for _, blob := range wanted {
+			if x.holdsAll() && !x.Holds(blob.Digest) {
+				return fmt.Errorf("%s should have %s, but doesn't", x.Name, blob.Digest)
 			}
 		}
 	}
+
 	return nil
 }
 
-// State returns the node's state, with all that is applied.
+// State returns the node's replicated state. It commits pending changes first, so that queries see every command that
+// the node has applied.
 func (x *Node) State() *fsm.State {
-	s := x.Node.State()
-	_ = s.Commit() // it fails if the state has stopped, and then queries fail too
-	return s
+	state := x.Node.State()
+	_ = state.Commit() // Commit fails if the state has halted, and then the caller's queries fail too.
+	return state
 }
 
-// Content takes a snapshot of the state, as for a follower that was away, and reads all its keys.
+// Content takes a Raft snapshot of the node's state, and returns its log index and all of its values, keyed by "BUCKET
+// KEY". It fails if the snapshot can't be taken or read.
 func (x *Node) Content() (index uint64, keys map[string]string, err error) {
-	meta, r, err := x.State().Snapshots().Open("state")
+	meta, snapshot, err := x.State().Snapshots().Open("state")
 	if err != nil {
 		return 0, nil, err
 	}
-	defer func() { _ = r.Close() }()
+	defer func() { _ = snapshot.Close() }()
+
 	path := filepath.Join(x.cluster.dir, x.Name+".copy")
-	f, err := os.Create(path)
+	if err := extractDatabase(snapshot, path); err != nil {
+		return 0, nil, err
+	}
+
+	keys, err = readDatabase(path)
+	return meta.Index, keys, errors.Join(err, os.Remove(path))
+}
+
+// extractDatabase writes the database in a snapshot to path, without the checksum that precedes it.
+func extractDatabase(snapshot io.Reader, path string) error {
+	if _, err := io.ReadFull(snapshot, make([]byte, sha256.Size)); err != nil {
+		return err
+	}
+
+	file, err := os.Create(path)
 	if err != nil {
-		return 0, nil, err
+		return err
 	}
-	_, err = io.ReadFull(r, make([]byte, sha256.Size)) // skip the checksum before the state
-	if err == nil {
-		_, err = io.Copy(f, r)
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return 0, nil, err
-	}
+
+	_, err = io.Copy(file, snapshot)
+	return errors.Join(err, file.Close())
+}
+
+// readDatabase returns all values of a bbolt database, keyed by "BUCKET KEY".
+func readDatabase(path string) (map[string]string, error) {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {
-		return 0, nil, err
+		return nil, err
 	}
-	keys = map[string]string{}
+
+	values := map[string]string{}
 	err = db.View(func(tx *bolt.Tx) error {
-		return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
-			return b.ForEach(func(k, v []byte) error {
-				keys[string(name)+" "+string(k)] = string(v)
+		return tx.ForEach(func(name []byte, bucket *bolt.Bucket) error {
+			return bucket.ForEach(func(key, value []byte) error {
+				values[string(name)+" "+string(key)] = string(value)
 				return nil
 			})
 		})
 	})
-	return meta.Index, keys, errors.Join(err, db.Close(), os.Remove(path))
+
+	return values, errors.Join(err, db.Close())
 }
 
+// wantedBlobs returns all blobs that the node's state lists.
 func (x *Node) wantedBlobs() ([]model.Blob, error) {
 	var all []model.Blob
 	var last digest.Digest
@@ -182,31 +243,43 @@ func (x *Node) wantedBlobs() ([]model.Blob, error) {
 	}
 }
 
-// checkBlobs checks the digest of every wanted blob on the node's disk.
+// checkBlobs verifies the node's blob files against the digests in its state.
 func (x *Node) checkBlobs() error {
 	wanted, err := x.wantedBlobs()
 	if err != nil {
 		return err
 	}
-	for _, b := range wanted {
-		f, err := os.Open(x.BlobPath(b.Digest))
-		if errors.Is(err, os.ErrNotExist) && !x.holdsAll() {
-			continue
-		}
-		if err != nil {
+
+	for _, blob := range wanted {
+		if err := x.checkBlob(blob.Digest); err != nil {
 			return err
-		}
-		got, err := b.Digest.Algorithm().FromReader(f)
-		_ = f.Close()
-		if err != nil {
-			return err
-		}
-		if got != b.Digest {
-			return fmt.Errorf("%s has bytes of %s under %s", x.Name, got, b.Digest)
 		}
 	}
 	return nil
 }
 
+func (x *Node) checkBlob(want digest.Digest) error {
+	file, err := os.Open(x.BlobPath(want))
+	if errors.Is(err, os.ErrNotExist) && !x.holdsAll() {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+
+	got, err := want.Algorithm().FromReader(file)
+	if err != nil {
+		return err
+	}
+
+	if got != want {
+		return fmt.Errorf("%s has bytes of %s under %s", x.Name, got, want)
+	}
+	return nil
+}
+
 // holdsAll reports whether the node should have a replica of every blob.
-func (x *Node) holdsAll() bool { return !x.isCache && x.Cluster().Replication().Replicas == 0 }
+func (x *Node) holdsAll() bool {
+	return !x.isCache && x.Cluster().Replication().Replicas == 0
+}

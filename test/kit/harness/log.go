@@ -9,52 +9,60 @@ import (
 	"testing"
 )
 
-// logRecorder keeps a node's log, also over restarts, and passes it to t.Log.
+// logRecorder keeps a node's log lines across restarts, and forwards them to t.Log.
 type logRecorder struct {
-	t         testing.TB
-	mu        sync.Mutex
-	testEnded bool // t.Log must not be called when the test has ended
-	lines     []string
+	t testing.TB
+
+	mu    sync.Mutex
+	lines []string
+	// testEnded stops the forwarding, because t.Log panics after the test has ended.
+	testEnded bool
 }
 
 func newLogRecorder(t testing.TB) *logRecorder {
-	j := &logRecorder{t: t}
+	r := &logRecorder{t: t}
 	t.Cleanup(func() {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.testEnded = true
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.testEnded = true
 	})
-	return j
+	return r
 }
 
-func (j *logRecorder) logger(name string) *slog.Logger {
+// logger returns the logger for the named node. Set PIER_TEST_LOG=debug to see debug messages.
+func (r *logRecorder) logger(name string) *slog.Logger {
 	level := slog.LevelInfo
 	if os.Getenv("PIER_TEST_LOG") == "debug" {
 		level = slog.LevelDebug
 	}
-	return slog.New(slog.NewTextHandler(j, &slog.HandlerOptions{Level: level})).With("on", name)
+
+	handler := slog.NewTextHandler(r, &slog.HandlerOptions{Level: level})
+	return slog.New(handler).With("on", name)
 }
 
-func (j *logRecorder) Write(p []byte) (int, error) {
+func (r *logRecorder) Write(p []byte) (int, error) {
 	line := string(bytes.TrimRight(p, "\n"))
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.lines = append(j.lines, line)
-	if !j.testEnded {
-		j.t.Log(line)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.lines = append(r.lines, line)
+	if !r.testEnded {
+		r.t.Log(line)
 	}
 	return len(p), nil
 }
 
-// Logged returns how many lines of the node's log contain the text.
+// Logged returns how many of the node's log lines contain text, including the lines from before a restart.
 func (x *Node) Logged(text string) int {
 	x.log.mu.Lock()
 	defer x.log.mu.Unlock()
-	n := 0
+
+	count := 0
 	for _, line := range x.log.lines {
 		if strings.Contains(line, text) {
-			n++
+			count++
 		}
 	}
-	return n
+	return count
 }

@@ -6,7 +6,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Main is the TestMain of packages that start clusters. It also checks that the tests leave no goroutine behind.
+// Main runs the tests of a package that starts clusters, and fails if they leak a goroutine. Call it from TestMain.
 func Main(m *testing.M) {
 	wait.SetParallel(12)
 	wait.Main(m)

@@ -15,18 +15,21 @@ const (
 	diskInodes      = 1 << 20
 )
 
-// Disk decides what a node sees when it measures its disk. Until a test calls one of its methods, that is the machine's
-// disk. The simulation lasts across restarts and Wipe. A Disk is safe for concurrent use.
+// Disk simulates the size and free space that a node sees when it measures its disk. Until a test calls one of its
+// methods, the node sees the real disk. The simulation lasts across restarts and Wipe. A Disk is safe for concurrent
+// use.
 //
 // Only the measurement is simulated, so the node refuses blobs and frees space, but no write fails with ENOSPC. Use
 // SmallDisk to test failing writes.
 type Disk struct {
 	dataDir string
 
-	mu        sync.Mutex
-	size      int64 // 0 selects the machine's disk
+	mu sync.Mutex
+	// size is the simulated size in bytes, or 0 if the node sees the real disk.
+	size int64
+	// While filled is set, the disk is full as soon as the node's blobs take up blobSpace bytes.
 	filled    bool
-	blobSpace int64 // while filled: the bytes that the other program has left for the node's blobs
+	blobSpace int64
 	noInodes  bool
 }
 
@@ -39,9 +42,9 @@ func (d *Disk) Resize(size int64) {
 	d.size = size
 }
 
-// Fill lets another program fill the disk until only the given number of bytes is free. From then on, the node loses
-// free space when it stores a blob, and gains it when it deletes one. With a negative number, the other program also
-// takes that many of the bytes that the node frees.
+// Fill simulates another program that fills the disk until only the given number of bytes is free. From then on, the
+// node loses free space when it stores a blob, and gains it when it deletes one. With a negative number, the other
+// program also takes that many of the bytes that the node frees.
 func (d *Disk) Fill(free int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -51,7 +54,7 @@ func (d *Disk) Fill(free int64) {
 	d.blobSpace = d.blobBytes() + free
 }
 
-// ExhaustInodes lets another program use up all inodes, without using any bytes.
+// ExhaustInodes simulates a disk that has run out of inodes. It doesn't change the number of free bytes.
 func (d *Disk) ExhaustInodes() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -60,7 +63,7 @@ func (d *Disk) ExhaustInodes() {
 	d.noInodes = true
 }
 
-// Free deletes the other program's files, which undoes Fill and ExhaustInodes.
+// Free undoes Fill and ExhaustInodes.
 func (d *Disk) Free() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -95,7 +98,7 @@ func (d *Disk) blobBytes() int64 {
 	var total int64
 	add := func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
-			return nil // the node moves and deletes files during the walk
+			return nil // Errors are expected, because the node moves and deletes files during the walk.
 		}
 
 		info, err := entry.Info()
@@ -106,7 +109,7 @@ func (d *Disk) blobBytes() int64 {
 	}
 
 	for _, name := range []string{"blobs", "aside", "removed", "quarantine"} {
-		_ = filepath.WalkDir(filepath.Join(datadir.BlobDir(d.dataDir), name), add) // add never fails
+		_ = filepath.WalkDir(filepath.Join(datadir.BlobDir(d.dataDir), name), add) // The callback never fails.
 	}
 	return total
 }
