@@ -20,7 +20,7 @@ import (
 	"pier/test/kit/oidc"
 )
 
-// TokenAnswer is an answer of the token service.
+// TokenAnswer is the JSON response of the token service.
 type TokenAnswer struct {
 	Token        string `json:"token"`
 	AccessToken  string `json:"access_token"`
@@ -30,9 +30,10 @@ type TokenAnswer struct {
 	Type         string `json:"token_type"`
 }
 
-// WithAccess starts n nodes that share their token keys.
+// WithAccess is like New, but gives the nodes a shared signing key, so that they can issue and verify tokens.
 func WithAccess(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	t.Helper()
+
 	seed := make([]byte, 32)
 	return New(t, n, func(c *api.Config) {
 		keys, err := auth.NewKeys([][]byte{seed})
@@ -40,84 +41,100 @@ func WithAccess(t testing.TB, n int, change func(*api.Config)) *Fixture {
 			t.Fatal(err)
 		}
 		c.Access.Keys = func() *auth.Keys { return keys }
+
 		if change != nil {
 			change(c)
 		}
 	})
 }
 
-// User creates a user with the password NAME's-password and grants of the form RIGHT:PATTERN.
+// User creates a user with grants such as "push:team/**". The password is derived from the name: alice gets
+// "alice's-password".
 func (f *Fixture) User(name string, grants ...string) {
 	f.Helper()
-	// the real cost would be most of the test's time
+
+	// With the production cost, bcrypt would take up most of the test's time.
 	hash, err := bcrypt.GenerateFromPassword([]byte(name+"'s-password"), bcrypt.MinCost)
 	f.Must(hash, err)
+
 	f.Propose(fsm.PutPrincipal{Principal: fsm.Principal{Name: name, Password: hash}})
 	f.Grant(name, grants...)
 }
 
-// Grant gives a subject grants of the form RIGHT:PATTERN.
+// Grant gives permissions to a user or group. Each grant has the form PERMISSION:PATTERN, such as "push:team/**".
 func (f *Fixture) Grant(subject string, grants ...string) {
 	f.Helper()
-	for _, g := range grants {
-		right, pattern, _ := strings.Cut(g, ":")
-		f.Propose(fsm.PutGrant{Grant: fsm.Grant{Subject: subject, Right: right, Pattern: pattern}})
+
+	for _, grant := range grants {
+		permission, pattern, _ := strings.Cut(grant, ":")
+		f.Propose(fsm.PutGrant{Grant: fsm.Grant{Subject: subject, Right: permission, Pattern: pattern}})
 	}
 }
 
-// TrustProxies makes a node believe X-Forwarded-For from this machine, so that a test can send the requests
-// of many clients.
+// TrustProxies makes a node trust the X-Forwarded-For header on loopback connections, so that a test can pose as many
+// different clients. Pass it to New.
 func TrustProxies(c *api.Config) { c.Access.Proxies = Prefixes("127.0.0.0/8") }
 
-// Prefixes parses networks. It panics if one is invalid.
-func Prefixes(all ...string) []netip.Prefix {
-	var out []netip.Prefix
-	for _, s := range all {
-		out = append(out, netip.MustParsePrefix(s))
+// Prefixes parses networks in CIDR notation. It panics if one is invalid.
+func Prefixes(networks ...string) []netip.Prefix {
+	var prefixes []netip.Prefix
+	for _, network := range networks {
+		prefixes = append(prefixes, netip.MustParsePrefix(network))
 	}
-	return out
+	return prefixes
 }
 
-// Basic returns the value of the Authorization header with the password of a user that User has created.
-func (f *Fixture) Basic(name string) string { return strings.TrimPrefix(f.As(name), "Authorization: ") }
+// Basic returns the value of the Authorization header for a user that was created with User.
+func (f *Fixture) Basic(name string) string {
+	return strings.TrimPrefix(f.As(name), "Authorization: ")
+}
 
-// As returns the whole header that Basic has the value of.
+// As returns the header line "Authorization: Basic …" for a user that was created with User. Pass it to Do.
 func (f *Fixture) As(name string) string { return BasicOf(name, name+"'s-password") }
 
-// Token gets a token from a node, as docker does. An empty name requests an anonymous token.
+// Token requests a bearer token for a user from a node, as Docker does. An empty name requests an anonymous token.
 func (f *Fixture) Token(n *Node, name string, scopes ...string) string {
 	f.Helper()
+
 	var headers []string
 	if name != "" {
 		headers = []string{f.As(name)}
 	}
+
 	query := url.Values{"service": {auth.Service}, "scope": scopes}
-	got := f.Want(f.DoOn(n, "GET", "/token?"+query.Encode(), nil, headers...), 200, "")
-	var out TokenAnswer
-	f.Must(nil, json.Unmarshal(got.Content, &out))
-	if out.Token == "" || out.Token != out.AccessToken || out.ExpiresIn < 60 {
-		f.Fatalf("the token's answer: %s", got.Content)
+	resp := f.DoOn(n, "GET", "/token?"+query.Encode(), nil, headers...)
+
+	issued := f.IssuedToken(resp)
+	if issued.Token == "" || issued.Token != issued.AccessToken || issued.ExpiresIn < 60 {
+		f.Fatalf("the token's answer: %s", resp.Content)
 	}
-	return out.Token
+	return issued.Token
 }
 
-// Audits gives each node an audit log that runs until the test ends.
+// Audits returns an option for New that gives each node a running audit log. If pulls is true, pulls are logged too.
 func Audits(t *testing.T, pulls bool) func(*api.Config) {
 	return func(c *api.Config) {
-		a := audit.Open(audit.Config{
-			Dir: t.TempDir(), ID: string(c.ID), Name: c.Name, Pulls: pulls, Space: func(int64) error { return nil },
-			Max: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+		log := audit.Open(audit.Config{
+			Dir:    t.TempDir(),
+			ID:     string(c.ID),
+			Name:   c.Name,
+			Pulls:  pulls,
+			Space:  func(int64) error { return nil },
+			Max:    1 << 20,
+			Logger: slog.New(slog.DiscardHandler),
 		})
+		c.Audit = log
+
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
-		go func() { done <- a.Run(ctx) }()
+		go func() { done <- log.Run(ctx) }()
+
 		t.Cleanup(func() {
 			cancel()
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
 		})
-		c.Audit = a
 	}
 }
 
@@ -129,64 +146,84 @@ func (n *Node) AuditLines() []client.AuditLine {
 	return page.Lines
 }
 
-// Doctor returns what the first node finds about all nodes, as a map from "NODE CHECK" to the level.
+// Doctor runs the checks of `pier doctor` as the user root, and returns the level of each finding, keyed by "NODE
+// CHECK". It fails the test if a finding is repeated or malformed.
 func (f *Fixture) Doctor() map[string]string {
 	f.Helper()
-	got := f.Want(f.Do("GET", "/api/v1/doctor", nil, f.As("root")), 200, "")
-	var all []client.Finding
-	f.Must(nil, json.Unmarshal(got.Content, &all))
-	out := map[string]string{}
-	for _, x := range all {
-		if out[x.Node+" "+x.Check] != "" || x.Message == "" || (x.Level == client.LevelOK) != (x.Remedy == "") {
-			f.Errorf("%+v", x)
+	findings := Decode[[]client.Finding](f, f.Do("GET", "/api/v1/doctor", nil, f.As("root")))
+
+	levels := map[string]string{}
+	for _, finding := range findings {
+		key := finding.Node + " " + finding.Check
+		repeated := levels[key] != ""
+		needsRemedy := finding.Level != client.LevelOK
+		hasRemedy := finding.Remedy != ""
+		if repeated || finding.Message == "" || needsRemedy != hasRemedy {
+			f.Errorf("%+v", finding)
 		}
-		out[x.Node+" "+x.Check] = x.Level
+
+		levels[key] = finding.Level
 	}
-	return out
+
+	return levels
 }
 
 // NewIssuer starts an OpenID issuer that the nodes can reach.
 func (f *Fixture) NewIssuer() *oidc.Server { return oidc.Serve(f, f.Listen(), nil) }
 
-// WithOIDCUsers starts n nodes that accept the users of an OpenID issuer. The issuer's groups keep their names.
+// WithOIDCUsers starts an OpenID issuer and n nodes that accept its users. The issuer's group names are used unchanged,
+// and the group "engineering" may push to team/**. It also creates the local user root.
 func WithOIDCUsers(t *testing.T, n int, change func(*api.Config)) (*Fixture, *oidc.Server) {
 	t.Helper()
+
 	f := WithAccess(t, n, change)
-	i := f.NewIssuer()
+	issuer := f.NewIssuer()
+
 	f.User("root")
-	f.Provide(i, nil)
+	f.Provide(issuer, nil)
 	f.Grant("group:engineering", "push:team/**")
-	return f, i
+	return f, issuer
 }
 
-// Provide adds or replaces the provider corp, with the issuer i.
-func (f *Fixture) Provide(i *oidc.Server, change func(o *client.OIDC)) {
+// Provide registers an OpenID issuer as the identity provider "corp", replacing any provider of that name. If change
+// isn't nil, it can edit the provider's settings first.
+func (f *Fixture) Provide(issuer *oidc.Server, change func(o *client.OIDC)) {
 	f.Helper()
-	o := client.OIDC{Issuer: i.Issuer(), ClientID: i.ClientID, ClientSecret: i.ClientSecret, Scopes: []string{
-		"profile", "groups",
-	}, All: true}
-	if change != nil {
-		change(&o)
+
+	settings := client.OIDC{
+		Issuer:       issuer.Issuer(),
+		ClientID:     issuer.ClientID,
+		ClientSecret: issuer.ClientSecret,
+		Scopes:       []string{"profile", "groups"},
+		All:          true,
 	}
-	f.Want(f.Admin("/access/provider/add",
-		client.ProviderRequest{Provider: client.Provider{Name: "corp", OIDC: &o}, Replace: true}), 200, "")
+	if change != nil {
+		change(&settings)
+	}
+
+	request := client.ProviderRequest{Provider: client.Provider{Name: "corp", OIDC: &settings}, Replace: true}
+	f.Want(f.Admin("/access/provider/add", request), 200, "")
 }
 
-// BindSecret is the password of DeadProvider.
+// BindSecret is the LDAP bind password in the settings that DeadProvider returns.
 const BindSecret = "the secret of the bind user"
 
-// DeadProvider is an LDAP provider whose server doesn't answer.
+// DeadProvider returns the settings of an LDAP provider whose server is unreachable.
 func (f *Fixture) DeadProvider() client.Provider {
 	return client.Provider{Name: "corp", LDAP: &client.LDAP{
-		URLs: []string{"ldaps://127.0.0.1:1"}, Base: "ou=people,dc=example,dc=org", BindDN: "cn=pier",
-		BindPassword: BindSecret, Groups: client.LDAPGroups{Map: map[string]string{"cn=devs,dc=x": "dev"}},
+		URLs:         []string{"ldaps://127.0.0.1:1"},
+		Base:         "ou=people,dc=example,dc=org",
+		BindDN:       "cn=pier",
+		BindPassword: BindSecret,
+		Groups:       client.LDAPGroups{Map: map[string]string{"cn=devs,dc=x": "dev"}},
 	}}
 }
 
-// Admin calls the admin API as root.
-func (f *Fixture) Admin(path string, in any) Answer {
+// Admin posts request as JSON to the first node's admin API, as the user root. The path is relative to /api/v1.
+func (f *Fixture) Admin(path string, request any) Answer {
 	f.Helper()
-	body, err := json.Marshal(in)
+
+	body, err := json.Marshal(request)
 	f.Must(body, err)
 	return f.Do("POST", "/api/v1"+path, body, f.As("root"))
 }
@@ -203,15 +240,13 @@ func (f *Fixture) PostToken(n *Node, form url.Values) Answer {
 	return f.DoOn(n, "POST", "/token", []byte(form.Encode()), "Content-Type: application/x-www-form-urlencoded")
 }
 
-// IssuedToken decodes a successful answer of the token service.
-func (f *Fixture) IssuedToken(a Answer) TokenAnswer {
+// IssuedToken decodes a response of the token service. It fails the test unless the status is 200.
+func (f *Fixture) IssuedToken(resp Answer) TokenAnswer {
 	f.Helper()
-	var out TokenAnswer
-	f.Must(nil, json.Unmarshal(f.Want(a, 200, "").Content, &out))
-	return out
+	return Decode[TokenAnswer](f, resp)
 }
 
-// BasicOf returns the Authorization header with a name and a password.
+// BasicOf returns the header line "Authorization: Basic …" for a name and a password.
 func BasicOf(name, password string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }

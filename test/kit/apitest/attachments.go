@@ -10,14 +10,19 @@ import (
 	"pier/test/kit/cosign"
 )
 
-// File is an artifact with one file, as `oras push` and `oras attach` make it.
+// File describes an artifact that contains a single file, like those that `oras push` and `oras attach` create.
 type File struct {
-	Type    string // of the artifact and of its file
+	// Type is both the artifact type and the media type of the file.
+	Type    string
 	Name    string
 	Content []byte
-	// Subject, Tag and User may be empty.
-	Subject   digest.Digest
-	Tag, User string
+
+	// Subject is the manifest that the artifact is attached to, if any.
+	Subject digest.Digest
+	// If Tag is empty, the artifact is pushed by its digest.
+	Tag string
+	// If User is empty, the artifact is pushed anonymously.
+	User string
 }
 
 // PushFile pushes a file as an artifact through the first node, and returns the digest of its manifest.

@@ -19,49 +19,53 @@ import (
 // Fixture is a cluster of nodes for one test.
 type Fixture struct {
 	testing.TB
+
 	Nodes []*Node
-	// Net is the network as clients and nodes see it.
+	// Net is the in-memory network that connects the test and the nodes.
 	Net *faultnet.View
-	// Client follows no redirects, and doesn't ask for compression.
+	// Client sends the fixture's requests. It doesn't follow redirects or ask for compression.
 	Client *http.Client
 
 	entries   entries
 	validator validator
-	mu        sync.Mutex
-	peers     map[string]string // node ID to address
+
+	mu sync.Mutex
+	// peers maps each node's ID to the address at which other nodes reach it.
+	peers map[string]string
 }
 
-// New starts n nodes of an open registry. If change isn't nil, it edits the configuration of each node. The test fails
-// if it leaves files of a node open, or if an answer of the admin API doesn't match the OpenAPI document.
+// New starts n nodes of a registry that requires no authentication. If change isn't nil, it can edit the configuration
+// of each node. When the test ends, it fails if a node has left files open, or if a response of the admin API didn't
+// match the OpenAPI document.
 func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	t.Helper()
+
 	f := &Fixture{TB: t, Net: faultnet.New().Of("test"), peers: make(map[string]string)}
 	transport := &http.Transport{DialContext: f.Net.DialContext, DisableCompression: true}
-	f.Client = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error {
-		return http.ErrUseLastResponse
-	}}
-	for i := range n {
-		f.Nodes = append(f.Nodes, f.start(model.NodeID(fmt.Sprintf("node-%d", i)), change))
+	f.Client = &http.Client{
+		Transport:     transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+
+	for i := range n {
+		id := model.NodeID(fmt.Sprintf("node-%d", i))
+		f.Nodes = append(f.Nodes, f.start(id, change))
+	}
+
 	for _, node := range f.Nodes {
 		f.Must(node.Log.Propose(t.Context(), fsm.BootNode{ID: node.ID, Name: string(node.ID), Epoch: 1, Nonce: "n"}))
 	}
 	if n > 0 {
 		f.Propose(fsm.SetSetting{Key: fsm.SettingClusterID, Value: "fixture"})
 	}
+
 	t.Cleanup(func() {
+		defer f.stopNodes()
 		transport.CloseIdleConnections()
+
 		if err := f.validator.err(); err != nil {
 			t.Error(err)
 		}
-		defer func() {
-			for _, node := range f.Nodes {
-				node.stop()
-			}
-			for _, node := range f.Nodes {
-				f.Must(nil, node.State.Close())
-			}
-		}()
 		for _, node := range f.Nodes {
 			node.AwaitClosedFiles()
 		}
@@ -69,7 +73,19 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	return f
 }
 
-// Must ends the test after an error. It takes the two results of a call.
+// stopNodes stops all nodes before it closes any state, because a running node applies commands to every state.
+func (f *Fixture) stopNodes() {
+	for _, node := range f.Nodes {
+		node.stop()
+	}
+
+	for _, node := range f.Nodes {
+		f.Must(nil, node.State.Close())
+	}
+}
+
+// Must fails the test immediately if err isn't nil. It ignores its first argument, so that it can wrap a call with two
+// results, as in f.Must(file.Write(data)).
 func (f *Fixture) Must(_ any, err error) {
 	f.Helper()
 	if err != nil {
@@ -77,7 +93,7 @@ func (f *Fixture) Must(_ any, err error) {
 	}
 }
 
-// Eventually waits until check returns nil.
+// Eventually polls check until it returns nil, and fails the test if that takes more than a minute.
 func Eventually(t testing.TB, check func() error) {
 	t.Helper()
 	wait.Until(t, time.Minute, t.Name(), check)
@@ -89,7 +105,7 @@ func (f *Fixture) Propose(cmd fsm.Command) {
 	f.Must(f.Nodes[0].Log.Propose(f.Context(), cmd))
 }
 
-// Listen listens at a new address until the test ends.
+// Listen opens a listener on a free port of the in-memory network, and closes it when the test ends.
 func (f *Fixture) Listen() net.Listener {
 	f.Helper()
 	lis, err := f.Net.Listen("127.0.0.1:0")
@@ -98,18 +114,21 @@ func (f *Fixture) Listen() net.Listener {
 	return lis
 }
 
-// Serve runs a server until the test ends. The result has only a URL, so it is good only for requests.
+// Serve runs an HTTP server until the test ends. The returned Node has only its URL set, which is enough for sending
+// requests to the server with DoOn.
 func (f *Fixture) Serve(server *http.Server, lis net.Listener) *Node {
 	handler := server.Handler
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		handler.ServeHTTP(f.validator.watch(w, r), r)
 	})
-	var work sync.WaitGroup
-	work.Go(func() { _ = server.Serve(lis) })
+
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(lis) })
 	f.Cleanup(func() {
 		_ = server.Close()
-		work.Wait()
+		serving.Wait()
 	})
+
 	return &Node{URL: "http://" + lis.Addr().String()}
 }
 
@@ -120,29 +139,33 @@ func (f *Fixture) SetPeer(id model.NodeID, address string) {
 	f.peers[string(id)] = address
 }
 
-// PeerProtocols are the protocols between nodes: HTTP/2 without TLS.
+// PeerProtocols returns the protocol that the fixture's nodes use with each other, which is HTTP/2 without TLS.
 func PeerProtocols() *http.Protocols {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return protocols
 }
 
-// peerTransport returns a transport to other nodes. The host of a URL is a node ID, as on the cluster port.
+// peerTransport returns a transport for requests between nodes. As in a real cluster, the host of each URL is a node
+// ID.
 func (f *Fixture) peerTransport() http.RoundTripper {
-	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
-		host, _, err := net.SplitHostPort(address)
-		if err != nil {
-			return nil, err
-		}
-		f.mu.Lock()
-		to, ok := f.peers[host]
-		f.mu.Unlock()
-		if !ok {
-			return nil, fmt.Errorf("there is no node %s", host)
-		}
-		return f.Net.Dial(ctx, to)
+	transport := &http.Transport{Protocols: PeerProtocols(), DialContext: f.dialPeer}
+	f.Cleanup(transport.CloseIdleConnections)
+	return transport
+}
+
+func (f *Fixture) dialPeer(ctx context.Context, _, hostPort string) (net.Conn, error) {
+	id, _, err := net.SplitHostPort(hostPort)
+	if err != nil {
+		return nil, err
 	}
-	t := &http.Transport{Protocols: PeerProtocols(), DialContext: dial}
-	f.Cleanup(t.CloseIdleConnections)
-	return t
+
+	f.mu.Lock()
+	address, ok := f.peers[id]
+	f.mu.Unlock()
+	if !ok {
+		return nil, fmt.Errorf("there is no node %s", id)
+	}
+
+	return f.Net.Dial(ctx, address)
 }

@@ -12,49 +12,66 @@ import (
 	"pier/internal/model"
 )
 
-// entries numbers the commands of a cluster. Its lock also guards each node's Log.
+// entries holds the last log index that the cluster has assigned. Its lock also guards the Log of every node.
 type entries struct {
 	mu    sync.Mutex
 	index uint64
 }
 
-// Log is a node's view of the cluster's log. It applies each command to the states of all nodes, in order.
+// Log stands in for Raft on one node. It applies each command to the states of all nodes, in the same order. It is safe
+// for concurrent use.
 type Log struct {
 	node    *Node
 	entries *entries
 
-	alone, lagging bool
-	aloneSince     time.Time
-	backlog        []*raft.Log
+	// alone is set while the node has no quorum.
+	alone      bool
+	aloneSince time.Time
+
+	// While lagging is set, the commands of other nodes wait in backlog instead of being applied.
+	lagging bool
+	backlog []*raft.Log
 }
 
 func noQuorum() error {
 	return &model.UnavailableError{Reason: "no quorum", RetryAfter: 2 * time.Second}
 }
 
-// Propose applies a command on this node, and on all nodes that don't lag.
+// Propose applies a command on this node and on all nodes that aren't lagging, and returns the command's result or
+// error. It returns a *model.UnavailableError if the node has no quorum.
 func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Answer, error) {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
+
 	if l.alone {
 		return nil, noQuorum()
 	}
+
 	l.entries.index++
 	index := l.entries.index
 	data, err := fsm.Encode(fsm.CommandID{Node: l.node.ID, Epoch: 1, Seq: index}, cmd)
 	if err != nil {
 		return nil, err
 	}
-	entry := &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: data, AppendedAt: time.UnixMilli(int64(index))}
+
+	entry := &raft.Log{
+		Index:      index,
+		Term:       1,
+		Type:       raft.LogCommand,
+		Data:       data,
+		AppendedAt: time.UnixMilli(int64(index)),
+	}
 	for _, n := range l.node.fixture.Nodes {
-		if n.Log.backlog = append(n.Log.backlog, entry); n.Log != l && !n.Log.lagging {
+		n.Log.backlog = append(n.Log.backlog, entry)
+		if n.Log != l && !n.Log.lagging {
 			n.Log.flush()
 		}
 	}
+
 	return fsm.DecodeAnswer(l.flush())
 }
 
-// Current applies the commands that this node lacks.
+// Current brings the node's state up to date. It returns a *model.UnavailableError if the node has no quorum.
 func (l *Log) Current(context.Context) error {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
@@ -65,7 +82,7 @@ func (l *Log) Current(context.Context) error {
 	return nil
 }
 
-// flush applies the backlog and returns the last answer.
+// flush applies the backlog, and returns the encoded result of the last command.
 func (l *Log) flush() (last []byte) {
 	for _, entry := range l.backlog {
 		last, _ = l.node.State.Apply(entry).([]byte)
@@ -74,21 +91,24 @@ func (l *Log) flush() (last []byte) {
 	return last
 }
 
-// Lag makes the node apply commands only when it asks for the latest state or proposes a command.
+// Lag makes the node fall behind. From now on, it catches up only when it calls Current or Propose.
 func (l *Log) Lag() {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
 	l.lagging = true
 }
 
-// SetAlone takes the node's quorum away, or gives it back. Without a quorum, Propose and Current fail.
+// SetAlone simulates the loss of the quorum if alone is true, and its return otherwise. Without a quorum, Propose and
+// Current fail.
 func (l *Log) SetAlone(alone bool) {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
-	l.alone, l.aloneSince = alone, time.Now()
+
+	l.alone = alone
+	l.aloneSince = time.Now()
 }
 
-// Leading returns false, so that no node does the leader's regular work.
+// Leading always returns false, so that no node runs the leader's background jobs.
 func (l *Log) Leading() bool { return false }
 
 // Leaderless returns how long the node has been without a quorum.
@@ -101,7 +121,7 @@ func (l *Log) Leaderless() time.Duration {
 	return time.Since(l.aloneSince)
 }
 
-// NextIndex takes an index for an entry that the test applies to a state itself.
+// NextIndex reserves a log index for an entry that the test applies directly to a state.
 func (l *Log) NextIndex() uint64 {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
@@ -109,21 +129,22 @@ func (l *Log) NextIndex() uint64 {
 	return l.entries.index
 }
 
-// BlockingLog counts commands, and applies none until Open is closed.
+// BlockingLog is a Log that holds back all proposals until the test closes Open.
 type BlockingLog struct {
 	*Log
+	// Came counts the calls of Propose, including those that are still blocked.
 	Came atomic.Int32
 	Open chan struct{}
 }
 
-// Propose waits until Open is closed.
+// Propose waits until Open is closed, and then returns the result or error of Log.Propose.
 func (l *BlockingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
 	l.Came.Add(1)
 	<-l.Open
 	return l.Log.Propose(ctx, cmd)
 }
 
-// BlockLog gives the node a BlockingLog.
+// BlockLog makes the node's proposals block until the test closes the Open channel of the returned log.
 func (n *Node) BlockLog() *BlockingLog {
 	log := &BlockingLog{Log: n.Log, Open: make(chan struct{})}
 	n.UseLog(log)

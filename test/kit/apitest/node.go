@@ -29,25 +29,28 @@ import (
 	"pier/internal/model"
 )
 
-// Node is one node, with a real state and a real disk.
+// Node is one node of a Fixture, with a real state file and a real blob store.
 type Node struct {
-	ID    model.NodeID
-	Dir   string
-	URL   string // of its server for clients
-	Peer  string // address of its server for other nodes
+	ID  model.NodeID
+	Dir string
+	// URL is the base URL at which the node serves clients.
+	URL string
+	// Peer is the address at which the node serves other nodes.
+	Peer string
+
 	State *fsm.State
 	Store *store.Store
 	Log   *Log
-	// Transport reaches other nodes.
+	// Transport sends requests to other nodes. The host of each URL is a node ID.
 	Transport http.RoundTripper
 
-	// Renew makes a new API from Config and Cluster.
+	// After changing Config or Cluster, call Renew to rebuild the API from them.
 	Config  api.Config
 	Cluster admin.Cluster
 	API     *api.API
 	Images  *images.Images
 	Mirror  *mirror.Mirror
-	// Access has the API's permissions and keys, but counts failed logins apart from it.
+	// Access uses the same permissions and keys as the API, but keeps its own count of failed logins.
 	Access *access.Control
 
 	fixture    *Fixture
@@ -57,24 +60,32 @@ type Node struct {
 	peerServer *http.Server
 	stopBlobs  func()
 	stopMirror func()
-	stop       func() // returns when all of the node has ended
+	// stop shuts the node down, and waits for all of its goroutines.
+	stop func()
 }
 
+// handlers are the node's current HTTP handlers. Renew swaps them while the servers keep running.
 type handlers struct{ clients, peers, mirror http.Handler }
 
 func (f *Fixture) start(id model.NodeID, change func(*api.Config)) *Node {
 	f.Helper()
 	n := &Node{ID: id, Dir: f.TempDir(), Transport: f.peerTransport(), Cluster: NoCluster{}, fixture: f}
+
 	var err error
 	n.State, err = fsm.Open(fsm.Config{Path: filepath.Join(n.Dir, "state.db"), Fatal: func(err error) { f.Error(err) }})
 	f.Must(n.State, err)
 	n.Store, err = store.Open(store.Config{Dir: n.Dir})
 	f.Must(n.Store, err)
+
 	n.Log = &Log{node: n, entries: &f.entries}
-	n.log, n.blobs, n.Config = n.Log, n.newSync(n.Store), n.healthyConfig()
+	n.log = n.Log
+	n.blobs = n.newSync(n.Store)
+
+	n.Config = n.healthyConfig()
 	if change != nil {
 		change(&n.Config)
 	}
+
 	n.Renew()
 	n.run()
 	return n
@@ -83,10 +94,14 @@ func (f *Fixture) start(id model.NodeID, change func(*api.Config)) *Node {
 // healthyConfig returns the configuration of a healthy node that logs nothing.
 func (n *Node) healthyConfig() api.Config {
 	logger := slog.New(slog.DiscardHandler)
+
 	return api.Config{
 		Node: access.Node{
-			ID: n.ID, Name: string(n.ID), Alive: func(model.NodeID) bool { return true },
-			Relay: n.Transport, Logger: logger,
+			ID:     n.ID,
+			Name:   string(n.ID),
+			Alive:  func(model.NodeID) bool { return true },
+			Relay:  n.Transport,
+			Logger: logger,
 		},
 		Access: access.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
 		Options: admin.Options{
@@ -96,23 +111,34 @@ func (n *Node) healthyConfig() api.Config {
 			Doctor:         func(context.Context) []client.Finding { return nil },
 			Audit:          audit.Open(audit.Config{Dir: n.Dir, ID: string(n.ID), Name: string(n.ID), Logger: logger}),
 		},
-		Figures: func() api.Figures { return api.Figures{} },
-		Ready:   func(bool) error { return nil }, CaughtUp: func() error { return nil },
+		Figures:  func() api.Figures { return api.Figures{} },
+		Ready:    func(bool) error { return nil },
+		CaughtUp: func() error { return nil },
 	}
 }
 
-// Renew replaces the API of a running node. Call it after a change of Config or Cluster.
+// Renew rebuilds the API of a running node. Call it after changing Config or Cluster.
 func (n *Node) Renew() {
 	n.fixture.Helper()
+
 	n.Images = images.New(images.Config{
-		ID: n.ID, State: n.State, Blobs: n.blobs, Log: n.log, FetchManifest: registry.ManifestFetcher(n.Config.Node),
-		Logger: n.Config.Logger,
+		ID:            n.ID,
+		State:         n.State,
+		Blobs:         n.blobs,
+		Log:           n.log,
+		FetchManifest: registry.ManifestFetcher(n.Config.Node),
+		Logger:        n.Config.Logger,
 	})
 	n.renewMirror()
+
 	n.Config.Webhooks = webhook.New(webhook.Config{
-		State: n.State, Log: n.log, Guarded: n.Images.Log, Dial: egress.DialFunc(n.Config.Access.Dial),
-		Logger: n.Config.Logger,
+		State:   n.State,
+		Log:     n.log,
+		Guarded: n.Images.Log,
+		Dial:    egress.DialFunc(n.Config.Access.Dial),
+		Logger:  n.Config.Logger,
 	})
+
 	var err error
 	n.API, err = api.New(n.Config, n.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
@@ -120,32 +146,46 @@ func (n *Node) Renew() {
 	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer(), mirror: n.Mirror.Handler()})
 }
 
+// renewMirror replaces the node's pull-through cache, and restarts the background work of the cache and of reports.
 func (n *Node) renewMirror() {
 	if n.stopMirror != nil {
 		n.stopMirror()
 	}
-	m := mirror.New(mirror.Config{
-		State: n.State, Log: n.log, Images: n.Images, Blobs: n.blobs, Peers: statePeers{n},
-		Dial: egress.DialFunc(n.Config.Access.Dial), Logger: n.Config.Logger,
+
+	n.Mirror = mirror.New(mirror.Config{
+		State:  n.State,
+		Log:    n.log,
+		Images: n.Images,
+		Blobs:  n.blobs,
+		Peers:  statePeers{n},
+		Dial:   egress.DialFunc(n.Config.Access.Dial),
+		Logger: n.Config.Logger,
 	})
+	n.stopMirror = runInBackground(n.Mirror.Run, n.Images.Reports.Run)
+}
+
+// runInBackground starts each job in a goroutine. The returned function cancels the jobs and waits for them.
+func runInBackground(jobs ...func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	var work sync.WaitGroup
-	work.Go(func() { _ = m.Run(ctx) })
-	reports := n.Images.Reports
-	work.Go(func() { _ = reports.Run(ctx) })
-	n.Mirror, n.stopMirror = m, func() {
+
+	var running sync.WaitGroup
+	for _, job := range jobs {
+		running.Go(func() { _ = job(ctx) })
+	}
+
+	return func() {
 		cancel()
-		work.Wait()
+		running.Wait()
 	}
 }
 
-// UseLog gives the node an API with another log, such as a wrapper of Log.
+// UseLog rebuilds the node's API so that it proposes commands to the given log, which is usually a wrapper of n.Log.
 func (n *Node) UseLog(log images.Log) {
 	n.log = log
 	n.Renew()
 }
 
-// UseStore gives the node an API that keeps blobs in s. That API downloads no blobs.
+// UseStore rebuilds the node's API so that it keeps blobs in s. The new API doesn't download blobs from other nodes.
 func (n *Node) UseStore(s *store.Store) {
 	n.blobs = n.newSync(s)
 	n.Renew()
@@ -158,16 +198,14 @@ func (n *Node) newSync(s *store.Store) *blobsync.Sync {
 	return blobs
 }
 
-// run serves the node until it is stopped.
+// run starts the node's blob replication and its two HTTP servers, one for clients and one for other nodes.
 func (n *Node) run() {
-	f, blobs := n.fixture, n.blobs
-	ctx, cancel := context.WithCancel(context.Background())
-	var work sync.WaitGroup
-	work.Go(func() { _ = blobs.Run(ctx) })
+	f := n.fixture
+
+	stopReplication := runInBackground(n.blobs.Run)
 	n.stopBlobs = func() {
 		n.stopMirror()
-		cancel()
-		work.Wait()
+		stopReplication()
 	}
 
 	var requests runningRequests
@@ -178,13 +216,15 @@ func (n *Node) run() {
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { n.handlers.Load().peers.ServeHTTP(w, r) })
-	mux.Handle("/blobs/", blobs.Handler())
+	mux.Handle("/blobs/", n.blobs.Handler())
 	mux.HandleFunc(mirror.PeerPrefix, func(w http.ResponseWriter, r *http.Request) {
 		n.handlers.Load().mirror.ServeHTTP(w, r)
 	})
+
 	n.peerServer = &http.Server{
-		Handler: requests.count(mux.ServeHTTP), Protocols: PeerProtocols(),
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo),
+		Handler:   requests.count(mux.ServeHTTP),
+		Protocols: PeerProtocols(),
+		ErrorLog:  slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo),
 	}
 	n.Peer = f.Serve(n.peerServer, f.Listen()).Address()
 	f.SetPeer(n.ID, n.Peer)
@@ -204,6 +244,7 @@ type runningRequests struct {
 	running sync.WaitGroup
 }
 
+// count wraps a handler so that end can wait for it. Requests that arrive after end aren't handled.
 func (q *runningRequests) count(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q.mu.Lock()
@@ -213,6 +254,7 @@ func (q *runningRequests) count(next http.HandlerFunc) http.HandlerFunc {
 		}
 		q.running.Add(1)
 		q.mu.Unlock()
+
 		defer q.running.Done()
 		next(w, r)
 	}
@@ -228,37 +270,44 @@ func (q *runningRequests) end() {
 // Address returns the host and port of the node's URL.
 func (n *Node) Address() string { return strings.TrimPrefix(n.URL, "http://") }
 
-// Down closes the node's server for other nodes.
+// Down makes the node unreachable for other nodes. It keeps serving clients.
 func (n *Node) Down() { _ = n.peerServer.Close() }
 
-// StopCopying ends the nodes' regular work on blobs. Call it before a test lets days pass: that work wakes up each
-// second of the fake clock, which adds up to real seconds.
+// StopCopying stops blob replication and the other background jobs on all nodes. Call it before a test lets days pass
+// on the fake clock: the jobs wake up every simulated second, which adds up to seconds of real time.
 func (f *Fixture) StopCopying() {
 	for _, n := range f.Nodes {
 		n.stopBlobs()
 	}
 }
 
-// AwaitClosedFiles waits until this process has none of the node's blobs and uploads open. It needs /proc.
+// AwaitClosedFiles waits until the node has closed all of its blob and upload files. On systems without /proc, it
+// returns at once.
 func (n *Node) AwaitClosedFiles() {
 	n.fixture.Helper()
+
 	Eventually(n.fixture, func() error {
-		entries, _ := os.ReadDir("/proc/self/fd")
-		for _, e := range entries {
-			to, err := os.Readlink("/proc/self/fd/" + e.Name())
-			if err == nil && strings.HasPrefix(to, n.Dir) && !strings.Contains(to, "state.db") {
-				return fmt.Errorf("%s is still open", to)
+		descriptors, _ := os.ReadDir("/proc/self/fd")
+		for _, descriptor := range descriptors {
+			path, err := os.Readlink("/proc/self/fd/" + descriptor.Name())
+			if err != nil {
+				continue // The descriptor was closed in the meantime.
+			}
+
+			if strings.HasPrefix(path, n.Dir) && !strings.Contains(path, "state.db") {
+				return fmt.Errorf("%s is still open", path)
 			}
 		}
 		return nil
 	})
 }
 
-// Uploads returns the names of the files in the node's folder of uploads.
+// Uploads returns the names of the files in the node's uploads directory.
 func (n *Node) Uploads() []string {
 	n.fixture.Helper()
 	entries, err := os.ReadDir(filepath.Join(n.Dir, "uploads"))
 	n.fixture.Must(entries, err)
+
 	var names []string
 	for _, e := range entries {
 		names = append(names, e.Name())
@@ -266,12 +315,14 @@ func (n *Node) Uploads() []string {
 	return names
 }
 
+// stateIndex gives package blobsync the blobs in the node's state, without ever consulting the log.
 type stateIndex struct{ images.BlobIndex }
 
 func (stateIndex) Current(context.Context) error { return nil }
 
 func (stateIndex) Drop(context.Context, model.Blob) error { return nil }
 
+// statePeers presents every node in the state as a peer that is up. All peers have the same capacity.
 type statePeers struct{ node *Node }
 
 func (p statePeers) ID() model.NodeID             { return p.node.ID }
@@ -282,20 +333,21 @@ func (p statePeers) Nodes() []model.Node {
 	if err != nil {
 		return nil
 	}
-	var out []model.Node
+
+	var peers []model.Node
 	for _, n := range nodes {
-		out = append(out, model.Node{ID: n.ID, Capacity: 1, Up: true})
+		peers = append(peers, model.Node{ID: n.ID, Capacity: 1, Up: true})
 	}
-	return out
+	return peers
 }
 
-// NoCluster is a cluster without members. Calls that would change it panic.
+// NoCluster is a stub of admin.Cluster without members. All methods except Status and SecretStatus panic.
 type NoCluster struct{ admin.Cluster }
 
-// Status returns no nodes.
+// Status returns an empty status, and never fails.
 func (NoCluster) Status(context.Context) (client.Status, error) { return client.Status{}, nil }
 
-// SecretStatus returns no rotation.
+// SecretStatus reports that no secret rotation is in progress, and never fails.
 func (NoCluster) SecretStatus(context.Context) (client.SecretStatus, error) {
 	return client.SecretStatus{}, nil
 }

@@ -12,16 +12,20 @@ import (
 )
 
 // BusyRequests returns how many requests the first node is serving, according to its metrics.
-func (f *Fixture) BusyRequests() (n int) {
+func (f *Fixture) BusyRequests() int {
 	f.Helper()
-	w := httptest.NewRecorder()
-	f.Nodes[0].API.Control().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
-	_, value, _ := strings.Cut(w.Body.String(), "\npier_http_requests_in_flight ")
-	f.Must(fmt.Sscan(value, &n))
-	return n - 1 // without this request
+
+	metrics := httptest.NewRecorder()
+	f.Nodes[0].API.Control().ServeHTTP(metrics, httptest.NewRequest("GET", "/metrics", nil))
+	_, value, _ := strings.Cut(metrics.Body.String(), "\npier_http_requests_in_flight ")
+
+	var inFlight int
+	f.Must(fmt.Sscan(value, &inFlight))
+	return inFlight - 1 // Don't count the request for the metrics.
 }
 
-// Heap returns the memory in use, including stacks. Use it only in bubble.Serial.
+// Heap runs the garbage collector, and returns the bytes of heap and stack that the process uses. Call it only inside
+// bubble.Serial, because parallel tests would distort the result.
 func Heap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -35,19 +39,21 @@ type Buffer struct {
 	text bytes.Buffer
 }
 
+// Write appends p to the buffer, and never fails.
 func (b *Buffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.Write(p)
 }
 
+// String returns everything that has been written so far.
 func (b *Buffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
 }
 
-// AwaitBusy waits until n requests are under way.
+// AwaitBusy waits until the first node is serving at least n requests.
 func (f *Fixture) AwaitBusy(n int) {
 	f.Helper()
 	Eventually(f, func() error {
@@ -58,28 +64,35 @@ func (f *Fixture) AwaitBusy(n int) {
 	})
 }
 
-// FillQueue sends n requests of one client, and then one of another client, while the log applies nothing. The log's
-// queue must get as many changes as given, one of them by the other client.
+// FillQueue checks that one client can't monopolize the queue of proposals. It blocks the first node's log, calls send
+// n times with one client's IP address, and then once with another's. The test fails unless the number of proposals
+// that reach the log is exactly queued, which includes the second client's.
 func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) {
 	f.Helper()
+
 	log := f.Nodes[0].BlockLog()
-	var all sync.WaitGroup
-	defer all.Wait()
+	var clients sync.WaitGroup
+	defer clients.Wait()
 	defer close(log.Open)
+
 	for i := range n {
-		all.Go(func() { send("192.0.2.1", i) })
+		clients.Go(func() { send("192.0.2.1", i) })
 	}
 	f.AwaitBusy(n)
-	all.Go(func() { send("192.0.2.2", n) })
+
+	clients.Go(func() { send("192.0.2.2", n) })
 	Eventually(f, func() error {
-		if came := log.Came.Load(); came < queued {
-			return fmt.Errorf("%d changes are in the queue", came)
+		if got := log.Came.Load(); got < queued {
+			return fmt.Errorf("%d changes are in the queue", got)
 		}
 		return nil
 	})
-	time.Sleep(time.Second) // so that further changes would arrive
+
+	// Give any excess proposals time to arrive.
+	time.Sleep(time.Second)
 	synctest.Wait()
-	if came := log.Came.Load(); came != queued {
-		f.Errorf("%d changes are in the queue, want %d, one of them by the other client", came, queued)
+
+	if got := log.Came.Load(); got != queued {
+		f.Errorf("%d changes are in the queue, want %d, one of them by the other client", got, queued)
 	}
 }

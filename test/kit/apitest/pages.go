@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/image"
 )
 
-// WithPages starts n nodes with the web UI that share their token keys.
+// WithPages is like WithAccess, but also enables the web UI.
 func WithPages(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	t.Helper()
 	return WithAccess(t, n, func(c *api.Config) {
@@ -22,26 +22,33 @@ func WithPages(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	})
 }
 
-// See gets a page, and checks its status and texts that it must have. A text that begins with ! must not be there.
+// See requests a web page with a session cookie, and checks that it has the given status and contains each of the
+// texts. Prefix a text with "!" to check that the page doesn't contain it.
 func (f *Fixture) See(n *Node, path string, status int, session string, texts ...string) Answer {
 	f.Helper()
 	return f.Seen(f.DoOn(n, "GET", path, nil, "Cookie: "+session), status, texts...)
 }
 
-// Seen is See for an answer.
-func (f *Fixture) Seen(a Answer, status int, texts ...string) Answer {
+// Seen makes the same checks as See, but on a response that the test already has.
+func (f *Fixture) Seen(resp Answer, status int, texts ...string) Answer {
 	f.Helper()
-	if a.StatusCode != status || !strings.HasPrefix(a.Header.Get("Content-Type"), "text/html") {
-		f.Fatalf("%s: got %d %s, want a page with %d", a.Request.URL, a.StatusCode, a.Content, status)
+
+	isHTML := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")
+	if resp.StatusCode != status || !isHTML {
+		f.Fatalf("%s: got %d %s, want a page with %d", resp.Request.URL, resp.StatusCode, resp.Content, status)
 	}
+
+	page := string(resp.Content)
+	_, main, _ := strings.Cut(page, "<main")
 	for _, text := range texts {
-		forbidden, not := strings.CutPrefix(text, "!")
-		if strings.Contains(string(a.Content), forbidden) == not {
-			_, content, _ := strings.Cut(string(a.Content), "<main")
-			f.Errorf("%s: %q is there: %v\n%s", a.Request.URL, forbidden, not, content)
+		text, forbidden := strings.CutPrefix(text, "!")
+		found := strings.Contains(page, text)
+		if found == forbidden {
+			f.Errorf("%s: %q is there: %v\n%s", resp.Request.URL, text, found, main)
 		}
 	}
-	return a
+
+	return resp
 }
 
 // PushConfigured pushes an image with the given configuration and one layer through the first node, and returns the

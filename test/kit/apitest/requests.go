@@ -19,77 +19,91 @@ import (
 	"pier/test/kit/image"
 )
 
-// SomeDigest is the digest of no bytes.
+// SomeDigest is a valid digest for tests in which the content doesn't matter. It is the SHA-256 of an empty blob.
 const SomeDigest = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
-// Answer is a response with its whole body.
+// Answer is an HTTP response whose body has been read into Content.
 type Answer struct {
 	*http.Response
 	Content []byte
 }
 
-// Code returns the first error code of an OCI error body.
+// Code returns the first error code in the response, or "" if the body isn't an OCI error.
 func (a Answer) Code() string {
-	var e apierr.Body
-	if json.Unmarshal(a.Content, &e) != nil || len(e.Errors) == 0 {
+	var body apierr.Body
+	if err := json.Unmarshal(a.Content, &body); err != nil || len(body.Errors) == 0 {
 		return ""
 	}
-	return e.Errors[0].Code
+	return body.Errors[0].Code
 }
 
-// Do sends a request to the first node. Headers come as "Name: value".
+// Do sends a request to the first node. See DoOn for the arguments.
 func (f *Fixture) Do(method, path string, body any, headers ...string) Answer {
 	f.Helper()
 	return f.DoOn(f.Nodes[0], method, path, body, headers...)
 }
 
-// DoOn sends a request to a node. The body is nil, a []byte, a string or an io.Reader.
+// DoOn sends a request to a node, and reads the whole response. The body is nil, a []byte, a string or an io.Reader.
+// Each header has the form "Name: value".
 func (f *Fixture) DoOn(n *Node, method, path string, body any, headers ...string) Answer {
 	f.Helper()
-	var src io.Reader
-	switch b := body.(type) {
-	case nil:
-	case []byte:
-		src = bytes.NewReader(b)
-	case string:
-		src = strings.NewReader(b)
-	case io.Reader:
-		src = b
+
+	req, err := http.NewRequestWithContext(f.Context(), method, n.URL+path, bodyReader(body))
+	f.Must(req, err)
+	for _, header := range headers {
+		name, value, _ := strings.Cut(header, ": ")
+		req.Header.Set(name, value)
 	}
-	r, err := http.NewRequestWithContext(f.Context(), method, n.URL+path, src)
-	f.Must(r, err)
-	for _, h := range headers {
-		name, value, _ := strings.Cut(h, ": ")
-		r.Header.Set(name, value)
-	}
-	resp, err := f.Client.Do(r)
+
+	resp, err := f.Client.Do(req)
 	if err != nil {
 		f.Fatalf("%s %s: %v", method, path, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	got, err := io.ReadAll(resp.Body)
+
+	content, err := io.ReadAll(resp.Body)
 	if err != nil {
 		f.Fatalf("%s %s: read the answer: %v", method, path, err)
 	}
-	return Answer{resp, got}
+	return Answer{resp, content}
 }
 
-// Want checks the status and the error code. The code of a success is empty.
-func (f *Fixture) Want(a Answer, status int, code string) Answer {
-	f.Helper()
-	if a.StatusCode != status || a.Request.Method != "HEAD" && a.Code() != code {
-		f.Fatalf("%s %s: got %d %s, want %d %s", a.Request.Method, a.Request.URL.Path, a.StatusCode, a.Content, status, code)
+func bodyReader(body any) io.Reader {
+	switch body := body.(type) {
+	case []byte:
+		return bytes.NewReader(body)
+	case string:
+		return strings.NewReader(body)
+	case io.Reader:
+		return body
+	default:
+		return nil
 	}
-	return a
 }
 
-// WantHeader checks "Name: value" pairs; an empty value means absent.
-func (f *Fixture) WantHeader(a Answer, headers ...string) {
+// Want fails the test unless the response has the given status and OCI error code, and returns the response. Pass an
+// empty code if you expect a success. The code isn't checked for HEAD requests, whose responses have no body.
+func (f *Fixture) Want(resp Answer, status int, code string) Answer {
 	f.Helper()
-	for _, h := range headers {
-		name, value, _ := strings.Cut(h, ": ")
-		if got := strings.Join(a.Header.Values(name), "|"); got != value {
-			f.Errorf("%s %s: %s is %q, want %q", a.Request.Method, a.Request.URL.Path, name, got, value)
+
+	req := resp.Request
+	wrongCode := req.Method != "HEAD" && resp.Code() != code
+	if resp.StatusCode != status || wrongCode {
+		f.Fatalf("%s %s: got %d %s, want %d %s", req.Method, req.URL.Path, resp.StatusCode, resp.Content, status, code)
+	}
+	return resp
+}
+
+// WantHeader checks that the response has the given headers, each in the form "Name: value". An empty value means that
+// the header must be absent. Separate the values of a repeated header with "|".
+func (f *Fixture) WantHeader(resp Answer, headers ...string) {
+	f.Helper()
+
+	for _, header := range headers {
+		name, want, _ := strings.Cut(header, ": ")
+		got := strings.Join(resp.Header.Values(name), "|")
+		if got != want {
+			f.Errorf("%s %s: %s is %q, want %q", resp.Request.Method, resp.Request.URL.Path, name, got, want)
 		}
 	}
 }
@@ -97,7 +111,7 @@ func (f *Fixture) WantHeader(a Answer, headers ...string) {
 // RandomBytes returns n random bytes.
 func RandomBytes(n int) []byte { return image.RandomBytes(n) }
 
-// PushBlob pushes content in one POST.
+// PushBlob uploads content in a single POST request, and returns its digest.
 func (f *Fixture) PushBlob(n *Node, repo string, content []byte) digest.Digest {
 	f.Helper()
 	d := digest.FromBytes(content)
@@ -120,47 +134,56 @@ func Image(extra string, blobs ...[]byte) []byte {
 	return append(unclosed, extra+"}"...)
 }
 
-// PushImage pushes a config, a layer and their manifest under a tag.
+// PushImage pushes a small image under a tag, and returns the digest and the bytes of its manifest. The image depends
+// only on repo and on extra, which adds fields to the manifest as it does for Image.
 func (f *Fixture) PushImage(n *Node, repo, tag, extra string) (digest.Digest, []byte) {
 	f.Helper()
-	config, layer := []byte("{}"), []byte("layer of "+repo)
+
+	config := []byte("{}")
+	layer := []byte("layer of " + repo)
 	f.PushBlob(n, repo, config)
 	f.PushBlob(n, repo, layer)
-	m := Image(extra, config, layer)
-	f.Want(f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/"+tag, m, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
-	return digest.FromBytes(m), m
+
+	manifest := Image(extra, config, layer)
+	f.Want(f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/"+tag, manifest, TypeManifest), 201, "")
+	return digest.FromBytes(manifest), manifest
 }
 
 // EmptyIndex returns an index without entries, which can be pushed without any blobs.
 func EmptyIndex() []byte { return image.Index{}.Build().Body }
 
-// TypeManifest is the header of a request with an OCI manifest.
+// TypeManifest is the Content-Type header line for pushing an OCI image manifest.
 const TypeManifest = "Content-Type: " + fsm.TypeOCIManifest
 
-// Raw sends text on a new connection and reads one answer.
+// Raw sends text as a hand-written HTTP request on a new connection, and waits up to 20 seconds for the response.
 func (f *Fixture) Raw(n *Node, text string) Answer {
 	f.Helper()
-	method, rest, _ := strings.Cut(text, " ")
-	target, _, _ := strings.Cut(rest, " ")
+
 	conn := f.Dial(n, text)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
+
+	method, rest, _ := strings.Cut(text, " ")
+	target, _, _ := strings.Cut(rest, " ")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), httptest.NewRequest(method, target, nil))
 	f.Must(resp, err)
+
 	body, err := io.ReadAll(resp.Body)
 	f.Must(body, err)
 	_ = resp.Body.Close()
 	return Answer{resp, body}
 }
 
-// Dial opens a connection to a node and sends text, for requests that no HTTP client would send.
+// Dial opens a connection to a node and writes text to it. Use it for requests that no HTTP client would send. The
+// connection is closed when the test ends.
 func (f *Fixture) Dial(n *Node, text string) net.Conn {
 	f.Helper()
+
 	conn, err := f.Net.Dial(f.Context(), n.Address())
 	f.Must(conn, err)
 	f.Cleanup(func() { _ = conn.Close() })
-	_, err = io.WriteString(conn, text)
-	f.Must(nil, err)
+
+	f.Must(io.WriteString(conn, text))
 	return conn
 }
 
@@ -178,19 +201,24 @@ func ReadAll(t *testing.T, conn net.Conn) string {
 // DigestOf returns the SHA-256 digest of b.
 func DigestOf(b []byte) string { return digest.FromBytes(b).String() }
 
-// Begin starts an upload, and returns its location.
+// Begin starts a blob upload, checks the response headers, and returns the upload's location. The query must be empty
+// or begin with "?".
 func (f *Fixture) Begin(n *Node, repo, query string) string {
 	f.Helper()
-	got := f.Want(f.DoOn(n, "POST", "/v2/"+repo+"/blobs/uploads/"+query, nil), 202, "")
-	f.WantHeader(got, "Range: 0-0", "Content-Length: 0")
-	loc := got.Header.Get("Location")
-	if !strings.HasPrefix(loc, "/v2/"+repo+"/blobs/uploads/"+string(n.ID)+".") || strings.Contains(loc, "?") {
-		f.Fatalf("Location is %q", loc)
+
+	uploads := "/v2/" + repo + "/blobs/uploads/"
+	resp := f.Want(f.DoOn(n, "POST", uploads+query, nil), 202, "")
+	f.WantHeader(resp, "Range: 0-0", "Content-Length: 0")
+
+	location := resp.Header.Get("Location")
+	namesNode := strings.HasPrefix(location, uploads+string(n.ID)+".")
+	if !namesNode || strings.Contains(location, "?") {
+		f.Fatalf("Location is %q", location)
 	}
-	return loc
+	return location
 }
 
-// WantBlob checks that a node serves a blob.
+// WantBlob fails the test unless the node serves content as the blob with digest d.
 func (f *Fixture) WantBlob(n *Node, repo string, content []byte, d digest.Digest) {
 	f.Helper()
 	got := f.Want(f.DoOn(n, "GET", "/v2/"+repo+"/blobs/"+d.String(), nil), 200, "")
@@ -199,9 +227,12 @@ func (f *Fixture) WantBlob(n *Node, repo string, content []byte, d digest.Digest
 	}
 }
 
-// Decode returns the JSON of a successful answer.
-func Decode[T any](f *Fixture, a Answer) (out T) {
+// Decode decodes a JSON response into a T. It fails the test unless the status is 200.
+func Decode[T any](f *Fixture, resp Answer) T {
 	f.Helper()
-	f.Must(nil, json.Unmarshal(f.Want(a, 200, "").Content, &out))
-	return out
+	f.Want(resp, 200, "")
+
+	var value T
+	f.Must(nil, json.Unmarshal(resp.Content, &value))
+	return value
 }

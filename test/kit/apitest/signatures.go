@@ -4,13 +4,13 @@ import (
 	"cmp"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/cosign"
 )
 
-// AddSigner adds a signer with a new key.
+// AddSigner registers a signer with a new key pair, and returns the private key.
 func (f *Fixture) AddSigner(name string) cosign.Key {
 	f.Helper()
 	key := cosign.NewKey()
@@ -18,21 +18,30 @@ func (f *Fixture) AddSigner(name string) cosign.Key {
 	return key
 }
 
-// PushArtifact pushes a manifest with its blobs through the first node. The headers can have a login.
-func (f *Fixture) PushArtifact(repo string, a cosign.Artifact, headers ...string) digest.Digest {
+// PushArtifact pushes an artifact's blobs and manifest through the first node, and returns the manifest's digest. The
+// headers, such as credentials from As, are sent with every request.
+func (f *Fixture) PushArtifact(repo string, artifact cosign.Artifact, headers ...string) digest.Digest {
 	f.Helper()
-	for d, content := range a.Blobs {
+
+	for d, content := range artifact.Blobs {
 		f.Want(f.Do("POST", "/v2/"+repo+"/blobs/uploads/?digest="+d.String(), content, headers...), 201, "")
 	}
-	path := "/v2/" + repo + "/manifests/" + cmp.Or(a.Tag, a.Digest().String())
-	f.Want(f.Do("PUT", path, a.Body(), append(headers, "Content-Type: "+a.Manifest.MediaType)...), 201, "")
-	return a.Digest()
+
+	manifest := artifact.Manifest.Build()
+	path := "/v2/" + repo + "/manifests/" + cmp.Or(artifact.Tag, manifest.Digest.String())
+	headers = append(headers, "Content-Type: "+manifest.MediaType)
+	f.Want(f.Do("PUT", path, manifest.Body, headers...), 201, "")
+	return manifest.Digest
 }
 
-// Runnable returns a new image with a configuration and a compressed layer.
+// Runnable returns a unique image that looks like one a container runtime could run: its configuration has a root file
+// system, and its layer begins like a gzip file.
 func Runnable(tag string) cosign.Artifact {
-	a := cosign.New("application/vnd.oci.image.config.v1+json", []byte(`{"rootfs":{"type":"layers"}}`),
-		"application/vnd.oci.image.layer.v1.tar+gzip", append([]byte{0x1f, 0x8b}, RandomBytes(100)...))
-	a.Tag, a.Manifest.MediaType = tag, fsm.TypeOCIManifest
-	return a
+	const gzipMagic = "\x1f\x8b"
+	config := []byte(`{"rootfs":{"type":"layers"}}`)
+	layer := append([]byte(gzipMagic), RandomBytes(100)...)
+
+	artifact := cosign.New(v1.MediaTypeImageConfig, config, v1.MediaTypeImageLayerGzip, layer)
+	artifact.Tag = tag
+	return artifact
 }
