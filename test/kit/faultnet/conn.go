@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// bufferSize is how many unread bytes a connection takes in each direction.
+	// bufferSize is how many unread bytes a connection buffers in each direction.
 	bufferSize = 256 << 10
-	// heldSize replaces bufferSize on a link that is slow or frozen, so that writers don't wait for the clock.
+	// heldSize replaces bufferSize on a link that is slow or frozen, so that writers don't have to wait for the clock.
 	heldSize = 64 << 20
 )
 
-// segment is the data of one write.
+// segment is the data of one write, together with the time at which it becomes readable.
 type segment struct {
 	data    []byte
 	arrives time.Time
@@ -26,84 +26,120 @@ type segment struct {
 type stream struct {
 	link     link
 	segments []segment
-	unread   int // bytes in segments
+	// unread counts the bytes that have been written but not read. Writes block when it reaches the capacity.
+	unread   int
 	capacity int
 	changed  signal
 
 	readDeadline, writeDeadline time.Time
 
-	ends      time.Time // when the reader learns that the writer has closed; zero while it is open
-	abandoned time.Time // when the writer learns that the reader has closed; zero while it is open
-	broken    bool      // by a reset
+	// ends is when the reader learns that the writer has closed the stream. It is zero until the writer does so.
+	ends time.Time
+	// abandoned is when the writer learns that the reader has closed the stream. It is zero until the reader does so.
+	abandoned time.Time
+	// broken is set after the connection has been reset.
+	broken bool
 }
 
-// reset loses the data that hasn't arrived.
+// reset breaks the stream, and drops the data that is still in transit.
 func (s *stream) reset() {
-	for len(s.segments) > 0 && !passed(s.segments[len(s.segments)-1].arrives) {
-		s.unread -= len(s.segments[len(s.segments)-1].data)
-		s.segments = s.segments[:len(s.segments)-1]
+	for len(s.segments) > 0 {
+		last := len(s.segments) - 1
+		if passed(s.segments[last].arrives) {
+			break
+		}
+
+		s.unread -= len(s.segments[last].data)
+		s.segments = s.segments[:last]
 	}
+
 	s.broken = true
 	s.changed.notify()
 }
 
-// take moves the data that has arrived to p. With early set, it also moves data that is on its way.
-func (s *stream) take(p []byte, early bool) (n int) {
-	for n < len(p) && len(s.segments) > 0 && (early || passed(s.segments[0].arrives)) {
+// take moves the data that has arrived into p, and returns the number of bytes. If early is true, it also takes data
+// that is still in transit.
+func (s *stream) take(p []byte, early bool) int {
+	n := 0
+	for n < len(p) && len(s.segments) > 0 {
 		first := &s.segments[0]
+		if !early && !passed(first.arrives) {
+			break
+		}
+
 		copied := copy(p[n:], first.data)
-		if n += copied; copied < len(first.data) {
-			first.data = first.data[copied:]
-		} else {
-			*first, s.segments = segment{}, s.segments[1:]
+		n += copied
+		first.data = first.data[copied:]
+
+		if len(first.data) == 0 {
+			*first = segment{} // Let the garbage collector free the data.
+			s.segments = s.segments[1:]
 		}
 	}
-	if s.unread -= n; n > 0 {
+
+	if n > 0 {
+		s.unread -= n
 		s.changed.notify()
 	}
 	return n
 }
 
-// put appends a copy of p. It arrives after the latency, and delay after the data before it.
+// put appends a copy of p to the stream. The data arrives once the latency has passed and all earlier data has arrived,
+// plus the given delay.
 func (s *stream) put(p []byte, latency, delay time.Duration) {
-	if !s.abandoned.IsZero() { // the data would stay on the heap, and tests measure that
-		s.unread += len(p)
+	s.unread += len(p)
+
+	// Nobody will read an abandoned stream, and keeping the data would distort the tests that measure memory.
+	if !s.abandoned.IsZero() {
 		return
 	}
+
 	arrives := time.Now().Add(latency)
-	if len(s.segments) > 0 && s.segments[len(s.segments)-1].arrives.After(arrives) {
-		arrives = s.segments[len(s.segments)-1].arrives
+	if len(s.segments) > 0 {
+		previous := s.segments[len(s.segments)-1]
+		if previous.arrives.After(arrives) {
+			arrives = previous.arrives
+		}
 	}
-	s.segments = append(s.segments, segment{slices.Clone(p), arrives.Add(delay)})
-	s.unread += len(p)
+
+	s.segments = append(s.segments, segment{data: slices.Clone(p), arrives: arrives.Add(delay)})
 	s.changed.notify()
 }
 
-// Conn is one end of a connection. Its methods behave like those of *net.TCPConn.
+// Conn is one end of a connection. Its methods behave like those of *net.TCPConn, and are safe for concurrent use.
 type Conn struct {
 	net           *Net
 	local, remote net.Addr
 	in, out       *stream
-	dialer        *Conn // the end that has dialed
-	closed        bool
-	resets        bool // Close resets the connection
+	// dialer is the end that opened the connection, which may be this one. It is the key in Net.conns.
+	dialer *Conn
+	closed bool
+	// resets makes Close reset the connection instead of shutting it down gracefully.
+	resets bool
 }
 
 // connect returns the two ends of a new connection.
 func (n *Net) connect(l link, from, to net.Addr) (dialer, accepted *Conn) {
-	there, back := &stream{link: l, capacity: bufferSize}, &stream{link: l.back(), capacity: bufferSize}
-	dialer = &Conn{net: n, local: from, remote: to, in: back, out: there}
+	forward := &stream{link: l, capacity: bufferSize}
+	backward := &stream{link: l.back(), capacity: bufferSize}
+
+	dialer = &Conn{net: n, local: from, remote: to, in: backward, out: forward}
 	dialer.dialer = dialer
+	accepted = &Conn{net: n, local: to, remote: from, in: forward, out: backward, dialer: dialer}
+
 	n.conns[dialer] = struct{}{}
-	return dialer, &Conn{net: n, local: to, remote: from, in: there, out: back, dialer: dialer}
+	return dialer, accepted
 }
 
-// Read returns the data that has arrived. After a reset the error is syscall.ECONNRESET.
+// Read blocks until data has arrived, and copies it into p. It returns io.EOF after the other end has closed the
+// connection. Other errors wrap syscall.ECONNRESET, os.ErrDeadlineExceeded or net.ErrClosed.
 func (c *Conn) Read(p []byte) (int, error) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	for s := c.in; ; {
-		var next time.Time
+
+	s := c.in
+	for {
+		var wakeAt time.Time
 		switch {
 		case c.closed:
 			return 0, c.failure("read", net.ErrClosed)
@@ -112,58 +148,74 @@ func (c *Conn) Read(p []byte) (int, error) {
 		case len(p) == 0:
 			return 0, nil
 		case c.net.faults.isFrozen(s.link):
+			// Nothing arrives until the link is thawed.
 		case len(s.segments) > 0:
-			// A full buffer has no latency: its writer must not wait for the clock.
-			if n := s.take(p, s.unread >= c.net.capacity(s)); n > 0 {
+			// A full buffer is read without latency, because its blocked writer must not wait for the clock.
+			full := s.unread >= c.net.capacity(s)
+			if n := s.take(p, full); n > 0 {
 				return n, nil
 			}
-			next = s.segments[0].arrives
+			wakeAt = s.segments[0].arrives
 		case s.broken:
 			return 0, c.failure("read", os.NewSyscallError("read", syscall.ECONNRESET))
 		case passed(s.ends):
 			return 0, io.EOF
 		default:
-			next = s.ends
+			wakeAt = s.ends
 		}
-		c.net.wait(&s.changed, nil, next, s.readDeadline)
+
+		c.net.wait(&s.changed, nil, wakeAt, s.readDeadline)
 	}
 }
 
+// capacity returns how many unread bytes a stream can buffer under the current faults.
 func (n *Net) capacity(s *stream) int {
-	if n.faults.isFrozen(s.link) || n.faults.delay[s.link] > 0 || n.faults.distance[s.link] > 0 {
+	slow := n.faults.delay[s.link] > 0 || n.faults.distance[s.link] > 0
+	if slow || n.faults.isFrozen(s.link) {
 		return heldSize
 	}
 	return s.capacity
 }
 
-// Write waits while the other end's buffer is full. After that end has closed, the error is syscall.EPIPE.
-func (c *Conn) Write(p []byte) (n int, err error) {
+// Write sends p, and blocks while the other end's buffer is full. Its error wraps syscall.EPIPE if the connection was
+// reset or closed by the other end, and otherwise os.ErrDeadlineExceeded or net.ErrClosed.
+func (c *Conn) Write(p []byte) (int, error) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	for s := c.out; ; {
-		room := c.net.capacity(s) - s.unread
+
+	s := c.out
+	written := 0
+	for {
+		free := c.net.capacity(s) - s.unread
+		writeClosed := !s.ends.IsZero()
+		fullForever := free <= 0 && !s.abandoned.IsZero()
+
 		switch {
 		case c.closed:
-			return n, c.failure("write", net.ErrClosed)
+			return written, c.failure("write", net.ErrClosed)
 		case passed(s.writeDeadline):
-			return n, c.failure("write", os.ErrDeadlineExceeded)
-		case s.broken || !s.ends.IsZero() || passed(s.abandoned) || room <= 0 && !s.abandoned.IsZero():
-			return n, c.failure("write", os.NewSyscallError("write", syscall.EPIPE))
+			return written, c.failure("write", os.ErrDeadlineExceeded)
+		case s.broken || writeClosed || passed(s.abandoned) || fullForever:
+			return written, c.failure("write", os.NewSyscallError("write", syscall.EPIPE))
 		case len(p) == 0 || c.net.faults.cut[s.link]:
 			return len(p), nil
-		case room <= 0:
+		case free <= 0:
 			c.net.wait(&s.changed, nil, s.writeDeadline)
-		default:
-			part := p[n:min(n+room, len(p))]
-			s.put(part, Latency+c.net.faults.distance[s.link], c.net.faults.delay[s.link])
-			if n += len(part); n == len(p) {
-				return n, nil
-			}
+			continue
+		}
+
+		part := p[written:min(written+free, len(p))]
+		s.put(part, Latency+c.net.faults.distance[s.link], c.net.faults.delay[s.link])
+
+		written += len(part)
+		if written == len(p) {
+			return written, nil
 		}
 	}
 }
 
-// Close closes both directions. The other end reads the remaining data, and then io.EOF.
+// Close closes both directions. The other end reads the remaining data, and then gets io.EOF. A second call fails with
+// net.ErrClosed.
 func (c *Conn) Close() error { return c.change("close", c.close) }
 
 func (c *Conn) close() {
@@ -173,13 +225,18 @@ func (c *Conn) close() {
 		c.out.reset()
 	}
 	c.closeWrite()
-	c.in.abandoned, c.in.segments, c.in.unread = time.Now().Add(Latency), nil, 0
-	if !c.out.abandoned.IsZero() {
+
+	c.in.abandoned = time.Now().Add(Latency)
+	c.in.segments = nil
+	c.in.unread = 0
+
+	otherEndClosed := !c.out.abandoned.IsZero()
+	if otherEndClosed {
 		delete(c.net.conns, c.dialer)
 	}
 }
 
-// CloseWrite closes the direction to the other end.
+// CloseWrite shuts down the writing side of the connection. It fails with net.ErrClosed after Close.
 func (c *Conn) CloseWrite() error { return c.change("close", c.closeWrite) }
 
 func (c *Conn) closeWrite() {
@@ -188,49 +245,55 @@ func (c *Conn) closeWrite() {
 	}
 }
 
-// SetLinger with 0 makes Close reset the connection.
+// SetLinger makes Close reset the connection if seconds is 0. It fails with net.ErrClosed after Close.
 func (c *Conn) SetLinger(seconds int) error {
 	return c.change("set", func() { c.resets = seconds == 0 })
 }
 
-// SetReadBuffer sets how many unread bytes this end takes. The minimum is 4 KiB.
+// SetReadBuffer sets how many incoming bytes are buffered, at least 4 KiB. It fails with net.ErrClosed after Close.
 func (c *Conn) SetReadBuffer(bytes int) error {
 	return c.change("set", func() { c.in.capacity = max(bytes, 4<<10) })
 }
 
-// SetWriteBuffer sets how many unread bytes the other end takes. The minimum is 4 KiB.
+// SetWriteBuffer sets how many outgoing bytes are buffered, at least 4 KiB. It fails with net.ErrClosed after Close.
 func (c *Conn) SetWriteBuffer(bytes int) error {
 	return c.change("set", func() { c.out.capacity = max(bytes, 4<<10) })
 }
 
-// SetDeadline sets the deadlines of reads and writes.
+// SetDeadline sets the deadline for reads and writes. It fails with net.ErrClosed after Close.
 func (c *Conn) SetDeadline(t time.Time) error {
-	return c.change("set", func() { c.in.readDeadline, c.out.writeDeadline = t, t })
+	return c.change("set", func() {
+		c.in.readDeadline = t
+		c.out.writeDeadline = t
+	})
 }
 
-// SetReadDeadline sets the deadline of reads.
+// SetReadDeadline sets the deadline for reads. It fails with net.ErrClosed after Close.
 func (c *Conn) SetReadDeadline(t time.Time) error {
 	return c.change("set", func() { c.in.readDeadline = t })
 }
 
-// SetWriteDeadline sets the deadline of writes.
+// SetWriteDeadline sets the deadline for writes. It fails with net.ErrClosed after Close.
 func (c *Conn) SetWriteDeadline(t time.Time) error {
 	return c.change("set", func() { c.out.writeDeadline = t })
 }
 
-// LocalAddr returns a *net.TCPAddr or a *net.UnixAddr.
+// LocalAddr returns the address of this end, as a *net.TCPAddr or a *net.UnixAddr.
 func (c *Conn) LocalAddr() net.Addr { return c.local }
 
-// RemoteAddr returns a *net.TCPAddr or a *net.UnixAddr.
+// RemoteAddr returns the address of the other end, as a *net.TCPAddr or a *net.UnixAddr.
 func (c *Conn) RemoteAddr() net.Addr { return c.remote }
 
-// change calls edit with the lock held, unless c is closed. It wakes the readers and writers of both ends.
+// change calls edit with the network's lock held, and then wakes the readers and writers of both ends. If c is closed,
+// it returns an error for the operation op instead.
 func (c *Conn) change(op string, edit func()) error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
+
 	if c.closed {
 		return c.failure(op, net.ErrClosed)
 	}
+
 	edit()
 	c.in.changed.notify()
 	c.out.changed.notify()

@@ -1,11 +1,12 @@
-// Package faultnet is the network of the tests. Its sockets are in memory, so they work on the fake clock of package
-// bubble. It can lose, refuse, delay and freeze what nodes send to each other.
+// Package faultnet is an in-memory network for tests, which can drop, refuse, delay and freeze the traffic between
+// nodes. Unlike real sockets, it works on the fake clock of package bubble. It imports nothing of Pier.
 //
-// Each node or client reaches the network through its View. Links are one-way, so a test can break one direction only.
-// Data takes a millisecond to cross a link, so the fake clock moves while a test sends requests in a loop.
+// Start with [Net], whose methods inject the faults. Each node or client listens and dials through its own [View].
+// Links are one-way, so a test can break a single direction. Data takes a millisecond to cross a link, so the fake
+// clock advances even while a test sends requests in a loop.
 //
-// A write waits only for a reader that doesn't read, never for the clock. Writers often hold a mutex, and the fake
-// clock stops while another goroutine waits for that mutex.
+// A write blocks only if the reader doesn't read, and never waits for the clock. This matters because writers often
+// hold a mutex, and the fake clock stands still while another goroutine waits for that mutex.
 //
-// The package knows nothing of Pier. It has no DNS, and knows only the name localhost.
+// Dial and Listen accept only IP addresses and the name localhost. [View.Lookup] simulates DNS for other names.
 package faultnet

@@ -18,18 +18,25 @@ type link struct{ from, to string }
 
 func (l link) back() link { return link{l.to, l.from} }
 
-// Net is a network in memory. Create it in the bubble that uses it. It is safe for concurrent use.
+// Net is an in-memory network. Create it inside the bubble that uses it. It is safe for concurrent use.
 type Net struct {
-	mu        sync.Mutex           // also guards the sockets
-	listeners map[string]*listener // by address
-	sockets   map[string]*packetConn
-	owners    map[string]string  // the node that listened last at an address
-	conns     map[*Conn]struct{} // the ends that have dialed, until both ends are closed
-	ports     int                // how many ports were chosen for listeners
-	dials     int
+	// mu guards all fields below, and also the state of every connection, listener and socket.
+	mu sync.Mutex
 
-	faults  faults
-	changed signal // a fault has ended
+	// listeners and sockets hold the open TCP listeners and UDP sockets, keyed by their address.
+	listeners map[string]*listener
+	sockets   map[string]*packetConn
+	// owners maps each address to the node that listened there most recently.
+	owners map[string]string
+	// conns holds the dialing end of each connection until both ends are closed.
+	conns map[*Conn]struct{}
+	// ports and dials count the ports that were assigned to listeners and to outgoing connections.
+	ports int
+	dials int
+
+	faults faults
+	// changed wakes blocked dials and lookups when a fault begins or ends.
+	changed signal
 
 	names     map[string][]netip.Addr
 	silentDNS bool
@@ -39,22 +46,30 @@ type Net struct {
 	recorded    []Packet
 }
 
-// faults has everything that Heal removes.
+// faults holds the injected faults that Heal removes, keyed by link or by node name.
 type faults struct {
 	cut, refused    map[link]bool
 	delay, distance map[link]time.Duration
-	blocked, frozen map[string]bool // by node
+	blocked, frozen map[string]bool
 }
 
 func noFaults() faults {
 	return faults{
-		cut: map[link]bool{}, refused: map[link]bool{}, delay: map[link]time.Duration{},
-		distance: map[link]time.Duration{}, blocked: map[string]bool{}, frozen: map[string]bool{},
+		cut:      map[link]bool{},
+		refused:  map[link]bool{},
+		delay:    map[link]time.Duration{},
+		distance: map[link]time.Duration{},
+		blocked:  map[string]bool{},
+		frozen:   map[string]bool{},
 	}
 }
 
+// isFrozen reports whether either end of a link is frozen. The links of the Client view never freeze.
 func (f faults) isFrozen(l link) bool {
-	return l.from != client && l.to != client && (f.frozen[l.from] || f.frozen[l.to])
+	if l.from == client || l.to == client {
+		return false
+	}
+	return f.frozen[l.from] || f.frozen[l.to]
 }
 
 // Packet is a UDP packet that a node sent.
@@ -66,18 +81,23 @@ type Packet struct {
 // New returns a network without faults.
 func New() *Net {
 	return &Net{
-		listeners: map[string]*listener{}, sockets: map[string]*packetConn{}, owners: map[string]string{},
-		conns: map[*Conn]struct{}{}, faults: noFaults(), names: map[string][]netip.Addr{"localhost": {loopback()}},
+		listeners: map[string]*listener{},
+		sockets:   map[string]*packetConn{},
+		owners:    map[string]string{},
+		conns:     map[*Conn]struct{}{},
+		faults:    noFaults(),
+		names:     map[string][]netip.Addr{"localhost": {loopback()}},
 	}
 }
 
-// Of returns the network as a node or a client sees it. Its connections come from 127.0.0.1.
+// Of returns the view through which the named node listens and dials. Faults refer to the node by this name. Its
+// connections come from 127.0.0.1.
 func (n *Net) Of(node string) *View { return &View{net: n, node: node, ip: loopback()} }
 
-// Client returns a view that still reaches a frozen or blocked node, so that a test can ask what the node answers.
+// Client returns a view that can reach even a frozen or blocked node, so that a test can check how that node responds.
 func (n *Net) Client() *View { return n.Of(client) }
 
-// Address returns a new address of 127.0.0.1. Nothing listens there yet.
+// Address returns an address on 127.0.0.1 with a port that hasn't been handed out before.
 func (n *Net) Address() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,20 +109,21 @@ func (n *Net) newPort() uint16 {
 	return uint16(10000 + n.ports)
 }
 
-// Cut loses all data between two nodes, in both directions. Connections stay open and silent until Heal, or until one
-// end closes them.
+// Cut drops all traffic between two nodes, in both directions. Existing connections stay open but silent until Heal is
+// called, or until one end closes them.
 func (n *Net) Cut(a, b string) {
 	n.CutOneWay(a, b)
 	n.CutOneWay(b, a)
 }
 
-// CutOneWay loses all data that from sends to to.
+// CutOneWay drops all traffic from the first node to the second.
 func (n *Net) CutOneWay(from, to string) {
 	n.change(func() { n.faults.cut[link{from, to}] = true })
 }
 
-// Refuse resets the connections that from has opened to to, refuses new ones, and loses packets. Connections in the
-// other direction keep working, as behind a firewall.
+// Refuse acts like a firewall that rejects traffic from the first node to the second. It resets the connections that
+// the first node has opened, refuses new ones, and drops its UDP packets. Connections that the second node opens keep
+// working.
 func (n *Net) Refuse(from, to string) {
 	n.change(func() {
 		n.faults.refused[link{from, to}] = true
@@ -110,8 +131,8 @@ func (n *Net) Refuse(from, to string) {
 	})
 }
 
-// BlockTCP resets all connections that were opened to a node, and refuses new ones. The node still gets packets, and
-// can open connections itself.
+// BlockTCP resets the connections that other nodes have opened to a node, and refuses new ones. The node still receives
+// UDP packets, and can open connections itself.
 func (n *Net) BlockTCP(node string) {
 	n.change(func() {
 		n.faults.blocked[node] = true
@@ -119,33 +140,37 @@ func (n *Net) BlockTCP(node string) {
 	})
 }
 
-// DropPackets loses every UDP packet, and no TCP, while drop is true.
+// DropPackets drops every UDP packet while drop is true. TCP isn't affected.
 func (n *Net) DropPackets(drop bool) { n.change(func() { n.dropPackets = drop }) }
 
 // Record starts recording the UDP packets that nodes send.
 func (n *Net) Record() { n.change(func() { n.recording = true }) }
 
-// Recorded returns the packets since Record.
+// Recorded returns the UDP packets that were sent since Record was called.
 func (n *Net) Recorded() []Packet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.recorded)
 }
 
-// Delay makes a link slow for TCP: each write arrives d after the one before it.
+// Delay limits the TCP throughput from one node to another: each write arrives at least d after the previous one.
 func (n *Net) Delay(from, to string, d time.Duration) {
 	n.change(func() { n.faults.delay[link{from, to}] = d })
 }
 
-// RoundTrip puts two nodes far apart: TCP data takes half of d longer in each direction, however much is on its way.
+// RoundTrip adds d to the TCP round-trip time between two nodes, half in each direction. Unlike Delay, it doesn't limit
+// the throughput.
 func (n *Net) RoundTrip(a, b string, d time.Duration) {
-	n.change(func() { n.faults.distance[link{a, b}], n.faults.distance[link{b, a}] = d/2, d/2 })
+	n.change(func() {
+		n.faults.distance[link{a, b}] = d / 2
+		n.faults.distance[link{b, a}] = d / 2
+	})
 }
 
 // Freeze holds back all TCP data to and from a node until Thaw, as SIGSTOP would. UDP packets are lost.
 func (n *Net) Freeze(node string) { n.change(func() { n.faults.frozen[node] = true }) }
 
-// Thaw ends a freeze.
+// Thaw undoes Freeze, and delivers the TCP data that was held back.
 func (n *Net) Thaw(node string) { n.change(func() { delete(n.faults.frozen, node) }) }
 
 // Heal removes all faults of links and nodes. It resets the connections that may have lost data.
@@ -156,11 +181,13 @@ func (n *Net) Heal() {
 	})
 }
 
-// change calls edit with the lock held, and wakes everything that may wait for the change.
+// change calls edit with the lock held, and then wakes all blocked dials, lookups, reads and writes.
 func (n *Net) change(edit func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	edit()
+
 	n.changed.notify()
 	for c := range n.conns {
 		c.in.changed.notify()
@@ -178,7 +205,7 @@ func (n *Net) reset(match func(link) bool) {
 	}
 }
 
-// signal is a condition variable with a deadline. The lock of the Net guards it.
+// signal is a condition variable that, unlike sync.Cond, can be waited on with a deadline. Net.mu guards it.
 type signal struct{ c chan struct{} }
 
 func (s *signal) notify() {
@@ -188,26 +215,32 @@ func (s *signal) notify() {
 	}
 }
 
-// wait releases the lock until s is notified, cancel is closed, or one of the times has come. It ignores zero times.
-func (n *Net) wait(s *signal, cancel <-chan struct{}, times ...time.Time) {
+// wait releases n.mu and blocks until s is notified, cancel is closed, or the earliest non-zero deadline is reached. It
+// locks n.mu again before it returns.
+func (n *Net) wait(s *signal, cancel <-chan struct{}, deadlines ...time.Time) {
 	if s.c == nil {
 		s.c = make(chan struct{})
 	}
 	notified := s.c
+
 	n.mu.Unlock()
 	defer n.mu.Lock()
-	var due <-chan time.Time
-	if times = slices.DeleteFunc(times, time.Time.IsZero); len(times) > 0 {
-		timer := time.NewTimer(time.Until(slices.MinFunc(times, time.Time.Compare)))
+
+	var timeout <-chan time.Time
+	deadlines = slices.DeleteFunc(deadlines, time.Time.IsZero)
+	if len(deadlines) > 0 {
+		earliest := slices.MinFunc(deadlines, time.Time.Compare)
+		timer := time.NewTimer(time.Until(earliest))
 		defer timer.Stop()
-		due = timer.C
+		timeout = timer.C
 	}
+
 	select {
 	case <-notified:
 	case <-cancel:
-	case <-due:
+	case <-timeout:
 	}
 }
 
-// passed reports whether t is set and has come.
+// passed reports whether the clock has reached t. The zero time is never reached.
 func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
