@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// gracePeriod is the time that goroutines get to end after a test. memberlist v0.6.0 doesn't wait for its last probe, nor
-// net/http for its dials and closing connections.
+// gracePeriod is how long goroutines get to exit after a test. On shutdown, memberlist v0.6.0 doesn't wait for its last
+// probe, and net/http doesn't wait for pending dials and closing connections.
 const gracePeriod = time.Minute
 
-// Test runs f in a bubble, in parallel with other tests. It panics if f leaves a goroutine behind. f can't call t.Run.
+// Test runs f on a fake clock, in parallel with other tests. It panics if f leaks a goroutine. Package synctest doesn't
+// allow f to call t.Run, so use Run for subtests.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	t.Parallel()
@@ -23,11 +24,16 @@ func Run(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { Test(t, f) })
 }
 
-// Serial is like Test, but no other test runs meanwhile. It is for tests that measure memory or set the environment.
+// Serial is like Test, but doesn't run in parallel with other tests. Use it for tests that measure memory or set
+// environment variables.
 func Serial(t *testing.T, f func(*testing.T)) {
 	t.Helper()
+
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC))) // CAs are valid from 2020
+		// The fake clock starts in 2000, but Pier's CA certificates are only valid from 2020.
+		start := time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
+		time.Sleep(time.Until(start))
+
 		t.Cleanup(func() { time.Sleep(gracePeriod) })
 		f(t)
 	})

@@ -18,7 +18,7 @@ import (
 
 const bundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
 
-// Key is a private key. Its methods ignore errors that valid keys and plain values can't cause.
+// Key is an ECDSA P-256 signing key. Its methods return no errors, because they can't fail with a key from NewKey.
 type Key struct{ private *ecdsa.PrivateKey }
 
 // NewKey returns a random key.
@@ -27,7 +27,7 @@ func NewKey() Key {
 	return Key{private}
 }
 
-// Public returns the content of cosign.pub.
+// Public returns the PEM-encoded public key, as cosign writes it to cosign.pub.
 func (k Key) Public() string {
 	der, _ := x509.MarshalPKIXPublicKey(&k.private.PublicKey)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
@@ -39,7 +39,7 @@ func (k Key) sign(data []byte) string {
 	return base64.StdEncoding.EncodeToString(value)
 }
 
-// Artifact is a manifest with its blobs. Tag is empty for a referrer.
+// Artifact is a manifest together with its blobs. Tag is empty if the artifact is pushed by digest, as referrers are.
 type Artifact struct {
 	Tag      string
 	Manifest image.Manifest
@@ -67,40 +67,52 @@ func (a Artifact) Body() []byte { return a.Manifest.Build().Body }
 // Digest returns the digest of the manifest.
 func (a Artifact) Digest() digest.Digest { return digest.FromBytes(a.Body()) }
 
-// AttachedTo returns the artifact as an attachment of an image. What is signed stays the same.
-func (a Artifact) AttachedTo(image digest.Digest) Artifact {
+// AttachedTo returns a copy of the artifact that is attached to the given image: through cosign's signature tag if the
+// artifact has a tag, and as a referrer otherwise. The signed payload doesn't change, so a test can attach a valid
+// signature to the wrong image.
+func (a Artifact) AttachedTo(subject digest.Digest) Artifact {
 	if a.Tag != "" {
-		a.Tag = "sha256-" + image.Encoded() + ".sig"
+		a.Tag = signatureTag(subject)
 	} else {
-		a.Manifest.Subject = &v1.Descriptor{Digest: image}
+		a.Manifest.Subject = &v1.Descriptor{Digest: subject}
 	}
 	return a
 }
 
-// SignWithTag signs an image as cosign 2 does.
-func (k Key) SignWithTag(image digest.Digest) Artifact {
+func signatureTag(subject digest.Digest) string {
+	return "sha256-" + subject.Encoded() + ".sig"
+}
+
+// SignWithTag signs an image as cosign 2 does. The signature has the tag sha256-DIGEST.sig.
+func (k Key) SignWithTag(subject digest.Digest) Artifact {
+	const payloadType = "application/vnd.dev.cosign.simplesigning.v1+json"
 	payload := fmt.Appendf(nil, `{"critical":{"identity":{"docker-reference":"elsewhere/app"},`+
-		`"image":{"docker-manifest-digest":%q},"type":"cosign container image signature"},"optional":null}`, image)
-	a := New(v1.MediaTypeImageConfig, []byte(`{"rootfs":{"type":"layers"}}`),
-		"application/vnd.dev.cosign.simplesigning.v1+json", payload)
-	a.Manifest.Layers[0].Annotations = map[string]string{"dev.cosignproject.cosign/signature": k.sign(payload)}
-	a.Tag = ".sig"
-	return a.AttachedTo(image)
+		`"image":{"docker-manifest-digest":%q},"type":"cosign container image signature"},"optional":null}`, subject)
+
+	artifact := New(v1.MediaTypeImageConfig, []byte(`{"rootfs":{"type":"layers"}}`), payloadType, payload)
+	artifact.Manifest.Layers[0].Annotations = map[string]string{"dev.cosignproject.cosign/signature": k.sign(payload)}
+	artifact.Tag = signatureTag(subject)
+	return artifact
 }
 
-// Sign signs an image as cosign 3 does.
-func (k Key) Sign(image digest.Digest) Artifact {
-	return k.Attest(image, "https://sigstore.dev/cosign/sign/v1")
+// Sign signs an image as cosign 3 does. The signature is a Sigstore bundle that is attached as a referrer.
+func (k Key) Sign(subject digest.Digest) Artifact {
+	return k.Attest(subject, "https://sigstore.dev/cosign/sign/v1")
 }
 
-// Attest makes a statement about an image as cosign 3 does, but without the annotation that names the predicate.
-func (k Key) Attest(image digest.Digest, predicate string) Artifact {
-	const kind = "application/vnd.in-toto+json"
-	statement := fmt.Appendf(nil, `{"subject":[{"digest":{"sha256":%q}}],"predicateType":%q}`, image.Encoded(), predicate)
-	value := k.sign(fmt.Appendf(nil, "DSSEv1 %d %s %d %s", len(kind), kind, len(statement), statement))
+// Attest returns a signed in-toto attestation about an image, as cosign 3 does. Unlike cosign, it doesn't repeat the
+// predicate type in an annotation of the manifest.
+func (k Key) Attest(subject digest.Digest, predicateType string) Artifact {
+	const payloadType = "application/vnd.in-toto+json"
+	statement := fmt.Appendf(nil, `{"subject":[{"digest":{"sha256":%q}}],"predicateType":%q}`,
+		subject.Encoded(), predicateType)
+
+	// DSSE signs this "pre-authentication encoding" instead of the bare payload.
+	signed := fmt.Appendf(nil, "DSSEv1 %d %s %d %s", len(payloadType), payloadType, len(statement), statement)
 	bundle := fmt.Appendf(nil, `{"dsseEnvelope":{"payload":%q,"payloadType":%q,"signatures":[{"sig":%q}]}}`,
-		base64.StdEncoding.EncodeToString(statement), kind, value)
-	a := New(v1.MediaTypeEmptyJSON, []byte("{}"), bundleType, bundle)
-	a.Manifest.ArtifactType = bundleType
-	return a.AttachedTo(image)
+		base64.StdEncoding.EncodeToString(statement), payloadType, k.sign(signed))
+
+	artifact := New(v1.MediaTypeEmptyJSON, []byte("{}"), bundleType, bundle)
+	artifact.Manifest.ArtifactType = bundleType
+	return artifact.AttachedTo(subject)
 }

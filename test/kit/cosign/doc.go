@@ -1,3 +1,5 @@
-// Package cosign makes signatures as cosign does, for tests that need many of them, or wrong ones. The tests of
-// images/signature and test/docker/clients use the output of the real program.
+// Package cosign creates image signatures in the formats of the cosign tool, for tests that need many signatures or
+// invalid ones. Start with [NewKey] and [Key.Sign].
+//
+// The tests in images/signature and test/docker/clients check Pier against the output of the real tool.
 package cosign

@@ -40,7 +40,8 @@ func fill(v reflect.Value, text string) {
 	case reflect.Float32, reflect.Float64:
 		v.SetFloat(1.5)
 	case reflect.Int64, reflect.Uint64:
-		v.Set(reflect.ValueOf(int64(5e9)).Convert(v.Type())) // too large for a narrower type
+		// This value doesn't fit into 32 bits, so the test fails if someone narrows the field's type.
+		v.Set(reflect.ValueOf(int64(5e9)).Convert(v.Type()))
 	default:
 		v.Set(reflect.ValueOf(1).Convert(v.Type()))
 	}

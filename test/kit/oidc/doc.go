@@ -1,3 +1,5 @@
-// Package oidc runs a real OIDC issuer on 127.0.0.1 for tests. A test can make it unreachable or slow, replace its
-// answers, and change its key.
+// Package oidc runs an OpenID Connect issuer for tests, based on the mockoidc library. A test can make the issuer
+// unreachable or slow, override its responses, and rotate its signing key.
+//
+// Start with [Serve] for the in-memory network, or [New] for real sockets.
 package oidc

@@ -14,21 +14,25 @@ import (
 	"github.com/oauth2-proxy/mockoidc"
 )
 
-// Server is an OIDC issuer that stops when its test ends.
+// Server is an OpenID Connect issuer that stops when its test ends.
 type Server struct {
 	*mockoidc.MockOIDC
 	t testing.TB
 
-	mu        sync.RWMutex // also guards the key that the issuer uses
+	// mu guards the fields below, and the issuer's signing key.
+	mu        sync.RWMutex
 	down      bool
 	hangUntil <-chan struct{}
-	requests  map[string]int    // number of requests by path
-	overrides map[string]string // replaces the issuer's own answer, by path
+	// requests counts the requests for each URL path.
+	requests map[string]int
+	// overrides holds the responses that were set with Answer, keyed by URL path.
+	overrides map[string]string
 }
 
-// New starts a server on the machine's network. It uses TLS if cfg isn't nil.
+// New starts an issuer on a real socket of 127.0.0.1. It uses TLS if cfg isn't nil.
 func New(t testing.TB, cfg *tls.Config) *Server {
 	t.Helper()
+
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -36,51 +40,69 @@ func New(t testing.TB, cfg *tls.Config) *Server {
 	return Serve(t, lis, cfg)
 }
 
-// Serve is like New, but the server accepts connections from lis.
+// Serve is like New, but the issuer accepts connections from lis.
 func Serve(t testing.TB, lis net.Listener, cfg *tls.Config) *Server {
 	t.Helper()
-	m, err := mockoidc.NewServer(nil)
-	if err == nil {
-		_, err = m.Keypair.KeyID() // caches the ID, so concurrent requests don't write it
-	}
+
+	issuer, err := mockoidc.NewServer(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{MockOIDC: m, t: t, requests: map[string]int{}, overrides: map[string]string{}}
-	if err := m.AddMiddleware(s.intercept); err != nil {
+	cacheKeyID(t, issuer.Keypair)
+
+	s := &Server{MockOIDC: issuer, t: t, requests: map[string]int{}, overrides: map[string]string{}}
+	if err := issuer.AddMiddleware(s.intercept); err != nil {
 		t.Fatal(err)
 	}
+
 	if cfg != nil {
 		lis = tls.NewListener(lis, cfg)
 	}
-	if err := m.Start(lis, cfg); err != nil {
+	if err := issuer.Start(lis, cfg); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = m.Shutdown() })
+
+	t.Cleanup(func() { _ = issuer.Shutdown() })
 	return s
 }
 
+// cacheKeyID makes mockoidc compute a key's ID now. The library stores the ID on first use without a lock, so
+// concurrent requests would race.
+func cacheKeyID(t testing.TB, key *mockoidc.Keypair) {
+	t.Helper()
+
+	if _, err := key.KeyID(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// intercept is the middleware that counts requests and applies the faults that the test has set.
 func (s *Server) intercept(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		s.requests[r.URL.Path]++
-		down, hangs, answer := s.down, s.hangUntil, s.overrides[r.URL.Path]
+		down := s.down
+		hangUntil := s.hangUntil
+		override := s.overrides[r.URL.Path]
 		s.mu.Unlock()
-		if hangs != nil {
-			<-hangs
+
+		if hangUntil != nil {
+			<-hangUntil
 		}
 		if down {
 			panic(http.ErrAbortHandler)
 		}
-		if to, ok := strings.CutPrefix(answer, "redirect:"); ok {
-			http.Redirect(w, r, to, http.StatusFound)
+
+		if target, ok := strings.CutPrefix(override, "redirect:"); ok {
+			http.Redirect(w, r, target, http.StatusFound)
 			return
 		}
-		if answer != "" {
+		if override != "" {
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = w.Write([]byte(answer))
+			_, _ = w.Write([]byte(override))
 			return
 		}
+
 		s.mu.RLock()
 		defer s.mu.RUnlock()
 		next.ServeHTTP(w, r)
@@ -93,60 +115,79 @@ func (s *Server) set(change func()) {
 	change()
 }
 
-// Down makes every request fail, or work again.
-func (s *Server) Down(down bool) { s.set(func() { s.down = down }) }
-
-// Hang delays all answers until the channel is closed.
-func (s *Server) Hang(until <-chan struct{}) { s.set(func() { s.hangUntil = until }) }
-
-// Answer replaces the answer for a path with a text. The text "redirect:URL" redirects to the URL.
-func (s *Server) Answer(path, text string) { s.set(func() { s.overrides[path] = text }) }
-
-// Asked returns the number of requests for a path. An empty path means all requests.
-func (s *Server) Asked(path string) (n int) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for at, times := range s.requests {
-		if path == "" || path == at {
-			n += times
-		}
-	}
-	return n
+// Down makes the issuer abort every request without a response, until Down is called with false.
+func (s *Server) Down(down bool) {
+	s.set(func() { s.down = down })
 }
 
-// Rotate replaces the server's key.
+// Hang delays all responses until the channel is closed.
+func (s *Server) Hang(until <-chan struct{}) {
+	s.set(func() { s.hangUntil = until })
+}
+
+// Answer makes the issuer respond to a URL path with the given JSON text. A text of the form "redirect:URL" causes a
+// redirect instead, and an empty text restores the normal response.
+func (s *Server) Answer(path, text string) {
+	s.set(func() { s.overrides[path] = text })
+}
+
+// Asked returns how many requests the issuer has received for a URL path, or for all paths if path is empty.
+func (s *Server) Asked(path string) int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+
+	if path != "" {
+		return s.requests[path]
+	}
+
+	total := 0
+	for _, count := range s.requests {
+		total += count
+	}
+	return total
+}
+
+// Rotate replaces the issuer's signing key with a new one.
 func (s *Server) Rotate() {
 	s.t.Helper()
-	k, err := mockoidc.RandomKeypair(2048)
-	if err == nil {
-		_, err = k.KeyID()
-	}
+
+	key, err := mockoidc.RandomKeypair(2048)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.set(func() { s.Keypair = k })
+	cacheKeyID(s.t, key)
+
+	s.set(func() { s.Keypair = key })
 }
 
-// Claims returns the claims of a CI job on the main branch of team/app, for the audience registry. The changes are
-// applied to them; a nil value removes a claim.
+// Claims returns the claims of a CI job on the main branch of team/app. They have the audience "registry", and are
+// valid for ten minutes from now. The entries of changes override these defaults, and a nil value removes a claim.
 func (s *Server) Claims(now time.Time, changes jwt.MapClaims) jwt.MapClaims {
-	c := jwt.MapClaims{
-		"iss": s.Issuer(), "aud": "registry", "sub": "repo:team/app:ref:refs/heads/main", "ref": "refs/heads/main",
-		"iat": now.Unix(), "nbf": now.Unix(), "exp": now.Add(10 * time.Minute).Unix(),
+	claims := jwt.MapClaims{
+		"iss": s.Issuer(),
+		"aud": "registry",
+		"sub": "repo:team/app:ref:refs/heads/main",
+		"ref": "refs/heads/main",
+		"iat": now.Unix(),
+		"nbf": now.Unix(),
+		"exp": now.Add(10 * time.Minute).Unix(),
 	}
-	maps.Copy(c, changes)
-	maps.DeleteFunc(c, func(_ string, v any) bool { return v == nil })
-	return c
+
+	maps.Copy(claims, changes)
+	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
+	return claims
 }
 
-// Token returns an ID token with the claims that Claims returns.
+// Token returns a signed ID token. See Claims for its content and the arguments.
 func (s *Server) Token(now time.Time, changes jwt.MapClaims) string {
 	s.t.Helper()
+
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	text, err := s.Keypair.SignJWT(s.Claims(now, changes))
+
+	token, err := s.Keypair.SignJWT(s.Claims(now, changes))
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return text
+	return token
 }

@@ -10,43 +10,52 @@ import (
 	"time"
 )
 
-// The ports are below those that systems use for outgoing connections (32768 and up on Linux). Each port p has a guard:
-// the port p+count. A test that listens on the guard owns p. So the ports of a process are free again when it dies, and
-// tests in different network namespaces don't disturb each other.
+// The reserved ports lie below the ephemeral range that the system uses for outgoing connections (32768 and up on
+// Linux). To reserve port p, a test listens on its guard port, p+count. Reservations therefore end when their process
+// dies, and tests in different network namespaces don't disturb each other.
 const (
 	lowest = 12000
 	count  = 10000
 	tries  = 1000
 )
 
-// Claim holds reserved ports until Release. The zero value holds none. A Claim isn't safe for concurrent use.
+// Claim holds reserved ports until Release is called. The zero value is ready to use. A Claim isn't safe for concurrent
+// use.
 type Claim struct {
 	guards []net.Listener
 }
 
-// Take reserves a port p, and p+m for each m in more, and returns p. Each m must be less than 10,000.
-func (c *Claim) Take(more ...int) (int, error) {
+// Take reserves a random port and returns it. It also reserves the ports at the given offsets from that port, which
+// must be less than 10,000. It fails if it can't find free ports.
+func (c *Claim) Take(offsets ...int) (int, error) {
+	offsets = append([]int{0}, offsets...)
+
 	for range tries {
-		p := lowest + rand.IntN(count)
-		guards, err := guard(p, append([]int{0}, more...))
-		if err == nil {
-			c.guards = append(c.guards, guards...)
-			return p, nil
+		port := lowest + rand.IntN(count)
+		guards, err := guard(port, offsets)
+		if err != nil {
+			continue
 		}
+
+		c.guards = append(c.guards, guards...)
+		return port, nil
 	}
+
 	return 0, errors.New("no port is free on 127.0.0.1")
 }
 
-// Address returns an address of 127.0.0.1 that no other test gets until t ends.
+// Address reserves a port until the test ends, and returns it as "127.0.0.1:PORT".
 func Address(t testing.TB) string {
 	t.Helper()
-	c := new(Claim)
-	t.Cleanup(c.Release)
-	p, err := c.Take()
+
+	claim := new(Claim)
+	t.Cleanup(claim.Release)
+
+	port, err := claim.Take()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return address(p)
+	return address(port)
 }
 
 // Release frees all ports of the claim.
@@ -55,50 +64,53 @@ func (c *Claim) Release() {
 	c.guards = nil
 }
 
-// guard listens on the guards of all p+offset, or on none.
-func guard(p int, offsets []int) ([]net.Listener, error) {
+// guard reserves port+offset for each offset. If one of those ports is taken, it releases the others again.
+func guard(port int, offsets []int) ([]net.Listener, error) {
 	var guards []net.Listener
-	for _, o := range offsets {
-		g, err := guardOne(p + o)
+	for _, offset := range offsets {
+		lis, err := guardOne(port + offset)
 		if err != nil {
 			closeAll(guards)
 			return nil, err
 		}
-		guards = append(guards, g)
+		guards = append(guards, lis)
 	}
 	return guards, nil
 }
 
-func guardOne(p int) (net.Listener, error) {
-	if p < lowest || p >= lowest+count {
-		return nil, fmt.Errorf("port %d is not for tests", p)
+func guardOne(port int) (net.Listener, error) {
+	if port < lowest || port >= lowest+count {
+		return nil, fmt.Errorf("port %d is not for tests", port)
 	}
-	g, err := net.Listen("tcp", address(p+count))
+
+	lis, err := net.Listen("tcp", address(port+count))
 	if err != nil {
 		return nil, err
 	}
-	if inUse(address(p)) {
-		_ = g.Close()
-		return nil, fmt.Errorf("another program has port %d", p)
+
+	if inUse(address(port)) {
+		_ = lis.Close()
+		return nil, fmt.Errorf("another program has port %d", port)
 	}
-	return g, nil
+	return lis, nil
 }
 
-// inUse reports whether a program outside these tests listens at the address. It connects instead of listening there
-// itself: a child process that starts at that moment would inherit the listener, and keep it open for a while.
+// inUse reports whether some other program listens at the address. It tries to connect rather than to listen, because a
+// child process that starts at that moment would inherit the listener and keep the port busy for a while.
 func inUse(address string) bool {
-	c, err := net.DialTimeout("tcp", address, time.Second)
+	conn, err := net.DialTimeout("tcp", address, time.Second)
 	if err != nil {
 		return !errors.Is(err, syscall.ECONNREFUSED)
 	}
-	_ = c.Close()
+
+	_ = conn.Close()
 	return true
 }
 
-func address(p int) string { return fmt.Sprintf("127.0.0.1:%d", p) }
+func address(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
 func closeAll(guards []net.Listener) {
-	for _, g := range guards {
-		_ = g.Close()
+	for _, lis := range guards {
+		_ = lis.Close()
 	}
 }

@@ -1,6 +1,7 @@
-// Package ports reserves ports of 127.0.0.1 for tests. A test keeps its ports while a node that uses them is down, and
-// no other test gets them, in this process or another. Finding a free port and using it later isn't enough, since two
-// tests may find the same one.
+// Package ports reserves TCP ports on 127.0.0.1 for tests. Finding a free port and using it later isn't enough, because
+// two tests may find the same one. A reserved port goes to no other test, in this process or another, even while the
+// node that uses it is down.
 //
-// The package knows nothing of Pier. Programs that can listen on port 0 and keep the port that they get don't need it.
+// Tests call [Address], and programs use a [Claim]. A server that can listen on port 0 and never restarts needs
+// neither. The package imports nothing of Pier.
 package ports

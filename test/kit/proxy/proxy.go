@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -23,50 +24,58 @@ import (
 type Config struct {
 	// Backends are the base URLs of the nodes, such as http://127.0.0.1:5001.
 	Backends []string
-	// Retry is how long a request is repeated on other nodes after a 503. Other errors aren't retried. Zero turns
-	// retries off.
+	// Retry is how long a request is retried on other nodes after a 503. Other errors aren't retried. Zero disables
+	// retries.
 	Retry time.Duration
-	// Pause is the time between two tries; zero means 100 ms.
+	// Pause is the time between two attempts. The default is 100 ms.
 	Pause time.Duration
-	// Spool is how many bytes of a request's body are kept for retries; zero means 16 MiB. A request with a longer body
-	// isn't retried.
+	// Spool is how many bytes of a request body are buffered for retries. The default is 16 MiB. A request with a longer
+	// body isn't retried.
 	Spool int64
-	// Roots are the CAs for backends with HTTPS; nil means those of the system.
+	// Roots are the CAs that HTTPS backends are verified against. The default is the system's CAs.
 	Roots *x509.CertPool
-	// Seed makes the choice of nodes reproducible; zero means a random seed.
+	// Seed makes the choice of nodes reproducible. Zero selects a random seed.
 	Seed uint64
 }
 
-// Validate reports every fault of the configuration at once.
+// Validate returns an error that lists every invalid setting, or nil if the configuration is valid.
 func (c Config) Validate() error {
-	var faults []error
+	var errs []error
 	if len(c.Backends) == 0 {
-		faults = append(faults, errors.New("proxy: no backends"))
+		errs = append(errs, errors.New("proxy: no backends"))
 	}
-	for _, b := range c.Backends {
-		if u, err := url.Parse(b); err != nil || u.Scheme == "" || u.Host == "" {
-			faults = append(faults, fmt.Errorf("proxy: backend %q is not an absolute URL", b))
+
+	for _, backend := range c.Backends {
+		u, err := url.Parse(backend)
+		if err != nil || u.Scheme == "" || u.Host == "" {
+			errs = append(errs, fmt.Errorf("proxy: backend %q is not an absolute URL", backend))
 		}
 	}
+
 	if c.Retry < 0 || c.Pause < 0 || c.Spool < 0 {
-		faults = append(faults, errors.New("proxy: Retry, Pause and Spool can't be negative"))
+		errs = append(errs, errors.New("proxy: Retry, Pause and Spool can't be negative"))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// Stats are the counters since New.
+// Stats describes the traffic that a proxy has handled since it was created.
 type Stats struct {
-	Requests uint64         // requests that clients sent
-	Retries  uint64         // additional tries of these requests
-	Failed   uint64         // requests that got no answer from any node
-	Backend  []uint64       // tries by backend, in the order of Config.Backends
-	Status   map[int]uint64 // answers of nodes by status
+	// Requests counts the requests from clients, and Retries the additional attempts that they needed.
+	Requests uint64
+	Retries  uint64
+	// Failed counts the requests that got no response from any node.
+	Failed uint64
+	// Backend counts the attempts that went to each backend, in the order of Config.Backends.
+	Backend []uint64
+	// Status counts the nodes' responses by status code.
+	Status map[int]uint64
 
-	Slowest time.Duration // the longest time from a request to the end of its answer, retries included
-	Slow    string        // that request's method and path
+	// Slowest is the duration of the slowest request, including its retries. Slow is that request's method and path.
+	Slowest time.Duration
+	Slow    string
 }
 
-// Proxy is an http.Handler. It is safe for concurrent use.
+// Proxy is an http.Handler that forwards each request to a random backend. It is safe for concurrent use.
 type Proxy struct {
 	backends []*url.URL
 	retry    time.Duration
@@ -74,48 +83,45 @@ type Proxy struct {
 	spool    int64
 	reverse  *httputil.ReverseProxy
 
-	mu       sync.Mutex // guards what follows
-	changed  *sync.Cond // signals the end of a try
-	random   *rand.Rand
-	stats    Stats
+	// mu guards the fields below. changed is broadcast whenever an attempt ends.
+	mu      sync.Mutex
+	changed *sync.Cond
+	random  *rand.Rand
+	stats   Stats
+	// For each backend, inFlight counts the attempts in progress, and paused says whether Quiet keeps requests from it.
 	inFlight []int
 	paused   []bool
 }
 
-// New returns a proxy. It starts nothing.
+// New returns a proxy for the caller to serve. It fails if cfg is invalid.
 func New(cfg Config) (*Proxy, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	seed := cfg.Seed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+
+	seed := cmp.Or(cfg.Seed, rand.Uint64())
 	p := &Proxy{
 		retry:    cfg.Retry,
-		pause:    cfg.Pause,
-		spool:    cfg.Spool,
+		pause:    cmp.Or(cfg.Pause, 100*time.Millisecond),
+		spool:    cmp.Or(cfg.Spool, 16<<20),
 		random:   rand.New(rand.NewPCG(seed, seed)),
+		stats:    Stats{Backend: make([]uint64, len(cfg.Backends)), Status: make(map[int]uint64)},
 		inFlight: make([]int, len(cfg.Backends)),
 		paused:   make([]bool, len(cfg.Backends)),
 	}
 	p.changed = sync.NewCond(&p.mu)
-	p.stats.Backend, p.stats.Status = make([]uint64, len(cfg.Backends)), make(map[int]uint64)
-	if p.pause == 0 {
-		p.pause = 100 * time.Millisecond
-	}
-	if p.spool == 0 {
-		p.spool = 16 << 20
-	}
-	for _, b := range cfg.Backends {
-		u, err := url.Parse(b)
+
+	for _, backend := range cfg.Backends {
+		u, err := url.Parse(backend)
 		if err != nil {
-			return nil, fmt.Errorf("proxy: backend %q: %w", b, err)
+			return nil, fmt.Errorf("proxy: backend %q: %w", backend, err)
 		}
 		p.backends = append(p.backends, u)
 	}
+
 	p.reverse = &httputil.ReverseProxy{
-		Rewrite:       func(*httputil.ProxyRequest) {}, // the transport chooses the node, so a retry can use another
+		// The transport chooses the backend instead of Rewrite, so that a retry can go to a different one.
+		Rewrite:       func(*httputil.ProxyRequest) {},
 		FlushInterval: -1,
 		Transport:     &chooser{proxy: p, next: newTransport(cfg.Roots)},
 		ErrorHandler:  p.fail,
@@ -134,32 +140,38 @@ func newTransport(roots *x509.CertPool) *http.Transport {
 	}
 }
 
-// ServeHTTP sends the request to a random node.
+// ServeHTTP forwards the request to a random backend. It responds with 502 if that backend is unreachable.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	p.stats.Requests++
 	p.mu.Unlock()
-	began, what := time.Now(), r.Method+" "+r.URL.Path
+
+	request := r.Method + " " + r.URL.Path
+	began := time.Now()
 	p.reverse.ServeHTTP(w, r)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if took := time.Since(began); took > p.stats.Slowest {
-		p.stats.Slowest, p.stats.Slow = took, what
+		p.stats.Slowest = took
+		p.stats.Slow = request
 	}
 }
 
-// Stats returns the current counters.
+// Stats returns a copy of the current statistics.
 func (p *Proxy) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := p.stats
-	s.Backend, s.Status = slices.Clone(s.Backend), maps.Clone(s.Status)
-	return s
+
+	stats := p.stats
+	stats.Backend = slices.Clone(stats.Backend)
+	stats.Status = maps.Clone(stats.Status)
+	return stats
 }
 
-// Quiet waits until the proxy has no request to the backend in progress. Then it calls f, and sends the backend no
-// requests until f returns. Tests use it to kill a node and start it again: no client of the proxy loses a request with
-// that node, but requests from other nodes may be in progress.
+// Quiet takes a backend out of rotation, waits for its requests to finish, calls f, and then puts the backend back.
+// backend is an index into Config.Backends. Tests use Quiet to kill and restart a node without breaking a request that
+// the proxy sent to it. Requests from other nodes may still be in progress.
 func (p *Proxy) Quiet(backend int, f func()) {
 	p.mu.Lock()
 	p.paused[backend] = true
@@ -167,6 +179,7 @@ func (p *Proxy) Quiet(backend int, f func()) {
 		p.changed.Wait()
 	}
 	p.mu.Unlock()
+
 	defer func() {
 		p.mu.Lock()
 		p.paused[backend] = false
@@ -179,28 +192,37 @@ func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, err error) {
 	p.mu.Lock()
 	p.stats.Failed++
 	p.mu.Unlock()
+
 	if r.Context().Err() == nil {
 		http.Error(w, "proxy: "+err.Error(), http.StatusBadGateway)
 	}
 }
 
-// begin chooses a random node that isn't resting. It avoids last if there is another.
-func (p *Proxy) begin(last int) int {
+// begin chooses the backend for an attempt, and counts the attempt as in flight. previous is the backend of the
+// request's last attempt, or -1 for its first. Paused backends and the previous one are avoided if possible.
+func (p *Proxy) begin(previous int) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var free []int
+
+	var candidates []int
 	for i := range p.backends {
-		if !p.paused[i] && i != last {
-			free = append(free, i)
+		if !p.paused[i] && i != previous {
+			candidates = append(candidates, i)
 		}
 	}
-	choice := last
-	if len(free) > 0 {
-		choice = free[p.random.IntN(len(free))]
-	} else if last < 0 {
+
+	isRetry := previous >= 0
+	var choice int
+	switch {
+	case len(candidates) > 0:
+		choice = candidates[p.random.IntN(len(candidates))]
+	case isRetry:
+		choice = previous
+	default:
 		choice = p.random.IntN(len(p.backends))
 	}
-	if last >= 0 {
+
+	if isRetry {
 		p.stats.Retries++
 	}
 	p.stats.Backend[choice]++
@@ -221,26 +243,33 @@ func (p *Proxy) end(choice int) {
 	p.changed.Broadcast()
 }
 
-// chooser is the transport of the reverse proxy. It chooses a node for each try.
+// chooser is the transport of the reverse proxy. It chooses a backend for each attempt.
 type chooser struct {
 	proxy *Proxy
 	next  http.RoundTripper
 }
 
-// RoundTrip sends the request to a node. After a 503 it tries other nodes, if the request can be repeated.
+// RoundTrip sends the request to a backend. After a 503 it tries other backends, if the body can be sent again.
 func (c *chooser) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := c.spool(r)
 	if err != nil {
 		return nil, err
 	}
+
 	deadline := time.Now().Add(c.proxy.retry)
-	last := -1
+	backend := -1
 	for {
-		last = c.proxy.begin(last)
-		resp, err := c.send(r, last, body)
-		if err != nil || resp.StatusCode != http.StatusServiceUnavailable || !body.whole || time.Now().After(deadline) {
-			return resp, err
+		backend = c.proxy.begin(backend)
+		resp, err := c.send(r, backend, body)
+		if err != nil {
+			return nil, err
 		}
+
+		retryable := resp.StatusCode == http.StatusServiceUnavailable && body.whole
+		if !retryable || time.Now().After(deadline) {
+			return resp, nil
+		}
+
 		_ = resp.Body.Close()
 		if err := wait(r.Context(), c.proxy.pause); err != nil {
 			return nil, err
@@ -248,34 +277,39 @@ func (c *chooser) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// send makes one try. The request counts as in progress until the answer's body is closed.
+// send makes one attempt at a request. The attempt counts as in flight until the response body is closed.
 func (c *chooser) send(r *http.Request, choice int, body spooled) (*http.Response, error) {
 	out := r.Clone(r.Context())
 	target := c.proxy.backends[choice]
-	out.URL.Scheme, out.URL.Host = target.Scheme, target.Host
+	out.URL.Scheme = target.Scheme
+	out.URL.Host = target.Host
+
 	if body.whole {
 		out.Body = http.NoBody
 		if len(body.kept) > 0 {
 			out.Body = io.NopCloser(bytes.NewReader(body.kept))
 		}
 	}
+
 	resp, err := c.next.RoundTrip(out)
 	if err != nil {
 		c.proxy.end(choice)
 		return nil, err
 	}
+
 	c.proxy.count(resp.StatusCode)
 	resp.Body = &trackedBody{ReadCloser: resp.Body, end: sync.OnceFunc(func() { c.proxy.end(choice) })}
 	return resp, nil
 }
 
-// spooled is a request's body that was read in advance. If whole is true, kept has all of it, so it can be sent again.
+// spooled is a buffered request body. If whole is true, kept holds the complete body, and the request can be retried.
 type spooled struct {
 	kept  []byte
 	whole bool
 }
 
-// spool reads the body in advance, up to the limit. A longer body is streamed from its beginning.
+// spool buffers the request body for retries. If the body exceeds the limit, spool puts the bytes that it has read back
+// in front of r.Body, so that the request can still be streamed once.
 func (c *chooser) spool(r *http.Request) (spooled, error) {
 	if c.proxy.retry == 0 {
 		return spooled{}, nil
@@ -283,6 +317,7 @@ func (c *chooser) spool(r *http.Request) (spooled, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return spooled{whole: true}, nil
 	}
+
 	kept, err := io.ReadAll(io.LimitReader(r.Body, c.proxy.spool+1))
 	if err != nil {
 		return spooled{}, fmt.Errorf("read the request's body: %w", err)
@@ -290,6 +325,7 @@ func (c *chooser) spool(r *http.Request) (spooled, error) {
 	if int64(len(kept)) <= c.proxy.spool {
 		return spooled{kept: kept, whole: true}, nil
 	}
+
 	r.Body = struct {
 		io.Reader
 		io.Closer
@@ -308,13 +344,12 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// trackedBody calls end when the answer's body is closed.
+// trackedBody is a response body that calls end when it is closed.
 type trackedBody struct {
 	io.ReadCloser
 	end func()
 }
 
-// Close closes the body.
 func (e *trackedBody) Close() error {
 	defer e.end()
 	return e.ReadCloser.Close()

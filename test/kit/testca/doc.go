@@ -1,3 +1,3 @@
-// Package testca makes keys and certificates for tests, and signs them by a CA of the test. It knows nothing of Pier:
-// tests of Pier's own CAs use those.
+// Package testca is a throwaway certificate authority for tests. Create one with [NewCA], and issue certificates with
+// [Pair.Sign]. It is independent of the CAs that Pier itself runs, whose tests don't need it.
 package testca

@@ -12,24 +12,30 @@ import (
 	"time"
 )
 
-// Pair is a certificate with its key.
+// Pair is a certificate together with its private key.
 type Pair struct {
 	*x509.Certificate
 	Key *ecdsa.PrivateKey
 }
 
-// NewCA returns a self-signed CA that expires after life.
-func NewCA(name string, life time.Duration) *Pair {
-	return (*Pair)(nil).Sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(life), KeyUsage: x509.KeyUsageCertSign,
-		IsCA: true, BasicConstraintsValid: true,
+// NewCA returns a self-signed CA with the given common name, which expires after lifetime.
+func NewCA(name string, lifetime time.Duration) *Pair {
+	var noIssuer *Pair
+	return noIssuer.Sign(&x509.Certificate{
+		Subject:               pkix.Name{CommonName: name},
+		NotAfter:              time.Now().Add(lifetime),
+		KeyUsage:              x509.KeyUsageCertSign,
+		IsCA:                  true,
+		BasicConstraintsValid: true,
 	})
 }
 
-// Sign returns a new key with a certificate that p has signed, or the key itself if p is nil. Without times in the
-// template, the certificate began an hour ago and ends in an hour. Sign panics if the template is invalid.
+// Sign generates a key, and issues a certificate for it from the template. If p is nil, the certificate is self-signed.
+// By default, it is valid from an hour ago until an hour from now. Sign modifies the template, and panics if the
+// template is invalid.
 func (p *Pair) Sign(template *x509.Certificate) *Pair {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+
 	template.SerialNumber = must(rand.Int(rand.Reader, big.NewInt(1<<62)))
 	if template.NotBefore.IsZero() {
 		template.NotBefore = time.Now().Add(-time.Hour)
@@ -37,11 +43,14 @@ func (p *Pair) Sign(template *x509.Certificate) *Pair {
 	if template.NotAfter.IsZero() {
 		template.NotAfter = time.Now().Add(time.Hour)
 	}
-	if p == nil {
-		p = &Pair{template, key}
+
+	issuer := p
+	if issuer == nil {
+		issuer = &Pair{Certificate: template, Key: key}
 	}
-	der := must(x509.CreateCertificate(rand.Reader, template, p.Certificate, key.Public(), p.Key))
-	return &Pair{must(x509.ParseCertificate(der)), key}
+
+	der := must(x509.CreateCertificate(rand.Reader, template, issuer.Certificate, key.Public(), issuer.Key))
+	return &Pair{Certificate: must(x509.ParseCertificate(der)), Key: key}
 }
 
 func must[T any](v T, err error) T {
@@ -51,15 +60,15 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TLS returns the pair for a server or a client.
+// TLS returns the certificate and its key in the form that a tls.Config needs.
 func (p *Pair) TLS() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{p.Raw}, PrivateKey: p.Key, Leaf: p.Certificate}
 }
 
-// PEM returns the certificate.
+// PEM returns the PEM-encoded certificate.
 func (p *Pair) PEM() string { return encode("CERTIFICATE", p.Raw) }
 
-// KeyPEM returns the key.
+// KeyPEM returns the private key in PEM-encoded PKCS #8 form.
 func (p *Pair) KeyPEM() string {
 	return encode("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(p.Key)))
 }

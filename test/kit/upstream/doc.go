@@ -1,3 +1,6 @@
-// Package upstream is a registry in memory that tests of the mirror pull from. Unlike a real one, it runs on the fake
-// clock, counts its requests, and can fail or lie in any way. The tests in test/docker use real registries.
+// Package upstream is an in-memory registry that tests of the pull-through cache pull from. Unlike a real registry, it
+// works on the fake clock, counts its requests, and can fail or return wrong content on demand. The tests in
+// test/docker use real registries.
+//
+// Start with [Registry.Put] to publish an image, and [Registry.Fail] to inject a fault.
 package upstream

@@ -17,10 +17,11 @@ import (
 	"pier/test/kit/image"
 )
 
-// Fault answers a request in the registry's place. It can call next for the right answer.
+// Fault handles a request in place of the registry. It can call next to send the correct response.
 type Fault func(w http.ResponseWriter, r *http.Request, next http.Handler)
 
-// Registry serves the part of /v2 that a pull needs. The zero value is empty. It is safe for concurrent use.
+// Registry is an http.Handler that serves the read-only endpoints of the /v2 API. The zero value is an empty registry.
+// It is safe for concurrent use.
 type Registry struct {
 	mu       sync.Mutex
 	repos    map[string]*repository
@@ -28,37 +29,48 @@ type Registry struct {
 	requests []string
 }
 
+// repository holds blobs and manifests by their digest, and maps each tag to the digest of a manifest.
 type repository struct {
-	blobs     map[string][]byte // by digest
-	manifests map[string][]byte // by digest
+	blobs     map[string][]byte
+	manifests map[string][]byte
 	tags      map[string]string
 }
 
-// repo returns a repository, and creates it if necessary. The caller holds mu.
+// repo returns the named repository, and creates it if necessary. The caller must hold g.mu.
 func (g *Registry) repo(name string) *repository {
 	if g.repos == nil {
 		g.repos = make(map[string]*repository)
 	}
+
 	if g.repos[name] == nil {
-		g.repos[name] = &repository{map[string][]byte{}, map[string][]byte{}, map[string]string{}}
+		g.repos[name] = &repository{
+			blobs:     map[string][]byte{},
+			manifests: map[string][]byte{},
+			tags:      map[string]string{},
+		}
 	}
 	return g.repos[name]
 }
 
-// Put stores a manifest and blobs. The manifest must have a mediaType. The tag may be empty.
+// Put stores a manifest and its blobs, and tags the manifest unless tag is empty. The manifest must have a mediaType
+// field, which is served as its Content-Type.
 func (g *Registry) Put(repo, tag string, manifest []byte, blobs map[digest.Digest][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r, d := g.repo(repo), digest.FromBytes(manifest).String()
+
+	r := g.repo(repo)
 	for d, data := range blobs {
 		r.blobs[d.String()] = data
 	}
-	if r.manifests[d] = manifest; tag != "" {
-		r.tags[tag] = d
+
+	manifestDigest := digest.FromBytes(manifest).String()
+	r.manifests[manifestDigest] = manifest
+	if tag != "" {
+		r.tags[tag] = manifestDigest
 	}
 }
 
-// Delete deletes a tag, or the manifest or the blob with a digest.
+// Delete removes the tag, manifest or blob that ref names. Deleting a manifest also removes the tags that point to it.
 func (g *Registry) Delete(repo, ref string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -68,14 +80,14 @@ func (g *Registry) Delete(repo, ref string) {
 	maps.DeleteFunc(r.tags, func(tag, d string) bool { return tag == ref || d == ref })
 }
 
-// Fail makes f answer all further requests. With nil, the registry answers them again.
+// Fail makes f handle all further requests. Pass nil to make the registry work normally again.
 func (g *Registry) Fail(f Fault) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.fault = f
 }
 
-// Status returns the fault that answers with a status and pairs of header names and values.
+// Status returns a Fault that responds with the given status code. header holds alternating names and values.
 func Status(code int, header ...string) Fault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		for pair := range slices.Chunk(header, 2) {
@@ -85,10 +97,10 @@ func Status(code int, header ...string) Fault {
 	}
 }
 
-// Silence is the fault that never answers.
+// Silence is a Fault that never responds, and blocks until the client gives up.
 func Silence(_ http.ResponseWriter, r *http.Request, _ http.Handler) { <-r.Context().Done() }
 
-// Only limits a fault to the requests that contain all parts in "METHOD PATH".
+// Only limits a fault to the requests whose "METHOD PATH" contains all of the given parts.
 func Only(f Fault, parts ...string) Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if containsAll(r.Method+" "+r.URL.Path, parts) {
@@ -100,26 +112,36 @@ func Only(f Fault, parts ...string) Fault {
 }
 
 func containsAll(text string, parts []string) bool {
-	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(text, part) })
-}
-
-// Count returns how many requests so far contain all parts in "METHOD PATH RANGE".
-func (g *Registry) Count(parts ...string) (n int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, line := range g.requests {
-		if containsAll(line, parts) {
-			n++
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			return false
 		}
 	}
-	return n
+	return true
 }
 
+// Count returns the number of requests so far whose "METHOD PATH RANGE" contains all of the given parts. RANGE is the
+// value of the Range header.
+func (g *Registry) Count(parts ...string) int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	count := 0
+	for _, request := range g.requests {
+		if containsAll(request, parts) {
+			count++
+		}
+	}
+	return count
+}
+
+// ServeHTTP records the request for Count, and then serves it or passes it to the current Fault.
 func (g *Registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mu.Lock()
 	g.requests = append(g.requests, r.Method+" "+r.URL.Path+" "+r.Header.Get("Range"))
 	fault := g.fault
 	g.mu.Unlock()
+
 	if fault != nil {
 		fault(w, r, http.HandlerFunc(g.serve))
 	} else {
@@ -133,6 +155,7 @@ func (g *Registry) serve(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
+
 	w.Header().Set("Content-Type", mediaType)
 	if strings.Contains(r.URL.Path, "/manifests/") {
 		w.Header().Set("Docker-Content-Digest", digest.FromBytes(body).String())
@@ -142,20 +165,30 @@ func (g *Registry) serve(w http.ResponseWriter, r *http.Request) {
 
 var route = regexp.MustCompile(`^/v2/(.+)/(blobs|manifests|tags|referrers)/([^/]+)$`)
 
-// find returns the content at a path, or nil.
+// find returns the response body for a URL path, or nil if there is nothing at that path.
 func (g *Registry) find(path string) (body []byte, mediaType string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if path == "/v2/" || path == "/v2/_catalog" {
 		body, _ = json.Marshal(map[string]any{"repositories": slices.Sorted(maps.Keys(g.repos))})
 		return body, "application/json"
 	}
-	parts := route.FindStringSubmatch(path)
-	if parts == nil || g.repos[parts[1]] == nil {
+
+	match := route.FindStringSubmatch(path)
+	if match == nil {
 		return nil, ""
 	}
-	r, ref := g.repos[parts[1]], parts[3]
-	switch parts[2] {
+
+	repo := g.repos[match[1]]
+	if repo == nil {
+		return nil, ""
+	}
+	return repo.find(match[2], match[3])
+}
+
+func (r *repository) find(endpoint, ref string) (body []byte, mediaType string) {
+	switch endpoint {
 	case "blobs":
 		return r.blobs[ref], "application/octet-stream"
 	case "tags":
@@ -164,15 +197,18 @@ func (g *Registry) find(path string) (body []byte, mediaType string) {
 	case "referrers":
 		return r.referrers(ref).Build().Body, v1.MediaTypeImageIndex
 	}
-	if d, ok := r.tags[ref]; ok {
+
+	if d, isTag := r.tags[ref]; isTag {
 		ref = d
 	}
 	return r.manifests[ref], parse(r.manifests[ref]).MediaType
 }
 
-func parse(manifest []byte) (m v1.Manifest) {
-	_ = json.Unmarshal(manifest, &m) // a test may store anything
-	return m
+// parse decodes a manifest. It ignores errors, because tests store malformed manifests on purpose.
+func parse(body []byte) v1.Manifest {
+	var manifest v1.Manifest
+	_ = json.Unmarshal(body, &manifest)
+	return manifest
 }
 
 // referrers lists the manifests whose subject has the given digest.

@@ -1,3 +1,5 @@
-// Package wait lets tests wait for conditions without a notification. It checks a condition repeatedly, and gives up
-// after a limit that should be long enough for a busy machine. It measures nothing, and knows nothing of Pier.
+// Package wait lets tests wait for a condition by polling it. Start with [Until]. Its timeout only catches hangs and
+// doesn't measure speed, so choose one that is long enough for a busy machine.
+//
+// [Main] and [SetParallel] are helpers for TestMain. The package imports nothing of Pier.
 package wait

@@ -7,20 +7,31 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Main runs the tests of a package, and fails if they leave a goroutine behind. It gives goroutines half a minute to
-// end: memberlist v0.6.0 doesn't wait for its last probe, nor net/http for its dials and closing connections.
+// Main runs the tests of a package, and fails if they leak a goroutine. Call it from TestMain.
+//
+// Goroutines get 30 seconds to exit, because on shutdown memberlist v0.6.0 doesn't wait for its last probe, and
+// net/http doesn't wait for pending dials and closing connections.
 func Main(m *testing.M, ignore ...goleak.Option) {
 	goleak.VerifyTestMain(settling{m, ignore}, ignore...)
 }
 
+// settling wraps testing.M so that Run also waits for the remaining goroutines to exit.
 type settling struct {
 	*testing.M
 	ignore []goleak.Option
 }
 
 func (s settling) Run() int {
-	code := s.M.Run()
-	for end := time.Now().Add(30 * time.Second); code == 0 && goleak.Find(s.ignore...) != nil && time.Now().Before(end); {
+	if code := s.M.Run(); code != 0 {
+		return code
 	}
-	return code
+
+	// This loop needs no pause, because goleak.Find sleeps between its own retries.
+	deadline := time.Now().Add(30 * time.Second)
+	for time.Now().Before(deadline) {
+		if goleak.Find(s.ignore...) == nil {
+			break
+		}
+	}
+	return 0
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// SetParallel lets a package run n parallel tests at a time, even on fewer processors, because they mostly wait. Call
-// it in TestMain. The option -parallel of go test overrides it.
+// SetParallel lets a package run n parallel tests at a time, even on a machine with fewer CPUs. Call it from TestMain
+// if the tests spend most of their time waiting. The -parallel flag of `go test` overrides it.
 func SetParallel(n int) {
 	testing.Init()
 	if err := flag.Set("test.parallel", strconv.Itoa(n)); err != nil {

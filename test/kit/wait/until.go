@@ -5,23 +5,28 @@ import (
 	"time"
 )
 
-// Until calls check repeatedly until it returns nil, and fails the test if that takes longer than limit. what describes
-// the condition. The pauses between checks grow to 50 ms, and further if limit is longer than a minute.
-func Until(t testing.TB, limit time.Duration, what string, check func() error) {
+// Until polls check until it returns nil, and fails the test if that takes longer than timeout. The failure message
+// quotes the last error and what, which should describe the condition. The polling interval grows from 1 ms to 50 ms,
+// or further if timeout is longer than a minute.
+func Until(t testing.TB, timeout time.Duration, what string, check func() error) {
 	t.Helper()
-	deadline := time.NewTimer(limit)
+
+	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
-	pause, longest := time.Millisecond, max(50*time.Millisecond, limit/1200)
+
+	interval := time.Millisecond
+	maxInterval := max(50*time.Millisecond, timeout/1200)
 	for {
 		err := check()
 		if err == nil {
 			return
 		}
+
 		select {
 		case <-deadline.C:
-			t.Fatalf("%s: not within %s: %v", what, limit, err)
-		case <-time.After(pause):
-			pause = min(2*pause, longest)
+			t.Fatalf("%s: not within %s: %v", what, timeout, err)
+		case <-time.After(interval):
+			interval = min(2*interval, maxInterval)
 		}
 	}
 }
