@@ -27,24 +27,24 @@ func TestRulesFindViolations(t *testing.T) {
 		rule             func([]source) []string
 		faults           int
 	}{
-		{"arrow turned round", "fsm/a.go", "package fsm\nimport _ \"pier/api\"\n", importFaults, 1},
-		{"arrow past a neighbour", "blobsync/a.go", "package blobsync\nimport _ \"pier/cluster\"\n", importFaults, 1},
-		{"arrow to test", "cmd/pier/node/a.go", "package node\nimport _ \"pier/test/kit/harness\"\n", importFaults, 1},
-		{"arrow from a new package", "extra/a.go", "package extra\nimport _ \"pier/fsm\"\n", importFaults, 1},
-		{"arrow of a test file", "fsm/a_test.go", "package fsm_test\nimport _ \"pier/cluster\"\n", importFaults, 1},
-		{"fixture of a test file", "api/a_test.go", "package api\nimport _ \"pier/blobsync/store\"\n", importFaults, 0},
-		{"fixture outside a test", "api/a.go", "package api\nimport _ \"pier/blobsync/store\"\n", importFaults, 1},
-		{"tool of a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importFaults, 0},
-		{"tool outside a test", "cmd/pier/a.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importFaults, 1},
+		{"arrow turned round", "fsm/a.go", "package fsm\nimport _ \"pier/api\"\n", importViolations, 1},
+		{"arrow past a neighbour", "blobsync/a.go", "package blobsync\nimport _ \"pier/cluster\"\n", importViolations, 1},
+		{"arrow to test", "cmd/pier/node/a.go", "package node\nimport _ \"pier/test/kit/harness\"\n", importViolations, 1},
+		{"arrow from a new package", "extra/a.go", "package extra\nimport _ \"pier/fsm\"\n", importViolations, 1},
+		{"arrow of a test file", "fsm/a_test.go", "package fsm_test\nimport _ \"pier/cluster\"\n", importViolations, 1},
+		{"fixture of a test file", "api/a_test.go", "package api\nimport _ \"pier/blobsync/store\"\n", importViolations, 0},
+		{"fixture outside a test", "api/a.go", "package api\nimport _ \"pier/blobsync/store\"\n", importViolations, 1},
+		{"tool of a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importViolations, 0},
+		{"tool outside a test", "cmd/pier/a.go", "package main\nimport _ \"pier/test/kit/ports\"\n", importViolations, 1},
 		{"harness in a test file", "cmd/pier/a_test.go", "package main\nimport _ \"pier/test/kit/harness\"\n",
-			importFaults, 1},
-		{"arrow as drawn", "api/a.go", "package api\nimport _ \"pier/fsm\"\n", importFaults, 0},
+			importViolations, 1},
+		{"arrow as drawn", "api/a.go", "package api\nimport _ \"pier/fsm\"\n", importViolations, 0},
 		{"sleep in a test", "a/a_test.go",
-			"package a\nimport zzz \"time\"\nfunc f() { zzz.Sleep(1) }\n", testFaults, 1}, // input of the rule: never run
+			"package a\nimport zzz \"time\"\nfunc f() { zzz.Sleep(1) }\n", testViolations, 1}, // input of the rule: never run
 		{"sleep in a helper of test", "test/kit/harness/a.go",
-			"package a\nimport \"time\"\nfunc f() { time.Sleep(1) }\n", testFaults, 1}, // input of the rule: never run
+			"package a\nimport \"time\"\nfunc f() { time.Sleep(1) }\n", testViolations, 1}, // input of the rule: never run
 		{"skip", "a/a_test.go",
-			"package a\nfunc TestA(t *testing.T) { t.Skip() }\n", testFaults, 1}, // input of the rule: never run
+			"package a\nfunc TestA(t *testing.T) { t.Skip() }\n", testViolations, 1}, // input of the rule: never run
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := c.rule([]source{parse(t, c.file, c.text)}); len(got) != c.faults {
@@ -57,20 +57,20 @@ func TestRulesFindViolations(t *testing.T) {
 func TestCorpusRuleFindsViolations(t *testing.T) {
 	root := t.TempDir()
 	s := parse(t, "a/a_test.go", "package a\nimport \"testing\"\nfunc FuzzA(f *testing.F) {}\n")
-	if got := corpusFaults(root, []source{s}); len(got) != 1 {
+	if got := corpusViolations(root, []source{s}); len(got) != 1 {
 		t.Errorf("no corpus: %q", got)
 	}
 	dir := filepath.Join(root, "a", "testdata", "fuzz", "FuzzA")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if got := corpusFaults(root, []source{s}); len(got) != 1 {
+	if got := corpusViolations(root, []source{s}); len(got) != 1 {
 		t.Errorf("empty corpus: %q", got)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "seed"), []byte("go test fuzz v1\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if got := corpusFaults(root, []source{s}); len(got) != 0 {
+	if got := corpusViolations(root, []source{s}); len(got) != 0 {
 		t.Errorf("with a corpus: %q", got)
 	}
 }

@@ -89,9 +89,9 @@ func TestConventions(t *testing.T) {
 			}
 		})
 	}
-	check("imports", importFaults)
-	check("tests", testFaults)
-	check("corpora", func(s []source) []string { return corpusFaults(root, s) })
+	check("imports", importViolations)
+	check("tests", testViolations)
+	check("corpora", func(s []source) []string { return corpusViolations(root, s) })
 }
 
 // TestBinaryHasNoTests checks that the program contains no package of test/.
@@ -150,7 +150,7 @@ func calls(s source, list map[string][]string) []string {
 	return found
 }
 
-func testFaults(all []source) []string {
+func testViolations(all []source) []string {
 	var faults []string
 	for _, s := range all {
 		if !s.test && !strings.HasPrefix(s.path, "test/") {
@@ -182,7 +182,7 @@ func usesBubbles(s source) bool {
 	})
 }
 
-func corpusFaults(root string, all []source) []string {
+func corpusViolations(root string, all []source) []string {
 	var faults []string
 	for _, s := range all {
 		if !s.test {

@@ -146,7 +146,7 @@ func reachable(list []string) []string {
 	return out
 }
 
-func importFaults(all []source) []string {
+func importViolations(all []source) []string {
 	var faults []string
 	for _, s := range all {
 		dir := path.Dir(s.path)

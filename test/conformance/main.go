@@ -19,15 +19,15 @@ import (
 
 // options are the command's flags.
 type options struct {
-	scenarios []string
-	versions  []string
-	registry  string
-	work      string
-	binary    string
-	kills     int
-	every     time.Duration
-	dead      time.Duration
-	timeout   time.Duration
+	scenarios    []string
+	versions     []string
+	registry     string
+	work         string
+	binary       string
+	kills        int
+	killInterval time.Duration
+	downtime     time.Duration
+	timeout      time.Duration
 }
 
 func main() {
@@ -49,8 +49,8 @@ func parse(args []string) (options, error) {
 	flags.StringVar(&o.work, "work", ".build", "directory for programs, data and reports")
 	flags.StringVar(&o.binary, "pier", "", "the pier program; built when empty")
 	flags.IntVar(&o.kills, "kills", 3, "how many leaders the kill scenario kills at least, for each version")
-	flags.DurationVar(&o.every, "every", 10*time.Second, "how often the kill scenario kills the leader")
-	flags.DurationVar(&o.dead, "dead", 3*time.Second, "how long a killed leader stays dead")
+	flags.DurationVar(&o.killInterval, "every", 10*time.Second, "how often the kill scenario kills the leader")
+	flags.DurationVar(&o.downtime, "dead", 3*time.Second, "how long a killed leader stays dead")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "limit for everything")
 	if err := flags.Parse(args); err != nil {
 		return o, err
@@ -80,13 +80,13 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if s.run, err = os.MkdirTemp(filepath.Dir(filepath.Dir(s.program)), "run-"); err != nil {
+	if s.runDir, err = os.MkdirTemp(filepath.Dir(filepath.Dir(s.program)), "run-"); err != nil {
 		return fmt.Errorf("make a directory for this run: %w", err)
 	}
 	if err := runAll(ctx, s, o); err != nil {
-		return fmt.Errorf("%w\nlogs and reports: %s", err, s.run)
+		return fmt.Errorf("%w\nlogs and reports: %s", err, s.runDir)
 	}
-	return os.RemoveAll(s.run)
+	return os.RemoveAll(s.runDir)
 }
 
 func runAll(ctx context.Context, s suite, o options) error {
@@ -94,7 +94,7 @@ func runAll(ctx context.Context, s suite, o options) error {
 		return runVersions(ctx, s, o, "registry", o.registry)
 	}
 	if o.binary == "" {
-		binary, err := process.Build(ctx, s.run)
+		binary, err := process.Build(ctx, s.runDir)
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func runVersions(ctx context.Context, s suite, o options, name, registry string,
 	var faults []error
 	for _, version := range o.versions {
 		if err := s.once(ctx,
-			runConfig{name: name, version: version, registry: registry, env: env, closed: name == "secure"}); err != nil {
+			runConfig{name: name, version: version, registry: registry, env: env, accessControl: name == "secure"}); err != nil {
 			faults = append(faults, err)
 		}
 	}

@@ -25,7 +25,7 @@ func runScenario(ctx context.Context, s suite, o options, name string) (err erro
 			err = fmt.Errorf("scenario %s: %w", name, err)
 		}
 	}()
-	dir := filepath.Join(s.run, "data-"+name)
+	dir := filepath.Join(s.runDir, "data-"+name)
 	nodes := 3
 	if name == "one" {
 		nodes = 1
@@ -41,22 +41,22 @@ func runScenario(ctx context.Context, s suite, o options, name string) (err erro
 	case "one":
 		return runVersions(ctx, s, o, name, strings.TrimPrefix(cluster.Nodes[0].URL, "http://"))
 	case "three":
-		return behind(ctx, name, proxy.Config{Backends: cluster.URLs()}, nil,
+		return withProxy(ctx, name, proxy.Config{Backends: cluster.URLs()}, nil,
 			func(ctx context.Context, _ *proxy.Proxy, address string) error {
 				return runVersions(ctx, s, o, name, address)
 			})
 	case "secure":
-		return secured(ctx, s, o, cluster, dir)
+		return runSecure(ctx, s, o, cluster, dir)
 	default:
 		cfg := proxy.Config{Backends: cluster.URLs(), Retry: 30 * time.Second}
-		return behind(ctx, name, cfg, nil, func(ctx context.Context, p *proxy.Proxy, address string) error {
-			return underKills(ctx, s, o, killed{cluster: cluster, proxy: p, address: address})
+		return withProxy(ctx, name, cfg, nil, func(ctx context.Context, p *proxy.Proxy, address string) error {
+			return underKills(ctx, s, o, killScenario{cluster: cluster, proxy: p, address: address})
 		})
 	}
 }
 
-// behind runs f while a proxy listens on a free port of 127.0.0.1. The proxy uses HTTPS if cert isn't nil.
-func behind(
+// withProxy runs f while a proxy listens on a free port of 127.0.0.1. The proxy uses HTTPS if cert isn't nil.
+func withProxy(
 	ctx context.Context, name string, cfg proxy.Config, cert *tls.Certificate,
 	f func(context.Context, *proxy.Proxy, string) error,
 ) error {
@@ -95,24 +95,24 @@ func behind(
 	return err
 }
 
-// killed is the cluster of the kill scenario, and the proxy in front of it.
-type killed struct {
+// killScenario is the cluster of the kill scenario, and the proxy in front of it.
+type killScenario struct {
 	cluster *process.Cluster
 	proxy   *proxy.Proxy
 	address string
 }
 
 // underKills repeats the suite while it kills leaders, until it has killed o.kills of them for each version.
-func underKills(ctx context.Context, s suite, o options, k killed) error {
+func underKills(ctx context.Context, s suite, o options, k killScenario) error {
 	for _, version := range o.versions {
 		kills, stop := 0, make(chan struct{})
 		enough := make(chan struct{})
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(func() error {
-			ticker := time.NewTicker(o.every)
+			ticker := time.NewTicker(o.killInterval)
 			defer ticker.Stop()
 			for {
-				if err := k.killLeader(ctx, o.dead); err != nil {
+				if err := k.killLeader(ctx, o.downtime); err != nil {
 					return err
 				}
 				if kills++; kills == o.kills {
@@ -151,22 +151,22 @@ func underKills(ctx context.Context, s suite, o options, k killed) error {
 
 // killLeader kills the leader, restarts it after a while, as a supervisor would, and waits until it is ready. The proxy
 // sends it requests as soon as it answers, although it may still answer 503.
-func (k killed) killLeader(ctx context.Context, dead time.Duration) error {
+func (k killScenario) killLeader(ctx context.Context, dead time.Duration) error {
 	leader, err := k.cluster.Leader(ctx)
 	if err != nil {
 		return err
 	}
 	back, cancel := context.WithTimeout(ctx, dead+30*time.Second)
 	defer cancel()
-	k.proxy.Quiet(slices.Index(k.cluster.Nodes, leader), func() { err = replace(back, leader, dead) })
+	k.proxy.Quiet(slices.Index(k.cluster.Nodes, leader), func() { err = killAndRestart(back, leader, dead) })
 	if err != nil {
 		return err
 	}
 	return leader.WaitReady(back)
 }
 
-// replace kills a node, restarts it after a while, and returns when the node answers.
-func replace(ctx context.Context, node *process.Node, dead time.Duration) error {
+// killAndRestart kills a node, restarts it after a while, and returns when the node answers.
+func killAndRestart(ctx context.Context, node *process.Node, dead time.Duration) error {
 	if err := node.Kill(); err != nil {
 		return err
 	}

@@ -23,10 +23,10 @@ const (
 	securePassword = "a pass:word"
 )
 
-// secured turns on access control, and runs the suite as a user that may only push and delete below conformance/. All
+// runSecure turns on access control, and runs the suite as a user that may only push and delete below conformance/. All
 // connections use HTTPS: the suite trusts only the proxy's CA, and the proxy only the nodes' CA.
-func secured(ctx context.Context, s suite, o options, c *process.Cluster, dir string) error {
-	if err := admit(ctx, c, dir); err != nil {
+func runSecure(ctx context.Context, s suite, o options, c *process.Cluster, dir string) error {
+	if err := createUsers(ctx, c, dir); err != nil {
 		return err
 	}
 	roots := x509.NewCertPool()
@@ -45,17 +45,17 @@ func secured(ctx context.Context, s suite, o options, c *process.Cluster, dir st
 	if err := os.WriteFile(ca, authority.PEM(), 0o600); err != nil {
 		return fmt.Errorf("keep the proxy's authority: %w", err)
 	}
-	return behind(ctx, "secure", proxy.Config{Backends: c.URLs(), Roots: roots}, cert,
+	return withProxy(ctx, "secure", proxy.Config{Backends: c.URLs(), Roots: roots}, cert,
 		func(ctx context.Context, p *proxy.Proxy, address string) error {
 			return errors.Join(
 				runVersions(ctx, s, o, "secure", address, "OCI_TLS=enabled", "OCI_USERNAME="+secureUser,
 					"OCI_PASSWORD="+securePassword, "SSL_CERT_FILE="+ca),
-				closed(p))
+				checkAuthenticated(p))
 		})
 }
 
-// admit creates an administrator, which turns on access control, and the suite's user.
-func admit(ctx context.Context, c *process.Cluster, dir string) error {
+// createUsers creates an administrator, which turns on access control, and the suite's user.
+func createUsers(ctx context.Context, c *process.Cluster, dir string) error {
 	hash, err := bcrypt.GenerateFromPassword([]byte(securePassword), bcrypt.MinCost)
 	if err != nil {
 		return err
@@ -79,8 +79,8 @@ func admit(ctx context.Context, c *process.Cluster, dir string) error {
 	return nil
 }
 
-// closed returns an error unless the suite had to log in. The suite reuses its tokens, so it gets few 401 answers.
-func closed(p *proxy.Proxy) error {
+// checkAuthenticated returns an error unless the suite had to log in. The suite reuses its tokens, so it gets few 401 answers.
+func checkAuthenticated(p *proxy.Proxy) error {
 	if p.Stats().Status[http.StatusUnauthorized] < 10 {
 		return errors.New("the registry accepted the suite without a login")
 	}

@@ -24,7 +24,7 @@ const (
 // suite is the built official program, and the directory of this run for data and reports.
 type suite struct {
 	program string
-	run     string
+	runDir  string
 }
 
 // buildSuite builds the official suite, unless this version of it was built before.
@@ -52,17 +52,17 @@ func command(ctx context.Context, env []string, name string, args ...string) err
 
 // runConfig is one run of the suite.
 type runConfig struct {
-	name     string // of the scenario, for reports
-	version  string // of the spec
-	registry string // host:port
-	round    int    // makes the repositories of repeated runs different
-	env      []string
-	closed   bool // access control is on
+	name          string // of the scenario, for reports
+	version       string // of the spec
+	registry      string // host:port
+	round         int    // makes the repositories of repeated runs different
+	env           []string
+	accessControl bool // access control is on
 }
 
 // once runs the suite once and checks its report.
 func (s suite) once(ctx context.Context, r runConfig) error {
-	results := filepath.Join(s.run, r.name+"-"+r.version)
+	results := filepath.Join(s.runDir, r.name+"-"+r.version)
 	if err := os.MkdirAll(results, 0o755); err != nil {
 		return fmt.Errorf("make the report's directory: %w", err)
 	}
@@ -83,14 +83,14 @@ func (s suite) once(ctx context.Context, r runConfig) error {
 	if err := os.WriteFile(filepath.Join(results, "output.txt"), out.Bytes(), 0o644); err != nil {
 		return fmt.Errorf("keep the suite's output: %w", err)
 	}
-	v, err := readReport(filepath.Join(results, "junit.xml"), r.closed)
-	err = errors.Join(err, judgeSummary(filepath.Join(results, "results.yaml"), r.closed))
-	skipped := v.skipped + v.narrowed
+	v, err := readReport(filepath.Join(results, "junit.xml"), r.accessControl)
+	err = errors.Join(err, checkSummary(filepath.Join(results, "results.yaml"), r.accessControl))
+	skipped := v.skipped + v.expectedSkips
 	fmt.Printf("%-6s %-4s round %-3d %4d passed, %d failed, %d skipped, %d disabled  %.1f s\n",
 		r.name, r.version, r.round, v.passed, v.failed, skipped, v.disabled, time.Since(began).Seconds())
-	for i, f := range v.faults {
+	for i, f := range v.problems {
 		if i == maxShown {
-			fmt.Printf("    and %d more\n", len(v.faults)-maxShown)
+			fmt.Printf("    and %d more\n", len(v.problems)-maxShown)
 			break
 		}
 		fmt.Println("   ", strings.ReplaceAll(f, "\n", " | "))
@@ -115,8 +115,8 @@ func plainEnvironment() []string {
 // outcome is what a report says.
 type outcome struct {
 	passed, failed, skipped, disabled int
-	narrowed                          int // skipped because a token is valid for only one repository
-	faults                            []string
+	expectedSkips                     int // skipped because a token is valid for only one repository
+	problems                          []string
 }
 
 type junitReport struct {
@@ -138,10 +138,10 @@ const maxShown = 20
 // minimumTests detects a broken run: the suite has many more tests, and a broken run reports far fewer.
 const minimumTests = 300
 
-// narrow is part of the names of tests that mount a blob without naming its repository. With access control, the
+// anonymousMountTest is part of the names of tests that mount a blob without naming its repository. With access control, the
 // suite's token is valid for one repository only, so Pier can't take the blob from another one. It answers 202, which
 // the spec allows, and the suite skips these tests.
-const narrow = "mount anonymous"
+const anonymousMountTest = "mount anonymous"
 
 // readReport reads the report. It returns an error unless everything ran and passed.
 func readReport(path string, closed bool) (outcome, error) {
@@ -156,19 +156,19 @@ func readReport(path string, closed bool) (outcome, error) {
 	v := outcome{failed: report.Failures + report.Errors, skipped: report.Skipped, disabled: report.Disabled}
 	v.passed = report.Tests - v.failed - v.skipped - v.disabled
 	for _, c := range report.Cases {
-		if closed && c.Status == "skipped" && strings.Contains(c.Name, narrow) {
+		if closed && c.Status == "skipped" && strings.Contains(c.Name, anonymousMountTest) {
 			v.skipped--
-			v.narrowed++
+			v.expectedSkips++
 		} else if c.Status != "passed" {
-			v.faults = append(v.faults, fmt.Sprintf("%s: %s: %s", c.Status, c.Name, strings.TrimSpace(c.Out)))
+			v.problems = append(v.problems, fmt.Sprintf("%s: %s: %s", c.Status, c.Name, strings.TrimSpace(c.Out)))
 		}
 	}
 	switch {
-	case v.failed+v.skipped+v.disabled > 0 || len(v.faults) > 0:
+	case v.failed+v.skipped+v.disabled > 0 || len(v.problems) > 0:
 		return v, fmt.Errorf("%d failed, %d skipped, %d disabled", v.failed, v.skipped, v.disabled)
 	case v.passed < minimumTests:
 		return v, fmt.Errorf("only %d tests ran", v.passed)
-	case closed && v.narrowed == 0:
+	case closed && v.expectedSkips == 0:
 		return v, errors.New("a blob was mounted from a repository that the token isn't valid for")
 	}
 	return v, nil
@@ -178,16 +178,16 @@ const (
 	// summaryAPIs and summaryData are the numbers of lines in the suite's summary if everything was tested.
 	summaryAPIs = 28
 	summaryData = 24
-	// sparse is the line for manifests that refer to content that was not pushed. The spec lets a registry refuse them,
+	// sparseLine is the line for manifests that refer to content that was not pushed. The spec lets a registry refuse them,
 	// and Pier does (see the tests of api). The suite skips them by default in every version.
-	sparse = "Sparse Manifests"
-	// narrowLine is the summary's line for the tests that narrow describes.
-	narrowLine = "Blob anonymous mount"
+	sparseLine = "Sparse Manifests"
+	// anonymousMountLine is the summary's line for the tests that narrow describes.
+	anonymousMountLine = "Blob anonymous mount"
 )
 
-// judgeSummary checks the summary's result for each API and each kind of data. Only the summary shows what was
+// checkSummary checks the summary's result for each API and each kind of data. Only the summary shows what was
 // disabled: the test report doesn't list tests that never ran.
-func judgeSummary(path string, closed bool) error {
+func checkSummary(path string, closed bool) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("the suite left no summary: %w", err)
@@ -199,7 +199,7 @@ func judgeSummary(path string, closed bool) error {
 	var faults []string
 	for _, part := range []map[string]string{summary.APIs, summary.Data} {
 		for name, status := range part {
-			if status != "Pass" && name != sparse && !(closed && name == narrowLine && status == "Skip") {
+			if status != "Pass" && name != sparseLine && !(closed && name == anonymousMountLine && status == "Skip") {
 				faults = append(faults, name+": "+status)
 			}
 		}

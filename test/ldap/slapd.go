@@ -36,7 +36,7 @@ const (
 
 	root         = "cn=root," + Base
 	rootPassword = "root of the directory"
-	patience     = 30 * time.Second
+	timeout      = 30 * time.Second
 )
 
 // Server is a running slapd.
@@ -47,7 +47,7 @@ type Server struct {
 	CA      string // PEM
 	plain   string // host:port of ldap://, and of ldaps://
 	secured string
-	said    *output
+	output  *output
 	cmd     *exec.Cmd
 	ended   chan struct{}
 }
@@ -108,14 +108,14 @@ func Start(t testing.TB) *Server {
 		t.Fatalf("there is no %s: these tests need Debian's package slapd (apt-get install slapd, or .ci/run tools)",
 			installed)
 	}
-	s := &Server{t: t, dir: t.TempDir(), said: &output{}, plain: ports.Address(t), secured: ports.Address(t)}
+	s := &Server{t: t, dir: t.TempDir(), output: &output{}, plain: ports.Address(t), secured: ports.Address(t)}
 	// Run a copy: Debian's AppArmor profile doesn't let the installed program read the test's files.
 	s.binary = filepath.Join(s.dir, "slapd")
 	// cp makes it, since a program can't run while it is open for writing, and a process that another test starts at this
 	// moment would inherit an open file.
 	s.must(exec.Command("cp", installed, s.binary).Run())
 	s.must(os.Mkdir(filepath.Join(s.dir, "db"), 0o700))
-	s.certify()
+	s.writeCertificates()
 	s.must(os.WriteFile(filepath.Join(s.dir, "slapd.conf"),
 		fmt.Appendf(nil, config, s.dir, Base, root, rootPassword, Service), 0o600))
 	t.Cleanup(s.Stop)
@@ -131,12 +131,12 @@ func Start(t testing.TB) *Server {
 func (s *Server) must(err error) {
 	s.t.Helper()
 	if err != nil {
-		s.t.Fatalf("%v\nslapd says:\n%s", err, s.said)
+		s.t.Fatalf("%v\nslapd says:\n%s", err, s.output)
 	}
 }
 
-// certify creates a CA, and the server's certificate for loopback.
-func (s *Server) certify() {
+// writeCertificates creates a CA, and the server's certificate for loopback.
+func (s *Server) writeCertificates() {
 	seed := make([]byte, 32)
 	_, _ = rand.Read(seed) // never fails
 	ca, err := certs.NewCA(seed)
@@ -164,7 +164,7 @@ func (s *Server) Plain() string { return "ldap://" + s.plain }
 func (s *Server) Run() {
 	s.t.Helper()
 	cmd := exec.Command(s.binary, "-d", "0", "-f", filepath.Join(s.dir, "slapd.conf"), "-h", s.Plain()+" "+s.URL())
-	cmd.Stdout, cmd.Stderr = s.said, s.said
+	cmd.Stdout, cmd.Stderr = s.output, s.output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	s.must(cmd.Start())
 	ended := make(chan struct{})
@@ -173,7 +173,7 @@ func (s *Server) Run() {
 		_ = cmd.Wait()
 		close(ended)
 	}()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
 	for {
 		conn, err := s.dial()
@@ -199,7 +199,7 @@ func (s *Server) Stop() {
 	_ = s.cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-s.ended:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		_ = s.cmd.Process.Kill()
 		<-s.ended
 	}
@@ -253,7 +253,7 @@ func (s *Server) Proxy() *Proxy {
 			if err != nil {
 				return
 			}
-			p.work.Go(func() { p.pass(conn, s.secured) })
+			p.work.Go(func() { p.forward(conn, s.secured) })
 		}
 	})
 	s.t.Cleanup(p.Close)
@@ -278,7 +278,7 @@ func (p *Proxy) Close() {
 	p.work.Wait()
 }
 
-func (p *Proxy) keep(c net.Conn) (stuck bool) {
+func (p *Proxy) track(c net.Conn) (stuck bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.open[c] = true
@@ -292,9 +292,9 @@ func (p *Proxy) drop(c net.Conn) {
 	_ = c.Close()
 }
 
-func (p *Proxy) pass(conn net.Conn, to string) {
+func (p *Proxy) forward(conn net.Conn, to string) {
 	defer p.drop(conn)
-	if p.keep(conn) {
+	if p.track(conn) {
 		_, _ = io.Copy(io.Discard, conn) // until the client gives up
 		return
 	}
@@ -303,7 +303,7 @@ func (p *Proxy) pass(conn net.Conn, to string) {
 		return
 	}
 	defer p.drop(server)
-	p.keep(server)
+	p.track(server)
 	var both sync.WaitGroup
 	both.Go(func() { _, _ = io.Copy(server, conn); _ = server.Close() })
 	both.Go(func() { _, _ = io.Copy(conn, server); _ = conn.Close() })

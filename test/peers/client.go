@@ -104,8 +104,8 @@ func (r repository) get(path string, want blob) error {
 	return err
 }
 
-// image pushes and pulls a whole image.
-func (r repository) image(tag string, layers []blob) error {
+// pushAndPull pushes and pulls a whole image.
+func (r repository) pushAndPull(tag string, layers []blob) error {
 	blobs := append([]blob{newConfig(tag)}, layers...)
 	m := newManifest("", blobs)
 	for _, b := range blobs {
@@ -136,8 +136,8 @@ func (s *server) do(method, url string, body blob, status int) (*http.Response, 
 	}
 	req.Header.Set("Content-Type", body.MediaType)
 	req.Header.Set("Accept", fsm.TypeOCIManifest)
-	if s.login != nil {
-		req.SetBasicAuth(s.login.name, s.login.password)
+	if s.credentials != nil {
+		req.SetBasicAuth(s.credentials.name, s.credentials.password)
 	}
 	resp, err := s.http.Do(req)
 	if err != nil {

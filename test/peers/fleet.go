@@ -20,8 +20,8 @@ import (
 const (
 	fleetUser, fleetPassword = "root", "the fleet's password"
 	fleetAccount             = "fleet"
-	// fleetLimit ends a row. Clients that haven't finished by then have failed.
-	fleetLimit = 4 * time.Minute
+	// fleetTimeout ends a row. Clients that haven't finished by then have failed.
+	fleetTimeout = 4 * time.Minute
 )
 
 // fleet is a row of the table: machines that each pull an image of three layers once.
@@ -53,9 +53,9 @@ func fleets(share int) []fleet {
 }
 
 // fleetPrograms serve HTTPS with the files in $KEYS. Distribution has no token service, so it needs no login.
-func fleetPrograms(pier string, login *login) []program {
+func fleetPrograms(pier string, login *credentials) []program {
 	return []program{
-		{name: "pier", binary: pier, nodes: 1, login: login, start: `
+		{name: "pier", binary: pier, nodes: 1, credentials: login, start: `
 			exec "$BINARY" serve --data-dir data --listen $ADDR --cluster-listen 127.0.0.1:0 --tls-cert "$KEYS/crt" \
 				--tls-key "$KEYS/key" --admin-user ` + fleetUser + ` --admin-password-file "$KEYS/password"`},
 		{name: "distribution", binary: "registry", nodes: 1, start: `
@@ -75,13 +75,13 @@ func runFleets(ctx context.Context, pier, dir string, share int) error {
 		"machines", "server")
 	var failure error
 	for _, f := range fleets(share) {
-		for _, p := range fleetPrograms(pier, &login{fleetUser, fleetPassword}) {
+		for _, p := range fleetPrograms(pier, &credentials{fleetUser, fleetPassword}) {
 			p.roots = roots
 			failed, err := f.run(ctx, p, dir)
 			if err != nil {
 				return err
 			}
-			if len(failed) > 0 && p.login != nil {
+			if len(failed) > 0 && p.credentials != nil {
 				failure = errors.Join(failure, fmt.Errorf("%s: %w", f.name, failed[0]))
 			}
 		}
@@ -119,10 +119,10 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, 
 	if f.layerTime > 0 {
 		size = 2500 << 10
 	}
-	if err := (repository{s, "fleet"}).image("1", newLayers(3, size)); err != nil {
+	if err := (repository{s, "fleet"}).pushAndPull("1", newLayers(3, size)); err != nil {
 		return nil, err
 	}
-	who, err := f.login(ctx, s)
+	who, err := f.createAccount(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -141,9 +141,9 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, 
 	return failed, err
 }
 
-// login adds the fleet's account, which has never logged in. It returns nil for a server without logins.
-func (f fleet) login(ctx context.Context, s *server) (*login, error) {
-	if s.login == nil {
+// createAccount adds the fleet's account, which has never logged in. It returns nil for a server without logins.
+func (f fleet) createAccount(ctx context.Context, s *server) (*credentials, error) {
+	if s.credentials == nil {
 		return nil, nil
 	}
 	if f.asUser {
@@ -151,15 +151,15 @@ func (f fleet) login(ctx context.Context, s *server) (*login, error) {
 			return nil, err
 		}
 		_, err := s.command(ctx, "", "access", "grant", fleetAccount, "pull", "fleet")
-		return &login{fleetAccount, fleetPassword}, err
+		return &credentials{fleetAccount, fleetPassword}, err
 	}
 	out, err := s.command(ctx, "", "robot", "add", fleetAccount, "--grant", "pull:fleet")
-	return &login{fleetAccount, regexp.MustCompile(`pier_\w+`).FindString(out)}, err
+	return &credentials{fleetAccount, regexp.MustCompile(`pier_\w+`).FindString(out)}, err
 }
 
 // pull returns the sorted times of all machines, and the errors of those that failed.
-func (f fleet) pull(ctx context.Context, s *server, who *login) (took []time.Duration, failed []error) {
-	ctx, cancel := context.WithTimeout(ctx, fleetLimit)
+func (f fleet) pull(ctx context.Context, s *server, who *credentials) (took []time.Duration, failed []error) {
+	ctx, cancel := context.WithTimeout(ctx, fleetTimeout)
 	defer cancel()
 	took, failed = make([]time.Duration, f.machines), make([]error, f.machines)
 	var all sync.WaitGroup

@@ -21,15 +21,15 @@ var errUnauthorized = errors.New("401")
 
 // machine is a member of a fleet, with connections of its own. It pulls as containerd does, but repeats nothing.
 type machine struct {
-	url       string
-	http      *http.Client
-	login     *login
-	token     string
-	layerTime time.Duration
+	url         string
+	http        *http.Client
+	credentials *credentials
+	token       string
+	layerTime   time.Duration
 }
 
 // newMachine returns a machine that connects from the nth address of 127.1.0.0/16.
-func newMachine(s *server, n int, who *login, layerTime time.Duration) *machine {
+func newMachine(s *server, n int, who *credentials, layerTime time.Duration) *machine {
 	dialer := net.Dialer{
 		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(n/250), byte(1+n%250))},
 		Control: func(_, _ string, c syscall.RawConn) error { // so that the server notices a slow reader
@@ -38,7 +38,7 @@ func newMachine(s *server, n int, who *login, layerTime time.Duration) *machine 
 			})
 		},
 	}
-	return &machine{url: s.url(), login: who, layerTime: layerTime, http: &http.Client{Transport: &http.Transport{
+	return &machine{url: s.url(), credentials: who, layerTime: layerTime, http: &http.Client{Transport: &http.Transport{
 		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: s.roots},
 	}}}
 }
@@ -112,8 +112,8 @@ func (m *machine) do(ctx context.Context, method, path string, read func(*http.R
 	req.Header.Set("Accept", fsm.TypeOCIManifest)
 	if m.token != "" {
 		req.Header.Set("Authorization", "Bearer "+m.token)
-	} else if path == tokenPath && m.login != nil {
-		req.SetBasicAuth(m.login.name, m.login.password)
+	} else if path == tokenPath && m.credentials != nil {
+		req.SetBasicAuth(m.credentials.name, m.credentials.password)
 	}
 	resp, err := m.http.Do(req)
 	if err != nil {

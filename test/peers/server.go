@@ -26,11 +26,11 @@ type program struct {
 	name, binary, start string
 	nodes               int            // on successive ports
 	roots               *x509.CertPool // nil without HTTPS
-	login               *login         // nil if the registry is open
+	credentials         *credentials   // nil if the registry is open
 	readOnly            bool           // it takes no pushes
 }
 
-type login struct{ name, password string }
+type credentials struct{ name, password string }
 
 // programs returns Pier and what to compare it with: an old build of Pier, or else the other registries.
 func programs(pier, old string, nodes int) []program {

@@ -42,7 +42,7 @@ func newWork(share int, cluster bool) []work {
 			return r.pull(large[i%len(large)])
 		}},
 		{"push and pull images of 5 layers /s", len(layers) / perImage, 1, func(r repository, i int) error {
-			return r.image(fmt.Sprintf("image%d", i), layers[i*perImage:][:perImage])
+			return r.pushAndPull(fmt.Sprintf("image%d", i), layers[i*perImage:][:perImage])
 		}},
 		{"write manifests /s", len(manifests), 1, func(r repository, i int) error { return r.pushManifest(tag(i)) }},
 		{"read tags /s", 10000 / share, 1, func(r repository, i int) error { return r.pullManifest(tag(i)) }},
