@@ -115,8 +115,8 @@ func New(
 	}
 	var err error
 	a.ui, err = ui.New(ui.Config{
-		Node: cfg.Node, Version: cfg.Version, CA: cfg.CA, OpenBlob: cfg.OpenBlob, Status: cluster.Status,
-		Ready: func() error { return a.cfg.Ready(false) }, Reports: cfg.Reports,
+		Node: cfg.Node, Version: cfg.Version, CA: cfg.CA, Images: all, Status: cluster.Status,
+		Ready: func() error { return a.cfg.Ready(false) },
 	}, state, control, a.admin)
 	return a, err
 }

@@ -3,7 +3,6 @@ package images
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"io"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
 // maxTextBytes bounds the layers that are read to learn that a manifest can't run.
@@ -23,7 +23,7 @@ const maxTextBytes = 64 << 20
 // that has the media type of a signature.
 func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error) {
 	m, mediaType, err := c.readManifest(ctx, d)
-	if err != nil || m.Subject == nil && !c.hasAttachingTag(d) {
+	if err != nil || (m.Subject.Digest == "" && !c.hasAttachingTag(d)) {
 		return false, ignoreUnknown(err)
 	}
 	if mediaType != fsm.TypeOCIIndex {
@@ -46,10 +46,7 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 // hasAttachingTag reports whether a manifest has a tag such as sha256-….sig.
 func (c *check) hasAttachingTag(d digest.Digest) bool {
 	tags, _ := c.state.TagsOf(c.repo, d, MaxSignatures) // without them, the manifest needs a signature
-	return slices.ContainsFunc(tags, func(t fsm.Tag) bool {
-		_, attaches := fsm.SubjectOfTag(t)
-		return attaches
-	})
+	return slices.ContainsFunc(tags, inspect.IsAttachmentTag)
 }
 
 // cannotRun reports whether a manifest lacks the configuration of an image, or has only JSON in its layers. Cosign 2
@@ -92,11 +89,7 @@ func (c *check) isOtherConfig(ctx context.Context, config fsm.Descriptor) (bool,
 	if err != nil {
 		return false, err
 	}
-	var image struct {
-		RootFS json.RawMessage `json:"rootfs"`
-	}
-	_ = json.Unmarshal(data, &image) // the configuration of an artifact can be anything
-	return image.RootFS == nil, nil
+	return !inspect.HasRootFS(data), nil
 }
 
 // areJSON reports whether all layers look like JSON objects.

@@ -136,3 +136,16 @@ func (b *Blobs) link(ctx context.Context, who Caller, cmd fsm.Command) error {
 func (b *Blobs) Delete(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) error {
 	return b.propose(ctx, who, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
 }
+
+// OpenIfHeld opens a blob from this node or another one. Unlike Open, it returns fsm.ErrBlobUnknown if no reachable
+// node holds the blob, so that a backup can skip the blob instead of retrying.
+func (b *Blobs) OpenIfHeld(ctx context.Context, blob model.Blob) (io.ReadCloser, error) {
+	content, err := b.sync.Open(ctx, blob, true)
+	if errors.Is(err, blobsync.ErrNoHolder) {
+		return nil, fsm.ErrBlobUnknown
+	}
+	if err != nil {
+		return nil, err
+	}
+	return content, nil
+}

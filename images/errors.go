@@ -47,3 +47,34 @@ func IsUnknown(err error) bool {
 	return errors.Is(err, fsm.ErrManifestUnknown) || errors.Is(err, fsm.ErrNameUnknown) ||
 		errors.Is(err, fsm.ErrBlobUnknown)
 }
+
+// ErrTagLimit is returned for a request that sets more than MaxTags tags.
+var ErrTagLimit = fmt.Errorf("at most %d tags can be set at once", MaxTags)
+
+// Refusal classifies a RequestError.
+type Refusal int
+
+// These are the reasons for which a request can be refused.
+const (
+	Invalid  Refusal = iota // the request is malformed
+	NotFound                // the request names something that doesn't exist
+	Conflict                // the current state doesn't allow the request
+	TooLarge                // the request exceeds a size limit
+)
+
+// RequestError reports that a request breaks one of this package's rules. Its message is meant for the user.
+type RequestError struct {
+	Reason  Refusal
+	Message string
+}
+
+func (e *RequestError) Error() string { return e.Message }
+
+func refuse(reason Refusal, format string, args ...any) error {
+	return &RequestError{Reason: reason, Message: fmt.Sprintf(format, args...)}
+}
+
+func isDamaged(err error) bool {
+	_, damaged := errors.AsType[*fsm.DamagedManifestError](err)
+	return damaged
+}

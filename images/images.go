@@ -2,7 +2,6 @@ package images
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -48,6 +48,10 @@ type Images struct {
 	Leases    *Leases
 	// Signatures verifies signatures. Manifests asks it about each pull and each tag.
 	Signatures *Signatures
+	// Catalog answers the queries behind lists and pages.
+	Catalog *Catalog
+	// Inspector reads the platforms, configurations and attachments of images.
+	Inspector *inspect.Reader
 	// Reports reads what is attached to images.
 	Reports *report.Reader
 	// Log reads and changes the rest of the state for a Caller, such as users and policies.
@@ -80,15 +84,23 @@ func New(cfg Config) *Images {
 	manifests := &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest}
 	results, _ := lru.New[resultKey, bool](maxCached) // fails only for a size below 1
 	manifests.signatures = &Signatures{shared: s, manifests: manifests, results: results}
+
+	blobs := &Blobs{
+		shared: s,
+		open:   limits.Pool{Size: maxUploads, Patience: uploadPatience, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
+	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
+
 	return &Images{
-		Blobs: &Blobs{shared: s, open: limits.Pool{
-			Size: maxUploads, Patience: uploadPatience, Queue: maxWaiting, Wait: limits.QueueWait,
-		}},
-		Manifests: manifests, Signatures: manifests.signatures,
-		Leases: s.leases, Log: s.log, Parsing: parsing,
-		Reports: report.NewReader(cfg.State, func(ctx context.Context, b model.Blob) (io.ReadCloser, error) {
-			return cfg.Blobs.Open(ctx, b, true)
-		}),
+		Blobs:      blobs,
+		Manifests:  manifests,
+		Leases:     s.leases,
+		Signatures: manifests.signatures,
+		Catalog:    &Catalog{state: cfg.State, inspector: inspector},
+		Inspector:  inspector,
+		Reports:    report.NewReader(cfg.State, blobs.OpenIfHeld),
+		Log:        s.log,
+		Parsing:    parsing,
 		collector: collector{
 			state: cfg.State, log: cfg.Log, leases: s.leases, audit: cfg.AuditRetention, logger: cfg.Logger,
 		},

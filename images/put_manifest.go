@@ -15,6 +15,9 @@ import (
 	"pier/internal/model"
 )
 
+// MaxTags is how many tags one request may set. All other changes wait while the tags are being set.
+const MaxTags = 100
+
 const (
 	// tagCost is the cost of each tag of a push in the pool shared.changes, in bytes. Setting a tag takes about as long
 	// as storing that many bytes.
@@ -219,7 +222,7 @@ func (m *Manifests) store(
 	}
 	// A manifest that was there before may be damaged in this node's file.
 	_, err = m.state.ManifestBody(cmd.Repo, cmd.Digest)
-	if _, damaged := errors.AsType[*fsm.DamagedManifestError](err); damaged {
+	if isDamaged(err) {
 		return answer, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
 	}
 	return answer, nil

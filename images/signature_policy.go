@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
 // UnsignedError says that a policy demands signatures that an image lacks.
@@ -78,7 +79,7 @@ func (c *check) judgePull(ctx context.Context, ref Reference, d digest.Digest) (
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	if _, attaches := fsm.SubjectOfTag(ref.Tag); attaches || ref.Tag == "" {
+	if inspect.IsAttachmentTag(ref.Tag) || ref.Tag == "" {
 		attached, failed := c.isAttachment(ctx, d)
 		if attached {
 			return nil, nil

@@ -3,7 +3,6 @@ package images
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/signature"
 	"pier/internal/model"
 )
@@ -183,16 +183,8 @@ func isSignedBy(signer fsm.Document, found []signature.Signature) bool {
 	return slices.ContainsFunc(keys, func(k signature.Key) bool { return slices.ContainsFunc(found, k.Verifies) })
 }
 
-// imageManifest has the fields of a manifest that checks read.
-type imageManifest struct {
-	Config    fsm.Descriptor   `json:"config"`
-	Layers    []fsm.Descriptor `json:"layers"`
-	Manifests []fsm.Descriptor `json:"manifests"`
-	Subject   *struct{}        `json:"subject"`
-}
-
 // readManifest returns an empty manifest for one that is too large to be a signature or another attachment.
-func (c *check) readManifest(ctx context.Context, d digest.Digest) (m imageManifest, mediaType string, err error) {
+func (c *check) readManifest(ctx context.Context, d digest.Digest) (m inspect.Manifest, mediaType string, err error) {
 	info, err := c.state.StatManifest(c.repo, d)
 	known := []string{fsm.TypeOCIManifest, fsm.TypeDockerManifest, fsm.TypeOCIIndex}
 	if err != nil || info.Size > signature.MaxSize || !slices.Contains(known, info.MediaType) {
@@ -207,8 +199,8 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (m imageManif
 		return m, "", err
 	}
 	defer turn.Release()
-	err = json.Unmarshal(body, &m)
-	return m, info.MediaType, err
+
+	return inspect.DecodeManifest(body), info.MediaType, nil
 }
 
 // readSignatures returns the signatures for a subject in the last layers of a manifest, where cosign adds new ones.

@@ -42,8 +42,8 @@ var arrows = map[string][]string{
 	},
 	"api/html": {},
 	"api/ui": {
-		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request", "fsm",
-		"images", "images/report",
+		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request",
+		"fsm", "images", "images/inspect", "images/report",
 	},
 	"cluster": {
 		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
@@ -56,10 +56,10 @@ var arrows = map[string][]string{
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
 		"images/webhook",
 	},
-	"images":           {"blobsync", "cluster", "fsm", "images/report", "images/signature"},
+	"images":           {"blobsync", "cluster", "fsm", "images/inspect", "images/report", "images/signature"},
 	"images/inspect":   {"fsm"},
 	"images/webhook":   {"fsm", "images"},
-	"images/report":    {"fsm"},
+	"images/report":    {"fsm", "images/inspect"},
 	"images/signature": {},
 	"images/transfer":  {"fsm", "images/mirror"},
 	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/signature"},

@@ -70,6 +70,7 @@ var answers = []struct {
 	{fsm.ErrDeletesImmutable, 403, Denied, 0,
 		"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
 			"shows the policy)"},
+	{images.ErrTagLimit, 413, TagInvalid, 0, images.ErrTagLimit.Error()},
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
 	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
 	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
@@ -145,6 +146,9 @@ func From(err error) *Error {
 	var known *Error
 	if errors.As(err, &known) {
 		return known
+	}
+	if refused, ok := errors.AsType[*images.RequestError](err); ok {
+		return fromRefusal(refused)
 	}
 	if e := fromTyped(err); e != nil {
 		return e

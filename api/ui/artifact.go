@@ -3,14 +3,11 @@ package ui
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"mime"
 	"net/http"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -22,48 +19,38 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/report"
 )
 
-const (
-	// filePath is followed by REPOSITORY@DIGEST of a manifest. The query has the position of the layer.
-	filePath = "/-/file/"
-	// maxDocuments is how many documents of one artifact are shown, and maxRead how many layers are read for them.
-	maxDocuments = 4
-	maxRead      = 20
-)
+// filePath is followed by REPOSITORY@DIGEST of a manifest. The query has the position of the layer.
+const filePath = "/-/file/"
 
-// artifact returns the files of a manifest, and the documents among them. Their lists begin at the position from.
+// artifact returns the files of a manifest, and the documents among them. The documents' lists of findings and
+// packages start at the index from.
 func (im imageViews) artifact(
-	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, m manifest, from int,
+	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, manifest inspect.Manifest, from int,
 ) *html.Artifact {
-	out := &html.Artifact{}
-	for i, l := range m.Layers[:min(len(m.Layers), maxRows)] {
-		out.Files = append(out.Files, html.File{
-			Name: fileName(l), Type: l.MediaType, Bytes: l.Size,
+	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
+	for i, layer := range manifest.Layers[:min(len(manifest.Layers), maxRows)] {
+		view.Files = append(view.Files, html.File{
+			Name:    fileName(layer),
+			Type:    layer.MediaType,
+			Bytes:   layer.Size,
 			Address: fmt.Sprintf("%s%s@%s?layer=%d", filePath, repo, info.Digest, i),
 		})
 	}
-	names := slices.Sorted(maps.Keys(m.Annotations))
-	for _, name := range names[:min(len(names), maxRows)] {
-		out.Annotations = append(out.Annotations, html.Fact{Name: name, Value: m.Annotations[name]})
+
+	contents := im.reports.ReadArtifact(ctx, repo, info, manifest)
+	for _, document := range contents.Documents {
+		view.Documents = append(view.Documents, *documentOf(repo, document, from, reportRows))
 	}
-	for _, l := range slices.Backward(m.Layers[max(len(m.Layers)-maxRead, 0):]) { // cosign appends new attestations
-		layer := report.Layer{MediaType: l.MediaType, Digest: l.Digest}
-		if len(out.Documents) == maxDocuments || !report.IsDocument(cmp.Or(m.ArtifactType, m.Config.MediaType), layer) {
-			continue
-		}
-		switch r, err := im.reports.Read(ctx, repo, layer); {
-		case err == nil:
-			found := &report.Attached{Report: r, Manifest: info.Digest, Pushed: info.Created, By: info.By}
-			out.Documents = append(out.Documents, *documentOf(repo, found, from, reportRows))
-		case errors.Is(err, report.ErrPending):
-			out.Pending = true
-		case errors.Is(err, report.ErrInvalid):
-			out.Failure = err.Error()
-		}
+
+	view.Pending = contents.Pending
+	if contents.Invalid != nil {
+		view.Failure = contents.Invalid.Error()
 	}
-	return out
+	return view
 }
 
 // fileName returns the name under which a layer is shown and saved. It has no directory.
@@ -80,29 +67,6 @@ func fileName(l fsm.Descriptor) string {
 	default:
 		return name
 	}
-}
-
-// subjectOf returns the reference of the image that a manifest is attached to, as :TAG or @DIGEST. It is empty if the
-// repository has no such image.
-func (im imageViews) subjectOf(s *access.Session, repo fsm.Repo, d digest.Digest, m manifest) string {
-	subject := m.Subject.Digest
-	for _, name := range im.namesOf(repo, d) {
-		if named, ok := fsm.SubjectOfTag(fsm.Tag(name)); ok && subject == "" && !s.HidesTag(repo, fsm.Tag(name)) {
-			subject = named
-		}
-	}
-	if subject == "" && m.kind() == html.KindFile { // BuildKit lists attestations in the image's index
-		if index, err := im.state.NewestParent(repo, d); err == nil && len(im.namesOf(repo, index)) > 0 {
-			subject = index
-		}
-	}
-	if _, err := im.state.StatManifest(repo, subject); err != nil {
-		return ""
-	}
-	if names := im.namesOf(repo, subject); len(names) > 0 {
-		return ":" + names[0]
-	}
-	return "@" + subject.String()
 }
 
 // fileDownloads sends the files of artifacts. Browsers can't use /v2, which doesn't accept the session's cookie.
@@ -132,7 +96,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 		return err
 	}
 	_, d, _ := strings.Cut(r.PathValue("name"), "@")
-	layers := p.images.manifest(repo, digest.Digest(d), maxShownManifest).Layers
+	layers := p.images.inspector.Manifest(repo, digest.Digest(d), inspect.MaxShownManifest).Layers
 	i, err := strconv.Atoi(r.URL.Query().Get("layer"))
 	if err != nil || i < 0 || i >= len(layers) {
 		return fsm.ErrBlobUnknown
@@ -147,7 +111,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 		return err
 	}
 	defer done()
-	from, err := p.images.openBlob(r.Context(), blob)
+	from, err := p.cfg.Images.Blobs.OpenIfHeld(r.Context(), blob)
 	if err != nil {
 		return err
 	}

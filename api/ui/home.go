@@ -82,7 +82,7 @@ func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.
 	defer cancel()
 	for _, repo := range found[from:to] {
 		row := html.Repository{Name: repo.Name, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.Pushed}
-		newest, _, err := p.images.newestTags(fsm.Repo(repo.Name), "", 1)
+		newest, _, err := p.catalog.NewestTags(fsm.Repo(repo.Name), "", 1)
 		if err != nil {
 			continue // it was deleted meanwhile
 		}
@@ -122,21 +122,30 @@ func (p homePage) find(
 	return found, nil
 }
 
-// findTags returns tags that contain a text, in the repositories that the visitor may pull.
-func (p homePage) findTags(s *access.Session, text string) (found []html.Tag, err error) {
-	err = p.state.FindTags(text, s.MayPull, func(repo fsm.Repo, tag fsm.Tag) bool {
-		if !signatureTag.MatchString(string(tag)) {
-			found = append(found, html.Tag{Repository: string(repo), Name: string(tag)})
-		}
-		return len(found) < maxFound
-	})
-	for i, t := range found {
-		if moves, err := p.state.History(fsm.Repo(t.Repository), fsm.Tag(t.Name), 1); err == nil && len(moves) > 0 {
-			found[i].Bytes, found[i].Moved, found[i].By = moves[0].ImageSize, moves[0].Time, moves[0].By
-			found[i].Kind = p.images.manifest(fsm.Repo(t.Repository), moves[0].Digest, MaxListed).kind()
-		}
+// findTags returns the rows for tags that contain text, in the repositories that the visitor may pull.
+func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
+	found, err := p.catalog.FindTags(s, text, maxFound)
+	if err != nil {
+		return nil, err
 	}
-	return found, err
+
+	var rows []html.Tag
+	for _, ref := range found {
+		tag, ok := p.catalog.Tag(ref.Repo, ref.Tag)
+		if !ok {
+			continue
+		}
+
+		rows = append(rows, html.Tag{
+			Repository: string(ref.Repo),
+			Name:       string(ref.Tag),
+			Kind:       p.images.kind(ref.Repo, tag.Digest),
+			Bytes:      tag.ImageSize,
+			Moved:      tag.Time,
+			By:         tag.By,
+		})
+	}
+	return rows, nil
 }
 
 // first explains the first push to visitors who see no repository.

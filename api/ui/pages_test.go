@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/api/ui"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -129,7 +130,7 @@ func TestListsReadLittle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		for tag, size := range map[string]int{"small": 1, "large": ui.MaxListed} {
+		for tag, size := range map[string]int{"small": 1, "large": inspect.MaxListed} {
 			d, _ := f.PushImage(n, tag, "1", `,"annotations":{"for":"`+tag+`"}`)
 			signature := apitest.Image(`,"artifactType":"application/sig"`, []byte("x"))
 			f.PushBlob(n, tag, []byte("x"))

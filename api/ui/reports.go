@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -19,48 +18,26 @@ const (
 	imageFindings = 15
 )
 
-// listedScan returns what a list of tags shows about an image's scan. Of the reports of an index and its platforms, the
-// worst one counts. It waits for no report.
+// listedScan returns what a list of tags shows about the scan of an image. It uses only reports that are cached.
 func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
-	out := &html.Reports{}
-	var worst *report.Attached
-	summaries := im.reports.Cached(repo, d)
-	for _, s := range summaries {
-		out.Pending, out.Invalid = out.Pending || s.Pending, cmp.Or(out.Invalid, s.Invalid.String())
-		if s.Scan != nil && (worst == nil || s.Scan.Counts.Compare(worst.Counts) > 0) {
-			worst = s.Scan
-		}
-	}
-	if worst != nil && len(worst.Findings) == 0 && !report.IsScanned(summaries) {
-		return out // another platform may have findings
-	}
-	out.Scan = documentOf(repo, worst, 0, 0)
-	return out
+	return reportsOf(repo, report.Worst(im.reports.Cached(repo, d)), 0)
 }
 
-// imageReports returns the newest documents of an image, or of one platform of an index. Those of the index itself
-// count for each platform.
+// imageReports returns the newest documents of an image, or of one platform of an index.
 func (im imageViews) imageReports(ctx context.Context, repo fsm.Repo, d digest.Digest, platform string) *html.Reports {
-	var all report.Summary
-	for _, s := range im.reports.Summarize(ctx, repo, d) {
-		if s.Platform == "" || s.Platform == platform {
-			all = report.Summary{
-				Scan: newer(all.Scan, s.Scan), SBOM: newer(all.SBOM, s.SBOM), Provenance: newer(all.Provenance, s.Provenance),
-				Pending: all.Pending || s.Pending, Invalid: cmp.Or(all.Invalid, s.Invalid),
-			}
-		}
-	}
-	return &html.Reports{
-		Scan: documentOf(repo, all.Scan, 0, imageFindings), SBOM: documentOf(repo, all.SBOM, 0, 0),
-		Provenance: documentOf(repo, all.Provenance, 0, 0), Pending: all.Pending, Invalid: all.Invalid.String(),
-	}
+	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform)
+	return reportsOf(repo, summary, imageFindings)
 }
 
-func newer(a, b *report.Attached) *report.Attached {
-	if a == nil || b != nil && b.Pushed.After(a.Pushed) {
-		return b
+// reportsOf converts a summary for a page that shows up to maxFindings findings of the scan.
+func reportsOf(repo fsm.Repo, summary report.Summary, maxFindings int) *html.Reports {
+	return &html.Reports{
+		Scan:       documentOf(repo, summary.Scan, 0, maxFindings),
+		SBOM:       documentOf(repo, summary.SBOM, 0, 0),
+		Provenance: documentOf(repo, summary.Provenance, 0, 0),
+		Pending:    summary.Pending,
+		Invalid:    summary.Invalid.String(),
 	}
-	return a
 }
 
 // documentOf describes a document with at most n findings and n packages, beginning at a position. It returns nil for

@@ -99,7 +99,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	out.Description = p.images.description(ctx, repo)
 	shown := map[digest.Digest]bool{}
 	for _, t := range tags {
-		if shown[t.Digest] || query.Get("after") != "" && p.hasNewerName(repo, t) {
+		if shown[t.Digest] || (query.Get("after") != "" && p.catalog.HasNewerTag(repo, t)) {
 			continue
 		}
 		shown[t.Digest] = true
@@ -115,64 +115,62 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	return out, nil
 }
 
-// rows returns the tags for one page, in the order that the visitor asks for. It notes in out how the list goes on.
-func (p repositoryPages) rows(r *http.Request, s *access.Session, out *html.Tags) (tags []fsm.TagInfo, err error) {
-	repo, query := fsm.Repo(out.Name), r.URL.Query()
-	switch order := query.Get("sort"); {
-	case tagOrders[order] != nil:
-		out.Sort = order
-		from, _ := strconv.Atoi(query.Get("from"))
-		return p.sortedTags(r.Context(), s, max(from, 0), out)
-	case out.Filter != "":
-		tags, err = p.filterTags(r.Context(), s, repo, out.Filter)
-		out.More = len(tags) == PageRows
+// rows returns the tags for one page, in the order that the visitor asked for. It also sets the fields of page that
+// say how the list continues.
+func (p repositoryPages) rows(r *http.Request, s *access.Session, page *html.Tags) ([]fsm.TagInfo, error) {
+	repo := fsm.Repo(page.Name)
+	query := r.URL.Query()
+	order := images.TagOrder(query.Get("sort"))
+
+	if !order.IsValid() && page.Filter == "" {
+		tags, next, err := p.catalog.NewestTags(repo, query.Get("after"), PageRows)
+		if next != "" {
+			page.Next = html.Path(page.Name, "") + "?" + url.Values{"after": {next}}.Encode()
+		}
 		return tags, err
 	}
-	tags, next, err := p.images.newestTags(repo, query.Get("after"), PageRows)
-	if next != "" {
-		out.Next = html.Path(out.Name, "") + "?" + url.Values{"after": {next}}.Encode()
-	}
-	return tags, err
-}
 
-// hasNewerName reports whether the image has a newer tag, under which it is already listed.
-func (p repositoryPages) hasNewerName(repo fsm.Repo, t fsm.TagInfo) bool {
-	names, err := p.state.TagsOf(repo, t.Digest, maxAliases)
-	return err == nil && len(names) > 1 && slices.ContainsFunc(names, func(name fsm.Tag) bool {
-		moves, err := p.state.History(repo, name, 1)
-		return err == nil && len(moves) > 0 && moves[0].Time.After(t.Time)
-	})
-}
-
-// filterTags returns tags that contain a text, the newest first. If more tags match than fit on a page, it takes the
-// first ones by name.
-func (p repositoryPages) filterTags(
-	ctx context.Context, s *access.Session, repo fsm.Repo, text string,
-) (found []fsm.TagInfo, err error) {
-	scan, err := p.Scans.Acquire(ctx, s.Request.Source, 1, nil)
+	// Sorting and filtering both read all tags of the repository.
+	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer scan.Release()
-	after := ""
-	for more := true; more && len(found) < PageRows; {
-		var names []fsm.Tag
-		if names, more, err = p.state.Tags(repo, after, 1000); err != nil {
-			return nil, err
-		}
-		for _, name := range names {
-			after = string(name)
-			if !strings.Contains(strings.ToLower(after), strings.ToLower(text)) || len(found) == PageRows ||
-				s.HidesTag(repo, name) {
-				continue
-			}
-			if moves, err := p.state.History(repo, name, 1); err == nil && len(moves) > 0 {
-				found = append(found, fsm.TagInfo{Tag: name, Move: moves[0]})
-			}
+
+	if order.IsValid() {
+		from, _ := strconv.Atoi(query.Get("from"))
+		return p.sortedRows(page, order, max(from, 0))
+	}
+
+	tags, err := p.catalog.FilterTags(s, repo, page.Filter, PageRows)
+	page.More = len(tags) == PageRows
+	return tags, err
+}
+
+// sortedRows returns one page of a sorted list of tags, starting at the row with the index from.
+func (p repositoryPages) sortedRows(page *html.Tags, order images.TagOrder, from int) ([]fsm.TagInfo, error) {
+	repo := fsm.Repo(page.Name)
+	names, truncated, err := p.catalog.SortedTags(repo, page.Filter, order)
+	if err != nil {
+		return nil, err
+	}
+	page.Sort = string(order)
+	page.More = truncated
+
+	names = names[min(from, len(names)):]
+	if len(names) > PageRows {
+		names = names[:PageRows]
+		next := url.Values{"sort": {page.Sort}, "filter": {page.Filter}, "from": {strconv.Itoa(from + PageRows)}}
+		page.Next = html.Path(page.Name, "") + "?" + next.Encode()
+	}
+
+	var tags []fsm.TagInfo
+	for _, name := range names {
+		if tag, ok := p.catalog.Tag(repo, name); ok {
+			tags = append(tags, tag)
 		}
 	}
-	slices.SortStableFunc(found, func(a, b fsm.TagInfo) int { return b.Time.Compare(a.Time) })
-	return found, nil
+	return tags, nil
 }
 
 // policy returns the combined rules of the policies that match a repository.

@@ -48,7 +48,7 @@ func (p repositoryForms) selection(query url.Values, n int) (html.Confirmation, 
 			return out, err
 		}
 		out.Images = append(out.Images, html.Selected{
-			Digest: image, Tags: imageViews{state: p.state}.namesOf(fsm.Repo(repo), d),
+			Digest: image, Tags: p.catalog.Names(fsm.Repo(repo), d),
 		})
 	}
 	return out, nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
 )
@@ -43,10 +41,10 @@ type Config struct {
 	Version string
 	// Ready returns nil if this node can serve pulls. Otherwise it returns why not.
 	Ready func() error
-	// CA, OpenBlob and Reports are the same as in admin.Options.
-	CA       func() (*certs.CA, error)
-	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
-	Reports  *report.Reader
+	// CA is the same as in admin.Options.
+	CA func() (*certs.CA, error)
+	// Images provides the images that the pages show.
+	Images *images.Images
 	// Status returns the status of the cluster.
 	Status func(ctx context.Context) (client.Status, error)
 }
@@ -56,14 +54,15 @@ type UI struct {
 	// Scans limits the searches that read all repositories or tags, so that half of the processors stay free.
 	Scans limits.Pool
 
-	cfg    Config
-	state  *fsm.State
-	access *access.Control
-	admin  *admin.Admin
-	views  *html.Renderer
-	mux    *http.ServeMux
-	health healthCache
-	turns  limits.Pool // pages that are being rendered
+	cfg     Config
+	state   *fsm.State
+	catalog *images.Catalog
+	access  *access.Control
+	admin   *admin.Admin
+	views   *html.Renderer
+	mux     *http.ServeMux
+	health  healthCache
+	turns   limits.Pool // pages that are being rendered
 }
 
 // New returns a UI.
@@ -74,8 +73,9 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	}
 	p := &UI{
 		cfg: cfg, state: state, access: control, admin: calls, views: views, mux: http.NewServeMux(),
-		turns: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
-		Scans: limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
+		catalog: cfg.Images.Catalog,
+		turns:   limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
+		Scans:   limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
 	}
 	p.mux.HandleFunc("GET "+html.Assets, func(w http.ResponseWriter, r *http.Request) {
 		request.SendBuffered(w, func(w http.ResponseWriter) { views.ServeAsset(w, r) })
@@ -86,8 +86,12 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	}))
 	p.routeLogin()
 	details := imageViews{
-		state: state, openBlob: cfg.OpenBlob, platforms: calls.Repositories.Platforms, isCopy: p.isCopy,
-		signatures: calls.Repositories.Signatures, reports: cfg.Reports,
+		state:      state,
+		catalog:    p.catalog,
+		inspector:  cfg.Images.Inspector,
+		signatures: cfg.Images.Signatures,
+		reports:    cfg.Images.Reports,
+		isCopy:     p.isCopy,
 	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()

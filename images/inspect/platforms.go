@@ -171,20 +171,39 @@ func PresentNames(platforms []PlatformImage, n int) []string {
 	return names
 }
 
-// ChoosePlatform picks the platform that represents an index, among those that are present. It prefers the platform
-// named want, and then the first one that has all of its layers. It returns false if no platform is present.
-func (r *Reader) ChoosePlatform(repo fsm.Repo, platforms []PlatformImage, want string) (PlatformImage, bool) {
-	preferences := []func(PlatformImage) bool{
-		func(p PlatformImage) bool { return p.Present && p.Name == want },
-		func(p PlatformImage) bool { return p.Present && r.state.IsWhole(repo, p.Digest) },
-		func(p PlatformImage) bool { return p.Present },
+// choosePlatform picks the platform for Select. It returns false if no platform is present.
+func (r *Reader) choosePlatform(repo fsm.Repo, platforms []PlatformImage, want string) (PlatformImage, bool) {
+	var present []PlatformImage
+	for _, platform := range platforms {
+		if !platform.Present {
+			continue
+		}
+		if platform.Name == want {
+			return platform, true
+		}
+		present = append(present, platform)
 	}
-	for _, preferred := range preferences {
-		if i := slices.IndexFunc(platforms, preferred); i >= 0 {
-			return platforms[i], true
+	if len(present) == 0 {
+		return PlatformImage{}, false
+	}
+
+	// A pull-through cache has a manifest without its layers if a client only inspected the image.
+	for _, platform := range present[:min(len(present), maxListedPlatforms)] {
+		if r.hasLayers(repo, platform.Digest) {
+			return platform, true
 		}
 	}
-	return PlatformImage{}, false
+	return present[0], true
+}
+
+// hasLayers reports whether the repository has all layers of an image. To keep the check cheap, it reports false for
+// indexes and unusually large manifests.
+func (r *Reader) hasLayers(repo fsm.Repo, d digest.Digest) bool {
+	info, err := r.state.StatManifest(repo, d)
+	if err != nil || info.Size > MaxListed || IsIndex(info.MediaType) {
+		return false
+	}
+	return r.state.IsWhole(repo, d)
 }
 
 // PlatformNames returns up to 20 present platforms of an index, or the single platform of an image, for one row of a

@@ -2,7 +2,6 @@ package report
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
 const (
@@ -41,24 +41,6 @@ type Summary struct {
 	Invalid digest.Digest
 }
 
-// Layer is a layer of a manifest that may hold a document.
-type Layer struct {
-	MediaType string        `json:"mediaType"`
-	Digest    digest.Digest `json:"digest"`
-}
-
-// manifest has the parts of a manifest or an index that lead to documents.
-type manifest struct {
-	Layers    []Layer `json:"layers"`
-	Manifests []struct {
-		Digest      digest.Digest                               `json:"digest"`
-		Platform    *struct{ OS, Architecture, Variant string } `json:"platform"`
-		Annotations struct {
-			Attests digest.Digest `json:"vnd.docker.reference.digest"` // set in BuildKit's attestation manifests
-		} `json:"annotations"`
-	} `json:"manifests"`
-}
-
 // attachment is a manifest that may hold documents. Its format is a result of formatOf.
 type attachment struct {
 	fsm.ManifestInfo
@@ -77,8 +59,8 @@ func formatOf(types string) string {
 	return ""
 }
 
-// IsDocument reports whether a layer of an artifact is worth reading. The content decides what it is.
-func IsDocument(artifactType string, layer Layer) bool {
+// isDocument reports whether a layer of an artifact is worth reading. The content decides what it is.
+func isDocument(artifactType string, layer fsm.Descriptor) bool {
 	return layer.MediaType == ChartType || formatOf(artifactType) != "" || formatOf(layer.MediaType) != ""
 }
 
@@ -96,67 +78,88 @@ func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 	return r.Summarize(ended, repo, d)
 }
 
-// Summarize returns the Summary of an image. For an index, those of its platforms follow. Documents are found among
-// referrers, under cosign's tags, and in BuildKit's attestation manifests. When ctx has ended, only the cache is used.
+// Summarize returns the Summary of an image. For an index, the summaries of its present platforms follow. It looks for
+// documents among the referrers, under cosign's tags, and in BuildKit's attestation manifests. Once ctx has ended, it
+// uses only cached documents.
 func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) []Summary {
 	w := &walk{Reader: r, repo: repo, bytes: maxManifestBytes, referrers: maxReferrers}
-	out := []Summary{w.summarize(ctx, w.attachments(d, nil))}
-	info, err := w.state.StatManifest(w.repo, d)
-	if err != nil || info.MediaType != fsm.TypeOCIIndex && info.MediaType != fsm.TypeDockerList {
-		return out
+	summaries := []Summary{w.summarize(ctx, w.attachments(d, nil))}
+
+	info, err := r.state.StatManifest(repo, d)
+	if err != nil || !inspect.IsIndex(info.MediaType) {
+		return summaries
 	}
-	parts := w.manifest(info).Manifests
+
+	var platforms []inspect.Entry
 	attestations := map[digest.Digest][]digest.Digest{}
-	for _, part := range parts {
-		if of := part.Annotations.Attests; of != "" && len(attestations[of]) < maxDocuments {
-			attestations[of] = append(attestations[of], part.Digest)
+	for entry := range r.inspector.Entries(repo, w.manifest(info), inspect.MaxListed) {
+		if image := entry.Attests(); image != "" && len(attestations[image]) < maxDocuments {
+			attestations[image] = append(attestations[image], entry.Digest)
+		}
+		if entry.IsPlatform() && len(platforms) < maxParts && r.inspector.Has(repo, entry.Digest) {
+			platforms = append(platforms, entry)
 		}
 	}
-	for _, part := range parts {
-		if p := part.Platform; p != nil && part.Annotations.Attests == "" && len(out) <= maxParts {
-			s := w.summarize(ctx, w.attachments(part.Digest, attestations[part.Digest]))
-			s.Platform = line(strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/"))
-			out = append(out, s)
-		}
+
+	for _, entry := range platforms {
+		summary := w.summarize(ctx, w.attachments(entry.Digest, attestations[entry.Digest]))
+		summary.Platform = entry.Platform.String()
+		summaries = append(summaries, summary)
 	}
-	return out
+	return summaries
 }
 
-// attachments returns the attachments of a manifest that may hold documents, and the listed ones. The newest is first.
-func (w *walk) attachments(d digest.Digest, listed []digest.Digest) (out []attachment) {
-	for _, listed := range listed {
-		out = append(out, attachment{ManifestInfo: fsm.ManifestInfo{Digest: listed}})
-	}
-	referrers := true
-	for _, tag := range fsm.AttachedTags(d) {
-		found, err := w.state.ResolveTag(w.repo, tag)
-		switch _, ending, _ := strings.Cut(string(tag), "."); {
-		case err != nil:
-		case ending == "": // State.Referrers reads the whole index under this tag
-			info, err := w.state.StatManifest(w.repo, found)
-			referrers = err == nil && w.spend(info)
-		case ending != "sig":
-			out = append(out, attachment{ManifestInfo: fsm.ManifestInfo{Digest: found}})
+// attachments returns the attachments of the manifest d that may hold documents, newest first. They include the given
+// attestations from the image's index.
+func (w *walk) attachments(d digest.Digest, attestations []digest.Digest) []attachment {
+	var found []attachment
+	add := func(manifest digest.Digest, format string) {
+		if info, err := w.state.StatManifest(w.repo, manifest); err == nil {
+			found = append(found, attachment{ManifestInfo: info, format: format})
 		}
 	}
-	if referrers && w.referrers > 0 {
-		// After an error the image has fewer reports, which counts as not scanned.
-		_ = w.state.Referrers(w.repo, d, fsm.ReferrerQuery{Brief: true}, func(found fsm.Descriptor) bool {
-			predicate := found.Annotations["dev.sigstore.bundle.predicateType"]
-			format := formatOf(predicate + " " + found.ArtifactType)
-			if format != "" && predicate != "https://sigstore.dev/cosign/sign/v1" {
-				out = append(out, attachment{fsm.ManifestInfo{Digest: found.Digest}, format})
-			}
-			w.referrers--
-			return w.referrers > 0
-		})
+
+	for _, attestation := range attestations {
+		add(attestation, "")
 	}
-	for i, a := range out {
-		out[i].ManifestInfo, _ = w.state.StatManifest(w.repo, a.Digest) // a missing one is removed below
+
+	canListReferrers := true
+	for _, tagged := range w.inspector.TaggedAttachments(w.repo, d) {
+		switch tagged.Role {
+		case inspect.RoleAttestation, inspect.RoleSBOM:
+			add(tagged.Digest, "")
+		case inspect.RoleReferrers:
+			// Listing the referrers decodes this whole index, so it counts against the byte limit.
+			info, err := w.state.StatManifest(w.repo, tagged.Digest)
+			canListReferrers = err == nil && w.spend(info)
+		}
 	}
-	out = slices.DeleteFunc(out, func(a attachment) bool { return a.Digest == "" })
-	slices.SortStableFunc(out, func(a, b attachment) int { return b.Created.Compare(a.Created) })
-	return out
+
+	if canListReferrers && w.referrers > 0 {
+		for _, referrer := range w.documentReferrers(d) {
+			add(referrer.Digest, referrer.format)
+		}
+	}
+
+	slices.SortStableFunc(found, func(a, b attachment) int { return b.Created.Compare(a.Created) })
+	return found
+}
+
+// documentReferrers returns the digests and formats of the referrers whose types suggest a document.
+func (w *walk) documentReferrers(d digest.Digest) []attachment {
+	var found []attachment
+
+	// An error only leaves the image with fewer reports, so that it counts as not scanned.
+	_ = w.state.Referrers(w.repo, d, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
+		format := formatOf(inspect.PredicateType(referrer) + " " + referrer.ArtifactType)
+		if format != "" && !inspect.IsCosignSignature(referrer) {
+			found = append(found, attachment{ManifestInfo: fsm.ManifestInfo{Digest: referrer.Digest}, format: format})
+		}
+
+		w.referrers--
+		return w.referrers > 0
+	})
+	return found
 }
 
 // spend reports whether a manifest may still be read, and counts it if so.
@@ -168,14 +171,12 @@ func (w *walk) spend(info fsm.ManifestInfo) bool {
 	return true
 }
 
-// manifest returns a parsed manifest. It is empty if the manifest is too large or can't be read.
-func (w *walk) manifest(info fsm.ManifestInfo) (out manifest) {
-	if w.spend(info) {
-		if body, err := w.state.ManifestBody(w.repo, info.Digest); err == nil {
-			_ = json.Unmarshal(body, &out) // fields that don't fit stay empty
-		}
+// manifest decodes a manifest. The result is empty if the manifest exceeds the remaining byte limit or can't be read.
+func (w *walk) manifest(info fsm.ManifestInfo) inspect.Manifest {
+	if !w.spend(info) {
+		return inspect.Manifest{}
 	}
-	return out
+	return w.inspector.Manifest(w.repo, info.Digest, info.Size)
 }
 
 func (w *walk) summarize(ctx context.Context, attachments []attachment) (s Summary) {

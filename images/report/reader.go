@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/cache"
 	"pier/internal/model"
 )
@@ -26,11 +27,12 @@ var ErrPending = errors.New("the document is not read yet")
 
 // Reader finds and reads the documents of images. Its callers check the right to pull. It is safe for concurrent use.
 type Reader struct {
-	state *fsm.State
-	open  func(context.Context, model.Blob) (io.ReadCloser, error)
-	cache *cache.LRU[cacheKey, parsed]
-	turns chan struct{}
-	queue chan source
+	state     *fsm.State
+	inspector *inspect.Reader
+	open      func(context.Context, model.Blob) (io.ReadCloser, error)
+	cache     *cache.LRU[cacheKey, parsed]
+	turns     chan struct{}
+	queue     chan source
 }
 
 // source is a blob to parse.
@@ -44,8 +46,12 @@ func (s source) key() cacheKey { return cacheKey{s.blob.Digest, s.chart} }
 // NewReader returns a Reader that opens blobs with open.
 func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
 	return &Reader{
-		state: state, open: open, cache: cache.New[cacheKey, parsed](cacheSize), turns: make(chan struct{}, parsers),
-		queue: make(chan source, maxQueued),
+		state:     state,
+		inspector: inspect.NewReader(state, open),
+		open:      open,
+		cache:     cache.New[cacheKey, parsed](cacheSize),
+		turns:     make(chan struct{}, parsers),
+		queue:     make(chan source, maxQueued),
 	}
 }
 
@@ -63,7 +69,7 @@ func (r *Reader) Run(ctx context.Context) error {
 
 // Read returns the document in a layer of a repository. If ctx ends first, it leaves the document to Run. The errors
 // are ErrFormat, ErrInvalid and ErrPending.
-func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer Layer) (*Report, error) {
+func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) (*Report, error) {
 	blob, err := r.state.Blob(repo, layer.Digest) // a manifest can name a blob of another repository
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrPending, err)

@@ -1,0 +1,198 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	// maxNames limits how many tags of one image are read.
+	maxNames = 100
+	// maxOtherTags limits Move.OtherTags.
+	maxOtherTags = 10
+	// recentMoves is how far back in the history of each tag Catalog.Previous looks.
+	recentMoves = 6
+)
+
+// Viewer decides what a client may see in lists. The digests of deleted and replaced images are shown only to clients
+// that may push, because anyone who knows such a digest can still pull the image.
+type Viewer interface {
+	MayPull(repo fsm.Repo) bool
+	MayPush(repo fsm.Repo) bool
+	// HidesTag reports whether the name of a tag would reveal a digest that the client must not learn.
+	HidesTag(repo fsm.Repo, tag fsm.Tag) bool
+	// EachRepository visits the repositories that match a pattern and that the client may pull, sorted by name. It
+	// starts after the given name, and stops when visit returns false or an error.
+	EachRepository(ctx context.Context, pattern, after string, visit func(fsm.Repo) (bool, error)) error
+}
+
+// Catalog answers the queries behind lists and pages. It reads this node's state without waiting for newer changes.
+// Callers of a method that takes a repository must have checked that the client may pull it. Besides the errors that
+// they name, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
+type Catalog struct {
+	state     *fsm.State
+	inspector *inspect.Reader
+}
+
+// CompleteDigest expands an abbreviated digest. It returns fsm.ErrManifestUnknown if nothing that the viewer may see
+// matches, and a *RequestError if several digests match.
+func (c *Catalog) CompleteDigest(viewer Viewer, repo fsm.Repo, short fsm.ShortDigest) (digest.Digest, error) {
+	found, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
+	switch {
+	case err != nil:
+		return "", err
+	case len(found) == 0:
+		return "", fsm.ErrManifestUnknown
+	case len(found) > 1:
+		return "", refuse(Conflict, "several digests begin with these digits; use the whole digest")
+	}
+	return found[0], nil
+}
+
+// Lookup returns the digest of the manifest that ref names. IsUnknown is true for the error if there is none.
+func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
+	if ref.Tag != "" {
+		return c.state.ResolveTag(ref.Repo, ref.Tag)
+	}
+
+	info, err := c.state.StatManifest(ref.Repo, ref.Digest)
+	return info.Digest, err
+}
+
+// Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, and latest comes last. It
+// returns nil if the tags can't be read.
+func (c *Catalog) Names(repo fsm.Repo, d digest.Digest) []string {
+	tags, err := c.state.TagsOf(repo, d, maxNames)
+	if err != nil {
+		return nil
+	}
+
+	names := make([]string, 0, len(tags))
+	for _, tag := range tags {
+		names = append(names, string(tag))
+	}
+
+	slices.SortStableFunc(names, func(a, b string) int {
+		return cmp.Or(
+			cmp.Compare(strings.Count(a, "latest"), strings.Count(b, "latest")),
+			cmp.Compare(strings.Count(b, "."), strings.Count(a, ".")),
+			cmp.Compare(len(b), len(a)),
+		)
+	})
+	return names
+}
+
+// Move is one entry in the history of a tag, with the current status of the image that the tag was moved to.
+type Move struct {
+	fsm.Move
+	// Until is when garbage collection may remove the image. It is zero while something refers to the image.
+	Until time.Time
+	// Gone reports that the image was removed, so that the tag can't be rolled back to it.
+	Gone bool
+	// OtherTags lists up to ten other tags that point at the image now.
+	OtherTags []string
+}
+
+// History returns the last n moves of a tag, newest first. It returns fsm.ErrManifestUnknown if the tag has no history.
+func (c *Catalog) History(repo fsm.Repo, tag fsm.Tag, n int) ([]Move, error) {
+	stored, err := c.state.History(repo, tag, n)
+	if err != nil {
+		return nil, err
+	}
+	if len(stored) == 0 {
+		return nil, fsm.ErrManifestUnknown
+	}
+
+	moves := make([]Move, len(stored))
+	for i, move := range stored {
+		moves[i].Move = move
+		if move.Digest == "" {
+			continue // This move deleted the tag.
+		}
+
+		moves[i].Until, err = c.state.KeptUntil(repo, move.Digest)
+		moves[i].Gone = errors.Is(err, fsm.ErrManifestUnknown)
+		moves[i].OtherTags = c.otherTags(repo, move.Digest, tag)
+	}
+	return moves, nil
+}
+
+func (c *Catalog) otherTags(repo fsm.Repo, d digest.Digest, except fsm.Tag) []string {
+	tags, _ := c.state.TagsOf(repo, d, maxOtherTags+1) // A history is still useful without the other tags.
+
+	var others []string
+	for _, tag := range tags {
+		if tag != except && len(others) < maxOtherTags {
+			others = append(others, string(tag))
+		}
+	}
+	return others
+}
+
+// Previous returns the image that d replaced: the most recent other image that any of the tags pointed at. It returns
+// "" if the recent history of the tags has no other image.
+func (c *Catalog) Previous(repo fsm.Repo, d digest.Digest, tags []string) digest.Digest {
+	isOtherImage := func(move fsm.Move) bool { return move.Digest != "" && move.Digest != d }
+
+	var previous fsm.Move
+	for _, tag := range tags {
+		moves, err := c.state.History(repo, fsm.Tag(tag), recentMoves)
+		if err != nil {
+			continue
+		}
+
+		i := slices.IndexFunc(moves, isOtherImage)
+		if i >= 0 && moves[i].Time.After(previous.Time) {
+			previous = moves[i]
+		}
+	}
+	return previous.Digest
+}
+
+// Subject returns the image that the manifest d is attached to, whether by its subject field, by its tag, or as an
+// attestation in an index. It returns "" if the repository has no such image.
+func (c *Catalog) Subject(viewer Viewer, repo fsm.Repo, d digest.Digest, manifest inspect.Manifest) digest.Digest {
+	subject := manifest.Subject.Digest
+
+	for _, name := range c.Names(repo, d) {
+		named, isAttachment := fsm.SubjectOfTag(fsm.Tag(name))
+		if subject == "" && isAttachment && !viewer.HidesTag(repo, fsm.Tag(name)) {
+			subject = named
+		}
+	}
+
+	if subject == "" && manifest.Kind() == inspect.KindFile {
+		index, err := c.state.NewestParent(repo, d)
+		if err == nil && len(c.Names(repo, index)) > 0 {
+			subject = index
+		}
+	}
+
+	if !c.inspector.Has(repo, subject) {
+		return ""
+	}
+	return subject
+}
+
+// Description returns the description of a repository, which is that of the image tagged latest, or else of the newest
+// image. It returns "" if that image has no description or can't be read.
+func (c *Catalog) Description(ctx context.Context, repo fsm.Repo) string {
+	if d, err := c.state.ResolveTag(repo, "latest"); err == nil {
+		return c.inspector.Description(ctx, repo, d)
+	}
+
+	newest, _, err := c.NewestTags(repo, "", 1)
+	if err != nil || len(newest) == 0 {
+		return ""
+	}
+	return c.inspector.Description(ctx, repo, newest[0].Digest)
+}

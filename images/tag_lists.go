@@ -1,0 +1,188 @@
+package images
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	// maxScannedTags limits how many tags one call of NewestTags reads.
+	maxScannedTags = 1000
+	// maxSortedTags limits how many tags SortedTags holds in memory.
+	maxSortedTags = 100_000
+)
+
+// Tag returns a tag together with its last move. It reports false if the tag doesn't exist or can't be read.
+func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
+	moves, err := c.state.History(repo, tag, 1)
+	if err != nil || len(moves) == 0 || moves[0].Digest == "" {
+		return fsm.TagInfo{}, false
+	}
+	return fsm.TagInfo{Tag: tag, Move: moves[0]}, true
+}
+
+// HasNewerTag reports whether another tag was pointed at the same image later than this one.
+func (c *Catalog) HasNewerTag(repo fsm.Repo, tag fsm.TagInfo) bool {
+	names, err := c.state.TagsOf(repo, tag.Digest, maxNames)
+	if err != nil || len(names) < 2 {
+		return false
+	}
+
+	return slices.ContainsFunc(names, func(name fsm.Tag) bool {
+		other, ok := c.Tag(repo, name)
+		return ok && other.Time.After(tag.Time)
+	})
+}
+
+// NewestTags returns about n of the newest tags after a cursor, and the cursor for the next page, which is empty after
+// the last page. It leaves out attachment tags, and returns a short page rather than read more than 1,000 tags. It
+// returns fsm.ErrNameUnknown if the repository doesn't exist.
+func (c *Catalog) NewestTags(repo fsm.Repo, cursor string, n int) ([]fsm.TagInfo, string, error) {
+	isAttachment := func(tag fsm.TagInfo) bool { return inspect.IsAttachmentTag(tag.Tag) }
+	batch := max(n, 5)
+
+	var tags []fsm.TagInfo
+	for scanned := 0; len(tags) < n && scanned < maxScannedTags; scanned += batch {
+		page, next, err := c.state.TagsByTime(repo, cursor, batch)
+		if err != nil {
+			return nil, "", err
+		}
+
+		tags = append(tags, slices.DeleteFunc(page, isAttachment)...)
+		cursor = next
+		if cursor == "" {
+			break
+		}
+	}
+	return tags, cursor, nil
+}
+
+// FilterTags takes the first n tags by name that contain text, ignoring case, and returns them newest first. It
+// returns fsm.ErrNameUnknown if the repository doesn't exist.
+func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) ([]fsm.TagInfo, error) {
+	text = strings.ToLower(text)
+
+	var found []fsm.TagInfo
+	for name, err := range c.state.AllTags(repo, "") {
+		if err != nil {
+			return nil, err
+		}
+		if !strings.Contains(strings.ToLower(string(name)), text) || viewer.HidesTag(repo, name) {
+			continue
+		}
+
+		if tag, ok := c.Tag(repo, name); ok {
+			found = append(found, tag)
+		}
+		if len(found) == n {
+			break
+		}
+	}
+
+	slices.SortStableFunc(found, func(a, b fsm.TagInfo) int { return b.Time.Compare(a.Time) })
+	return found, nil
+}
+
+// FindTags returns up to n tags that contain text, from all repositories that the viewer may pull. It leaves out
+// attachment tags, and fails only if the state can't be read.
+func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, error) {
+	var found []Reference
+	err := c.state.FindTags(text, viewer.MayPull, func(repo fsm.Repo, tag fsm.Tag) bool {
+		if !inspect.IsAttachmentTag(tag) {
+			found = append(found, Reference{Repo: repo, Tag: tag})
+		}
+		return len(found) < n
+	})
+	return found, err
+}
+
+// TagOrder is a sort order for SortedTags. Tags that compare equal stay sorted by name.
+type TagOrder string
+
+// These are the orders that SortedTags supports.
+const (
+	ByName    TagOrder = "name"
+	BySize    TagOrder = "size"    // the largest image first
+	ByVersion TagOrder = "version" // the highest version first, and tags that aren't versions last
+)
+
+// IsValid reports whether o is one of the supported orders.
+func (o TagOrder) IsValid() bool {
+	return o == ByName || o == BySize || o == ByVersion
+}
+
+// sortableTag is a tag with its sort keys. Keys that the chosen order doesn't use are left empty.
+type sortableTag struct {
+	fsm.TagAt
+	version *fsm.Version
+	size    int64
+}
+
+// SortedTags sorts the tags that contain filter, ignoring case, and returns the first tag of each image. It leaves out
+// attachment tags. If more than 100,000 tags match, it sorts the first 100,000 by name and sets truncated. It fails if
+// the repository can't be read.
+func (c *Catalog) SortedTags(repo fsm.Repo, filter string, order TagOrder) (tags []fsm.Tag, truncated bool, err error) {
+	filter = strings.ToLower(filter)
+
+	var matches []sortableTag
+	err = c.state.EachTag(repo, func(tag fsm.TagAt) {
+		if !strings.Contains(strings.ToLower(string(tag.Tag)), filter) || inspect.IsAttachmentTag(tag.Tag) {
+			return
+		}
+		if len(matches) == maxSortedTags {
+			truncated = true
+			return
+		}
+		matches = append(matches, sortableTag{TagAt: tag})
+	})
+	if err != nil {
+		return nil, false, err
+	}
+
+	c.sortTags(repo, matches, order)
+
+	seen := make(map[digest.Digest]bool)
+	for _, match := range matches {
+		if !seen[match.Digest] {
+			seen[match.Digest] = true
+			tags = append(tags, match.Tag)
+		}
+	}
+	return tags, truncated, nil
+}
+
+func (c *Catalog) sortTags(repo fsm.Repo, tags []sortableTag, order TagOrder) {
+	for i, tag := range tags {
+		if version, ok := fsm.ParseVersion(tag.Tag); ok && order != ByName {
+			tags[i].version = &version
+		}
+		if order == BySize {
+			info, _ := c.state.StatManifest(repo, tag.Digest) // An image that was just deleted sorts as empty.
+			tags[i].size = info.ImageSize
+		}
+	}
+
+	slices.SortFunc(tags, func(a, b sortableTag) int {
+		return cmp.Or(cmp.Compare(b.size, a.size), compareVersions(a, b), cmp.Compare(a.Tag, b.Tag))
+	})
+}
+
+// compareVersions puts the highest version first, 1.2.0 before 1.2, and tags that aren't versions last.
+func compareVersions(a, b sortableTag) int {
+	switch {
+	case a.version != nil && b.version != nil:
+		byPrecision := cmp.Compare(strings.Count(string(b.Tag), "."), strings.Count(string(a.Tag), "."))
+		return cmp.Or(b.version.Compare(*a.version), byPrecision)
+	case a.version != nil:
+		return -1
+	case b.version != nil:
+		return 1
+	}
+	return 0
+}
