@@ -1,10 +1,7 @@
 package api
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -27,7 +24,6 @@ import (
 	"pier/images/mirror"
 	"pier/internal/disk"
 	"pier/internal/limits"
-	"pier/internal/model"
 )
 
 const maxNodeID = 64
@@ -86,20 +82,12 @@ func New(
 	}
 	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
 	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
-	cfg.Collect, cfg.EnsureSpace, cfg.ReportPulls = blobs.Collect, blobs.EnsureSpace, all.Leases.ReportPulls
-	cfg.Signatures, cfg.ReportInUse = all.Signatures, all.Leases.Report
-	cfg.Reports, cfg.History = all.Reports, history.Load(cfg.HistoryFile, time.Now())
-	cfg.Scrub = func(now bool) client.Scrub {
-		s := blobs.Scrub(now)
-		return client.Scrub{
-			Done: s.Done, Checked: s.Checked, Files: s.Files, Damaged: s.Damaged, Missing: blobs.Stats().Missing,
-		}
-	}
-	cfg.OpenBlob = func(ctx context.Context, b model.Blob) (io.ReadCloser, error) { return openBlob(ctx, blobs, b) }
+	cfg.History = history.Load(cfg.HistoryFile, time.Now())
 	a := &API{
-		cfg: cfg, access: control, metrics: newMetrics(cfg, cluster.Status), hints: rate.Sometimes{Interval: time.Minute},
+		cfg: cfg, access: control, hints: rate.Sometimes{Interval: time.Minute},
+		metrics:  newMetrics(cfg, all.Signatures, cluster.Status),
 		registry: registry.New(cfg.Node, state, all, m, control, cfg.Resources),
-		admin:    admin.New(cfg.Node, cfg.Options, state, m, control, cluster),
+		admin:    admin.New(cfg.Node, cfg.Options, state, blobs, all, m, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}
@@ -119,14 +107,6 @@ func New(
 		Ready: func() error { return a.cfg.Ready(false) },
 	}, state, control, a.admin)
 	return a, err
-}
-
-func openBlob(ctx context.Context, blobs *blobsync.Sync, b model.Blob) (io.ReadCloser, error) {
-	from, err := blobs.Open(ctx, b, true)
-	if errors.Is(err, blobsync.ErrNoHolder) {
-		return nil, fsm.ErrBlobUnknown // so that a backup skips the blob
-	}
-	return from, err
 }
 
 // Handler returns the handler for clients.

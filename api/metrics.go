@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -54,7 +55,9 @@ type metrics struct {
 	history  *history.Recorder
 }
 
-func newMetrics(cfg Config, status func(context.Context) (client.Status, error)) *metrics {
+func newMetrics(
+	cfg Config, signatures *images.Signatures, status func(context.Context) (client.Status, error),
+) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		findings: findingCollector{read: make(chan struct{}, 1)},
@@ -82,7 +85,7 @@ func newMetrics(cfg Config, status func(context.Context) (client.Status, error))
 		}, func() float64 { return float64(cfg.Audit.Dropped()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "pier_unsigned_refused_total", Help: "Requests for manifests that were refused for lack of a signature.",
-		}, func() float64 { return float64(cfg.Signatures.Refused()) }),
+		}, func() float64 { return float64(signatures.Refused()) }),
 		figureCollector(cfg.Figures))
 	return m
 }

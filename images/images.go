@@ -48,6 +48,8 @@ type Images struct {
 	Leases    *Leases
 	// Signatures verifies signatures. Manifests asks it about each pull and each tag.
 	Signatures *Signatures
+	// Signers manages the public keys that policies can require signatures from.
+	Signers *Signers
 	// Catalog answers the queries behind lists and pages.
 	Catalog *Catalog
 	// Inspector reads the platforms, configurations and attachments of images.
@@ -96,6 +98,7 @@ func New(cfg Config) *Images {
 		Manifests:  manifests,
 		Leases:     s.leases,
 		Signatures: manifests.signatures,
+		Signers:    &Signers{shared: s},
 		Catalog:    &Catalog{state: cfg.State, inspector: inspector},
 		Inspector:  inspector,
 		Reports:    report.NewReader(cfg.State, blobs.OpenIfHeld),
@@ -136,13 +139,19 @@ func (s *shared) waitTurn(ctx context.Context, who Caller, cost int64) (*limits.
 	return s.changes.Acquire(ctx, who.Source, max(cost, changeCost), nil)
 }
 
-// propose makes a change when it is the caller's turn.
-func (s *shared) propose(ctx context.Context, who Caller, cost int64, cmd fsm.Command) error {
-	turn, err := s.waitTurn(ctx, who, cost)
+// propose waits for the caller's turn, and then proposes a command.
+func (s *shared) propose(ctx context.Context, caller Caller, cost int64, cmd fsm.Command) error {
+	_, err := s.proposeForResult(ctx, caller, cost, cmd)
+	return err
+}
+
+// proposeForResult is like propose, but also returns the result of the command.
+func (s *shared) proposeForResult(ctx context.Context, caller Caller, cost int64, cmd fsm.Command) (fsm.Answer, error) {
+	turn, err := s.waitTurn(ctx, caller, cost)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer turn.Release()
-	_, err = s.log.Propose(ctx, who, cmd)
-	return err
+
+	return s.log.Propose(ctx, caller, cmd)
 }

@@ -68,17 +68,6 @@ func InUseLists(state *fsm.State) ([]InUseList, error) {
 	return lists, err
 }
 
-// Report stores a list in place of the one with its name. Like a renewal it removes nothing, so the caller must
-// check the reporter's rights. It returns fsm.ErrDocumentTooBig for a list that is too large.
-func (l *Leases) Report(ctx context.Context, list InUseList) error {
-	body, err := json.Marshal(list)
-	if err == nil {
-		document := fsm.Document{Kind: fsm.KindInUse, Name: list.Name, Body: body}
-		_, err = l.log.Propose(context.WithoutCancel(ctx), fsm.PutDocument{Document: document, Overwrite: true})
-	}
-	return err
-}
-
 // renewInUse renews the leases of the listed digests, which keeps them also without a tag. Their indexes stay too,
 // since those have the signatures.
 func (l *Leases) renewInUse(ctx context.Context) error {

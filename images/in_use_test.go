@@ -48,12 +48,12 @@ func TestImagesInUseStay(t *testing.T) {
 		push("new", "new")
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1}})
 
-		list := images.InUseList{Name: "prod", Reported: time.Now()}
-		list.Add(images.Reference{Repo: "app", Tag: "by-tag"})
+		running := []string{"app:by-tag"}
 		for _, name := range []string{"by-digest", "platform", "replaced"} {
-			list.Add(images.Reference{Repo: "app", Digest: pushed[name]})
+			running = append(running, "app@"+pushed[name].String())
 		}
-		f.Must(nil, images.New(images.Config{State: n.State, Log: n.Log}).Leases.Report(t.Context(), list))
+		reportInUse(t, n, running...)
+
 		want := func(tags []fsm.Tag, names ...string) {
 			t.Helper()
 			if got, _, err := n.State.Tags("app", "", 10); err != nil || !slices.Equal(got, tags) {
@@ -73,4 +73,22 @@ func TestImagesInUseStay(t *testing.T) {
 		leadFor(t, n, 3*24*time.Hour)
 		want([]fsm.Tag{"new"}, "new")
 	})
+}
+
+// reportInUse replaces the list "prod" for a client that may pull everything but the repository "secret". It returns
+// the entries that were skipped.
+func reportInUse(t *testing.T, n *apitest.Node, running ...string) []string {
+	t.Helper()
+
+	_, skipped, err := n.Images.Leases.Report(t.Context(), images.InUseReport{
+		Name:    "prod",
+		Time:    time.Now(),
+		Images:  running,
+		Resolve: func(repo fsm.Repo) fsm.Repo { return repo },
+		MayPull: func(repo fsm.Repo) bool { return repo != "secret" },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return skipped
 }

@@ -2,6 +2,8 @@ package images
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
@@ -11,9 +13,10 @@ import (
 	"pier/internal/model"
 )
 
-// deleteCost is the cost of deleting a manifest in the pool shared.changes, in bytes. A manifest may have thousands of
-// tags and layers.
-const deleteCost = fsm.MaxManifest
+// bulkCost is the cost in the pool shared.changes of a command that may touch thousands of tags or layers, such as the
+// deletion of a manifest. It is a client's whole share, so each client has one such command in the Raft queue at a
+// time.
+const bulkCost = fsm.MaxManifest
 
 // Manifests stores, resolves and deletes manifests and tags. Besides the errors that they name, its methods return
 // those of GuardedLog.
@@ -38,6 +41,20 @@ func (r Reference) String() string {
 		return string(r.Repo) + ":" + string(r.Tag)
 	}
 	return string(r.Repo) + "@" + string(r.Digest)
+}
+
+// parseReference parses REPOSITORY:TAG or REPOSITORY@DIGEST.
+func parseReference(text string) (Reference, error) {
+	if name, digestText, ok := strings.Cut(text, "@"); ok {
+		repo, repoErr := fsm.ParseRepo(name)
+		d, digestErr := fsm.ParseDigest(digestText)
+		return Reference{Repo: repo, Digest: d}, errors.Join(repoErr, digestErr)
+	}
+
+	name, tagText, _ := strings.Cut(text, ":")
+	repo, repoErr := fsm.ParseRepo(name)
+	tag, tagErr := fsm.ParseTag(tagText)
+	return Reference{Repo: repo, Tag: tag}, errors.Join(repoErr, tagErr)
 }
 
 // Resolved describes the manifest that a Reference names.
@@ -138,5 +155,5 @@ func (m *Manifests) Delete(ctx context.Context, who Caller, ref Reference) error
 	if ref.Tag != "" {
 		return m.propose(ctx, who, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}, Force: force})
 	}
-	return m.propose(ctx, who, deleteCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
+	return m.propose(ctx, who, bulkCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
 }

@@ -203,16 +203,8 @@ func (m *Manifests) store(
 	ctx context.Context, who Caller, cmd fsm.PutManifest, references int,
 ) (fsm.PutManifestAnswer, error) {
 	size := int64(len(cmd.Body))
-	turn, err := m.waitTurn(ctx, who, size+tagCost*int64(len(cmd.Tags))+referenceCost*int64(references))
-	if err != nil {
-		return fsm.PutManifestAnswer{}, err
-	}
-	defer turn.Release()
-	defer m.storing.Add(-size)
-	if err := m.sync.EnsureSpace(ctx, manifestWrites*m.storing.Add(size)); err != nil {
-		return fsm.PutManifestAnswer{}, err
-	}
-	got, err := m.log.Propose(ctx, who, cmd)
+	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
+	got, err := m.proposeIfSpace(ctx, who, cost, size, cmd)
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
@@ -226,4 +218,25 @@ func (m *Manifests) store(
 		return answer, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
 	}
 	return answer, nil
+}
+
+// proposeIfSpace proposes a command that sets tags or stores a manifest of size bytes. It first checks that the disks
+// have space for this manifest and all others in flight, so that the growing state can't use up the space that
+// deletions need.
+func (m *Manifests) proposeIfSpace(
+	ctx context.Context, caller Caller, cost, size int64, cmd fsm.Command,
+) (fsm.Answer, error) {
+	turn, err := m.waitTurn(ctx, caller, cost)
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
+
+	inFlight := m.storing.Add(size)
+	defer m.storing.Add(-size)
+
+	if err := m.sync.EnsureSpace(ctx, manifestWrites*inFlight); err != nil {
+		return nil, err
+	}
+	return m.log.Propose(ctx, caller, cmd)
 }

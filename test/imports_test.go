@@ -36,9 +36,8 @@ var arrows = map[string][]string{
 	"api/registry":       {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror"},
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
-		"api/history", "api/identity", "api/request", "cluster", "cluster/rotation", "fsm", "images", "images/mirror",
-		"images/report", "images/signature",
-		"images/webhook",
+		"api/history", "api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images",
+		"images/inspect", "images/mirror", "images/report", "images/webhook",
 	},
 	"api/html": {},
 	"api/ui": {
@@ -73,7 +72,7 @@ var arrows = map[string][]string{
 		"images/webhook",
 	},
 	"cmd/pier/apply": {
-		"api/auth", "api/client", "api/identity", "fsm", "images/mirror", "images/signature", "images/webhook",
+		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",
 	},
 	"cmd/pier/backup":  {"api/client", "fsm", "images/transfer"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},

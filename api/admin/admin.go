@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -16,21 +15,18 @@ import (
 	"pier/api/client"
 	"pier/api/history"
 	"pier/api/request"
+	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
-	"pier/images/report"
 	"pier/images/webhook"
 	"pier/internal/limits"
-	"pier/internal/model"
 )
 
 const (
 	// maxCalls limits concurrent calls that don't need the right admin, since each may take long. One client gets at
 	// most half of the slots.
-	maxCalls = 8
-	// maxChanges limits the commands of these calls in the Raft log's queue. A large command delays all other changes.
-	maxChanges = 2
+	maxCalls   = 8
 	maxWaiting = 4096
 	maxWait    = 30 * time.Second
 )
@@ -51,24 +47,8 @@ type Options struct {
 	// Webhooks must be set. PublicURL is the registry's URL if the settings name one, and else empty.
 	Webhooks  *webhook.Webhooks
 	PublicURL string
-	// OpenBlob opens a blob from this node or another one.
-	OpenBlob func(ctx context.Context, b model.Blob) (io.ReadCloser, error)
 	// History has the last day of this node.
 	History *history.Recorder
-	// Reports reads what is attached to images.
-	Reports *report.Reader
-	// EnsureSpace returns an error if n more bytes don't fit on this disk, or if too many other disks are full.
-	EnsureSpace func(ctx context.Context, n int64) error
-	// Scrub returns the progress of this node's scrub. If now is true, it first starts a new pass.
-	Scrub func(now bool) client.Scrub
-	// ReportPulls tells the state which manifests were pulled from this node.
-	ReportPulls func(ctx context.Context) error
-	// ReportInUse stores a list of images in use.
-	ReportInUse func(ctx context.Context, list images.InUseList) error
-	// Signatures verifies images.
-	Signatures *images.Signatures
-	// Collect removes the files of deleted images on this node.
-	Collect func(ctx context.Context) (int64, error)
 }
 
 // Admin answers the admin API.
@@ -85,31 +65,45 @@ type Admin struct {
 	routes []route
 }
 
-// New returns an Admin.
+// New returns the admin API of a node. It starts no goroutines.
 func New(
-	node access.Node, o Options, state *fsm.State, m *mirror.Mirror, control *access.Control, cluster Cluster,
+	node access.Node,
+	o Options,
+	state *fsm.State,
+	blobs *blobsync.Sync,
+	all *images.Images,
+	m *mirror.Mirror,
+	control *access.Control,
+	cluster Cluster,
 ) *Admin {
-	changes := &changeQueue{turns: limits.Pool{Size: maxChanges, Queue: maxWaiting, Wait: maxWait}}
-	pulls := Pulls{node: node, state: state, report: o.ReportPulls}
-	signers := signers{state: state, signatures: o.Signatures}
-	inUse := inUse{rules: rules{state: state, access: control}, mirror: m, report: o.ReportInUse}
+	changes := images.NewRepositories(all, m)
+	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
+	signers := signers{state: state, images: all}
+	inUse := inUse{rules: rules{state: state, access: control}, mirror: m, images: all}
 	hooks := webhooks{all: o.Webhooks, state: state, registry: o.PublicURL}
+
 	a := &Admin{
-		Repositories: Repositories{
-			Pulls: pulls, state: state, mirror: m, changes: changes, openBlob: o.OpenBlob, ensureSpace: o.EnsureSpace,
-			Signatures: o.Signatures,
-		},
-		History: History{node: node, state: state, own: o.History},
-		Finder:  Finder{state: state, reports: o.Reports},
+		Repositories: Repositories{Pulls: pulls, state: state, images: all, changes: changes, mirror: m},
+		History:      History{node: node, state: state, own: o.History},
+		Finder:       Finder{images: all},
 		Doctor: Doctor{
-			node: node, state: state, access: control, cluster: cluster, checkSelf: o.Doctor, shared: o.SharedSettings,
-			upstreams: upstreams{m, o.URL}, signers: signers, inUse: inUse, webhooks: hooks,
-			remote: new(atomic.Pointer[remoteFindings]),
+			node:      node,
+			state:     state,
+			access:    control,
+			cluster:   cluster,
+			checkSelf: o.Doctor,
+			shared:    o.SharedSettings,
+			upstreams: upstreams{m, o.URL},
+			signers:   signers,
+			inUse:     inUse,
+			webhooks:  hooks,
+			remote:    new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,
 		rules:  rules{state: state, access: control},
 		turns:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
 	}
+
 	a.routes = slices.Concat(
 		a.Repositories.routes(),
 		a.Finder.routes(),
@@ -118,16 +112,16 @@ func New(
 		accounts{state: state, now: control.Now}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
-		backup{state: state, openBlob: o.OpenBlob}.routes(),
-		collection{node: node, state: state, changes: changes, removeFiles: o.Collect}.routes(),
+		backup{state: state, blobs: all.Blobs}.routes(),
+		collection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
 		grants{a.rules}.routes(),
-		names{state: state, access: control}.routes(),
-		policies{rules: a.rules, pulls: pulls, signers: signers}.routes(),
+		names{state: state, catalog: all.Catalog, access: control}.routes(),
+		policies{rules: a.rules, pulls: pulls, images: all}.routes(),
 		signers.routes(),
 		inUse.routes(),
 		pulls.routes(),
 		robots{rules: a.rules, now: control.Now}.routes(),
-		scrub{node: node, state: state, own: o.Scrub}.routes(),
+		scrub{node: node, state: state, blobs: blobs}.routes(),
 		trustRules{a.rules}.routes(),
 		upstreams{m, o.URL}.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
@@ -159,19 +153,4 @@ func (a *Admin) Route(router chi.Router) {
 			}))
 		}
 	}
-}
-
-// changeQueue limits how many changes of repositories wait in the Raft log's queue.
-type changeQueue struct {
-	turns limits.Pool
-}
-
-// propose waits for the client's turn and proposes cmd.
-func (q *changeQueue) propose(ctx context.Context, s *access.Session, cmd fsm.Command) (fsm.Answer, error) {
-	turn, err := q.turns.Acquire(ctx, s.Request.Source, 1, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer turn.Release()
-	return s.Propose(ctx, cmd)
 }

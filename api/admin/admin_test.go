@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"pier/api/access"
+	"pier/images"
 )
 
 // Each Call in the source of package client has exactly one handler.
 func TestEachCallHasAHandler(t *testing.T) {
 	handlers := map[string]int{}
-	for _, e := range New(access.Node{}, Options{}, nil, nil, &access.Control{}, struct{ Cluster }{}).routes {
+	for _, e := range newUnconnected().routes {
 		if e.handle != nil {
 			handlers[e.path]++
 		}
@@ -38,4 +39,10 @@ func TestEachCallHasAHandler(t *testing.T) {
 	for path := range handlers {
 		t.Errorf("found no declaration in package client that begins with Path: %q", path)
 	}
+}
+
+// newUnconnected returns an Admin without a node behind it, which is enough to list its routes.
+func newUnconnected() *Admin {
+	all := images.New(images.Config{})
+	return New(access.Node{}, Options{}, nil, nil, all, nil, &access.Control{}, struct{ Cluster }{})
 }

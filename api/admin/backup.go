@@ -15,13 +15,12 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
-	"pier/internal/model"
 )
 
 // backup sends the state and the blobs to `pier backup`.
 type backup struct {
-	state    *fsm.State
-	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
+	state *fsm.State
+	blobs *images.Blobs
 }
 
 func (b backup) routes() []route {
@@ -105,7 +104,7 @@ func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	from, err := b.openBlob(r.Context(), blob)
+	from, err := b.blobs.OpenIfHeld(r.Context(), blob)
 	if err != nil {
 		return err
 	}

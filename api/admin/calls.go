@@ -217,3 +217,17 @@ func decode(data []byte, in any) error {
 }
 
 func invalid(err error) error { return apierr.New(400, apierr.Invalid, "%v", err) }
+
+// convertAll converts each element of a list. The result is never nil, so that an empty list is [] in JSON.
+func convertAll[In, Out any](list []In, convert func(In) Out) []Out {
+	converted := make([]Out, len(list))
+	for i, element := range list {
+		converted[i] = convert(element)
+	}
+	return converted
+}
+
+// toStrings converts tags, digests and the like to plain strings. The result is never nil.
+func toStrings[S ~string](list []S) []string {
+	return convertAll(list, func(s S) string { return string(s) })
+}

@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/units"
@@ -145,7 +146,7 @@ func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 		return e, true
 	}
 	e.Previous = ""
-	if _, attached := fsm.SubjectOfTag(e.Tag); attached && e.Type == fsm.EventTagDeleted {
+	if inspect.IsAttachmentTag(e.Tag) && e.Type == fsm.EventTagDeleted {
 		return e, false
 	}
 	if e.Digest == "" {

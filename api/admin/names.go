@@ -10,13 +10,15 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
 )
 
 // names lets commands accept the names that people copy: short digests, and images with the registry's host.
 type names struct {
-	state  *fsm.State
-	access *access.Control
+	state   *fsm.State
+	catalog *images.Catalog
+	access  *access.Control
 }
 
 func (n names) routes() []route {
@@ -27,28 +29,17 @@ func (n names) routes() []route {
 }
 
 func (n names) completeDigest(_ context.Context, s *access.Session, in client.DigestRequest) (string, error) {
-	repo := fsm.Repo(in.Repository)
-	d, err := WholeDigest(n.state, repo, in.Digest, s.MayPush(repo))
+	d, err := expandDigest(n.catalog, s, fsm.Repo(in.Repository), in.Digest)
 	return d.String(), err
 }
 
-// WholeDigest returns the one digest in a repository that begins with text. If past is set, it also looks at
-// deleted and untagged images. It returns fsm.ErrManifestUnknown if there is none.
-func WholeDigest(state *fsm.State, repo fsm.Repo, text string, past bool) (digest.Digest, error) {
+// expandDigest returns the one digest in a repository that begins with text.
+func expandDigest(catalog *images.Catalog, s *access.Session, repo fsm.Repo, text string) (digest.Digest, error) {
 	short, err := parseShortDigest(text)
 	if err != nil {
 		return "", err
 	}
-	found, err := state.CompleteDigest(repo, short, past)
-	switch {
-	case err != nil:
-		return "", err
-	case len(found) == 0:
-		return "", fsm.ErrManifestUnknown
-	case len(found) > 1:
-		return "", apierr.New(409, apierr.Conflict, "several digests begin with %s; use the whole digest", text)
-	}
-	return found[0], nil
+	return catalog.CompleteDigest(s, repo, short)
 }
 
 func parseShortDigest(text string) (fsm.ShortDigest, error) {

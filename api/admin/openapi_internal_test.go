@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/client"
 )
@@ -118,7 +117,7 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 }
 
 func (g *generator) document() object {
-	routes := New(access.Node{}, Options{}, nil, nil, &access.Control{}, struct{ Cluster }{}).routes
+	routes := newUnconnected().routes
 	for _, e := range routes { // first, so that a type of both requests and answers requires no field
 		if e.handle != nil && e.method == http.MethodPost {
 			g.schema(reflect.TypeOf(e.handle).In(2), false)

@@ -14,16 +14,11 @@ import (
 	"pier/images"
 )
 
-const (
-	testedTags   = 100_000 // forecast reads about this many tags
-	shownResults = 1000
-)
-
 // policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
 type policies struct {
 	rules
-	pulls   Pulls
-	signers signers
+	pulls  Pulls
+	images *images.Images
 }
 
 func (ps policies) routes() []route {
@@ -87,7 +82,7 @@ func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.P
 func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	cmd, err := policyCommand(in)
 	if err == nil {
-		err = ps.signers.checkPolicy(cmd)
+		err = ps.images.Signers.CheckPolicy(cmd)
 	}
 	if err != nil {
 		return client.PolicyEffect{}, err
@@ -121,7 +116,7 @@ func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.
 	}
 	change, err := ps.state.TryPolicy(cmd)
 	if err == nil {
-		err = ps.signers.checkPolicy(cmd)
+		err = ps.images.Signers.CheckPolicy(cmd)
 	}
 	if err != nil {
 		return client.PolicyEffect{}, err
@@ -129,79 +124,69 @@ func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.
 	return ps.effect(ctx, s, change, true)
 }
 
-// effect returns how a change of a policy changes the rules for its pattern, and which tags retention then deletes. If
-// list is set, it also lists the tags.
+// effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
+// it also lists the tags.
 func (ps policies) effect(
-	ctx context.Context, s *access.Session, change fsm.PolicyAnswer, list bool,
+	ctx context.Context, s *access.Session, change fsm.PolicyAnswer, dryRun bool,
 ) (client.PolicyEffect, error) {
-	pattern := change.Now.Pattern
-	was, _, wasErr := ps.state.PoliciesWith(change.Was, pattern)
-	now, _, err := ps.state.PoliciesWith(change.Now, pattern)
-	usage, usageErr := images.ReadUsage(ps.state)
-	if err = errors.Join(wasErr, err, usageErr); err != nil {
+	before, _, err := ps.state.PoliciesWith(change.Was, change.Now.Pattern)
+	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	out := client.PolicyEffect{
-		RuleChange: client.CompareRules(clientPolicies(was), clientPolicies(now)), Results: []client.PolicyResult{},
+
+	after, _, err := ps.state.PoliciesWith(change.Now, change.Now.Pattern)
+	if err != nil {
+		return client.PolicyEffect{}, err
 	}
-	err = s.EachRepository(ctx, pattern, "", func(name fsm.Repo) (bool, error) {
-		applied, rules, err := ps.state.PoliciesWith(change.Now, string(name))
-		if err == nil && (list || rules.HasRetention() || len(rules.Signers) > 0) {
-			var retention *fsm.Retention
-			if retention, err = usage.Retention(ps.state, name, rules); err == nil {
-				err = ps.forecast(ctx, name, retention, fsm.SignerRuleOf(applied), list, &out)
-			}
-		}
-		if errors.Is(err, fsm.ErrNameUnknown) { // it was deleted meanwhile
-			err = nil
-		}
-		return err == nil && !out.Incomplete, err
-	})
-	if err != nil && !list { // the change was made, so the call must not fail
-		out.Incomplete, err = true, nil
+
+	// Once the change has been made, a failed forecast must not make the call fail.
+	forecast, err := ps.images.Forecast(ctx, s, change.Now, dryRun)
+	if err != nil && dryRun {
+		return client.PolicyEffect{}, err
 	}
-	return out, err
+
+	return client.PolicyEffect{
+		RuleChange: client.CompareRules(clientPolicies(before), clientPolicies(after)),
+		Tags:       forecast.Tags,
+		Deletes:    forecast.Deletes,
+		Checked:    forecast.Checked,
+		Blocks:     forecast.Blocks,
+		Incomplete: forecast.Incomplete || err != nil,
+		Results:    convertAll(forecast.Decisions, clientDecision),
+		Unsigned:   convertAll(forecast.Unsigned, clientUnsignedTag),
+		Inversions: convertAll(forecast.Inversions, clientInversion),
+	}, nil
 }
 
-// forecast adds to out what rules do with the tags of a repository.
-func (ps policies) forecast(
-	ctx context.Context, name fsm.Repo, retention *fsm.Retention, signed fsm.SignerRule, list bool,
-	out *client.PolicyEffect,
-) (err error) {
-	for after, more := "", true; more; more = after != "" {
-		if out.Incomplete = out.Tags >= testedTags || ctx.Err() != nil; out.Incomplete {
-			break
-		}
-		var tags []fsm.TagInfo
-		if tags, after, err = ps.state.TagsByTime(name, after, pageSize); err != nil {
-			return err
-		}
-		for _, t := range tags {
-			ps.signers.forecast(ctx, name, t, signed, out)
-			keep, reason := retention.Keeps(t)
-			out.Tags++
-			alike := out.Tags - out.Deletes
-			if !keep {
-				out.Deletes++
-				alike = out.Deletes
-			}
-			if list && alike <= shownResults {
-				out.Results = append(out.Results, client.PolicyResult{
-					Repository: string(name), Tag: string(t.Tag), Pushed: t.Pushed, Pulled: t.Pulled, Keep: keep,
-					Reason: reason,
-				})
-			}
-		}
+func clientDecision(decision images.Decision) client.PolicyResult {
+	return client.PolicyResult{
+		Repository: string(decision.Repo),
+		Tag:        string(decision.Tag),
+		Pushed:     decision.Pushed,
+		Pulled:     decision.Pulled,
+		Keep:       decision.Keep,
+		Reason:     decision.Reason,
 	}
-	if deleted, kept, found := retention.Inversion(); found && len(out.Inversions) < shownResults {
-		out.Inversions = append(out.Inversions,
-			client.Inversion{Repository: string(name), Deleted: string(deleted), Kept: string(kept)})
-	}
-	return nil
 }
 
-// RulesAfterRename returns how a new name changes the rules for a repository.
-func (rs Repositories) RulesAfterRename(in client.RepositoryRequest) (client.RuleChange, error) {
+func clientUnsignedTag(tag images.UnsignedTag) client.UnsignedTag {
+	return client.UnsignedTag{
+		Repository:   string(tag.Image.Repo),
+		Tag:          string(tag.Image.Tag),
+		Verification: clientVerification(tag.Image.Digest, tag.Verdict, tag.Rule),
+	}
+}
+
+func clientInversion(inversion images.Inversion) client.Inversion {
+	return client.Inversion{
+		Repository: string(inversion.Repo),
+		Deleted:    string(inversion.Deleted),
+		Kept:       string(inversion.Kept),
+	}
+}
+
+// rulesAfterRename returns how a new name changes the rules for a repository.
+func (rs Repositories) rulesAfterRename(in client.RepositoryRequest) (client.RuleChange, error) {
 	was, _, wasErr := rs.state.PoliciesOf(fsm.Repo(in.Repository))
 	now, _, err := rs.state.PoliciesOf(fsm.Repo(in.To))
 	return client.CompareRules(clientPolicies(was), clientPolicies(now)), errors.Join(wasErr, err)

@@ -17,7 +17,9 @@ import (
 func TestPlatformsOfAnAttacker(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		index := `{"mediaType":"x/y","manifests":[{"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],` +
+		d, _ := f.PushImage(f.Nodes[0], "a", "image", "")
+		index := `{"mediaType":"x/y","manifests":[{"digest":"` + d.String() + `",` +
+			`"platform":{"os":"linux\nv2 root","architecture":"amd64"}}],` +
 			`"padding":"%*s"}`
 		f.Want(f.Do("PUT", "/v2/a/manifests/small", fmt.Appendf(nil, index, 1, ""), "Content-Type: x/y"), 201, "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/large", fmt.Appendf(nil, index, 1<<17, ""), "Content-Type: x/y"), 201, "")

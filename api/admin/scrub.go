@@ -9,6 +9,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/client"
+	"pier/blobsync"
 	"pier/fsm"
 )
 
@@ -16,7 +17,7 @@ import (
 type scrub struct {
 	node  access.Node
 	state *fsm.State
-	own   func(now bool) client.Scrub
+	blobs *blobsync.Sync
 }
 
 func (s scrub) routes() []route {
@@ -50,5 +51,17 @@ func (s scrub) askAll(path string) handler[client.None, []client.Scrub] {
 		all.Wait()
 		slices.SortFunc(out, func(x, y client.Scrub) int { return cmp.Compare(x.Node, y.Node) })
 		return out, nil
+	}
+}
+
+// own returns the progress of this node's scrub. If now is true, it first starts a new scrub.
+func (s scrub) own(now bool) client.Scrub {
+	progress := s.blobs.Scrub(now)
+	return client.Scrub{
+		Done:    progress.Done,
+		Checked: progress.Checked,
+		Files:   progress.Files,
+		Damaged: progress.Damaged,
+		Missing: s.blobs.Stats().Missing,
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 const (
 	// maxTags is how many tags one push by digest may set.
-	maxTags = 100
+	maxTags = images.MaxTags
 	// listMemory is the memory for the parsed references of the largest manifests, in bytes.
 	listMemory = fsm.MaxManifest
 	// manifestTime bounds the time to receive a manifest, since memory is reserved for it meanwhile.

@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -189,24 +188,14 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	return out, err
 }
 
-// maxTrash is how many deleted tags a repository's page looks at.
-const maxTrash = 1000
-
 // trash returns the tags of a repository that were deleted last, if the visitor may restore them.
 func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) (out []html.Deleted, err error) {
 	if !mayChange(s, repo) {
 		return nil, nil
 	}
-	deleted, _, err := p.state.Trash(repo, "", maxTrash)
-	slices.SortStableFunc(deleted, func(a, b fsm.Deleted) int {
-		return cmp.Compare(b.Time.UnixMilli(), a.Time.UnixMilli())
-	})
+	deleted, err := p.admin.Repositories.DeletedTags(repo, historyRows)
 	for _, d := range deleted {
-		if d.Tag != "" && len(out) < historyRows {
-			out = append(out, html.Deleted{
-				Repository: string(repo), Tag: string(d.Tag), Digest: d.Digest.String(), Time: d.Time, By: d.By,
-			})
-		}
+		out = append(out, html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By})
 	}
 	return out, err
 }

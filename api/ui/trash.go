@@ -5,12 +5,15 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/images"
 )
 
 // trashPage shows and restores what was deleted.
@@ -33,7 +36,8 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	one, invalid := fsm.ParseRepo(in.Pattern)
 	out.MayEmpty = s.Stale == nil && (in.Pattern == "" && s.IsAdmin() || invalid == nil && s.MayAdmin(one))
 	for _, d := range page.Deleted {
-		repo, taken := fsm.Repo(d.Repository), p.isTaken(d)
+		repo := fsm.Repo(d.Repository)
+		taken := p.catalog.IsTaken(images.Reference{Repo: repo, Tag: fsm.Tag(d.Tag), Digest: digest.Digest(d.Digest)})
 		out.Items = append(out.Items, html.TrashItem{
 			Deleted: html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By},
 			Bytes:   d.Bytes, Until: d.Until, Taken: taken, MayPurge: d.Digest != "" && s.MayAdmin(repo),
@@ -44,18 +48,6 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 		out.Next = "/-/trash?" + url.Values{"pattern": {in.Pattern}, "after": {page.Next}}.Encode()
 	}
 	return out, err
-}
-
-// isTaken reports whether the name of a deleted tag or repository is in use again.
-func (p trashPage) isTaken(d client.Deleted) bool {
-	err := fsm.ErrManifestUnknown
-	switch {
-	case d.Tag != "":
-		_, err = p.state.ResolveTag(fsm.Repo(d.Repository), fsm.Tag(d.Tag))
-	case d.Digest == "":
-		_, err = p.state.RepoInfo(fsm.Repo(d.Repository))
-	}
-	return err == nil
 }
 
 func sayRestored(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"pier/api/client"
-	"pier/images/signature"
+	"pier/images"
 )
-
-var validSigner = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
 func signerName(s client.Signer) string { return s.Name }
 
@@ -24,20 +21,19 @@ func (p *planner) signers() changes {
 	return section[client.Signer]{
 		kind: "signer", want: p.file.Signers, have: p.now.Signers, name: signerName,
 		put: func(c *Change, old *client.Signer, s client.Signer) error {
-			if !validSigner.MatchString(s.Name) {
-				return errors.New("want a name of up to 64 lower-case letters, digits and . _ -")
+			signer, err := images.ParseSigner(s.Name, s.Keys)
+			if err != nil {
+				return err
 			}
-			keys, err := signature.ParseKeys(strings.Join(s.Keys, "\n")) // it refuses private keys
-			s.Keys = nil
-			for _, key := range keys {
-				s.Keys = append(s.Keys, key.PEM())
-			}
-			if compare(c, old, s); old == nil {
+			s.Keys = signer.Keys
+
+			compare(c, old, s)
+			if old == nil {
 				queue(p, c, client.AddSigner, s)
 			} else {
 				queue(p, c, client.SetSigner, s)
 			}
-			return err
+			return nil
 		},
 		remove: func(c *Change, s client.Signer) error {
 			for _, pattern := range s.Policies {

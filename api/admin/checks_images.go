@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"fmt"
+	"time"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/images"
+)
+
+// check finds the policies that require a missing signer, and those that have no effect because everyone may push.
+func (ss signers) check(control *access.Control) []client.Finding {
+	snapshot, err := control.Snapshot()
+	isOpen := err == nil && !snapshot.Permissions.On()
+	policies, _ := ss.state.Policies() // Other checks report a state that can't be read.
+
+	var findings []client.Finding
+	for _, policy := range policies {
+		if len(policy.Signers) == 0 {
+			continue
+		}
+
+		check := "signers " + policy.Pattern
+		unknown, _ := ss.images.Signers.Unknown(policy.Signers)
+
+		switch {
+		case len(unknown) > 0:
+			findings = append(findings, client.Problem(check,
+				"the policy of "+policy.Pattern+" refuses all pulls, since its signer "+unknown[0]+" doesn't exist",
+				"add the signer with `pier signer add`, or change the policy"))
+		case isOpen:
+			findings = append(findings, client.Warning(check,
+				"the policy of "+policy.Pattern+" refuses no unsigned image, since everyone may push",
+				"turn access control on with `pier access enable`"))
+		default:
+			findings = append(findings, client.Fine(check, "all signers of the policy exist"))
+		}
+	}
+	return findings
+}
+
+// check warns about lists of images in use that are no longer being reported.
+func (u inUse) check() []client.Finding {
+	lists, _ := images.InUseLists(u.state) // Other checks report a state that can't be read.
+
+	var findings []client.Finding
+	for _, list := range lists {
+		check := "in-use " + list.Name
+		if !list.IsOld(u.access.Now()) {
+			findings = append(findings, client.Fine(check, "its images were reported within a day"))
+			continue
+		}
+
+		since := list.Reported.Format(time.DateOnly)
+		findings = append(findings, client.Warning(check,
+			fmt.Sprintf("%s has not reported its images since %s; newer ones are not protected", list.Name, since),
+			"repair the job that runs `pier in-use set`, or remove the list with `pier in-use rm "+list.Name+"`"))
+	}
+	return findings
+}

@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+)
+
+const (
+	// platformsPageSize is how many tags a page has if it includes their platforms, which are slow to read.
+	platformsPageSize = 50
+	// platformsTimeout is how long a page waits for image configurations that must be fetched from other nodes.
+	platformsTimeout = 2 * time.Second
+)
+
+func (rs Repositories) listTags(ctx context.Context, s *access.Session, in client.ListRequest) (client.Tags, error) {
+	cursor, err := decodeCursor(in.After)
+	if err != nil {
+		return client.Tags{}, err
+	}
+
+	var usage images.Usage
+	if in.InUse {
+		usage, err = images.ReadUsage(rs.state)
+		if err != nil {
+			return client.Tags{}, err
+		}
+	}
+
+	limit := pageSize
+	if in.Platforms {
+		limit = platformsPageSize
+	}
+
+	repo := fsm.Repo(in.Repository)
+	tags, next, err := rs.state.TagsByTime(repo, cursor, limit)
+	if err != nil {
+		return client.Tags{}, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
+	defer cancel()
+
+	page := client.Tags{Tags: make([]client.Tag, 0, len(tags)), Next: encodeCursor(next)}
+	for _, tag := range tags {
+		isFolded := in.Fold && rs.images.Inspector.HasSubjectOf(repo, tag.Tag)
+		if !isFolded && !s.HidesTag(repo, tag.Tag) {
+			page.Tags = append(page.Tags, rs.describeTag(ctx, in, tag, usage))
+		}
+	}
+	return page, nil
+}
+
+// describeTag converts a tag, and adds the optional details that the request asks for.
+func (rs Repositories) describeTag(
+	ctx context.Context, in client.ListRequest, info fsm.TagInfo, usage images.Usage,
+) client.Tag {
+	repo := fsm.Repo(in.Repository)
+	tag := client.Tag{
+		Name:   string(info.Tag),
+		Digest: info.Digest.String(),
+		Bytes:  info.ImageSize,
+		Moved:  info.Time,
+		By:     info.By,
+		Pushed: info.Pushed,
+		Pulled: info.Pulled,
+		InUse:  clientUses(usage.Of(repo, info.Tag, info.Digest)),
+	}
+
+	if in.Platforms {
+		tag.Platforms = rs.images.Inspector.PlatformNames(ctx, repo, info.Digest)
+	}
+	if in.Fold {
+		for _, attachment := range rs.images.Inspector.TaggedAttachments(repo, info.Digest) {
+			tag.Attached = append(tag.Attached, string(attachment.Role))
+		}
+	}
+	return tag
+}
+
+func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
+	moves, err := rs.images.Catalog.History(fsm.Repo(in.Repository), fsm.Tag(in.Tag), fsm.MaxHistory)
+	return convertAll(moves, clientMove), err
+}
+
+func clientMove(move images.Move) client.Move {
+	return client.Move{
+		Digest:   move.Digest.String(),
+		Time:     move.Time,
+		By:       move.By,
+		Bytes:    move.ImageSize,
+		Returned: move.Returned,
+		Until:    move.Until,
+		Gone:     move.Gone,
+		Tags:     move.OtherTags,
+	}
+}
+
+func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client.SetTagsRequest) (client.None, error) {
+	d, err := fsm.ParseDigest(in.Digest)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	stranded, err := rs.changes.SetTags(ctx, s.Who(), images.TagChange{
+		Repo:    fsm.Repo(in.Repository),
+		Digest:  d,
+		Tags:    convertAll(in.Tags, func(tag string) fsm.Tag { return fsm.Tag(tag) }),
+		Replace: in.Replace,
+		Pushed:  in.Pushed,
+	})
+	warnIfStranded(s, stranded)
+	return client.None{}, err
+}
+
+// deleteImages moves an image, or a list of tags, to the trash.
+func (rs Repositories) deleteImages(
+	ctx context.Context, s *access.Session, in client.DeleteRequest,
+) (client.DeleteAnswer, error) {
+	repo := fsm.Repo(in.Repository)
+	if in.Digest != "" {
+		image := images.Reference{Repo: repo, Digest: digest.Digest(in.Digest)}
+		return client.DeleteAnswer{}, rs.images.Manifests.Delete(ctx, s.Who(), image)
+	}
+
+	tags := convertAll(in.Tags, func(tag client.TagAt) fsm.TagAt {
+		return fsm.TagAt{Tag: fsm.Tag(tag.Tag), Digest: digest.Digest(tag.Digest)}
+	})
+	deleted, err := rs.changes.DeleteTags(ctx, s.Who(), repo, tags)
+	return client.DeleteAnswer{Deleted: deleted}, err
+}

@@ -1,0 +1,157 @@
+package images
+
+import (
+	"context"
+	"errors"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	// maxForecastTags limits how many tags a forecast examines.
+	maxForecastTags = 100_000
+	// maxForecastExamples limits each list in a Forecast.
+	maxForecastExamples = 1000
+)
+
+// Forecast describes what a policy would do to the tags that exist now.
+type Forecast struct {
+	// Tags counts the tags that were examined, and Deletes those of them that retention would delete.
+	Tags    int
+	Deletes int
+	// Checked counts the tags whose signatures were verified, and Blocks those of them that could not be pulled.
+	Checked int
+	Blocks  int
+	// Incomplete reports that some tags were not examined.
+	Incomplete bool
+
+	// Decisions has up to 1,000 kept tags and 1,000 deleted tags. Only a detailed forecast fills it.
+	Decisions  []Decision
+	Unsigned   []UnsignedTag
+	Inversions []Inversion
+}
+
+// Decision says whether retention would keep a tag, and why.
+type Decision struct {
+	fsm.TagInfo
+	Repo   fsm.Repo
+	Keep   bool
+	Reason string
+}
+
+// UnsignedTag is a tag whose image lacks a signature that Rule requires.
+type UnsignedTag struct {
+	Image   Reference
+	Verdict Verdict
+	Rule    fsm.SignerRule
+}
+
+// Inversion reports that retention would delete a version while it keeps a lower one, which is usually a mistake.
+type Inversion struct {
+	Repo    fsm.Repo
+	Deleted fsm.Tag
+	Kept    fsm.Tag
+}
+
+// Forecast works out what would happen to the repositories that the viewer may pull, if policy replaced the stored
+// policy with the same pattern. Unless detailed is set, it skips repositories without retention rules or signers. If
+// the state can't be read or ctx ends, it may return an error together with a partial result.
+func (i *Images) Forecast(ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool) (Forecast, error) {
+	state := i.Catalog.state
+	usage, err := ReadUsage(state)
+	if err != nil {
+		return Forecast{}, err
+	}
+
+	f := forecaster{state: state, signatures: i.Signatures, usage: usage, policy: policy, detailed: detailed}
+	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo fsm.Repo) (bool, error) {
+		err := f.addRepository(ctx, repo)
+		if errors.Is(err, fsm.ErrNameUnknown) {
+			return true, nil // The repository was deleted in the meantime.
+		}
+		return !f.Incomplete, err
+	})
+	return f.Forecast, err
+}
+
+// forecaster builds one Forecast.
+type forecaster struct {
+	Forecast
+
+	state      *fsm.State
+	signatures *Signatures
+	usage      Usage
+	policy     fsm.Policy
+	detailed   bool
+}
+
+func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
+	policies, rules, err := f.state.PoliciesWith(f.policy, string(repo))
+	if err != nil {
+		return err
+	}
+
+	affectsTags := rules.HasRetention() || len(rules.Signers) > 0
+	if !affectsTags && !f.detailed {
+		return nil
+	}
+
+	retention, err := f.usage.Retention(f.state, repo, rules)
+	if err != nil {
+		return err
+	}
+	signerRule := fsm.SignerRuleOf(policies)
+
+	for tag, err := range f.state.AllTagsByTime(repo) {
+		if err != nil {
+			return err
+		}
+		if f.Tags >= maxForecastTags || ctx.Err() != nil {
+			f.Incomplete = true
+			break
+		}
+
+		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule)
+		f.addDecision(repo, tag, retention)
+	}
+
+	deleted, kept, found := retention.Inversion()
+	if found && len(f.Inversions) < maxForecastExamples {
+		f.Inversions = append(f.Inversions, Inversion{Repo: repo, Deleted: deleted, Kept: kept})
+	}
+	return nil
+}
+
+func (f *forecaster) addDecision(repo fsm.Repo, tag fsm.TagInfo, retention *fsm.Retention) {
+	keep, reason := retention.Keeps(tag)
+
+	f.Tags++
+	withSameOutcome := f.Tags - f.Deletes
+	if !keep {
+		f.Deletes++
+		withSameOutcome = f.Deletes
+	}
+
+	if f.detailed && withSameOutcome <= maxForecastExamples {
+		f.Decisions = append(f.Decisions, Decision{TagInfo: tag, Repo: repo, Keep: keep, Reason: reason})
+	}
+}
+
+func (f *forecaster) addSignatures(ctx context.Context, image Reference, rule fsm.SignerRule) {
+	if len(rule.Signers) == 0 || inspect.IsAttachmentTag(image.Tag) {
+		return
+	}
+
+	// A signature that can't be read now counts as missing.
+	verdict, _ := f.signatures.Verify(ctx, image.Repo, image.Digest)
+	f.Checked++
+	if len(verdict.Missing(rule)) == 0 {
+		return
+	}
+
+	f.Blocks++
+	if len(f.Unsigned) < maxForecastExamples {
+		f.Unsigned = append(f.Unsigned, UnsignedTag{Image: image, Verdict: verdict, Rule: rule})
+	}
+}

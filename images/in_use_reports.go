@@ -1,0 +1,142 @@
+package images
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/report"
+)
+
+const (
+	maxInUseLists = 200
+	// maxReportAge is how long a list of images in use counts as up to date.
+	maxReportAge = 24 * time.Hour
+)
+
+// ErrListTooLarge is returned for a report of more images in use than one list can hold.
+var ErrListTooLarge error = &RequestError{
+	Reason: TooLarge,
+	Message: "the list is too large, so the old one stays; report each namespace or each group of hosts in a list of " +
+		"its own",
+}
+
+// CheckListName returns a *RequestError if name is not valid for a list of images in use.
+func CheckListName(name string) error {
+	if !plainName.MatchString(name) {
+		return refuse(Invalid, "the name of a list has up to 64 lower-case letters, digits and . _ -")
+	}
+	return nil
+}
+
+// IsOld reports whether the list was last reported more than a day before now. An old list still protects its images.
+func (l InUseList) IsOld(now time.Time) bool {
+	return now.Sub(l.Reported) > maxReportAge
+}
+
+// InUseReport is a client's report of the images that run in one cluster or on one host.
+type InUseReport struct {
+	Name string
+	Time time.Time
+	// Images has references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
+	Images []string
+	// Resolve maps a reported repository name to the name in this registry, which can differ for a mirrored repository.
+	Resolve func(fsm.Repo) fsm.Repo
+	// MayPull reports whether the client may pull from a repository.
+	MayPull func(fsm.Repo) bool
+}
+
+// Report replaces a list of images in use, and returns the new list and the entries that it skipped. It skips images
+// that the client may not pull, and invalid references, because one mistyped image must not stop the reports of a whole
+// cluster. The caller must check that the client may replace this list.
+//
+// It returns a *RequestError, and keeps the old list, if the new one would be empty or too large, or if there are too
+// many lists. It also returns the errors of Log.Propose.
+func (l *Leases) Report(ctx context.Context, reported InUseReport) (InUseList, []string, error) {
+	all, err := InUseLists(l.state)
+	if err != nil {
+		return InUseList{}, nil, err
+	}
+
+	var old InUseList
+	if i := slices.IndexFunc(all, func(list InUseList) bool { return list.Name == reported.Name }); i >= 0 {
+		old = all[i]
+	} else if len(all) >= maxInUseLists {
+		return InUseList{}, nil, refuse(Conflict,
+			"there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
+	}
+
+	list, skipped := reported.toList(old)
+	if len(list.Tags) == 0 && len(list.Digests) == 0 {
+		return InUseList{}, nil, refuse(Invalid, "the list has no image that you may pull, so the old list stays")
+	}
+	return list, skipped, l.storeList(ctx, list)
+}
+
+// toList returns the list that replaces old, and the entries of the report that were skipped.
+func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
+	// Images that are already listed stay, so that narrowing a grant doesn't lead to the deletion of running images.
+	wasListed := make(map[Reference]bool)
+	for _, ref := range old.References() {
+		wasListed[ref] = true
+	}
+
+	list = InUseList{Name: r.Name, Reported: r.Time}
+	for _, text := range r.Images {
+		ref, err := parseReference(text)
+		if err != nil {
+			skipped = append(skipped, text)
+			continue
+		}
+
+		ref.Repo = r.Resolve(ref.Repo)
+		if r.MayPull(ref.Repo) || wasListed[ref] {
+			list.Add(ref)
+		} else {
+			skipped = append(skipped, text)
+		}
+	}
+	return list, skipped
+}
+
+func (l *Leases) storeList(ctx context.Context, list InUseList) error {
+	body, err := json.Marshal(list)
+	if err != nil {
+		return err
+	}
+
+	document := fsm.Document{Kind: fsm.KindInUse, Name: list.Name, Body: body}
+	_, err = l.log.Propose(context.WithoutCancel(ctx), fsm.PutDocument{Document: document, Overwrite: true})
+	if errors.Is(err, fsm.ErrDocumentTooBig) {
+		return ErrListTooLarge
+	}
+	return err
+}
+
+// InUseScope returns the scope for a search of only the images in use. It fails only if the state can't be read.
+func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
+	usage, err := ReadUsage(c.state)
+	if err != nil {
+		return nil, err
+	}
+
+	untagged := func(repo fsm.Repo) ([]digest.Digest, error) {
+		refs, err := usage.Untagged(c.state, repo)
+		digests := make([]digest.Digest, len(refs))
+		for i, ref := range refs {
+			digests[i] = ref.Digest
+		}
+		return digests, err
+	}
+
+	return &report.Scope{
+		Includes:       func(repo fsm.Repo, d digest.Digest) bool { return len(usage.Of(repo, "", d)) > 0 },
+		Untagged:       untagged,
+		MaySeeUntagged: viewer.MayPush,
+	}, nil
+}

@@ -1,0 +1,251 @@
+package report
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	maxSearchText   = 200 // the length of the longest search text, in bytes
+	maxImageMatches = 100 // how many matches are listed for one image
+	maxImageTags    = 10  // how many tags are listed for one image
+	maxPageMatches  = 500 // a page ends after the image that brings it to this many matches
+
+	// searchTime is how long a page keeps starting on further images. Each image may take this long too.
+	searchTime = 4 * time.Second
+)
+
+// ErrSearchText is returned for a search text that is empty or too long.
+var ErrSearchText = errors.New("search for a package such as openssl, or a vulnerability such as CVE-2026-1234")
+
+// Scope selects the images to search, such as those that are in use.
+type Scope struct {
+	// Includes reports whether a tagged image should be searched.
+	Includes func(fsm.Repo, digest.Digest) bool
+	// Untagged returns the images without a tag that should be searched too, sorted by digest.
+	Untagged func(fsm.Repo) ([]digest.Digest, error)
+	// MaySeeUntagged reports whether the client may learn the digests of those images. If it may not, they count as
+	// unreadable.
+	MaySeeUntagged func(fsm.Repo) bool
+}
+
+// Match is a package or a vulnerability that a search has found in an image.
+type Match struct {
+	Finding
+	Repo     fsm.Repo
+	Tags     []string
+	Digest   digest.Digest
+	Platform string // set if the document is attached to one platform of an index
+	// Attachment is the manifest of the document. Pushed and By say when it was pushed, and by which user.
+	Attachment digest.Digest
+	Pushed     time.Time
+	By         string
+}
+
+// Coverage counts the images that a search has examined, so that a lack of reports isn't mistaken for a lack of
+// vulnerabilities.
+type Coverage struct {
+	Images     int
+	NotScanned int // images without a scan report for every platform
+	NoReport   int // images with neither a scan report nor an SBOM
+	Unreadable int // images with a document that is invalid or can't be read now
+	Cut        int // images with more matches than are listed
+}
+
+// Search collects one page of results from the newest scan reports and SBOMs of images. Call Repository for each
+// repository until the page is full, and then read the fields. It is not safe for concurrent use.
+type Search struct {
+	Matches  []Match
+	Coverage Coverage
+	// Next is where the following page starts, as REPOSITORY:POSITION. It is empty unless the page is full.
+	Next string
+
+	reader   *Reader
+	text     string
+	scope    *Scope
+	deadline time.Time
+}
+
+// NewSearch starts a page of a search for the ID of a vulnerability, or for part of a package name. A nil scope selects
+// all tagged images. The only error is ErrSearchText.
+func (r *Reader) NewSearch(text string, scope *Scope) (*Search, error) {
+	text = strings.TrimSpace(text)
+	if text == "" || len(text) > maxSearchText {
+		return nil, ErrSearchText
+	}
+	return &Search{reader: r, text: text, scope: scope, deadline: time.Now().Add(searchTime)}, nil
+}
+
+// Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
+// empty. It reports whether the page can take more results. It fails if ctx ends or the state can't be read.
+func (s *Search) Repository(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
+	for tag, err := range s.reader.state.AllTags(repo, after) {
+		if errors.Is(err, fsm.ErrNameUnknown) {
+			break // The repository was deleted in the meantime.
+		}
+		if err != nil {
+			return false, err
+		}
+		if inspect.IsAttachmentTag(tag) {
+			continue // As a position in Next, such a tag could reveal the digest of a deleted image.
+		}
+
+		if err := s.searchTag(ctx, repo, tag); err != nil {
+			return false, err
+		}
+		if s.endIfFull(repo, string(tag)) {
+			return false, nil
+		}
+	}
+
+	if s.scope == nil {
+		return true, nil
+	}
+	return s.searchUntagged(ctx, repo, after)
+}
+
+// endIfFull reports whether the page has enough matches or has run out of time. If so, it sets Next.
+func (s *Search) endIfFull(repo fsm.Repo, position string) bool {
+	if len(s.Matches) < maxPageMatches && !time.Now().After(s.deadline) {
+		return false
+	}
+
+	s.Next = string(repo) + ":" + position
+	return true
+}
+
+// searchUntagged searches the scope's untagged images. Their positions are ~DIGEST, which sorts after all tags.
+func (s *Search) searchUntagged(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
+	digests, err := s.scope.Untagged(repo)
+	if err != nil {
+		return false, err
+	}
+
+	if !s.scope.MaySeeUntagged(repo) {
+		s.Coverage.Images += len(digests)
+		s.Coverage.Unreadable += len(digests)
+		return true, nil
+	}
+
+	for _, d := range digests {
+		position := "~" + d.String()
+		if position <= after {
+			continue
+		}
+
+		s.searchImage(ctx, Match{Repo: repo, Digest: d})
+		if s.endIfFull(repo, position) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// searchTag searches the image of a tag. An image with several tags is searched only under the first of them.
+func (s *Search) searchTag(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
+	d, err := s.reader.state.ResolveTag(repo, tag)
+	if errors.Is(err, fsm.ErrManifestUnknown) || errors.Is(err, fsm.ErrNameUnknown) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if s.scope != nil && !s.scope.Includes(repo, d) {
+		return nil
+	}
+
+	tags, err := s.reader.state.TagsOf(repo, d, maxImageTags)
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for _, name := range slices.DeleteFunc(tags, inspect.IsAttachmentTag) {
+		names = append(names, string(name))
+	}
+	if len(names) == 0 {
+		names = []string{string(tag)}
+	}
+
+	if names[0] >= string(tag) {
+		s.searchImage(ctx, Match{Repo: repo, Tags: names, Digest: d})
+	}
+	return ctx.Err()
+}
+
+// searchImage adds the matches in one image. The argument image has the fields that all of these matches share.
+func (s *Search) searchImage(ctx context.Context, image Match) {
+	ctx, cancel := context.WithTimeout(ctx, searchTime)
+	defer cancel()
+
+	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
+	s.Coverage.add(summaries)
+
+	var matches []Match
+	for _, summary := range summaries {
+		matches = append(matches, summary.search(s.text, image)...)
+		if len(matches) > maxImageMatches {
+			matches = matches[:maxImageMatches]
+			s.Coverage.Cut++
+			break
+		}
+	}
+	s.Matches = append(s.Matches, matches...)
+}
+
+// search returns the matches in the SBOM and the scan of one platform. It stops as soon as there are too many to list.
+func (s *Summary) search(text string, image Match) []Match {
+	var matches []Match
+	seen := make(map[Finding]bool) // The scan and the SBOM usually list the same packages.
+
+	for _, document := range []*Attached{s.SBOM, s.Scan} {
+		if document == nil {
+			continue
+		}
+
+		match := image
+		match.Platform = s.Platform
+		match.Attachment = document.Manifest
+		match.Pushed = document.Pushed
+		match.By = document.By
+
+		for _, finding := range document.Search(text) {
+			if seen[finding] {
+				continue
+			}
+			seen[finding] = true
+
+			match.Finding = finding
+			matches = append(matches, match)
+			if len(matches) > maxImageMatches {
+				return matches
+			}
+		}
+	}
+	return matches
+}
+
+// add counts one image, given its summaries.
+func (c *Coverage) add(summaries []Summary) {
+	hasReport := func(s Summary) bool { return s.Scan != nil || s.SBOM != nil }
+	isUnreadable := func(s Summary) bool { return s.Pending || s.Invalid != "" }
+
+	c.Images++
+	if !IsScanned(summaries) {
+		c.NotScanned++
+	}
+	if !slices.ContainsFunc(summaries, hasReport) {
+		c.NoReport++
+	}
+	if slices.ContainsFunc(summaries, isUnreadable) {
+		c.Unreadable++
+	}
+}

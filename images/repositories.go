@@ -1,0 +1,71 @@
+package images
+
+import (
+	"context"
+
+	"pier/fsm"
+)
+
+// Mirrors knows which repositories belong to an upstream. Package mirror implements it.
+type Mirrors interface {
+	// CheckPush returns an error if the name belongs to an upstream, so that no other content may be stored under it.
+	CheckPush(ctx context.Context, name fsm.Repo) error
+	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream.
+	CheckRename(name fsm.Repo) error
+	// Stranded returns a few images of the repository that lack layers, and have no upstream to fetch them from.
+	Stranded(name fsm.Repo) ([]string, error)
+}
+
+// Repositories changes content that is already stored: it sets and deletes tags, and renames, deletes and restores
+// repositories. Besides the errors that they name, its methods return those of GuardedLog and of Mirrors. It is safe
+// for concurrent use.
+type Repositories struct {
+	*shared
+	manifests *Manifests
+	mirrors   Mirrors
+}
+
+// NewRepositories returns the Repositories of a node. It is separate from New because mirrors depends on Images.
+func NewRepositories(images *Images, mirrors Mirrors) *Repositories {
+	return &Repositories{shared: images.Manifests.shared, manifests: images.Manifests, mirrors: mirrors}
+}
+
+// Stranded lists a few images that can't be pulled after a change, because they lack layers that only their former
+// upstream had. It is a warning and not an error: refusing a restore would keep the complete images in the trash too.
+type Stranded []string
+
+func (r *Repositories) stranded(repo fsm.Repo) Stranded {
+	images, err := r.mirrors.Stranded(repo)
+	if err != nil {
+		return nil // The change itself has succeeded.
+	}
+	return images
+}
+
+// Rename gives a repository a new name. It returns fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota, and
+// fsm.ErrDeletesImmutable if the repository has immutable tags and the caller is not its administrator.
+func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.Repo) (Stranded, error) {
+	if err := r.mirrors.CheckPush(ctx, to); err != nil {
+		return nil, err
+	}
+
+	// CheckRename needs the latest state, because another node may have just evicted a layer.
+	if err := r.log.waitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+	if err := r.mirrors.CheckRename(from); err != nil {
+		return nil, err
+	}
+
+	rename := fsm.RenameRepository{Repo: from, To: to, Force: caller.Rights.MayAdmin(from)}
+	if err := r.propose(ctx, caller, bulkCost, rename); err != nil {
+		return nil, err
+	}
+	return r.stranded(to), nil
+}
+
+// Delete moves a repository to the trash. It returns fsm.ErrNameUnknown, or fsm.ErrDeletesImmutable if the repository
+// has immutable tags and the caller is not its administrator.
+func (r *Repositories) Delete(ctx context.Context, caller Caller, repo fsm.Repo) error {
+	return r.propose(ctx, caller, bulkCost, fsm.DeleteRepository{Repo: repo, Force: caller.Rights.MayAdmin(repo)})
+}

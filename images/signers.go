@@ -1,0 +1,235 @@
+package images
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pier/fsm"
+	"pier/images/signature"
+)
+
+const (
+	maxSigners    = 100
+	maxSignerKeys = 10
+)
+
+// plainName matches the valid names of signers, and of lists of images in use.
+var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+
+// Signer is a named set of public keys. A signature by any of the keys counts, so that keys can be rotated.
+type Signer struct {
+	Name string
+	// Keys holds the public keys in PEM format, and Fingerprints the SHA-256 of each key.
+	Keys         []string
+	Fingerprints []string
+	// Policies holds the patterns of the policies that require this signer.
+	Policies []string
+
+	generation uint64 // the version of the stored signer, which detects concurrent changes
+}
+
+// ParseSigner validates the name and the keys of a signer. Each element of pemKeys may hold several keys. The error is
+// a *RequestError, and never quotes the keys, which may be private by mistake.
+func ParseSigner(name string, pemKeys []string) (Signer, error) {
+	if !plainName.MatchString(name) {
+		return Signer{}, refuse(Invalid, "the name of a signer has up to 64 lower-case letters, digits and . _ -")
+	}
+
+	keys, err := signature.ParseKeys(strings.Join(pemKeys, "\n"))
+	if err != nil {
+		return Signer{}, refuse(Invalid, "%v", err)
+	}
+	if len(keys) > maxSignerKeys {
+		return Signer{}, refuse(Invalid, "a signer has at most %d keys", maxSignerKeys)
+	}
+	return newSigner(name, keys), nil
+}
+
+func newSigner(name string, keys []signature.Key) Signer {
+	signer := Signer{Name: name}
+	for _, key := range keys {
+		signer.Keys = append(signer.Keys, key.PEM())
+		signer.Fingerprints = append(signer.Fingerprints, key.Fingerprint())
+	}
+	return signer
+}
+
+// Signers manages the signers that policies can require. Besides the errors that they name, its methods return those
+// of GuardedLog. It is safe for concurrent use.
+type Signers struct{ *shared }
+
+// List returns all signers, sorted by name. It fails only if the state can't be read.
+func (s *Signers) List() ([]Signer, error) {
+	documents, err := s.state.Documents(fsm.KindSigner)
+	if err != nil {
+		return nil, err
+	}
+
+	policies, err := s.state.Policies()
+	if err != nil {
+		return nil, err
+	}
+
+	var signers []Signer
+	for _, document := range documents {
+		keys, _ := signature.ParseKeys(string(document.Body)) // The keys were validated before they were stored.
+		signer := newSigner(document.Name, keys)
+		signer.generation = document.Generation
+		signer.Policies = policiesRequiring(document.Name, policies)
+		signers = append(signers, signer)
+	}
+	return signers, nil
+}
+
+func policiesRequiring(signer string, policies []fsm.PolicyUse) []string {
+	var patterns []string
+	for _, policy := range policies {
+		if slices.Contains(policy.Signers, signer) {
+			patterns = append(patterns, policy.Pattern)
+		}
+	}
+	return patterns
+}
+
+// SavedSigner is the result of adding or replacing a signer.
+type SavedSigner struct {
+	Signer
+	// SharesKeyWith names the other signers that have one of the same keys, so that one signature counts for both.
+	SharesKeyWith []string
+}
+
+// Add stores a new signer, which must come from ParseSigner. It returns a *RequestError if the name is taken, or if
+// there are too many signers.
+func (s *Signers) Add(ctx context.Context, caller Caller, signer Signer) (SavedSigner, error) {
+	all, err := s.List()
+	if err != nil {
+		return SavedSigner{}, err
+	}
+
+	if _, exists := findSigner(all, signer.Name); exists {
+		return SavedSigner{}, refuse(Conflict, "%s is a signer already; `pier signer set` replaces its keys", signer.Name)
+	}
+	if len(all) >= maxSigners {
+		return SavedSigner{}, refuse(Conflict, "there are %d signers already; remove one first", maxSigners)
+	}
+	return s.save(ctx, caller, signer, all)
+}
+
+// Replace replaces all keys of an existing signer with those of signer, which must come from ParseSigner. It returns a
+// *RequestError if no signer has that name, and fsm.ErrDocumentChanged after a concurrent change.
+func (s *Signers) Replace(ctx context.Context, caller Caller, signer Signer) (SavedSigner, error) {
+	all, err := s.List()
+	if err != nil {
+		return SavedSigner{}, err
+	}
+
+	old, exists := findSigner(all, signer.Name)
+	if !exists {
+		return SavedSigner{}, unknownSigner(NotFound, signer.Name)
+	}
+
+	signer.generation = old.generation
+	return s.save(ctx, caller, signer, all)
+}
+
+func (s *Signers) save(ctx context.Context, caller Caller, signer Signer, all []Signer) (SavedSigner, error) {
+	policies, err := s.state.Policies()
+	if err != nil {
+		return SavedSigner{}, err
+	}
+	signer.Policies = policiesRequiring(signer.Name, policies)
+
+	document := fsm.Document{Kind: fsm.KindSigner, Name: signer.Name, Body: []byte(strings.Join(signer.Keys, ""))}
+	if _, err := s.log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: signer.generation}); err != nil {
+		return SavedSigner{}, err
+	}
+
+	saved := SavedSigner{Signer: signer}
+	isShared := func(key string) bool { return slices.Contains(signer.Keys, key) }
+	for _, other := range all {
+		if other.Name != signer.Name && slices.ContainsFunc(other.Keys, isShared) {
+			saved.SharesKeyWith = append(saved.SharesKeyWith, other.Name)
+		}
+	}
+	return saved, nil
+}
+
+// Remove deletes a signer. It returns a *RequestError if the signer doesn't exist, or if a policy requires it.
+func (s *Signers) Remove(ctx context.Context, caller Caller, name string) error {
+	all, err := s.List()
+	if err != nil {
+		return err
+	}
+
+	signer, exists := findSigner(all, name)
+	if !exists {
+		return unknownSigner(NotFound, name)
+	}
+	if len(signer.Policies) > 0 {
+		patterns := strings.Join(signer.Policies, ", ")
+		return refuse(Conflict, "the policy of %s names the signer %s; change the policy first", patterns, name)
+	}
+
+	_, err = s.log.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindSigner, Name: name})
+	return err
+}
+
+// Unknown returns the names that belong to no signer. It fails only if the state can't be read.
+func (s *Signers) Unknown(names []string) ([]string, error) {
+	var unknown []string
+	for _, name := range names {
+		_, found, err := s.state.Document(fsm.KindSigner, name)
+		if err != nil {
+			return nil, err
+		}
+		if !found {
+			unknown = append(unknown, name)
+		}
+	}
+	return unknown, nil
+}
+
+// CheckPolicy returns a *RequestError if a change of a policy names an unknown signer, or demands signed tags although
+// no signer applies to its repositories.
+func (s *Signers) CheckPolicy(change fsm.PutPolicy) error {
+	unknown, err := s.Unknown(change.Policy.Signers)
+	if err != nil {
+		return err
+	}
+	if len(unknown) > 0 {
+		return unknownSigner(Invalid, unknown[0])
+	}
+
+	if len(change.Policy.SignedTags) == 0 {
+		return nil
+	}
+
+	tried, err := s.state.TryPolicy(change)
+	if err != nil {
+		return err
+	}
+
+	_, rules, err := s.state.PoliciesWith(tried.Now, tried.Now.Pattern)
+	if err != nil {
+		return err
+	}
+	if len(rules.Signers) == 0 {
+		return refuse(Invalid, "signed-tags needs the rule signers, in this policy or in one with a shorter pattern")
+	}
+	return nil
+}
+
+func findSigner(all []Signer, name string) (Signer, bool) {
+	for _, signer := range all {
+		if signer.Name == name {
+			return signer, true
+		}
+	}
+	return Signer{}, false
+}
+
+func unknownSigner(reason Refusal, name string) error {
+	return refuse(reason, "no signer has the name %.64q; `pier signer ls` lists the signers", name)
+}

@@ -1,0 +1,78 @@
+package images
+
+import (
+	"context"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// TagChange asks to point tags at an image that is in a repository or in its trash.
+type TagChange struct {
+	Repo   fsm.Repo
+	Digest digest.Digest
+	// Tags may be empty, to restore an image without tagging it.
+	Tags []fsm.Tag
+	// Replace allows moving tags that point at another image.
+	Replace bool
+	// Pushed overrides the push time of the tags. If it is zero, a tag from the trash keeps its time, and other tags
+	// count as pushed now.
+	Pushed time.Time
+}
+
+// SetTags points tags at an image, and first restores the image if it is in the trash. The change passes the same
+// checks of signatures and free space as a push.
+//
+// It returns ErrTagLimit, an *UnsignedError, the errors of fsm.RestoreManifest, disk.ErrNoSpace or
+// blobsync.ErrNodesFull, and a *RequestError if this node's copy of a deleted manifest is damaged.
+func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagChange) (Stranded, error) {
+	if len(change.Tags) > MaxTags {
+		return nil, ErrTagLimit
+	}
+
+	// A mirrored repository may get a deleted tag back, but its upstream would undo any other move.
+	if change.Replace {
+		if err := r.mirrors.CheckPush(ctx, change.Repo); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := r.manifests.signatures.CheckTags(ctx, caller, change.Repo, change.Digest, change.Tags); err != nil {
+		return nil, err
+	}
+
+	err := r.restoreImage(ctx, caller, fsm.RestoreManifest{
+		Repo:    change.Repo,
+		Digest:  change.Digest,
+		Tags:    change.Tags,
+		Replace: change.Replace,
+		Pushed:  uint64(max(change.Pushed.UnixMilli(), 0)),
+	})
+	if isDamaged(err) {
+		// Retrying on this node wouldn't help, because nodes don't repair manifests in the trash.
+		return nil, refuse(Conflict,
+			"this node's copy of the deleted manifest is damaged; restore the image through another node, or push it again")
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if r.state.IsWhole(change.Repo, change.Digest) {
+		return nil, nil
+	}
+	return r.stranded(change.Repo), nil
+}
+
+// DeleteTags moves tags to the trash, and returns how many it moved. A tag that comes with a digest is skipped if it
+// points at another image by now. It returns the errors of fsm.DeleteTags; only an administrator of the repository may
+// delete immutable tags.
+func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt) (int, error) {
+	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Rights.MayAdmin(repo)}
+	result, err := r.proposeForResult(ctx, caller, bulkCost, deletion)
+	if err != nil {
+		return 0, err
+	}
+	return result.(fsm.DeleteTagsAnswer).Deleted, nil
+}

@@ -1,0 +1,143 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/pattern"
+)
+
+// maxScannedTrash limits how many entries of a repository's trash DeletedTags reads.
+const maxScannedTrash = 1000
+
+// Restore takes a deleted repository out of the trash, under the name as. It returns fsm.ErrNameUnknown,
+// fsm.ErrRepoExists or fsm.ErrQuota.
+func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.Repo) (Stranded, error) {
+	if err := r.mirrors.CheckPush(ctx, as); err != nil {
+		return nil, err
+	}
+
+	if err := r.propose(ctx, caller, bulkCost, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
+		return nil, err
+	}
+	return r.stranded(as), nil
+}
+
+// restoreImage restores a manifest together with all manifests below it. The state machine refuses an index until its
+// entries are back, and names the missing ones, so each index is tried again after them.
+//
+// A push may nest indexes to any depth, so a restore must too. Manifests refer to each other by digest, and therefore
+// can't form a cycle.
+func (r *Repositories) restoreImage(ctx context.Context, caller Caller, image fsm.RestoreManifest) error {
+	stack := []fsm.RestoreManifest{image}
+
+	for len(stack) > 0 {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		current := stack[len(stack)-1]
+		err := r.restoreManifest(ctx, caller, current)
+		missing, lacksEntries := errors.AsType[*fsm.MissingError](err)
+
+		switch {
+		case err == nil:
+			stack = stack[:len(stack)-1]
+		case lacksEntries:
+			for _, d := range missing.Digests {
+				stack = append(stack, fsm.RestoreManifest{Repo: image.Repo, Digest: d})
+			}
+		case IsUnknown(err) && current.Digest != image.Digest:
+			return &fsm.MissingError{Digests: []digest.Digest{current.Digest}}
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreManifest proposes the restore of a single manifest.
+func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, restore fsm.RestoreManifest) error {
+	body, err := r.state.DeletedBody(restore.Repo, restore.Digest)
+	if err != nil {
+		return err
+	}
+
+	restore.Body = body
+	_, err = r.manifests.proposeIfSpace(ctx, caller, bulkCost, int64(len(body)), restore)
+	return err
+}
+
+// Trash returns a page of up to n deleted items, from the selected repositories that the viewer may push to. Deleted
+// repositories come first, followed by the deleted tags and images of existing repositories. It also returns the cursor
+// for the next page, which is binary, and is empty after the last page. It fails if ctx ends.
+func (c *Catalog) Trash(
+	ctx context.Context, viewer Viewer, selected pattern.Pattern, cursor string, n int,
+) ([]fsm.Deleted, string, error) {
+	// A cursor is the name of a repository and a position in its trash. The name is empty while the list is still at
+	// the deleted repositories.
+	const separator = "\x00"
+	first, position, _ := strings.Cut(cursor, separator)
+	isVisible := func(repo fsm.Repo) bool { return selected.Match(string(repo)) && viewer.MayPush(repo) }
+
+	var items []fsm.Deleted
+	var nextCursor string
+	addFrom := func(repo fsm.Repo, position string) (more bool, err error) {
+		var page []fsm.Deleted
+		var next string
+		if repo == "" {
+			page, next, err = c.state.DeletedRepositories(position, n, isVisible)
+		} else if isVisible(repo) {
+			page, next, err = c.state.Trash(repo, position, n-len(items))
+		}
+
+		items = append(items, page...)
+		if next != "" {
+			nextCursor = string(repo) + separator + next
+		}
+		return next == "", err
+	}
+
+	more, err := addFrom(fsm.Repo(first), position)
+	if err != nil || !more {
+		return items, nextCursor, err
+	}
+
+	err = viewer.EachRepository(ctx, string(selected), first, func(repo fsm.Repo) (bool, error) {
+		return addFrom(repo, "")
+	})
+	return items, nextCursor, err
+}
+
+// DeletedTags returns the n most recently deleted tags among the first 1,000 entries of a repository's trash. It fails
+// only if the state can't be read.
+func (c *Catalog) DeletedTags(repo fsm.Repo, n int) ([]fsm.Deleted, error) {
+	items, _, err := c.state.Trash(repo, "", maxScannedTrash)
+	if err != nil {
+		return nil, err
+	}
+
+	tags := slices.DeleteFunc(items, func(item fsm.Deleted) bool { return item.Tag == "" })
+	slices.SortStableFunc(tags, func(a, b fsm.Deleted) int { return b.Time.Compare(a.Time) })
+	return tags[:min(len(tags), n)], nil
+}
+
+// IsTaken reports whether the name of a deleted tag or repository is in use again, so that restoring it needs a new
+// name. A reference with neither a tag nor a digest names a repository.
+func (c *Catalog) IsTaken(deleted Reference) bool {
+	if deleted.Tag != "" {
+		_, err := c.state.ResolveTag(deleted.Repo, deleted.Tag)
+		return err == nil
+	}
+	if deleted.Digest != "" {
+		return false
+	}
+
+	_, err := c.state.RepoInfo(deleted.Repo)
+	return err == nil
+}

@@ -1,0 +1,89 @@
+package images
+
+import (
+	"context"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// Reason is one reason why a repository keeps a blob or a manifest.
+type Reason struct {
+	fsm.Reason
+	// InUse has the lists that report the content as in use, or else a manifest that leads to it.
+	InUse []*InUseList
+}
+
+// WhyTag returns the reason why a tag is kept. IsUnknown is true for the error if the tag doesn't exist, or if the
+// viewer may not see it.
+func (c *Catalog) WhyTag(viewer Viewer, repo fsm.Repo, tag fsm.Tag) (Reason, error) {
+	if !viewer.MayPull(repo) || viewer.HidesTag(repo, tag) {
+		return Reason{}, fsm.ErrManifestUnknown
+	}
+
+	d, err := c.state.ResolveTag(repo, tag)
+	if err != nil {
+		return Reason{}, err
+	}
+
+	usage, err := ReadUsage(c.state)
+	if err != nil {
+		return Reason{}, err
+	}
+	return Reason{Reason: fsm.Reason{Repo: repo, Tags: []fsm.Tag{tag}}, InUse: usage.Of(repo, tag, d)}, nil
+}
+
+// Why returns the reasons why the repositories that match a pattern keep a blob or a manifest, as far as the viewer
+// may see them. It starts no further repository once it has n reasons. It returns the errors of Viewer.EachRepository.
+func (c *Catalog) Why(
+	ctx context.Context, viewer Viewer, pattern string, short fsm.ShortDigest, n int,
+) ([]Reason, error) {
+	usage, err := ReadUsage(c.state)
+	if err != nil {
+		return nil, err
+	}
+
+	var reasons []Reason
+	err = viewer.EachRepository(ctx, pattern, "", func(repo fsm.Repo) (bool, error) {
+		digests, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
+		if err != nil {
+			return false, err
+		}
+
+		for _, d := range digests {
+			found, err := c.whyIn(viewer, repo, d, usage)
+			if err != nil {
+				return false, err
+			}
+			reasons = append(reasons, found...)
+		}
+		return len(reasons) < n, nil
+	})
+	return reasons, err
+}
+
+func (c *Catalog) whyIn(viewer Viewer, repo fsm.Repo, d digest.Digest, usage Usage) ([]Reason, error) {
+	all, err := c.state.WhyIn(repo, d)
+	if err != nil {
+		return nil, err
+	}
+
+	var visible []Reason
+	for _, reason := range all {
+		reason.Tags = slices.DeleteFunc(reason.Tags, func(tag fsm.Tag) bool { return viewer.HidesTag(repo, tag) })
+		if len(reason.Tags) == 0 && !viewer.MayPush(repo) {
+			continue // Otherwise a shared layer would reveal the digests of deleted images.
+		}
+
+		lists := usage.Of(repo, "", d)
+		for _, parent := range reason.Path {
+			if len(lists) == 0 {
+				lists = usage.Of(repo, "", parent)
+			}
+		}
+		visible = append(visible, Reason{Reason: reason, InUse: lists})
+	}
+	return visible, nil
+}
