@@ -39,7 +39,7 @@ var arrows = map[string][]string{
 		"api/history", "api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images",
 		"images/inspect", "images/mirror", "images/report", "images/webhook",
 	},
-	"api/html": {},
+	"api/html": {"api/client"},
 	"api/ui": {
 		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request",
 		"fsm", "images", "images/inspect", "images/report",

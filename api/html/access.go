@@ -1,9 +1,10 @@
 package html
 
-import "time"
+import (
+	"time"
 
-// Grant gives a right on the repositories of a pattern.
-type Grant struct{ Right, Pattern string }
+	"pier/api/client"
+)
 
 // Subject is what has grants: a user, a robot, a group or everyone.
 type Subject struct {
@@ -16,12 +17,12 @@ type Subject struct {
 	Bound    bool // the user has logged in at the provider
 	Disabled bool
 	State    string // of a robot: active, expiring or expired
-	Tokens   []Token
+	Tokens   []client.PersonalToken
 	Expires  time.Time // of a robot
 	Secret   bool      // the robot has a secret
 	Groups   []string  // of a user
 	Members  []string  // of a group
-	Grants   []Grant
+	Grants   []client.Grant
 }
 
 // Tab is a part of the page Access.
@@ -30,13 +31,12 @@ type Tab struct {
 	Count       int
 }
 
-// Question asks whether a subject has a right on a repository. Grant is the grant that gives the right, or nil.
+// Question is the form that asks whether a subject has a permission on a repository. If Asked is set, Explanation holds
+// the answer.
 type Question struct {
 	Subject, Right, Repository string
-	Asked, Allowed             bool
-	Grant                      *Grant
-	By                         string // the subject of the grant
-	Reason                     string // of a refusal
+	Asked                      bool
+	client.Explanation
 }
 
 // Provider authenticates users that have no password in the cluster.
@@ -73,13 +73,6 @@ func (Access) page() string      { return "access" }
 func (Open) page() string        { return "open" }
 func (SubjectPage) page() string { return "subject" }
 func (Secret) page() string      { return "secret" }
-
-// Token is a personal token. State is active, expiring or expired.
-type Token struct {
-	Name, State string
-	ReadOnly    bool
-	Expires     time.Time
-}
 
 // Account is the page on which users change their password and their personal tokens. Lifetimes are the choices for a
 // new token, in days. Changed says that the password was just changed.

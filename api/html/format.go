@@ -51,10 +51,13 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 			_, size := utf8.DecodeRuneInString(text)
 			return strings.ToUpper(text[:size]) + text[size:]
 		},
-		"shares":   shares,
-		"position": func(i int) int { return 30 + 60*i }, // the x coordinate of node i in the picture of the cluster
-		"clip":     clip,
-		"initial":  func(name string) string { return string([]rune(name)[:1]) },
+		"percentDone": percentDone,
+		"minutesLeft": minutesLeft,
+		"signedOf":    signedOf,
+		"shares":      shares,
+		"position":    func(i int) int { return 30 + 60*i }, // the x coordinate of node i in the picture of the cluster
+		"clip":        clip,
+		"initial":     func(name string) string { return string([]rune(name)[:1]) },
 		"keyword": func(command string) []string {
 			word, rest, _ := strings.Cut(command, " ")
 			if word == "" || strings.ToUpper(word) != word || strings.Trim(word, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {

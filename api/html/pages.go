@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"pier/api/client"
 )
 
 // Frame is what every page shows around its content.
@@ -95,13 +97,6 @@ type Move struct {
 	CanReturn   bool
 }
 
-// Deleted is a tag in the trash.
-type Deleted struct {
-	Repository, Tag, Digest string
-	Time                    time.Time
-	By                      string
-}
-
 // History has the last moves of a tag, the newest first.
 type History struct {
 	Repository, Tag string
@@ -119,7 +114,7 @@ type Tags struct {
 	Next    string
 	More    bool // more tags than Tags has may match the filter
 	History *History
-	Trash   []Deleted // that the visitor may restore
+	Trash   []client.Deleted // that the visitor may restore
 	Policy  Policy
 	Origin  *Origin // nil unless the repository is a copy
 	// Sort is the order of the tags: version, name, size, or empty for the newest first.
@@ -197,25 +192,30 @@ type Image struct {
 	MayPurge      bool
 }
 
-// Node is a member of the cluster.
-type Node struct {
-	WaitingFor             string // what its drain, leave or removal is waiting for, in English
-	Name, Address, Version string
-	State                  string // up, behind, down, left, draining, not voting, or fault (of its disk)
-	NotVoting              string // the reason
-	Leader, Self           bool
-	Missing                int64 // blobs to fetch
-	Free                   int64 // bytes
-	Full                   bool
-	Started                time.Time
-	Zone                   string
-	Capacity, Cached       int64 // bytes; a cache has no capacity
-	Blobs, Displaced       int64
-	NeverVotes             bool
+// Node is a member of the cluster, as the Cluster page shows it.
+type Node struct{ client.NodeStatus }
+
+// Condition sums up the node's status in one label, choosing the most serious one that applies.
+func (n Node) Condition() string {
+	switch {
+	case n.State == "left":
+		return "left"
+	case !n.Runs():
+		return "down"
+	case n.DiskFault != "":
+		return "fault"
+	case n.NotVoting != "":
+		return "not voting"
+	case n.Draining:
+		return "draining"
+	case n.BlobsMissing > 0:
+		return "behind"
+	}
+	return "up"
 }
 
-// Runs reports whether the node answers.
-func (n Node) Runs() bool { return n.State != "down" && n.State != "left" }
+// Runs reports whether the node is responding.
+func (n Node) Runs() bool { return n.State == "alive" }
 
 // Problem is what is wrong with the cluster. Only visitors that may see the page Cluster get the names of nodes.
 type Problem struct {
@@ -229,33 +229,32 @@ type Problem struct {
 // HasNodes reports whether the problem names a node.
 func (p Problem) HasNodes() bool { return len(p.Down)+len(p.Unwritable)+len(p.NotVoting) > 0 }
 
-// Finding is what a check found, and what to do about it.
-type Finding struct{ Node, Level, Message, Remedy string }
-
-// Cluster is the page about the nodes. Most fields are those of client.Status.
+// Cluster is the page about the nodes.
 type Cluster struct {
-	Day                                           *Day
-	TakesPushes, RefusesPushes, LacksLayers       bool
-	CanFail, PullsCanFail, MissingNodes, Replicas int
-	UnderReplicated, ReplicasUnknown              bool
-	Settings                                      *Replication // only for visitors who may change them
-	OneCopy, UsesCapacities                       bool
-	Room                                          int64
-	Copying                                       *Copying
-	Zones                                         []Zone
-	Nodes                                         []Node
-	// MayCheck says that the visitor may run the checks of `pier doctor`, and Checked that they ran. Passed counts the
-	// checks that found no fault.
-	MayCheck, Checked bool
-	Findings          []Finding
-	Passed            int
-	Invites           []Invite // only for administrators
+	client.Status
+	// Self is the ID of the node that serves the page.
+	Self string
+	Day  *Day
+
+	// MayChange shows the replication settings. Like Invites, it is set only for administrators.
+	MayChange bool
+	Invites   []client.OpenInvite
+
+	// MayCheck reports that the visitor may run the checks of `pier doctor`, and Checked that they have run. Findings
+	// holds the warnings and problems, and Passed counts the other checks.
+	MayCheck bool
+	Checked  bool
+	Findings []client.Finding
+	Passed   int
 }
 
-// Invite is an invite for a node that wasn't used yet. By is its maker.
-type Invite struct {
-	ID, By  string
-	Expires time.Time
+// Members returns the nodes of the cluster, with the methods that the templates need.
+func (c Cluster) Members() []Node {
+	members := make([]Node, len(c.Nodes))
+	for i, status := range c.Nodes {
+		members[i] = Node{status}
+	}
+	return members
 }
 
 // Login is the form to log in. Public says that anonymous visitors may see something.
@@ -285,7 +284,7 @@ func (Failure) page() string      { return "failure" }
 
 // Up counts the nodes that answer.
 func (c Cluster) Up() (n int) {
-	for _, node := range c.Nodes {
+	for _, node := range c.Members() {
 		if node.Runs() {
 			n++
 		}
@@ -295,7 +294,7 @@ func (c Cluster) Up() (n int) {
 
 // HasFault reports whether the disk of a node takes no writes.
 func (c Cluster) HasFault() bool {
-	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.State == "fault" })
+	return slices.ContainsFunc(c.Members(), func(n Node) bool { return n.Condition() == "fault" })
 }
 
 // Width returns the width of the drawing of the nodes.

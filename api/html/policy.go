@@ -1,6 +1,10 @@
 package html
 
-import "time"
+import (
+	"time"
+
+	"pier/api/client"
+)
 
 // Policy has the rules of a repository. A tag is deleted unless one of the four Keep rules keeps it. If they
 // are all empty, no tag is deleted.
@@ -27,13 +31,10 @@ func (p Policy) Deletes() bool {
 	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed > 0 || len(p.KeepTags) > 0
 }
 
-// Rule is a rule as `pier policy` prints it.
-type Rule struct{ Name, Value string }
-
 // PolicyRow is the policy of a pattern.
 type PolicyRow struct {
 	Pattern string
-	Rules   []Rule
+	Rules   []client.Rule
 }
 
 // Policies lists all policies.
@@ -50,28 +51,12 @@ type PolicyForm struct {
 	Preview *Preview // nil until the visitor asks for it
 }
 
-// Preview is what a change of a policy would do.
+// Preview shows what a change of a policy would do. Its Results hold only tags that would be deleted.
 type Preview struct {
-	Changes      map[string]string // the rules that the form changes; an empty text drops a rule
-	Ended, Began []Rule
-	// Tags counts the tags that were looked at, and Deletes those that would go. Going has the first of these.
-	Tags, Deletes int
-	Incomplete    bool // there are more tags than were looked at
-	Going         []Going
-	Inversions    []Inversion
-	// Checked counts the tags that need signatures, and Blocks those that lack one. Unsigned has the first of these.
-	Checked, Blocks int
-	Unsigned        []Tag
+	client.PolicyEffect
+	// Changes holds the new text of each rule that the form changes. An empty text removes the rule.
+	Changes map[string]string
 }
-
-// Going is a tag that retention would delete.
-type Going struct {
-	Repository, Tag string
-	Pushed, Pulled  time.Time
-}
-
-// Inversion says that a higher version of a repository would be deleted, and a lower one kept.
-type Inversion struct{ Repository, Deleted, Kept string }
 
 func (Policies) page() string   { return "policies" }
 func (PolicyForm) page() string { return "policy-form" }

@@ -1,6 +1,10 @@
 package html
 
-import "time"
+import (
+	"time"
+
+	"pier/api/client"
+)
 
 // Document is a scan report, an SBOM, provenance or a Helm chart. Digest is the manifest that has it. Pushed and By say
 // when that manifest was pushed, and by which user.
@@ -64,22 +68,13 @@ type File struct {
 	Bytes               int64
 }
 
-// Find is the page that searches reports. The numbers count images, like those of `pier find`.
+// Find is the page that searches scan reports and SBOMs, like `pier find`.
 type Find struct {
-	Text                                          string
-	Matches                                       []Match
-	Images, NoReport, NotScanned, Unreadable, Cut int
-	Next                                          string // the address at which the search goes on, or empty
-}
-
-// Match is a package of an image that a search found. Report is the digest of the attachment that lists it.
-type Match struct {
-	Vulnerability
-	Repository, Platform string
-	Tags                 []string
-	Report               string
-	Pushed               time.Time
-	By                   string
+	client.Searched
+	Text    string
+	Matches []client.Match
+	// Next is the URL at which the search continues. It is empty on the last page.
+	Next string
 }
 
 func (Find) page() string { return "find" }

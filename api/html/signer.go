@@ -1,5 +1,7 @@
 package html
 
+import "pier/api/client"
+
 // Signed says which signers have signed an image. Only a verified signature gets a check mark.
 type Signed struct {
 	Signers    []string
@@ -7,16 +9,14 @@ type Signed struct {
 	Unread     bool // a signature could not be read in time
 }
 
-// Signer is a name for public keys. Keys has all of them in PEM format, and Policies the patterns that name the signer.
-type Signer struct {
-	Name, Keys             string
-	Fingerprints, Policies []string
-}
-
 // Signers lists all signers.
 type Signers struct {
-	Rows      []Signer
+	Rows      []client.Signer
 	MayChange bool
 }
 
 func (Signers) page() string { return "signers" }
+
+func signedOf(verification client.Verification) Signed {
+	return Signed{Signers: verification.Signers, UnknownKey: verification.UnknownKey}
+}

@@ -1,12 +1,10 @@
 package html
 
-import "time"
+import "pier/api/client"
 
 // TrashItem is a deleted tag, image or repository.
 type TrashItem struct {
-	Deleted
-	Bytes int64
-	Until time.Time // the earliest time at which it is deleted for good
+	client.Deleted
 	// MayRestore offers to restore it. Taken says that its name is in use again, so that it can be restored only under
 	// another name.
 	MayRestore, Taken bool

@@ -1,29 +1,14 @@
 package html
 
-import "time"
-
-// Webhook is a URL that events are sent to, without its secrets. It has the fields of client.Webhook.
-type Webhook struct {
-	Name, Host, Format, Registry, CA   string
-	Headers, Repositories, Tags, Types []string
-	Paused                             bool
-	Waiting                            int
-	Delivered                          uint64
-	DeliveredAt                        time.Time
-	Failure                            string
-	FailsSince, NextTry                time.Time
-	Skipped                            uint64
-	Rejection                          string
-	Lost                               uint64
-}
+import "pier/api/client"
 
 // Webhooks lists all webhooks.
-type Webhooks struct{ Rows []Webhook }
+type Webhooks struct{ Rows []client.Webhook }
 
 // WebhookPage describes one webhook. Secret is set once, after the webhook was added. Removing says that the visitor is
 // about to remove it.
 type WebhookPage struct {
-	Webhook
+	client.Webhook
 	Secret   string
 	Removing bool
 }

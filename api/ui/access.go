@@ -179,10 +179,7 @@ func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question)
 		q.Reason = answer.Message // the right or the repository's name is invalid
 		return q, nil
 	}
-	q.Allowed, q.Reason = decision.Allowed, decision.Reason
-	if g := decision.Grant; g != nil {
-		q.By, q.Grant = g.Subject, &html.Grant{Right: g.Right, Pattern: g.Pattern}
-	}
+	q.Explanation = decision
 	return q, err
 }
 
@@ -207,7 +204,7 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 		subject := &html.Subject{
 			Name: from.Name, Title: from.Name, Kind: from.Kind, Self: from.Name == s.Caller().Name, Provider: from.Provider,
 			Disabled: from.Disabled, Expires: from.Expires, Groups: from.Groups, Secret: len(from.Secrets) > 0,
-			Bound: from.Bound, State: from.State, Tokens: tokenRows(from.Tokens),
+			Bound: from.Bound, State: from.State, Tokens: from.Tokens,
 		}
 		found[from.Name] = subject
 		for _, name := range from.Groups {
@@ -220,7 +217,7 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 			group(name)
 		}
 		if subject := found[g.Subject]; subject != nil {
-			subject.Grants = append(subject.Grants, html.Grant{Right: g.Right, Pattern: g.Pattern})
+			subject.Grants = append(subject.Grants, g)
 		}
 	}
 	out := make([]html.Subject, 0, len(found))

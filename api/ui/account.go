@@ -28,23 +28,19 @@ func parseName(form url.Values) client.NameRequest { return client.NameRequest{N
 func (p accountPage) account(r *http.Request, s *access.Session) (html.Body, error) {
 	own, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})
 	out := html.Account{
-		Subject:   html.Subject{Name: own.Name, Provider: own.Provider, Groups: own.Groups, Tokens: tokenRows(own.Tokens)},
+		Subject:   html.Subject{Name: own.Name, Provider: own.Provider, Groups: own.Groups, Tokens: own.Tokens},
 		Lifetimes: slices.DeleteFunc([]int{7, 30, 90, 365}, func(days int) bool { return days > own.MaxTokenDays }),
 		MayChange: s.Stale == nil, Changed: r.URL.Query().Has("changed"),
 	}
-	for _, g := range own.Grants {
-		if shown := (html.Grant{Right: g.Right, Pattern: g.Pattern}); !slices.Contains(out.Grants, shown) {
-			out.Grants = append(out.Grants, shown)
+
+	// The user may get the same permission through several groups. The page shows it once.
+	for _, grant := range own.Grants {
+		grant.Subject = ""
+		if !slices.Contains(out.Grants, grant) {
+			out.Grants = append(out.Grants, grant)
 		}
 	}
 	return out, err
-}
-
-func tokenRows(tokens []client.PersonalToken) (out []html.Token) {
-	for _, t := range tokens {
-		out = append(out, html.Token{Name: t.Name, State: t.State, ReadOnly: t.ReadOnly, Expires: t.Expires})
-	}
-	return out
 }
 
 // changePassword ends all sessions of the user, so it starts a new one for this browser.

@@ -41,7 +41,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 		return nil, err
 	}
 	p.health.note(status)
-	out := p.describe(status)
+	out := html.Cluster{Status: status, Self: string(p.cfg.ID)}
 	day := p.admin.History.Day(r.Context())
 	out.Day = &html.Day{
 		Pushes: day.Pushes[:], Pulls: day.Pulls[:], DiskUse: day.DiskUse[:], FullIn: day.FullIn, FullNode: day.FullNode,
@@ -49,13 +49,10 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	}
 	out.MayCheck = s.MayMonitor()
 	if s.IsAdmin() && s.Stale == nil {
-		out.Settings = (*html.Replication)(status.Settings)
+		out.MayChange = true
 
 		// The page must show the nodes even if this call fails, as it does without a majority.
-		invites, _ := admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
-		for _, i := range invites {
-			out.Invites = append(out.Invites, html.Invite{ID: i.ID, By: i.By, Expires: i.Expires})
-		}
+		out.Invites, _ = admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
 	}
 	if !out.MayCheck || r.URL.Query().Get("check") == "" {
 		return out, nil
@@ -67,46 +64,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 			out.Passed++
 			continue
 		}
-		out.Findings = append(out.Findings, html.Finding{Node: f.Node, Level: f.Level, Message: f.Message, Remedy: f.Remedy})
+		out.Findings = append(out.Findings, f)
 	}
 	return out, err
-}
-
-func (p clusterPage) describe(s client.Status) html.Cluster {
-	out := html.Cluster{
-		TakesPushes: s.TakesPushes, CanFail: s.CanFail, LacksLayers: s.LacksLayers, PullsCanFail: s.PullsCanFail,
-		RefusesPushes: s.RefusesPushes, MissingNodes: s.MissingNodes, OneCopy: s.HasOneCopy(),
-		Room: s.Room, Replicas: s.Replicas, UsesCapacities: s.UsesCapacities(), Copying: (*html.Copying)(s.Copying),
-		UnderReplicated: s.UnderReplicated, ReplicasUnknown: s.ReplicasUnknown,
-	}
-	for _, z := range s.Zones {
-		out.Zones = append(out.Zones, html.Zone{Name: z.Name, PushesSurvive: z.PushesSurvive, PullsSurvive: z.PullsSurvive})
-	}
-	for _, n := range s.Nodes {
-		out.Nodes = append(out.Nodes, html.Node{
-			Name: n.Name, Address: n.API, Version: n.Version, State: stateOf(n), Leader: n.Role == "leader",
-			Self: n.ID == string(p.cfg.ID), Missing: n.BlobsMissing, Free: n.DiskFree, Full: n.DiskFull, Started: n.Started,
-			NotVoting: n.NotVoting, Zone: n.Zone, Capacity: n.Capacity, NeverVotes: n.NeverVotes,
-			Blobs: n.Blobs, Displaced: n.Displaced, Cached: n.CacheBytes, WaitingFor: n.WaitingFor,
-		})
-	}
-	return out
-}
-
-func stateOf(n client.NodeStatus) string {
-	switch {
-	case n.State == "left":
-		return "left"
-	case n.State != "alive":
-		return "down"
-	case n.DiskFault != "":
-		return "fault"
-	case n.NotVoting != "":
-		return "not voting"
-	case n.Draining:
-		return "draining"
-	case n.BlobsMissing > 0:
-		return "behind"
-	}
-	return "up"
 }

@@ -22,20 +22,9 @@ func (p findPage) find(r *http.Request, s *access.Session) (html.Body, error) {
 		return html.Find{}, nil
 	}
 	found, err := p.admin.Finder.Find(r.Context(), s, in)
-	n := found.Searched
-	out := html.Find{
-		Text: in.Text, Images: n.Images, NoReport: n.NoReport, NotScanned: n.NotScanned, Unreadable: n.Unreadable, Cut: n.Cut,
-	}
+	out := html.Find{Text: in.Text, Matches: found.Matches, Searched: found.Searched}
 	if found.Next != "" {
 		out.Next = "/-/find?" + url.Values{"text": {in.Text}, "after": {found.Next}}.Encode()
-	}
-	for _, m := range found.Matches {
-		out.Matches = append(out.Matches, html.Match{
-			Vulnerability: html.Vulnerability{
-				ID: m.ID, Severity: m.Severity, Package: m.Package, Version: m.Version, Fixed: m.Fixed,
-			},
-			Repository: m.Repository, Platform: m.Platform, Tags: m.Tags, Report: m.Report, Pushed: m.Pushed, By: m.By,
-		})
 	}
 	return out, err
 }

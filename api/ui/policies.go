@@ -34,16 +34,9 @@ func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error)
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
 	out := html.Policies{MayChange: s.Stale == nil && s.IsAdmin()}
 	for _, policy := range all {
-		out.Rows = append(out.Rows, html.PolicyRow{Pattern: policy.Pattern, Rules: pageRules(client.RulesOf(policy))})
+		out.Rows = append(out.Rows, html.PolicyRow{Pattern: policy.Pattern, Rules: client.RulesOf(policy)})
 	}
 	return out, err
-}
-
-func pageRules(rules []client.Rule) (out []html.Rule) {
-	for _, r := range rules {
-		out = append(out, html.Rule{Name: r.Name, Value: r.Value()})
-	}
-	return out
 }
 
 // edit shows the form for the policy of a pattern. If the query has the form's values, it adds their preview.
@@ -79,24 +72,14 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 	return out, err
 }
 
+// previewOf shortens the lists of a policy's effect to what fits on a page, and drops the tags that would be kept.
 func previewOf(changes map[string]string, effect client.PolicyEffect) *html.Preview {
-	out := &html.Preview{
-		Changes: changes, Ended: pageRules(effect.Ended), Began: pageRules(effect.Began), Tags: effect.Tags,
-		Deletes: effect.Deletes, Incomplete: effect.Incomplete, Checked: effect.Checked, Blocks: effect.Blocks,
-	}
-	for _, t := range effect.Unsigned[:min(len(effect.Unsigned), maxGoing)] {
-		signed := html.Signed{Signers: t.Signers, UnknownKey: t.UnknownKey}
-		out.Unsigned = append(out.Unsigned, html.Tag{Repository: t.Repository, Name: t.Tag, Signed: signed})
-	}
-	for _, r := range effect.Results {
-		if !r.Keep && len(out.Going) < maxGoing {
-			out.Going = append(out.Going, html.Going{Repository: r.Repository, Tag: r.Tag, Pushed: r.Pushed, Pulled: r.Pulled})
-		}
-	}
-	for _, i := range effect.Inversions[:min(len(effect.Inversions), maxInversions)] {
-		out.Inversions = append(out.Inversions, html.Inversion(i))
-	}
-	return out
+	deleted := slices.DeleteFunc(effect.Results, func(result client.PolicyResult) bool { return result.Keep })
+
+	effect.Results = deleted[:min(len(deleted), maxGoing)]
+	effect.Unsigned = effect.Unsigned[:min(len(effect.Unsigned), maxGoing)]
+	effect.Inversions = effect.Inversions[:min(len(effect.Inversions), maxInversions)]
+	return &html.Preview{PolicyEffect: effect, Changes: changes}
 }
 
 func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
+	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
@@ -189,13 +190,9 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 }
 
 // trash returns the tags of a repository that were deleted last, if the visitor may restore them.
-func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) (out []html.Deleted, err error) {
+func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) ([]client.Deleted, error) {
 	if !mayChange(s, repo) {
 		return nil, nil
 	}
-	deleted, err := p.admin.Repositories.DeletedTags(repo, historyRows)
-	for _, d := range deleted {
-		out = append(out, html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By})
-	}
-	return out, err
+	return p.admin.Repositories.DeletedTags(repo, historyRows)
 }

@@ -32,14 +32,7 @@ func (p signerPages) route() {
 
 func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListSigners, client.None{})
-	out := html.Signers{MayChange: s.Stale == nil && s.IsAdmin()}
-	for _, signer := range all {
-		out.Rows = append(out.Rows, html.Signer{
-			Name: signer.Name, Keys: strings.Join(signer.Keys, ""), Fingerprints: signer.Fingerprints,
-			Policies: signer.Policies,
-		})
-	}
-	return out, err
+	return html.Signers{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
 // signed verifies the signatures of an image.

@@ -39,8 +39,9 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 		repo := fsm.Repo(d.Repository)
 		taken := p.catalog.IsTaken(images.Reference{Repo: repo, Tag: fsm.Tag(d.Tag), Digest: digest.Digest(d.Digest)})
 		out.Items = append(out.Items, html.TrashItem{
-			Deleted: html.Deleted{Repository: d.Repository, Tag: d.Tag, Digest: d.Digest, Time: d.Time, By: d.By},
-			Bytes:   d.Bytes, Until: d.Until, Taken: taken, MayPurge: d.Digest != "" && s.MayAdmin(repo),
+			Deleted:    d,
+			Taken:      taken,
+			MayPurge:   d.Digest != "" && s.MayAdmin(repo),
 			MayRestore: mayChange(s, repo) && (d.Digest != "" || !taken || s.MayDelete(repo)),
 		})
 	}

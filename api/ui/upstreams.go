@@ -1,12 +1,10 @@
 package ui
 
 import (
-	"math"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"pier/api/access"
 	"pier/api/admin"
@@ -54,11 +52,7 @@ func (p upstreamPages) route() {
 
 func (p upstreamPages) list(r *http.Request, s *access.Session) (html.Body, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListUpstreams, client.None{})
-	out := html.Upstreams{MayChange: s.Stale == nil && s.IsAdmin()}
-	for _, u := range all {
-		out.Rows = append(out.Rows, pageUpstream(u))
-	}
-	return out, err
+	return html.Upstreams{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
 func (p upstreamPages) named(r *http.Request, s *access.Session) (client.Upstream, error) {
@@ -68,35 +62,10 @@ func (p upstreamPages) named(r *http.Request, s *access.Session) (client.Upstrea
 
 func (p upstreamPages) describe(r *http.Request, s *access.Session) (html.Body, error) {
 	u, err := p.named(r, s)
+	u.Moves = u.Moves[:min(len(u.Moves), PageRows)]
+
 	may := s.Stale == nil && s.IsAdmin()
-	return html.UpstreamPage{Upstream: pageUpstream(u), MayChange: may, Removing: may && r.URL.Query().Has("remove")}, err
-}
-
-func pageUpstream(u client.Upstream) html.Upstream {
-	out := html.Upstream{
-		Name: u.Name, Settings: u.Settings, Repositories: u.Repositories, Tags: u.Tags, Bytes: u.Bytes,
-		HitRate: u.HitRate(), Saved: u.HitBytes, Fetched: u.FetchedBytes,
-		Asked: u.Asked, FailsSince: u.FailsSince, Failure: u.Failure, RateLimit: (*html.RateLimit)(u.RateLimit),
-		Copying: pagePass(u.Copying), LastPass: pagePass(u.LastPass), Due: u.Due, Waiting: u.Waiting,
-	}
-	for _, m := range u.Moves[:min(len(u.Moves), PageRows)] {
-		out.Moves = append(out.Moves, html.WaitingMove(m))
-	}
-	return out
-}
-
-func pagePass(p *client.Pass) *html.Pass {
-	if p == nil {
-		return nil
-	}
-	out := &html.Pass{
-		Ended: p.Ended, Tags: p.Tags, Done: p.Done, Changed: p.Changed, Failed: p.Failed, Bytes: p.Bytes,
-		MinutesLeft: int(math.Ceil(p.Remaining(time.Now()).Minutes())), Collisions: p.Collisions, Error: p.Error,
-	}
-	for _, f := range p.Failures {
-		out.Failures = append(out.Failures, html.PassFailure(f))
-	}
-	return out
+	return html.UpstreamPage{Upstream: u, MayChange: may, Removing: may && r.URL.Query().Has("remove")}, err
 }
 
 // edit shows the form for the upstream that the query names, or for a new one.

@@ -54,19 +54,15 @@ func (p webhookPages) route() {
 
 func (p webhookPages) list(r *http.Request, s *access.Session) (html.Body, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListWebhooks, client.None{})
-	var out html.Webhooks
-	for _, w := range all {
-		out.Rows = append(out.Rows, html.Webhook(w))
-	}
-	return out, err
+	return html.Webhooks{Rows: all}, err
 }
 
-func (p webhookPages) named(x *request.Info, r *http.Request, name string) (html.Webhook, error) {
+func (p webhookPages) named(x *request.Info, r *http.Request, name string) (client.Webhook, error) {
 	all, err := admin.CallFromPage(p.admin, x, r, client.ListWebhooks, client.None{})
 	if i := slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == name }); i >= 0 {
-		return html.Webhook(all[i]), err
+		return all[i], err
 	}
-	return html.Webhook{}, cmp.Or[error](err, apierr.New(http.StatusNotFound, apierr.NameUnknown, "no such webhook"))
+	return client.Webhook{}, cmp.Or[error](err, apierr.New(http.StatusNotFound, apierr.NameUnknown, "no such webhook"))
 }
 
 func (p webhookPages) describe(r *http.Request, s *access.Session) (html.Body, error) {

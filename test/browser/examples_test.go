@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/api/html"
 )
 
@@ -51,7 +52,7 @@ func examples() []example {
 		{"repository", html.Tags{
 			Name: "platform/api", Count: 214, Bytes: 3400 * mega, Pulled: ago(4 * time.Minute), Tags: tags(), Next: "?before=7",
 			Description: "The public API of the shop: orders, payments and search.", HasBelow: true, MayDelete: true,
-			History: history(), Trash: []html.Deleted{{
+			History: history(), Trash: []client.Deleted{{
 				Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), Time: ago(3 * day), By: "mira",
 			}},
 			Policy: html.Policy{
@@ -66,11 +67,15 @@ func examples() []example {
 		{"activity-pulls", html.Activity{Only: "pulls", Unreachable: []string{"fir"}}, nil},
 		{"access", access("user"), nil},
 		{"access-allowed", asked(html.Question{
-			Subject: "mira", Right: "push", Repository: "platform/api", Allowed: true, By: "group:platform",
-			Grant: &html.Grant{Right: "push", Pattern: "platform/**"},
+			Subject: "mira", Right: "push", Repository: "platform/api",
+			Explanation: client.Explanation{
+				Allowed: true,
+				Grant:   &client.Grant{Subject: "group:platform", Right: "push", Pattern: "platform/**"},
+			},
 		}), nil},
 		{"access-refused", asked(html.Question{
-			Subject: "ci-web", Right: "push", Repository: "platform/api", Reason: "no grant allows it",
+			Subject: "ci-web", Right: "push", Repository: "platform/api",
+			Explanation: client.Explanation{Reason: "no grant allows it"},
 		}), nil},
 		{"access-robots", access("robot"), nil},
 		{"access-groups", access("group"), nil},
@@ -88,11 +93,9 @@ func examples() []example {
 		{"secret", html.Secret{Name: "ci-docs", Secret: "JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Robot: true}, nil},
 		{"cluster", cluster(), nil},
 		{"cluster-zones", zonedCluster(), nil},
-		{"cluster-minority", html.Cluster{Nodes: []html.Node{
-			{Name: "alder", State: "down"}, {Name: "birch", State: "down"},
-			{Name: "cedar", State: "up", Self: true, Address: "cedar:5000", Version: "0.9.0", Free: 411 << 30, Started: ago(
-				23 * day)},
-		}}, stale},
+		{"cluster-minority", html.Cluster{Self: "cedar", Status: client.Status{Nodes: []client.NodeStatus{
+			{Name: "alder", State: "dead"}, {Name: "birch", State: "dead"}, healthyNodes("cedar")[0],
+		}}}, stale},
 		{"login", html.Login{
 			Failure: "Wrong name or password.", Public: true, Encrypted: true, Providers: []string{"corp-sso"},
 		}, anonymous},
@@ -224,7 +227,7 @@ func image() html.Image {
 
 func trash() html.Trash {
 	out := html.Trash{Next: "?after=7", MayEmpty: true}
-	for i, d := range []html.Deleted{
+	for i, d := range []client.Deleted{
 		{Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), By: "mira"},
 		{Repository: "platform/api", Tag: "nightly", Digest: digestOf("6"), By: "policy"},
 		{
@@ -235,10 +238,9 @@ func trash() html.Trash {
 		{Repository: "web/old-shop", By: "tomas"},
 	} {
 		d.Time = ago(time.Duration(i*i) * day)
-		out.Items = append(out.Items, html.TrashItem{
-			Deleted: d, Bytes: int64(i*i*40+48) * mega, Until: d.Time.Add(14 * day), MayRestore: i != 3, Taken: i == 1,
-			MayPurge: i < 3,
-		})
+		d.Bytes = int64(i*i*40+48) * mega
+		d.Until = d.Time.Add(14 * day)
+		out.Items = append(out.Items, html.TrashItem{Deleted: d, MayRestore: i != 3, Taken: i == 1, MayPurge: i < 3})
 	}
 	return out
 }
@@ -276,34 +278,34 @@ func activity() html.Activity {
 }
 
 func subjects() []html.Subject {
-	pull := []html.Grant{{Right: "pull", Pattern: "**"}}
+	pull := []client.Grant{{Right: "pull", Pattern: "**"}}
 	out := []html.Subject{
 		{Name: "jun", Kind: "user", Groups: []string{"research"}, Provider: "corp-ldap"},
-		{Name: "mira", Kind: "user", Self: true, Groups: []string{"platform", "ops"}, Grants: []html.Grant{
+		{Name: "mira", Kind: "user", Self: true, Groups: []string{"platform", "ops"}, Grants: []client.Grant{
 			{Right: "admin", Pattern: "**"}, {Right: "delete", Pattern: "platform/**"},
-		}, Tokens: []html.Token{
+		}, Tokens: []client.PersonalToken{
 			{Name: "laptop", State: "active", Expires: time.Now().Add(80 * day)},
 			{Name: "staging-cluster", State: "expiring", ReadOnly: true, Expires: time.Now().Add(3 * day)},
 			{Name: "old-laptop", State: "expired", Expires: ago(9 * day)},
 		}},
-		{Name: "maria.hernandez@example.org", Kind: "user", Provider: "corp-sso", Bound: true, Grants: []html.Grant{{
+		{Name: "maria.hernandez@example.org", Kind: "user", Provider: "corp-sso", Bound: true, Grants: []client.Grant{{
 			Right: "push", Pattern: "research/experiments/**",
 		}}},
 		{Name: "tomas", Kind: "user", Disabled: true, Grants: pull},
 		{Name: "visitor", Kind: "user"},
-		{Name: "ci-deploy", Kind: "robot", Secret: true, State: "expiring", Expires: ago(-5 * day), Grants: []html.Grant{
+		{Name: "ci-deploy", Kind: "robot", Secret: true, State: "expiring", Expires: ago(-5 * day), Grants: []client.Grant{
 			{Right: "push", Pattern: "platform/**"}, {Right: "push", Pattern: "payments/**"},
 			{Right: "pull", Pattern: "infra/build-tools"},
 		}},
-		{Name: "ci-web", Kind: "robot", Secret: true, State: "expired", Expires: ago(2 * day), Grants: []html.Grant{{
+		{Name: "ci-web", Kind: "robot", Secret: true, State: "expired", Expires: ago(2 * day), Grants: []client.Grant{{
 			Right: "push", Pattern: "web/**",
 		}}},
 		{Name: "nightly-backup", Kind: "robot", Secret: true, Grants: pull},
-		{Name: "github-actions", Kind: "robot", Grants: []html.Grant{{Right: "push", Pattern: "web/admin"}}},
-		{Name: "group:ops", Kind: "group", Members: []string{"mira"}, Grants: []html.Grant{{Right: "admin", Pattern: "**"}}},
+		{Name: "github-actions", Kind: "robot", Grants: []client.Grant{{Right: "push", Pattern: "web/admin"}}},
+		{Name: "group:ops", Kind: "group", Members: []string{"mira"}, Grants: []client.Grant{{Right: "admin", Pattern: "**"}}},
 		{Name: "group:platform", Kind: "group", Members: []string{
 			"mira", "tomas",
-		}, Grants: []html.Grant{{Right: "push", Pattern: "platform/**"}}},
+		}, Grants: []client.Grant{{Right: "push", Pattern: "platform/**"}}},
 		{Name: "anonymous", Kind: "public"},
 	}
 	for i, s := range out {
@@ -341,7 +343,7 @@ func asked(q html.Question) html.Access {
 }
 
 func cluster() html.Cluster {
-	c := html.Cluster{TakesPushes: true, CanFail: 2, MayCheck: true, Checked: true, Passed: 58, Findings: []html.Finding{
+	c := html.Cluster{Self: "cedar", MayCheck: true, Checked: true, Passed: 58, Findings: []client.Finding{
 		{
 			Node: "fir", Level: "warning", Message: "the disk is nearly full: 31 GiB free, 20 GiB of it reserved",
 			Remedy: "`pier gc --now` frees 12 GiB of deleted and replaced images; " +
@@ -352,23 +354,43 @@ func cluster() html.Cluster {
 			Remedy: "replace the files with a valid certificate and its key, or see the log for errors of the ACME server",
 		},
 	}}
-	for i, name := range []string{"alder", "birch", "cedar", "elm", "fir"} {
-		c.Nodes = append(c.Nodes, html.Node{
-			Name: name, Address: name + ":5000", Version: "0.9.0", State: "up", Leader: i == 0, Self: i == 2, Free: 410 << 30,
-			Started: ago(23 * day),
-		})
+	c.Status = client.Status{
+		TakesPushes:  true,
+		CanFail:      2,
+		PullsCanFail: 4,
+		Replicas:     5,
+		Room:         11 << 30,
+		Nodes:        healthyNodes("alder", "birch", "cedar", "elm", "fir"),
 	}
-	c.Nodes[3].State, c.Nodes[3].Missing, c.Nodes[3].Started = "behind", 1238, ago(6*time.Minute)
-	c.PullsCanFail, c.Replicas, c.Room = 4, 5, 11<<30
+	c.Nodes[0].Role = "leader"
+	c.Nodes[3].BlobsMissing = 1238
+	c.Nodes[3].Started = ago(6 * time.Minute)
+
 	c.Day = &html.Day{FullNode: "fir", FullIn: 9 * day, LastBackup: ago(7 * time.Hour)}
 	for i := range int64(96) {
 		c.Day.Pushes = append(c.Day.Pushes, max(0, 30-(i-60)*(i-60)/20)*(1+i%3))
 		c.Day.Pulls = append(c.Day.Pulls, 40+max(0, 900-(i-64)*(i-64))+i*i%70)
 		c.Day.DiskUse = append(c.Day.DiskUse, 88+i/20)
 	}
-	c.Nodes[4].Free = 31 << 30
-	c.Invites = []html.Invite{{ID: "3f227cd1404b", By: "mira", Expires: time.Now().Add(time.Hour)}}
+	c.Nodes[4].DiskFree = 31 << 30
+	c.Invites = []client.OpenInvite{{ID: "3f227cd1404b", By: "mira", Expires: time.Now().Add(time.Hour)}}
 	return c
+}
+
+func healthyNodes(names ...string) []client.NodeStatus {
+	var nodes []client.NodeStatus
+	for _, name := range names {
+		nodes = append(nodes, client.NodeStatus{
+			ID:       name,
+			Name:     name,
+			API:      name + ":5000",
+			Version:  "0.9.0",
+			State:    "alive",
+			DiskFree: 410 << 30,
+			Started:  ago(23 * day),
+		})
+	}
+	return nodes
 }
 
 // serve serves each example at its name.

@@ -5,6 +5,7 @@ package browser
 import (
 	"time"
 
+	"pier/api/client"
 	"pier/api/html"
 )
 
@@ -65,9 +66,11 @@ func reportExamples() []example {
 			Readme: "# API\n\nSet `replicas` to 2 or more, so that an upgrade of a node doesn't interrupt any order.\n",
 		}}), nil},
 		{"find", html.Find{
-			Text: "CVE-2026-1234", Images: 412, NoReport: 17, NotScanned: 20, Unreadable: 1, Next: "?after=a",
-			Matches: []html.Match{{
-				Vulnerability: scan.Findings.Rows[0], Repository: "platform/api", Tags: []string{"2.14.0", "latest"},
+			Text: "CVE-2026-1234", Next: "?after=a",
+			Searched: client.Searched{Images: 412, NoReport: 17, NotScanned: 20, Unreadable: 1},
+			Matches: []client.Match{{
+				ID: "CVE-2026-1234", Severity: "critical", Package: "openssl", Version: "3.0.11", Fixed: "3.0.13",
+				Repository: "platform/api", Tags: []string{"2.14.0", "latest"},
 				Platform: "linux/arm64", Report: scan.Digest, Pushed: scan.Pushed, By: scan.By,
 			}},
 		}, nil},

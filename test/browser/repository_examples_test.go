@@ -2,11 +2,15 @@
 
 package browser
 
-import "pier/api/html"
+import (
+	"pier/api/client"
+	"pier/api/html"
+)
 
 // repositoryExamples are the pages that change repositories and their policies.
 func repositoryExamples() []example {
-	rules := []html.Rule{{Name: "immutable", Value: "v* 2.*"}, {Name: "keep-last", Value: "3"}}
+	rule := func(name, value string) client.Rule { return client.Rule{Name: name, Values: []string{value}} }
+	rules := []client.Rule{rule("immutable", "v* 2.*"), rule("keep-last", "3")}
 	images := []html.Selected{
 		{Digest: digestOf("1"), Tags: []string{"2.13.9", "2.13", "stable"}},
 		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
@@ -21,17 +25,21 @@ func repositoryExamples() []example {
 		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
 		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
 		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
-			{Pattern: "**", Rules: []html.Rule{{Name: "undo", Value: "30d"}, {Name: "quota", Value: "2.0 TiB"}}},
+			{Pattern: "**", Rules: []client.Rule{rule("undo", "30d"), rule("quota", "2.0 TiB")}},
 			{Pattern: "platform/**", Rules: rules},
 		}}, nil},
 		{"policy", html.PolicyForm{
 			Pattern: "platform/**", Values: map[string]string{"keep-last": "3", "quota": "50 GiB", "sparse-indexes": "allowed"},
 			Preview: &html.Preview{
-				Changes: map[string]string{"keep-last": "3", "immutable": ""}, Ended: rules[:1], Began: rules[1:],
-				Tags: 214, Deletes: 211, Inversions: []html.Inversion{{Repository: "platform/api", Deleted: "1.12", Kept: "1.9"}},
-				Going: []html.Going{
-					{Repository: "platform/api", Tag: "1.12", Pushed: ago(9 * day), Pulled: ago(2 * day)},
-					{Repository: "platform/worker", Tag: images[1].Tags[0], Pushed: ago(30 * day)},
+				Changes: map[string]string{"keep-last": "3", "immutable": ""},
+				PolicyEffect: client.PolicyEffect{
+					RuleChange: client.RuleChange{Ended: rules[:1], Began: rules[1:]},
+					Tags:       214, Deletes: 211,
+					Inversions: []client.Inversion{{Repository: "platform/api", Deleted: "1.12", Kept: "1.9"}},
+					Results: []client.PolicyResult{
+						{Repository: "platform/api", Tag: "1.12", Pushed: ago(9 * day), Pulled: ago(2 * day)},
+						{Repository: "platform/worker", Tag: images[1].Tags[0], Pushed: ago(30 * day)},
+					},
 				},
 			},
 		}, nil},

@@ -5,15 +5,17 @@ package browser
 import (
 	"time"
 
+	"pier/api/client"
 	"pier/api/html"
 	"pier/test/kit/cosign"
 )
 
 // signerExamples are the pages about signatures, and about the images in use.
 func signerExamples() []example {
-	signer := func(name string, policies ...string) html.Signer {
-		return html.Signer{
-			Name: name, Keys: cosign.NewKey().Public(), Fingerprints: []string{digestOf(name)[7:]}, Policies: policies,
+	signer := func(name string, policies ...string) client.Signer {
+		return client.Signer{
+			Name: name, Keys: []string{cosign.NewKey().Public()},
+			Fingerprints: []string{digestOf(name)[7:]}, Policies: policies,
 		}
 	}
 	tags := []html.Tag{
@@ -27,7 +29,7 @@ func signerExamples() []example {
 	}
 	return []example{
 		{"signers", html.Signers{
-			Rows: []html.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,
+			Rows: []client.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,
 		}, nil},
 		{"in-use", html.InUse{MayChange: true, Lists: []html.InUseList{
 			{
@@ -48,8 +50,15 @@ func signerExamples() []example {
 		{"signed-policy", html.PolicyForm{
 			Pattern: "prod/**", Values: map[string]string{"signers": "release"},
 			Preview: &html.Preview{
-				Changes: map[string]string{"signers": "release"}, Began: []html.Rule{{Name: "signers", Value: "release"}},
-				Tags: 41, Checked: 41, Blocks: 2, Unsigned: tags[1:],
+				Changes: map[string]string{"signers": "release"},
+				PolicyEffect: client.PolicyEffect{
+					RuleChange: client.RuleChange{Began: []client.Rule{{Name: "signers", Values: []string{"release"}}}},
+					Tags:       41, Checked: 41, Blocks: 2,
+					Unsigned: []client.UnsignedTag{
+						{Repository: "prod/api", Tag: "1.3", Verification: client.Verification{UnknownKey: true}},
+						{Repository: "prod/api", Tag: "debug"},
+					},
+				},
 			},
 		}, nil},
 	}

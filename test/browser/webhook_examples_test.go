@@ -5,24 +5,25 @@ package browser
 import (
 	"time"
 
+	"pier/api/client"
 	"pier/api/html"
 )
 
 func webhookExamples() []example {
-	argo := html.Webhook{
+	argo := client.Webhook{
 		Name: "argo", Host: "argocd.lan", Format: "harbor", Registry: "https://registry.lan:5000",
 		Types: []string{"image.pushed"}, Repositories: []string{"team/**"}, Delivered: 1042, DeliveredAt: ago(time.Hour),
 	}
-	chat := html.Webhook{
+	chat := client.Webhook{
 		Name: "chat", Host: "chat.lan", Format: "slack", Registry: argo.Registry, Types: argo.Types, Waiting: 17,
 		Failure: "connection refused", FailsSince: ago(2 * time.Hour), Delivered: 1025, Skipped: 2,
 		Rejection: "it answers 400 Bad Request", Lost: 3, Headers: []string{"Authorization"},
 	}
-	paused := html.Webhook{Name: "flux", Host: "flux.lan:9292", Format: "cloudevents", Paused: true, Waiting: 3}
+	paused := client.Webhook{Name: "flux", Host: "flux.lan:9292", Format: "cloudevents", Paused: true, Waiting: 3}
 	added := argo
 	added.Delivered = 0
 	return []example{
-		{"webhooks", html.Webhooks{Rows: []html.Webhook{argo, chat, paused}}, nil},
+		{"webhooks", html.Webhooks{Rows: []client.Webhook{argo, chat, paused}}, nil},
 		{"webhook-added", html.WebhookPage{Webhook: added, Secret: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"}, nil},
 		{"webhook-fails", html.WebhookPage{Webhook: chat, Removing: true}, nil},
 		{"webhook-form", html.WebhookForm{New: true, Values: map[string]string{"registry": "registry.lan:5000"}}, nil},
