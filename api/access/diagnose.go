@@ -59,8 +59,10 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 	for name, err := range c.providers.Reach(ctx) {
 		f := client.Fine("provider "+name, "all its servers accept the bind user")
 		if err != nil {
-			f = client.Warning(f.Check, apierr.OneLine(err.Error()),
-				"its users can log in here as long as one server answers; `pier provider test "+name+"` shows the steps")
+			f = client.Warning(f.Check,
+				apierr.OneLine(err.Error()),
+				client.Textf("its users can log in here as long as one server answers; `pier provider test %s` shows "+
+					"the steps", name))
 		}
 		out = append(out, f)
 	}

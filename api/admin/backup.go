@@ -42,22 +42,6 @@ func finishBackup(ctx context.Context, s *access.Session, _ client.None) (client
 	return client.None{}, err
 }
 
-// oldBackup is the age at which doctor warns of the last backup. Weekly backups stay below it.
-const oldBackup = 8 * 24 * time.Hour
-
-// checkBackup returns nothing for a cluster that has never had a backup: it may be a mirror or a trial.
-func (d Doctor) checkBackup() []client.Finding {
-	at := d.state.LastBackup()
-	switch {
-	case at.IsZero():
-		return nil
-	case time.Since(at) > oldBackup:
-		return []client.Finding{client.Warning("backup", "the last complete backup was made at "+at.Format(time.RFC3339),
-			"run `pier backup`, and see why its timer or job fails")}
-	}
-	return []client.Finding{client.Fine("backup", "there is a recent backup")}
-}
-
 // download returns the route of a call that answers a backup with a file instead of JSON.
 func download(path string, send func(http.ResponseWriter, *http.Request) error) route {
 	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {

@@ -27,31 +27,32 @@ func (d Doctor) checkExpiry() (out []client.Finding) {
 		return nil
 	}
 	now := d.access.Now()
-	check := func(what string, end time.Time, remedy string) {
+	warnIfExpiring := func(what client.Text, end time.Time, remedy client.Text) {
 		at := end.UTC().Format(time.RFC3339)
 		switch stateOf(end, now) {
 		case client.StateExpired:
-			out = append(out, client.Warning("expiry", what+" expired at "+at, remedy))
+			out = append(out, client.Warning("expiry", client.Textf("%s expired at %s", what, at), remedy))
 		case client.StateExpiring:
-			out = append(out, client.Warning("expiry", what+" expires at "+at, remedy))
+			out = append(out, client.Warning("expiry", client.Textf("%s expires at %s", what, at), remedy))
 		}
 	}
 	robots, tokens := s.Permissions.Expiries()
 	for _, e := range robots {
-		check("the robot "+e.What, e.At,
-			"`pier robot extend "+e.What+" --expires 90d` extends it, and `pier robot rm` removes it")
+		warnIfExpiring(client.Textf("the robot %s", e.What), e.At,
+			client.Textf("`pier robot extend %s --expires 90d` extends it, and `pier robot rm` removes it", e.What))
 	}
 	for _, e := range tokens {
 		if !e.IsPast(now) {
-			check("the personal token "+e.What, e.At, "its user can make a new one with `pier token add`")
+			warnIfExpiring(client.Textf("the personal token %s", e.What), e.At,
+				client.Textf("its user can make a new one with `pier token add`"))
 		}
 	}
-	const newCA = "add it again with --replace, and give --ca the next CA certificate"
+	newCA := client.Textf("add it again with --replace, and give --ca the next CA certificate")
 	for _, p := range s.Providers {
-		check("the CA of the provider "+p.Name, identity.LastExpiry(p.CA()), newCA)
+		warnIfExpiring(client.Textf("the CA of the provider %s", p.Name), identity.LastExpiry(p.CA()), newCA)
 	}
 	for _, r := range s.Rules {
-		check("the CA of the trust rule "+r.Name, identity.LastExpiry(r.CA), newCA)
+		warnIfExpiring(client.Textf("the CA of the trust rule %s", r.Name), identity.LastExpiry(r.CA), newCA)
 	}
 	return out
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"fmt"
 	"time"
 
 	"pier/api/access"
@@ -27,11 +26,12 @@ func (ss signers) check(control *access.Control) []client.Finding {
 		switch {
 		case len(unknown) > 0:
 			findings = append(findings, client.Problem(check,
-				"the policy of "+policy.Pattern+" refuses all pulls, since its signer "+unknown[0]+" doesn't exist",
+				client.Textf("the policy of %s refuses all pulls, since its signer %s doesn't exist",
+					policy.Pattern, unknown[0]),
 				"add the signer with `pier signer add`, or change the policy"))
 		case isOpen:
 			findings = append(findings, client.Warning(check,
-				"the policy of "+policy.Pattern+" refuses no unsigned image, since everyone may push",
+				client.Textf("the policy of %s refuses no unsigned image, since everyone may push", policy.Pattern),
 				"turn access control on with `pier access enable`"))
 		default:
 			findings = append(findings, client.Fine(check, "all signers of the policy exist"))
@@ -54,8 +54,9 @@ func (u inUse) check() []client.Finding {
 
 		since := list.Reported.Format(time.DateOnly)
 		findings = append(findings, client.Warning(check,
-			fmt.Sprintf("%s has not reported its images since %s; newer ones are not protected", list.Name, since),
-			"repair the job that runs `pier in-use set`, or remove the list with `pier in-use rm "+list.Name+"`"))
+			client.Textf("%s has not reported its images since %s; newer ones are not protected", list.Name, since),
+			client.Textf("repair the job that runs `pier in-use set`, or remove the list with `pier in-use rm %s`",
+				list.Name)))
 	}
 	return findings
 }

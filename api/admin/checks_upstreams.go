@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -50,9 +49,10 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last m
 	if failure == "" {
 		return fine
 	}
-	return client.Warning(fine.Check, fmt.Sprintf("the upstream %s fails: %s", u.Name, failure),
-		"only images that are here can be pulled; check the network and the login, then run `pier upstream test "+
-			u.Name+"`")
+	return client.Warning(fine.Check,
+		client.Textf("the upstream %s fails: %s", u.Name, failure),
+		client.Textf("only images that are here can be pulled; check the network and the login, then run `pier"+
+			" upstream test %s`", u.Name))
 }
 
 // checkPasses warns if the last pass of an upstream has left images out.
@@ -64,8 +64,9 @@ func (us upstreams) checkPasses(ctx context.Context) (out []client.Finding) {
 		}
 		f := client.Fine("copy "+u.Name, "the last copy is complete")
 		if !u.LastPass.Complete() {
-			f = client.Warning(f.Check, "the last copy from the upstream "+u.Name+" is incomplete",
-				"`pier upstream ls "+u.Name+"` shows which images are missing, and why")
+			f = client.Warning(f.Check,
+				client.Textf("the last copy from the upstream %s is incomplete", u.Name),
+				client.Textf("`pier upstream ls %s` shows which images are missing, and why", u.Name))
 		}
 		out = append(out, f)
 	}

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"fmt"
 	"time"
 
 	"pier/api/client"
@@ -17,15 +16,17 @@ func (ws webhooks) check() (out []client.Finding) {
 		f := client.Fine("webhook "+w.Name, "it delivers its events")
 		switch {
 		case w.Paused && w.Lag > webhookPatience:
-			f = client.Warning(f.Check, "the webhook "+w.Name+" is paused, and events wait",
-				"`pier webhook resume "+w.Name+"` sends them")
+			f = client.Warning(f.Check,
+				client.Textf("the webhook %s is paused, and events wait", w.Name),
+				client.Textf("`pier webhook resume %s` sends them", w.Name))
 		case !w.Paused && w.Failure != "" && time.Since(w.FailsSince) > webhookPatience:
-			f = client.Warning(f.Check, "the webhook "+w.Name+" fails: "+w.Failure,
-				"its events wait; check the receiver, then run `pier webhook test "+w.Name+"`")
+			f = client.Warning(f.Check,
+				client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
+				client.Textf("its events wait; check the receiver, then run `pier webhook test %s`", w.Name))
 		case w.Lost+w.Skipped > 0:
 			f = client.Warning(f.Check,
-				fmt.Sprintf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
-				"`pier webhook replay "+w.Name+"` sends events again, and ends this warning")
+				client.Textf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
+				client.Textf("`pier webhook replay %s` sends events again, and ends this warning", w.Name))
 		case w.Paused:
 			f = client.Fine(f.Check, "it is paused")
 		case w.Failure != "":

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -15,7 +14,8 @@ func checkPlacement(s client.Status) []client.Finding {
 	for _, z := range s.Zones {
 		if z.Limits {
 			out = append(out, client.Warning("zone-capacity",
-				"the capacity of zone "+z.Name+" limits the cluster: when it is full, new layers are in fewer zones",
+				client.Textf("the capacity of zone %s limits the cluster: when it is full, new layers are in fewer "+
+					"zones", z.Name),
 				"add nodes or disks to that zone, until the zones have about the same capacity"))
 		}
 	}
@@ -54,11 +54,11 @@ func checkReplicas(s client.Status) []client.Finding {
 	switch {
 	case s.RefusesPushes:
 		return []client.Finding{client.Problem("replicas",
-			fmt.Sprintf("pushes are refused, since too few nodes have a capacity; nodes needed: %d more", s.MissingNodes),
+			client.Textf("pushes are refused, since too few nodes have a capacity; nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.MissingNodes > 0 && len(s.Nodes) > 0:
 		return []client.Finding{client.Warning("replicas",
-			fmt.Sprintf("layers have fewer copies than the setting replicas asks for; nodes needed: %d more", s.MissingNodes),
+			client.Textf("layers have fewer copies than the setting replicas asks for; nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.HasOneCopy() && len(s.Zones) > 0:
 		return []client.Finding{client.Warning("replicas",
@@ -88,10 +88,11 @@ func checkZoneFailures(s client.Status) []client.Finding {
 	}
 	if len(zones) == 2 {
 		return []client.Finding{client.Warning("zones",
-			"two zones are not enough: pushes stop if one of these fails: "+strings.Join(needed, ", "),
+			client.Textf("two zones are not enough: pushes stop if one of these fails: %s",
+				strings.Join(needed, ", ")),
 			"add a node with a capacity in a third zone, or run the nodes of the second zone with --voter=false")}
 	}
 	return []client.Finding{client.Warning("zones",
-		"pushes stop if one of these zones fails: "+strings.Join(needed, ", "),
+		client.Textf("pushes stop if one of these zones fails: %s", strings.Join(needed, ", ")),
 		"run `pier cluster set --replicas 3 --write-quorum 0`, and let at least three nodes vote (max-voters)")}
 }

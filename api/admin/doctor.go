@@ -3,21 +3,16 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
 	"pier/internal/model"
 )
 
@@ -167,9 +162,10 @@ func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []c
 	var peer diagnosis
 	if err := askPeer(ctx, d.node, n.ID, path, &peer); err != nil {
 		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", request, "err", err)
-		peer.Findings = []client.Finding{client.Problem("reach", "it does not answer the node "+d.node.Name,
-			"check that it runs, that the cluster port is open, and that "+n.Cluster+" leads to it (cluster-advertise); "+
-				"`pier cluster remove` removes a lost node")}
+		peer.Findings = []client.Finding{client.Problem("reach",
+			client.Textf("it does not answer the node %s", d.node.Name),
+			client.Textf("check that it runs, that the cluster port is open, and that %s leads to it "+
+				"(cluster-advertise); `pier cluster remove` removes a lost node", n.Cluster))}
 	} else {
 		peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, asked, d.access.Now()))
 		peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
@@ -183,7 +179,7 @@ func (d Doctor) compareSettings(other map[string]string) (out []client.Finding) 
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if value, ok := other[name]; ok && value != own[name] {
 			out = append(out, client.Warning("settings",
-				fmt.Sprintf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, own[name]),
+				client.Textf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, own[name]),
 				"give all nodes the same value, and restart them one at a time"))
 		}
 	}
@@ -196,80 +192,4 @@ func findingsOf(node string, found []client.Finding) []client.Finding {
 		found[i].Node = cmp.Or(found[i].Node, node)
 	}
 	return found
-}
-
-// compareClocks checks another node's clock. The time that it gave should be between asked and answered.
-func compareClocks(other string, given, asked, answered time.Time) client.Finding {
-	off := max(asked.Sub(given), given.Sub(answered), 0)
-	if off <= clockWarning {
-		return client.Fine("clock", "its clock agrees with that of "+other)
-	}
-	f := client.Warning("clock",
-		fmt.Sprintf("its clock differs from that of %s by %s: tokens and certificates may be refused",
-			other, off.Round(time.Second)),
-		"synchronize both clocks (chrony, systemd-timesyncd)")
-	if off > clockProblem {
-		f.Level = client.LevelProblem
-	}
-	return f
-}
-
-func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
-	switch err := s.Wait(ctx, images.Latest); {
-	case errors.Is(err, images.ErrBehind):
-		return client.Warning("quorum", "a majority answers, but this node lags behind it",
-			"see the findings about disks; a node that has just returned only needs time")
-	case err != nil:
-		return client.Problem("quorum",
-			"no majority answers: pushes wait, and tags may be old ("+apierr.OneLine(err.Error())+")",
-			model.MajorityRemedy)
-	}
-	return client.Fine("quorum", "a majority of the nodes agrees")
-}
-
-func checkVersions(nodes []model.Node) client.Finding {
-	var versions []string
-	for _, n := range nodes {
-		versions = append(versions, n.Version)
-	}
-	slices.Sort(versions)
-	if versions = slices.Compact(versions); len(versions) > 1 {
-		return client.Warning("versions",
-			"the nodes run different versions: "+apierr.OneLine(strings.Join(versions, ", ")),
-			"finish the upgrade; `pier cluster status` shows each node's version")
-	}
-	return client.Fine("versions", "all nodes run the same version")
-}
-
-// checkRotation returns nothing if the rotation's state is unknown: then checkQuorum reports the cause.
-func (d Doctor) checkRotation(ctx context.Context, request string) []client.Finding {
-	status, err := d.cluster.SecretStatus(ctx)
-	if err != nil {
-		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", request, "err", err)
-		return nil
-	}
-	return []client.Finding{rotationFinding(status)}
-}
-
-func rotationFinding(s client.SecretStatus) client.Finding {
-	if len(s.Waiting) == 0 {
-		return client.Fine("secret-rotation", "no rotation of the cluster's secret waits for a node")
-	}
-	return client.Warning("secret-rotation",
-		"the secret's rotation (step "+s.Step+") waits for "+apierr.OneLine(strings.Join(s.Waiting, ", ")),
-		"start those nodes or remove them; `pier cluster secret status` shows what each waits for")
-}
-
-// checkSilentMembers finds members that have not started since they joined. The state doesn't have them yet.
-func checkSilentMembers(status client.Status, nodes []model.Node) []client.Finding {
-	var out []client.Finding
-	for _, m := range status.Nodes {
-		if slices.ContainsFunc(nodes, func(n model.Node) bool { return string(n.ID) == m.ID }) {
-			continue
-		}
-		f := client.Warning("reach", "it joined but has not started since; the other nodes expect it at "+m.Cluster,
-			"check that they reach it there (cluster-advertise); `pier cluster remove "+m.ID+"` removes it")
-		out = append(out, findingsOf(cmp.Or(m.Name, m.ID), []client.Finding{f})...)
-	}
-	return out
 }

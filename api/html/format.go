@@ -24,6 +24,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 			}
 			return say(one)
 		},
+		"finding":  l.translateFinding,
 		"describe": func(e Event) []string { return e.sentence(l) },
 		"notice":   func(line Line) string { return line.text(say) },
 		"number":   number,

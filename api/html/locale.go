@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"pier/api/client"
 )
 
 //go:embed locales
@@ -75,6 +77,25 @@ func (l *locale) translate(text string, values ...any) string {
 	return fmt.Sprintf(translation, values...)
 }
 
+// translateFinding translates the message or the remedy of a finding. The argument text is nil if the English is a
+// constant or an error message, or if it comes from an older node.
+func (l *locale) translateFinding(english string, text *client.Text) string {
+	if text == nil || len(text.Values) == 0 {
+		return l.translateError(english)
+	}
+
+	format, ok := l.Messages[text.Format]
+	if !ok {
+		return english
+	}
+
+	values := make([]any, len(text.Values))
+	for i, value := range text.Values {
+		values[i] = l.translateFinding(value.String(), &value)
+	}
+	return fmt.Sprintf(format, values...)
+}
+
 // translateError translates an error message that is already formatted. It recovers the values by matching the message
 // against the known formats.
 func (l *locale) translateError(message string) string {
@@ -89,6 +110,10 @@ func (l *locale) translateError(message string) string {
 }
 
 func (l *locale) translateFormatted(message string) string {
+	if translation, ok := l.Messages[message]; ok {
+		return translation
+	}
+
 	for _, format := range l.formats {
 		if values, ok := valuesOf(format, message); ok {
 			return l.fill(l.Messages[format], values)

@@ -2,6 +2,7 @@ package html
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -13,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"pier/api/client"
 )
 
 func loadKorean(t *testing.T) *locale {
@@ -59,6 +62,9 @@ func TestMessagesHaveKorean(t *testing.T) {
 		finds := name == "exposure.go" || name != "fsck.go" && bytes.Contains(source, []byte("client.Warning("))
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
+			case *ast.AssignStmt:
+				variable, ok := n.Lhs[0].(*ast.Ident)
+				return !ok || variable.Name != "check" // The name of a check is not translated.
 			case *ast.CallExpr:
 				f, ok := n.Fun.(*ast.SelectorExpr)
 				return !ok || f.Sel.Name != "Fine" && f.Sel.Name != "Warn" // no page shows these
@@ -93,5 +99,28 @@ func TestMessagesHaveKorean(t *testing.T) {
 		if got := korean.translate(fmt.Sprintf(format, values...)); got != want || strings.Contains(want, "%!") {
 			t.Errorf("%q is %q in Korean, want %q", format, got, want)
 		}
+	}
+}
+
+func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
+	l := &locale{
+		Messages: map[string]string{"%s fails: %s": "%[2]s (%[1]s)", "mode %s": "MODE %s", "timed out": "TIMEOUT"},
+		formats:  []string{"%s fails: %s"},
+	}
+
+	for want, text := range map[string]client.Text{
+		"two\nlines (100%)": client.Textf("%s fails: %s", "100%", "two\nlines"),
+		"MODE 0644 (a)":     client.Textf("%s fails: %s", "a", client.Textf("mode %04o", 0o644)),
+		"TIMEOUT (a)":       client.Textf("%s fails: %s", "a", errors.New("timed out")),
+		"unknown format 7":  client.Textf("unknown format %d", 7),
+	} {
+		finding := client.Warning("check", text, "")
+		if got := l.translateFinding(finding.Message, finding.MessageText); got != want {
+			t.Errorf("%q was translated to %q, want %q", finding.Message, got, want)
+		}
+	}
+
+	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
+		t.Errorf("the finding of an older node was translated to %q", got)
 	}
 }

@@ -30,11 +30,14 @@ func (d *Doctor) checkCertificate() client.Finding {
 	for _, name := range names {
 		leaf := certificateFor(server.TLS(), name)
 		if leaf == nil {
-			return client.Problem(check, "there is no certificate for "+name, "see the log for the reason")
+			return client.Problem(check,
+				client.Textf("there is no certificate for %s", name),
+				"see the log for the reason")
 		}
 		// Short-lived certificates are renewed later than certificateWarning, so they need a shorter limit.
 		if left := leaf.NotAfter.Sub(now); left < min(certificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
-			return client.Warning(check, "the certificate expires at "+utc(leaf.NotAfter),
+			return client.Warning(check,
+				client.Textf("the certificate expires at %s", utc(leaf.NotAfter)),
 				"renew it; no restart is needed")
 		}
 	}
@@ -64,7 +67,8 @@ func (d *Doctor) checkHostnames() client.Finding {
 		}
 	}
 	if missing != nil {
-		return client.Warning(check, "the certificate does not cover "+strings.Join(missing, ", "),
+		return client.Warning(check,
+			client.Textf("the certificate does not cover %s", strings.Join(missing, ", ")),
 			"get a certificate for all names, or remove the name from the setting hostnames")
 	}
 	return client.Fine(check, "the certificate covers all names of the setting hostnames")
@@ -77,12 +81,14 @@ func (d *Doctor) checkClientCAs() client.Finding {
 		return client.Finding{}
 	}
 	if err := clients.Fault(); err != nil {
-		return client.Problem(check, "the previous CAs are still in use: "+err.Error(),
+		return client.Problem(check,
+			client.Textf("the previous CAs are still in use: %s", err),
 			"put CA certificates in PEM into the file of tls-client-ca; no restart is needed")
 	}
 	if end := clients.Ends(); end.Sub(d.Now()) < certificateWarning {
 		return client.Warning(check,
-			"a CA for client certificates expires at "+utc(end)+"; the certificates that it signed expire then too",
+			client.Textf("a CA for client certificates expires at %s; the certificates that it signed expire then "+
+				"too", utc(end)),
 			"add the next CA to the file of tls-client-ca, and give the clients new certificates")
 	}
 	return client.Fine(check, "the CAs for client certificates are valid")

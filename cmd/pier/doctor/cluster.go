@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -19,9 +18,11 @@ func (d *Doctor) checkMembership() client.Finding {
 	const startVoters = "start the voters that are down; `pier cluster status` shows them"
 	switch reason := d.Cluster.NotVoting(); {
 	case d.Cluster.DiskFailure() != nil:
-		return client.Warning(check, "the node does not vote: "+reason, disk.Remedy(d.Cluster.DiskFailure()))
+		return client.Warning(check,
+			client.Textf("the node does not vote: %s", reason),
+			disk.Remedy(d.Cluster.DiskFailure()))
 	case reason != "":
-		return client.Warning(check, "the node does not vote: "+reason, startVoters)
+		return client.Warning(check, client.Textf("the node does not vote: %s", reason), startVoters)
 	case d.Cluster.IsReady():
 		return client.Fine(check, "the node is a member of its cluster")
 	case len(d.Cluster.Members()) > 0:
@@ -41,7 +42,7 @@ func (d *Doctor) checkVoters() client.Finding {
 		return client.Finding{}
 	}
 	return client.Warning("max-voters",
-		fmt.Sprintf("%d nodes vote, but the setting max-voters is %d", len(voters), d.Config.MaxVoters),
+		client.Textf("%d nodes vote, but the setting max-voters is %d", len(voters), d.Config.MaxVoters),
 		"only a voter that is down loses its vote; stop one for a minute, or raise the setting")
 }
 
@@ -51,7 +52,8 @@ func (d *Doctor) checkNames(ctx context.Context) client.Finding {
 		return client.Finding{}
 	}
 	return client.Warning("dns",
-		"names that don't resolve: "+strings.Join(names, ", ")+"; the node uses the addresses that it remembers",
+		client.Textf("names that don't resolve: %s; the node uses the addresses that it remembers",
+			strings.Join(names, ", ")),
 		"repair DNS; until then the node can't follow a node that gets another address")
 }
 
@@ -62,10 +64,12 @@ func (d *Doctor) checkStrangers(ctx context.Context) client.Finding {
 	switch {
 	case len(clusters) > 0:
 		return client.Problem(check,
-			"another cluster with other images runs at "+strings.Join(clusters, ", ")+", and clients may reach either",
+			client.Textf("another cluster with other images runs at %s, and clients may reach either",
+				strings.Join(clusters, ", ")),
 			"copy the images that you need from one of the two; then stop its nodes, run `pier cluster rejoin` on them, and start them")
 	case len(secrets) > 0:
-		return client.Problem(check, "nodes with another cluster secret run at "+strings.Join(secrets, ", "),
+		return client.Problem(check,
+			client.Textf("nodes with another cluster secret run at %s", strings.Join(secrets, ", ")),
 			"copy cluster.secret from a node with the current images to the nodes that lack these images, and restart them")
 	}
 	return client.Finding{}
@@ -83,7 +87,8 @@ func (d *Doctor) checkGossip(ctx context.Context) client.Finding {
 			names = append(names, m.Name)
 		}
 	}
-	return client.Warning(check, "UDP does not work to "+strings.Join(names, ", ")+", so failures are noticed later",
+	return client.Warning(check,
+		client.Textf("UDP does not work to %s, so failures are noticed later", strings.Join(names, ", ")),
 		"open the cluster port for UDP as for TCP, in both directions")
 }
 
@@ -92,7 +97,7 @@ func (d *Doctor) checkFlags() []client.Finding {
 	var findings []client.Finding
 	for _, flag := range d.Cluster.IgnoredFlags() {
 		findings = append(findings, client.Warning("settings",
-			fmt.Sprintf("the node was started with --%s %d, but uses the cluster's value, %d",
+			client.Textf("the node was started with --%s %d, but uses the cluster's value, %d",
 				flag.Name, flag.Value, flag.InUse),
 			"remove the flag, or change the cluster's setting with `pier cluster set`"))
 	}

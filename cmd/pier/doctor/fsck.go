@@ -69,15 +69,16 @@ func checkClusterFiles(dir string) (out []client.Finding) {
 			"copy the file from another node; on the only node, delete it, and the node makes a new secret"))
 	}
 	if files.JournalDamage != nil {
-		out = append(out, client.Problem(check, files.JournalDamage.Error(),
-			start+"; a single node keeps what is in its state"))
+		out = append(out, client.Problem(check,
+			files.JournalDamage.Error(),
+			client.Textf("%s; a single node keeps what is in its state", start)))
 	}
 	if files.Torn {
 		out = append(out, client.Warning(check, "the last record of the Raft log is torn, as after a power cut",
 			"start the node; it drops the record"))
 	}
 	if files.Outdated != "" {
-		out = append(out, client.Warning(check, "the node does not vote: "+files.Outdated, start))
+		out = append(out, client.Warning(check, client.Textf("the node does not vote: %s", files.Outdated), start))
 	}
 	if out == nil {
 		out = append(out, client.Fine(check, "the identity and the log are intact"))
@@ -106,7 +107,8 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 		}
 	}
 	if missing > 0 {
-		out = append(out, client.Warning(check, english.Plural(missing, "layer", "")+" not on this disk",
+		out = append(out, client.Warning(check,
+			client.Textf("%s not on this disk", english.Plural(missing, "layer", "")),
 			"start the node; it copies those that it should hold"))
 	}
 	err = files.Walk(ctx, func(d digest.Digest, _ int64) error {

@@ -1,15 +1,12 @@
 package doctor
 
-import (
-	"fmt"
-
-	"pier/api/client"
-)
+import "pier/api/client"
 
 func (d *Doctor) checkLog() client.Finding {
 	const check = "log"
 	if n := d.LostLogLines(); n > 0 {
-		return client.Warning(check, fmt.Sprintf("lines of the node's log lost since it started: %d", n),
+		return client.Warning(check,
+			client.Textf("lines of the node's log lost since it started: %d", n),
 			"check the program or the file that gets the node's standard error: it stalled, ended or was full")
 	}
 	return client.Fine(check, "the node's log is complete")

@@ -3,7 +3,6 @@ package doctor
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"time"
 
@@ -19,15 +18,17 @@ func (d *Doctor) checkSecret() client.Finding {
 	mode, err := modeOf(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return client.Problem(check, path+" with the cluster secret is missing; the node can't rejoin after a restart",
+		return client.Problem(check,
+			client.Textf("%s with the cluster secret is missing; the node can't rejoin after a restart", path),
 			"copy the file from another node before you restart this one")
 	case err != nil:
-		return client.Problem(check, "can't read the cluster secret: "+err.Error(),
+		return client.Problem(check,
+			client.Textf("can't read the cluster secret: %s", err),
 			"make the file readable for the user that runs pier")
 	case mode&0o007 != 0:
 		return client.Problem(check,
-			fmt.Sprintf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
-			"chmod o= "+path+", and `pier cluster secret rotate` if another user may have read it")
+			client.Textf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
+			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))
 	}
 	return client.Fine(check, "only its user can read the cluster secret")
 }
@@ -38,7 +39,8 @@ func (d *Doctor) checkRotation() client.Finding {
 	const check = "secret-rotation"
 	r, _, err := d.Cluster.Rotator().State()
 	if err := cmp.Or(err, d.Cluster.Rotator().Fault()); err != nil {
-		return client.Problem(check, "the node can't take part in the secret rotation: "+err.Error(),
+		return client.Problem(check,
+			client.Textf("the node can't take part in the secret rotation: %s", err),
 			"check that the node can write the file of the cluster secret and reach the others; the rotation waits for it")
 	}
 	if r.Step == "" {
@@ -48,7 +50,8 @@ func (d *Doctor) checkRotation() client.Finding {
 		end := time.UnixMilli(s.Until)
 		if s.Until != 0 && time.Until(end) < oldSecretWarning && d.Certs.UsesCA() &&
 			r.Keep > oldSecretWarning.Milliseconds() {
-			return client.Warning(check, "clients that trust only the old CA can't connect after "+utc(end),
+			return client.Warning(check,
+				client.Textf("clients that trust only the old CA can't connect after %s", utc(end)),
 				"run `pier ca install HOST:PORT` on all clients")
 		}
 	}

@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"slices"
@@ -29,15 +28,17 @@ func checkMode(check, path string) client.Finding {
 	mode, err := modeOf(path)
 	switch {
 	case err != nil:
-		return client.Problem(check, "can't read the directory: "+err.Error(),
+		return client.Problem(check,
+			client.Textf("can't read the directory: %s", err),
 			"make it readable for the user that runs pier")
 	case mode&0o002 != 0:
-		return client.Problem(check, fmt.Sprintf("every user of this machine can change %s (mode %04o)", path, mode),
-			"chmod o= "+path)
+		return client.Problem(check,
+			client.Textf("every user of this machine can change %s (mode %04o)", path, mode),
+			client.Textf("chmod o= %s", path))
 	case mode&0o005 != 0:
 		return client.Warning(check,
-			fmt.Sprintf("every user of this machine can read the images in %s (mode %04o)", path, mode),
-			"chmod o= "+path)
+			client.Textf("every user of this machine can read the images in %s (mode %04o)", path, mode),
+			client.Textf("chmod o= %s", path))
 	}
 	return client.Fine(check, "only its user can access the directory")
 }
@@ -53,14 +54,13 @@ func modeOf(path string) (fs.FileMode, error) {
 func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
 	const check = "writes"
 	if err := d.Blobs.CheckDisks(ctx); errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
-		return client.Problem(check, "the node takes no pushes: "+err.Error(), disk.Remedy(err))
+		return client.Problem(check, client.Textf("the node takes no pushes: %s", err), disk.Remedy(err))
 	}
 	return client.Fine(check, "the disk takes writes, unless it is full")
 }
 
-func describeSpace(u disk.Usage) string {
-	return fmt.Sprintf("%s free, %s of it reserved", units.FormatSize(u.Free),
-		units.FormatSize(u.Reserve))
+func describeSpace(u disk.Usage) client.Text {
+	return client.Textf("%s free, %s of it reserved", units.FormatSize(u.Free), units.FormatSize(u.Reserve))
 }
 
 func outOfInodes(check string) client.Finding {
@@ -76,15 +76,17 @@ func (d *Doctor) checkDataDisk() client.Finding {
 	}
 	switch u, err := d.DataSpace.Usage(); {
 	case err != nil:
-		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+		return client.Problem(check, client.Textf("can't measure the disk: %s", err), "see the system's log")
 	case u.OutOfInodes:
 		return outOfInodes(check)
 	case !u.Fits(0):
-		return client.Problem(check, "the disk is full, so the node refuses pushes: "+describeSpace(u), remedy)
+		return client.Problem(check,
+			client.Textf("the disk is full, so the node refuses pushes: %s", describeSpace(u)),
+			remedy)
 	case !u.Fits(u.Reserve):
-		return client.Warning(check, "the disk is nearly full: "+describeSpace(u), remedy)
+		return client.Warning(check, client.Textf("the disk is nearly full: %s", describeSpace(u)), remedy)
 	default:
-		return client.Fine(check, describeSpace(u))
+		return client.Fine(check, describeSpace(u).String())
 	}
 }
 
@@ -94,7 +96,7 @@ func (d *Doctor) checkCapacity() client.Finding {
 		return client.Finding{}
 	}
 	return client.Warning("capacity",
-		fmt.Sprintf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
+		client.Textf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
 			d.Config.Capacity.String(), units.FormatSize(u.Size)),
 		"lower the setting capacity, or remove it")
 }
@@ -103,24 +105,25 @@ func (d *Doctor) checkDisk() client.Finding {
 	const check = "disk"
 	u, err := d.BlobSpace.Usage()
 	space := describeSpace(u)
-	remedy := "delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
-		"the setting disk-reserve is " +
-		"the space to keep free"
+	remedy := client.Textf("delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
+		"the setting disk-reserve is the space to keep free")
 	switch {
 	case err != nil:
-		return client.Problem(check, "can't measure the disk: "+err.Error(), "see the system's log")
+		return client.Problem(check, client.Textf("can't measure the disk: %s", err), "see the system's log")
 	case u.OutOfInodes:
 		return outOfInodes(check)
 	case u.Fits(max(u.Reserve, store.UploadSpace)):
-		return client.Fine(check, space)
+		return client.Fine(check, space.String())
 	}
 	if n := d.reclaimable(); n > 0 {
-		remedy = "`pier gc --now` frees " + units.FormatSize(n) + " of deleted and replaced images; or " + remedy
+		remedy = client.Textf("`pier gc --now` frees %s of deleted and replaced images; or %s", units.FormatSize(n), remedy)
 	}
 	if !u.Fits(store.UploadSpace) {
-		return client.Problem(check, "the disk is full, so the node refuses pushes: "+space, remedy)
+		return client.Problem(check,
+			client.Textf("the disk is full, so the node refuses pushes: %s", space),
+			remedy)
 	}
-	return client.Warning(check, "the disk is nearly full: "+space, remedy)
+	return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
 }
 
 // reclaimable returns the size of the blobs that only deleted and replaced images need.
@@ -149,19 +152,22 @@ func (d *Doctor) reclaimable() (sum int64) {
 func (d *Doctor) checkBlobs() client.Finding {
 	const check = "blobs"
 	if images := d.incompleteImages(); len(images) > 0 {
-		return client.Problem(check, "no node has all layers of "+strings.Join(images, ", "),
+		return client.Problem(check,
+			client.Textf("no node has all layers of %s", strings.Join(images, ", ")),
 			"push these images again, restore them with `pier restore TARGET REPOSITORY`, or delete them")
 	}
 	if f := d.Blobs.Stats(); f.Missing > 0 && f.OldestMissing > blobsLate {
-		remedy := "start the nodes that have them; the log names the errors"
+		remedy := client.Textf("start the nodes that have them; the log names the errors")
 		if fault := d.Blobs.Fault(); fault != nil {
-			remedy = disk.Remedy(fault)
+			remedy = client.Text{Format: disk.Remedy(fault)}
 		} else if d.Config.BlobSource != "" {
-			remedy = "start the nodes that have them, or make the backup " + d.Config.BlobSource +
-				" readable; the log names the errors"
+			remedy = client.Textf("start the nodes that have them, or make the backup %s readable; the log names the errors",
+				d.Config.BlobSource)
 		}
-		return client.Problem("replication", fmt.Sprintf("blobs missing on this node: %d, the oldest for %s",
-			f.Missing, f.OldestMissing.Round(time.Second)), remedy)
+		return client.Problem("replication",
+			client.Textf("blobs missing on this node: %d, the oldest for %s",
+				f.Missing, f.OldestMissing.Round(time.Second)),
+			remedy)
 	}
 	return client.Fine(check, "the node has its blobs, or is copying them")
 }
@@ -190,7 +196,8 @@ func (d *Doctor) incompleteImages() []string {
 func (d *Doctor) checkAudit() client.Finding {
 	const check = "audit"
 	if n := d.Audit.Dropped(); n > 0 {
-		return client.Warning(check, fmt.Sprintf("lines of the audit log lost since the node started: %d", n),
+		return client.Warning(check,
+			client.Textf("lines of the audit log lost since the node started: %d", n),
 			"the disk was full, faulty or too slow, or very many requests were refused; see pier_audit_dropped_total")
 	}
 	return client.Fine(check, "the audit log is complete")

@@ -22,6 +22,9 @@ func fill(v reflect.Value, text string) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for field, value := range v.Fields() {
+			if field.Type == reflect.SliceOf(v.Type()) {
+				continue // Filling a recursive type would never end.
+			}
 			if field.IsExported() || field.Anonymous {
 				fill(value, strings.ToLower(field.Name))
 			}
