@@ -1,4 +1,4 @@
-package registry_test
+package images_test
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package admin_test
+package report_test
 
 import (
 	"fmt"
@@ -50,7 +50,7 @@ func TestFind(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		read := func(name string) []byte {
-			data, err := os.ReadFile("../../images/report/testdata/" + name)
+			data, err := os.ReadFile("testdata/" + name)
 			f.Must(data, err)
 			return data
 		}
