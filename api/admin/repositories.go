@@ -44,7 +44,9 @@ func (rs Repositories) routes() []route {
 
 // List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. It
 // returns the errors of access.Session.EachRepository.
-func (rs Repositories) List(ctx context.Context, s *access.Session, in client.ListRequest) (client.Repositories, error) {
+func (rs Repositories) List(
+	ctx context.Context, s *access.Session, in client.ListRequest,
+) (client.Repositories, error) {
 	page := client.Repositories{Repositories: []client.Repository{}}
 
 	err := s.EachRepository(ctx, in.Pattern, in.After, func(name fsm.Repo) (bool, error) {
