@@ -77,7 +77,7 @@ func TestImagesInUseStay(t *testing.T) {
 
 // reportInUse replaces the list "prod" for a client that may pull everything but the repository "secret". It returns
 // the entries that were skipped.
-func reportInUse(t *testing.T, n *apitest.Node, running ...string) []string {
+func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 	t.Helper()
 
 	_, skipped, err := n.Images.Leases.Report(t.Context(), images.InUseReport{

@@ -1,0 +1,45 @@
+package ui_test
+
+import (
+	"slices"
+	"testing"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+)
+
+// The pages, the list of tags and the search all go by the platforms that are present, even in a nested index.
+func TestAllViewsAgreeOnPlatforms(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", SparseIndexes: true}})
+
+		absent := f.PushPlatform("elsewhere", "amd64")
+		present := f.PushPlatform("app", "arm64")
+		f.PushIndex("app", "nested", f.PushIndex("app", "sparse", absent, present))
+		f.PushFile("app", apitest.File{
+			Type:    "application/vnd.cyclonedx+json",
+			Content: []byte(`{"bomFormat":"CycloneDX","vulnerabilities":[{"id":"CVE-2026-1234"}]}`),
+			Subject: present.Digest,
+		})
+
+		for _, path := range []string{"/app:sparse", "/app:nested", "/app:sparse?platform=linux/amd64"} {
+			f.See(f.Nodes[0], path, 200, "", "run-on-arm64", "CVE-2026-1234", "!>linux/amd64<")
+		}
+		f.See(f.Nodes[0], "/app", 200, "", "arm64", "!amd64")
+
+		list := apitest.Decode[client.Tags](f, f.Do("GET", "/api/v1/tags?repository=app&platforms=true", nil))
+		for _, tag := range list.Tags {
+			if !slices.Equal(tag.Platforms, []string{"linux/arm64"}) {
+				t.Errorf("the tag %s has the platforms %q", tag.Name, tag.Platforms)
+			}
+		}
+
+		found := apitest.Decode[client.Found](f, f.Do("GET", "/api/v1/find?text=CVE-2026-1234", nil))
+		if found.Searched != (client.Searched{Images: 2}) {
+			t.Errorf("the search covered %+v, want two fully scanned images", found.Searched)
+		}
+	})
+}

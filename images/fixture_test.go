@@ -1,0 +1,85 @@
+package images_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+)
+
+// registry gives a test direct access to the images of a single apitest node.
+type registry struct {
+	*apitest.Fixture
+	all    *images.Images
+	repos  *images.Repositories
+	caller images.Caller
+	viewer viewer
+}
+
+func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		node := f.Nodes[0]
+
+		test(t.Context(), registry{
+			Fixture: f,
+			all:     node.Images,
+			repos:   images.NewRepositories(node.Images, node.Mirror),
+			caller:  images.Internal("a test"),
+			viewer:  viewer{state: node.State},
+		})
+	})
+}
+
+// push pushes a new image to a tag of the repository "app".
+func (r registry) push(tag string) digest.Digest {
+	r.Helper()
+
+	return r.PushArtifact("app", apitest.Runnable(tag))
+}
+
+// expect compares the printed forms of two values.
+func (r registry) expect(got, want any) {
+	r.Helper()
+
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		r.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func (r registry) expectRefusal(err error, want images.Refusal) {
+	r.Helper()
+
+	if refused, ok := errors.AsType[*images.RequestError](err); !ok || refused.Reason != want {
+		r.Errorf("got %v, want a refusal with the reason %d", err, want)
+	}
+}
+
+// viewer may pull every repository but "secret", and may also push unless it is read-only.
+type viewer struct {
+	state    *fsm.State
+	readOnly bool
+}
+
+func (v viewer) MayPull(repo fsm.Repo) bool      { return repo != "secret" }
+func (v viewer) MayPush(repo fsm.Repo) bool      { return v.MayPull(repo) && !v.readOnly }
+func (v viewer) HidesTag(fsm.Repo, fsm.Tag) bool { return false }
+
+func (v viewer) EachRepository(_ context.Context, _, after string, visit func(fsm.Repo) (bool, error)) error {
+	for repo, err := range v.state.AllRepositories("", after) {
+		if err != nil {
+			return err
+		}
+		if more, err := visit(repo); err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,130 @@
+package inspect_test
+
+import (
+	"context"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+func expect[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %+v, want %+v", what, got, want)
+	}
+}
+
+func TestKind(t *testing.T) {
+	for body, want := range map[string]inspect.Kind{
+		`{"layers":[{"mediaType":"x/tar"}]}`:                                  inspect.KindImage,
+		`{"layers":[{"mediaType":"x/json"}]}`:                                 inspect.KindFile,
+		`{"layers":"wrong type","config":{"mediaType":"x/y"}}`:                inspect.KindFile,
+		`{"config":{"mediaType":"application/vnd.cncf.helm.config.v1+json"}}`: inspect.KindChart,
+	} {
+		expect(t, body, inspect.DecodeManifest([]byte(body)).Kind(), want)
+	}
+}
+
+const multiPlatform = `{"manifests":[
+	{"digest":"amd","platform":{"os":"linux","architecture":"amd64"}},
+	{"digest":"amd","platform":{"os":"linux","architecture":"386"}},
+	{"digest":"arm7","platform":{"os":"linux","architecture":"arm","variant":"v7"}},
+	{"digest":"arm8","platform":{"os":"linux","architecture":"arm64"}},
+	{"digest":"proof","platform":{"os":"unknown"},"annotations":{"vnd.docker.reference.digest":"amd"}},
+	{"digest":"readme"}]}`
+
+func TestExcluded(t *testing.T) {
+	index := inspect.DecodeManifest([]byte(multiPlatform))
+
+	for filters, want := range map[string][]digest.Digest{
+		"":                       nil,
+		"linux":                  nil,
+		"linux/amd64":            {"arm7", "arm8"},
+		"linux/arm":              {"amd", "arm8", "proof"},
+		"linux/arm/v7 linux/386": {"arm8"},
+	} {
+		expect(t, filters, slices.Sorted(maps.Keys(index.Excluded(strings.Fields(filters)))), want)
+	}
+}
+
+func TestCreated(t *testing.T) {
+	const annotated, configured = "2026-01-02T00:00:00Z", "2025-01-02T00:00:00Z"
+	never := time.Time{}.Format(time.RFC3339)
+
+	config := []fsm.Descriptor{{Digest: "config"}}
+	manifests := map[digest.Digest]fsm.Parsed{
+		"image":        {Blobs: config},
+		"annotated":    {Blobs: config, Annotations: map[string]string{v1.AnnotationCreated: annotated}},
+		"reproducible": {Blobs: config, Annotations: map[string]string{v1.AnnotationCreated: "1970-01-01T00:00:00Z"}},
+		"huge":         {Blobs: []fsm.Descriptor{{Size: inspect.MaxConfig + 1}}},
+		"sparse":       {Manifests: []fsm.Descriptor{{Digest: "missing"}, {Digest: "image"}}},
+		"endless":      {Manifests: []fsm.Descriptor{{Digest: "endless"}}},
+	}
+	source := inspect.Source{
+		Manifest: func(_ context.Context, d digest.Digest) (fsm.Parsed, error) {
+			if d == "missing" {
+				return fsm.Parsed{}, fsm.ErrManifestUnknown
+			}
+			return manifests[d], nil
+		},
+		Blob: func(context.Context, digest.Digest) (io.ReadCloser, error) {
+			return io.NopCloser(strings.NewReader(`{"created":"` + configured + `"}`)), nil
+		},
+	}
+
+	for name, want := range map[digest.Digest]string{
+		"image":        configured,
+		"annotated":    annotated,
+		"reproducible": never,
+		"huge":         never,
+		"sparse":       configured,
+		"endless":      never,
+	} {
+		expect(t, string(name), inspect.Created(t.Context(), source, manifests[name]).Format(time.RFC3339), want)
+	}
+}
+
+func TestSteps(t *testing.T) {
+	layer := fsm.Descriptor{MediaType: "x/tar", Size: 7}
+	manifest := inspect.Manifest{Layers: []fsm.Descriptor{layer}}
+	config := inspect.Config{History: []inspect.BuildStep{
+		{CreatedBy: "/bin/sh -c #(nop) USER 1", EmptyLayer: true},
+		{CreatedBy: "/bin/sh -c make # buildkit"},
+		{CreatedBy: "EXPOSE map[80/tcp:{}]", EmptyLayer: true},
+	}}
+
+	expect(t, "with a history", manifest.Steps(config, 10), []inspect.Step{
+		{Instruction: "USER 1"}, {Instruction: "RUN make", Layer: layer}, {Instruction: "EXPOSE 80/tcp"},
+	})
+	expect(t, "without", manifest.Steps(inspect.Config{}, 10), []inspect.Step{{Instruction: "x/tar", Layer: layer}})
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add([]byte(multiPlatform))
+	f.Add([]byte(`{"manifests":[{"platform":{"os":"a\nb"}}],"subject":{"digest":"../x"},"rootfs":{"diff_ids":["a"]}}`))
+
+	f.Fuzz(func(t *testing.T, body []byte) {
+		for _, entry := range inspect.DecodeManifest(body).Manifests {
+			if name := entry.Platform.String(); strings.ContainsAny(name, "\n\r\x1b") {
+				t.Errorf("the platform %q is not safe to print", name)
+			}
+		}
+		if subject := inspect.Subject(body); subject != "" && subject.Validate() != nil {
+			t.Errorf("the subject %q is invalid", subject)
+		}
+		if layers, _ := inspect.DiffIDs(body); len(layers) > 0 && !inspect.HasRootFS(body) {
+			t.Error("a configuration has layers, but no root file system")
+		}
+	})
+}

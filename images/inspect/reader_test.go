@@ -1,0 +1,82 @@
+package inspect_test
+
+import (
+	"testing"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
+)
+
+func TestPlatforms(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", SparseIndexes: true}})
+		reader := f.Nodes[0].Images.Inspector
+
+		absent := f.PushPlatform("elsewhere", "amd64")
+		absentArm := f.PushPlatform("elsewhere", "arm64")
+		arm := f.PushPlatform("app", "arm64")
+		riscv := f.PushPlatform("app", "riscv64")
+		attestation := f.PushPlatform("app", "unknown")
+		attestation.Annotations = map[string]string{"vnd.docker.reference.digest": arm.Digest.String()}
+
+		pushed := f.PushIndex("app", "", absent, absentArm, arm, attestation, f.PushIndex("app", "", riscv))
+		index := reader.Manifest("app", pushed.Digest, inspect.MaxListed)
+
+		expect(t, "platforms", reader.Platforms("app", index, inspect.MaxListed), []inspect.PlatformImage{
+			{Name: "linux/amd64", Digest: absent.Digest},
+			{Name: "linux/arm64", Digest: arm.Digest, Present: true},
+			{Name: "linux/riscv64", Digest: riscv.Digest, Present: true},
+		})
+		expect(t, "platforms without nested indexes", len(reader.Platforms("app", index, 1)), 2)
+		expect(t, "attestations", len(reader.Attestations("app", index, inspect.MaxListed)), 1)
+		expect(t, "manifest over the limit", reader.Manifest("app", pushed.Digest, pushed.Size-1), inspect.Manifest{})
+
+		for wanted, command := range map[string]string{
+			"":              "run-on-arm64",
+			"linux/amd64":   "run-on-arm64",
+			"linux/riscv64": "run-on-riscv64",
+		} {
+			selected := reader.Select("app", index, wanted).Manifest
+			expect(t, wanted, reader.Config(t.Context(), "app", selected, inspect.MaxConfig).Runtime.Cmd, []string{command})
+		}
+
+		nested := arm
+		for range inspect.MaxDepth + 1 {
+			expect(t, "names", reader.PlatformNames(t.Context(), "app", nested.Digest), []string{"linux/arm64"})
+			nested = f.PushIndex("app", "", nested)
+		}
+		expect(t, "names below MaxDepth", reader.PlatformNames(t.Context(), "app", nested.Digest), nil)
+	})
+}
+
+func TestAttachmentsAndDescription(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		reader := f.Nodes[0].Images.Inspector
+
+		config := `{"created":7,"config":{"Labels":{"org.opencontainers.image.description":"The shop"}}}`
+		d := f.PushConfigured("app", "1", v1.MediaTypeImageConfig, config, "layer")
+		expect(t, "description", reader.Description(t.Context(), "app", d), "The shop")
+
+		signature := cosign.NewKey().SignWithTag(d)
+		f.PushArtifact("app", signature)
+		sbom := f.PushFile("app", apitest.File{Type: "application/spdx+json", Content: []byte("{}"), Subject: d})
+
+		attachments, more := reader.Attachments("app", d)
+		expect(t, "more", more, false)
+		expect(t, "attachments", attachments, []inspect.Attachment{
+			{Kind: "SBOM", Type: "SPDX", Digest: sbom},
+			{Kind: "Signature", Type: "cosign", Digest: signature.Digest()},
+		})
+
+		expect(t, "subject is here", reader.HasSubjectOf("app", fsm.Tag(signature.Tag)), true)
+		expect(t, "subject is elsewhere", reader.HasSubjectOf("other", fsm.Tag(signature.Tag)), false)
+		expect(t, "tag with a short hash", inspect.IsAttachmentTag("sha256-abc.sig"), false)
+	})
+}

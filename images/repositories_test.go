@@ -1,0 +1,141 @@
+package images_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/images/inspect"
+	"pier/test/kit/apitest"
+	"pier/test/kit/image"
+)
+
+// Whatever a push accepts can be restored, tagged and renamed, however deep or wide its indexes are.
+func TestEveryPushedImageCanBeRestored(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		// The state machine names only 100 missing entries at a time.
+		manifests := []v1.Descriptor{r.PushPlatform("app", "amd64")}
+		for i := range 101 {
+			manifests = append(manifests, r.PushBuilt("app", "", image.Index{Annotations: image.Note(fmt.Sprint(i))}.Build()))
+		}
+
+		top := r.PushIndex("app", "", manifests...)
+		manifests = append(manifests, top)
+		for range 2 * inspect.MaxDepth {
+			top = r.PushIndex("app", "", top, manifests[0])
+			manifests = append(manifests, top)
+		}
+
+		for _, manifest := range slices.Backward(manifests) {
+			r.Must(nil, r.all.Manifests.Delete(ctx, r.caller, images.Reference{Repo: "app", Digest: manifest.Digest}))
+		}
+
+		r.Must(r.repos.SetTags(ctx, r.caller, images.TagChange{Repo: "app", Digest: top.Digest, Tags: []fsm.Tag{"back"}}))
+		r.Must(r.repos.Rename(ctx, r.caller, "app", "renamed"))
+		r.Must(nil, r.repos.Delete(ctx, r.caller, "renamed"))
+		r.Must(r.repos.Restore(ctx, r.caller, "renamed", "restored"))
+
+		r.expect(r.all.Catalog.Names("restored", top.Digest), "[back]")
+		for _, manifest := range manifests {
+			r.Must(r.all.Catalog.Lookup(images.Reference{Repo: "restored", Digest: manifest.Digest}))
+		}
+	})
+}
+
+func TestRollBack(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		old := r.push("latest")
+		current := r.push("latest")
+		r.expect(r.all.Catalog.Previous("app", current, []string{"latest"}), old)
+
+		change := images.TagChange{Repo: "app", Digest: old, Tags: []fsm.Tag{"latest", "1.2", "1.2.3"}}
+		_, err := r.repos.SetTags(ctx, r.caller, change)
+		r.expect(err, fsm.ErrTagExists)
+
+		change.Replace = true
+		r.Must(r.repos.SetTags(ctx, r.caller, change))
+		r.expect(r.all.Catalog.Names("app", old), "[1.2.3 1.2 latest]")
+
+		moves, err := r.all.Catalog.History("app", "latest", 10)
+		r.Must(moves, err)
+		r.expect(len(moves), 3)
+		r.expect(moves[0].OtherTags, "[1.2 1.2.3]")
+
+		change.Tags = make([]fsm.Tag, images.MaxTags+1)
+		_, err = r.repos.SetTags(ctx, r.caller, change)
+		r.expect(err, images.ErrTagLimit)
+	})
+}
+
+func TestTrashIsListedInPages(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		for _, repo := range []string{"old", "secret"} {
+			r.PushPlatform(repo, "amd64")
+			r.Must(nil, r.repos.Delete(ctx, r.caller, fsm.Repo(repo)))
+		}
+		for _, tag := range []string{"1", "2"} {
+			r.push(tag)
+			r.Must(r.repos.DeleteTags(ctx, r.caller, "app", []fsm.TagAt{{Tag: fsm.Tag(tag)}}))
+		}
+
+		first, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, "**", "", 2)
+		r.Must(first, err)
+		second, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, "**", cursor, 2)
+		r.Must(second, err)
+		r.expect(cursor, "")
+
+		var names []string
+		for _, item := range slices.Concat(first, second) {
+			names = append(names, string(item.Repo)+":"+string(item.Tag))
+		}
+		r.expect(names, "[old: app:1 app:2]")
+
+		newest, err := r.all.Catalog.DeletedTags("app", 1)
+		r.Must(newest, err)
+		r.expect(newest[0].Tag, "2")
+
+		r.push("2")
+		r.expect(r.all.Catalog.IsTaken(images.Reference{Repo: "app", Tag: "2"}), true)
+		r.expect(r.all.Catalog.IsTaken(images.Reference{Repo: "old"}), false)
+	})
+}
+
+func TestCollectSparesImagesInUse(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		replaced := r.push("latest")
+		current := r.push("latest")
+
+		days, err := r.all.Catalog.Reclaimable(ctx, r.viewer)
+		r.Must(days, err)
+		r.expect(days[0].Largest, "app")
+
+		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
+		r.expect(skipped, "[secret:1 ?]")
+		_, err = r.repos.Collect(ctx, r.caller, "", false)
+		r.expectRefusal(err, images.Conflict)
+
+		reportInUse(r, r.Nodes[0], "app:latest")
+		r.Must(r.repos.Collect(ctx, r.caller, "", false))
+		r.expect(r.all.Inspector.Has("app", replaced), false)
+		r.expect(r.all.Inspector.Has("app", current), true)
+	})
+}
+
+func TestPurgeReportsSharedLayers(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		artifact := apitest.Runnable("1")
+		r.PushArtifact("app", artifact)
+		r.PushArtifact("other", artifact)
+
+		collected, err := r.repos.Purge(ctx, r.caller, "app", artifact.Digest())
+		r.Must(collected, err)
+		r.expect(slices.Contains(collected.Shared, artifact.Manifest.Layers[0].Digest), true)
+		r.expect(collected.SharedInRepo, "[]")
+		r.expect(collected.Freed, 0)
+	})
+}
