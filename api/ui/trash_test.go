@@ -41,7 +41,7 @@ func TestPageOfTrash(t *testing.T) {
 		f.See(n, "/-/trash", 200, bob, "Nothing.")
 		f.See(n, "/-/trash", 200, alice, "<b>:1</b>", "whole repository", "!secret")
 		f.See(n, "/-/trash?pattern=team/app", 200, alice, "<b>:2</b>", "!team/old", `aria-label="Restore team/app 1"`)
-		f.See(n, "/-/trash?pattern=%3Cscript%3E", 200, alice, "Nothing.", "!<script>")
+		f.See(n, "/-/trash?pattern=%3Cscript%3E", 400, alice, "use only lower-case", "!<script>")
 
 		restore := "/-/repository/restore"
 		f.Seen(submit(f, n, restore, bob, "repository=team/old"), 403)

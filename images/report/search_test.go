@@ -81,7 +81,7 @@ func TestFind(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", query, got, want)
 			}
 		}
-		for _, query := range []string{"text=+", "text=a&pattern=team/*"} {
+		for _, query := range []string{"text=+", "text=a&pattern=Team"} {
 			f.Want(f.Do("GET", client.Prefix+"/find?"+query, nil, f.As("alice")), 400, "INVALID")
 		}
 	})
