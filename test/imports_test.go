@@ -37,7 +37,7 @@ var arrows = map[string][]string{
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
 		"api/history", "api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images",
-		"images/inspect", "images/mirror", "images/report", "images/webhook",
+		"images/inspect", "images/mirror", "images/remote", "images/report", "images/webhook",
 	},
 	"api/html": {"api/client"},
 	"api/ui": {
@@ -60,8 +60,9 @@ var arrows = map[string][]string{
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm", "images/inspect"},
 	"images/signature": {},
-	"images/transfer":  {"fsm", "images/mirror"},
-	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/signature"},
+	"images/transfer":  {"fsm", "images/mirror", "images/remote"},
+	"images/remote":    {"fsm"},
+	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/remote", "images/signature"},
 	"cluster/records":  {"cluster", "cluster/rotation", "fsm"},
 	"api/certs":        {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
 	"cmd/pier/node": {

@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/images/remote"
 )
 
 const (
@@ -39,7 +40,7 @@ func (us upstreams) checkReach(ctx context.Context) (out []client.Finding) {
 	return out
 }
 
-func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last mirror.Contact) client.Finding {
+func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last remote.Contact) client.Finding {
 	u.Generation = 0 // a test of the stored upstream would end its rest
 	failure := us.ping(ctx, u).Failure
 	if failure == "" && time.Since(last.Time) < recentFailure {

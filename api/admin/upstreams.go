@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/images/remote"
 )
 
 const maxCollisions = 100
@@ -162,7 +163,7 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 
 func (us upstreams) ping(ctx context.Context, u mirror.Upstream) client.UpstreamTest {
 	took, err := us.mirror.Test(ctx, u)
-	if failure, ok := errors.AsType[*mirror.Error](err); ok {
+	if failure, ok := errors.AsType[*remote.Error](err); ok {
 		return client.UpstreamTest{Failure: failure.Reason}
 	}
 	return client.UpstreamTest{Milliseconds: took.Milliseconds()}

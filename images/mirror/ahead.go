@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -115,8 +116,8 @@ func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) err
 // Plan returns what a pass would copy with the given settings, which need not be stored. It reads manifests, and
 // changes nothing. If ctx ends first, the result has an Error and the counts so far.
 func (a *Ahead) Plan(ctx context.Context, u Upstream) Progress {
-	c := newClient(u, &health{}, a.m.cfg)
-	defer c.transport.CloseIdleConnections()
+	c := newClient(u, &stats{}, a.m.cfg)
+	defer c.registry.CloseIdleConnections()
 	c.Generation = uint64(time.Now().UnixNano()) // so that it shares no task with the stored upstream
 	p := a.m.newPass(c)
 	p.dryRun = true
@@ -179,7 +180,7 @@ func (a *Ahead) isDue(c *client) bool {
 	if r.Retry {
 		every = min(every, retryTime)
 	}
-	return err == nil && (r.Due || time.Since(r.Ended).Abs() >= every && c.health.resting(kindManifests, true) == nil)
+	return err == nil && (r.Due || time.Since(r.Ended).Abs() >= every && c.stats.CheckRateLimit(remote.Manifests) == nil)
 }
 
 // copy makes a pass, and records its result. If another pass was asked for meanwhile, that stays due.

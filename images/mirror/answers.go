@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"pier/images/remote"
 	"pier/internal/cache"
 )
 
@@ -61,13 +62,13 @@ func cached[T any](c *answerCache, key string) (value T, left time.Duration, ok 
 
 // lifeOf returns for how long the result of a request is remembered.
 func (c *client) lifeOf(err error) time.Duration {
-	switch failure, _ := err.(*Error); {
+	switch failure, _ := err.(*remote.Error); {
 	case err == nil:
 		return c.Fresh
-	case err == errNotFound:
+	case err == remote.ErrNotFound:
 		return min(c.Fresh, notFoundTime)
-	case failure != nil && !failure.general: // after a general one, the upstream rests
-		return min(c.Fresh, restTime)
+	case failure != nil && !failure.Outage: // after a general one, the upstream rests
+		return min(c.Fresh, remote.DefaultBackoff)
 	}
 	return 0
 }

@@ -11,6 +11,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -29,13 +30,13 @@ const (
 )
 
 // Stat is images.Blobs.Stat for a copy. If only the upstream has the blob, the result has CopyIn. If the upstream
-// fails, the error is an *Error.
+// fails, the error is a *remote.Error.
 func (c *Copy) Stat(ctx context.Context, who images.Caller, d digest.Digest) (model.Blob, error) {
 	b, err := c.m.cfg.Images.Blobs.Stat(ctx, who, c.name, d)
 	if !images.IsUnknown(err) {
 		return b, err
 	}
-	if b, err = c.statRemote(ctx, d); err == errNotFound {
+	if b, err = c.statRemote(ctx, d); err == remote.ErrNotFound {
 		err = fsm.ErrBlobUnknown
 	}
 	return b, err
@@ -50,9 +51,9 @@ type blobCheck struct {
 func (c *Copy) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
 	key := c.key("blob", d)
 	check, _, ok := cached[blobCheck](c.upstream.answers, key)
-	if !ok || isPatient(ctx) && check.err != nil {
+	if !ok || remote.IsBackground(ctx) && check.err != nil {
 		check.size, check.err = share(ctx, &c.m.tasks, key, func(ctx context.Context) (int64, error) {
-			size, err := c.upstream.statBlob(ctx, c.name, d)
+			size, err := c.upstream.registry.StatBlob(ctx, c.remoteName(), d)
 			c.upstream.answers.put(key, blobCheck{size, err}, min(c.upstream.lifeOf(err), notFoundTime), 0)
 			return size, err
 		})
@@ -68,12 +69,12 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 	blobs := c.m.cfg.Images.Blobs
 	if b.CopyIn == "" {
 		if r, err = blobs.Open(ctx, b, ranges); !errors.Is(err, blobsync.ErrNoHolder) {
-			c.upstream.health.count(true, b.Size)
+			c.upstream.stats.count(true, b.Size)
 			return r, nil, err
 		}
 		b.CopyIn = string(c.name) // the nodes that have it are down
 		r, err = blobs.Open(ctx, b, ranges)
-		c.upstream.health.count(false, 0)
+		c.upstream.stats.count(false, 0)
 		return r, nil, c.explain(b.Digest, err)
 	}
 	known, err := c.prepare(ctx, b)
@@ -84,7 +85,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 	if err != nil {
 		return nil, nil, err
 	}
-	c.upstream.health.count(known, b.Size)
+	c.upstream.stats.count(known, b.Size)
 	_, _, failedBefore := cached[bool](c.upstream.answers, c.key("failed", b.Digest))
 	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
 	c.prefetch(b.Digest)
@@ -113,7 +114,7 @@ func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error
 	}
 	if other, err := c.m.cfg.State.BlobByDigest(b.Digest); err == nil {
 		if other.Size != b.Size {
-			return false, &Error{Upstream: c.Upstream(), Reason: "it gives a wrong size for the layer " + b.Digest.String()}
+			return false, &remote.Error{Upstream: c.Upstream(), Reason: "the registry gives a wrong size for the layer " + b.Digest.String()}
 		}
 		return true, nil
 	}
@@ -146,24 +147,24 @@ func (c *Copy) fillOnce(ctx context.Context, b model.Blob) error {
 	return err
 }
 
-// explain turns the error of a download into an *Error if the upstream is the cause. It remembers wrong and missing
-// bytes, so that the client learns the reason when it tries again.
+// explain turns the error of a download into a *remote.Error if the upstream is the cause. It remembers wrong and
+// missing bytes, so that the client learns the reason when it tries again.
 func (c *Copy) explain(d digest.Digest, err error) error {
-	if failure, ok := errors.AsType[*Error](err); ok {
+	if failure, ok := errors.AsType[*remote.Error](err); ok {
 		return failure
 	}
-	failure := &Error{Upstream: c.Upstream(), RetryAfter: restTime}
+	failure := &remote.Error{Upstream: c.Upstream(), RetryAfter: remote.DefaultBackoff}
 	if _, damaged := errors.AsType[*blobsync.DamagedError](err); damaged {
-		failure.Reason = "it sent wrong bytes for the layer " + d.String()
+		failure.Reason = "the registry sent wrong bytes for the layer " + d.String()
 		c.upstream.answers.put(c.key("blob", d), blobCheck{err: failure}, c.upstream.lifeOf(failure), 0)
-	} else if errors.Is(err, errNotFound) {
+	} else if errors.Is(err, remote.ErrNotFound) {
 		return fsm.ErrBlobUnknown
 	} else if errors.Is(err, blobsync.ErrNoHolder) {
-		failure.Reason = "it didn't send the whole layer " + d.String()
+		failure.Reason = "the registry didn't send the whole layer " + d.String()
 	} else {
 		return err
 	}
-	c.upstream.answers.put(c.key("failed", d), true, restTime, 0)
+	c.upstream.answers.put(c.key("failed", d), true, remote.DefaultBackoff, 0)
 	return failure
 }
 
@@ -172,8 +173,8 @@ func (c *Copy) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fe
 	if b, err = c.m.cfg.State.Blob(c.name, d); err == nil {
 		return b, false, nil
 	}
-	if b, err = c.statRemote(ctx, d); err == errNotFound {
-		return b, false, &Error{Upstream: c.Upstream(), Status: 404, Reason: "it lacks the layer " + d.String()}
+	if b, err = c.statRemote(ctx, d); err == remote.ErrNotFound {
+		return b, false, &remote.Error{Upstream: c.Upstream(), Status: 404, Reason: "the registry lacks the layer " + d.String()}
 	}
 	if err != nil {
 		return b, false, err
@@ -207,7 +208,7 @@ func (c *Copy) prefetch(blob digest.Digest) {
 			return nil, err
 		}
 		defer release()
-		if err := c.complete(patiently(ctx), image); err != nil && ctx.Err() == nil {
+		if err := c.complete(remote.InBackground(ctx), image); err != nil && ctx.Err() == nil {
 			c.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", c.name, "digest", image, "err", err)
 		}
 		return nil, nil
@@ -242,7 +243,7 @@ func (c *Copy) fetchAttachments(ctx context.Context, subject digest.Digest) erro
 	w := newWalk(c)
 	err := w.referrers(ctx, subject, 0)
 	for _, tag := range fsm.AttachedTags(subject) {
-		if _, failed := w.copyTag(ctx, tag, time.Time{}); failed != errNotFound {
+		if _, failed := w.copyTag(ctx, tag, time.Time{}); failed != remote.ErrNotFound {
 			err = errors.Join(err, failed)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -99,7 +100,7 @@ func (v *Moves) List(upstream string) ([]Move, error) {
 
 // Accept ends the wait of a tag, and moves it to the image that List shows. That image's digest must begin with to,
 // since the upstream may have moved the tag again after the caller looked. The error is ErrNotWaiting, a
-// *model.SettingError, an *Error, or one of images.GuardedLog.
+// *model.SettingError, a *remote.Error, or one of images.GuardedLog.
 func (v *Moves) Accept(
 	ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag, to digest.Digest,
 ) (Move, error) {
@@ -112,7 +113,7 @@ func (v *Moves) Accept(
 	}
 	move, found, err := v.find(repo, tag)
 	if _, unknown := v.m.cfg.State.ResolveTag(repo, tag); err == nil && !found && unknown == nil {
-		c.answer(patiently(ctx), question{Repo: repo, Tag: tag}) // no client may have asked since the move
+		c.answer(remote.InBackground(ctx), question{Repo: repo, Tag: tag}) // no client may have asked since the move
 		move, found, err = v.find(repo, tag)
 	}
 	if err != nil || !found {
@@ -122,8 +123,8 @@ func (v *Moves) Accept(
 		return move, &model.SettingError{Err: errors.New("the tag waits for another image now: " + move.To.String())}
 	}
 	current, _ := v.m.cfg.State.ResolveTag(repo, tag)
-	if err = c.cache(patiently(ctx), move.To, tagMove{tag, current}); err == errNotFound {
-		err = &Error{Upstream: c.Upstream(), Status: 404, Reason: "it no longer has the image " + move.To.String()}
+	if err = c.cache(remote.InBackground(ctx), move.To, tagMove{tag, current}); err == remote.ErrNotFound {
+		err = &remote.Error{Upstream: c.Upstream(), Status: 404, Reason: "the registry no longer has the image " + move.To.String()}
 	}
 	if err == nil {
 		err = v.forget(ctx, repo, tag)

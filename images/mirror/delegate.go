@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -31,7 +32,7 @@ func (c *Copy) delegate(ctx context.Context, b model.Blob) error {
 			return nil, disk.ErrNoSpace
 		}
 
-		request := blobRequest{Repo: c.name, Digest: b.Digest, Size: b.Size, Background: isPatient(ctx)}
+		request := blobRequest{Repo: c.name, Digest: b.Digest, Size: b.Size, Background: remote.IsBackground(ctx)}
 		var result answer
 		if err := c.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
 			c.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
@@ -49,7 +50,7 @@ func (c *Copy) delegate(ctx context.Context, b model.Blob) error {
 // storeForPeer serves a blobRequest. It never delegates the download again.
 func (c *Copy) storeForPeer(ctx context.Context, request blobRequest) error {
 	if request.Background {
-		ctx = patiently(ctx)
+		ctx = remote.InBackground(ctx)
 	}
 
 	b := model.Blob{Digest: request.Digest, Size: request.Size, CopyIn: string(c.name)}

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -201,8 +202,8 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 			continue
 		}
 		freed, err := img.evict(ctx)
-		if failure, ok := errors.AsType[*Error](err); ok {
-			down[failure.Upstream] = failure.general
+		if failure, ok := errors.AsType[*remote.Error](err); ok {
+			down[failure.Upstream] = failure.Outage
 		} else if err != nil {
 			return err
 		}
@@ -269,7 +270,7 @@ func (img candidate) evict(ctx context.Context) (freed int64, err error) {
 		if img.users[b.Digest] > 1 {
 			continue
 		}
-		if _, err := c.upstream.statBlob(ctx, c.name, b.Digest); err == errNotFound {
+		if _, err := c.upstream.registry.StatBlob(ctx, c.remoteName(), b.Digest); err == remote.ErrNotFound {
 			return 0, nil // the upstream can't send the whole image
 		} else if err != nil {
 			return 0, err
@@ -301,8 +302,8 @@ func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 		if ref == "" {
 			continue
 		}
-		m, err := c.upstream.statManifest(ctx, c.name, ref)
-		if err == errNotFound {
+		m, err := c.upstream.registry.StatManifest(ctx, c.remoteName(), ref)
+		if err == remote.ErrNotFound {
 			return false, nil
 		}
 		if err != nil || c.upstream.Delay > 0 && m.Digest != img.Digest {

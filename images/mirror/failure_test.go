@@ -96,7 +96,7 @@ func TestRefusedNameStopsNoOtherPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "/typo/"))
-		s.get("/v2/hub/typo/manifests/1", http.StatusServiceUnavailable, "doesn't exist, or needs another login")
+		s.get("/v2/hub/typo/manifests/1", http.StatusServiceUnavailable, "doesn't exist, or needs other credentials")
 		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10)))
 	})
 }

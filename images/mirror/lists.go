@@ -6,6 +6,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/remote"
 )
 
 // listed is the upstream's answer to a request for a list.
@@ -31,7 +32,7 @@ func list[T any](ctx context.Context, c *Copy, key string, get func(context.Cont
 
 func (c *Copy) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
 	return list(ctx, c, c.key("tags", ""), func(ctx context.Context) (tags []fsm.Tag, bytes int, err error) {
-		tags, err = c.upstream.tags(ctx, c.name)
+		tags, err = c.upstream.registry.Tags(ctx, c.remoteName())
 		for _, t := range tags {
 			bytes += len(t) + 16
 		}
@@ -40,20 +41,20 @@ func (c *Copy) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
 }
 
 // Tags returns the tags that the upstream has, in byte order. The caller must not change them. The error is
-// fsm.ErrNameUnknown or an *Error.
+// fsm.ErrNameUnknown or a *remote.Error.
 func (c *Copy) Tags(ctx context.Context) ([]fsm.Tag, error) {
 	tags, err := c.remoteTags(ctx)
-	if err == errNotFound {
+	if err == remote.ErrNotFound {
 		err = fsm.ErrNameUnknown
 	}
 	return tags, err
 }
 
 // Referrers returns the referrers that the upstream has for a digest. The caller must not change them. The error is an
-// *Error.
+// *remote.Error.
 func (c *Copy) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
 	all, err := list(ctx, c, c.key("referrers", subject), func(ctx context.Context) ([]fsm.Descriptor, int, error) {
-		all, err := c.upstream.referrers(ctx, c.name, subject, true)
+		all, err := c.upstream.registry.Referrers(ctx, c.remoteName(), subject)
 		bytes := 0
 		for _, d := range all {
 			bytes += answerBytes + len(d.MediaType) + len(d.ArtifactType)
@@ -63,7 +64,7 @@ func (c *Copy) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Desc
 		}
 		return all, bytes, err
 	})
-	if err == errNotFound {
+	if err == remote.ErrNotFound {
 		err = nil
 	}
 	return all, err

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 )
 
 // fallbackMoves is how many earlier images of a tag are looked at when the upstream fails.
@@ -26,7 +27,7 @@ type Found struct {
 
 // Resolve is images.Manifests.Resolve for a copy. If fetch is set, the manifest is in the repository afterwards.
 // Otherwise the result may describe one that only the upstream has. If the upstream fails, a tag resolves to its newest
-// image that is whole here; without such a tag the error is an *Error.
+// image that is whole here; without such a tag the error is a *remote.Error.
 func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
 	rule, err := c.m.cfg.State.SignerRule(c.name)
 	if err != nil {
@@ -68,7 +69,7 @@ func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference
 		return Found{}, a.Failure
 	case a.Digest == here.Digest:
 		// The upstream may have failed since it confirmed the tag, and before it sent all layers.
-		if err := c.upstream.health.resting(kindBlobs, false); err != nil && !c.m.cfg.State.IsWhole(c.name, a.Digest) {
+		if err := c.upstream.stats.CheckBackoff(remote.Blobs); err != nil && !c.m.cfg.State.IsWhole(c.name, a.Digest) {
 			return c.fallBack(ctx, who, ref.Tag, here, err, fetch)
 		}
 		return c.counted(Found{Resolved: here}, true, fetch), nil
@@ -82,7 +83,7 @@ func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference
 
 func (c *Copy) counted(f Found, hit, fetch bool) Found {
 	if fetch {
-		c.upstream.health.count(hit, f.Size)
+		c.upstream.stats.count(hit, f.Size)
 	}
 	return f
 }
@@ -93,7 +94,7 @@ func (c *Copy) fallBack(
 	ctx context.Context, who images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
 	found := Found{Resolved: current, Warning: cause.Error()}
-	if cause == errNotFound {
+	if cause == remote.ErrNotFound {
 		found.Warning = "the upstream " + c.Upstream() + " no longer has this tag"
 	}
 	moves, err := c.m.cfg.State.History(c.name, tag, fallbackMoves)
@@ -121,16 +122,16 @@ func (q question) ref() string { return cmp.Or(string(q.Tag), string(q.Digest)) 
 
 // answer says which manifest a client should get.
 type answer struct {
-	manifest
+	remote.Manifest
 	Stored   bool          `json:"stored,omitempty"` // the repository has it
 	NotFound bool          `json:"notFound,omitempty"`
-	Failure  *Error        `json:"failure,omitempty"`
+	Failure  *remote.Error `json:"failure,omitempty"`
 	Valid    time.Duration `json:"valid"` // for how much longer
 }
 
 func (a answer) err() error {
 	if a.NotFound {
-		return errNotFound
+		return remote.ErrNotFound
 	}
 	if a.Failure != nil {
 		return a.Failure
@@ -139,10 +140,10 @@ func (a answer) err() error {
 }
 
 // answerOf returns the answer for the result of a request or a change.
-func (c *Copy) answerOf(m manifest, err error) answer {
-	a := answer{manifest: m, NotFound: err == errNotFound, Valid: c.upstream.lifeOf(err)}
+func (c *Copy) answerOf(m remote.Manifest, err error) answer {
+	a := answer{Manifest: m, NotFound: err == remote.ErrNotFound, Valid: c.upstream.lifeOf(err)}
 	if err != nil && !a.NotFound && !errors.As(err, &a.Failure) {
-		a.Failure = &Error{Upstream: c.Upstream(), Reason: "its image can't be stored here: " + reasonOf(err)}
+		a.Failure = &remote.Error{Upstream: c.Upstream(), Reason: "the image can't be stored here: " + remote.Describe(err)}
 	}
 	return a
 }
@@ -164,7 +165,7 @@ func (c *Copy) ask(ctx context.Context, q question, current digest.Digest) answe
 		return a, nil
 	})
 	if err != nil {
-		return c.answerOf(manifest{}, err)
+		return c.answerOf(remote.Manifest{}, err)
 	}
 	return a
 }
@@ -178,7 +179,7 @@ type tagCheck struct {
 // answer answers a question on the node in charge.
 func (c *Copy) answer(ctx context.Context, q question) answer {
 	if _, err := c.m.cfg.Images.Log.Wait(ctx, c.upstream.self(), images.LatestOrStale); err != nil {
-		return c.answerOf(manifest{}, err)
+		return c.answerOf(remote.Manifest{}, err)
 	}
 	if q.Tag == "" && q.Fetch {
 		return c.answerDigest(ctx, q.Digest)
@@ -190,10 +191,10 @@ func (c *Copy) answer(ctx context.Context, q question) answer {
 	}
 	left, err := c.m.Moves.hold(ctx, c, q.Tag, current, a.Digest)
 	if err != nil {
-		return c.answerOf(manifest{}, err)
+		return c.answerOf(remote.Manifest{}, err)
 	}
 	if left > 0 || a.Digest == current {
-		return answer{manifest: manifest{Digest: current}, Stored: true, Valid: min(a.Valid, cmp.Or(left, a.Valid))}
+		return answer{Manifest: remote.Manifest{Digest: current}, Stored: true, Valid: min(a.Valid, cmp.Or(left, a.Valid))}
 	}
 	remember := c.upstream.Delay > 0 && current == "" // else the tag's next image would count as its first
 	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch && !remember {
@@ -202,7 +203,7 @@ func (c *Copy) answer(ctx context.Context, q question) answer {
 		return a
 	}
 	if err := c.cache(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
-		return c.answerOf(manifest{}, err)
+		return c.answerOf(remote.Manifest{}, err)
 	}
 	a.Stored = true
 	return a
@@ -217,14 +218,14 @@ func (c *Copy) check(ctx context.Context, ref string, current digest.Digest) ans
 		return old.answer
 	}
 	a, err := share(ctx, &c.m.tasks, key, func(ctx context.Context) (answer, error) {
-		m, err := c.upstream.statManifest(ctx, c.name, ref)
+		m, err := c.upstream.registry.StatManifest(ctx, c.remoteName(), ref)
 		m.Body = nil
 		a := c.answerOf(m, err)
 		c.upstream.answers.put(key, tagCheck{a, current}, a.Valid, 0)
 		return a, nil
 	})
 	if err != nil {
-		return c.answerOf(manifest{}, err)
+		return c.answerOf(remote.Manifest{}, err)
 	}
 	return a
 }
@@ -242,7 +243,7 @@ func (c *Copy) answerDigest(ctx context.Context, d digest.Digest) answer {
 			break
 		}
 	}
-	a := c.answerOf(manifest{Digest: d}, err)
+	a := c.answerOf(remote.Manifest{Digest: d}, err)
 	if a.Stored = err == nil; !a.Stored {
 		c.upstream.answers.put(c.key("check", d), tagCheck{answer: a}, a.Valid, 0)
 	}
@@ -288,10 +289,10 @@ type parsedManifest struct {
 // load returns a manifest from the repository, or else from the upstream.
 func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
 	local, err := c.m.cfg.State.Manifest(c.name, d)
-	m, here := manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
+	m, here := remote.Manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
 	if !here {
-		m, err = share(ctx, &c.m.tasks, c.key("get", d), func(ctx context.Context) (manifest, error) {
-			return c.upstream.getManifest(ctx, c.name, d.String())
+		m, err = share(ctx, &c.m.tasks, c.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
+			return c.upstream.registry.GetManifest(ctx, c.remoteName(), d.String())
 		})
 	}
 	if err != nil {
@@ -304,7 +305,7 @@ func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error
 	defer turn.Release()
 	p, err := fsm.ParseManifest(m.MediaType, m.Body)
 	if err != nil {
-		return parsedManifest{}, &Error{Upstream: c.Upstream(), Reason: "what it sent is " + reasonOf(err)}
+		return parsedManifest{}, &remote.Error{Upstream: c.Upstream(), Reason: "what it sent is " + remote.Describe(err)}
 	}
 	return parsedManifest{Parsed: p, digest: d, body: m.Body, here: here}, nil
 }

@@ -16,6 +16,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 	"pier/internal/egress"
 	"pier/internal/model"
 )
@@ -48,7 +49,7 @@ type Mirror struct {
 
 	current atomic.Pointer[settings]
 	mu      sync.Mutex // for loading the settings
-	health  map[string]*health
+	stats   map[string]*stats
 }
 
 // settings are the upstreams at one version of the state.
@@ -61,7 +62,7 @@ type settings struct {
 // New returns a Mirror, and tells cfg.Blobs to use it. It fetches nothing until Run.
 func New(cfg Config) *Mirror {
 	m := &Mirror{
-		cfg: cfg, health: make(map[string]*health),
+		cfg: cfg, stats: make(map[string]*stats),
 		prefetches: make(chan struct{}, maxPrefetches),
 	}
 	m.Ahead, m.Moves = &Ahead{m: m}, &Moves{m: m}
@@ -80,7 +81,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 	work.Wait()
 	waitForTasks()
 	for _, c := range m.settings().clients {
-		c.transport.CloseIdleConnections()
+		c.registry.CloseIdleConnections()
 	}
 	return nil
 }
@@ -116,10 +117,10 @@ func (m *Mirror) settings() *settings {
 	}
 	for name, c := range old.clients {
 		if s.clients[name] != c {
-			c.transport.CloseIdleConnections()
+			c.registry.CloseIdleConnections()
 		}
 		if s.clients[name] == nil {
-			delete(m.health, name)
+			delete(m.stats, name)
 		}
 	}
 	m.current.Store(s)
@@ -131,11 +132,11 @@ func (m *Mirror) clientFor(u Upstream, old *client) *client {
 	if old != nil && old.Generation == u.Generation {
 		return old
 	}
-	if m.health[u.Name] == nil {
-		m.health[u.Name] = &health{}
+	if m.stats[u.Name] == nil {
+		m.stats[u.Name] = &stats{}
 	}
-	m.health[u.Name].wake()
-	return newClient(u, m.health[u.Name], m.cfg)
+	m.stats[u.Name].ResetBackoff()
+	return newClient(u, m.stats[u.Name], m.cfg)
 }
 
 // Copy returns the copy with a name, which may not exist yet. It returns nil for an ordinary repository: one that no
@@ -165,7 +166,9 @@ type Copy struct {
 func (c *Copy) Upstream() string { return c.upstream.Name }
 
 // Home returns the name of the repository at the upstream, with its host.
-func (c *Copy) Home() string { return c.upstream.Host() + "/" + c.upstream.remoteName(c.name) }
+func (c *Copy) Home() string { return c.upstream.home(c.name) }
+
+func (c *Copy) remoteName() string { return c.upstream.remoteName(c.name) }
 
 // CheckPush returns a *CopyError if a name belongs to an upstream, so that no other content may get it. An upstream
 // without a prefix leaves the names that it says it doesn't have. Otherwise it would take all names.
@@ -175,7 +178,7 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 		return m.checkReserved(name)
 	}
 	if !c.exists && c.upstream.As == "" {
-		if _, err := c.remoteTags(ctx); err == errNotFound {
+		if _, err := c.remoteTags(ctx); err == remote.ErrNotFound {
 			return nil
 		}
 	}
@@ -192,7 +195,7 @@ func (m *Mirror) checkReserved(name fsm.Repo) error {
 	for _, u := range all {
 		if _, isBelow := below(u.As, string(name)); isBelow && !u.Offline && u.As == NewUpstream(u.Name).As {
 			if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
-				return &CopyError{Repo: name, Home: u.Host() + "/" + u.remoteName(name)}
+				return &CopyError{Repo: name, Home: u.home(name)}
 			}
 		}
 	}
@@ -224,10 +227,11 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 	if c == nil {
 		return nil, fsm.ErrNotCopy
 	}
-	if err := c.upstream.health.resting(kindBlobs, true); err != nil {
+	if err := c.upstream.stats.CheckRateLimit(remote.Blobs); err != nil {
 		return nil, err
 	}
-	return c.upstream.openBlob(ctx, c.name, b.Digest, offset)
+	content, _, err := c.upstream.registry.OpenBlob(ctx, c.remoteName(), b.Digest, offset)
+	return content, err
 }
 
 func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -95,7 +96,7 @@ func (p *pass) snapshot() Progress {
 
 // run lists all tags first, so that the progress has a total, and then copies them.
 func (p *pass) run(ctx context.Context) Progress {
-	ctx, p.stop = context.WithCancelCause(patiently(ctx))
+	ctx, p.stop = context.WithCancelCause(remote.InBackground(ctx))
 	defer p.stop(nil)
 	repos, err := p.repositories(ctx)
 	if err != nil {
@@ -128,18 +129,22 @@ func (p *pass) repositories(ctx context.Context) (copies []*Copy, err error) {
 		if rest, isBelow := below(u.As, pattern); isBelow {
 			pattern = rest
 		}
-		if name, err := fsm.ParseRepo(path.Join(u.As, u.official(pattern))); err == nil {
+		if name, err := fsm.ParseRepo(path.Join(u.As, remote.Name(u.Name).Expand(pattern))); err == nil {
 			names = append(names, name)
 		}
 	}
 	if len(names) < len(u.Ahead) {
-		all, err := u.catalog(ctx)
-		if failure, _ := err.(*Error); err == errNotFound || failure != nil && failure.Status/100 == 4 && !failure.general {
+		all, err := u.registry.Catalog(ctx)
+		if failure, _ := err.(*remote.Error); err == remote.ErrNotFound || failure != nil && failure.Status/100 == 4 && !failure.Outage {
 			return nil, fmt.Errorf("%s doesn't list its repositories for this login; name each of them in --ahead", u.Name)
 		} else if err != nil {
 			return nil, err
 		}
-		names = append(names, all...)
+		for _, name := range all {
+			if repo, ok := u.localName(name); ok {
+				names = append(names, repo)
+			}
+		}
 	}
 	slices.Sort(names)
 	others := slices.DeleteFunc(slices.Clone(p.m.Upstreams()), func(o Upstream) bool { return o.Name == u.Name })
@@ -160,11 +165,11 @@ func (p *pass) repositories(ctx context.Context) (copies []*Copy, err error) {
 
 // list returns the selected tags of a repository: the lowest version first, and tags such as sha256-….sig last.
 func (p *pass) list(ctx context.Context, c *Copy) []fsm.Tag {
-	tags, err := c.upstream.tags(ctx, c.name)
+	tags, err := c.upstream.registry.Tags(ctx, c.remoteName())
 	// A catalog also has repositories without tags, and distribution answers 404 for those.
 	if named := slices.ContainsFunc(c.upstream.Ahead, func(pattern string) bool {
 		return !strings.Contains(pattern, "*") && c.upstream.selects([]string{pattern}, c.name)
-	}); err != nil && (err != errNotFound || named) {
+	}); err != nil && (err != remote.ErrNotFound || named) {
 		p.update(func(s *Progress) { s.Tags++ })
 		p.finish(ctx, string(c.name), false, err)
 		return nil
@@ -177,8 +182,8 @@ func (p *pass) list(ctx context.Context, c *Copy) []fsm.Tag {
 	})
 	slices.SortStableFunc(tags, CompareTags)
 	p.update(func(s *Progress) {
-		if s.Tags += len(tags); s.Tags > 10*maxListed {
-			p.stop(fmt.Errorf("%s has more than %d tags; narrow --ahead or --tags", c.Upstream(), 10*maxListed))
+		if s.Tags += len(tags); s.Tags > 1_000_000 {
+			p.stop(fmt.Errorf("%s has more than %d tags; narrow --ahead or --tags", c.Upstream(), 1_000_000))
 		}
 	})
 	return tags
@@ -257,8 +262,8 @@ func (p *pass) fetchTag(ctx context.Context, w *walk, tag fsm.Tag) (t pendingTag
 	if narrowed := len(w.upstream.Tags)+len(w.upstream.Platforms) > 0; !attached || !narrowed || copied {
 		t, err = w.fetchTag(ctx, tag, p.before.notBefore(w.Copy, tag))
 	}
-	if err == errNotFound { // the tag was deleted since the list, or its manifest is missing
-		if now, failed := w.upstream.tags(ctx, w.name); failed == nil && !slices.Contains(now, tag) {
+	if err == remote.ErrNotFound { // the tag was deleted since the list, or its manifest is missing
+		if now, failed := w.upstream.registry.Tags(ctx, w.remoteName()); failed == nil && !slices.Contains(now, tag) {
 			err = nil
 		}
 	}
@@ -275,8 +280,8 @@ func (p *pass) finish(ctx context.Context, image string, changed bool, err error
 	}
 	p.update(func(s *Progress) {
 		s.Done++
-		failure, _ := errors.AsType[*Error](err)
-		if p.inARow++; failure == nil || !failure.general {
+		failure, _ := errors.AsType[*remote.Error](err)
+		if p.inARow++; failure == nil || !failure.Outage {
 			p.inARow = 0
 		} else if p.inARow == maxInARow || failure.Status == http.StatusTooManyRequests {
 			p.stop(failure)
@@ -289,12 +294,9 @@ func (p *pass) finish(ctx context.Context, image string, changed bool, err error
 		}
 		reason := err.Error()
 		if failure != nil {
-			reason = p.upstream.Name + strings.TrimPrefix(" "+failure.Reason, " it")
-			if !strings.HasPrefix(failure.Reason, "it ") {
-				reason = p.upstream.Name + ": " + failure.Reason
-			}
+			reason = p.upstream.Name + ": " + failure.Reason
 		}
-		p.retry = p.retry || errors.Is(err, model.ErrUnavailable) && (failure == nil || failure.general)
+		p.retry = p.retry || errors.Is(err, model.ErrUnavailable) && (failure == nil || failure.Outage)
 		if s.Failed++; len(s.Failures) < maxFailures {
 			s.Failures = append(s.Failures, Failure{Image: image, Reason: reason})
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
+	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -73,7 +74,7 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(c.answerOf(manifest{}, err))
+	_ = json.NewEncoder(w).Encode(c.answerOf(remote.Manifest{}, err))
 }
 
 // askOwner asks the node that is in charge of the repository: the first in rendezvous order that is up. It reports

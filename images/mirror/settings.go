@@ -5,15 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"pier/fsm"
 	"pier/images"
-	"pier/internal/egress"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -31,63 +29,42 @@ func (m *Mirror) latest(ctx context.Context, who images.Caller, name string) (Up
 	return Upstream{}, ErrUnknown
 }
 
-// Complete sets the Network of an upstream, and adds the scheme if its URL has none. That is https, unless a server on
-// a private network answers with plain HTTP; a login is sent that way only to this machine. Call it for a new upstream
-// and for a new URL. The error is a *model.SettingError.
+// Complete validates an upstream, sets its Network, and adds a scheme to its URL if that has none; see remote.Locate.
+// Call it for a new upstream, and whenever the URL changes. It fails with a *model.SettingError.
 func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
-	host, guess := u.URL, !strings.Contains(u.URL, "://")
-	if guess {
-		u.URL = "https://" + host
-	}
-	if u.URL = strings.TrimRight(u.URL, "/"); u.Offline {
-		u.URL = ""
-	}
+	u.URL = strings.TrimRight(u.URL, "/")
 	if err := u.Check(); err != nil {
 		return u, err
 	}
+
 	if u.Offline {
+		u.URL = ""
 		return u, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, u.Timeout)
-	defer cancel()
-	parsed, _ := url.Parse(u.URL)                        // Check has parsed it
-	u.Network, _ = egress.LookUp(ctx, parsed.Hostname()) // behind a proxy, public names may not resolve
-	if u.Network == egress.Metadata {
-		return u, model.InvalidSetting("", "%s is a link-local or metadata address, not a registry", parsed.Hostname())
+
+	located, err := remote.Locate(ctx, remoteConfig(u, m.cfg))
+	if err != nil {
+		return u, &model.SettingError{Err: err}
 	}
-	if !guess || u.Network == egress.Public {
-		return u, nil
-	}
-	anonymous := u
-	anonymous.User = ""
-	c := newClient(anonymous, &health{}, m.cfg)
-	defer c.transport.CloseIdleConnections()
-	if errors.Is(c.ping(ctx), http.ErrSchemeMismatch) {
-		if u.User != "" && u.Network != egress.Loopback {
-			return u, model.InvalidSetting("", "%s has no TLS; to send the password unencrypted, name it http://%[1]s", host)
-		}
-		u.URL = "http://" + parsed.Host
-	}
+
+	u.URL = located.URL
+	u.Network = located.Network
 	return u, nil
 }
 
 // Test asks whether an upstream answers and accepts its login, and returns how long that took. The settings need not be
-// stored. If they are, the result becomes the upstream's state on this node. The error is an *Error.
+// stored. If they are, the result becomes the upstream's state on this node. The error is a *remote.Error.
 func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
-	h := &health{}
+	h := &stats{}
 	if stored := m.settings().clients[u.Name]; stored != nil && stored.Generation == u.Generation {
-		h = stored.health
+		h = stored.stats
 	}
 	c := newClient(u, h, m.cfg) // without tokens and connections, so that the login is tested
-	defer c.transport.CloseIdleConnections()
+	defer c.registry.CloseIdleConnections()
 	began := time.Now()
-	if err := c.ping(ctx); err != nil {
-		failure := &Error{Upstream: u.Name, Status: statusOf(err), Reason: reasonOf(err), general: true}
-		h.failed(kindManifests, failure, true)
-		return 0, failure
+	if err := c.registry.Ping(ctx); err != nil {
+		return 0, err
 	}
-	h.wake()
-	h.answered(kindManifests)
 	return time.Since(began), nil
 }
 
@@ -159,16 +136,16 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm
 	if u.Offline {
 		return nil, nil
 	}
-	c := newClient(u, &health{}, m.cfg)
-	defer c.transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(ctx, patience/2)
+	c := newClient(u, &stats{}, m.cfg)
+	defer c.registry.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(ctx, remote.LongTimeout/2)
 	defer cancel()
 	err = m.eachRepository(u, func(info fsm.RepoInfo) error {
 		if info.Upstream == u.Name || !u.allows(info.Name) || len(names) == n {
 			return nil
 		}
 		if u.As == "" {
-			if _, err := c.tags(ctx, info.Name); err != nil {
+			if _, err := c.registry.Tags(ctx, u.remoteName(info.Name)); err != nil {
 				return nil
 			}
 		}

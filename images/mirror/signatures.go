@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
 	"pier/images/signature"
 	"pier/internal/model"
 )
@@ -52,7 +53,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 // FetchBlob is part of images.Upstream.
 func (s signatureSource) FetchBlob(ctx context.Context, d digest.Digest, limit int64) (model.Blob, error) {
 	b, err := s.statRemote(ctx, d)
-	if err == errNotFound || err == nil && b.Size > limit {
+	if err == remote.ErrNotFound || err == nil && b.Size > limit {
 		return b, fsm.ErrBlobUnknown
 	}
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -16,8 +17,8 @@ const peerTime = 2 * time.Second
 // Activity is what nodes have seen of an upstream since they started.
 type Activity struct {
 	Counters
-	Contact   Contact   `json:"Contact"`
-	RateLimit RateLimit `json:"RateLimit"`
+	Contact   remote.Contact   `json:"Contact"`
+	RateLimit remote.RateLimit `json:"RateLimit"`
 	// Copying is the pass that is under way, or nil.
 	Copying *Progress `json:"Copying"`
 }
@@ -41,7 +42,7 @@ func (a *Activity) add(b Activity) {
 func (m *Mirror) Activity() map[string]Activity {
 	all := make(map[string]Activity)
 	for name, c := range m.settings().clients {
-		a := c.health.activity()
+		a := c.stats.activity()
 		a.Copying = m.Ahead.progress(name)
 		all[name] = a
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -83,10 +84,10 @@ func (k *task) failureWithin(ctx context.Context, d time.Duration) error {
 
 // share returns the result of do, or that of the running task with the same key.
 func share[T any](ctx context.Context, t *tasks, key string, do func(context.Context) (T, error)) (T, error) {
-	patient := isPatient(ctx)
+	patient := remote.IsBackground(ctx)
 	k := t.start(key, func(ctx context.Context) (any, error) {
 		if patient {
-			ctx = patiently(ctx)
+			ctx = remote.InBackground(ctx)
 		}
 		return do(ctx)
 	})

@@ -3,20 +3,19 @@ package mirror
 import (
 	"cmp"
 	"crypto/x509"
-	"net/url"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/egress"
 	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
 // DockerHub is the name of the upstream that clients mean if an image names no registry.
-const DockerHub = "docker.io"
+const DockerHub = remote.DockerHub
 
 // Upstream is a registry, or a part of one, that repositories are copied from. The state stores it as JSON.
 //
@@ -55,27 +54,22 @@ type Upstream struct {
 }
 
 // NewUpstream returns an upstream with the default settings. The name may begin with http:// or https://.
-func NewUpstream(name string) Upstream {
-	scheme, rest, ok := strings.Cut(name, "://")
-	if !ok {
-		rest = name
+func NewUpstream(typedName string) Upstream {
+	name, address := remote.ParseName(typedName)
+
+	return Upstream{
+		Name:    string(name),
+		URL:     address,
+		As:      name.LocalPrefix(),
+		Fresh:   time.Minute,
+		Timeout: 3 * time.Second,
+		Every:   time.Hour,
 	}
-	u := Upstream{
-		Name: strings.ToLower(strings.Trim(rest, "/")), Fresh: time.Minute, Timeout: 3 * time.Second, Every: time.Hour,
-	}
-	u.URL, u.As = u.Host(), strings.NewReplacer(":", "-", "[", "", "]", "").Replace(u.Name)
-	if ok {
-		u.URL = scheme + "://" + u.URL
-	} else if u.Host() == DockerHub {
-		u.URL = "https://registry-1.docker.io"
-	}
-	return u
 }
 
-// Host returns the name without its path.
+// Host returns the upstream's name without its path.
 func (u Upstream) Host() string {
-	host, _, _ := strings.Cut(u.Name, "/")
-	return host
+	return remote.Name(u.Name).Host()
 }
 
 // Check returns a *model.SettingError if a setting is invalid or contradicts another one. The URL may still lack the
@@ -91,13 +85,8 @@ func (u Upstream) Check() error {
 }
 
 func (u Upstream) checkNames() error {
-	const maxName = 200
-
-	_, namespace, hasNamespace := strings.Cut(u.Name, "/")
-	_, err := fsm.ParseRepo(namespace)
-	if !isOrigin("https://"+u.Host()) || (hasNamespace && err != nil) || len(u.Name) > maxName {
-		return model.InvalidSetting("",
-			"%.80q is not a registry; want a name such as docker.io, old.lan:5000 or hq.lan/team", u.Name)
+	if err := remote.Name(u.Name).Check(); err != nil {
+		return &model.SettingError{Err: err}
 	}
 
 	if _, err := fsm.ParseRepo(u.As); u.As != "" && err != nil {
@@ -119,7 +108,7 @@ func (u Upstream) checkConnection() error {
 	case u.Offline && needsFetching:
 		return model.InvalidSetting("offline",
 			`an offline upstream fetches nothing; leave out the settings "user", "ahead", "delay" and "limit"`)
-	case !u.Offline && !isOrigin(u.URL) && !isOrigin("https://"+u.URL):
+	case !u.Offline && !remote.IsOrigin(u.URL) && !remote.IsOrigin("https://"+u.URL):
 		return model.InvalidSetting("url", "want a URL without a path or credentials, such as https://old.lan:5000")
 	case (u.User == "") != (u.Password == ""):
 		return model.InvalidSetting("user", "credentials need both a user and a password")
@@ -134,8 +123,8 @@ func (u Upstream) checkLimits() error {
 	switch {
 	case u.Fresh < 0 || u.Delay < 0 || u.Limit < 0:
 		return model.InvalidSetting("", `the settings "fresh", "delay" and "limit" can't be negative`)
-	case u.Timeout < time.Second || u.Timeout > patience:
-		return model.InvalidSetting("timeout", "want a duration from 1s to %s", patience)
+	case u.Timeout < time.Second || u.Timeout > remote.LongTimeout:
+		return model.InvalidSetting("timeout", "want a duration from 1s to %s", remote.LongTimeout)
 	case u.Every < time.Second:
 		return model.InvalidSetting("every", "want an interval of at least 1s, such as 10m or 1d")
 	}
@@ -164,12 +153,6 @@ func (u Upstream) checkSelection() error {
 	return nil
 }
 
-func isOrigin(text string) bool {
-	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
-		text == u.Scheme+"://"+u.Host
-}
-
 // below returns a name without a prefix, and whether it has the prefix. Every name has the empty prefix.
 func below(prefix, name string) (string, bool) {
 	if prefix == "" {
@@ -178,27 +161,21 @@ func below(prefix, name string) (string, bool) {
 	return strings.CutPrefix(name, prefix+"/")
 }
 
-// official adds library/ to a name of one segment on Docker Hub, as clients do.
-func (u Upstream) official(name string) string {
-	if u.Name == DockerHub && !strings.Contains(name, "/") {
-		return "library/" + name
-	}
+// remoteName returns the upstream's name for a mirrored repository, relative to the path in Name.
+func (u Upstream) remoteName(repo fsm.Repo) string {
+	name, _ := below(u.As, string(repo))
 	return name
 }
 
-// remoteName returns the upstream's name for a repository that is below As.
-func (u Upstream) remoteName(repo fsm.Repo) string {
-	_, prefix, _ := strings.Cut(u.Name, "/")
-	name, _ := below(u.As, string(repo))
-	return path.Join(prefix, u.official(name))
+// localName is the inverse of remoteName. It reports false if the result is not a valid repository name.
+func (u Upstream) localName(remoteName string) (fsm.Repo, bool) {
+	repo, err := fsm.ParseRepo(strings.TrimPrefix(u.As+"/"+remoteName, "/"))
+	return repo, err == nil
 }
 
-// localName returns the name here for a repository of the upstream's host. It reports false if there is none.
-func (u Upstream) localName(remote string) (fsm.Repo, bool) {
-	_, prefix, _ := strings.Cut(u.Name, "/")
-	name, ok := below(prefix, remote)
-	repo, err := fsm.ParseRepo(strings.TrimPrefix(u.As+"/"+name, "/"))
-	return repo, ok && err == nil
+// home returns the full name of a mirrored repository at the upstream, including the host.
+func (u Upstream) home(repo fsm.Repo) string {
+	return u.Host() + "/" + remote.Name(u.Name).Absolute(u.remoteName(repo))
 }
 
 // selects reports whether one of the patterns matches a repository that is below As.
@@ -206,7 +183,7 @@ func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name, _ := below(u.As, string(repo))
 	return slices.ContainsFunc(patterns, func(text string) bool {
 		p := pattern.Pattern(text)
-		return p.Match(name) || p.Match(string(repo)) || pattern.Pattern(u.official(text)).Match(name)
+		return p.Match(name) || p.Match(string(repo)) || pattern.Pattern(remote.Name(u.Name).Expand(text)).Match(name)
 	})
 }
 
@@ -245,17 +222,18 @@ func (all Upstreams) Covering(repo fsm.Repo) (found Upstream, ok bool) {
 // Resolve returns the repository that a client means by a name. ns is the registry that the client uses Pier as a
 // mirror of, or empty. Resolve reports false if no upstream stands for ns and that name.
 func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
-	if ns = canonicalHost(ns); ns == "" {
+	if ns = remote.CanonicalHost(ns); ns == "" {
 		if hub, ok := all.Named(DockerHub); ok && hub.As != "" {
 			if rest, ok := below(hub.As, string(name)); ok {
-				repo, _ := fsm.ParseRepo(hub.As + "/" + hub.official(rest))
+				repo, _ := fsm.ParseRepo(hub.As + "/" + remote.Name(hub.Name).Expand(rest))
 				return cmp.Or(repo, name), true
 			}
 		}
 		return name, true
 	}
 	for _, u := range slices.Backward(all) { // a name with a path comes after its host
-		if repo, ok := u.localName(string(name)); ok && u.Host() == ns {
+		relative, isBelow := remote.Name(u.Name).Relative(string(name))
+		if repo, ok := u.localName(relative); ok && isBelow && u.Host() == ns {
 			repo, _ = all.Resolve("", repo)
 			return repo, u.allows(repo)
 		}
@@ -266,13 +244,6 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 
 // Mirrors reports whether an upstream stands for a registry, or for a part of it.
 func (all Upstreams) Mirrors(ns string) bool {
-	ns = canonicalHost(ns)
+	ns = remote.CanonicalHost(ns)
 	return ns != "" && slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == ns || u.As == ns })
-}
-
-func canonicalHost(ns string) string {
-	if ns = strings.ToLower(ns); ns == "index.docker.io" || ns == "registry-1.docker.io" {
-		return DockerHub
-	}
-	return ns
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -38,14 +39,17 @@ type walk struct {
 	broken func(digest.Digest, error)
 	dryRun bool
 
-	done        sync.Map // digests of manifests that are whole here
-	visited     atomic.Int64
-	allowed     atomic.Int64
-	noReferrers atomic.Bool // the upstream lacks the endpoint
+	done    sync.Map // digests of manifests that are whole here
+	visited atomic.Int64
+	allowed atomic.Int64
+	finder  remote.ReferrerFinder
 }
 
 func newWalk(c *Copy) *walk {
-	return &walk{Copy: c, count: func(model.Blob) {}, broken: func(digest.Digest, error) {}}
+	return &walk{
+		Copy: c, count: func(model.Blob) {}, broken: func(digest.Digest, error) {},
+		finder: remote.ReferrerFinder{Client: c.upstream.registry},
+	}
 }
 
 // pendingTag is a tag that can be set, since its image is whole here.
@@ -60,27 +64,27 @@ type pendingTag struct {
 func (w *walk) fetchTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (pendingTag, error) {
 	w.allowed.Add(maxManifests)
 	current, _ := w.m.cfg.State.ResolveTag(w.name, tag)
-	remote, err := w.upstream.statManifest(ctx, w.name, string(tag))
+	latest, err := w.upstream.registry.StatManifest(ctx, w.remoteName(), string(tag))
 	if err != nil {
 		return pendingTag{}, err
 	}
 	// What a policy or a user has deleted here doesn't come back with each copy.
-	if deleted, err := w.m.cfg.State.WasDeleted(w.name, tag, remote.Digest); err != nil || deleted {
+	if deleted, err := w.m.cfg.State.WasDeleted(w.name, tag, latest.Digest); err != nil || deleted {
 		return pendingTag{}, err
 	}
 	if !w.dryRun {
-		if left, err := w.m.Moves.hold(ctx, w.Copy, tag, current, remote.Digest); err != nil || left > 0 {
+		if left, err := w.m.Moves.hold(ctx, w.Copy, tag, current, latest.Digest); err != nil || left > 0 {
 			return pendingTag{}, err
 		}
 	}
-	m, err := w.image(ctx, remote.Digest, 0)
-	if err == errNotFound {
-		err = &Error{Upstream: w.Upstream(), Status: 404, Reason: "it lacks a manifest of this image"}
+	m, err := w.image(ctx, latest.Digest, 0)
+	if err == remote.ErrNotFound {
+		err = &remote.Error{Upstream: w.Upstream(), Status: 404, Reason: "the registry lacks a manifest of this image"}
 	}
-	if err != nil || remote.Digest == current {
+	if err != nil || latest.Digest == current {
 		return pendingTag{}, err
 	}
-	pending := pendingTag{tagMove: tagMove{tag, current}, to: remote.Digest}
+	pending := pendingTag{tagMove: tagMove{tag, current}, to: latest.Digest}
 	if current == "" && !w.dryRun {
 		pending.pushed = w.age(ctx, m, notBefore)
 	}
@@ -111,7 +115,7 @@ func (w *walk) copyTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (b
 // image copies a manifest with all that it references, and its referrers.
 func (w *walk) image(ctx context.Context, d digest.Digest, depth int) (parsedManifest, error) {
 	if depth > maxDepth || w.visited.Add(1) > max(w.allowed.Load(), maxManifests) {
-		return parsedManifest{}, &Error{Upstream: w.Upstream(), Reason: "its manifests list each other too often"}
+		return parsedManifest{}, &remote.Error{Upstream: w.Upstream(), Reason: "the manifests list each other too often"}
 	}
 	m, err := w.load(ctx, d)
 	if _, done := w.done.Load(d); done || err != nil {
@@ -149,8 +153,8 @@ func (w *walk) blobs(ctx context.Context, m parsedManifest, depth int) error {
 		}
 		group.Go(func() error {
 			b, err := w.blob(ctx, d)
-			if failure, _ := err.(*Error); failure != nil && failure.Status == 404 && i >= len(m.Blobs) {
-				if _, err = w.image(ctx, d.Digest, depth+1); err == errNotFound && i >= len(m.Blobs)+len(m.Others) {
+			if failure, _ := err.(*remote.Error); failure != nil && failure.Status == 404 && i >= len(m.Blobs) {
+				if _, err = w.image(ctx, d.Digest, depth+1); err == remote.ErrNotFound && i >= len(m.Blobs)+len(m.Others) {
 					return nil // an optional blob, such as a foreign layer
 				}
 			} else if err == nil {
@@ -177,7 +181,7 @@ func (w *walk) blob(ctx context.Context, d fsm.Descriptor) (model.Blob, error) {
 	}
 	b, fetched, err := w.fetchBlob(ctx, d.Digest)
 	if err == nil && d.Size >= 0 && d.Size != b.Size {
-		return b, &Error{Upstream: w.Upstream(), Reason: "its manifest gives a wrong size for the layer " + d.Digest.String()}
+		return b, &remote.Error{Upstream: w.Upstream(), Reason: "the manifest gives a wrong size for the layer " + d.Digest.String()}
 	}
 	if err == nil && fetched {
 		w.count(b)
@@ -187,19 +191,12 @@ func (w *walk) blob(ctx context.Context, d fsm.Descriptor) (model.Blob, error) {
 
 // referrers copies the referrers of a manifest. If the upstream lacks the endpoint, they come with their tags.
 func (w *walk) referrers(ctx context.Context, subject digest.Digest, depth int) error {
-	if w.noReferrers.Load() {
-		return nil
-	}
-	all, err := w.upstream.referrers(ctx, w.name, subject, false)
-	if failure, _ := err.(*Error); err == errNotFound || failure != nil && failure.Status/100 == 4 && !failure.general {
-		w.noReferrers.Store(true)
-		return nil
-	}
+	all, err := w.finder.Find(ctx, w.remoteName(), subject)
 	for _, r := range all {
-		_, failed := w.image(ctx, r.Digest, depth+1)
-		if failure, _ := failed.(*Error); failure != nil && !failure.general { // its subject is still of use
-			w.broken(r.Digest, failed)
-		} else if failed != nil && failed != errNotFound { // it can have been deleted a moment ago
+		_, failed := w.image(ctx, r, depth+1)
+		if failure, _ := failed.(*remote.Error); failure != nil && !failure.Outage { // its subject is still of use
+			w.broken(r, failed)
+		} else if failed != nil && failed != remote.ErrNotFound { // it can have been deleted a moment ago
 			return failed
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
-	"pier/images/mirror"
+	"pier/images/remote"
 )
 
 // index is the file index.json of an OCI layout.
@@ -105,9 +105,9 @@ func (n named) finish() {
 func repositoryName(name string, full bool) string {
 	host, rest, ok := strings.Cut(name, "/")
 	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" {
-		host, rest = mirror.DockerHub, name
+		host, rest = remote.DockerHub, name
 	}
-	if host == mirror.DockerHub {
+	if host == remote.DockerHub {
 		if rest = strings.TrimPrefix(rest, "library/"); full && !strings.Contains(rest, "/") {
 			rest = "library/" + rest
 		}
@@ -115,7 +115,7 @@ func repositoryName(name string, full bool) string {
 	if !full || name == "" {
 		return rest
 	}
-	return mirror.NewUpstream(host).As + "/" + rest
+	return remote.Name(strings.ToLower(host)).LocalPrefix() + "/" + rest
 }
 
 // ociLayout is one OCI image layout, as Skopeo, containerd and `docker save` from version 25 on write it. All its

@@ -57,3 +57,10 @@ func (emptyRegistry) HasBlob(context.Context, string, digest.Digest) (bool, erro
 func (emptyRegistry) HasManifest(context.Context, string, digest.Digest) (bool, error) {
 	return false, nil
 }
+
+func TestDockerHubIsAValidSource(t *testing.T) {
+	cfg, err := registryConfig("https://docker.io", OpenOptions{})
+	if err != nil || cfg.URL != "https://registry-1.docker.io" {
+		t.Errorf("got the URL %q and the error %v", cfg.URL, err)
+	}
+}

@@ -2,59 +2,152 @@ package transfer
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"net/http"
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/images/mirror"
+	"pier/images/remote"
 )
 
-// registry is another registry. It is read as an upstream is, with the same limits and the same guard for addresses.
-type registry struct{ *mirror.Reader }
+// ErrSourceDown ends a transfer whose source registry has stopped responding, or is rate-limiting requests.
+var ErrSourceDown = errors.New("try again later")
 
-func openRegistry(ctx context.Context, name string, o OpenOptions) (Opened, error) {
-	u := mirror.NewUpstream(name)
-	if u.Host() == mirror.DockerHub { // its registry has another host
-		u = mirror.NewUpstream(u.Name)
-	}
-	u.User, u.Password, u.CA = o.User, o.Password, o.CA
-	r, err := mirror.NewReader(ctx, u, o.Version, o.Dial)
-	return registry{r}, err
+// registry is a Source that reads another registry over the network.
+type registry struct {
+	name      remote.Name
+	anonymous bool
+	client    *remote.Client
+	referrers remote.ReferrerFinder
 }
 
-// endIfDown ends the copy if the registry is gone or limits requests.
-func endIfDown(err error) error {
-	if errors.Is(err, mirror.ErrDown) {
-		return fatalError{err}
+// openRegistry connects to a registry, and checks that it accepts the credentials.
+func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, error) {
+	cfg, err := registryConfig(text, o)
+	if err != nil {
+		return nil, err
 	}
-	return err
+
+	cfg, err = remote.Locate(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	client := remote.New(cfg, &remote.Health{})
+	err = client.Ping(ctx)
+	if failure, failed := errors.AsType[*remote.Error](err); failed {
+		client.CloseIdleConnections()
+		if failure.Status == http.StatusUnauthorized {
+			return nil, fmt.Errorf("%s: %s; check --user and the password", cfg.Name, failure.Reason)
+		}
+		return nil, fmt.Errorf("%s: %s", cfg.Name, failure.Reason)
+	}
+
+	return &registry{
+		name:      cfg.Name,
+		anonymous: o.User == "",
+		client:    client,
+		referrers: remote.ReferrerFinder{Client: client},
+	}, nil
 }
 
-func (r registry) Images(ctx context.Context, repo string) (all []Image, err error) {
-	tags, err := r.Tags(ctx, repo)
+// registryConfig validates the name and the options that a user gave for a registry.
+func registryConfig(text string, o OpenOptions) (remote.Config, error) {
+	name, address := remote.ParseName(text)
+	if name.Host() == remote.DockerHub {
+		// Users write https://docker.io to tell it from a file name, but Docker Hub's API is on another host.
+		_, address = remote.ParseName(remote.DockerHub)
+	}
+
+	if err := name.Check(); err != nil {
+		return remote.Config{}, err
+	}
+	if (o.User == "") != (o.Password == "") {
+		return remote.Config{}, errors.New("credentials need both a user and a password")
+	}
+	if o.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(o.CA)) {
+		return remote.Config{}, errors.New("the CA file has no PEM certificate")
+	}
+
+	return remote.Config{
+		Name:     name,
+		URL:      address,
+		User:     o.User,
+		Password: o.Password,
+		CA:       o.CA,
+		Timeout:  remote.LongTimeout,
+		Version:  o.Version,
+		Dial:     o.Dial,
+	}, nil
+}
+
+func (r *registry) Close() error {
+	r.client.CloseIdleConnections()
+	return nil
+}
+
+// convertError turns an error from the client into the error that a Source must return. It ends the transfer if the
+// registry is down or is rate-limiting requests.
+func (r *registry) convertError(ctx context.Context, err error) error {
+	if errors.Is(err, remote.ErrNotFound) {
+		return fs.ErrNotExist
+	}
+
+	failure, ok := errors.AsType[*remote.Error](err)
+	if !ok {
+		return err
+	}
+
+	// One damaged image can cause a 500 too, so a ping has to confirm an outage.
+	if failure.IsRateLimit() || (failure.Outage && r.client.Ping(ctx) != nil) {
+		return fatalError{fmt.Errorf("%s: %s; %w", r.name, failure.Reason, ErrSourceDown)}
+	}
+	return fmt.Errorf("%s: %s", r.name, failure.Reason)
+}
+
+func (r *registry) Repositories(ctx context.Context) ([]string, error) {
+	names, err := r.client.Catalog(remote.InBackground(ctx))
+
+	switch {
+	case remote.IsUnsupported(err):
+		return nil, fmt.Errorf("%s doesn't list its repositories for this user; name each of them", r.name)
+	case err != nil:
+		return nil, r.convertError(ctx, err)
+	case len(names) == 0 && r.anonymous:
+		return nil, fmt.Errorf("%s lists no repositories without a login; add --user", r.name)
+	}
+	return names, nil
+}
+
+func (r *registry) Images(ctx context.Context, repo string) (all []Image, err error) {
+	tags, err := r.client.Tags(remote.InBackground(ctx), repo)
 	for _, tag := range tags {
 		all = append(all, Image{Tag: string(tag)})
 	}
 	sortByVersion(all)
-	return all, endIfDown(err)
+	return all, r.convertError(ctx, err)
 }
 
-func (r registry) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
-	mediaType, body, err := r.Reader.Manifest(ctx, repo, reference)
-	return mediaType, body, endIfDown(err)
+func (r *registry) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
+	m, err := r.client.GetManifest(remote.InBackground(ctx), repo, reference)
+	return m.MediaType, m.Body, r.convertError(ctx, err)
 }
 
-func (r registry) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	content, size, err := r.Reader.Blob(ctx, repo, d)
-	return content, size, endIfDown(err)
+func (r *registry) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
+	content, size, err := r.client.OpenBlob(remote.InBackground(ctx), repo, d, 0)
+	return content, size, r.convertError(ctx, err)
 }
 
-func (r registry) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	all, err := r.Reader.Referrers(ctx, repo, d)
-	return all, endIfDown(err)
+func (r *registry) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
+	referrers, err := r.referrers.Find(remote.InBackground(ctx), repo, d)
+	return referrers, r.convertError(ctx, err)
 }
 
-func (r registry) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
-	return endIfDown(r.Reader.CheckBlob(ctx, repo, d))
+func (r *registry) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
+	_, err := r.client.StatBlob(remote.InBackground(ctx), repo, d)
+	return r.convertError(ctx, err)
 }

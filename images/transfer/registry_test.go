@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"pier/images/mirror"
 	"pier/images/transfer"
 	"pier/test/kit/harness"
 )
@@ -82,7 +81,7 @@ func TestImportFromARegistry(t *testing.T) {
 	to.imports(hostile.URL, selecting("", "good"))
 	to.has("good", map[string]object{"1": img})
 	_, err := to.tryImport(hostile.URL, transfer.ImportOptions{Options: selecting("", "limited")})
-	if !errors.Is(err, mirror.ErrDown) {
+	if !errors.Is(err, transfer.ErrSourceDown) {
 		t.Errorf("a registry that limits requests: %v", err)
 	}
 }

@@ -25,7 +25,7 @@ func upstreamExamples() []example {
 	quay := client.Upstream{
 		Name: "quay.io", Repositories: 7, Tags: 18, Bytes: 4 << 30, Hits: 88, Misses: 12, Asked: ago(0),
 		Settings: map[string]string{"url": "https://quay.io", "as": "quay.io"},
-		Failure:  "it answers 503 Service Unavailable", FailsSince: ago(2 * time.Hour),
+		Failure:  "the registry answers 503 Service Unavailable", FailsSince: ago(2 * time.Hour),
 	}
 	old := client.Upstream{
 		Name: "old.lan:5000", Repositories: 50, Tags: 512, Bytes: 170 << 30, FetchedBytes: 170 << 30, Asked: ago(0),

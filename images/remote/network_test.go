@@ -1,4 +1,4 @@
-package mirror
+package remote
 
 import (
 	"net/http"
@@ -18,12 +18,11 @@ func TestDialerRefusesInsideNames(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer server.Close()
 	for network, want := range map[egress.Network]int64{egress.Public: 0, egress.Private: 0, egress.Loopback: 1} {
-		u := NewUpstream(strings.Replace(server.URL, "127.0.0.1", "localhost", 1))
-		u.Network = network
-		c := newClient(u, &health{}, Config{})
+		url := strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
+		c := New(Config{URL: url, Network: network, Timeout: LongTimeout}, &Health{})
 		err := c.ping(t.Context())
-		c.transport.CloseIdleConnections()
-		if got := requests.Swap(0); got != want || want == 0 && !strings.Contains(reasonOf(err), "inside address") {
+		c.CloseIdleConnections()
+		if got := requests.Swap(0); got != want || (want == 0 && !strings.Contains(Describe(err), "inside address")) {
 			t.Errorf("network %d: %d requests, %v", network, got, err)
 		}
 	}
@@ -32,7 +31,8 @@ func TestDialerRefusesInsideNames(t *testing.T) {
 // Go reads the proxy from the environment only once, so the client runs in a process of its own.
 func TestProxyApplies(t *testing.T) {
 	if os.Getenv("PIER_TEST_PROXY") != "" {
-		_ = newClient(NewUpstream(DockerHub), &health{}, Config{}).ping(t.Context()) // the proxy refuses
+		_, url := ParseName(DockerHub)
+		_ = New(Config{URL: url, Timeout: LongTimeout}, &Health{}).ping(t.Context()) // the proxy refuses
 		return
 	}
 	var asked atomic.Value

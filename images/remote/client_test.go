@@ -1,0 +1,277 @@
+package remote_test
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/remote"
+	"pier/internal/egress"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/upstream"
+)
+
+const (
+	manifest = `{"mediaType":"` + fsm.TypeOCIManifest + `"}`
+	layer    = "0123456789"
+)
+
+// fixture is a client for hub.example/team, and a registry that has the image team/app:1.
+type fixture struct {
+	*remote.Client
+	health remote.Health
+	hub    upstream.Registry
+}
+
+func start(t *testing.T) *fixture {
+	f := &fixture{}
+	f.hub.Put("team/app", "1", []byte(manifest), map[digest.Digest][]byte{digest.FromString(layer): []byte(layer)})
+
+	network := faultnet.New()
+	listener, err := network.Of("hub").Listen(network.Address())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	server := &http.Server{Handler: &f.hub}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+
+	f.Client = remote.New(remote.Config{
+		Name:    "hub.example/team",
+		URL:     "http://" + listener.Addr().String(),
+		Network: egress.Loopback,
+		Timeout: 3 * time.Second,
+		Dial:    network.Client().DialContext,
+	}, &f.health)
+	t.Cleanup(f.CloseIdleConnections)
+	return f
+}
+
+func respond(body string) upstream.Fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		_, _ = io.WriteString(w, body)
+	}
+}
+
+func wantFailure(t *testing.T, err error, reason string) {
+	t.Helper()
+	if failure, ok := errors.AsType[*remote.Error](err); !ok || !strings.Contains(failure.Reason, reason) {
+		t.Fatalf("got the error %v, want a *remote.Error with %q", err, reason)
+	}
+}
+
+func TestStatManifestDownloadsOnlyIfHeadersAreMissing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t)
+
+		for wantGETs, fault := range []upstream.Fault{nil, upstream.Only(upstream.Status(200), "HEAD")} {
+			f.hub.Fail(fault)
+			m, err := f.StatManifest(t.Context(), "app", "1")
+			if err != nil || m.Digest != digest.FromString(manifest) || f.hub.Count("GET") != wantGETs {
+				t.Errorf("got %+v and %v after %d GETs, want %d", m, err, f.hub.Count("GET"), wantGETs)
+			}
+		}
+
+		if _, err := f.StatManifest(t.Context(), "app", "2"); !errors.Is(err, remote.ErrNotFound) {
+			t.Errorf("an unknown tag: %v", err)
+		}
+	})
+}
+
+func TestBackoff(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault      upstream.Fault
+		background bool
+		reason     string
+		backoff    time.Duration
+	}{
+		"server error":                   {upstream.Status(500), false, "500", remote.DefaultBackoff},
+		"server error in the background": {upstream.Status(500), true, "500", 0},
+		"silence":                        {upstream.Silence, false, "nothing for 3s", remote.DefaultBackoff},
+		"silence in the background":      {upstream.Silence, true, "nothing for 30s", 0},
+		"rate limit in the background":   {upstream.Status(429, "Retry-After", "100"), true, "429", 100 * time.Second},
+		"excessive Retry-After":          {upstream.Status(429, "Retry-After", "999999"), false, "429", 6 * time.Hour},
+		"refused credentials":            {upstream.Status(401), false, "401", remote.DefaultBackoff},
+		"refused repository":             {upstream.Only(upstream.Status(401), "/app/"), false, "doesn't exist", 0},
+		"wrong bytes":                    {respond("{}"), false, "wrong bytes", 0},
+		"oversized manifest":             {respond(strings.Repeat(" ", fsm.MaxManifest+1)), false, "larger than", 0},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			f := start(t)
+			ctx := t.Context()
+			if test.background {
+				ctx = remote.InBackground(ctx)
+			}
+
+			f.hub.Fail(test.fault)
+			_, err := f.GetManifest(ctx, "app", digest.FromString(manifest).String())
+			wantFailure(t, err, test.reason)
+
+			f.hub.Fail(nil)
+			if _, err := f.StatBlob(t.Context(), "app", digest.FromString(layer)); err != nil {
+				t.Errorf("blobs are affected too: %v", err)
+			}
+
+			if test.backoff > 0 {
+				time.Sleep(test.backoff - time.Second)
+				_, err := f.GetManifest(t.Context(), "app", "1")
+				wantFailure(t, err, test.reason)
+
+				if contact := f.health.Contact(); !strings.Contains(contact.Failure, test.reason) {
+					t.Errorf("during the backoff, the latest contact is %+v", contact)
+				}
+				time.Sleep(time.Second)
+			}
+
+			if _, err := f.GetManifest(t.Context(), "app", "1"); err != nil {
+				t.Errorf("after %s: %v", test.backoff, err)
+			}
+		})
+	}
+}
+
+func TestPingEndsTheBackoff(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t)
+
+		f.hub.Fail(upstream.Status(429, "RateLimit-Limit", "100;w=21600", "RateLimit-Remaining", "0;w=21600"))
+		wantFailure(t, f.Ping(t.Context()), "429")
+		wantFailure(t, f.health.CheckRateLimit(remote.Manifests), "429")
+		if limit := f.health.RateLimit(); !limit.Applies() || limit.Limit != 100 || limit.Window != 6*time.Hour {
+			t.Errorf("the rate limit is %+v", limit)
+		}
+
+		f.hub.Fail(nil)
+		if err := errors.Join(f.Ping(t.Context()), f.health.CheckBackoff(remote.Manifests)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestOpenBlobAtAnOffset(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t)
+
+		for name, fault := range map[string]upstream.Fault{"with ranges": nil, "without ranges": respond(layer)} {
+			f.hub.Fail(fault)
+			content, remaining, err := f.OpenBlob(t.Context(), "app", digest.FromString(layer), 4)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			got, err := io.ReadAll(content)
+			if err := errors.Join(err, content.Close()); err != nil || string(got) != layer[4:] || remaining != 6 {
+				t.Errorf("%s: got %q, the size %d and %v", name, got, remaining, err)
+			}
+		}
+		if got := f.health.FetchedBytes(); got != 6+10 {
+			t.Errorf("counted %d bytes, want 16", got)
+		}
+
+		f.hub.Fail(upstream.Status(206, "Content-Range", "bytes 0-9/10"))
+		_, _, err := f.OpenBlob(t.Context(), "app", digest.FromString(layer), 4)
+		wantFailure(t, err, "wrong range")
+	})
+}
+
+func TestListsAreValidatedAndBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t)
+
+		f.hub.Fail(respond(`{"tags":["b","../a","a","b"],"repositories":["team/app","team/../x","other/app"]}`))
+		if tags, err := f.Tags(t.Context(), "app"); !slices.Equal(tags, []fsm.Tag{"a", "b"}) {
+			t.Errorf("got the tags %v and %v", tags, err)
+		}
+		if names, err := f.Catalog(t.Context()); !slices.Equal(names, []string{"app"}) {
+			t.Errorf("got the repositories %v and %v", names, err)
+		}
+
+		f.hub.Fail(respond(`{"tags":[` + strings.Repeat(`"a",`, 100_000) + `"a"]}`))
+		_, err := f.Tags(t.Context(), "app")
+		wantFailure(t, err, "more than 100000 entries")
+	})
+}
+
+func TestReferrerFinderTriesAMissingAPIOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t)
+		subject := digest.FromString(manifest)
+		referrer := `{"subject":{"digest":"` + subject.String() + `"}}`
+		f.hub.Put("team/app", "", []byte(referrer), nil)
+
+		finder := remote.ReferrerFinder{Client: f.Client}
+		found, err := finder.Find(t.Context(), "app", subject)
+		if !slices.Equal(found, []digest.Digest{digest.FromString(referrer)}) {
+			t.Errorf("got %v and %v", found, err)
+		}
+
+		f.hub.Fail(upstream.Status(404))
+		for range 3 {
+			if found, err := finder.Find(t.Context(), "app", subject); err != nil || len(found) > 0 {
+				t.Errorf("without the API: got %v and %v", found, err)
+			}
+		}
+		if n := f.hub.Count(); n != 2 {
+			t.Errorf("the registry got %d requests, want 2", n)
+		}
+	})
+}
+
+func TestDescribeHidesSignedURLs(t *testing.T) {
+	got := remote.Describe(errors.New("redirect to https://s3/layer?signature=secret\nfailed"))
+	if want := "redirect to https://s3/layer failed"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestLocate(t *testing.T) {
+	plain := httptest.NewServer(&upstream.Registry{})
+	defer plain.Close()
+	host := plain.Listener.Addr().String()
+
+	for address, want := range map[string]string{
+		host:              "http://" + host,
+		"https://" + host: "https://" + host,
+		"169.254.169.254": "metadata address",
+		host + "/path":    "invalid",
+	} {
+		cfg, err := remote.Locate(t.Context(), remote.Config{URL: address, Timeout: remote.LongTimeout})
+		got := cfg.URL
+		if err != nil {
+			got = err.Error()
+		}
+
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", address, got, want)
+		}
+	}
+}
+
+func TestNames(t *testing.T) {
+	for text, want := range map[string][3]string{
+		"Docker.io":            {"https://registry-1.docker.io", "docker.io", "library/app"},
+		"http://old.lan:5000/": {"http://old.lan:5000", "old.lan-5000", "app"},
+		"hq.lan/team":          {"hq.lan", "hq.lan/team", "team/app"},
+	} {
+		name, address := remote.ParseName(text)
+		if got := [3]string{address, name.LocalPrefix(), name.Absolute("app")}; got != want || name.Check() != nil {
+			t.Errorf("%s: got %q and %v, want %q", text, got, name.Check(), want)
+		}
+	}
+
+	for _, name := range []remote.Name{"", "user:secret@hq.lan", "hq.lan/../team"} {
+		if name.Check() == nil {
+			t.Errorf("%q was accepted", name)
+		}
+	}
+}

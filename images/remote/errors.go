@@ -1,0 +1,108 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+	"unicode"
+
+	"oras.land/oras-go/v2/errdef"
+	"oras.land/oras-go/v2/registry/remote/auth"
+	"oras.land/oras-go/v2/registry/remote/errcode"
+
+	"pier/internal/model"
+)
+
+// ErrNotFound means that the registry responded with 404.
+var ErrNotFound = errors.New("not found in the upstream registry")
+
+// Error explains why a registry gave no usable response. It matches model.ErrUnavailable, and its text is safe to show
+// to clients. Nodes send it to each other as JSON.
+type Error struct {
+	// Upstream is the name of the registry.
+	Upstream string `json:"upstream"`
+	// Status is the HTTP status of the registry's response, or 0 if the failure had another cause.
+	Status int    `json:"status,omitempty"`
+	Reason string `json:"reason"`
+	// RetryAfter is how long clients should wait before they try again.
+	RetryAfter time.Duration `json:"retryAfter"`
+	// Outage is set if the failure affects the whole registry, and not just one image.
+	Outage bool `json:"-"`
+}
+
+// Error names the registry and the reason for its failure.
+func (e *Error) Error() string {
+	return fmt.Sprintf("the upstream %s fails: %s", e.Upstream, e.Reason)
+}
+
+// Unwrap returns a *model.UnavailableError, which the API turns into a 503 response with a Retry-After header.
+func (e *Error) Unwrap() error {
+	return &model.UnavailableError{Reason: e.Error(), RetryAfter: e.RetryAfter}
+}
+
+// IsRateLimit reports whether the registry responded with 429 Too Many Requests.
+func (e *Error) IsRateLimit() bool {
+	return e.Status == http.StatusTooManyRequests
+}
+
+// IsUnsupported reports whether the error from a list request means that the registry doesn't offer that list, at least
+// not with these credentials.
+func IsUnsupported(err error) bool {
+	if failure, ok := errors.AsType[*Error](err); ok {
+		return failure.Status/100 == 4 && !failure.Outage
+	}
+	return errors.Is(err, ErrNotFound)
+}
+
+// invalidContent is the error for a single unusable response. It never counts as an outage.
+type invalidContent string
+
+func (e invalidContent) Error() string { return string(e) }
+
+// statusOf returns the HTTP status that an error from oras-go stands for, or 0 if there is none.
+func statusOf(err error) int {
+	if response, ok := errors.AsType[*errcode.ErrorResponse](err); ok {
+		return response.StatusCode
+	}
+
+	switch {
+	case errors.Is(err, errdef.ErrNotFound):
+		return http.StatusNotFound
+	case errors.Is(err, auth.ErrBasicCredentialNotFound):
+		return http.StatusUnauthorized
+	}
+	return 0
+}
+
+// urlQuery matches the query of a URL. After a redirect, the query can contain a signature that works like a password.
+var urlQuery = regexp.MustCompile(`\?[^\s"]*`)
+
+// Describe summarizes an error for Error.Reason: in at most 300 characters, without URL queries or control characters.
+func Describe(err error) string {
+	if status := statusOf(err); status != 0 {
+		return strings.TrimSpace(fmt.Sprintf("the registry answers %d %s", status, http.StatusText(status)))
+	}
+
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		err = request.Err
+	}
+	if connection, ok := errors.AsType[*net.OpError](err); ok {
+		err = connection.Err
+	}
+
+	text := urlQuery.ReplaceAllString(err.Error(), "")
+	text = strings.Map(blankUnprintable, text)
+	return fmt.Sprintf("%.300s", strings.TrimPrefix(text, "connect: "))
+}
+
+func blankUnprintable(r rune) rune {
+	if !unicode.IsPrint(r) {
+		return ' '
+	}
+	return r
+}

@@ -1,0 +1,58 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"pier/internal/egress"
+)
+
+// Locate returns cfg with its Network set, and with a scheme added to its URL if that has none. The scheme is https,
+// unless a server on a private network responds with plain HTTP.
+//
+// Locate fails if the URL is invalid, if it leads to a link-local or cloud metadata address, or if falling back to
+// plain HTTP would send credentials to another machine. An unreachable registry is not an error.
+func Locate(ctx context.Context, cfg Config) (Config, error) {
+	address := cfg.URL
+	hasScheme := strings.Contains(address, "://")
+	if !hasScheme {
+		cfg.URL = "https://" + address
+	}
+
+	parsed, err := url.Parse(cfg.URL)
+	if err != nil || !IsOrigin(cfg.URL) {
+		return cfg, errors.New("the registry's URL is invalid; want one such as https://old.lan:5000")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
+	defer cancel()
+
+	// A failed lookup is ignored, because public names may not resolve behind a proxy.
+	cfg.Network, _ = egress.LookUp(ctx, parsed.Hostname())
+	if cfg.Network == egress.Metadata {
+		return cfg, fmt.Errorf("%s is a link-local or metadata address, not a registry", parsed.Hostname())
+	}
+
+	if hasScheme || cfg.Network == egress.Public || !speaksPlainHTTP(ctx, cfg) {
+		return cfg, nil
+	}
+	if cfg.User != "" && cfg.Network != egress.Loopback {
+		return cfg, fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", address)
+	}
+
+	cfg.URL = "http://" + parsed.Host
+	return cfg, nil
+}
+
+// speaksPlainHTTP reports whether the registry responds to a TLS handshake with plain HTTP. It sends no credentials.
+func speaksPlainHTTP(ctx context.Context, cfg Config) bool {
+	cfg.User = ""
+	c := New(cfg, &Health{})
+	defer c.CloseIdleConnections()
+
+	return errors.Is(c.ping(ctx), http.ErrSchemeMismatch)
+}
