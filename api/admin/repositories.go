@@ -97,7 +97,7 @@ func (rs Repositories) describe(name fsm.Repo, withReclaimable bool) (client.Rep
 // Origin returns the upstream of a mirrored repository, which need not exist yet, and the repository's name at that
 // upstream. Both are empty for an ordinary repository.
 func (rs Repositories) Origin(repo fsm.Repo) (upstream, home string) {
-	if c := rs.mirror.Copy(repo); c != nil {
+	if c := rs.mirror.Repository(repo); c != nil {
 		return c.Upstream(), c.Home()
 	}
 	return "", ""

@@ -93,14 +93,14 @@ func (us upstreams) describe(ctx context.Context, in client.NameRequest) (client
 		return client.Upstream{}, mirror.ErrUnknown
 	}
 	u := all[i]
-	moves, err := us.mirror.Moves.List(u.Name)
+	moves, err := us.mirror.Updates.List(u.Name)
 	for _, move := range moves[:min(len(moves), pageSize)] {
 		u.Moves = append(u.Moves, us.waitingMove(move))
 	}
 	return u, err
 }
 
-func (us upstreams) waitingMove(m mirror.Move) client.WaitingMove {
+func (us upstreams) waitingMove(m mirror.PendingUpdate) client.WaitingMove {
 	u, _ := us.mirror.Upstreams().Named(m.Upstream)
 	return client.WaitingMove{
 		Repository: string(m.Repo), Tag: string(m.Tag), Digest: m.To.String(), Since: m.Since, Until: m.Since.Add(u.Delay),
@@ -176,7 +176,7 @@ func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (out client
 	}
 	u.Generation = 0 // the test must not change the state of the stored upstream
 	if out, err = us.inspect(ctx, u); err == nil && out.Failure == "" && len(u.Ahead) > 0 {
-		plan := us.mirror.Ahead.Plan(ctx, u)
+		plan := us.mirror.Syncer.Plan(ctx, u)
 		out.Plan = passOf(plan, time.Now().UTC())
 	}
 	return out, err
@@ -194,7 +194,7 @@ func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.Up
 }
 
 func (us upstreams) sync(ctx context.Context, s *access.Session, in client.UpstreamName) (client.None, error) {
-	return client.None{}, us.mirror.Ahead.Request(ctx, s.Who(), upstreamName(in.Name))
+	return client.None{}, us.mirror.Syncer.Request(ctx, s.Who(), upstreamName(in.Name))
 }
 
 func (us upstreams) accept(ctx context.Context, s *access.Session, in client.MoveRequest) (client.WaitingMove, error) {
@@ -203,7 +203,7 @@ func (us upstreams) accept(ctx context.Context, s *access.Session, in client.Mov
 		return client.WaitingMove{}, err
 	}
 	repo, _ = us.mirror.Upstreams().Resolve("", repo)
-	move, err := us.mirror.Moves.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
+	move, err := us.mirror.Updates.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
 	s.Request.Object.Repository, s.Request.Object.Digest = string(repo), move.To.String()
 	return us.waitingMove(move), err
 }

@@ -173,7 +173,7 @@ func fromTyped(err error) *Error {
 	var damaged *fsm.DamagedManifestError
 	var wrongDigest *images.DigestError
 	var wrongSize *fsm.SizeError
-	var isCopy *mirror.CopyError
+	var isCopy *mirror.ReadOnlyError
 	var setting *model.SettingError
 	var unsigned *images.UnsignedError
 	switch {

@@ -16,7 +16,7 @@ import (
 // These functions do what package images does for ordinary repositories, and ask the upstream of a copy.
 
 func (g *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (images.Resolved, error) {
-	c := g.mirror.Copy(rt.repo)
+	c := g.mirror.Repository(rt.repo)
 	if c == nil {
 		return g.images.Manifests.Resolve(r.Context(), s.Who(), rt.reference())
 	}
@@ -38,7 +38,7 @@ type blobOpener func(ctx context.Context, b model.Blob, ranges bool) (r *blobsyn
 
 // findBlob returns a blob and the way to open it. A HEAD asks whether the client can rely on the blob.
 func (g *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blob, blobOpener, error) {
-	if c := g.mirror.Copy(rt.repo); c != nil {
+	if c := g.mirror.Repository(rt.repo); c != nil {
 		b, err := c.Stat(r.Context(), s.Who(), rt.digest)
 		return b, c.Open, err
 	}
@@ -66,7 +66,7 @@ func (g *base) listRemote(r *http.Request, rt route, s *access.Session) (list re
 	if rt.repo == "" { // the catalog shows only what is here
 		return list
 	}
-	c := g.mirror.Copy(rt.repo)
+	c := g.mirror.Repository(rt.repo)
 	switch {
 	case c == nil || s.Stale != nil:
 		return list

@@ -31,7 +31,7 @@ const (
 
 // Stat is images.Blobs.Stat for a copy. If only the upstream has the blob, the result has CopyIn. If the upstream
 // fails, the error is a *remote.Error.
-func (c *Copy) Stat(ctx context.Context, who images.Caller, d digest.Digest) (model.Blob, error) {
+func (c *Repository) Stat(ctx context.Context, who images.Caller, d digest.Digest) (model.Blob, error) {
 	b, err := c.m.cfg.Images.Blobs.Stat(ctx, who, c.name, d)
 	if !images.IsUnknown(err) {
 		return b, err
@@ -48,13 +48,13 @@ type blobCheck struct {
 	err  error
 }
 
-func (c *Copy) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
+func (c *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
 	key := c.key("blob", d)
-	check, _, ok := cached[blobCheck](c.upstream.answers, key)
+	check, _, ok := cached[blobCheck](c.upstream.responses, key)
 	if !ok || remote.IsBackground(ctx) && check.err != nil {
 		check.size, check.err = share(ctx, &c.m.tasks, key, func(ctx context.Context) (int64, error) {
 			size, err := c.upstream.registry.StatBlob(ctx, c.remoteName(), d)
-			c.upstream.answers.put(key, blobCheck{size, err}, min(c.upstream.lifeOf(err), notFoundTime), 0)
+			c.upstream.responses.put(key, blobCheck{size, err}, min(c.upstream.ttlFor(err), notFoundTTL), 0)
 			return size, err
 		})
 	}
@@ -65,7 +65,7 @@ func (c *Copy) statRemote(ctx context.Context, d digest.Digest) (model.Blob, err
 // of its image is fetched too. Unless stored is nil, call it before the client gets the last byte: it waits a moment
 // until the blob is in the state, so that a finished pull needs the upstream no more. Call it also before you break the
 // connection after a failed read, so that the failure is known when the client tries again.
-func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error) {
+func (c *Repository) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error) {
 	blobs := c.m.cfg.Images.Blobs
 	if b.CopyIn == "" {
 		if r, err = blobs.Open(ctx, b, ranges); !errors.Is(err, blobsync.ErrNoHolder) {
@@ -75,7 +75,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		b.CopyIn = string(c.name) // the nodes that have it are down
 		r, err = blobs.Open(ctx, b, ranges)
 		c.upstream.stats.count(false, 0)
-		return r, nil, c.explain(b.Digest, err)
+		return r, nil, c.explainDownload(b.Digest, err)
 	}
 	known, err := c.prepare(ctx, b)
 	delegated := errors.Is(err, disk.ErrNoSpace)
@@ -86,7 +86,7 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		return nil, nil, err
 	}
 	c.upstream.stats.count(known, b.Size)
-	_, _, failedBefore := cached[bool](c.upstream.answers, c.key("failed", b.Digest))
+	_, _, failedBefore := cached[bool](c.upstream.responses, c.key("failed", b.Digest))
 	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
 	c.prefetch(b.Digest)
 	if known || delegated || b.Size <= smallBlob {
@@ -103,12 +103,12 @@ func (c *Copy) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync
 		}
 	}
 	r, err = blobs.Open(ctx, b, ranges)
-	return r, func() { _ = fill.failureWithin(ctx, linkWait) }, c.explain(b.Digest, err)
+	return r, func() { _ = fill.failureWithin(ctx, linkWait) }, c.explainDownload(b.Digest, err)
 }
 
 // prepare checks that a blob of the upstream may be stored, and makes room for it. It reports whether the cluster has
 // the bytes already.
-func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error) {
+func (c *Repository) prepare(ctx context.Context, b model.Blob) (known bool, err error) {
 	if err := c.m.cfg.State.CheckQuota(c.name, func(func(fsm.Repo) bool) int64 { return b.Size }); err != nil {
 		return false, err
 	}
@@ -118,18 +118,18 @@ func (c *Copy) prepare(ctx context.Context, b model.Blob) (known bool, err error
 		}
 		return true, nil
 	}
-	return false, c.m.evictor.makeRoom(ctx, b)
+	return false, c.m.evictor.makeSpace(ctx, b)
 }
 
 // fill links a blob to the repository. It downloads the blob first, unless the cluster has it.
-func (c *Copy) fill(ctx context.Context, b model.Blob) error {
+func (c *Repository) fill(ctx context.Context, b model.Blob) error {
 	unpin := c.m.cfg.Blobs.Pin(b.Digest)
 	defer unpin()
 
 	cmd := fsm.CopyBlob{Upstream: c.Upstream(), Link: fsm.LinkBlob{Repo: c.name, Digest: b.Digest, Size: b.Size}}
 	if _, err := c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
 		if err := c.m.cfg.Blobs.Fetch(ctx, b); err != nil {
-			return c.explain(b.Digest, err)
+			return c.explainDownload(b.Digest, err)
 		}
 		cmd.Link.Origin = c.m.cfg.Peers.ID()
 	}
@@ -140,23 +140,23 @@ func (c *Copy) fill(ctx context.Context, b model.Blob) error {
 }
 
 // fillOnce is fill, shared by all concurrent callers.
-func (c *Copy) fillOnce(ctx context.Context, b model.Blob) error {
+func (c *Repository) fillOnce(ctx context.Context, b model.Blob) error {
 	_, err := share(ctx, &c.m.tasks, c.key("fill", b.Digest), func(ctx context.Context) (any, error) {
 		return nil, c.fill(ctx, b)
 	})
 	return err
 }
 
-// explain turns the error of a download into a *remote.Error if the upstream is the cause. It remembers wrong and
-// missing bytes, so that the client learns the reason when it tries again.
-func (c *Copy) explain(d digest.Digest, err error) error {
+// explainDownload turns the error of a download into a *remote.Error if the upstream is the cause. It remembers wrong
+// and missing bytes, so that the client learns the reason when it tries again.
+func (c *Repository) explainDownload(d digest.Digest, err error) error {
 	if failure, ok := errors.AsType[*remote.Error](err); ok {
 		return failure
 	}
 	failure := &remote.Error{Upstream: c.Upstream(), RetryAfter: remote.DefaultBackoff}
 	if _, damaged := errors.AsType[*blobsync.DamagedError](err); damaged {
 		failure.Reason = "the registry sent wrong bytes for the layer " + d.String()
-		c.upstream.answers.put(c.key("blob", d), blobCheck{err: failure}, c.upstream.lifeOf(failure), 0)
+		c.upstream.responses.put(c.key("blob", d), blobCheck{err: failure}, c.upstream.ttlFor(failure), 0)
 	} else if errors.Is(err, remote.ErrNotFound) {
 		return fsm.ErrBlobUnknown
 	} else if errors.Is(err, blobsync.ErrNoHolder) {
@@ -164,12 +164,12 @@ func (c *Copy) explain(d digest.Digest, err error) error {
 	} else {
 		return err
 	}
-	c.upstream.answers.put(c.key("failed", d), true, remote.DefaultBackoff, 0)
+	c.upstream.responses.put(c.key("failed", d), true, remote.DefaultBackoff, 0)
 	return failure
 }
 
 // fetchBlob makes sure that the repository has a blob.
-func (c *Copy) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fetched bool, err error) {
+func (c *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fetched bool, err error) {
 	if b, err = c.m.cfg.State.Blob(c.name, d); err == nil {
 		return b, false, nil
 	}
@@ -197,7 +197,7 @@ func (c *Copy) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fe
 
 // prefetch fetches the rest of the image that a client pulls a blob of, and then its signatures. A client skips the
 // layers that it has, and the next client must get them also when the upstream is down.
-func (c *Copy) prefetch(blob digest.Digest) {
+func (c *Repository) prefetch(blob digest.Digest) {
 	image, _ := c.m.cfg.State.NewestParent(c.name, blob)
 	if image == "" {
 		return
@@ -215,7 +215,7 @@ func (c *Copy) prefetch(blob digest.Digest) {
 	})
 }
 
-func (c *Copy) complete(ctx context.Context, image digest.Digest) error {
+func (c *Repository) complete(ctx context.Context, image digest.Digest) error {
 	m, err := c.load(ctx, image)
 	if err != nil {
 		return err
@@ -236,7 +236,7 @@ func (c *Copy) complete(ctx context.Context, image digest.Digest) error {
 }
 
 // fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it.
-func (c *Copy) fetchAttachments(ctx context.Context, subject digest.Digest) error {
+func (c *Repository) fetchAttachments(ctx context.Context, subject digest.Digest) error {
 	if subject == "" {
 		return nil
 	}

@@ -10,17 +10,17 @@ import (
 // concurrent use.
 type client struct {
 	Upstream
-	registry *remote.Client
-	stats    *stats
-	answers  *answerCache
+	registry  *remote.Client
+	stats     *stats
+	responses *responseCache
 }
 
 func newClient(u Upstream, s *stats, cfg Config) *client {
 	return &client{
-		Upstream: u,
-		registry: remote.New(remoteConfig(u, cfg), &s.Health),
-		stats:    s,
-		answers:  newAnswerCache(),
+		Upstream:  u,
+		registry:  remote.New(remoteConfig(u, cfg), &s.Health),
+		stats:     s,
+		responses: newResponseCache(),
 	}
 }
 

@@ -35,7 +35,7 @@ func TestDelay(t *testing.T) {
 			}
 			s.Must(x.PullDigests(next)) // a digest doesn't wait, and doesn't move the tag
 		}
-		moves, err := s.Leader().Mirror().Moves.List(hubName)
+		moves, err := s.Leader().Mirror().Updates.List(hubName)
 		if s.Must(err); len(moves) != 1 || moves[0].To != next.Digest || moves[0].Tag != "latest" {
 			t.Fatalf("waiting: %+v", moves)
 		}
@@ -74,7 +74,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old))
-		moves := s.Nodes[1].Mirror().Moves
+		moves := s.Nodes[1].Mirror().Updates
 		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", ""); !errors.Is(err, mirror.ErrNotWaiting) {
 			t.Errorf("before the move: %v", err)
 		}
@@ -98,7 +98,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 	})
 }
 
-func TestDelayHoldsForCopiesAhead(t *testing.T) {
+func TestDelayHoldsForSyncs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.Delay, u.Ahead = delay, []string{"**"} })
 		old := s.publish("app", "latest", 1000)

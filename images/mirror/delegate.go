@@ -25,21 +25,21 @@ type blobRequest struct {
 
 // delegate lets another node store a blob that doesn't fit on this node's disk. When it returns nil, the local state
 // has the blob. It returns disk.ErrNoSpace if no other node answers.
-func (c *Copy) delegate(ctx context.Context, b model.Blob) error {
+func (c *Repository) delegate(ctx context.Context, b model.Blob) error {
 	_, err := share(ctx, &c.m.tasks, c.key("delegate", b.Digest), func(ctx context.Context) (any, error) {
-		peer := c.m.roomiestPeer(ctx)
+		peer := c.m.peerWithMostSpace(ctx)
 		if peer == "" {
 			return nil, disk.ErrNoSpace
 		}
 
 		request := blobRequest{Repo: c.name, Digest: b.Digest, Size: b.Size, Background: remote.IsBackground(ctx)}
-		var result answer
+		var result resolution
 		if err := c.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
 			c.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
 			return nil, disk.ErrNoSpace
 		}
 		if err := result.err(); err != nil {
-			return nil, c.explain(b.Digest, err)
+			return nil, c.explainDownload(b.Digest, err)
 		}
 
 		return nil, c.m.cfg.Log.Current(ctx)
@@ -48,7 +48,7 @@ func (c *Copy) delegate(ctx context.Context, b model.Blob) error {
 }
 
 // storeForPeer serves a blobRequest. It never delegates the download again.
-func (c *Copy) storeForPeer(ctx context.Context, request blobRequest) error {
+func (c *Repository) storeForPeer(ctx context.Context, request blobRequest) error {
 	if request.Background {
 		ctx = remote.InBackground(ctx)
 	}

@@ -33,7 +33,7 @@ func (all Upstreams) With(u Upstream) Upstreams {
 // CheckRename returns a *model.SettingError if renaming a repository would detach it from an upstream that its tags
 // still need. It reads the local state.
 func (m *Mirror) CheckRename(name fsm.Repo) error {
-	if m.Copy(name) == nil {
+	if m.Repository(name) == nil {
 		return nil
 	}
 	return m.checkDetach(name, "pull or delete these tags before you rename the repository")
@@ -67,7 +67,7 @@ func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
 // Stranded returns a few references to images of an ordinary repository that lack layers, because the repository used
 // to be mirrored. It returns none while an upstream can still fetch the layers.
 func (m *Mirror) Stranded(name fsm.Repo) ([]string, error) {
-	if m.Copy(name) != nil {
+	if m.Repository(name) != nil {
 		return nil, nil
 	}
 

@@ -14,13 +14,13 @@ var (
 	ErrNotWaiting = errors.New("this tag has no waiting move; `pier upstream ls NAME` lists them")
 )
 
-// CopyError refuses a push to a repository that comes from an upstream.
-type CopyError struct {
+// ReadOnlyError refuses a push to a repository that comes from an upstream.
+type ReadOnlyError struct {
 	Repo fsm.Repo
 	Home string // see Copy.Home
 }
 
-func (e *CopyError) Error() string {
+func (e *ReadOnlyError) Error() string {
 	if string(e.Repo) == e.Home {
 		return fmt.Sprintf("%s is a copy from an upstream, and takes no pushes; use another name", e.Repo)
 	}

@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// evictPause is the time between two looks at the free space and the limits.
-	evictPause = 10 * time.Second
-	// futilePause is how long the evictor rests after it has found too little to evict, unless a download needs room.
-	futilePause = 10 * time.Minute
-	// collectPause is the time between two garbage collections on a disk that stays low on space.
-	collectPause = time.Minute
+	// evictInterval is the time between two looks at the free space and the limits.
+	evictInterval = 10 * time.Second
+	// futileBackoff is how long the evictor rests after it has found too little to evict, unless a download needs room.
+	futileBackoff = 10 * time.Minute
+	// collectInterval is the time between two garbage collections on a disk that stays low on space.
+	collectInterval = time.Minute
 )
 
 // evictor removes the layers of the copies that were pulled least recently, if the upstream still has them. Their tags
@@ -45,11 +45,11 @@ func (e *evictor) run(ctx context.Context) {
 			return
 		}
 		if err := evict(); err != nil && ctx.Err() == nil {
-			restUntil[name] = time.Now().Add(futilePause)
+			restUntil[name] = time.Now().Add(futileBackoff)
 			e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", name, "err", err)
 		}
 	}
-	wait.Every(ctx, evictPause, func() {
+	wait.Every(ctx, evictInterval, func() {
 		clients := e.m.settings().clients
 		if len(clients) > 0 {
 			try("", func() error { return e.keepFree(ctx, 0) })
@@ -62,9 +62,9 @@ func (e *evictor) run(ctx context.Context) {
 	})
 }
 
-// makeRoom calls keepFree if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob
+// makeSpace calls keepFree if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob
 // still doesn't fit.
-func (e *evictor) makeRoom(ctx context.Context, b model.Blob) error {
+func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 	blobs := e.m.cfg.Blobs
 	usage, err := blobs.Usage()
 	if err != nil || spareBytes(usage) >= b.Size || blobs.IsArriving(b) {
@@ -98,7 +98,7 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 	}
 
 	extent := e.m.measureShortage(ctx, size)
-	if extent == localShortage && time.Since(e.collected) < collectPause {
+	if extent == localShortage && time.Since(e.collected) < collectInterval {
 		return nil
 	}
 
@@ -161,7 +161,7 @@ func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 // candidate is an image that may be evicted.
 type candidate struct {
 	fsm.StoredImage
-	copy  *Copy
+	repo  *Repository
 	users map[digest.Digest]int // of each blob: the images of the repository that stay
 }
 
@@ -198,7 +198,7 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 	})
 	down := make(map[string]bool)
 	for _, img := range candidates {
-		if down[img.copy.Upstream()] || len(img.Blobs) == 0 {
+		if down[img.repo.Upstream()] || len(img.Blobs) == 0 {
 			continue
 		}
 		freed, err := img.evict(ctx)
@@ -235,7 +235,7 @@ func (e *evictor) evictableBytes(candidates []candidate, want goal) int64 {
 // mayEvict reports whether the current settings let Pier evict an upstream's layers from a repository: a pull would
 // fetch them again, and no scheduled sync selects them.
 func (m *Mirror) mayEvict(upstream string, name fsm.Repo) bool {
-	c := m.Copy(name)
+	c := m.Repository(name)
 	return c != nil && c.Upstream() == upstream && !c.upstream.selects(c.upstream.Ahead, name)
 }
 
@@ -251,7 +251,7 @@ func (e *evictor) candidates(from []*client) (all []candidate, err error) {
 				for _, b := range img.Blobs {
 					users[b.Digest]++
 				}
-				all = append(all, candidate{img, &Copy{m: e.m, upstream: c, name: info.Name}, users})
+				all = append(all, candidate{img, &Repository{m: e.m, upstream: c, name: info.Name}, users})
 			}
 			return err
 		}))
@@ -261,7 +261,7 @@ func (e *evictor) candidates(from []*client) (all []candidate, err error) {
 
 // evict unlinks the blobs that no other image needs, if the upstream has the image. It returns their size.
 func (img candidate) evict(ctx context.Context) (freed int64, err error) {
-	c := img.copy
+	c := img.repo
 	if ok, err := img.isAtUpstream(ctx); !ok {
 		return 0, err
 	}
@@ -293,7 +293,7 @@ func (img candidate) evict(ctx context.Context) (freed int64, err error) {
 // isAtUpstream reports whether the upstream has the manifest and its tags. Many registries remove an image some time
 // after its tag. For the same reason, the old image of a tag stays while its move waits.
 func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
-	c := img.copy
+	c := img.repo
 	refs := []string{string(img.Digest)}
 	for _, tag := range img.Tags {
 		refs = append(refs, string(tag))

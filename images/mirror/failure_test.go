@@ -45,9 +45,9 @@ func TestUpstreamSays404(t *testing.T) {
 func TestUpstreamFails(t *testing.T) {
 	hangUp := func(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
 	for name, tc := range map[string]struct {
-		fault  upstream.Fault
-		reason string
-		rest   time.Duration
+		fault   upstream.Fault
+		reason  string
+		backoff time.Duration
 	}{
 		"401":             {upstream.Status(401), "401", 30 * time.Second},
 		"403":             {upstream.Status(403), "403", 30 * time.Second},
@@ -77,10 +77,10 @@ func TestUpstreamFails(t *testing.T) {
 				t.Errorf("the status says %q", failure)
 			}
 			s.hub.Fail(nil)
-			time.Sleep(tc.rest - 2*time.Second)
+			time.Sleep(tc.backoff - 2*time.Second)
 			s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason)
 			if n := s.hub.Count() - asked; n > 0 {
-				t.Errorf("%d requests while the upstream rests", n)
+				t.Errorf("%d requests during the backoff", n)
 			}
 			time.Sleep(3 * time.Second)
 			s.Must(s.Nodes[0].Pull(unknown))
@@ -123,7 +123,7 @@ func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
 	})
 }
 
-func TestCopiesAreServedWithoutMajority(t *testing.T) {
+func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img, other := s.publish("app", "1", 1000), s.publish("app", "2", 1000)

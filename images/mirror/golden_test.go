@@ -9,9 +9,9 @@ import (
 func TestReleasedFormats(t *testing.T) {
 	golden.JSON[Upstream](t, "document-upstream")
 	golden.JSON[syncRecord](t, "document-sync")
-	golden.JSON[Move](t, "document-waiting")
-	golden.JSON[question](t, "message-manifest-request")
-	golden.JSON[answer](t, "message-manifest-reply")
+	golden.JSON[PendingUpdate](t, "document-waiting")
+	golden.JSON[resolveRequest](t, "message-manifest-request")
+	golden.JSON[resolution](t, "message-manifest-reply")
 	golden.JSON[map[string]Activity](t, "message-activity")
 	golden.JSON[spaceReport](t, "message-space")
 	golden.JSON[blobRequest](t, "message-blob-request")

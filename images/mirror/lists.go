@@ -16,8 +16,8 @@ type listed[T any] struct {
 }
 
 // list returns a list of the upstream, which it remembers as it does a tag. get also returns the list's size in bytes.
-func list[T any](ctx context.Context, c *Copy, key string, get func(context.Context) ([]T, int, error)) ([]T, error) {
-	if old, _, ok := cached[listed[T]](c.upstream.answers, key); ok {
+func list[T any](ctx context.Context, c *Repository, key string, get func(context.Context) ([]T, int, error)) ([]T, error) {
+	if old, _, ok := cached[listed[T]](c.upstream.responses, key); ok {
 		return old.entries, old.err
 	}
 	return share(ctx, &c.m.tasks, key, func(ctx context.Context) ([]T, error) {
@@ -25,12 +25,12 @@ func list[T any](ctx context.Context, c *Copy, key string, get func(context.Cont
 		if err != nil {
 			entries, bytes = nil, 0
 		}
-		c.upstream.answers.put(key, listed[T]{entries, err}, c.upstream.lifeOf(err), bytes)
+		c.upstream.responses.put(key, listed[T]{entries, err}, c.upstream.ttlFor(err), bytes)
 		return entries, err
 	})
 }
 
-func (c *Copy) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
+func (c *Repository) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
 	return list(ctx, c, c.key("tags", ""), func(ctx context.Context) (tags []fsm.Tag, bytes int, err error) {
 		tags, err = c.upstream.registry.Tags(ctx, c.remoteName())
 		for _, t := range tags {
@@ -42,7 +42,7 @@ func (c *Copy) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
 
 // Tags returns the tags that the upstream has, in byte order. The caller must not change them. The error is
 // fsm.ErrNameUnknown or a *remote.Error.
-func (c *Copy) Tags(ctx context.Context) ([]fsm.Tag, error) {
+func (c *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
 	tags, err := c.remoteTags(ctx)
 	if err == remote.ErrNotFound {
 		err = fsm.ErrNameUnknown
@@ -52,12 +52,12 @@ func (c *Copy) Tags(ctx context.Context) ([]fsm.Tag, error) {
 
 // Referrers returns the referrers that the upstream has for a digest. The caller must not change them. The error is an
 // *remote.Error.
-func (c *Copy) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
+func (c *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
 	all, err := list(ctx, c, c.key("referrers", subject), func(ctx context.Context) ([]fsm.Descriptor, int, error) {
 		all, err := c.upstream.registry.Referrers(ctx, c.remoteName(), subject)
 		bytes := 0
 		for _, d := range all {
-			bytes += answerBytes + len(d.MediaType) + len(d.ArtifactType)
+			bytes += entryOverhead + len(d.MediaType) + len(d.ArtifactType)
 			for name, value := range d.Annotations {
 				bytes += len(name) + len(value) + 64
 			}

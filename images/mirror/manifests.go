@@ -28,7 +28,7 @@ type Found struct {
 // Resolve is images.Manifests.Resolve for a copy. If fetch is set, the manifest is in the repository afterwards.
 // Otherwise the result may describe one that only the upstream has. If the upstream fails, a tag resolves to its newest
 // image that is whole here; without such a tag the error is a *remote.Error.
-func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
+func (c *Repository) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
 	rule, err := c.m.cfg.State.SignerRule(c.name)
 	if err != nil {
 		return Found{}, err
@@ -42,7 +42,7 @@ func (c *Copy) Resolve(ctx context.Context, who images.Caller, ref images.Refere
 }
 
 // find is images.Manifests.Find for a copy.
-func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
+func (c *Repository) find(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
 	local := c.m.cfg.Images.Manifests
 	here, err := local.Find(ctx, who, ref)
 	if err != nil && !images.IsUnknown(err) {
@@ -57,7 +57,7 @@ func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference
 		found.Stale, found.Warning = here.Stale, ""
 		return found, err
 	}
-	a := c.ask(ctx, question{Repo: c.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}, here.Digest)
+	a := c.resolveInCluster(ctx, resolveRequest{Repo: c.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}, here.Digest)
 	switch {
 	case ctx.Err() != nil:
 		return Found{}, ctx.Err()
@@ -81,7 +81,7 @@ func (c *Copy) find(ctx context.Context, who images.Caller, ref images.Reference
 	return c.counted(Found{Resolved: here}, false, fetch && err == nil), err
 }
 
-func (c *Copy) counted(f Found, hit, fetch bool) Found {
+func (c *Repository) counted(f Found, hit, fetch bool) Found {
 	if fetch {
 		c.upstream.stats.count(hit, f.Size)
 	}
@@ -90,7 +90,7 @@ func (c *Copy) counted(f Found, hit, fetch bool) Found {
 
 // fallBack returns the newest image of a tag that is whole here. If there is none, it returns the current one: the
 // client may have the layers.
-func (c *Copy) fallBack(
+func (c *Repository) fallBack(
 	ctx context.Context, who images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
 	found := Found{Resolved: current, Warning: cause.Error()}
@@ -110,26 +110,26 @@ func (c *Copy) fallBack(
 	return c.counted(found, true, fetch), err
 }
 
-// question asks the node that is in charge of a repository for a manifest: by Tag, or by Digest if Tag is empty.
-type question struct {
+// resolveRequest asks the node that is in charge of a repository for a manifest: by Tag, or by Digest if Tag is empty.
+type resolveRequest struct {
 	Repo   fsm.Repo      `json:"repo"`
 	Tag    fsm.Tag       `json:"tag,omitempty"`
 	Digest digest.Digest `json:"digest,omitempty"`
 	Fetch  bool          `json:"fetch,omitempty"` // store the manifest, and move the tag
 }
 
-func (q question) ref() string { return cmp.Or(string(q.Tag), string(q.Digest)) }
+func (q resolveRequest) ref() string { return cmp.Or(string(q.Tag), string(q.Digest)) }
 
-// answer says which manifest a client should get.
-type answer struct {
+// resolution says which manifest a client should get.
+type resolution struct {
 	remote.Manifest
 	Stored   bool          `json:"stored,omitempty"` // the repository has it
 	NotFound bool          `json:"notFound,omitempty"`
 	Failure  *remote.Error `json:"failure,omitempty"`
-	Valid    time.Duration `json:"valid"` // for how much longer
+	TTL      time.Duration `json:"valid"` // for how much longer
 }
 
-func (a answer) err() error {
+func (a resolution) err() error {
 	if a.NotFound {
 		return remote.ErrNotFound
 	}
@@ -139,113 +139,113 @@ func (a answer) err() error {
 	return nil
 }
 
-// answerOf returns the answer for the result of a request or a change.
-func (c *Copy) answerOf(m remote.Manifest, err error) answer {
-	a := answer{Manifest: m, NotFound: err == remote.ErrNotFound, Valid: c.upstream.lifeOf(err)}
+// newResolution returns the answer for the result of a request or a change.
+func (c *Repository) newResolution(m remote.Manifest, err error) resolution {
+	a := resolution{Manifest: m, NotFound: err == remote.ErrNotFound, TTL: c.upstream.ttlFor(err)}
 	if err != nil && !a.NotFound && !errors.As(err, &a.Failure) {
 		a.Failure = &remote.Error{Upstream: c.Upstream(), Reason: "the image can't be stored here: " + remote.Describe(err)}
 	}
 	return a
 }
 
-// ask returns the answer of the node in charge. It uses an earlier answer if that agrees with current, the digest that
-// the tag has here.
-func (c *Copy) ask(ctx context.Context, q question, current digest.Digest) answer {
+// resolveInCluster returns the answer of the node in charge. It uses an earlier answer if that agrees with current, the
+// digest that the tag has here.
+func (c *Repository) resolveInCluster(ctx context.Context, q resolveRequest, current digest.Digest) resolution {
 	key := c.key("answer", q.ref())
-	if a, _, ok := cached[answer](c.upstream.answers, key); ok && (a.err() != nil || a.Digest == current) {
+	if a, _, ok := cached[resolution](c.upstream.responses, key); ok && (a.err() != nil || a.Digest == current) {
 		return a
 	}
 	task := c.key("ask", fmt.Sprint(q.ref(), q.Fetch))
-	a, err := share(ctx, &c.m.tasks, task, func(ctx context.Context) (answer, error) {
-		a, ok := c.askOwner(ctx, q)
+	a, err := share(ctx, &c.m.tasks, task, func(ctx context.Context) (resolution, error) {
+		a, ok := c.resolveAtOwner(ctx, q)
 		if !ok {
-			a = c.answer(ctx, q)
+			a = c.resolveAsOwner(ctx, q)
 		}
-		c.upstream.answers.put(key, a, a.Valid, 0)
+		c.upstream.responses.put(key, a, a.TTL, 0)
 		return a, nil
 	})
 	if err != nil {
-		return c.answerOf(remote.Manifest{}, err)
+		return c.newResolution(remote.Manifest{}, err)
 	}
 	return a
 }
 
 // tagCheck is what the upstream said about a tag, while the tag had the digest was here.
 type tagCheck struct {
-	answer
+	resolution
 	was digest.Digest
 }
 
-// answer answers a question on the node in charge.
-func (c *Copy) answer(ctx context.Context, q question) answer {
-	if _, err := c.m.cfg.Images.Log.Wait(ctx, c.upstream.self(), images.LatestOrStale); err != nil {
-		return c.answerOf(remote.Manifest{}, err)
+// resolveAsOwner answers a question on the node in charge.
+func (c *Repository) resolveAsOwner(ctx context.Context, q resolveRequest) resolution {
+	if _, err := c.m.cfg.Images.Log.Wait(ctx, c.upstream.caller(), images.LatestOrStale); err != nil {
+		return c.newResolution(remote.Manifest{}, err)
 	}
 	if q.Tag == "" && q.Fetch {
-		return c.answerDigest(ctx, q.Digest)
+		return c.resolveDigest(ctx, q.Digest)
 	}
 	current, _ := c.m.cfg.State.ResolveTag(c.name, q.Tag)
-	a := c.check(ctx, q.ref(), current)
+	a := c.checkUpstream(ctx, q.ref(), current)
 	if a.err() != nil || q.Tag == "" {
 		return a
 	}
-	left, err := c.m.Moves.hold(ctx, c, q.Tag, current, a.Digest)
+	left, err := c.m.Updates.hold(ctx, c, q.Tag, current, a.Digest)
 	if err != nil {
-		return c.answerOf(remote.Manifest{}, err)
+		return c.newResolution(remote.Manifest{}, err)
 	}
 	if left > 0 || a.Digest == current {
-		return answer{Manifest: remote.Manifest{Digest: current}, Stored: true, Valid: min(a.Valid, cmp.Or(left, a.Valid))}
+		return resolution{Manifest: remote.Manifest{Digest: current}, Stored: true, TTL: min(a.TTL, cmp.Or(left, a.TTL))}
 	}
 	remember := c.upstream.Delay > 0 && current == "" // else the tag's next image would count as its first
 	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch && !remember {
 		// The client will ask for the digest next, if it needs the image.
-		c.upstream.answers.addMove(c.key("tags of", a.Digest), tagMove{q.Tag, current})
+		c.upstream.responses.addMove(c.key("tags of", a.Digest), tagMove{q.Tag, current})
 		return a
 	}
-	if err := c.cache(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
-		return c.answerOf(remote.Manifest{}, err)
+	if err := c.cacheManifest(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
+		return c.newResolution(remote.Manifest{}, err)
 	}
 	a.Stored = true
 	return a
 }
 
-// check asks the upstream about a tag or a digest, unless it has answered lately.
-func (c *Copy) check(ctx context.Context, ref string, current digest.Digest) answer {
+// checkUpstream asks the upstream about a tag or a digest, unless it has answered lately.
+func (c *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
 	key := c.key("check", ref)
 	// If something else has moved the tag meanwhile, the old answer must not move it back.
-	if old, left, ok := cached[tagCheck](c.upstream.answers, key); ok && (current == old.was || current == old.Digest) {
-		old.Valid = left
-		return old.answer
+	if old, left, ok := cached[tagCheck](c.upstream.responses, key); ok && (current == old.was || current == old.Digest) {
+		old.TTL = left
+		return old.resolution
 	}
-	a, err := share(ctx, &c.m.tasks, key, func(ctx context.Context) (answer, error) {
+	a, err := share(ctx, &c.m.tasks, key, func(ctx context.Context) (resolution, error) {
 		m, err := c.upstream.registry.StatManifest(ctx, c.remoteName(), ref)
 		m.Body = nil
-		a := c.answerOf(m, err)
-		c.upstream.answers.put(key, tagCheck{a, current}, a.Valid, 0)
+		a := c.newResolution(m, err)
+		c.upstream.responses.put(key, tagCheck{a, current}, a.TTL, 0)
 		return a, nil
 	})
 	if err != nil {
-		return c.answerOf(remote.Manifest{}, err)
+		return c.newResolution(remote.Manifest{}, err)
 	}
 	return a
 }
 
-// answerDigest stores a manifest. If clients have just learned its digest from tags, those move too.
-func (c *Copy) answerDigest(ctx context.Context, d digest.Digest) answer {
-	if old, left, ok := cached[tagCheck](c.upstream.answers, c.key("check", d)); ok && old.err() != nil {
-		old.Valid = left
-		return old.answer
+// resolveDigest stores a manifest. If clients have just learned its digest from tags, those move too.
+func (c *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolution {
+	if old, left, ok := cached[tagCheck](c.upstream.responses, c.key("check", d)); ok && old.err() != nil {
+		old.TTL = left
+		return old.resolution
 	}
-	moves, _, _ := cached[[]tagMove](c.upstream.answers, c.key("tags of", d))
+	moves, _, _ := cached[[]tagMove](c.upstream.responses, c.key("tags of", d))
 	var err error
 	for _, move := range slices.Concat(moves, []tagMove{{}}) { // the last one stores the manifest if no tag may move
-		if err = c.cache(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
+		if err = c.cacheManifest(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
 			break
 		}
 	}
-	a := c.answerOf(remote.Manifest{Digest: d}, err)
+	a := c.newResolution(remote.Manifest{Digest: d}, err)
 	if a.Stored = err == nil; !a.Stored {
-		c.upstream.answers.put(c.key("check", d), tagCheck{answer: a}, a.Valid, 0)
+		c.upstream.responses.put(c.key("check", d), tagCheck{resolution: a}, a.TTL, 0)
 	}
 	return a
 }
@@ -256,8 +256,8 @@ type tagMove struct {
 	from digest.Digest // empty for a new tag
 }
 
-// cache stores a manifest for a client, and moves a tag to it.
-func (c *Copy) cache(ctx context.Context, d digest.Digest, move tagMove) error {
+// cacheManifest stores a manifest for a client, and moves a tag to it.
+func (c *Repository) cacheManifest(ctx context.Context, d digest.Digest, move tagMove) error {
 	_, err := share(ctx, &c.m.tasks, c.key("cache", string(d)+string(move.tag)), func(ctx context.Context) (any, error) {
 		m, err := c.load(ctx, d)
 		if err != nil {
@@ -266,8 +266,8 @@ func (c *Copy) cache(ctx context.Context, d digest.Digest, move tagMove) error {
 		ahead := c.upstream.selects(c.upstream.Ahead, c.name)
 		var pushed time.Time
 		if ahead && move.tag != "" && move.from == "" { // as if the copy ahead had come first
-			record, _ := c.m.Ahead.record(c.upstream.Upstream)
-			pushed = c.age(ctx, m, record.notBefore(c, move.tag))
+			record, _ := c.m.Syncer.record(c.upstream.Upstream)
+			pushed = c.timeOfNewTag(ctx, m, record.notBefore(c, move.tag))
 		}
 		err = c.store(ctx, m, move, pushed, !ahead)
 		if errors.Is(err, fsm.ErrConditionFailed) { // another request has moved the tag
@@ -287,7 +287,7 @@ type parsedManifest struct {
 }
 
 // load returns a manifest from the repository, or else from the upstream.
-func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
+func (c *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
 	local, err := c.m.cfg.State.Manifest(c.name, d)
 	m, here := remote.Manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
 	if !here {
@@ -298,7 +298,7 @@ func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error
 	if err != nil {
 		return parsedManifest{}, err
 	}
-	turn, err := c.m.cfg.Images.Parsing.Acquire(ctx, c.upstream.self().Source, int64(len(m.Body)), nil)
+	turn, err := c.m.cfg.Images.Parsing.Acquire(ctx, c.upstream.caller().Source, int64(len(m.Body)), nil)
 	if err != nil {
 		return parsedManifest{}, err
 	}
@@ -312,7 +312,7 @@ func (c *Copy) load(ctx context.Context, d digest.Digest) (parsedManifest, error
 
 // store stores a manifest and moves a tag, which gets the time pushed unless that is zero. For cached, see
 // fsm.CopyManifest. It returns fsm.ErrConditionFailed if the tag has changed.
-func (c *Copy) store(ctx context.Context, m parsedManifest, move tagMove, pushed time.Time, cached bool) error {
+func (c *Repository) store(ctx context.Context, m parsedManifest, move tagMove, pushed time.Time, cached bool) error {
 	cmd := fsm.CopyManifest{Upstream: c.Upstream(), Cached: cached, Put: fsm.PutManifest{
 		Repo: c.name, Digest: m.digest, MediaType: m.MediaType, Body: m.body,
 	}}
@@ -326,7 +326,7 @@ func (c *Copy) store(ctx context.Context, m parsedManifest, move tagMove, pushed
 	}
 	err := c.propose(ctx, 4*m.Size, cmd)
 	if err == nil && move.from != "" {
-		err = c.m.Moves.forget(ctx, c.name, move.tag)
+		err = c.m.Updates.forget(ctx, c.name, move.tag)
 	}
 	return err
 }

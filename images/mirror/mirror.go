@@ -38,9 +38,9 @@ type Config struct {
 
 // Mirror is the cluster's upstreams, as one node uses them. It is safe for concurrent use.
 type Mirror struct {
-	// Ahead copies repositories before clients ask for them, and Moves has the tags that wait for the end of a delay.
-	Ahead *Ahead
-	Moves *Moves
+	// Syncer copies repositories before clients ask for them, and Moves has the tags that wait for the end of a delay.
+	Syncer  *Syncer
+	Updates *PendingUpdates
 
 	cfg        Config
 	tasks      tasks
@@ -65,7 +65,7 @@ func New(cfg Config) *Mirror {
 		cfg: cfg, stats: make(map[string]*stats),
 		prefetches: make(chan struct{}, maxPrefetches),
 	}
-	m.Ahead, m.Moves = &Ahead{m: m}, &Moves{m: m}
+	m.Syncer, m.Updates = &Syncer{m: m}, &PendingUpdates{m: m}
 	m.evictor = &evictor{m: m, turn: make(chan struct{}, 1)}
 	cfg.Blobs.UseUpstreams(blobSource{m})
 	return m
@@ -76,7 +76,7 @@ func New(cfg Config) *Mirror {
 func (m *Mirror) Run(ctx context.Context) error {
 	waitForTasks := m.tasks.allow(ctx)
 	var work sync.WaitGroup
-	work.Go(func() { m.Ahead.run(ctx) })
+	work.Go(func() { m.Syncer.run(ctx) })
 	work.Go(func() { m.evictor.run(ctx) })
 	work.Wait()
 	waitForTasks()
@@ -139,9 +139,9 @@ func (m *Mirror) clientFor(u Upstream, old *client) *client {
 	return newClient(u, m.stats[u.Name], m.cfg)
 }
 
-// Copy returns the copy with a name, which may not exist yet. It returns nil for an ordinary repository: one that no
-// upstream covers, one of an offline upstream, or one that was pushed here.
-func (m *Mirror) Copy(name fsm.Repo) *Copy {
+// Repository returns the copy with a name, which may not exist yet. It returns nil for an ordinary repository: one that
+// no upstream covers, one of an offline upstream, or one that was pushed here.
+func (m *Mirror) Repository(name fsm.Repo) *Repository {
 	s := m.settings()
 	u, ok := s.upstreams.Covering(name)
 	if !ok || u.Offline {
@@ -151,11 +151,11 @@ func (m *Mirror) Copy(name fsm.Repo) *Copy {
 	if !errors.Is(err, fsm.ErrNameUnknown) && info.Upstream != u.Name {
 		return nil
 	}
-	return &Copy{m: m, upstream: s.clients[u.Name], name: name, exists: err == nil}
+	return &Repository{m: m, upstream: s.clients[u.Name], name: name, exists: err == nil}
 }
 
-// Copy is a repository that comes from an upstream. Use it for one request.
-type Copy struct {
+// Repository is a repository that comes from an upstream. Use it for one request.
+type Repository struct {
 	m        *Mirror
 	upstream *client
 	name     fsm.Repo
@@ -163,17 +163,17 @@ type Copy struct {
 }
 
 // Upstream returns the name of the upstream.
-func (c *Copy) Upstream() string { return c.upstream.Name }
+func (c *Repository) Upstream() string { return c.upstream.Name }
 
 // Home returns the name of the repository at the upstream, with its host.
-func (c *Copy) Home() string { return c.upstream.home(c.name) }
+func (c *Repository) Home() string { return c.upstream.home(c.name) }
 
-func (c *Copy) remoteName() string { return c.upstream.remoteName(c.name) }
+func (c *Repository) remoteName() string { return c.upstream.remoteName(c.name) }
 
-// CheckPush returns a *CopyError if a name belongs to an upstream, so that no other content may get it. An upstream
+// CheckPush returns a *ReadOnlyError if a name belongs to an upstream, so that no other content may get it. An upstream
 // without a prefix leaves the names that it says it doesn't have. Otherwise it would take all names.
 func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
-	c := m.Copy(name)
+	c := m.Repository(name)
 	if c == nil {
 		return m.checkReserved(name)
 	}
@@ -182,7 +182,7 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 			return nil
 		}
 	}
-	return &CopyError{Repo: name, Home: c.Home()}
+	return &ReadOnlyError{Repo: name, Home: c.Home()}
 }
 
 // checkReserved refuses a new repository that looks like a copy, such as docker.io/bitnami/redis if docker.io doesn't
@@ -195,7 +195,7 @@ func (m *Mirror) checkReserved(name fsm.Repo) error {
 	for _, u := range all {
 		if _, isBelow := below(u.As, string(name)); isBelow && !u.Offline && u.As == NewUpstream(u.Name).As {
 			if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
-				return &CopyError{Repo: name, Home: u.home(name)}
+				return &ReadOnlyError{Repo: name, Home: u.home(name)}
 			}
 		}
 	}
@@ -203,19 +203,19 @@ func (m *Mirror) checkReserved(name fsm.Repo) error {
 }
 
 // key returns the key of a task or an answer.
-func (c *Copy) key(kind string, ref any) string {
+func (c *Repository) key(kind string, ref any) string {
 	return fmt.Sprintf("%s %d %s %s", kind, c.upstream.Generation, c.name, ref)
 }
 
-// self is the caller of the changes that the upstream makes.
-func (c *client) self() images.Caller { return images.Internal("upstream " + c.Name) }
+// caller is the caller of the changes that the upstream makes.
+func (c *client) caller() images.Caller { return images.Internal("upstream " + c.Name) }
 
 // propose makes a change for the upstream, if the disks have space for that many more bytes of state.
-func (c *Copy) propose(ctx context.Context, bytes int64, cmd fsm.Command) error {
+func (c *Repository) propose(ctx context.Context, bytes int64, cmd fsm.Command) error {
 	if err := c.m.cfg.Blobs.EnsureClusterSpace(ctx, bytes); err != nil {
 		return err
 	}
-	_, err := c.m.cfg.Images.Log.Propose(ctx, c.upstream.self(), cmd)
+	_, err := c.m.cfg.Images.Log.Propose(ctx, c.upstream.caller(), cmd)
 	return err
 }
 
@@ -223,7 +223,7 @@ func (c *Copy) propose(ctx context.Context, bytes int64, cmd fsm.Command) error 
 type blobSource struct{ m *Mirror }
 
 func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error) {
-	c := s.m.Copy(fsm.Repo(b.CopyIn))
+	c := s.m.Repository(fsm.Repo(b.CopyIn))
 	if c == nil {
 		return nil, fsm.ErrNotCopy
 	}
@@ -242,7 +242,7 @@ func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {
 	reasons, err := s.m.cfg.State.Why(d)
 	var names []string
 	for _, reason := range reasons {
-		if s.m.Copy(reason.Repo) != nil {
+		if s.m.Repository(reason.Repo) != nil {
 			names = append(names, string(reason.Repo))
 		}
 	}

@@ -28,10 +28,10 @@ const maxMessage = 1 << 20
 func (m *Mirror) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+PeerPrefix+"manifest", func(w http.ResponseWriter, r *http.Request) {
-		var q question
+		var q resolveRequest
 		_ = json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&q)
-		if c := m.Copy(q.Repo); c != nil && q.ref() != "" {
-			_ = json.NewEncoder(w).Encode(c.answer(r.Context(), q))
+		if c := m.Repository(q.Repo); c != nil && q.ref() != "" {
+			_ = json.NewEncoder(w).Encode(c.resolveAsOwner(r.Context(), q))
 		} else {
 			http.Error(w, "this node knows no such copy", http.StatusNotFound)
 		}
@@ -63,7 +63,7 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	c := m.Copy(request.Repo)
+	c := m.Repository(request.Repo)
 	if c == nil {
 		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
 		return
@@ -74,12 +74,12 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(c.answerOf(remote.Manifest{}, err))
+	_ = json.NewEncoder(w).Encode(c.newResolution(remote.Manifest{}, err))
 }
 
-// askOwner asks the node that is in charge of the repository: the first in rendezvous order that is up. It reports
-// false if that is this node, or if the node doesn't answer.
-func (c *Copy) askOwner(ctx context.Context, q question) (a answer, ok bool) {
+// resolveAtOwner asks the node that is in charge of the repository: the first in rendezvous order that is up. It
+// reports false if that is this node, or if the node doesn't answer.
+func (c *Repository) resolveAtOwner(ctx context.Context, q resolveRequest) (a resolution, ok bool) {
 	peers := c.m.cfg.Peers
 	up := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up })
 	owners := placement.New(up, placement.Settings{Replicas: 1}).Holders(digest.Digest(c.name))

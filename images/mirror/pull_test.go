@@ -274,7 +274,7 @@ func TestListsMergeBothSides(t *testing.T) {
 	})
 }
 
-func TestCopiesTakeNoPushes(t *testing.T) {
+func TestMirroredRepositoriesTakeNoPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		ours := harness.NewImage("hub/ours", "1", 10)

@@ -35,7 +35,7 @@ func TestPrivateLayerStaysPrivate(t *testing.T) {
 
 		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
 		if last := s.sync(); last.Failed != 1 {
-			t.Errorf("the copy ahead: %+v", last)
+			t.Errorf("the sync run: %+v", last)
 		}
 		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
 
@@ -82,7 +82,7 @@ func (a *tokenService) guard(w http.ResponseWriter, r *http.Request, next http.H
 	w.WriteHeader(http.StatusUnauthorized)
 }
 
-func TestTokensAreReusedUntilTheyEnd(t *testing.T) {
+func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
 		tokens := &tokenService{}
@@ -107,7 +107,7 @@ func TestTokensAreReusedUntilTheyEnd(t *testing.T) {
 	})
 }
 
-func TestLoginFollowsNoRedirect(t *testing.T) {
+func TestCredentialsFollowNoRedirect(t *testing.T) {
 	for _, scheme := range []string{"Basic", "Bearer"} {
 		bubble.Run(t, scheme, func(t *testing.T) {
 			s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
@@ -167,7 +167,7 @@ func TestRedirectsToInsideAreRefused(t *testing.T) {
 }
 
 // An upstream that is removed while it fetches, or one that meets a pushed repository, changes nothing.
-func TestStateRefusesCopiesOverOtherContent(t *testing.T) {
+func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("hub/ours", "1", 10)

@@ -163,15 +163,15 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	if err != nil {
 		return err
 	}
-	r, err := m.Ahead.record(u)
+	r, err := m.Syncer.record(u)
 	if err != nil {
 		return err
 	}
-	moves, err := m.Moves.List(name)
+	moves, err := m.Updates.List(name)
 	if err != nil {
 		return err
 	}
-	if why := r.lacks(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
+	if why := r.whyIncomplete(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
 		return &model.SettingError{Err: fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
 	}
 	if !force {
@@ -187,7 +187,7 @@ func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, for
 	// What a failure leaves here is harmless: it applies to no upstream.
 	_, _ = log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindSync, Name: name})
 	for _, move := range moves {
-		_ = m.Moves.forget(ctx, move.Repo, move.Tag)
+		_ = m.Updates.forget(ctx, move.Repo, move.Tag)
 	}
 	return nil
 }

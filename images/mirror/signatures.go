@@ -15,7 +15,7 @@ import (
 
 // signatureSource implements images.Upstream. It remembers the upstream's answers as pulls do, so refused clients that
 // try again cause no further requests.
-type signatureSource struct{ *Copy }
+type signatureSource struct{ *Repository }
 
 // FetchSignatures also fetches the signatures of the newest index that lists the manifest.
 func (s signatureSource) FetchSignatures(ctx context.Context, d digest.Digest) error {
@@ -29,7 +29,7 @@ func (s signatureSource) FetchSignatures(ctx context.Context, d digest.Digest) e
 func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest) (failed error) {
 	if tag, err := fsm.ParseTag(string(images.SignatureTag(d))); err == nil { // a sha512 is too long for a tag
 		current, _ := s.m.cfg.State.ResolveTag(s.name, tag)
-		if a := s.ask(ctx, question{Repo: s.name, Tag: tag, Fetch: true}, current); a.Failure != nil {
+		if a := s.resolveInCluster(ctx, resolveRequest{Repo: s.name, Tag: tag, Fetch: true}, current); a.Failure != nil {
 			failed = a.Failure
 		}
 	}
@@ -43,7 +43,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 		if _, err := s.m.cfg.State.StatManifest(s.name, r.Digest); err == nil {
 			continue
 		}
-		if a := s.ask(ctx, question{Repo: s.name, Digest: r.Digest, Fetch: true}, ""); a.Failure != nil {
+		if a := s.resolveInCluster(ctx, resolveRequest{Repo: s.name, Digest: r.Digest, Fetch: true}, ""); a.Failure != nil {
 			failed = a.Failure
 		}
 	}

@@ -36,7 +36,7 @@ func (s *site) wantStatus(status int, img harness.Image, ref string) {
 	}
 }
 
-func TestCopiesNeedSignatures(t *testing.T) {
+func TestMirroredImagesNeedSignatures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		key := s.demandSignatures()

@@ -56,7 +56,7 @@ func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
 		}
 
 		var report spaceReport
-		if err := m.post(ctx, id, "space", peerTime, nil, &report); err != nil {
+		if err := m.post(ctx, id, "space", peerTimeout, nil, &report); err != nil {
 			return
 		}
 
@@ -67,8 +67,8 @@ func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
 	return spare
 }
 
-// roomiestPeer returns the other storing node with the most spare bytes, or "" if no such node answers.
-func (m *Mirror) roomiestPeer(ctx context.Context) model.NodeID {
+// peerWithMostSpace returns the other storing node with the most spare bytes, or "" if no such node answers.
+func (m *Mirror) peerWithMostSpace(ctx context.Context) model.NodeID {
 	spare := m.peerSpace(ctx)
 
 	var best model.NodeID

@@ -11,8 +11,8 @@ import (
 	"pier/internal/model"
 )
 
-// peerTime is how long this node waits for the figures of another one.
-const peerTime = 2 * time.Second
+// peerTimeout is how long this node waits for the figures of another one.
+const peerTimeout = 2 * time.Second
 
 // Activity is what nodes have seen of an upstream since they started.
 type Activity struct {
@@ -43,7 +43,7 @@ func (m *Mirror) Activity() map[string]Activity {
 	all := make(map[string]Activity)
 	for name, c := range m.settings().clients {
 		a := c.stats.activity()
-		a.Copying = m.Ahead.progress(name)
+		a.Copying = m.Syncer.progress(name)
 		all[name] = a
 	}
 	return all
@@ -56,7 +56,7 @@ type Status struct {
 	// These count what is here. For an offline upstream, they count all repositories below its prefix.
 	Repositories, Images int
 	Bytes                int64
-	Sync                 Sync
+	Sync                 SyncState
 	Waiting              int // moves
 }
 
@@ -67,7 +67,7 @@ func (m *Mirror) Status(ctx context.Context) ([]Status, error) {
 	if len(activity) > 0 {
 		m.eachPeer(func(id model.NodeID) {
 			var other map[string]Activity
-			_ = m.post(ctx, id, "activity", peerTime, nil, &other)
+			_ = m.post(ctx, id, "activity", peerTimeout, nil, &other)
 			mu.Lock()
 			defer mu.Unlock()
 			for name, b := range other {
@@ -80,18 +80,18 @@ func (m *Mirror) Status(ctx context.Context) ([]Status, error) {
 	var all []Status
 	for _, u := range m.Upstreams() {
 		s := Status{Upstream: u, Activity: activity[u.Name]}
-		record, err := m.Ahead.record(u)
+		record, err := m.Syncer.record(u)
 		if err != nil {
 			return nil, err
 		}
-		moves, err := m.Moves.List(u.Name)
+		moves, err := m.Updates.List(u.Name)
 		if err != nil {
 			return nil, err
 		}
 		if s.Repositories, s.Images, s.Bytes, err = m.size(u); err != nil {
 			return nil, err
 		}
-		s.Sync, s.Waiting = record.Sync, len(moves)
+		s.Sync, s.Waiting = record.SyncState, len(moves)
 		all = append(all, s)
 	}
 	return all, nil
@@ -111,7 +111,7 @@ func (m *Mirror) eachPeer(do func(model.NodeID)) {
 // reportPulls makes all nodes record their pulls in the state, so that an eviction sees what is in use. A node that
 // doesn't answer only makes the order less exact.
 func (m *Mirror) reportPulls(ctx context.Context) {
-	m.eachPeer(func(id model.NodeID) { _ = m.post(ctx, id, "pulls", peerTime, nil, new(any)) })
+	m.eachPeer(func(id model.NodeID) { _ = m.post(ctx, id, "pulls", peerTimeout, nil, new(any)) })
 	_ = m.cfg.Images.Leases.ReportPulls(ctx)
 	_ = m.cfg.Log.Current(ctx)
 }

@@ -32,7 +32,7 @@ const (
 // walk copies whole images of one repository: each manifest after all that it references, and then its referrers. It is
 // safe for concurrent use.
 type walk struct {
-	*Copy
+	*Repository
 	// count is called for each blob that is downloaded, and broken for each referrer that the upstream can't send. With
 	// dryRun, nothing is downloaded or stored.
 	count  func(model.Blob)
@@ -45,9 +45,9 @@ type walk struct {
 	finder  remote.ReferrerFinder
 }
 
-func newWalk(c *Copy) *walk {
+func newWalk(c *Repository) *walk {
 	return &walk{
-		Copy: c, count: func(model.Blob) {}, broken: func(digest.Digest, error) {},
+		Repository: c, count: func(model.Blob) {}, broken: func(digest.Digest, error) {},
 		finder: remote.ReferrerFinder{Client: c.upstream.registry},
 	}
 }
@@ -73,7 +73,7 @@ func (w *walk) fetchTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (
 		return pendingTag{}, err
 	}
 	if !w.dryRun {
-		if left, err := w.m.Moves.hold(ctx, w.Copy, tag, current, latest.Digest); err != nil || left > 0 {
+		if left, err := w.m.Updates.hold(ctx, w.Repository, tag, current, latest.Digest); err != nil || left > 0 {
 			return pendingTag{}, err
 		}
 	}
@@ -86,7 +86,7 @@ func (w *walk) fetchTag(ctx context.Context, tag fsm.Tag, notBefore time.Time) (
 	}
 	pending := pendingTag{tagMove: tagMove{tag, current}, to: latest.Digest}
 	if current == "" && !w.dryRun {
-		pending.pushed = w.age(ctx, m, notBefore)
+		pending.pushed = w.timeOfNewTag(ctx, m, notBefore)
 	}
 	return pending, nil
 }
@@ -231,8 +231,9 @@ func (w *walk) platforms(m parsedManifest) (selected []digest.Digest) {
 	return selected
 }
 
-// age returns the time for a new tag: that of its image, but not one before notBefore. The zero time means now.
-func (c *Copy) age(ctx context.Context, m parsedManifest, notBefore time.Time) time.Time {
+// timeOfNewTag returns the time for a new tag: that of its image, but not one before notBefore. The zero time means
+// now.
+func (c *Repository) timeOfNewTag(ctx context.Context, m parsedManifest, notBefore time.Time) time.Time {
 	if at := c.created(ctx, m); at.IsZero() || at.After(notBefore) {
 		return at
 	}
@@ -241,7 +242,7 @@ func (c *Copy) age(ctx context.Context, m parsedManifest, notBefore time.Time) t
 
 // created returns when an image was made, by its annotation or its configuration. It returns the zero time if the image
 // doesn't say, or claims a time before 2000 as reproducible builds do.
-func (c *Copy) created(ctx context.Context, m parsedManifest) time.Time {
+func (c *Repository) created(ctx context.Context, m parsedManifest) time.Time {
 	at, err := time.Parse(time.RFC3339, m.Annotations[v1.AnnotationCreated])
 	if err != nil && len(m.Manifests) > 0 {
 		i := slices.IndexFunc(m.Manifests, func(d fsm.Descriptor) bool { return c.m.cfg.State.IsWhole(c.name, d.Digest) })
@@ -258,7 +259,7 @@ func (c *Copy) created(ctx context.Context, m parsedManifest) time.Time {
 	return at
 }
 
-func (c *Copy) createdByConfig(ctx context.Context, d digest.Digest) time.Time {
+func (c *Repository) createdByConfig(ctx context.Context, d digest.Digest) time.Time {
 	b, _, err := c.fetchBlob(ctx, d)
 	if err != nil {
 		return time.Time{}

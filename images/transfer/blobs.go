@@ -31,9 +31,9 @@ func (r *repository) copyBlob(ctx context.Context, d fsm.Descriptor) error {
 			if first, err = true, r.addBlob(ctx, d, ""); err != nil {
 				return ""
 			}
-			return r.as
+			return r.destName
 		})
-		if first || holder == r.as {
+		if first || holder == r.destName {
 			return err
 		}
 		return r.addBlob(ctx, d, holder)
@@ -51,8 +51,8 @@ func (r *repository) addBlob(ctx context.Context, d fsm.Descriptor, holder strin
 			return err
 		}
 	}
-	if has, err := r.to.HasBlob(ctx, r.as, d.Digest); has || err != nil {
-		return judge(err)
+	if has, err := r.to.HasBlob(ctx, r.destName, d.Digest); has || err != nil {
+		return classify(err)
 	}
 	if holder == "" {
 		holder = r.findHolder(ctx, d.Digest)
@@ -61,8 +61,8 @@ func (r *repository) addBlob(ctx context.Context, d fsm.Descriptor, holder strin
 		if err := r.checkSource(ctx, d.Digest); err != nil || r.DryRun {
 			return err
 		}
-		if mounted, err := r.to.MountBlob(ctx, r.as, holder, d.Digest); mounted || err != nil {
-			return judge(err)
+		if mounted, err := r.to.MountBlob(ctx, r.destName, holder, d.Digest); mounted || err != nil {
+			return classify(err)
 		}
 	}
 	return r.sendBlob(ctx, d)
@@ -75,11 +75,11 @@ func (r *repository) checkSource(ctx context.Context, d digest.Digest) (err erro
 		err = source.CheckBlob(ctx, r.name, d)
 	} else if content, _, failed := r.from.Blob(ctx, r.name, d); failed == nil {
 		return content.Close()
-	} else if _, borrowed := errors.AsType[*earlierError](failed); !borrowed {
+	} else if _, borrowed := errors.AsType[*borrowedBlobError](failed); !borrowed {
 		err = failed
 	}
-	if isAbsent(err) {
-		return absentError("the layer " + d)
+	if isMissing(err) {
+		return missingError("the layer " + d)
 	}
 	return err
 }
@@ -89,7 +89,7 @@ func (r *repository) findHolder(ctx context.Context, d digest.Digest) string {
 	if r.Holders == nil {
 		return ""
 	}
-	others := slices.DeleteFunc(r.Holders(d), func(name string) bool { return name == r.as })
+	others := slices.DeleteFunc(r.Holders(d), func(name string) bool { return name == r.destName })
 	for _, name := range others[:min(len(others), maxMounts)] {
 		if has, _ := r.to.HasBlob(ctx, name, d); has {
 			return name
@@ -108,7 +108,7 @@ func (r *repository) sendBlob(ctx context.Context, d fsm.Descriptor) error {
 	r.update(func(s *Result) { s.Expected += t.blob.Size })
 	if !r.DryRun {
 		tries := 0
-		err = r.to.PushBlob(ctx, r.as, t.blob, func() (io.ReadCloser, error) {
+		err = r.to.PushBlob(ctx, r.destName, t.blob, func() (io.ReadCloser, error) {
 			if tries++; tries == 1 {
 				return first, nil
 			}
@@ -133,8 +133,8 @@ type transfer struct {
 // open begins a try. It sets the blob's size if the manifest gave none.
 func (t *transfer) open(ctx context.Context, repo string) (io.ReadCloser, error) {
 	content, size, err := t.from.Blob(ctx, repo, t.blob.Digest)
-	if _, explained := errors.AsType[*earlierError](err); isAbsent(err) && !explained {
-		err = absentError("the layer " + t.blob.Digest)
+	if _, explained := errors.AsType[*borrowedBlobError](err); isMissing(err) && !explained {
+		err = missingError("the layer " + t.blob.Digest)
 	}
 	if err == nil && t.blob.Size < 0 {
 		t.blob.Size = size
@@ -176,7 +176,7 @@ func (t *transfer) finish(err error) error {
 	case statusOf(err) == http.StatusBadRequest || errors.Is(err, ErrWrongBytes):
 		return wrongBytes(t.blob.Digest)
 	}
-	return judge(err)
+	return classify(err)
 }
 
 // blobReader returns exactly the bytes of the blob's size. The destination checks their digest.

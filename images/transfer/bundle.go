@@ -35,8 +35,8 @@ type bundleList struct {
 
 // delivery has the changed tags and the new referrers of a bundle, by repository and in the order of their age.
 type delivery struct {
-	Name    string `json:"name"`
-	Changes named  `json:"changes"`
+	Name    string   `json:"name"`
+	Changes imageSet `json:"changes"`
 }
 
 type delivered struct {
@@ -72,8 +72,8 @@ func openBundle(in files) (Opened, error) {
 		return nil, err
 	}
 	list, err := readList(in)
-	l.named = list.Changes
-	for _, images := range l.named {
+	l.imageSet = list.Changes
+	for _, images := range l.imageSet {
 		for n, i := range images {
 			_, images[n].Err = fsm.ParseDigest(string(i.Digest))
 		}
@@ -83,10 +83,10 @@ func openBundle(in files) (Opened, error) {
 
 // Images returns nothing for a repository without changes, so that the same patterns work for each bundle of a series.
 func (b *bundle) Images(_ context.Context, repo string) ([]Image, error) {
-	if _, known := b.list.Repositories[repo]; !known && b.named[repo] == nil {
+	if _, known := b.list.Repositories[repo]; !known && b.imageSet[repo] == nil {
 		return nil, fs.ErrNotExist
 	}
-	return b.named[repo], nil
+	return b.imageSet[repo], nil
 }
 
 // Referrers returns nothing: a referrer belongs only to the repositories that list it as a change.
@@ -112,23 +112,23 @@ func (b *bundle) Blob(ctx context.Context, repo string, d digest.Digest) (io.Rea
 	}
 	content, size, err := b.ociLayout.Blob(ctx, repo, d)
 	if from, borrowed := b.list.Borrowed[d]; borrowed && errors.Is(err, fs.ErrNotExist) {
-		err = &earlierError{d, from.Bundle}
+		err = &borrowedBlobError{d, from.Bundle}
 	}
 	return content, size, err
 }
 
-// earlierError says that the destination lacks a blob of an earlier bundle.
-type earlierError struct {
+// borrowedBlobError says that the destination lacks a blob of an earlier bundle.
+type borrowedBlobError struct {
 	blob   digest.Digest
 	bundle string
 }
 
-func (e *earlierError) Error() string {
+func (e *borrowedBlobError) Error() string {
 	return fmt.Sprintf("its layer %s came with %.200s, and isn't here; "+
 		"import that bundle again, or export without --since", e.blob, e.bundle)
 }
 
-func (e *earlierError) Unwrap() error { return fs.ErrNotExist }
+func (e *borrowedBlobError) Unwrap() error { return fs.ErrNotExist }
 
 // OrderError refuses a bundle because its predecessor wasn't imported.
 type OrderError struct{ Bundle, Needs string }

@@ -174,7 +174,7 @@ func (w *bundleWriter) writeJSON(name string, v any) error {
 // finish writes the lists, and completes the result. The index comes last, so that no reader accepts a truncated file.
 func (w *bundleWriter) finish(out *Exported) error {
 	list := bundleList{
-		Version: listVersion, delivery: delivery{Name: w.name, Changes: named{}}, Previous: w.earlier.Previous,
+		Version: listVersion, delivery: delivery{Name: w.name, Changes: imageSet{}}, Previous: w.earlier.Previous,
 		Borrowed: map[digest.Digest]origin{}, Repositories: map[string]delivered{}, Blobs: map[digest.Digest]origin{},
 	}
 	if len(w.earlier.Changes) > 0 {

@@ -33,17 +33,17 @@ func (c clusterSource) Images(ctx context.Context, repo string) (all []Image, er
 	for _, t := range slices.Backward(tags) {
 		all = append(all, Image{Tag: t.Name, Digest: t.Digest, Pushed: t.Pushed})
 	}
-	return all, judge(err)
+	return all, classify(err)
 }
 
 func (c clusterSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
 	mediaType, body, err := c.PullManifest(ctx, repo, digest.Digest(reference))
-	return mediaType, body, judgeContent(err)
+	return mediaType, body, classifyPull(err)
 }
 
 func (c clusterSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	content, size, err := c.PullBlob(ctx, repo, d)
-	return content, size, judgeContent(err)
+	return content, size, classifyPull(err)
 }
 
 func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
@@ -57,20 +57,20 @@ func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Dige
 			return content.Close()
 		}
 	}
-	return judgeContent(err)
+	return classifyPull(err)
 }
 
 func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
 	all, err := c.Cluster.Referrers(ctx, repo, d)
-	return all, judgeContent(err)
+	return all, classifyPull(err)
 }
 
-// judgeContent is judge for pulls. A node that answers with a status of 500 or more may only lack this content.
-func judgeContent(err error) error {
+// classifyPull is judge for pulls. A node that answers with a status of 500 or more may only lack this content.
+func classifyPull(err error) error {
 	if status := statusOf(err); status == http.StatusNotFound {
 		return fs.ErrNotExist
 	} else if status >= http.StatusInternalServerError {
 		return err
 	}
-	return judge(err)
+	return classify(err)
 }

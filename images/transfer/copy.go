@@ -106,8 +106,8 @@ func statusOf(err error) int {
 	return 0
 }
 
-// judge makes an error of the cluster fatal, unless it concerns one image.
-func judge(err error) error {
+// classify makes an error of the cluster fatal, unless it concerns one image.
+func classify(err error) error {
 	if status := statusOf(err); err == nil || status/100 == 4 && status != http.StatusUnauthorized {
 		return err
 	}
@@ -176,8 +176,8 @@ func (c *copier) list(ctx context.Context) (repos []*repository, err error) {
 	}
 	each(ctx, repos, func(r *repository) {
 		err := r.list(ctx)
-		if isAbsent(err) {
-			if err = absentError("this repository"); !named {
+		if isMissing(err) {
+			if err = missingError("this repository"); !named {
 				return // a catalog also has repositories without tags
 			}
 		}

@@ -51,14 +51,14 @@ func openBlob(in files, dir string, d digest.Digest) (io.ReadCloser, int64, erro
 	return f.ReadCloser, f.size, err
 }
 
-// named has the images of a file by their repository.
-type named map[string][]Image
+// imageSet has the images of a file by their repository.
+type imageSet map[string][]Image
 
-func (n named) Repositories(context.Context) ([]string, error) {
+func (n imageSet) Repositories(context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(n)), nil
 }
 
-func (n named) Images(_ context.Context, repo string) ([]Image, error) {
+func (n imageSet) Images(_ context.Context, repo string) ([]Image, error) {
 	if len(n[repo]) == 0 {
 		return nil, fs.ErrNotExist
 	}
@@ -66,7 +66,7 @@ func (n named) Images(_ context.Context, repo string) ([]Image, error) {
 }
 
 // add adds an image by a name such as docker.io/library/alpine:3, team/app@DIGEST, or only a tag.
-func (n named) add(name string, i Image, fullNames bool) {
+func (n imageSet) add(name string, i Image, fullNames bool) {
 	name, _, byDigest := strings.Cut(name, "@")
 	repo := name
 	switch colon := strings.LastIndex(name, ":"); {
@@ -83,7 +83,7 @@ func (n named) add(name string, i Image, fullNames bool) {
 }
 
 // finish orders the tags. It refuses a tag that has two images, as those of two registries can.
-func (n named) finish() {
+func (n imageSet) finish() {
 	for repo, images := range n {
 		first := make(map[string]digest.Digest)
 		n[repo] = slices.DeleteFunc(images, func(i Image) bool {
@@ -122,7 +122,7 @@ func repositoryName(name string, full bool) string {
 // repositories share the blobs.
 type ociLayout struct {
 	files
-	named
+	imageSet
 	types     map[digest.Digest]string
 	referrers referrerCache
 }
@@ -130,7 +130,7 @@ type ociLayout struct {
 func readLayout(in files) (*ociLayout, index, error) {
 	var list index
 	err := readJSON(in, v1.ImageIndexFile, &list)
-	l := &ociLayout{files: in, named: named{}, types: make(map[digest.Digest]string)}
+	l := &ociLayout{files: in, imageSet: imageSet{}, types: make(map[digest.Digest]string)}
 	for _, e := range list.Manifests {
 		l.types[e.Digest] = e.MediaType
 	}
@@ -150,9 +150,9 @@ func openLayout(in files, fullNames bool) (Opened, error) {
 			l.add(name, Image{Digest: e.Digest, Err: err}, fullNames)
 		}
 	}
-	if len(l.named) == 0 && len(list.Manifests) != 1 {
+	if len(l.imageSet) == 0 && len(list.Manifests) != 1 {
 		return nil, errors.New("its index.json names no image")
-	} else if len(l.named) == 0 {
+	} else if len(l.imageSet) == 0 {
 		_, err := fsm.ParseDigest(string(list.Manifests[0].Digest))
 		l.add("latest", Image{Digest: list.Manifests[0].Digest, Err: err}, fullNames)
 	}

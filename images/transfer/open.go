@@ -84,8 +84,8 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 		return openBundle(in)
 	case exists(in, v1.ImageIndexFile):
 		return openLayout(in, o.FullNames)
-	case exists(in, savedFile):
-		return openSaved(ctx, in, o.FullNames)
+	case exists(in, dockerListFile):
+		return openDockerArchive(ctx, in, o.FullNames)
 	case !isDir && exists(in, v1.ImageLayoutFile):
 		return nil, errTruncated
 	case !isDir:

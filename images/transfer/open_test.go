@@ -23,7 +23,7 @@ func FuzzImport(f *testing.F) {
 			files := map[string]string{
 				"config": config, blobPath("", empty): "{}", blobPath("", digest.FromString(manifest)): manifest,
 			}
-			if name != savedFile {
+			if name != dockerListFile {
 				files["index.json"] = "{}"
 			}
 			files[name] = string(data)

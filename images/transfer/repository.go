@@ -27,10 +27,10 @@ const (
 // repository copies one repository.
 type repository struct {
 	*copier
-	name, as string   // in the source and at the destination
-	patterns []string // of the selected tags
-	selected []Image
-	attached []Image // referrers and tags such as sha256-….sig
+	name, destName string   // in the source and at the destination
+	patterns       []string // of the selected tags
+	selected       []Image
+	attached       []Image // referrers and tags such as sha256-….sig
 
 	*contents // only during copyAll
 }
@@ -44,7 +44,7 @@ type contents struct {
 }
 
 func (r *repository) list(ctx context.Context) (err error) {
-	if r.as, err = r.rename(r.name); err != nil {
+	if r.destName, err = r.rename(r.name); err != nil {
 		return err
 	}
 	all, err := r.from.Images(ctx, r.name)
@@ -88,12 +88,12 @@ func (r *repository) copyAll(ctx context.Context) {
 	if len(r.selected)+len(r.attached) == 0 {
 		return
 	}
-	tags, err := r.to.Tags(ctx, r.as)
-	if err = judge(err); statusOf(err) == http.StatusForbidden { // the refusal names only the right pull
-		err = fmt.Errorf("you need the right push on %s; `pier access grant` gives it", r.as)
+	tags, err := r.to.Tags(ctx, r.destName)
+	if err = classify(err); statusOf(err) == http.StatusForbidden { // the refusal names only the right pull
+		err = fmt.Errorf("you need the right push on %s; `pier access grant` gives it", r.destName)
 	}
 	if err != nil {
-		r.fail(ctx, cmp.Or(r.name, r.as), err)
+		r.fail(ctx, cmp.Or(r.name, r.destName), err)
 		r.skip(len(r.selected) + len(r.attached))
 		return
 	}
@@ -146,14 +146,14 @@ func (r *repository) copyBatch(ctx context.Context, batch []Image) {
 			r.update(func(s *Result) { s.Begun++ })
 			var err error
 			pending[n], err = r.copyImage(ctx, i)
-			r.fail(ctx, i.nameIn(cmp.Or(r.name, r.as)), err)
+			r.fail(ctx, i.nameIn(cmp.Or(r.name, r.destName)), err)
 			r.update(func(s *Result) { s.Done++ })
 		})
 	}
 	work.Wait()
 	for _, p := range pending {
 		if p.Tag != "" && ctx.Err() == nil {
-			r.fail(ctx, Image{Tag: p.Tag}.nameIn(cmp.Or(r.name, r.as)), r.setTag(ctx, p))
+			r.fail(ctx, Image{Tag: p.Tag}.nameIn(cmp.Or(r.name, r.destName)), r.setTag(ctx, p))
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (r *repository) pushManifest(ctx context.Context, p model.ManifestPush) err
 	if r.DryRun {
 		return nil
 	}
-	return judge(r.to.PushManifest(ctx, r.as, p))
+	return classify(r.to.PushManifest(ctx, r.destName, p))
 }
 
 // load reads a manifest of the source, by its digest if the image has one.
@@ -245,8 +245,8 @@ func (r *repository) load(ctx context.Context, i Image) (manifest, error) {
 	}
 	reference := cmp.Or(string(i.Digest), i.Tag)
 	mediaType, body, err := r.from.Manifest(ctx, r.name, reference)
-	if isAbsent(err) {
-		err = absentError("the manifest " + reference)
+	if isMissing(err) {
+		err = missingError("the manifest " + reference)
 	}
 	if err != nil {
 		return manifest{}, err
@@ -258,6 +258,6 @@ func (r *repository) hasManifest(ctx context.Context, d digest.Digest) (bool, er
 	if _, err := fsm.ParseDigest(string(d)); err != nil {
 		return false, err
 	}
-	has, err := r.to.HasManifest(ctx, r.as, d)
-	return has, judge(err)
+	has, err := r.to.HasManifest(ctx, r.destName, d)
+	return has, classify(err)
 }

@@ -71,14 +71,14 @@ func sortByVersion(images []Image) {
 	slices.SortStableFunc(images, func(a, b Image) int { return mirror.CompareTags(fsm.Tag(a.Tag), fsm.Tag(b.Tag)) })
 }
 
-// absentError says what a source lacks.
-type absentError string
+// missingError says what a source lacks.
+type missingError string
 
-func (e absentError) Error() string { return "the source lacks " + string(e) }
-func (e absentError) Unwrap() error { return fs.ErrNotExist }
+func (e missingError) Error() string { return "the source lacks " + string(e) }
+func (e missingError) Unwrap() error { return fs.ErrNotExist }
 
-// isAbsent reports whether an error says that the source lacks something. A fatal error can be about a missing socket.
-func isAbsent(err error) bool {
+// isMissing reports whether an error says that the source lacks something. A fatal error can be about a missing socket.
+func isMissing(err error) bool {
 	_, fatal := errors.AsType[fatalError](err)
 	return !fatal && errors.Is(err, fs.ErrNotExist)
 }

@@ -38,7 +38,7 @@ func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) err
 			return err
 		}
 		m, err := w.load(ctx, Image{Digest: d})
-		if isAbsent(err) && there { // an earlier bundle has brought it
+		if isMissing(err) && there { // an earlier bundle has brought it
 			return nil
 		} else if err != nil {
 			return err
@@ -71,7 +71,7 @@ func (w *walk) copyParts(ctx context.Context, m manifest, there bool, depth int)
 	var lacking error
 	for _, part := range m.Manifests {
 		err := w.copyManifest(ctx, part.Digest, depth+1)
-		if err == absentError("the manifest "+part.Digest) {
+		if err == missingError("the manifest "+part.Digest) {
 			lacking = cmp.Or(lacking, err)
 		} else if err != nil {
 			return err
@@ -118,9 +118,9 @@ func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
 	}
 	_ = group.Wait()
 	for i, err := range failures {
-		if isAbsent(err) && i >= len(m.Blobs) {
+		if isMissing(err) && i >= len(m.Blobs) {
 			err = w.copyManifest(ctx, all[i].Digest, depth+1)
-			if isAbsent(err) && i >= len(m.Blobs)+len(m.Others) {
+			if isMissing(err) && i >= len(m.Blobs)+len(m.Others) {
 				continue // such as a foreign layer
 			}
 		}
@@ -134,7 +134,7 @@ func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
 // copyReferrers copies the referrers of the manifests that the walk has met, and theirs. A referrer that fails is a
 // failure of its own, so its subject still gets its tag.
 func (w *walk) copyReferrers(ctx context.Context) {
-	name := func(d digest.Digest) string { return Image{Digest: d}.nameIn(cmp.Or(w.name, w.as)) }
+	name := func(d digest.Digest) string { return Image{Digest: d}.nameIn(cmp.Or(w.name, w.destName)) }
 	for n := 0; n < len(w.subjects) && ctx.Err() == nil; n++ {
 		referrers, err := w.from.Referrers(ctx, w.name, w.subjects[n])
 		if err != nil {

@@ -23,12 +23,12 @@ import (
 
 func copyAll(u *mirror.Upstream) { u.Ahead = []string{"**"} }
 
-// sync asks for a pass, and returns its result.
+// sync asks for a sync run, and returns its result.
 func (s *site) sync() mirror.Progress {
 	s.T.Helper()
-	s.Must(s.Leader().Mirror().Ahead.Request(s.T.Context(), admin(), hubName))
+	s.Must(s.Leader().Mirror().Syncer.Request(s.T.Context(), admin(), hubName))
 	s.Leader().State()
-	s.Eventually("the pass has ended", func() bool { return !s.status().Sync.Due })
+	s.Eventually("the sync run has ended", func() bool { return !s.status().Sync.Due })
 	return s.status().Sync.Last
 }
 
@@ -42,7 +42,7 @@ func (s *site) tags(repo fsm.Repo) (names []string) {
 	return names
 }
 
-func TestMoveIn(t *testing.T) {
+func TestMigration(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("team/app", "1", "amd64", "arm64")
@@ -54,7 +54,7 @@ func TestMoveIn(t *testing.T) {
 
 		u := s.status().Upstream
 		copyAll(&u)
-		plan := s.Nodes[1].Mirror().Ahead.Plan(t.Context(), u)
+		plan := s.Nodes[1].Mirror().Syncer.Plan(t.Context(), u)
 		if plan.Repositories != 3 || plan.Tags != 4 || plan.Bytes < 306_000 || plan.Bytes > 310_000 {
 			t.Errorf("the plan: %+v", plan)
 		}
@@ -66,12 +66,12 @@ func TestMoveIn(t *testing.T) {
 		last := s.sync()
 		if last.Failed != 1 || last.Failures[0].Image != "hub/team/old:1" ||
 			!strings.Contains(last.Failures[0].Reason, "lacks the layer") {
-			t.Errorf("the pass: %+v", last)
+			t.Errorf("the sync run: %+v", last)
 		}
 		downloads := s.hub.Count("GET", "/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
 		if again := s.sync(); again.Changed > 0 ||
 			s.hub.Count("GET", "/blobs/")+s.hub.Count("GET", "/team/app/manifests/") > downloads {
-			t.Errorf("the next pass copied again: %+v", again)
+			t.Errorf("the next sync run copied again: %+v", again)
 		}
 		m := s.Nodes[0].Mirror()
 		if err := m.Remove(t.Context(), admin(), hubName, false); err == nil || !strings.Contains(err.Error(), "--force") {
@@ -88,7 +88,7 @@ func TestMoveIn(t *testing.T) {
 	})
 }
 
-func TestCopiedTagsKeepTheirAge(t *testing.T) {
+func TestSyncedTagsKeepTheirAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		time.Sleep(time.Minute)
@@ -153,7 +153,7 @@ func TestTagsAndPlatformsNarrow(t *testing.T) {
 	})
 }
 
-func TestCopyGoesOnAfterOutageAndLeaderChange(t *testing.T) {
+func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		large := s.publish("app", "1", 4<<20)
@@ -173,11 +173,11 @@ func TestCopyGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 		s.Eventually("the image is here", func() bool { return s.has(large) })
 		leader.Start()
 		later := s.publish("new", "1", 10)
-		s.Within(3*time.Minute, "the next pass has copied a new image", func() bool { return s.has(later) })
+		s.Within(3*time.Minute, "the next sync run has copied a new image", func() bool { return s.has(later) })
 	})
 }
 
-func TestCopyResumesByByte(t *testing.T) {
+func TestSyncResumesByByte(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		large := s.publish("app", "1", 12<<20)
@@ -202,7 +202,7 @@ func TestCopyResumesByByte(t *testing.T) {
 	})
 }
 
-func TestDeletedTagDoesNotComeBackWithEachPass(t *testing.T) {
+func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, copyAll)
 		for i := range 4 {

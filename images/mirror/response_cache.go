@@ -10,36 +10,36 @@ import (
 )
 
 const (
-	// maxAnswerBytes bounds the memory for the remembered answers of one upstream, and answerBytes is the least that
+	// maxCacheBytes bounds the memory for the remembered answers of one upstream, and entryOverhead is the least that
 	// one of them counts.
-	maxAnswerBytes, answerBytes = 32 << 20, 1 << 10
-	// notFoundTime is the longest time for which a 404 is remembered.
-	notFoundTime = time.Minute
+	maxCacheBytes, entryOverhead = 32 << 20, 1 << 10
+	// notFoundTTL is the longest time for which a 404 is remembered.
+	notFoundTTL = time.Minute
 )
 
-// answerCache remembers what an upstream has said, each answer for its own time. It is safe for concurrent use.
-type answerCache struct {
-	all *cache.LRU[string, cachedAnswer]
+// responseCache remembers what an upstream has said, each answer for its own time. It is safe for concurrent use.
+type responseCache struct {
+	all *cache.LRU[string, cachedResponse]
 	// movesMu makes addMove, which reads an entry and then replaces it, atomic.
 	movesMu sync.Mutex
 }
 
-type cachedAnswer struct {
+type cachedResponse struct {
 	value any
 	until time.Time
 }
 
-func newAnswerCache() *answerCache {
-	return &answerCache{all: cache.New[string, cachedAnswer](maxAnswerBytes)}
+func newResponseCache() *responseCache {
+	return &responseCache{all: cache.New[string, cachedResponse](maxCacheBytes)}
 }
 
 // put remembers a value that takes about that many bytes.
-func (c *answerCache) put(key string, value any, life time.Duration, bytes int) {
-	c.all.Add(key, cachedAnswer{value: value, until: time.Now().Add(life)}, bytes+answerBytes)
+func (c *responseCache) put(key string, value any, life time.Duration, bytes int) {
+	c.all.Add(key, cachedResponse{value: value, until: time.Now().Add(life)}, bytes+entryOverhead)
 }
 
 // addMove adds a move to the list under a key, which keeps the newest ones.
-func (c *answerCache) addMove(key string, move tagMove) {
+func (c *responseCache) addMove(key string, move tagMove) {
 	const maxMoves = 32
 	c.movesMu.Lock()
 	defer c.movesMu.Unlock()
@@ -49,24 +49,24 @@ func (c *answerCache) addMove(key string, move tagMove) {
 		return m.tag == move.tag || time.Now().After(old.until)
 	})
 	moves = append(moves[max(len(moves)-maxMoves, 0):], move)
-	c.put(key, moves, notFoundTime, 256*len(moves))
+	c.put(key, moves, notFoundTTL, 256*len(moves))
 }
 
 // cached returns a remembered value, and for how much longer it is valid.
-func cached[T any](c *answerCache, key string) (value T, left time.Duration, ok bool) {
+func cached[T any](c *responseCache, key string) (value T, left time.Duration, ok bool) {
 	a, _ := c.all.Get(key)
 	value, ok = a.value.(T)
 	left = time.Until(a.until)
 	return value, left, ok && left > 0
 }
 
-// lifeOf returns for how long the result of a request is remembered.
-func (c *client) lifeOf(err error) time.Duration {
+// ttlFor returns for how long the result of a request is remembered.
+func (c *client) ttlFor(err error) time.Duration {
 	switch failure, _ := err.(*remote.Error); {
 	case err == nil:
 		return c.Fresh
 	case err == remote.ErrNotFound:
-		return min(c.Fresh, notFoundTime)
+		return min(c.Fresh, notFoundTTL)
 	case failure != nil && !failure.Outage: // after a general one, the upstream rests
 		return min(c.Fresh, remote.DefaultBackoff)
 	}

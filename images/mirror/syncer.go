@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// aheadPause is how often the leader looks whether a pass is due.
-	aheadPause = 250 * time.Millisecond
-	// retryTime is the longest time between a pass that met an outage and the next one.
-	retryTime = time.Minute
+	// minCheckInterval is how often the leader looks whether a pass is due.
+	minCheckInterval = 250 * time.Millisecond
+	// retryInterval is the longest time between a pass that met an outage and the next one.
+	retryInterval = time.Minute
 )
 
-// Sync is the state of the copies that an upstream makes ahead.
-type Sync struct {
+// SyncState is the state of the copies that an upstream makes ahead.
+type SyncState struct {
 	// Last is the last pass that has ended, at the time Ended. Both are zero before the first one.
 	Last  Progress  `json:"Last"`
 	Ended time.Time `json:"Ended"`
@@ -33,7 +33,7 @@ type Sync struct {
 
 // syncRecord is a Sync in the state.
 type syncRecord struct {
-	Sync
+	SyncState
 	Settings uint64 `json:"Settings"` // the generation of the upstream at the last pass
 	Retry    bool   `json:"Retry"`    // see pass
 	// Listed is the beginning of the last pass with these settings that looked at all tags.
@@ -43,7 +43,7 @@ type syncRecord struct {
 
 // notBefore returns the earliest time for a tag that isn't here. A tag that an earlier pass didn't see is new, even if
 // its image is old. Otherwise a policy could delete it as the oldest.
-func (r syncRecord) notBefore(c *Copy, tag fsm.Tag) time.Time {
+func (r syncRecord) notBefore(c *Repository, tag fsm.Tag) time.Time {
 	if r.Settings != c.upstream.Generation || slices.ContainsFunc(r.Last.Failures, func(f Failure) bool {
 		return f.Image == string(c.name) || f.Image == string(c.name)+":"+string(tag)
 	}) {
@@ -52,8 +52,8 @@ func (r syncRecord) notBefore(c *Copy, tag fsm.Tag) time.Time {
 	return r.Listed
 }
 
-// lacks says why an image of the upstream may not be here, or returns "".
-func (s Sync) lacks(waitingMoves int) string {
+// whyIncomplete says why an image of the upstream may not be here, or returns "".
+func (s SyncState) whyIncomplete(waitingMoves int) string {
 	switch {
 	case s.Due:
 		return "a copy is under way"
@@ -69,14 +69,14 @@ func (s Sync) lacks(waitingMoves int) string {
 	return ""
 }
 
-// Ahead copies repositories before clients ask for them. The leader does it, and a new leader begins again: a pass
+// Syncer copies repositories before clients ask for them. The leader does it, and a new leader begins again: a pass
 // skips what is here.
-type Ahead struct {
+type Syncer struct {
 	m       *Mirror
 	running sync.Map // name of an upstream → *pass
 }
 
-func (a *Ahead) record(u Upstream) (r syncRecord, err error) {
+func (a *Syncer) record(u Upstream) (r syncRecord, err error) {
 	d, found, err := a.m.cfg.State.Document(fsm.KindSync, u.Name)
 	if found {
 		err = json.Unmarshal(d.Body, &r)
@@ -93,7 +93,7 @@ func (r syncRecord) put(upstream string) fsm.PutDocument {
 
 // Request asks for a pass now. Status.Sync.Due is true until that pass has ended. The error is ErrUnknown, a
 // *model.SettingError if the upstream copies nothing ahead, or one of images.GuardedLog.
-func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) error {
+func (a *Syncer) Request(ctx context.Context, who images.Caller, name string) error {
 	for {
 		u, err := a.m.latest(ctx, who, name)
 		if err != nil {
@@ -115,25 +115,25 @@ func (a *Ahead) Request(ctx context.Context, who images.Caller, name string) err
 
 // Plan returns what a pass would copy with the given settings, which need not be stored. It reads manifests, and
 // changes nothing. If ctx ends first, the result has an Error and the counts so far.
-func (a *Ahead) Plan(ctx context.Context, u Upstream) Progress {
+func (a *Syncer) Plan(ctx context.Context, u Upstream) Progress {
 	c := newClient(u, &stats{}, a.m.cfg)
 	defer c.registry.CloseIdleConnections()
 	c.Generation = uint64(time.Now().UnixNano()) // so that it shares no task with the stored upstream
-	p := a.m.newPass(c)
+	p := a.m.newSyncRun(c)
 	p.dryRun = true
 	return p.run(ctx)
 }
 
 // progress returns the progress of the pass that this node is making, or nil.
-func (a *Ahead) progress(name string) *Progress {
+func (a *Syncer) progress(name string) *Progress {
 	if p, ok := a.running.Load(name); ok {
-		return new(p.(*pass).snapshot())
+		return new(p.(*syncRun).snapshot())
 	}
 	return nil
 }
 
 // run starts the passes that are due while this node leads, and ends those that no longer apply.
-func (a *Ahead) run(ctx context.Context) {
+func (a *Syncer) run(ctx context.Context) {
 	var work sync.WaitGroup
 	defer work.Wait()
 	stops := make(map[*client]context.CancelFunc)
@@ -150,41 +150,41 @@ func (a *Ahead) run(ctx context.Context) {
 			if _, runs := a.running.Load(name); runs || len(c.Ahead) == 0 || !a.m.cfg.Log.Leading() || !a.isDue(c) {
 				continue
 			}
-			p := a.m.newPass(c)
+			p := a.m.newSyncRun(c)
 			a.running.Store(name, p)
 			ctx, stop := context.WithCancel(ctx)
 			stops[c] = stop
 			work.Go(func() {
 				defer a.running.Delete(name)
-				a.copy(ctx, p)
+				a.runAndRecord(ctx, p)
 			})
 		}
 		var tick <-chan time.Time // without copies ahead, only a change of the state can bring work
 		if copies {
-			tick = time.After(20 * aheadPause)
+			tick = time.After(20 * minCheckInterval)
 		}
 		select {
 		case <-changed:
 		case <-tick:
 		case <-ctx.Done():
 		}
-		if wait.Sleep(ctx, aheadPause) != nil {
+		if wait.Sleep(ctx, minCheckInterval) != nil {
 			return
 		}
 	}
 }
 
-func (a *Ahead) isDue(c *client) bool {
+func (a *Syncer) isDue(c *client) bool {
 	r, err := a.record(c.Upstream)
 	every := c.Every
 	if r.Retry {
-		every = min(every, retryTime)
+		every = min(every, retryInterval)
 	}
 	return err == nil && (r.Due || time.Since(r.Ended).Abs() >= every && c.stats.CheckRateLimit(remote.Manifests) == nil)
 }
 
-// copy makes a pass, and records its result. If another pass was asked for meanwhile, that stays due.
-func (a *Ahead) copy(ctx context.Context, p *pass) {
+// runAndRecord makes a pass, and records its result. If another pass was asked for meanwhile, that stays due.
+func (a *Syncer) runAndRecord(ctx context.Context, p *syncRun) {
 	u := p.upstream.Upstream
 	if a.m.cfg.Log.Current(ctx) != nil || !a.isDue(p.upstream) {
 		return
@@ -208,6 +208,6 @@ func (a *Ahead) copy(ctx context.Context, p *pass) {
 	}
 	r.Ended, r.Due, r.Settings, r.Retry = time.Now().UTC(), false, u.Generation, p.retry
 	if _, err := a.m.cfg.Log.Propose(ctx, r.put(u.Name)); err != nil && !fsm.IsDocumentConflict(err) {
-		_ = wait.Sleep(ctx, retryTime) // else the next pass would begin at once
+		_ = wait.Sleep(ctx, retryInterval) // else the next pass would begin at once
 	}
 }

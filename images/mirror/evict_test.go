@@ -111,7 +111,7 @@ func TestNothingIsEvictedDuringBackup(t *testing.T) {
 	})
 }
 
-func TestCollectionKeepsCopiesUntilAPolicyDeletesThem(t *testing.T) {
+func TestCollectionKeepsMirroredImagesUntilAPolicyDeletesThem(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		tagged, byDigest := s.publish("app", "1", 1000), s.publish("app", "", 1000)
@@ -139,7 +139,7 @@ func TestCollectionKeepsCopiesUntilAPolicyDeletesThem(t *testing.T) {
 	})
 }
 
-func TestQuotaAndImmutableTagsHoldForCopies(t *testing.T) {
+func TestQuotaAndImmutableTagsHoldForMirroredImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		policy := client.Policy{Pattern: "hub/**", Quota: 100_000, Immutable: []string{"v*"}}
@@ -158,7 +158,7 @@ func TestQuotaAndImmutableTagsHoldForCopies(t *testing.T) {
 	})
 }
 
-func TestBackupHasCopiesAndUpstreams(t *testing.T) {
+func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64")

@@ -56,8 +56,8 @@ type Failure struct {
 	Reason string `json:"Reason"`
 }
 
-// pass copies all that an upstream's settings select, once.
-type pass struct {
+// syncRun copies all that an upstream's settings select, once.
+type syncRun struct {
 	m        *Mirror
 	upstream *client
 	dryRun   bool
@@ -72,20 +72,20 @@ type pass struct {
 	retry    bool // a failure may go away by itself
 }
 
-func (m *Mirror) newPass(upstream *client) *pass {
-	return &pass{
+func (m *Mirror) newSyncRun(upstream *client) *syncRun {
+	return &syncRun{
 		m: m, upstream: upstream, places: make(chan struct{}, tagsAtOnce), counted: make(map[digest.Digest]bool),
 		progress: Progress{Began: time.Now().UTC()},
 	}
 }
 
-func (p *pass) update(change func(*Progress)) {
+func (p *syncRun) update(change func(*Progress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	change(&p.progress)
 }
 
-func (p *pass) snapshot() Progress {
+func (p *syncRun) snapshot() Progress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	out := p.progress
@@ -95,14 +95,14 @@ func (p *pass) snapshot() Progress {
 }
 
 // run lists all tags first, so that the progress has a total, and then copies them.
-func (p *pass) run(ctx context.Context) Progress {
+func (p *syncRun) run(ctx context.Context) Progress {
 	ctx, p.stop = context.WithCancelCause(remote.InBackground(ctx))
 	defer p.stop(nil)
 	repos, err := p.repositories(ctx)
 	if err != nil {
 		p.stop(err)
 	}
-	each := func(do func(int, *Copy)) {
+	each := func(do func(int, *Repository)) {
 		var group errgroup.Group
 		group.SetLimit(reposAtOnce)
 		for i, c := range repos {
@@ -113,8 +113,8 @@ func (p *pass) run(ctx context.Context) Progress {
 		_ = group.Wait()
 	}
 	tags := make([][]fsm.Tag, len(repos))
-	each(func(i int, c *Copy) { tags[i] = p.list(ctx, c) })
-	each(func(i int, c *Copy) { p.copyTags(ctx, c, tags[i]) })
+	each(func(i int, c *Repository) { tags[i] = p.list(ctx, c) })
+	each(func(i int, c *Repository) { p.copyTags(ctx, c, tags[i]) })
 	if err := context.Cause(ctx); err != nil {
 		p.update(func(s *Progress) { s.Error, p.retry = err.Error(), true })
 	}
@@ -122,7 +122,7 @@ func (p *pass) run(ctx context.Context) Progress {
 }
 
 // repositories returns the copies that Ahead selects. Only a pattern with * needs the upstream's catalog.
-func (p *pass) repositories(ctx context.Context) (copies []*Copy, err error) {
+func (p *syncRun) repositories(ctx context.Context) (copies []*Repository, err error) {
 	u := p.upstream
 	var names []fsm.Repo
 	for _, pattern := range u.Ahead {
@@ -154,7 +154,7 @@ func (p *pass) repositories(ctx context.Context) (copies []*Copy, err error) {
 			continue
 		}
 		if info, err := p.m.cfg.State.RepoInfo(name); err != nil || info.Upstream == u.Name {
-			copies = append(copies, &Copy{m: p.m, upstream: u, name: name})
+			copies = append(copies, &Repository{m: p.m, upstream: u, name: name})
 		} else {
 			p.update(func(s *Progress) { s.Collisions = append(s.Collisions, name)[:min(len(s.Collisions)+1, maxFailures)] })
 		}
@@ -164,7 +164,7 @@ func (p *pass) repositories(ctx context.Context) (copies []*Copy, err error) {
 }
 
 // list returns the selected tags of a repository: the lowest version first, and tags such as sha256-….sig last.
-func (p *pass) list(ctx context.Context, c *Copy) []fsm.Tag {
+func (p *syncRun) list(ctx context.Context, c *Repository) []fsm.Tag {
 	tags, err := c.upstream.registry.Tags(ctx, c.remoteName())
 	// A catalog also has repositories without tags, and distribution answers 404 for those.
 	if named := slices.ContainsFunc(c.upstream.Ahead, func(pattern string) bool {
@@ -215,7 +215,7 @@ func CompareTags(a, b fsm.Tag) int {
 
 // copyTags copies the images of a batch at once, and then sets their tags in the order of the list. That order decides
 // the age of tags if their images have equal times, or none.
-func (p *pass) copyTags(ctx context.Context, c *Copy, tags []fsm.Tag) {
+func (p *syncRun) copyTags(ctx context.Context, c *Repository, tags []fsm.Tag) {
 	w := newWalk(c)
 	w.count = func(b model.Blob) {
 		p.update(func(s *Progress) {
@@ -255,12 +255,12 @@ func (p *pass) copyTags(ctx context.Context, c *Copy, tags []fsm.Tag) {
 }
 
 // fetchTag copies the image of a tag, and counts the tag as done unless it has to be set.
-func (p *pass) fetchTag(ctx context.Context, w *walk, tag fsm.Tag) (t pendingTag) {
+func (p *syncRun) fetchTag(ctx context.Context, w *walk, tag fsm.Tag) (t pendingTag) {
 	var err error
 	subject, attached := fsm.SubjectOfTag(tag)
 	_, copied := w.done.Load(subject)
 	if narrowed := len(w.upstream.Tags)+len(w.upstream.Platforms) > 0; !attached || !narrowed || copied {
-		t, err = w.fetchTag(ctx, tag, p.before.notBefore(w.Copy, tag))
+		t, err = w.fetchTag(ctx, tag, p.before.notBefore(w.Repository, tag))
 	}
 	if err == remote.ErrNotFound { // the tag was deleted since the list, or its manifest is missing
 		if now, failed := w.upstream.registry.Tags(ctx, w.remoteName()); failed == nil && !slices.Contains(now, tag) {
@@ -274,7 +274,7 @@ func (p *pass) fetchTag(ctx context.Context, w *walk, tag fsm.Tag) (t pendingTag
 }
 
 // finish counts a tag. It ends the pass if the upstream limits requests or has gone.
-func (p *pass) finish(ctx context.Context, image string, changed bool, err error) {
+func (p *syncRun) finish(ctx context.Context, image string, changed bool, err error) {
 	if ctx.Err() != nil {
 		return
 	}

@@ -19,38 +19,38 @@ import (
 )
 
 const (
-	savedFile = "manifest.json"
-	zstdMagic = "\x28\xb5\x2f\xfd"
+	dockerListFile = "manifest.json"
+	zstdMagic      = "\x28\xb5\x2f\xfd"
 	// maxSaved bounds the images of a file, and maxSavedLayers the layers of an image. Docker allows 125 layers.
 	maxSaved, maxSavedLayers = 2000, 250
 )
 
-// saved is a file of `docker save` before version 25, or of `podman save`. It has no manifests, so they are made here.
-// The configuration keeps its bytes, and so the image keeps its ID.
-type saved struct {
+// dockerArchive is a file of `docker save` before version 25, or of `podman save`. It has no manifests, so they are
+// made here. The configuration keeps its bytes, and so the image keeps its ID.
+type dockerArchive struct {
 	files
-	named
+	imageSet
 	manifests map[string][]byte
 	paths     map[digest.Digest]string // of blobs
 	hashed    map[string]digest.Digest // compressed layers, by their path
 }
 
-// savedImage is an entry of manifest.json.
-type savedImage struct {
+// dockerImage is an entry of manifest.json.
+type dockerImage struct {
 	Config           string
 	RepoTags, Layers []string
 }
 
-func openSaved(ctx context.Context, in files, fullNames bool) (Opened, error) {
-	var list []savedImage
-	if err := readJSON(in, savedFile, &list); err != nil {
+func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, error) {
+	var list []dockerImage
+	if err := readJSON(in, dockerListFile, &list); err != nil {
 		return nil, err
 	}
 	if len(list) > maxSaved {
 		return nil, fmt.Errorf("it has more than %d images", maxSaved)
 	}
-	s := &saved{
-		files: in, named: named{}, manifests: make(map[string][]byte), paths: make(map[digest.Digest]string),
+	s := &dockerArchive{
+		files: in, imageSet: imageSet{}, manifests: make(map[string][]byte), paths: make(map[digest.Digest]string),
 		hashed: make(map[string]digest.Digest),
 	}
 	for _, image := range list {
@@ -71,7 +71,7 @@ func openSaved(ctx context.Context, in files, fullNames bool) (Opened, error) {
 	return s, nil
 }
 
-func (s *saved) makeManifest(image savedImage) (digest.Digest, error) {
+func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
 	data, _, err := readFile(s, image.Config, maxConfig)
 	if err != nil {
 		return "", err
@@ -106,7 +106,7 @@ func (s *saved) makeManifest(image savedImage) (digest.Digest, error) {
 
 // describeLayer returns the descriptor of a layer's file. An uncompressed layer has the digest that the configuration
 // lists. Crane and Kaniko write compressed layers.
-func (s *saved) describeLayer(name string, diffID digest.Digest) (layer v1.Descriptor, err error) {
+func (s *dockerArchive) describeLayer(name string, diffID digest.Digest) (layer v1.Descriptor, err error) {
 	f, err := s.open(name)
 	if err != nil {
 		return layer, err
@@ -130,18 +130,18 @@ func (s *saved) describeLayer(name string, diffID digest.Digest) (layer v1.Descr
 	return layer, err
 }
 
-func (s *saved) Manifest(_ context.Context, _, reference string) (string, []byte, error) {
+func (s *dockerArchive) Manifest(_ context.Context, _, reference string) (string, []byte, error) {
 	if s.manifests[reference] == nil {
 		return "", nil, fs.ErrNotExist
 	}
 	return v1.MediaTypeImageManifest, s.manifests[reference], nil
 }
 
-func (s *saved) Blob(_ context.Context, _ string, d digest.Digest) (io.ReadCloser, int64, error) {
+func (s *dockerArchive) Blob(_ context.Context, _ string, d digest.Digest) (io.ReadCloser, int64, error) {
 	f, err := s.open(s.paths[d])
 	return f.ReadCloser, f.size, err
 }
 
-func (s *saved) Referrers(context.Context, string, digest.Digest) ([]digest.Digest, error) {
+func (s *dockerArchive) Referrers(context.Context, string, digest.Digest) ([]digest.Digest, error) {
 	return nil, nil
 }
