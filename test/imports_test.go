@@ -60,11 +60,14 @@ var arrows = map[string][]string{
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm", "images/inspect"},
 	"images/signature": {},
-	"images/transfer":  {"fsm", "images/mirror", "images/remote"},
+	"images/transfer":  {"fsm", "images/inspect", "images/remote"},
 	"images/remote":    {"fsm"},
-	"images/mirror":    {"blobsync", "blobsync/placement", "fsm", "images", "images/remote", "images/signature"},
-	"cluster/records":  {"cluster", "cluster/rotation", "fsm"},
-	"api/certs":        {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
+	"images/mirror": {
+		"blobsync", "blobsync/placement", "fsm", "images", "images/inspect", "images/remote", "images/signature",
+		"images/transfer",
+	},
+	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
+	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
 	"cmd/pier/node": {
 		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/errgroup"
 
 	"pier/blobsync"
 	"pier/fsm"
@@ -193,59 +192,4 @@ func (c *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Bl
 	}
 	b, err = c.m.cfg.State.BlobByDigest(d)
 	return b, !known, err
-}
-
-// prefetch fetches the rest of the image that a client pulls a blob of, and then its signatures. A client skips the
-// layers that it has, and the next client must get them also when the upstream is down.
-func (c *Repository) prefetch(blob digest.Digest) {
-	image, _ := c.m.cfg.State.NewestParent(c.name, blob)
-	if image == "" {
-		return
-	}
-	c.m.tasks.start(c.key("prefetch", image), func(ctx context.Context) (any, error) {
-		release, err := acquire(ctx, c.m.prefetches)
-		if err != nil {
-			return nil, err
-		}
-		defer release()
-		if err := c.complete(remote.InBackground(ctx), image); err != nil && ctx.Err() == nil {
-			c.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", c.name, "digest", image, "err", err)
-		}
-		return nil, nil
-	})
-}
-
-func (c *Repository) complete(ctx context.Context, image digest.Digest) error {
-	m, err := c.load(ctx, image)
-	if err != nil {
-		return err
-	}
-	var blobs errgroup.Group
-	blobs.SetLimit(blobsAtOnce)
-	for _, b := range m.Blobs {
-		blobs.Go(func() error {
-			_, _, err := c.fetchBlob(ctx, b.Digest)
-			return err
-		})
-	}
-	if err := blobs.Wait(); err != nil || m.Subject != "" {
-		return err
-	}
-	index, _ := c.m.cfg.State.NewestParent(c.name, image)
-	return errors.Join(c.fetchAttachments(ctx, image), c.fetchAttachments(ctx, index))
-}
-
-// fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it.
-func (c *Repository) fetchAttachments(ctx context.Context, subject digest.Digest) error {
-	if subject == "" {
-		return nil
-	}
-	w := newWalk(c)
-	err := w.referrers(ctx, subject, 0)
-	for _, tag := range fsm.AttachedTags(subject) {
-		if _, failed := w.copyTag(ctx, tag, time.Time{}); failed != remote.ErrNotFound {
-			err = errors.Join(err, failed)
-		}
-	}
-	return err
 }

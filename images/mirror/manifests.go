@@ -286,28 +286,36 @@ type parsedManifest struct {
 	here   bool // the repository had it
 }
 
-// load returns a manifest from the repository, or else from the upstream.
-func (c *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
-	local, err := c.m.cfg.State.Manifest(c.name, d)
-	m, here := remote.Manifest{MediaType: local.MediaType, Body: local.Body}, err == nil
-	if !here {
-		m, err = share(ctx, &c.m.tasks, c.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
-			return c.upstream.registry.GetManifest(ctx, c.remoteName(), d.String())
-		})
+// load reads a manifest from the repository, or downloads it if the repository has no undamaged copy.
+func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
+	if local, err := r.m.cfg.State.Manifest(r.name, d); err == nil {
+		m, err := r.parse(ctx, d, local.MediaType, local.Body)
+		m.here = true
+		return m, err
 	}
+
+	fetched, err := share(ctx, &r.m.tasks, r.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
+		return r.upstream.registry.GetManifest(ctx, r.remoteName(), d.String())
+	})
 	if err != nil {
 		return parsedManifest{}, err
 	}
-	turn, err := c.m.cfg.Images.Parsing.Acquire(ctx, c.upstream.caller().Source, int64(len(m.Body)), nil)
+	return r.parse(ctx, d, fetched.MediaType, fetched.Body)
+}
+
+// parse parses a manifest from the upstream, within the node's memory budget for parsing.
+func (r *Repository) parse(ctx context.Context, d digest.Digest, mediaType string, body []byte) (parsedManifest, error) {
+	permit, err := r.m.cfg.Images.Parsing.Acquire(ctx, r.upstream.caller().Source, int64(len(body)), nil)
 	if err != nil {
 		return parsedManifest{}, err
 	}
-	defer turn.Release()
-	p, err := fsm.ParseManifest(m.MediaType, m.Body)
+	defer permit.Release()
+
+	parsed, err := fsm.ParseManifest(mediaType, body)
 	if err != nil {
-		return parsedManifest{}, &remote.Error{Upstream: c.Upstream(), Reason: "what it sent is " + remote.Describe(err)}
+		return parsedManifest{}, r.failure("what it sent is " + remote.Describe(err))
 	}
-	return parsedManifest{Parsed: p, digest: d, body: m.Body, here: here}, nil
+	return parsedManifest{Parsed: parsed, digest: d, body: body}, nil
 }
 
 // store stores a manifest and moves a tag, which gets the time pushed unless that is zero. For cached, see
@@ -329,4 +337,8 @@ func (c *Repository) store(ctx context.Context, m parsedManifest, move tagMove, 
 		err = c.m.Updates.forget(ctx, c.name, move.tag)
 	}
 	return err
+}
+
+func (m tagMove) addsTag() bool {
+	return m.tag != "" && m.from == ""
 }

@@ -258,3 +258,8 @@ func acquire(ctx context.Context, places chan struct{}) (release func(), err err
 		return nil, ctx.Err()
 	}
 }
+
+// failure returns the error for content that the upstream can't deliver, although the upstream itself is working.
+func (r *Repository) failure(reason string) *remote.Error {
+	return &remote.Error{Upstream: r.Upstream(), Reason: reason}
+}

@@ -281,3 +281,42 @@ func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
 		refused("hub/ours")
 	})
 }
+
+func TestSyncKeepsItsProgressUnderARateLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		finished, limited := s.publish("app", "1", 10), s.publish("app", "2", 10)
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			time.Sleep(5 * time.Second)
+			w.WriteHeader(http.StatusTooManyRequests)
+		}, "GET", limited.Digest.String()))
+
+		s.set(copyAll)
+		if last := s.sync(); !strings.Contains(last.Error, "429") {
+			t.Errorf("the rate limit didn't end the sync run: %+v", last)
+		}
+
+		s.hub.Fail(nil)
+		s.Within(2*time.Minute, "the retry has set both tags", func() bool { return len(s.tags("hub/app")) == 2 })
+		if n := s.hub.Count("GET", "/manifests/"+finished.Digest.String()); n != 1 {
+			t.Errorf("the manifest of the finished image was downloaded %d times", n)
+		}
+	})
+}
+
+func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		_, parts := s.publishIndex("app", "1", "amd64", "arm64")
+		s.publish("app", "sha256-"+parts[0].Digest.Encoded()+".sig", 10)
+		signature := s.publish("app", "sha256-"+parts[1].Digest.Encoded()+".sig", 10)
+
+		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
+		if last := s.sync(); last.Tags != 2 || last.Failed > 0 || !s.has(signature) {
+			t.Errorf("want the index and one signature: %+v", last)
+		}
+		if n := s.hub.Count(parts[0].Digest.Encoded()); n > 0 {
+			t.Errorf("%d requests for the other platform or its signature", n)
+		}
+	})
+}

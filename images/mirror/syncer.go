@@ -193,7 +193,7 @@ func (a *Syncer) runAndRecord(ctx context.Context, p *syncRun) {
 	if err != nil {
 		return
 	}
-	p.before = r
+	p.previous = r
 	if r.Last = p.run(ctx); ctx.Err() != nil {
 		return
 	}

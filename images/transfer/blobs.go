@@ -10,189 +10,293 @@ import (
 	"sync"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
 	"pier/internal/model"
 )
 
-// maxMounts is how many repositories of the destination are asked for a blob before the blob is sent.
+// maxMounts is how many other destination repositories are searched for a blob before the blob is sent.
 const maxMounts = 5
 
-// ErrWrongBytes says that the bytes of a blob don't match its digest or its size.
-var ErrWrongBytes = errors.New("the source has wrong bytes")
+func (p *pusher) addBlobs(
+	ctx context.Context, r *repository, _ manifest, blobs []fsm.Descriptor,
+) (map[digest.Digest]error, error) {
+	failures := make([]error, len(blobs))
 
-func wrongBytes(d digest.Digest) error { return fmt.Errorf("%w for the layer %s", ErrWrongBytes, d) }
-
-// copyBlob adds a blob to the repository. A blob of several repositories is sent once, and then mounted.
-func (r *repository) copyBlob(ctx context.Context, d fsm.Descriptor) error {
-	return r.linked.do(d.Digest, func() (err error) {
-		first := false
-		holder := r.holder.do(d.Digest, func() string {
-			if first, err = true, r.addBlob(ctx, d, ""); err != nil {
-				return ""
-			}
-			return r.destName
+	var group errgroup.Group
+	group.SetLimit(blobsAtOnce)
+	for i, blob := range blobs {
+		group.Go(func() error {
+			failures[i] = r.blobs.do(blob.Digest, func() error { return p.addBlob(ctx, r, blob) })
+			return nil
 		})
-		if first || holder == r.destName {
-			return err
+	}
+	_ = group.Wait()
+
+	missing := make(map[digest.Digest]error)
+	for i, err := range failures {
+		if isMissing(err) {
+			missing[blobs[i].Digest] = err
+		} else if err != nil {
+			return nil, err
 		}
-		return r.addBlob(ctx, d, holder)
-	})
+	}
+	return missing, nil
 }
 
-// addBlob mounts or sends a blob, unless the repository has it. The repository holder has it, unless that is empty.
-func (r *repository) addBlob(ctx context.Context, d fsm.Descriptor, holder string) error {
-	if err := r.blobs.Acquire(ctx, 1); err != nil {
+// addBlob adds a blob to a repository. If several repositories need the same blob, the first one sends it, while the
+// others wait and then mount it.
+func (p *pusher) addBlob(ctx context.Context, r *repository, blob fsm.Descriptor) error {
+	var isFirst bool
+	var err error
+
+	holder := p.holders.do(blob.Digest, func() string {
+		isFirst = true
+		err = p.mountOrSend(ctx, r, blob, "")
+		if err != nil {
+			return ""
+		}
+		return r.destName
+	})
+	if isFirst || holder == r.destName {
 		return err
 	}
-	defer r.blobs.Release(1)
-	if r.Thorough {
-		if err := r.checkSource(ctx, d.Digest); err != nil {
-			return err
-		}
-	}
-	if has, err := r.to.HasBlob(ctx, r.destName, d.Digest); has || err != nil {
-		return classify(err)
-	}
-	if holder == "" {
-		holder = r.findHolder(ctx, d.Digest)
-	}
-	if holder != "" {
-		if err := r.checkSource(ctx, d.Digest); err != nil || r.DryRun {
-			return err
-		}
-		if mounted, err := r.to.MountBlob(ctx, r.destName, holder, d.Digest); mounted || err != nil {
-			return classify(err)
-		}
-	}
-	return r.sendBlob(ctx, d)
+
+	return p.mountOrSend(ctx, r, blob, holder)
 }
 
-// checkSource returns an error unless the source's repository has a blob. Without this check, a manifest that names the
-// digest of a private layer would get that layer from another repository.
-func (r *repository) checkSource(ctx context.Context, d digest.Digest) (err error) {
-	if source, ok := r.from.(BlobChecker); ok {
-		err = source.CheckBlob(ctx, r.name, d)
-	} else if content, _, failed := r.from.Blob(ctx, r.name, d); failed == nil {
-		return content.Close()
-	} else if _, borrowed := errors.AsType[*borrowedBlobError](failed); !borrowed {
-		err = failed
+// mountOrSend adds a blob unless the repository already has it. holder names another destination repository that has
+// the blob, or is empty if none is known.
+func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob fsm.Descriptor, holder string) error {
+	if err := p.blobSlots.Acquire(ctx, 1); err != nil {
+		return err
 	}
-	if isMissing(err) {
-		return missingError("the layer " + d)
+	defer p.blobSlots.Release(1)
+
+	if p.Thorough {
+		if err := p.checkSource(ctx, r, blob.Digest); err != nil {
+			return err
+		}
+	}
+
+	atDest, err := p.to.HasBlob(ctx, r.destName, blob.Digest)
+	if err != nil {
+		return classify(err)
+	}
+	if atDest {
+		return nil
+	}
+
+	if holder == "" {
+		holder = p.findHolder(ctx, r, blob.Digest)
+	}
+	if holder != "" {
+		mounted, err := p.mount(ctx, r, blob.Digest, holder)
+		if mounted || err != nil {
+			return err
+		}
+	}
+
+	return p.send(ctx, r, blob)
+}
+
+// mount links a blob from the destination repository holder, and reports whether that was possible.
+func (p *pusher) mount(ctx context.Context, r *repository, d digest.Digest, holder string) (bool, error) {
+	// Without this check, a manifest could obtain another repository's private layer just by naming its digest.
+	if err := p.checkSource(ctx, r, d); err != nil {
+		return false, err
+	}
+	if p.DryRun {
+		return true, nil
+	}
+
+	mounted, err := p.to.MountBlob(ctx, r.destName, holder, d)
+	return mounted, classify(err)
+}
+
+// checkSource returns an error unless a blob belongs to the source repository.
+func (p *pusher) checkSource(ctx context.Context, r *repository, d digest.Digest) error {
+	err := checkBlob(ctx, p.from, r.name, d)
+
+	switch {
+	case isBorrowed(err):
+		return nil
+	case isMissing(err):
+		return missingLayer(d)
 	}
 	return err
 }
 
-// findHolder returns another repository of the destination that has a blob, and that the caller may pull, or "".
-func (r *repository) findHolder(ctx context.Context, d digest.Digest) string {
-	if r.Holders == nil {
+// checkBlob checks for a blob in the cheapest way that the source offers.
+func checkBlob(ctx context.Context, source Source, repo string, d digest.Digest) error {
+	if checker, ok := source.(BlobChecker); ok {
+		return checker.CheckBlob(ctx, repo, d)
+	}
+
+	content, _, err := source.Blob(ctx, repo, d)
+	if err != nil {
+		return err
+	}
+	return content.Close()
+}
+
+// isBorrowed reports whether an error means that a bundle omits a blob because an earlier bundle delivered it.
+func isBorrowed(err error) bool {
+	_, borrowed := errors.AsType[*borrowedBlobError](err)
+	return borrowed
+}
+
+// findHolder returns another destination repository from which the caller may pull a blob, or "" if it finds none.
+func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest) string {
+	if p.Holders == nil {
 		return ""
 	}
-	others := slices.DeleteFunc(r.Holders(d), func(name string) bool { return name == r.destName })
-	for _, name := range others[:min(len(others), maxMounts)] {
-		if has, _ := r.to.HasBlob(ctx, name, d); has {
+
+	candidates := slices.DeleteFunc(p.Holders(d), func(name string) bool { return name == r.destName })
+	candidates = candidates[:min(len(candidates), maxMounts)]
+
+	for _, name := range candidates {
+		if has, _ := p.to.HasBlob(ctx, name, d); has {
 			return name
 		}
 	}
 	return ""
 }
 
-func (r *repository) sendBlob(ctx context.Context, d fsm.Descriptor) error {
-	t := &transfer{copier: r.copier, blob: model.Blob{Digest: d.Digest, Size: d.Size}}
-	first, err := t.open(ctx, r.name)
+// send streams a blob from the source to the destination. A dry run only opens the blob and counts its size.
+func (p *pusher) send(ctx context.Context, r *repository, blob fsm.Descriptor) error {
+	u := &upload{from: p.from, repo: r, blob: model.Blob{Digest: blob.Digest, Size: blob.Size}}
+
+	first, err := u.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = first.Close() }()
-	r.update(func(s *Result) { s.Expected += t.blob.Size })
-	if !r.DryRun {
-		tries := 0
-		err = r.to.PushBlob(ctx, r.destName, t.blob, func() (io.ReadCloser, error) {
-			if tries++; tries == 1 {
-				return first, nil
-			}
-			return t.open(ctx, r.name)
-		})
+
+	r.update(func(result *Result) { result.Expected += u.blob.Size })
+	if p.DryRun {
+		return u.finish(nil)
 	}
-	return t.finish(err)
+
+	attempts := 0
+	err = p.to.PushBlob(ctx, r.destName, u.blob, func() (io.ReadCloser, error) {
+		attempts++
+		if attempts == 1 {
+			return first, nil
+		}
+		return u.open(ctx)
+	})
+	return u.finish(err)
 }
 
-// transfer reads a blob of the source for the destination. It counts the bytes, and tells the source's errors from the
-// destination's.
-type transfer struct {
-	*copier
+// upload tracks one blob on its way to the destination. It counts the bytes for the progress display, and remembers
+// read errors, so that they aren't blamed on the destination.
+type upload struct {
+	from Source
+	repo *repository
 	blob model.Blob
 
-	mu       sync.Mutex // the HTTP client can read a body after its request has failed
-	counted  int64
-	finished bool
-	failure  error
+	// The mutex is needed because the HTTP client may still read a body after its request has failed.
+	mu        sync.Mutex
+	counted   int64 // bytes of the current attempt that Result.Bytes includes
+	finished  bool
+	sourceErr error
 }
 
-// open begins a try. It sets the blob's size if the manifest gave none.
-func (t *transfer) open(ctx context.Context, repo string) (io.ReadCloser, error) {
-	content, size, err := t.from.Blob(ctx, repo, t.blob.Digest)
-	if _, explained := errors.AsType[*borrowedBlobError](err); isMissing(err) && !explained {
-		err = missingError("the layer " + t.blob.Digest)
-	}
-	if err == nil && t.blob.Size < 0 {
-		t.blob.Size = size
-	}
-	if err == nil && (t.blob.Size < 0 || size >= 0 && size != t.blob.Size) {
-		err, _ = wrongBytes(t.blob.Digest), content.Close()
-	}
-	if t.record(0, err); err != nil {
+// open starts an attempt to read the blob.
+func (u *upload) open(ctx context.Context) (io.ReadCloser, error) {
+	content, err := u.openSource(ctx)
+	u.record(0, err)
+	if err != nil {
 		return nil, err
 	}
-	return &blobReader{transfer: t, content: content, close: sync.OnceValue(content.Close)}, nil
+
+	return &blobReader{upload: u, content: content, close: sync.OnceValue(content.Close)}, nil
 }
 
-// record notes how many bytes a try has read, and the error of the source.
-func (t *transfer) record(read int64, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.finished {
-		t.update(func(s *Result) { s.Bytes += read - t.counted })
-		t.counted, t.failure = read, err
+// openSource opens the blob and checks its size. If the manifest gave no size, the source's size is used.
+func (u *upload) openSource(ctx context.Context) (io.ReadCloser, error) {
+	content, size, err := u.from.Blob(ctx, u.repo.name, u.blob.Digest)
+	if isMissing(err) && !isBorrowed(err) {
+		return nil, missingLayer(u.blob.Digest)
 	}
+	if err != nil {
+		return nil, err
+	}
+
+	if u.blob.Size < 0 {
+		u.blob.Size = size
+	}
+
+	sizesDiffer := size >= 0 && size != u.blob.Size
+	if u.blob.Size < 0 || sizesDiffer {
+		_ = content.Close()
+		return nil, wrongBytes(u.blob.Digest)
+	}
+	return content, nil
 }
 
-// finish counts the blob, and returns the cause of the destination's error.
-func (t *transfer) finish(err error) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.finished = true
-	t.update(func(s *Result) {
-		if s.Bytes -= t.counted; err == nil {
-			s.Blobs, s.Bytes = s.Blobs+1, s.Bytes+t.blob.Size
-		} else {
-			s.Expected -= t.blob.Size
+// record notes how many bytes the current attempt has read in total, and the source's latest error.
+func (u *upload) record(read int64, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	if u.finished {
+		return
+	}
+
+	u.repo.update(func(result *Result) { result.Bytes += read - u.counted })
+	u.counted = read
+	u.sourceErr = err
+}
+
+// finish takes the result of the push, corrects the counts, and returns the real cause of a failure.
+func (u *upload) finish(pushErr error) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	u.finished = true
+	u.repo.update(func(result *Result) {
+		result.Bytes -= u.counted
+		if pushErr != nil {
+			result.Expected -= u.blob.Size
+			return
 		}
+
+		result.Blobs++
+		result.Bytes += u.blob.Size
 	})
+
 	switch {
-	case err != nil && t.failure != nil:
-		return t.failure
-	case statusOf(err) == http.StatusBadRequest || errors.Is(err, ErrWrongBytes):
-		return wrongBytes(t.blob.Digest)
+	case pushErr == nil:
+		return nil
+	case u.sourceErr != nil:
+		return u.sourceErr
+	case statusOf(pushErr) == http.StatusBadRequest, errors.Is(pushErr, ErrWrongBytes):
+		return wrongBytes(u.blob.Digest)
 	}
-	return classify(err)
+	return classify(pushErr)
 }
 
-// blobReader returns exactly the bytes of the blob's size. The destination checks their digest.
+// blobReader yields exactly as many bytes as the blob should have, or fails. The destination verifies the digest.
 type blobReader struct {
-	*transfer
+	*upload
 	content io.Reader
 	close   func() error
 	read    int64
 }
 
 func (b *blobReader) Read(p []byte) (int, error) {
-	if b.read == b.blob.Size {
+	remaining := b.blob.Size - b.read
+	if remaining == 0 {
 		return 0, io.EOF
 	}
-	n, err := b.content.Read(p[:min(int64(len(p)), b.blob.Size-b.read)])
-	switch b.read += int64(n); {
+
+	n, err := b.content.Read(p[:min(int64(len(p)), remaining)])
+	b.read += int64(n)
+
+	switch {
 	case b.read == b.blob.Size:
 		err = nil
 	case err == io.EOF:
@@ -200,6 +304,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	case err != nil:
 		err = fmt.Errorf("read the layer %s: %w", b.blob.Digest, err)
 	}
+
 	b.record(b.read, err)
 	return n, err
 }

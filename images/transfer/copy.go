@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -15,199 +14,276 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"pier/fsm"
 	"pier/internal/model"
 )
 
+// These limit how many repositories, images and blobs one transfer copies at a time.
 const (
-	// These are how many repositories, images and blobs are copied at a time.
-	reposAtOnce, imagesAtOnce, blobsAtOnce = 8, 8, 8
-	// maxImages bounds the images of one copy, and maxFailures the failures that its result lists.
-	maxImages, maxFailures = 1_000_000, 1000
+	reposAtOnce  = 8
+	imagesAtOnce = 8
+	blobsAtOnce  = 8
 )
 
-// Destination takes images. It is safe for concurrent use. An error with a method StatusCode that returns 400, or 402
-// to 499, concerns one image. Other errors end the copy. *client.Client is a Destination.
-type Destination interface {
-	// Tags lists the tags of a repository, the newest first. A repository that doesn't exist has none.
-	Tags(ctx context.Context, repo string) ([]model.Tag, error)
-	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
-	// MountBlob adds a blob of another repository, and reports whether that was possible.
-	MountBlob(ctx context.Context, repo, from string, d digest.Digest) (bool, error)
-	// PushBlob stores a blob if its bytes match the digest. It calls open for each try.
-	PushBlob(ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error)) error
-	// HasManifest reports whether the repository has an undamaged manifest.
+const (
+	// maxImages bounds the number of images in one transfer.
+	maxImages = 1_000_000
+	// maxFailures bounds the length of Result.Failures.
+	maxFailures = 1000
+)
+
+// ManifestStore is the part of a destination that receives manifests and tags.
+type ManifestStore interface {
+	// HasManifest reports whether the repository has the manifest, undamaged.
 	HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error)
+	// PushManifest stores a manifest, and points m.Tag at it unless that is empty.
 	PushManifest(ctx context.Context, repo string, m model.ManifestPush) error
+}
+
+// Destination receives the images of a Copy. *client.Client implements it. It must be safe for concurrent use.
+//
+// If an error has a StatusCode method that returns a 4xx status other than 401, only the current image fails. Any other
+// error ends the transfer.
+type Destination interface {
+	ManifestStore
+	// Tags lists the tags of a repository, newest first. The list is empty if the repository doesn't exist.
+	Tags(ctx context.Context, repo string) ([]model.Tag, error)
+	// HasBlob reports whether the repository has the blob.
+	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
+	// MountBlob links a blob from another repository, and reports whether that was possible.
+	MountBlob(ctx context.Context, repo, from string, d digest.Digest) (bool, error)
+	// PushBlob stores a blob if its bytes match the digest. It calls open once for each attempt.
+	PushBlob(ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error)) error
 }
 
 // Options control a Copy.
 type Options struct {
 	Selection
-	// DryRun reads and counts, and changes nothing.
+	// DryRun counts what would be copied, without changing the destination.
 	DryRun bool
-	// Replace moves a tag also if the destination has a newer image there.
+	// Replace moves a tag even if it points at a newer image in the destination.
 	Replace bool
-	// ByCreation gives tags the time at which their image was created, instead of their time in the source.
+	// ByCreation dates each tag by the creation time of its image, instead of by its push time in the source.
 	ByCreation bool
-	// Thorough looks for each manifest and blob of an image on both sides, also if the destination has the image.
+	// Thorough checks every manifest and blob on both sides, even if the destination already has the image.
 	Thorough bool
-	// Holders returns repositories of the destination that may have a blob. It may be nil.
+	// Holders returns destination repositories from which a blob might be mounted. It may be nil.
 	Holders func(digest.Digest) []string
 	// Progress is called after each step, by one goroutine at a time. It may be nil.
 	Progress func(Result)
 }
 
-// Result counts what a Copy has done so far.
+// Result counts what a transfer has done so far.
 type Result struct {
 	Repositories int `json:"repositories"`
-	// Images counts the selected tags, and the manifests that the source lists without a tag. Begun and Done count those
-	// that were started and finished.
+	// Images counts the selected tags, plus the untagged manifests that the source lists. Begun and Done count how many
+	// of them have been started and finished.
 	Images int `json:"-"`
 	Begun  int `json:"-"`
 	Done   int `json:"-"`
-	// Added, Moved and Unchanged count tags. Referrers counts those that the destination lacked.
+	// Added, Moved and Unchanged count tags.
 	Added     int `json:"added"`
 	Moved     int `json:"moved"`
 	Unchanged int `json:"unchanged"`
+	// Referrers counts the referrers that were new to the destination.
 	Referrers int `json:"referrers"`
-	// Blobs and Bytes count what was sent. Expected is the size of the blobs that were found to be missing.
-	Blobs    int64 `json:"blobs"`
-	Bytes    int64 `json:"bytes"`
+	// Blobs and Bytes count the blobs that were sent, and their total size.
+	Blobs int64 `json:"blobs"`
+	Bytes int64 `json:"bytes"`
+	// Expected is the size in bytes of the blobs that were sent or are being sent.
 	Expected int64 `json:"-"`
-	// Failed counts the images and repositories that could not be copied. Failures has at most 1,000 of them.
+	// Failed counts the images and repositories that could not be copied. Failures lists up to 1,000 of them.
 	Failed   int       `json:"failed"`
 	Failures []Failure `json:"failures,omitempty"`
 }
 
 // Fraction estimates how much of the work is done, from 0 to 1.
 func (r Result) Fraction() float64 {
-	running := float64(r.Begun-r.Done) * min(float64(r.Bytes)/float64(max(r.Expected, 1)), 1)
-	return (float64(r.Done) + running) / float64(max(r.Images, 1))
+	sent := min(float64(r.Bytes)/float64(max(r.Expected, 1)), 1)
+	partlyDone := float64(r.Begun-r.Done) * sent
+
+	return (float64(r.Done) + partlyDone) / float64(max(r.Images, 1))
 }
 
-// Failure names an image that could not be copied, by its name in the source.
+// Failure describes something that could not be copied.
 type Failure struct {
+	// Image is the name in the source: REPOSITORY:TAG, REPOSITORY@DIGEST, or only REPOSITORY.
 	Image  string `json:"image"`
 	Reason string `json:"reason"`
 	Err    error  `json:"-"`
 }
 
-// fatalError ends a copy, because all further images would fail too.
-type fatalError struct{ error }
-
-func (e fatalError) Unwrap() error { return e.error }
-
-// statusOf returns the HTTP status of a destination's refusal, or 0.
-func statusOf(err error) int {
-	var refusal interface{ StatusCode() int }
-	if errors.As(err, &refusal) {
-		return refusal.StatusCode()
-	}
-	return 0
+// strategy holds the steps in which Copy and Sync differ. Everything else, from the selection of tags to the walk
+// through an image, is the same for both.
+type strategy interface {
+	ManifestStore
+	// begin is called before the images of a repository are copied.
+	begin(ctx context.Context, r *repository) error
+	// copyTagged decides whether a tag may be set, and copies the tag's image with w.
+	copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error)
+	// addBlobs adds blobs of the manifest m to the repository. It returns the error for each blob that the source lacks,
+	// and err for any other failure.
+	addBlobs(
+		ctx context.Context, r *repository, m manifest, blobs []fsm.Descriptor,
+	) (missing map[digest.Digest]error, err error)
+	// refusesSparse reports whether an index that lacks some of its manifests fails without being pushed.
+	refusesSparse(r *repository, index manifest) bool
 }
 
-// classify makes an error of the cluster fatal, unless it concerns one image.
-func classify(err error) error {
-	if status := statusOf(err); err == nil || status/100 == 4 && status != http.StatusUnauthorized {
-		return err
-	}
-	return fatalError{err}
-}
-
-// copier is one call of Copy.
+// copier holds the state of one transfer.
 type copier struct {
-	Options
-	from Source
-	to   Destination
-	stop context.CancelCauseFunc
+	from       ManifestSource
+	to         strategy
+	selection  Selection
+	platforms  []string // If this is empty, all platforms are copied.
+	dryRun     bool
+	isBundle   bool
+	imageSlots *semaphore.Weighted
 
-	images, blobs *semaphore.Weighted
-	holder        memo[string] // a repository of the destination that has the blob, or "" after a failure
+	// Both callbacks may be nil, and are called with mu held.
+	onProgress func(Result)
+	onFinished func(Outcome)
+
+	stop context.CancelCauseFunc
 
 	mu     sync.Mutex
 	result Result
 }
 
-// Copy copies the selected images with their referrers. Images that fail are in the result. An error says that the copy
-// ended early, or that nothing is selected.
+// Copy copies the selected images and their referrers. Images that fail are listed in the result. Copy returns an error
+// if the selection is invalid or matches nothing, or if the transfer ends early, for example with ErrSourceDown.
 func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, error) {
 	if err := o.Check(); err != nil {
 		return Result{}, err
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
+
+	_, isBundle := from.(*bundle)
 	c := &copier{
-		Options: o, from: from, to: to, stop: stop,
-		images: semaphore.NewWeighted(imagesAtOnce), blobs: semaphore.NewWeighted(blobsAtOnce),
+		from:       from,
+		to:         &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)},
+		selection:  o.Selection,
+		dryRun:     o.DryRun,
+		isBundle:   isBundle,
+		imageSlots: semaphore.NewWeighted(imagesAtOnce),
+		onProgress: o.Progress,
 	}
+
+	result, err := c.run(ctx)
+	if err != nil {
+		return result, err
+	}
+
+	// An incremental bundle is empty if nothing has changed since its predecessor.
+	if result.Repositories == 0 && result.Failed == 0 && !isBundle {
+		return result, errors.New("the source has no images that match")
+	}
+	return result, nil
+}
+
+// run carries out the transfer. It lists all images before it copies any, so that the progress has a total.
+func (c *copier) run(ctx context.Context) (Result, error) {
+	ctx, c.stop = context.WithCancelCause(ctx)
+	defer c.stop(nil)
+
 	repos, err := c.list(ctx)
 	if err != nil {
 		return c.result, err
 	}
-	each(ctx, repos, func(r *repository) { r.copyAll(ctx) })
+
+	eachRepository(ctx, repos, func(r *repository) { r.copyAll(ctx) })
+
 	slices.SortFunc(c.result.Failures, func(a, b Failure) int { return strings.Compare(a.Image, b.Image) })
 	return c.result, context.Cause(ctx)
 }
 
-func each(ctx context.Context, repos []*repository, do func(*repository)) {
+// eachRepository calls do for several repositories at a time, until all are done or ctx ends.
+func eachRepository(ctx context.Context, repos []*repository, do func(*repository)) {
 	var group errgroup.Group
 	group.SetLimit(reposAtOnce)
+
 	for _, r := range repos {
-		if ctx.Err() == nil {
-			group.Go(func() error { do(r); return nil })
+		if ctx.Err() != nil {
+			break
 		}
+		group.Go(func() error {
+			do(r)
+			return nil
+		})
 	}
+
 	_ = group.Wait()
 }
 
-// list returns the selected repositories with their images. It runs first, so that the progress has a total.
-func (c *copier) list(ctx context.Context) (repos []*repository, err error) {
-	names := c.names()
-	named := names != nil
-	if !named {
-		if names, err = c.from.Repositories(ctx); err != nil {
+// list returns the selected repositories, each with its selected images.
+func (c *copier) list(ctx context.Context) ([]*repository, error) {
+	names := c.selection.names()
+	usesCatalog := names == nil
+	if usesCatalog {
+		var err error
+		names, err = c.from.Repositories(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		if patterns := c.tagPatterns(name); len(patterns) > 0 {
-			repos = append(repos, &repository{copier: c, name: name, patterns: patterns})
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+
+	var repos []*repository
+	for _, name := range names {
+		if patterns := c.selection.tagPatterns(name); len(patterns) > 0 {
+			repos = append(repos, &repository{copier: c, name: name, tagPatterns: patterns})
 		}
 	}
-	each(ctx, repos, func(r *repository) {
+
+	eachRepository(ctx, repos, func(r *repository) {
 		err := r.list(ctx)
 		if isMissing(err) {
-			if err = missingError("this repository"); !named {
-				return // a catalog also has repositories without tags
+			if usesCatalog {
+				return // A catalog also lists repositories without tags, for which distribution responds with 404.
 			}
+			err = missingError("this repository")
 		}
-		c.fail(ctx, fmt.Sprintf("%.255s", cmp.Or(r.name, "layout")), err)
+
+		if err != nil {
+			c.finish(ctx, Outcome{Name: fmt.Sprintf("%.255s", cmp.Or(r.name, "layout")), Err: err})
+		}
 	})
-	if _, isBundle := c.from.(*bundle); ctx.Err() == nil && c.result.Images+c.result.Failed == 0 && !isBundle {
-		return nil, errors.New("the source has no images that match")
-	}
+
 	return repos, context.Cause(ctx)
 }
 
+// update changes the result, and reports the progress.
 func (c *copier) update(change func(*Result)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if change(&c.result); c.Progress != nil {
-		c.Progress(c.result)
+
+	change(&c.result)
+	if c.onProgress != nil {
+		c.onProgress(c.result)
 	}
 }
 
-// fail records the failure of an image, unless err is nil or the copy has ended.
-func (c *copier) fail(ctx context.Context, image string, err error) {
-	if fatal, ok := errors.AsType[fatalError](err); ok {
+// finish records an outcome, unless the transfer has already ended. A fatalError ends the transfer.
+func (c *copier) finish(ctx context.Context, outcome Outcome) {
+	if fatal, ok := errors.AsType[fatalError](outcome.Err); ok {
 		c.stop(fatal.error)
 	}
-	if err == nil || ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return
 	}
+
 	c.update(func(r *Result) {
-		if r.Failed++; len(r.Failures) < maxFailures {
-			r.Failures = append(r.Failures, Failure{Image: image, Reason: fmt.Sprintf("%.500s", err), Err: err})
+		if outcome.Err != nil {
+			r.addFailure(outcome.Name, outcome.Err)
+		}
+		if c.onFinished != nil {
+			c.onFinished(outcome)
 		}
 	})
+}
+
+func (r *Result) addFailure(image string, err error) {
+	r.Failed++
+	if len(r.Failures) < maxFailures {
+		r.Failures = append(r.Failures, Failure{Image: image, Reason: fmt.Sprintf("%.500s", err), Err: err})
+	}
 }

@@ -1,14 +1,18 @@
-// Package transfer copies images between a cluster and files or other registries. It runs in the commands import,
-// export and restore, and reaches the cluster as any client does, so the caller's rights hold.
+// Package transfer is the one engine that copies images, together with their platforms, layers and referrers.
 //
-// Copy reads a Source and writes to a Destination. The sources are the directories of distribution and zot, OCI
-// layouts, files of `docker save`, bundles, registries, and the cluster itself. Export is a Copy into a bundle.
+// It has two entry points. Copy streams everything from a Source to a Destination. The import, export and restore
+// commands use it, and reach the cluster as ordinary clients, so the caller's permissions apply. Sync serves
+// destinations that obtain blobs by themselves: mirrored repositories, and the OCI layouts in a backup.
+//
+// Start with copy.go, which selects repositories. Then read repository.go, which orders and sets tags, and walk.go,
+// which follows the references of one image. Most other files implement a Source: the directories of distribution and
+// zot, OCI layouts, `docker save` archives, bundles, other registries, and the cluster itself.
 //
 // Invariants:
-//   - A source is only read, and only below its root.
-//   - A manifest keeps its bytes. It is stored after all that it references, and its tag is set last.
-//   - A repository gets only the layers that it has in the source.
-//   - An image that fails doesn't stop the others.
-//   - Copy keeps no state between calls. A repeated call sends what the destination still lacks.
-//   - Each list and each tree of manifests in a source has a limit.
+//   - A source is only read, and only below its root directory.
+//   - A manifest keeps its bytes. It is stored after everything that it references, and its tag is set last.
+//   - A repository receives only the layers that the same repository has in the source.
+//   - An image that fails doesn't stop the others, and a referrer that fails doesn't stop its subject.
+//   - No state is kept between transfers. Repeating a transfer sends what the destination still lacks.
+//   - Every list and every graph of manifests in a source has a size limit.
 package transfer

@@ -16,6 +16,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
 const (
@@ -72,7 +73,7 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 }
 
 func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
-	data, _, err := readFile(s, image.Config, maxConfig)
+	data, _, err := readFile(s, image.Config, inspect.MaxConfig)
 	if err != nil {
 		return "", err
 	}
@@ -82,9 +83,8 @@ func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
 	if unnamed == nil && claimed != id {
 		return "", wrongBytes(claimed)
 	}
-	var config struct{ RootFS v1.RootFS }
-	err = json.Unmarshal(data, &config)
-	if err != nil || len(config.RootFS.DiffIDs) != len(image.Layers) || len(image.Layers) > maxSavedLayers {
+	diffIDs, err := inspect.DiffIDs(data)
+	if err != nil || len(diffIDs) != len(image.Layers) || len(image.Layers) > maxSavedLayers {
 		return "", fmt.Errorf("its configuration %.200s is invalid, or lists other layers", image.Config)
 	}
 	s.paths[id] = image.Config
@@ -94,7 +94,7 @@ func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
 		Layers: make([]v1.Descriptor, len(image.Layers)),
 	}
 	for i, name := range image.Layers {
-		if m.Layers[i], err = s.describeLayer(path.Clean(name), config.RootFS.DiffIDs[i]); err != nil {
+		if m.Layers[i], err = s.describeLayer(path.Clean(name), diffIDs[i]); err != nil {
 			return "", err
 		}
 	}

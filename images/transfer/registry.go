@@ -123,13 +123,9 @@ func (r *registry) Repositories(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-func (r *registry) Images(ctx context.Context, repo string) (all []Image, err error) {
+func (r *registry) Images(ctx context.Context, repo string) ([]Image, error) {
 	tags, err := r.client.Tags(remote.InBackground(ctx), repo)
-	for _, tag := range tags {
-		all = append(all, Image{Tag: string(tag)})
-	}
-	sortByVersion(all)
-	return all, r.convertError(ctx, err)
+	return ImagesOfTags(tags), r.convertError(ctx, err)
 }
 
 func (r *registry) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {

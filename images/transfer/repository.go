@@ -18,64 +18,96 @@ import (
 )
 
 const (
-	// tagBatch is how many images of a repository are copied before their tags are set, in the order of their age.
+	// tagBatch is how many images of a repository are copied before their tags are set.
 	tagBatch = 100
-	// maxHeld is the size of the largest manifest that stays in memory until its tag is set.
+	// maxHeld is the size in bytes of the largest manifest that stays in memory until its tag is set.
 	maxHeld = 64 << 10
 )
 
-// repository copies one repository.
+// repository copies the images of one repository.
 type repository struct {
 	*copier
-	name, destName string   // in the source and at the destination
-	patterns       []string // of the selected tags
-	selected       []Image
-	attached       []Image // referrers and tags such as sha256-….sig
+	name        string // The name in the source is empty for an OCI layout that has only tags.
+	destName    string
+	tagPatterns []string
+	selected    []Image
+	attachments []Image // referrers, and tags such as sha256-….sig
 
-	*contents // only during copyAll
+	*contents // This is set only during copyAll, so that finished repositories take no memory.
 }
 
-// contents is what a copy knows about a repository of the destination.
+// contents is what a transfer has learned about a destination repository.
 type contents struct {
-	tags      map[string]model.Tag
-	manifests memo[error]
-	linked    memo[error]    // blobs
-	whole     memo[struct{}] // manifests with all their parts; their referrers are being copied
+	manifests memo[error]    // the result of copying each manifest
+	complete  memo[struct{}] // the manifests whose references have all been copied
+
+	// Only Copy uses these two fields.
+	destTags map[string]model.Tag // the tags from before the transfer
+	blobs    memo[error]          // the result of copying each blob
 }
 
-func (r *repository) list(ctx context.Context) (err error) {
-	if r.destName, err = r.rename(r.name); err != nil {
-		return err
-	}
-	all, err := r.from.Images(ctx, r.name)
+// tagChange is a tag that is ready to be set, because everything that its image references has been copied. If Body is
+// nil, the manifest has to be read again.
+type tagChange struct {
+	model.ManifestPush
+	missingChild digest.Digest // For a sparse index, this is the first manifest that the source lacks.
+}
+
+// list reads the repository's images from the source, and keeps the selected ones, oldest first.
+func (r *repository) list(ctx context.Context) error {
+	destName, err := r.selection.rename(r.name)
 	if err != nil {
 		return err
 	}
-	for _, i := range all {
-		if i.subject() != "" {
-			r.attached = append(r.attached, i)
-		} else if pattern.MatchTag(i.Tag, r.patterns...) {
-			r.selected = append(r.selected, i)
+	r.destName = destName
+
+	images, err := r.from.Images(ctx, r.name)
+	if err != nil {
+		return err
+	}
+
+	for _, image := range images {
+		if image.subject() != "" {
+			r.attachments = append(r.attachments, image)
+		} else if pattern.MatchTag(image.Tag, r.tagPatterns...) {
+			r.selected = append(r.selected, image)
 		}
 	}
-	if _, isBundle := r.from.(*bundle); len(r.selected) == 0 && !r.selectsAll() && !isBundle {
-		r.attached = nil // only a bundle has signatures without their images
-	}
-	// Tags without a time get the present one, so they come last.
 	slices.SortStableFunc(r.selected, func(a, b Image) int { return compareAge(a.Pushed, b.Pushed) })
-	r.update(func(s *Result) {
-		count := len(r.selected) + len(r.attached)
-		s.Repositories += min(count, 1)
-		if s.Images += count; s.Images > maxImages {
+
+	// Attachments are of no use if no image is selected. The exception is an incremental bundle, which may bring new
+	// signatures for the images of an earlier bundle.
+	if len(r.selected) == 0 && !r.selectsAllTags() && !r.isBundle {
+		r.attachments = nil
+	}
+
+	r.update(func(result *Result) {
+		if r.imageCount() > 0 {
+			result.Repositories++
+		}
+
+		result.Images += r.imageCount()
+		if result.Images > maxImages {
 			r.stop(fmt.Errorf("the source has more than %d tags; select some of them with a pattern", maxImages))
 		}
 	})
 	return nil
 }
 
-func (r *repository) selectsAll() bool { return slices.Contains(r.patterns, "*") }
+func (r *repository) imageCount() int {
+	return len(r.selected) + len(r.attachments)
+}
 
-// compareAge orders older times first. The zero time stands for now.
+func (r *repository) selectsAllTags() bool {
+	return slices.Contains(r.tagPatterns, "*")
+}
+
+// displayName returns the name under which the repository's failures are reported.
+func (r *repository) displayName() string {
+	return cmp.Or(r.name, r.destName)
+}
+
+// compareAge orders older times first. The zero time stands for now, and so comes last.
 func compareAge(a, b time.Time) int {
 	if a.IsZero() || b.IsZero() {
 		return b.Compare(a)
@@ -83,181 +115,214 @@ func compareAge(a, b time.Time) int {
 	return a.Compare(b)
 }
 
-// copyAll copies the images, and then what is attached to them.
+// copyAll copies the selected images, and then their attachments.
 func (r *repository) copyAll(ctx context.Context) {
-	if len(r.selected)+len(r.attached) == 0 {
+	if r.imageCount() == 0 {
 		return
 	}
-	tags, err := r.to.Tags(ctx, r.destName)
-	if err = classify(err); statusOf(err) == http.StatusForbidden { // the refusal names only the right pull
-		err = fmt.Errorf("you need the right push on %s; `pier access grant` gives it", r.destName)
-	}
-	if err != nil {
-		r.fail(ctx, cmp.Or(r.name, r.destName), err)
-		r.skip(len(r.selected) + len(r.attached))
-		return
-	}
-	r.contents = &contents{tags: make(map[string]model.Tag)}
+
+	r.contents = &contents{}
 	defer func() { r.contents = nil }()
-	for _, t := range tags {
-		r.tags[t.Name] = t
+
+	if err := r.to.begin(ctx, r); err != nil {
+		r.finish(ctx, Outcome{Name: r.displayName(), Err: err})
+		r.skip(r.imageCount())
+		return
 	}
-	for next := r.selected; ; {
-		for batch := range slices.Chunk(next, tagBatch) {
-			r.copyBatch(ctx, batch)
-		}
-		next = nil
-		r.attached = slices.DeleteFunc(r.attached, func(i Image) bool {
-			wanted := r.wants(ctx, i.subject())
-			if wanted {
-				next = append(next, i)
-			}
-			return wanted
-		})
-		if len(next) == 0 {
+
+	r.copyImages(ctx, r.selected)
+
+	// An attachment can have attachments of its own, such as the signature of an SBOM.
+	for {
+		wanted := r.takeWantedAttachments(ctx)
+		if len(wanted) == 0 {
 			break
 		}
+		r.copyImages(ctx, wanted)
 	}
-	r.skip(len(r.attached))
+
+	r.skip(len(r.attachments))
 }
 
-// wants reports whether what is attached to an image is selected: with all tags, or if the destination has the image.
-func (r *repository) wants(ctx context.Context, subject digest.Digest) bool {
-	if r.selectsAll() || r.whole.has(subject) {
+// takeWantedAttachments removes the attachments that should be copied now from r.attachments, and returns them.
+func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
+	var wanted, remaining []Image
+	for _, image := range r.attachments {
+		if r.wantsAttachmentsOf(ctx, image.subject()) {
+			wanted = append(wanted, image)
+		} else {
+			remaining = append(remaining, image)
+		}
+	}
+
+	r.attachments = remaining
+	return wanted
+}
+
+// wantsAttachmentsOf reports whether a manifest's attachments should be copied. If the transfer is limited to some tags
+// or platforms, that is so only for the manifests that the destination has.
+func (r *repository) wantsAttachmentsOf(ctx context.Context, subject digest.Digest) bool {
+	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0
+	if selectsEverything || r.complete.has(subject) {
 		return true
 	}
-	there, err := r.hasManifest(ctx, subject)
-	return there || err != nil // the copy reports the error
+
+	atDest, err := r.hasManifest(ctx, subject)
+	return atDest || err != nil // Copying the attachment will report the error.
 }
 
-func (r *repository) skip(images int) { r.update(func(s *Result) { s.Images -= images }) }
+// skip removes images that won't be copied from the total.
+func (r *repository) skip(images int) {
+	r.update(func(result *Result) { result.Images -= images })
+}
 
-// copyBatch copies images at the same time, and then sets their tags one by one. That order decides the age of tags
-// with equal times.
-func (r *repository) copyBatch(ctx context.Context, batch []Image) {
-	pending := make([]model.ManifestPush, len(batch))
+// copyImages copies images in batches. After each batch it sets the tags one by one, because their order decides which
+// of two tags with the same time is newer.
+func (r *repository) copyImages(ctx context.Context, images []Image) {
+	for batch := range slices.Chunk(images, tagBatch) {
+		changes := r.copyBatch(ctx, batch)
+
+		for i, change := range changes {
+			if change.Tag != "" && ctx.Err() == nil {
+				err := r.setTag(ctx, change)
+				r.finishImage(ctx, batch[i], err)
+			}
+		}
+	}
+}
+
+// copyBatch copies images concurrently, and returns the result of copyImage for each of them.
+func (r *repository) copyBatch(ctx context.Context, batch []Image) []tagChange {
+	changes := make([]tagChange, len(batch))
 	var work sync.WaitGroup
-	for n, i := range batch {
-		if r.images.Acquire(ctx, 1) != nil {
+
+	for i, image := range batch {
+		if err := r.imageSlots.Acquire(ctx, 1); err != nil {
 			break
 		}
+
 		work.Go(func() {
-			defer r.images.Release(1)
-			r.update(func(s *Result) { s.Begun++ })
-			var err error
-			pending[n], err = r.copyImage(ctx, i)
-			r.fail(ctx, i.nameIn(cmp.Or(r.name, r.destName)), err)
-			r.update(func(s *Result) { s.Done++ })
+			defer r.imageSlots.Release(1)
+			r.update(func(result *Result) { result.Begun++ })
+
+			change, err := r.copyImage(ctx, image)
+			if change.Tag == "" {
+				r.finishImage(ctx, image, err)
+			}
+			changes[i] = change
+
+			r.update(func(result *Result) { result.Done++ })
 		})
 	}
+
 	work.Wait()
-	for _, p := range pending {
-		if p.Tag != "" && ctx.Err() == nil {
-			r.fail(ctx, Image{Tag: p.Tag}.nameIn(cmp.Or(r.name, r.destName)), r.setTag(ctx, p))
-		}
-	}
+	return changes
 }
 
-// copyImage copies all that an image references, and its referrers. It returns the push that sets the image's tag, or
-// one without a tag if there is nothing to set.
-func (r *repository) copyImage(ctx context.Context, i Image) (none model.ManifestPush, err error) {
-	if i.Err != nil {
-		return none, i.Err
+func (r *repository) finishImage(ctx context.Context, image Image, err error) {
+	r.finish(ctx, Outcome{Name: image.nameIn(r.displayName()), Selected: true, Err: err})
+}
+
+// copyImage copies an image and its referrers. It returns the zero tagChange unless the image's tag has to be set.
+func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, error) {
+	if image.Err != nil {
+		return tagChange{}, image.Err
 	}
+
 	w := &walk{repository: r}
 	defer w.copyReferrers(ctx)
-	if i.Tag == "" {
-		return none, w.copyManifest(ctx, i.Digest, 0)
+
+	if image.Tag == "" {
+		return tagChange{}, w.copyManifest(ctx, image.Digest, 0)
 	}
-	m, err := r.load(ctx, i)
-	if err != nil {
-		return none, err
-	}
-	there := r.tags[i.Tag]
-	if there.Digest == m.digest {
-		if err = w.copyLoaded(ctx, m, true, 0); err == nil {
-			r.update(func(s *Result) { s.Unchanged++ })
-		}
-		return none, err
-	}
-	if i.Pushed.IsZero() || r.ByCreation {
-		i.Pushed = r.created(ctx, m, 0)
-	}
+
+	change, err := r.to.copyTagged(ctx, w, image)
 	switch {
-	case r.Replace || there.Digest == i.Replaces || there.Digest == "":
-	case i.Pushed.IsZero():
-		return none, errors.New("another image has this tag here, and this one has no date; add --replace to move the tag")
-	case i.Pushed.Before(there.Pushed):
-		return none, errors.New("a newer image has this tag here; add --replace to move the tag")
+	case errors.Is(err, ErrSkipTag):
+		return tagChange{}, nil
+	case errors.Is(err, missingManifest(image.Tag)) && r.tagHasVanished(ctx, image.Tag):
+		return tagChange{}, nil
+	case err != nil:
+		return tagChange{}, err
+	case change.Digest == change.Replaces:
+		r.update(func(result *Result) { result.Unchanged++ })
+		return tagChange{}, nil
 	}
-	if err := w.copyParts(ctx, m, false, 0); err != nil {
-		return none, err
+
+	if len(change.Body) > maxHeld {
+		change.Body = nil
 	}
-	push := m.push()
-	push.Tag, push.Pushed, push.Replaces = i.Tag, i.Pushed, there.Digest
-	if w.lacking != nil { // only the destination can tell whether it takes the image
-		return none, w.explain(r.setTag(ctx, push))
-	}
-	if len(push.Body) > maxHeld {
-		push.Body = nil
-	}
-	return push, nil
+	return change, nil
 }
 
-func (m manifest) push() model.ManifestPush {
-	return model.ManifestPush{MediaType: m.MediaType, Digest: m.digest, Body: m.body}
+// tagHasVanished reports whether the source no longer lists a tag. A running registry may delete tags during a
+// transfer, and that is not a failure.
+func (r *repository) tagHasVanished(ctx context.Context, tag string) bool {
+	images, err := r.from.Images(ctx, r.name)
+	return err == nil && !slices.ContainsFunc(images, func(image Image) bool { return image.Tag == tag })
 }
 
-func (r *repository) setTag(ctx context.Context, p model.ManifestPush) error {
-	if p.Body == nil {
-		m, err := r.load(ctx, Image{Digest: p.Digest})
-		if p.Body = m.body; err != nil {
+// setTag pushes a manifest with its tag, and counts the tag.
+func (r *repository) setTag(ctx context.Context, change tagChange) error {
+	if change.Body == nil && !r.dryRun {
+		m, err := r.load(ctx, Image{Digest: change.Digest})
+		if err != nil {
 			return err
 		}
+		change.MediaType = m.MediaType
+		change.Body = m.body
 	}
-	if err := r.pushManifest(ctx, p); err != nil {
+
+	if err := r.pushManifest(ctx, change.ManifestPush, change.missingChild); err != nil {
 		return err
 	}
-	r.update(func(s *Result) {
-		if p.Replaces == "" {
-			s.Added++
+
+	r.update(func(result *Result) {
+		if change.Replaces == "" {
+			result.Added++
 		} else {
-			s.Moved++
+			result.Moved++
 		}
 	})
 	return nil
 }
 
-func (r *repository) pushManifest(ctx context.Context, p model.ManifestPush) error {
-	if r.DryRun {
+// pushManifest stores a manifest, except in a dry run. If the destination refuses an index that has a missingChild, the
+// error explains how to allow sparse indexes.
+func (r *repository) pushManifest(ctx context.Context, push model.ManifestPush, missingChild digest.Digest) error {
+	if r.dryRun {
 		return nil
 	}
-	return classify(r.to.PushManifest(ctx, r.destName, p))
+
+	err := r.to.PushManifest(ctx, r.destName, push)
+	if missingChild != "" && statusOf(err) == http.StatusBadRequest {
+		return sparseError{missingChild}
+	}
+	return err
 }
 
-// load reads a manifest of the source, by its digest if the image has one.
-func (r *repository) load(ctx context.Context, i Image) (manifest, error) {
-	if _, err := fsm.ParseTag(i.Tag); err != nil && i.Tag != "" {
+// load reads and verifies a manifest from the source: by digest if the image has one, and otherwise by tag.
+func (r *repository) load(ctx context.Context, image Image) (manifest, error) {
+	if err := image.check(); err != nil {
 		return manifest{}, err
 	}
-	if _, err := fsm.ParseDigest(string(i.Digest)); err != nil && (i.Digest != "" || i.Tag == "") {
-		return manifest{}, err
-	}
-	reference := cmp.Or(string(i.Digest), i.Tag)
+
+	reference := cmp.Or(string(image.Digest), image.Tag)
 	mediaType, body, err := r.from.Manifest(ctx, r.name, reference)
 	if isMissing(err) {
-		err = missingError("the manifest " + reference)
+		return manifest{}, missingManifest(reference)
 	}
 	if err != nil {
 		return manifest{}, err
 	}
-	return parseManifest(i.Digest, mediaType, body)
+
+	return parseManifest(image.Digest, mediaType, body)
 }
 
+// hasManifest validates a digest that came from the source, and reports whether the destination has that manifest.
 func (r *repository) hasManifest(ctx context.Context, d digest.Digest) (bool, error) {
 	if _, err := fsm.ParseDigest(string(d)); err != nil {
 		return false, err
 	}
-	has, err := r.to.HasManifest(ctx, r.destName, d)
-	return has, classify(err)
+	return r.to.HasManifest(ctx, r.destName, d)
 }

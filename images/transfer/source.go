@@ -1,56 +1,77 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
-	"pier/images/mirror"
+	"pier/images/inspect"
+	"pier/internal/model"
 )
 
-// Source has images to copy. It is safe for concurrent use. If it lacks something, the error matches fs.ErrNotExist.
-// Copy checks all names, digests and bytes that a source returns.
-type Source interface {
+// ManifestSource lists images and reads their manifests. It must be safe for concurrent use, and return an error that
+// matches fs.ErrNotExist for anything that it lacks. The transfer validates all names, digests and bytes.
+type ManifestSource interface {
+	// Repositories lists all repositories, in any order.
 	Repositories(ctx context.Context) ([]string, error)
-	// Images lists what to copy of a repository. Of images with equal times, the later one counts as newer.
+	// Images lists the images of a repository. If two images have the same time, the later entry counts as newer.
 	Images(ctx context.Context, repo string) ([]Image, error)
-	// Manifest reads a manifest by its digest, or by its tag if Images gave no digest. The media type may be empty.
+	// Manifest reads a manifest by digest. Copy passes a tag instead if Images gave no digest. The media type may be
+	// empty.
 	Manifest(ctx context.Context, repo, reference string) (mediaType string, body []byte, err error)
-	// Blob opens a blob and returns its size, or -1 if that isn't known.
-	Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
-	// Referrers lists the manifests that have the subject d, unless Images lists them.
+	// Referrers lists the manifests that have the subject d. It may omit those that Images lists.
 	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
 }
 
-// BlobChecker is a Source that can check for a blob without opening it. Its errors are those of Source.Blob.
+// Source is a ManifestSource that also provides the blobs, as Copy requires.
+type Source interface {
+	ManifestSource
+	// Blob opens a blob, and returns its size in bytes, or -1 if that is unknown.
+	Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
+}
+
+// BlobChecker is implemented by a Source that can check for a blob without opening it.
 type BlobChecker interface {
+	// CheckBlob returns nil if the repository has the blob, and an error that matches fs.ErrNotExist if it doesn't.
 	CheckBlob(ctx context.Context, repo string, d digest.Digest) error
 }
 
-// Image is a tag of a source, or a manifest without a tag.
+// Image is a tag or an untagged manifest in a source. Bundles store it as JSON.
 type Image struct {
 	Tag    string        `json:"tag,omitempty"`
 	Digest digest.Digest `json:"digest"`
-	// Pushed is the time of the tag. If it is zero, the tag gets the time at which its image was created.
+	// Pushed is when the tag was pushed. If it is zero, the tag gets the creation time of its image.
 	Pushed time.Time `json:"pushed,omitzero"`
-	// Replaces is the image that the tag had before. The tag moves from that image whatever the times are.
+	// Replaces is the tag's previous image. If the destination's tag still points there, it moves regardless of times.
 	Replaces digest.Digest `json:"replaces,omitempty"`
-	// Subject is set for a referrer without a tag.
+	// Subject is set for an untagged referrer.
 	Subject digest.Digest `json:"subject,omitempty"`
-	// Err says why the source can't read this tag.
+	// Err explains why the source can't read this tag.
 	Err error `json:"-"`
 }
 
-// nameIn returns the image's name as users write it.
+// check returns an error unless the image has a valid tag, a valid digest, or both.
+func (i Image) check() error {
+	if i.Tag != "" {
+		if _, err := fsm.ParseTag(i.Tag); err != nil {
+			return err
+		}
+		if i.Digest == "" {
+			return nil
+		}
+	}
+
+	_, err := fsm.ParseDigest(string(i.Digest))
+	return err
+}
+
+// nameIn returns the image's name as REPOSITORY:TAG or REPOSITORY@DIGEST, and truncates overlong parts.
 func (i Image) nameIn(repo string) string {
 	if i.Tag == "" {
 		return fmt.Sprintf("%.255s@%.135s", repo, i.Digest)
@@ -58,7 +79,7 @@ func (i Image) nameIn(repo string) string {
 	return fmt.Sprintf("%.255s:%.128s", repo, i.Tag)
 }
 
-// subject returns the image that a referrer or a tag such as sha256-….sig belongs to, or "".
+// subject returns the image to which a referrer or a tag such as sha256-….sig is attached, or "" for other images.
 func (i Image) subject() digest.Digest {
 	if d, attached := fsm.SubjectOfTag(fsm.Tag(i.Tag)); attached {
 		return d
@@ -66,65 +87,71 @@ func (i Image) subject() digest.Digest {
 	return i.Subject
 }
 
-// sortByVersion orders tags for a source that doesn't know in which order they were pushed.
+// ImagesOfTags converts a registry's tag list to a result for ManifestSource.Images. Such a list doesn't say when the
+// tags were pushed, so they are ordered by version.
+func ImagesOfTags(tags []fsm.Tag) []Image {
+	images := make([]Image, len(tags))
+	for i, tag := range tags {
+		images[i].Tag = string(tag)
+	}
+
+	sortByVersion(images)
+	return images
+}
+
+// sortByVersion guesses the order in which tags were pushed: first the versions in ascending order, then other tags
+// such as latest, and finally the attachment tags.
 func sortByVersion(images []Image) {
-	slices.SortStableFunc(images, func(a, b Image) int { return mirror.CompareTags(fsm.Tag(a.Tag), fsm.Tag(b.Tag)) })
+	const (
+		versionRank = iota
+		otherRank
+		attachmentRank
+	)
+
+	rank := func(tag fsm.Tag) (fsm.Version, int) {
+		if version, ok := fsm.ParseVersion(tag); ok {
+			return version, versionRank
+		}
+		if inspect.IsAttachmentTag(tag) {
+			return fsm.Version{}, attachmentRank
+		}
+		return fsm.Version{}, otherRank
+	}
+
+	slices.SortStableFunc(images, func(a, b Image) int {
+		versionA, rankA := rank(fsm.Tag(a.Tag))
+		versionB, rankB := rank(fsm.Tag(b.Tag))
+		if rankA == versionRank && rankB == versionRank {
+			return versionA.Compare(versionB)
+		}
+		return cmp.Compare(rankA, rankB)
+	})
 }
 
-// missingError says what a source lacks.
-type missingError string
-
-func (e missingError) Error() string { return "the source lacks " + string(e) }
-func (e missingError) Unwrap() error { return fs.ErrNotExist }
-
-// isMissing reports whether an error says that the source lacks something. A fatal error can be about a missing socket.
-func isMissing(err error) bool {
-	_, fatal := errors.AsType[fatalError](err)
-	return !fatal && errors.Is(err, fs.ErrNotExist)
-}
-
-// manifest is a manifest that matches its digest.
+// manifest is a manifest from the source that has been verified against its digest.
 type manifest struct {
 	fsm.Parsed
 	digest digest.Digest
 	body   []byte
+	atDest bool // The destination is known to have the manifest.
 }
 
-// parseManifest checks a manifest. If d is empty, the digest is that of the body.
-func parseManifest(d digest.Digest, mediaType string, body []byte) (m manifest, err error) {
+// parseManifest verifies and parses a manifest. If d is empty, the digest is computed from the body.
+func parseManifest(d digest.Digest, mediaType string, body []byte) (manifest, error) {
 	if d == "" {
 		d = digest.FromBytes(body)
 	} else if d.Algorithm().FromBytes(body) != d {
-		return m, fmt.Errorf("the source has wrong bytes for the manifest %s", d)
+		return manifest{}, fmt.Errorf("the source has wrong bytes for the manifest %s", d)
 	}
-	m.Parsed, err = fsm.ParseManifest(mediaType, body)
-	m.digest, m.body = d, body
-	return m, err
+
+	parsed, err := fsm.ParseManifest(mediaType, body)
+	if err != nil {
+		return manifest{}, err
+	}
+	return manifest{Parsed: parsed, digest: d, body: body}, nil
 }
 
-// maxConfig is the size of the largest configuration that is read.
-const maxConfig = 4 << 20
-
-// created returns when an image was made, by its annotation, its first platform or its configuration. It returns the
-// zero time if the image doesn't say, or claims a time before 2000 as reproducible builds do.
-func (r *repository) created(ctx context.Context, m manifest, depth int) time.Time {
-	at, err := time.Parse(time.RFC3339, m.Annotations[v1.AnnotationCreated])
-	if err != nil && depth < 2 {
-		for _, d := range m.Manifests[:min(len(m.Manifests), 32)] {
-			if part, err := r.load(ctx, Image{Digest: d.Digest}); err == nil {
-				return r.created(ctx, part, depth+1)
-			}
-		}
-	}
-	if err != nil && len(m.Blobs) > 0 && m.Blobs[0].Size <= maxConfig {
-		if blob, _, err := r.from.Blob(ctx, r.name, m.Blobs[0].Digest); err == nil {
-			var config struct{ Created time.Time }
-			_ = json.NewDecoder(io.LimitReader(blob, maxConfig)).Decode(&config) // an artifact's can be anything
-			at, _ = config.Created, blob.Close()
-		}
-	}
-	if at.Year() < 2000 {
-		return time.Time{}
-	}
-	return at
+// push returns the request that stores the manifest without a tag.
+func (m manifest) push() model.ManifestPush {
+	return model.ManifestPush{MediaType: m.MediaType, Digest: m.digest, Body: m.body}
 }

@@ -3,147 +3,199 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
-// maxDepth bounds how deeply indexes are nested, and maxManifests the manifests and referrers of one image.
-const maxDepth, maxManifests = 8, 20_000
+// maxManifests bounds the number of manifests and referrers that belong to one image.
+const maxManifests = 20_000
 
-var errTooManyManifests = fmt.Errorf("it has more than %d manifests and referrers, or more than %d levels of indexes",
-	maxManifests, maxDepth)
-
-// walk copies the manifests of one image. It isn't safe for concurrent use.
+// walk copies the graph of one image: each manifest after everything that it references, and finally the referrers. It
+// isn't safe for concurrent use, but the walks in one repository share their results.
 type walk struct {
 	*repository
 	visited  int
-	subjects []digest.Digest // manifests that still need their referrers
-	lacking  error           // names a manifest that the last copied index lists, and that is nowhere
+	subjects []digest.Digest // queue of the manifests whose referrers have yet to be copied
 }
 
-// copyManifest copies a manifest after all that it references.
+// copyManifest copies a manifest and everything that it references, unless another walk has done so. depth is the
+// number of indexes above the manifest.
 func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) error {
-	if w.visited++; w.visited > maxManifests || depth > maxDepth {
-		return errTooManyManifests
+	w.visited++
+	if w.visited > maxManifests || depth > inspect.MaxDepth {
+		return ErrTooManyManifests
 	}
-	return w.manifests.do(d, func() error {
-		there, err := w.hasManifest(ctx, d)
-		if err != nil {
-			return err
-		}
-		m, err := w.load(ctx, Image{Digest: d})
-		if isMissing(err) && there { // an earlier bundle has brought it
-			return nil
-		} else if err != nil {
-			return err
-		}
-		return w.copyLoaded(ctx, m, there, depth)
+
+	attempted := false
+	err := w.manifests.do(d, func() error {
+		attempted = true
+		return w.loadAndCopy(ctx, d, depth)
 	})
-}
 
-// copyLoaded is copyManifest for a manifest that was read. The argument there says that the destination has it.
-func (w *walk) copyLoaded(ctx context.Context, m manifest, there bool, depth int) (err error) {
-	if there && w.Thorough {
-		if there, err = w.hasManifest(ctx, m.digest); err != nil {
-			return err
-		}
-	}
-	if err := w.copyParts(ctx, m, there, depth); err != nil || there {
-		return err
-	}
-	if err := w.explain(w.pushManifest(ctx, m.push())); err != nil {
-		return err
-	}
-	if m.Subject != "" {
-		w.update(func(s *Result) { s.Referrers++ })
-	}
-	return nil
-}
-
-// copyParts copies the manifests and blobs that a manifest references. An index may lack manifests: see explain.
-func (w *walk) copyParts(ctx context.Context, m manifest, there bool, depth int) error {
-	var lacking error
-	for _, part := range m.Manifests {
-		err := w.copyManifest(ctx, part.Digest, depth+1)
-		if err == missingError("the manifest "+part.Digest) {
-			lacking = cmp.Or(lacking, err)
-		} else if err != nil {
-			return err
-		}
-	}
-	if err := w.copyBlobs(ctx, m, depth); err != nil { // also if it is there, since a former cache can lack layers
-		return err
-	}
-	if w.lacking = lacking; lacking != nil && w.DryRun && !there {
-		return sparseError{lacking}
-	}
-	if w.whole.offer(m.digest, struct{}{}) {
-		w.subjects = append(w.subjects, m.digest)
-	}
-	return nil
-}
-
-// sparseError refuses an index that lists a manifest that the source lacks.
-type sparseError struct{ lacking error }
-
-func (e sparseError) Error() string {
-	return e.lacking.Error() + "; to accept an index with only some platforms, run `pier policy set` with --sparse-indexes"
-}
-
-func (e sparseError) Unwrap() error { return e.lacking }
-
-// explain replaces the destination's refusal of the last index if the source lacks one of its manifests.
-func (w *walk) explain(err error) error {
-	if w.lacking != nil && statusOf(err) == http.StatusBadRequest {
-		return sparseError{w.lacking}
+	// The limits apply to each image separately. The earlier attempt may have been part of a larger image.
+	if !attempted && errors.Is(err, ErrTooManyManifests) {
+		return w.loadAndCopy(ctx, d, depth)
 	}
 	return err
 }
 
-// copyBlobs copies the blobs of a manifest. What isn't required to be a blob may be a manifest too.
-func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
-	optional := slices.DeleteFunc(slices.Clone(m.Optional), func(d fsm.Descriptor) bool { return d.Digest == m.Subject })
-	all := slices.Concat(m.Blobs, m.Others, optional)
-	failures := make([]error, len(all))
-	var group errgroup.Group
-	group.SetLimit(blobsAtOnce)
-	for i, d := range all {
-		group.Go(func() error { failures[i] = w.copyBlob(ctx, d); return nil })
+func (w *walk) loadAndCopy(ctx context.Context, d digest.Digest, depth int) error {
+	atDest, err := w.hasManifest(ctx, d)
+	if err != nil {
+		return err
 	}
-	_ = group.Wait()
-	for i, err := range failures {
-		if isMissing(err) && i >= len(m.Blobs) {
-			err = w.copyManifest(ctx, all[i].Digest, depth+1)
-			if isMissing(err) && i >= len(m.Blobs)+len(m.Others) {
-				continue // such as a foreign layer
-			}
-		}
-		if err != nil {
-			return err
-		}
+
+	m, err := w.load(ctx, Image{Digest: d})
+	if isMissing(err) && atDest {
+		return nil // An incremental bundle omits the manifests that an earlier bundle delivered.
+	}
+	if err != nil {
+		return err
+	}
+
+	m.atDest = atDest
+	return w.copyLoaded(ctx, m, depth)
+}
+
+// copyLoaded copies a manifest that has already been read. It follows the references even if the destination has the
+// manifest, because a repository that is or was a pull-through cache can lack layers.
+func (w *walk) copyLoaded(ctx context.Context, m manifest, depth int) error {
+	missingChild, err := w.copyReferences(ctx, m, depth)
+	if err != nil {
+		return err
+	}
+	if m.atDest {
+		return nil
+	}
+
+	if err := w.pushManifest(ctx, m.push(), missingChild); err != nil {
+		return err
+	}
+
+	if m.Subject != "" {
+		w.update(func(result *Result) { result.Referrers++ })
 	}
 	return nil
 }
 
-// copyReferrers copies the referrers of the manifests that the walk has met, and theirs. A referrer that fails is a
-// failure of its own, so its subject still gets its tag.
-func (w *walk) copyReferrers(ctx context.Context) {
-	name := func(d digest.Digest) string { return Image{Digest: d}.nameIn(cmp.Or(w.name, w.destName)) }
-	for n := 0; n < len(w.subjects) && ctx.Err() == nil; n++ {
-		referrers, err := w.from.Referrers(ctx, w.name, w.subjects[n])
-		if err != nil {
-			w.fail(ctx, name(w.subjects[n]), fmt.Errorf("list its referrers: %w", err))
+// copyReferences copies the manifests and blobs that a manifest references, and queues the manifest for copyReferrers.
+// For a sparse index, it returns the first manifest that the source lacks.
+func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (digest.Digest, error) {
+	var missingChild digest.Digest
+	for _, child := range w.selectPlatforms(m) {
+		err := w.copyManifest(ctx, child.Digest, depth+1)
+		if errors.Is(err, missingManifest(child.Digest.String())) {
+			missingChild = cmp.Or(missingChild, child.Digest)
+		} else if err != nil {
+			return "", err
 		}
-		for _, d := range referrers {
-			if w.fail(ctx, name(d), w.copyManifest(ctx, d, 0)); w.visited > maxManifests {
+	}
+
+	if err := w.copyBlobs(ctx, m, depth); err != nil {
+		return "", err
+	}
+
+	if missingChild != "" && w.to.refusesSparse(w.repository, m) {
+		return "", sparseError{missingChild}
+	}
+
+	if isFirst := w.complete.offer(m.digest, struct{}{}); isFirst {
+		w.subjects = append(w.subjects, m.digest)
+	}
+	return missingChild, nil
+}
+
+// selectPlatforms returns the manifests that an index lists, without those for unwanted platforms.
+func (w *walk) selectPlatforms(m manifest) []fsm.Descriptor {
+	if len(w.platforms) == 0 || len(m.Manifests) == 0 {
+		return m.Manifests
+	}
+
+	excluded := inspect.DecodeManifest(m.body).Excluded(w.platforms)
+	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d fsm.Descriptor) bool { return excluded[d.Digest] })
+}
+
+// copyBlobs copies the configuration and layers of a manifest, and any references of an unknown kind.
+func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
+	optional := slices.DeleteFunc(slices.Clone(m.Optional), func(d fsm.Descriptor) bool { return d.Digest == m.Subject })
+
+	missing, err := w.to.addBlobs(ctx, w.repository, m, slices.Concat(m.Blobs, m.Others, optional))
+	if err != nil {
+		return err
+	}
+
+	for _, blob := range m.Blobs {
+		if err := missing[blob.Digest]; err != nil {
+			return err
+		}
+	}
+
+	// An index entry with an unknown media type must exist, but it may be a manifest instead of a blob.
+	for _, entry := range m.Others {
+		if missing[entry.Digest] == nil {
+			continue
+		}
+		if err := w.copyManifest(ctx, entry.Digest, depth+1); err != nil {
+			return err
+		}
+	}
+
+	// An optional reference may be a manifest too, or may not exist at all, like most foreign layers.
+	for _, reference := range optional {
+		if missing[reference.Digest] == nil {
+			continue
+		}
+		if err := w.copyManifest(ctx, reference.Digest, depth+1); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// copyReferrers copies the referrers of all manifests that the walk has completed, including referrers of referrers. A
+// referrer that fails is reported separately, and its subject still gets its tag.
+func (w *walk) copyReferrers(ctx context.Context) {
+	for len(w.subjects) > 0 && ctx.Err() == nil {
+		subject := w.subjects[0]
+		w.subjects = w.subjects[1:]
+
+		referrers, err := w.from.Referrers(ctx, w.name, subject)
+		if err != nil {
+			w.failManifest(ctx, subject, fmt.Errorf("list the image's referrers: %w", err))
+		}
+
+		for _, referrer := range referrers {
+			if err := w.copyReferrer(ctx, subject, referrer); err != nil {
+				w.failManifest(ctx, referrer, err)
+			}
+			if w.visited > maxManifests {
 				return
 			}
 		}
 	}
+}
+
+// copyReferrer copies one referrer. It is not an error if the source has deleted the referrer since listing it.
+func (w *walk) copyReferrer(ctx context.Context, subject, referrer digest.Digest) error {
+	err := w.copyManifest(ctx, referrer, 0)
+	if !errors.Is(err, missingManifest(referrer.String())) {
+		return err
+	}
+
+	listed, listErr := w.from.Referrers(ctx, w.name, subject)
+	if listErr == nil && !slices.Contains(listed, referrer) {
+		return nil
+	}
+	return err
+}
+
+func (w *walk) failManifest(ctx context.Context, d digest.Digest, err error) {
+	w.finish(ctx, Outcome{Name: Image{Digest: d}.nameIn(w.displayName()), Err: err})
 }

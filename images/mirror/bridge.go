@@ -1,0 +1,204 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/fsm"
+	"pier/images/remote"
+	"pier/images/transfer"
+	"pier/internal/model"
+)
+
+// bridge connects transfer.Sync to an upstream and its mirrored repositories. It implements transfer.SyncDestination,
+// and the methods of transfer.ManifestSource that don't choose what to copy. Both sides use the local repository names.
+//
+// It fetches and stores content with the same functions as pulls do, so a sync and a pull share their downloads.
+type bridge struct {
+	m         *Mirror
+	upstream  *client
+	referrers remote.ReferrerFinder
+
+	dryRun     bool
+	previous   syncRecord       // the record of the previous sync run, which is needed to date new tags
+	onDownload func(model.Blob) // called for each blob that is downloaded, or that a dry run would download
+}
+
+func (m *Mirror) newBridge(upstream *client) *bridge {
+	return &bridge{
+		m:          m,
+		upstream:   upstream,
+		referrers:  remote.ReferrerFinder{Client: upstream.registry},
+		onDownload: func(model.Blob) {},
+	}
+}
+
+func (b *bridge) repository(name string) *Repository {
+	return &Repository{m: b.m, upstream: b.upstream, name: fsm.Repo(name)}
+}
+
+// Manifest downloads a manifest only if the mirrored repository lacks it, which spares the upstream's rate limit.
+func (b *bridge) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
+	m, err := b.repository(repo).load(ctx, digest.Digest(reference))
+	if errors.Is(err, remote.ErrNotFound) {
+		return "", nil, fs.ErrNotExist
+	}
+	return m.MediaType, m.body, err
+}
+
+func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
+	return b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
+}
+
+// PlanTag looks a tag up at the upstream. It vetoes a tag that was deleted locally, or whose update is being delayed.
+func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next digest.Digest, err error) {
+	r := b.repository(repo)
+	tag := fsm.Tag(name)
+
+	// Read the local tag first. If a pull moves it afterwards, PushManifest won't overwrite it with an older image.
+	current, _ = b.m.cfg.State.ResolveTag(r.name, tag)
+
+	latest, err := b.upstream.registry.StatManifest(ctx, r.remoteName(), name)
+	if errors.Is(err, remote.ErrNotFound) {
+		return "", "", fs.ErrNotExist
+	}
+	if err != nil {
+		return "", "", err
+	}
+
+	// A tag that a user or a retention policy has deleted must not come back with every sync run.
+	deleted, err := b.m.cfg.State.WasDeleted(r.name, tag, latest.Digest)
+	if err != nil {
+		return "", "", err
+	}
+	if deleted {
+		return "", "", transfer.ErrSkipTag
+	}
+
+	if !b.dryRun {
+		delay, err := b.m.Updates.hold(ctx, r, tag, current, latest.Digest)
+		if err != nil {
+			return "", "", err
+		}
+		if delay > 0 {
+			return "", "", transfer.ErrSkipTag
+		}
+	}
+
+	return current, latest.Digest, nil
+}
+
+// AcceptsSparseIndexes applies the same policy as a push does. The state machine can't do that for mirrored
+// repositories, where a pull stores an index before any of its platforms.
+func (b *bridge) AcceptsSparseIndexes(repo string) bool {
+	_, rules, err := b.m.cfg.State.PoliciesOf(fsm.Repo(repo))
+	return err == nil && rules.SparseIndexes
+}
+
+func (b *bridge) HasManifest(_ context.Context, repo string, d digest.Digest) (bool, error) {
+	_, err := b.m.cfg.State.Manifest(fsm.Repo(repo), d)
+	return err == nil, nil
+}
+
+// PushManifest stores a manifest and sets its tag, unless a pull has changed the tag since PlanTag.
+func (b *bridge) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
+	r := b.repository(repo)
+	m, err := r.parse(ctx, push.Digest, push.MediaType, push.Body)
+	if err != nil {
+		return err
+	}
+
+	move := tagMove{tag: fsm.Tag(push.Tag), from: push.Replaces}
+	var pushed time.Time
+	if move.addsTag() {
+		pushed = r.timeOfNewTag(ctx, m, b.previous.notBefore(r, move.tag))
+	}
+
+	err = r.store(ctx, m, move, pushed, false)
+	if errors.Is(err, fsm.ErrConditionFailed) {
+		return nil
+	}
+	return err
+}
+
+// FetchBlobs downloads the blobs of a manifest. Like a push, it then waits until enough nodes have replicas.
+func (b *bridge) FetchBlobs(
+	ctx context.Context, repo string, manifest digest.Digest, blobs []fsm.Descriptor,
+) ([]digest.Digest, error) {
+	if b.dryRun {
+		b.countDownloads(blobs)
+		return nil, nil
+	}
+
+	r := b.repository(repo)
+	state := b.m.cfg.State
+
+	// For an image that is already stored, only the blobs that were never pulled or were evicted need any work.
+	if _, err := state.StatManifest(r.name, manifest); err == nil {
+		blobs = slices.DeleteFunc(slices.Clone(blobs), func(d fsm.Descriptor) bool {
+			_, err := state.Blob(r.name, d.Digest)
+			return err == nil
+		})
+	}
+
+	linked, missing, err := b.fetchAll(ctx, r, blobs)
+	if err != nil || len(linked) == 0 {
+		return missing, err
+	}
+	return missing, b.m.cfg.Blobs.Ensure(ctx, linked)
+}
+
+// countDownloads reports the blobs that the cluster doesn't have yet.
+func (b *bridge) countDownloads(blobs []fsm.Descriptor) {
+	for _, d := range blobs {
+		if _, err := b.m.cfg.State.BlobByDigest(d.Digest); err != nil {
+			b.onDownload(model.Blob{Digest: d.Digest, Size: max(d.Size, 0)})
+		}
+	}
+}
+
+// fetchAll fetches blobs concurrently. It returns those that the repository now has, and those that the upstream lacks.
+func (b *bridge) fetchAll(
+	ctx context.Context, r *Repository, blobs []fsm.Descriptor,
+) (linked []model.Blob, missing []digest.Digest, err error) {
+	var mu sync.Mutex
+	var group errgroup.Group
+	group.SetLimit(blobsAtOnce)
+
+	for _, d := range blobs {
+		group.Go(func() error {
+			blob, downloaded, err := r.fetchBlob(ctx, d.Digest)
+			failure, _ := errors.AsType[*remote.Error](err)
+
+			mu.Lock()
+			defer mu.Unlock()
+
+			switch {
+			case failure != nil && failure.Status == http.StatusNotFound:
+				missing = append(missing, d.Digest)
+				return nil
+			case err != nil:
+				return err
+			case d.Size >= 0 && d.Size != blob.Size:
+				return r.failure("the manifest gives a wrong size for the layer " + d.Digest.String())
+			}
+
+			linked = append(linked, blob)
+			if downloaded {
+				b.onDownload(blob)
+			}
+			return nil
+		})
+	}
+
+	err = group.Wait()
+	return linked, missing, err
+}

@@ -1,0 +1,122 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/fsm"
+	"pier/images/remote"
+	"pier/images/transfer"
+)
+
+// prefetch starts to fetch the rest of the image that a blob belongs to. A client skips the layers that it already has,
+// but the next client may need them while the upstream is down.
+func (r *Repository) prefetch(blob digest.Digest) {
+	image, _ := r.m.cfg.State.NewestParent(r.name, blob)
+	if image == "" {
+		return
+	}
+
+	r.m.tasks.start(r.key("prefetch", image), func(ctx context.Context) (any, error) {
+		release, err := acquire(ctx, r.m.prefetches)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+
+		if err := r.complete(remote.InBackground(ctx), image); err != nil && ctx.Err() == nil {
+			r.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", r.name, "digest", image, "err", err)
+		}
+		return nil, nil
+	})
+}
+
+// complete fetches all layers of an image, and then the attachments of the image and of the newest index that lists it.
+func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
+	m, err := r.load(ctx, image)
+	if err != nil {
+		return err
+	}
+
+	var group errgroup.Group
+	group.SetLimit(blobsAtOnce)
+	for _, blob := range m.Blobs {
+		group.Go(func() error {
+			_, _, err := r.fetchBlob(ctx, blob.Digest)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+
+	if m.Subject != "" {
+		return nil // The image is itself an attachment.
+	}
+
+	err = r.fetchAttachments(ctx, image)
+	if index, _ := r.m.cfg.State.NewestParent(r.name, image); index != "" {
+		err = errors.Join(err, r.fetchAttachments(ctx, index))
+	}
+	return err
+}
+
+// fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it. If some of them fail,
+// it still fetches the others, and returns one of the errors.
+func (r *Repository) fetchAttachments(ctx context.Context, subject digest.Digest) error {
+	a := attachments{bridge: r.m.newBridge(r.upstream), repo: r.name, subject: subject}
+
+	result, err := transfer.Sync(ctx, a, a, transfer.SyncOptions{Platforms: r.upstream.Platforms, Concurrency: 1})
+	if err != nil {
+		return err
+	}
+
+	if result.Failed > 0 {
+		return fmt.Errorf("%s: %w", result.Failures[0].Image, result.Failures[0].Err)
+	}
+	return nil
+}
+
+// attachments limits a transfer to the attachments of one manifest.
+type attachments struct {
+	*bridge
+	repo    fsm.Repo
+	subject digest.Digest
+}
+
+func (a attachments) Repositories(context.Context) ([]string, error) {
+	return []string{string(a.repo)}, nil
+}
+
+// Images returns the subject's referrers, and every attachment tag that it could have. Trying those few tags is cheaper
+// than listing all tags of the repository.
+func (a attachments) Images(ctx context.Context, repo string) ([]transfer.Image, error) {
+	var images []transfer.Image
+
+	referrers, err := a.Referrers(ctx, repo, a.subject)
+	if err != nil {
+		images = append(images, transfer.Image{Digest: a.subject, Err: err})
+	}
+	for _, d := range referrers {
+		images = append(images, transfer.Image{Digest: d, Subject: a.subject})
+	}
+
+	for _, tag := range fsm.AttachedTags(a.subject) {
+		images = append(images, transfer.Image{Tag: string(tag)})
+	}
+	return images, nil
+}
+
+// PlanTag skips the attachment tags that don't exist at the upstream.
+func (a attachments) PlanTag(ctx context.Context, repo, tag string) (current, next digest.Digest, err error) {
+	current, next, err = a.bridge.PlanTag(ctx, repo, tag)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", "", transfer.ErrSkipTag
+	}
+	return current, next, err
+}

@@ -1,0 +1,242 @@
+package transfer_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/images"
+	"pier/images/inspect"
+	"pier/images/mirror"
+	"pier/images/transfer"
+	"pier/internal/egress"
+	testimage "pier/test/kit/image"
+	"pier/test/kit/upstream"
+)
+
+// migration copies the repository app from a registry to a site, either by import or by scheduled sync.
+type migration struct {
+	site
+	hub    upstream.Registry
+	url    string
+	bySync bool
+}
+
+// bothWays runs a test once with `pier import` and once with a scheduled sync, which must give the same results.
+func bothWays(t *testing.T, test func(m *migration)) {
+	t.Parallel()
+
+	for _, way := range []string{"import", "sync"} {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s site) {
+				listener, err := s.Net.Of("hub").Listen(s.Net.Address())
+				s.Must(err)
+				m := &migration{site: s, url: "http://" + listener.Addr().String(), bySync: way == "sync"}
+
+				server := &http.Server{Handler: &m.hub}
+				go func() { _ = server.Serve(listener) }()
+				t.Cleanup(func() { _ = server.Close() })
+
+				test(m)
+			})
+		})
+	}
+}
+
+// publish puts an image and its parts into the registry. The tag may be empty.
+func (m *migration) publish(tag string, image object) object {
+	blobs := make(map[digest.Digest][]byte)
+	for _, o := range image.all() {
+		if o.isManifest {
+			m.hub.Put("app", "", o.data, nil)
+		} else {
+			blobs[o.Digest] = o.data
+		}
+	}
+
+	m.hub.Put("app", tag, image.data, blobs)
+	return image
+}
+
+// run copies the tags that match a pattern, and checks the failures as site.imports does.
+func (m *migration) run(tags string, failures ...string) {
+	m.T.Helper()
+
+	if m.bySync {
+		wantFailures(m.T, m.sync(tags), failures...)
+		return
+	}
+
+	source, err := transfer.Open(m.T.Context(), m.url, transfer.OpenOptions{Dial: m.DialContext})
+	m.Must(err)
+	defer func() { m.Must(source.Close()) }()
+
+	result, err := transfer.Copy(m.T.Context(), source, m.Nodes[0].Control(), selecting("", "app:"+tags))
+	m.Must(err)
+	wantFailures(m.T, result, failures...)
+}
+
+// sync adds the registry as an upstream for one sync run. Removing it again keeps later pulls from filling any gaps.
+func (m *migration) sync(tags string) transfer.Result {
+	ctx, node, caller := m.T.Context(), m.Nodes[0].Mirror(), images.Internal("test")
+
+	u := mirror.NewUpstream(m.url)
+	u.As = ""
+	u.Network = egress.Loopback
+	u.Ahead = []string{"app"}
+	u.Tags = []string{tags}
+	m.Must(node.Put(ctx, caller, u))
+
+	var state mirror.SyncState
+	m.Eventually("the sync run has ended", func() bool {
+		all, err := node.Status(ctx)
+		if err != nil || len(all) == 0 {
+			return false
+		}
+		state = all[0].Sync
+		return !state.Due
+	})
+	m.Must(node.Remove(ctx, caller, u.Name, true))
+	m.Eventually("the upstream is gone", func() bool { return len(node.Upstreams()) == 0 })
+
+	if state.Last.Error != "" || state.Last.Done != state.Last.Tags {
+		m.T.Errorf("the sync run is unfinished: %+v", state.Last)
+	}
+
+	var result transfer.Result
+	for _, failure := range state.Last.Failures {
+		result.Failures = append(result.Failures, transfer.Failure{Image: failure.Image, Reason: failure.Reason})
+	}
+	return result
+}
+
+func TestSparseIndexNeedsAPolicy(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		absent, present := image(2019, layer()), image(2020, layer())
+		m.publish("1", index(absent, present))
+		m.hub.Delete("app", absent.Digest.String())
+
+		m.run("*", "app:1 --sparse-indexes")
+		m.hasTags("app", "")
+
+		policy := client.Policy{Pattern: "app", SparseIndexes: true}
+		m.Must(client.SetPolicy.Run(m.T.Context(), m.Nodes[0].Control(), policy))
+		m.run("*")
+		m.hasTags("app", "1=2020")
+		m.has("app", map[string]object{"@": present})
+	})
+}
+
+func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		leaf := image(2020, layer())
+		deep, referrer := leaf, leaf
+		for range inspect.MaxDepth {
+			deep = index(deep)
+			referrer = m.publish("", signature(referrer))
+		}
+
+		// The image that is too deep is copied first, and must not spoil the image that it contains.
+		m.publish("too-deep", index(deep))
+		m.publish("fits", index(deep.parts[0], leaf))
+		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			time.Sleep(10 * time.Second)
+			next.ServeHTTP(w, r)
+		}, "/manifests/fits"))
+
+		m.run("*", "app:too-deep levels")
+		m.hasTags("app", "fits=2020")
+		m.has("app", map[string]object{"@": referrer})
+	})
+}
+
+func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		kept := m.publish("kept", image(2020, layer()))
+		m.publish("deleted", image(2020, layer()))
+		m.publish("dangling", image(2020, layer()))
+		deleted := m.publish("", signature(kept)).Digest.String()
+		dangling := m.publish("", signature(kept)).Digest.String()
+
+		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			_, reference, _ := strings.Cut(r.URL.Path, "/manifests/")
+			switch reference {
+			case "deleted", deleted:
+				m.hub.Delete("app", reference)
+				http.NotFound(w, r)
+			case "dangling", dangling:
+				http.NotFound(w, r)
+			default:
+				next.ServeHTTP(w, r)
+			}
+		})
+
+		m.run("*", "app:dangling lacks the manifest", "app@"+dangling+" lacks the manifest")
+		m.hasTags("app", "kept=2020")
+	})
+}
+
+func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		img := m.publish("1", image(2020, layer()))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusInternalServerError), "/referrers/"))
+
+		m.run("*", "app@"+img.Digest.String()+" 500")
+		m.has("app", map[string]object{"1": img})
+	})
+}
+
+func TestAttachmentTagsFollowTheImagesInTheDestination(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		earlier := m.publish("v1", image(2020, layer()))
+		m.run("v1")
+
+		selected := m.publish("v2", image(2021, layer()))
+		unselected := m.publish("dev", image(2022, layer()))
+		sign := func(subject object) object { return m.publish(signatureTag(subject), image(1970, layer())) }
+
+		sbom := m.publish("sha256-"+selected.Digest.Encoded()+".sbom", image(1970, layer()))
+		want := map[string]object{signatureTag(earlier): sign(earlier), signatureTag(sbom): sign(sbom)}
+		unwanted := sign(unselected)
+
+		m.run("v2")
+		m.has("app", want)
+		m.lacks("app", unwanted)
+	})
+}
+
+func TestOnlyForeignLayersMayBeMissing(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		hosted, elsewhere, lost := layer(), layer(), layer()
+		hosted.URLs = []string{"https://vendor.example/1"}
+		elsewhere.URLs = []string{"https://vendor.example/2"}
+
+		m.publish("foreign", image(2020, hosted, elsewhere))
+		m.publish("broken", image(2020, lost))
+		m.hub.Delete("app", elsewhere.Digest.String())
+		m.hub.Delete("app", lost.Digest.String())
+
+		m.run("*", "app:broken the source lacks the layer")
+		m.hasTags("app", "foreign=2020")
+		m.has("app", map[string]object{"@": hosted})
+	})
+}
+
+// BuildKit's caches list layers in an index, and an artifact's manifest can have any media type.
+func TestIndexEntriesOfUnknownTypes(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		data := layer()
+		const mediaType = "application/example+json"
+		body := fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"data":%q}`, mediaType, data.Digest)
+		artifact := manifest(testimage.NewBlob(mediaType, body), data)
+		mixed := m.publish("1", index(layer(), artifact))
+
+		m.run("*")
+		m.has("app", map[string]object{"1": mixed})
+	})
+}

@@ -1,0 +1,85 @@
+package transfer
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/images/inspect"
+)
+
+var (
+	// ErrWrongBytes means that the bytes of a blob don't match its digest or its size.
+	ErrWrongBytes = errors.New("the source has wrong bytes")
+
+	// ErrTooManyManifests means that an image's graph of manifests is too large or too deeply nested to be copied.
+	ErrTooManyManifests = fmt.Errorf("the image has more than %d manifests and referrers, or more than %d levels of indexes",
+		maxManifests, inspect.MaxDepth)
+)
+
+func wrongBytes(d digest.Digest) error {
+	return fmt.Errorf("%w for the layer %s", ErrWrongBytes, d)
+}
+
+// missingError names something that the source lacks. It matches fs.ErrNotExist.
+type missingError string
+
+func (e missingError) Error() string { return "the source lacks " + string(e) }
+func (e missingError) Unwrap() error { return fs.ErrNotExist }
+
+func missingLayer(d digest.Digest) error {
+	return missingError("the layer " + d)
+}
+
+func missingManifest(reference string) error {
+	return missingError("the manifest " + reference)
+}
+
+// isMissing reports whether an error means that the source lacks something. Fatal errors don't count, because a missing
+// control socket matches fs.ErrNotExist too.
+func isMissing(err error) bool {
+	_, fatal := errors.AsType[fatalError](err)
+	return !fatal && errors.Is(err, fs.ErrNotExist)
+}
+
+// sparseError is the failure of an index that lists a manifest which the source lacks.
+type sparseError struct{ missing digest.Digest }
+
+func (e sparseError) Error() string {
+	return fmt.Sprintf("%v; to accept an index with only some platforms, run `pier policy set` with --sparse-indexes",
+		e.Unwrap())
+}
+
+func (e sparseError) Unwrap() error {
+	return missingManifest(e.missing.String())
+}
+
+// fatalError ends a transfer, because all further images would fail too.
+type fatalError struct{ error }
+
+func (e fatalError) Unwrap() error { return e.error }
+
+// classify wraps an error from the cluster in a fatalError, unless the error is nil or affects only one image.
+func classify(err error) error {
+	if err == nil {
+		return nil
+	}
+
+	status := statusOf(err)
+	if status/100 == 4 && status != http.StatusUnauthorized {
+		return err
+	}
+	return fatalError{err}
+}
+
+// statusOf returns the HTTP status with which the cluster refused a request, or 0 for any other error.
+func statusOf(err error) int {
+	var refusal interface{ StatusCode() int }
+	if errors.As(err, &refusal) {
+		return refusal.StatusCode()
+	}
+	return 0
+}

@@ -1,0 +1,128 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/semaphore"
+
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+// ErrSkipTag is returned by SyncDestination.PlanTag to leave a tag as it is, without copying its image.
+var ErrSkipTag = errors.New("skip this tag")
+
+// SyncDestination receives the images of a Sync. Unlike a Destination, it has its own access to the source, so no blobs
+// pass through the transfer. It must be safe for concurrent use.
+//
+// An error fails only the current image. To end the whole transfer, cancel its context.
+type SyncDestination interface {
+	ManifestStore
+
+	// PlanTag returns the digest that a tag has in the destination, which is empty for a new tag, and the digest that it
+	// should get. It returns ErrSkipTag to veto the tag, and fs.ErrNotExist if the source lacks the tag.
+	PlanTag(ctx context.Context, repo, tag string) (current, next digest.Digest, err error)
+
+	// FetchBlobs obtains the blobs that a manifest references, and returns the digests of those that the source lacks.
+	// It is also called in a dry run, so that it can count the blobs.
+	FetchBlobs(
+		ctx context.Context, repo string, manifest digest.Digest, blobs []fsm.Descriptor,
+	) (missing []digest.Digest, err error)
+
+	// AcceptsSparseIndexes reports whether the repository takes an index although the source lacks some of its manifests.
+	AcceptsSparseIndexes(repo string) bool
+}
+
+// SyncOptions control a Sync. The zero value copies everything.
+type SyncOptions struct {
+	// Tags limits the transfer to the tags that match one of these patterns, such as v*.
+	Tags []string
+	// Platforms limits the manifests that are copied from an index to these platforms, such as linux/amd64.
+	Platforms []string
+	// DryRun prevents all calls of PushManifest.
+	DryRun bool
+	// Concurrency is how many images are copied at a time. The default is 8.
+	Concurrency int
+
+	// Progress is called after each step, and Finished with each Outcome. Only one call runs at a time, and both may be
+	// nil.
+	Progress func(Result)
+	Finished func(Outcome)
+}
+
+// Outcome reports that a selected image is done, or that a repository or a referrer has failed.
+type Outcome struct {
+	// Name has the same form as Failure.Image.
+	Name string
+	// Selected is set for the images that Result.Images counts.
+	Selected bool
+	// Err is nil on success.
+	Err error
+}
+
+// Sync copies the images in all repositories of a source, and their referrers, to a destination that obtains blobs by
+// itself. Images that fail are listed in the result, which counts no blobs or bytes. Sync returns an error if the
+// repositories can't be listed, if they have more than a million tags, or if ctx ends.
+func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOptions) (Result, error) {
+	var selection Selection
+	for _, tags := range o.Tags {
+		selection.Patterns = append(selection.Patterns, "**:"+tags)
+	}
+
+	c := &copier{
+		from:       from,
+		to:         syncer{to},
+		selection:  selection,
+		platforms:  o.Platforms,
+		dryRun:     o.DryRun,
+		imageSlots: semaphore.NewWeighted(int64(cmp.Or(o.Concurrency, imagesAtOnce))),
+		onProgress: o.Progress,
+		onFinished: o.Finished,
+	}
+	return c.run(ctx)
+}
+
+// syncer is the strategy of Sync. It leaves each decision to the destination.
+type syncer struct{ SyncDestination }
+
+func (syncer) begin(context.Context, *repository) error { return nil }
+
+// copyTagged stores the manifest at once, and not only when its tag is set. If a rate limit interrupts the transfer,
+// the next one then doesn't have to download the manifest again.
+func (s syncer) copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error) {
+	current, next, err := s.PlanTag(ctx, w.destName, image.Tag)
+	if isMissing(err) {
+		return tagChange{}, missingManifest(image.Tag)
+	}
+	if err != nil {
+		return tagChange{}, err
+	}
+
+	if err := w.copyManifest(ctx, next, 0); err != nil {
+		return tagChange{}, err
+	}
+
+	return tagChange{ManifestPush: model.ManifestPush{Tag: image.Tag, Digest: next, Replaces: current}}, nil
+}
+
+func (s syncer) addBlobs(
+	ctx context.Context, r *repository, m manifest, blobs []fsm.Descriptor,
+) (map[digest.Digest]error, error) {
+	digests, err := s.FetchBlobs(ctx, r.destName, m.digest, blobs)
+	if err != nil {
+		return nil, err
+	}
+
+	missing := make(map[digest.Digest]error)
+	for _, d := range digests {
+		missing[d] = missingLayer(d)
+	}
+	return missing, nil
+}
+
+func (s syncer) refusesSparse(r *repository, _ manifest) bool {
+	return !s.AcceptsSparseIndexes(r.destName)
+}
