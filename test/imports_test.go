@@ -78,7 +78,7 @@ var arrows = map[string][]string{
 	"cmd/pier/apply": {
 		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",
 	},
-	"cmd/pier/backup":  {"api/client", "fsm", "images/transfer"},
+	"cmd/pier/backup":  {"api/client", "fsm", "images/inspect", "images/transfer"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {

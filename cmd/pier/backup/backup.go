@@ -33,7 +33,6 @@ const (
 	copies    = 4               // of blobs at a time
 	holdHours = 2               // how long one request holds the images; the current hour counts
 	renewal   = 3 * time.Minute // a hold ends ten minutes after its last renewal
-	pageSize  = 1000
 )
 
 // Progress is called with how many bytes of the layers are copied, and how many there are.
@@ -48,7 +47,6 @@ type run struct {
 	point  Point
 	listed map[digest.Digest]int64 // the blobs and manifests of this backup, with their sizes
 
-	manifests map[digest.Digest]bool // manifests in the layout that is being written
 }
 
 // Run backs up the cluster that the client talks to, and returns the new point. It copies only blobs that the target

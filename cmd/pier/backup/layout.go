@@ -5,71 +5,78 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
+	"github.com/opencontainers/image-spec/specs-go"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/transfer"
+	"pier/internal/model"
 )
 
-// annotationName is the annotation with the tag of an image in an OCI image layout.
-const annotationName = "org.opencontainers.image.ref.name"
-
-// layouts is a target that can have OCI image layouts. They share the blobs of the backup.
+// layouts is implemented by the targets that can hold OCI image layouts. All layouts share the blobs of the backup.
 type layouts interface {
 	layout(ctx context.Context, name string, index []byte) error
 }
 
 const (
 	layoutVersion = `{"imageLayoutVersion":"1.0.0"}`
-	sharedBlobs   = "../../blobs" // relative to a layout's folder
-	// layoutMark distinguishes a backup's layouts from those of other programs. It has the name of its folder, so a copy
-	// under another name belongs to the user.
+	// sharedBlobs is the path from a layout's folder to the blobs of the backup.
+	sharedBlobs = "../../blobs"
+	// layoutMark is the file that distinguishes a backup's layouts from those of other programs. It contains the name of
+	// its folder, so a backup leaves a layout alone once the user has copied it to another name.
 	layoutMark = "pier-layout.mark"
 )
 
-// writeLayouts writes an image layout of each repository, so that other programs can read the images.
+// writeLayouts writes an OCI image layout for each repository, so that other programs can read the images. It removes
+// the layouts of repositories that no longer exist.
 func (r *run) writeLayouts(ctx context.Context, state *fsm.State, to layouts) error {
-	old, err := r.to.list(ctx, "images")
+	obsolete, err := r.to.list(ctx, "images")
 	if err != nil {
 		return err
 	}
-	now := make(map[string]bool)
-	for after, more := "", true; more; {
-		var repos []fsm.Repo
-		if repos, more, err = state.Repositories("", after, pageSize); err != nil {
+
+	for name, err := range state.AllRepositories("", "") {
+		if err != nil {
 			return err
 		}
-		for _, name := range repos {
-			after = string(name)
-			folder := strings.ReplaceAll(after, "/", "+") // no repository name has a +
-			now[folder] = true
-			index, err := r.index(ctx, state, name)
-			if err != nil {
-				return err
-			}
-			if err := to.layout(ctx, path.Join("images", folder), index); err != nil {
-				return err
-			}
+
+		index, err := r.buildLayout(ctx, state, name)
+		if err != nil {
+			return err
 		}
-	}
-	for name := range old {
-		if !now[name] {
-			err = errors.Join(err, r.removeLayout(ctx, path.Join("images", name)))
+
+		folder := strings.ReplaceAll(string(name), "/", "+") // A repository name can't contain a plus sign.
+		if err := to.layout(ctx, path.Join("images", folder), index); err != nil {
+			return err
 		}
+		delete(obsolete, folder)
 	}
-	return err
+
+	var errs []error
+	for folder := range obsolete {
+		errs = append(errs, r.removeLayout(ctx, path.Join("images", folder)))
+	}
+	return errors.Join(errs...)
 }
 
-// ownsLayout reports whether a backup wrote the layout in a folder. A power cut may have emptied the mark.
+// ownsLayout reports whether a backup wrote the layout in a folder. An empty mark counts, because a power cut can leave
+// one behind.
 func ownsLayout(ctx context.Context, in files, folder string) bool {
 	mark, err := read(ctx, in, path.Join(folder, layoutMark))
 	return err == nil && (len(mark) == 0 || string(mark) == path.Base(folder))
 }
 
-// removeLayout removes the files of a layout that a backup wrote, and its folder if that is then empty.
+// removeLayout removes the files of a layout that a backup wrote, and then its folder if that is empty.
 func (r *run) removeLayout(ctx context.Context, folder string) error {
 	if !ownsLayout(ctx, r.to, folder) {
 		return nil
@@ -77,74 +84,132 @@ func (r *run) removeLayout(ctx context.Context, folder string) error {
 	return removeFolder(ctx, r.to, folder, "index.json", "oci-layout", "blobs", layoutMark)
 }
 
-// index returns the index of a repository's layout, and stores its manifests.
-func (r *run) index(ctx context.Context, state *fsm.State, name fsm.Repo) ([]byte, error) {
-	index := struct {
-		SchemaVersion int              `json:"schemaVersion"`
-		MediaType     string           `json:"mediaType"`
-		Manifests     []fsm.Descriptor `json:"manifests"`
-	}{2, fsm.TypeOCIIndex, []fsm.Descriptor{}}
-	r.manifests = make(map[digest.Digest]bool) // new for each repository, since others may lack parts of the same image
-	for after, more := "", true; more; {
-		var tags []fsm.Tag
-		var err error
-		if tags, more, err = state.Tags(name, after, pageSize); err != nil {
-			return nil, err
-		}
-		for _, t := range tags {
-			after = string(t)
-			d, err := state.ResolveTag(name, t)
-			if err != nil {
-				return nil, err
-			}
-			m, err := r.storeManifest(ctx, state, name, d)
-			if err != nil {
-				return nil, err
-			}
-			m.Annotations = map[string]string{annotationName: string(t)}
-			index.Manifests = append(index.Manifests, m)
-		}
+// buildLayout stores the manifests of a repository's tagged images and of their referrers, and returns the content of
+// the layout's index.json.
+func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) ([]byte, error) {
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+
+	b := &layoutBuilder{run: r, state: state, repo: name, abort: abort, entries: make(map[string]v1.Descriptor)}
+	if _, err := transfer.Sync(ctx, b, b, transfer.SyncOptions{Concurrency: 1, Finished: b.checkOutcome}); err != nil {
+		return nil, err
+	}
+
+	index := v1.Index{
+		Versioned: specs.Versioned{SchemaVersion: 2},
+		MediaType: v1.MediaTypeImageIndex,
+		Manifests: []v1.Descriptor{},
+	}
+	for _, reference := range slices.Sorted(maps.Keys(b.entries)) {
+		index.Manifests = append(index.Manifests, b.entries[reference])
 	}
 	return json.Marshal(index)
 }
 
-// storeManifest stores a manifest and, recursively, the manifests that it lists.
-func (r *run) storeManifest(
-	ctx context.Context, state *fsm.State, name fsm.Repo, d digest.Digest,
-) (fsm.Descriptor, error) {
-	top, err := state.StatManifest(name, d)
-	for left := map[digest.Digest]bool{d: true}; len(left) > 0 && err == nil; {
-		for next := range left {
-			delete(left, next)
-			listed, failed := r.storeOne(ctx, state, name, next)
-			_, damaged := errors.AsType[*fsm.DamagedManifestError](failed) // the point lists it as missing
-			if !damaged && !errors.Is(failed, fsm.ErrManifestUnknown) {
-				err = errors.Join(err, failed)
-			}
-			for _, m := range listed {
-				left[m.Digest] = true
-			}
-		}
-	}
-	return fsm.Descriptor{MediaType: top.MediaType, Digest: d, Size: top.Size}, err
+// layoutBuilder is both ends of a transfer.Sync: it reads one repository from the state, and writes the manifests to
+// the backup. It handles one image at a time.
+type layoutBuilder struct {
+	run     *run
+	state   *fsm.State
+	repo    fsm.Repo
+	abort   context.CancelCauseFunc
+	entries map[string]v1.Descriptor // the entries of index.json, by tag or by the digest of a referrer
 }
 
-// storeOne stores a manifest and returns the manifests that it lists. It does nothing if the layout has the manifest.
-func (r *run) storeOne(
-	ctx context.Context, state *fsm.State, name fsm.Repo, d digest.Digest,
-) ([]fsm.Descriptor, error) {
-	if r.manifests[d] {
-		return nil, nil
+// checkOutcome aborts the backup unless a failure is caused by the image itself. Such an image is only left out of the
+// layout: restores read manifests from the saved state, and the backup reports damaged manifests separately.
+func (b *layoutBuilder) checkOutcome(outcome transfer.Outcome) {
+	isUnusable := errors.Is(outcome.Err, fs.ErrNotExist) || errors.Is(outcome.Err, transfer.ErrTooManyManifests)
+	if outcome.Err != nil && !isUnusable {
+		b.abort(fmt.Errorf("add %s to its OCI layout: %w", outcome.Name, outcome.Err))
 	}
-	m, err := state.Manifest(name, d)
+}
+
+func (b *layoutBuilder) Repositories(context.Context) ([]string, error) {
+	return []string{string(b.repo)}, nil
+}
+
+func (b *layoutBuilder) Images(context.Context, string) ([]transfer.Image, error) {
+	var images []transfer.Image
+	for tag, err := range b.state.AllTags(b.repo, "") {
+		if err != nil {
+			return nil, err
+		}
+		images = append(images, transfer.Image{Tag: string(tag)})
+	}
+	return images, nil
+}
+
+func (b *layoutBuilder) Manifest(_ context.Context, _, reference string) (string, []byte, error) {
+	m, err := b.state.Manifest(b.repo, digest.Digest(reference))
+	return m.MediaType, m.Body, unreadableAsMissing(err)
+}
+
+func (b *layoutBuilder) Referrers(_ context.Context, _ string, subject digest.Digest) ([]digest.Digest, error) {
+	var referrers []digest.Digest
+	err := b.state.Referrers(b.repo, subject, fsm.ReferrerQuery{Brief: true}, func(d fsm.Descriptor) bool {
+		referrers = append(referrers, d.Digest)
+		return true
+	})
+	return referrers, unreadableAsMissing(err)
+}
+
+// unreadableAsMissing converts the errors for unknown and damaged manifests to fs.ErrNotExist.
+func unreadableAsMissing(err error) error {
+	_, damaged := errors.AsType[*fsm.DamagedManifestError](err)
+	if damaged || errors.Is(err, fsm.ErrManifestUnknown) {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
+// PlanTag treats every tag as new, because each backup writes the layout's index from scratch.
+func (b *layoutBuilder) PlanTag(_ context.Context, _, tag string) (current, next digest.Digest, err error) {
+	next, err = b.state.ResolveTag(b.repo, fsm.Tag(tag))
+	return "", next, err
+}
+
+// FetchBlobs copies nothing, because the backup already has all blobs. It reports only those references as missing that
+// are really manifests, so that the transfer follows them.
+func (b *layoutBuilder) FetchBlobs(
+	_ context.Context, _ string, _ digest.Digest, blobs []fsm.Descriptor,
+) ([]digest.Digest, error) {
+	var manifests []digest.Digest
+	for _, d := range blobs {
+		if _, err := b.state.Blob(b.repo, d.Digest); err == nil {
+			continue
+		}
+		if _, err := b.state.StatManifest(b.repo, d.Digest); err == nil {
+			manifests = append(manifests, d.Digest)
+		}
+	}
+	return manifests, nil
+}
+
+func (b *layoutBuilder) AcceptsSparseIndexes(string) bool { return true }
+
+// HasManifest always reports false, because the new backup has to list a manifest even if its file already exists.
+func (b *layoutBuilder) HasManifest(context.Context, string, digest.Digest) (bool, error) {
+	return false, nil
+}
+
+// PushManifest stores a manifest. Tags and referrers also get an entry in index.json, where other programs find them.
+func (b *layoutBuilder) PushManifest(ctx context.Context, _ string, m model.ManifestPush) error {
+	entry := v1.Descriptor{MediaType: m.MediaType, Digest: m.Digest, Size: int64(len(m.Body))}
+
+	err := b.run.store(ctx, m.Digest, entry.Size, func() (io.ReadCloser, error) {
+		return io.NopCloser(bytes.NewReader(m.Body)), nil
+	})
 	if err != nil {
-		return nil, err
+		b.abort(err) // checkOutcome would mistake a missing target directory for a missing manifest.
+		return err
 	}
-	r.manifests[d] = true
-	err = r.store(ctx, d, m.Size, func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil })
-	if err != nil {
-		return nil, err
+
+	if m.Tag != "" {
+		entry.Annotations = map[string]string{v1.AnnotationRefName: m.Tag}
+		b.entries[m.Tag] = entry
+	} else if inspect.Subject(m.Body) != "" {
+		b.entries[m.Digest.String()] = entry
 	}
-	parsed, err := fsm.ParseManifest(m.MediaType, m.Body)
-	return parsed.Manifests, err
+	return nil
 }

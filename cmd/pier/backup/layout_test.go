@@ -1,16 +1,21 @@
 package backup
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/test/kit/image"
 )
 
@@ -31,7 +36,7 @@ func begin(t *testing.T) (directory, *fsm.State) {
 	return dir, state
 }
 
-// A client may nest manifests as deeply as it likes. A backup doesn't hold them all in memory.
+// A client may nest indexes as deeply as it likes. That must not stop a backup, or keep other images out of the layout.
 func TestDeepManifests(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10)) // a recursion ends the test
 	dir, state := begin(t)
@@ -42,6 +47,9 @@ func TestDeepManifests(t *testing.T) {
 	for i := range uint64(depth) {
 		d = index.Digest
 		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIIndex, Body: index.Body, Tags: []fsm.Tag{"1"}}
+		if i == inspect.MaxDepth {
+			put.Tags = []fsm.Tag{"within-the-limit"}
+		}
 		data, err := fsm.Encode(fsm.CommandID{}, put)
 		if err != nil {
 			t.Fatal(err)
@@ -53,8 +61,10 @@ func TestDeepManifests(t *testing.T) {
 	if err := state.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	r := &run{to: dir, listed: map[digest.Digest]int64{d: 1}} // a client has also pushed the last one as a blob
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.listed) != depth {
+	r := &run{to: dir, listed: map[digest.Digest]int64{}}
+	top, _ := state.ResolveTag("a", "within-the-limit")
+	r.listed[top] = 1 // A client has also pushed this index as a blob.
+	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.listed) != inspect.MaxDepth+1 {
 		t.Errorf("it has %d manifests: %v", len(r.listed), err)
 	}
 }
@@ -84,5 +94,48 @@ func TestDeletedSignature(t *testing.T) {
 	r := &run{to: dir, have: map[string]int64{}, listed: map[digest.Digest]int64{}}
 	if err := r.writeLayouts(t.Context(), state, dir); err != nil || r.listed[signature.Digest] == 0 {
 		t.Errorf("the signature is missing among %v: %v", r.listed, err)
+	}
+}
+
+// `oras cp --recursive` finds only the referrers that index.json lists.
+func TestLayoutHasReferrers(t *testing.T) {
+	dir, state := begin(t)
+
+	// Each manifest refers to the one before it, and only the first one has a tag.
+	var chain []v1.Descriptor
+	for i := range 3 {
+		index := v1.Index{MediaType: fsm.TypeOCIIndex, Manifests: []v1.Descriptor{}}
+		index.SchemaVersion = 2
+		put := fsm.PutManifest{Repo: "a", MediaType: fsm.TypeOCIIndex, Tags: []fsm.Tag{"1"}}
+		if i > 0 {
+			index.Subject = &chain[i-1]
+			put.Tags = nil
+		}
+		put.Body, _ = json.Marshal(index)
+		put.Digest = digest.FromBytes(put.Body)
+
+		data, err := fsm.Encode(fsm.CommandID{}, put)
+		if err != nil {
+			t.Fatal(err)
+		}
+		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
+		chain = append(chain, v1.Descriptor{MediaType: put.MediaType, Digest: put.Digest, Size: int64(len(put.Body))})
+	}
+
+	r := &run{to: dir, listed: map[digest.Digest]int64{}}
+	if err := r.writeLayouts(t.Context(), state, dir); err != nil {
+		t.Fatal(err)
+	}
+
+	layout := filepath.Join(string(dir), "images", "a")
+	index, err := os.ReadFile(filepath.Join(layout, "index.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, d := range chain {
+		_, err := os.Stat(filepath.Join(layout, "blobs", "sha256", d.Digest.Encoded()))
+		if err != nil || !strings.Contains(string(index), d.Digest.String()) {
+			t.Errorf("manifest %d is missing from the layout: %v\n%s", i, err, index)
+		}
 	}
 }
