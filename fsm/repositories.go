@@ -21,7 +21,7 @@ type repoRecord struct {
 	DeletedBy              string
 	Purging                bool   // a sweep has removed a part of it
 	Restored               uint32 // number of hours that the cluster had run at the last restoration, see Sweep
-	Upstream               string // that it is a copy of; see copies.go
+	Upstream               string // that it is a copy of; see mirrors.go
 }
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }
