@@ -20,11 +20,12 @@ import (
 // Queries see only what is committed, so a crash can't undo a change that a node has acted on.
 
 const (
-	commitPause = 250 * time.Millisecond
-	// uploadPause replaces commitPause after an upload, since other nodes begin to copy a layer only after the commit.
-	uploadPause = 50 * time.Millisecond
-	// eventPause does so after an event that a webhook waits for.
-	eventPause = 20 * time.Millisecond
+	commitDelay = 250 * time.Millisecond
+	// uploadCommitDelay replaces commitDelay after an upload, since other nodes begin to copy a layer only after the
+	// commit.
+	uploadCommitDelay = 50 * time.Millisecond
+	// eventCommitDelay does so after an event that a webhook waits for.
+	eventCommitDelay = 20 * time.Millisecond
 	// maxEntries and maxBytes limit an open transaction, so that queries don't see a state that is far behind the log.
 	maxEntries = 256
 	maxBytes   = 8 << 20
@@ -45,14 +46,14 @@ func (l writeLock) Unlock() { <-l }
 type applier struct {
 	stateFile
 	progress
-	access atomic.Uint64 // see AccessVersion
-	waits  atomic.Bool   // see WaitsForSpace
+	accessVersion atomic.Uint64 // see AccessVersion
+	waitsForSpace atomic.Bool   // see WaitsForSpace
 
-	writing writeLock
-	open    *uncommitted // nil: all that was applied can be read
-	due     *time.Timer  // calls commitDue
-	queued  atomic.Bool  // a call of commitDue waits for the lock
-	waiting atomic.Int64 // callers of WaitApplied
+	writing        writeLock
+	open           *uncommitted // nil: all that was applied can be read
+	commitTimer    *time.Timer  // calls commitDue
+	commitQueued   atomic.Bool  // a call of commitDue waits for the lock
+	waitingReaders atomic.Int64 // callers of WaitApplied
 
 	received atomic.Pointer[raft.SnapshotMeta] // the last snapshot from a leader
 }
@@ -112,12 +113,12 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		last := i == len(logs)-1
 		if a.open.isFull() || last && a.open.change.urgent {
 			a.commit()
-		} else if last && a.waiting.Load() > 0 {
-			a.due.Reset(0)
-		} else if last && a.open.change.awaited {
-			a.due.Reset(time.Until(a.open.began.Add(eventPause)))
+		} else if last && a.waitingReaders.Load() > 0 {
+			a.commitTimer.Reset(0)
+		} else if last && a.open.change.hasWebhookEvent {
+			a.commitTimer.Reset(time.Until(a.open.began.Add(eventCommitDelay)))
 		} else if last && len(a.open.change.uploads) > 0 {
-			a.due.Reset(time.Until(a.open.began.Add(uploadPause)))
+			a.commitTimer.Reset(time.Until(a.open.began.Add(uploadCommitDelay)))
 		}
 	}
 	return answers
@@ -141,7 +142,7 @@ func (a *applier) apply(logs []*raft.Log) (answers [][]byte, err error) {
 			return nil, err
 		}
 		a.open = &uncommitted{tx: tx, began: time.Now(), last: a.AppliedIndex()}
-		a.due.Reset(commitPause)
+		a.commitTimer.Reset(commitDelay)
 	}
 	o := a.open
 	answers = make([][]byte, len(logs))
@@ -183,12 +184,12 @@ func (a *applier) Commit() error {
 // commitDue commits the open transaction, unless another call already waits to do so. Each waiting reader causes a
 // call, and on a full disk, where a commit waits for space, the calls would pile up.
 func (a *applier) commitDue() {
-	if a.queued.Swap(true) {
+	if a.commitQueued.Swap(true) {
 		return
 	}
 	a.writing.Lock()
 	defer a.writing.Unlock()
-	a.queued.Store(false)
+	a.commitQueued.Store(false)
 	a.commit()
 }
 
@@ -199,8 +200,8 @@ func (a *applier) commit() {
 	}
 	o, err := a.commitOnce()
 	if boltfile.IsFull(err) {
-		a.waits.Store(true)
-		defer a.waits.Store(false)
+		a.waitsForSpace.Store(true)
+		defer a.waitsForSpace.Store(false)
 	}
 	for boltfile.IsFull(err) && a.cfg.MakeRoom(true) {
 		if _, err = a.apply(o.logs); err == nil {
@@ -215,7 +216,7 @@ func (a *applier) commit() {
 }
 
 // WaitsForSpace reports whether a commit waits for disk space.
-func (a *applier) WaitsForSpace() bool { return a.waits.Load() }
+func (a *applier) WaitsForSpace() bool { return a.waitsForSpace.Load() }
 
 // commitOnce commits the open transaction, and returns it. After an error its changes are lost.
 func (a *applier) commitOnce() (*uncommitted, error) {
@@ -228,7 +229,7 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 		if err := o.change.store(); err != nil {
 			return err
 		}
-		a.access.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
+		a.accessVersion.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
 		return a.budget.Do(0, o.tx.Commit)
 	})
 }
@@ -244,9 +245,9 @@ func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 	if a.AppliedIndex() >= index {
 		return nil
 	}
-	a.waiting.Add(1)
-	defer a.waiting.Add(-1)
-	a.due.Reset(0)
+	a.waitingReaders.Add(1)
+	defer a.waitingReaders.Add(-1)
+	a.commitTimer.Reset(0)
 	return a.waitFor(ctx, index)
 }
 
@@ -254,7 +255,7 @@ func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 func (a *applier) Close() error {
 	a.writing.Lock()
 	defer a.writing.Unlock()
-	a.due.Stop()
+	a.commitTimer.Stop()
 	if a.open != nil {
 		_, _ = a.commitOnce() // if it fails, Raft applies the entries again after the next start
 	}

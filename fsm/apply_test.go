@@ -34,7 +34,7 @@ func TestAnswersBeforeTheCommit(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, filepath.Join(dir, "s"))
 	configure(s)
-	s.queued.Store(true) // so the timer commits nothing
+	s.commitQueued.Store(true) // so the timer commits nothing
 	one, two := image("a", []digest.Digest{blobDigest(0)}, "", "1"), image("a", []digest.Digest{blobDigest(0)}, "", "2")
 	log := entries(t, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1}, one, two)
 	s.ApplyBatch(log[:1])
@@ -57,7 +57,7 @@ func TestAnswersBeforeTheCommit(t *testing.T) {
 	crashed := open(t, filepath.Join(dir, "crashed"))
 	crashed.ApplyBatch(log)
 
-	s.queued.Store(false)
+	s.commitQueued.Store(false)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := s.WaitApplied(ctx, 4); err != nil {
@@ -74,7 +74,7 @@ func TestAnswersBeforeTheCommit(t *testing.T) {
 func TestCommitsWithoutAReader(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
-	s.queued.Store(true)
+	s.commitQueued.Store(true)
 	manifest := image("a", []digest.Digest{blobDigest(0)}, "", "1")
 	commands := []Command{
 		LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1}, manifest, manifest, SetSetting{Key: "k", Value: "v"},
@@ -153,7 +153,7 @@ func TestNothingIsAppliedAfterAFailedCommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	configure(s)
-	s.queued.Store(true)
+	s.commitQueued.Store(true)
 	var puts []Command
 	for i := range maxEntries + 1 {
 		body := fmt.Appendf(nil, `{"n":%d}`, i)

@@ -35,7 +35,7 @@ func (l LinkBlob) apply(c *change) (Answer, error) {
 	}
 	h := hashOf(l.Digest)
 	var rec blobRecord
-	known := c.record(bucketBlobs, []byte(h), &rec)
+	known := c.getRecord(bucketBlobs, []byte(h), &rec)
 	if known && rec.Size != l.Size || l.Size < 0 {
 		return nil, ErrSizeMismatch
 	}
@@ -68,7 +68,7 @@ func (m MountBlob) apply(c *change) (Answer, error) {
 	}
 	h := hashOf(m.Digest)
 	var rec blobRecord
-	if !c.record(bucketBlobs, []byte(h), &rec) {
+	if !c.getRecord(bucketBlobs, []byte(h), &rec) {
 		return nil, ErrBlobUnknown
 	}
 	if m.From != "" && !c.has(bucketLinks, findRepo(c.tx, m.From).key(string(h))) {
@@ -117,7 +117,7 @@ func (c *change) moveLink(from, to repoID, h hash) {
 // the nodes then remove the file.
 func (c *change) unlink(r repoID, h hash) {
 	var rec blobRecord
-	c.record(bucketBlobs, []byte(h), &rec)
+	c.getRecord(bucketBlobs, []byte(h), &rec)
 	c.endLease(item{r, kindLink, string(h)})
 	c.del(bucketLinks, r.key(string(h)))
 	repo := c.repo(r)
@@ -152,17 +152,17 @@ func (d DeleteBlob) apply(c *change) (Answer, error) {
 	if !c.has(bucketLinks, r.key(string(h))) {
 		return nil, ErrBlobUnknown
 	}
-	if parents := manifestsNaming(c.tx, r, h); len(parents) > 0 {
+	if parents := referencingManifests(c.tx, r, h); len(parents) > 0 {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
 	var rec blobRecord
-	c.record(bucketBlobs, []byte(h), &rec)
+	c.getRecord(bucketBlobs, []byte(h), &rec)
 	if d.Since != 0 && d.Since != rec.Since {
 		return nil, ErrConditionFailed
 	}
 	if hasPrefix(c.tx, bucketNeeds, r.trash().key(string(h))) {
 		c.moveLink(r, r.trash(), h)
-	} else if d.Since == 0 && c.quotas.limit(d.Repo) {
+	} else if d.Since == 0 && c.quotas.appliesTo(d.Repo) {
 		c.keepUntilSweep(r, h)
 	} else {
 		c.drop(r, h)

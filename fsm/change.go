@@ -13,7 +13,7 @@ import (
 // file of its noun.
 type change struct {
 	*writer
-	answers answerLog
+	results resultLog
 	quotas  quotas
 
 	index   uint64
@@ -25,8 +25,8 @@ type change struct {
 	uploads []model.Blob // uploaded in this transaction
 	urgent  bool         // commit at once, since the batch has an entry that isn't a push
 
-	lastEvent uint64 // the number of the newest event
-	awaited   bool   // a webhook waits for an event of this transaction
+	lastEvent       uint64 // the number of the newest event
+	hasWebhookEvent bool   // a webhook waits for an event of this transaction
 
 	repos    map[repoID]*openRepo // written once, at the end of the batch
 	used     []repoID             // by the current command
@@ -43,7 +43,7 @@ type Counts struct {
 func newChange(tx *bolt.Tx) *change {
 	w := &writer{tx: tx}
 	c := &change{
-		writer: w, answers: answerLog{w, make(map[model.NodeID]*sender)},
+		writer: w, results: resultLog{w, make(map[model.NodeID]*sender)},
 		quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
 		now:    readNumber(tx, keyTime), latest: readNumber(tx, keyLatest),
 		hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
@@ -71,11 +71,11 @@ func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
 		return nil, err
 	}
 	if err != nil {
-		return encodeAnswer(nil, err), nil
+		return encodeResult(nil, err), nil
 	}
-	known, err := c.answers.find(id)
+	known, err := c.results.find(id)
 	if err != nil {
-		return encodeAnswer(nil, err), nil
+		return encodeResult(nil, err), nil
 	}
 	if known != nil {
 		return known, nil
@@ -84,9 +84,9 @@ func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
 		c.setTime(uint64(max(l.AppendedAt.UnixMilli(), 0)))
 	}
 	c.urgent = c.urgent || !IsPush(cmd)
-	answer := encodeAnswer(cmd.apply(c))
+	answer := encodeResult(cmd.apply(c))
 	c.closeRepos()
-	return answer, errors.Join(c.err, c.answers.remember(id, answer))
+	return answer, errors.Join(c.err, c.results.remember(id, answer))
 }
 
 // clockSlack is how far the clocks of leaders may differ, in ms. Beyond that, one of them is wrong.
@@ -118,7 +118,7 @@ func (c *change) store() error {
 			c.putRecord(bucketRepos, r.key(), &open.now)
 		}
 	}
-	c.answers.store()
+	c.results.store()
 	return c.err
 }
 
@@ -135,7 +135,7 @@ func (c *change) repo(r repoID) *repoRecord {
 	open := c.repos[r]
 	if open == nil {
 		open = &openRepo{}
-		c.record(bucketRepos, r.key(), &open.now)
+		c.getRecord(bucketRepos, r.key(), &open.now)
 		open.was = open.now
 		c.repos[r] = open
 	}
@@ -151,7 +151,7 @@ func (c *change) peekRepo(r repoID) (rec repoRecord) {
 	if open := c.repos[r.live()]; open != nil {
 		return open.now
 	}
-	c.record(bucketRepos, r.live().key(), &rec)
+	c.getRecord(bucketRepos, r.live().key(), &rec)
 	return rec
 }
 

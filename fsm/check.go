@@ -126,7 +126,7 @@ func (w *checker) manifests() error {
 			return err
 		}
 		parsed.Manifests, parsed.Others = nil, nil // an index may list attached manifests that were deleted
-		if lacks := missing(w.tx, r.live(), parsed, r != r.live()); len(lacks) > 0 && !rec.Partial {
+		if lacks := missingReferences(w.tx, r.live(), parsed, r != r.live()); len(lacks) > 0 && !rec.Partial {
 			return fmt.Errorf("the repository lacks %v, which the manifest needs", lacks)
 		}
 		w.repo(r).Bytes += rec.Size
@@ -137,7 +137,7 @@ func (w *checker) manifests() error {
 		if rec.Subject != "" {
 			attached++
 			if !w.has(bucketReferrers, r.key(string(rec.Subject), k)) ||
-				!w.has(bucketKinds, kindKey(r, rec.Subject, parsed.ArtifactType, hash(k))) {
+				!w.has(bucketKinds, artifactTypeKey(r, rec.Subject, parsed.ArtifactType, hash(k))) {
 				return errors.New("the index of referrers lacks this manifest")
 			}
 		}
@@ -271,7 +271,7 @@ func (w *checker) leases() error {
 	for kind, bucket := range map[byte][]byte{kindLink: bucketLinks, kindManifest: bucketManifests, kindTag: bucketTags} {
 		err := w.each(bucket, func(r repoID, k string, _ []byte) error {
 			i := item{r, kind, k}
-			if dueOf(w.tx, i) != nil || r == r.live() && (kind == kindTag || isKept(w.tx, i)) ||
+			if leaseOf(w.tx, i) != nil || r == r.live() && (kind == kindTag || isReferenced(w.tx, i)) ||
 				r != r.live() && kind == kindLink {
 				return nil
 			}
@@ -282,7 +282,7 @@ func (w *checker) leases() error {
 		}
 	}
 	for r, rec := range w.repos {
-		if rec.Deleted != 0 && dueOf(w.tx, item{r.trash(), kindRepo, ""}) == nil {
+		if rec.Deleted != 0 && leaseOf(w.tx, item{r.trash(), kindRepo, ""}) == nil {
 			return fmt.Errorf("the deleted repository %s has no lease", rec.Name)
 		}
 	}

@@ -7,13 +7,13 @@ import (
 	"pier/internal/model"
 )
 
-// answerLog recognizes repeated commands, and has their first answers.
-type answerLog struct {
+// resultLog recognizes repeated commands, and has their first answers.
+type resultLog struct {
 	*writer
 	senders map[model.NodeID]*sender // written once, at the end of the batch
 }
 
-func (a answerLog) store() {
+func (a resultLog) store() {
 	for id, p := range a.senders {
 		a.putRecord(bucketSenders, []byte(id), p)
 	}
@@ -25,23 +25,23 @@ type sender struct {
 	Epoch, Done uint64
 }
 
-func (a answerLog) sender(id model.NodeID) *sender {
+func (a resultLog) sender(id model.NodeID) *sender {
 	p := a.senders[id]
 	if p == nil {
 		p = &sender{}
-		a.record(bucketSenders, []byte(id), p)
+		a.getRecord(bucketSenders, []byte(id), p)
 		a.senders[id] = p
 	}
 	return p
 }
 
-func answerKey(id CommandID) []byte {
+func resultKey(id CommandID) []byte {
 	return append(prefix(string(id.Node)), append(number(id.Epoch), number(id.Seq)...)...)
 }
 
 // find returns the answer of a repeated command, or nil for a new one. It refuses a command from an earlier
 // boot of the node, and a command that the node no longer waits for: applying it now could undo a newer change.
-func (a answerLog) find(id CommandID) ([]byte, error) {
+func (a resultLog) find(id CommandID) ([]byte, error) {
 	if id.Node == "" {
 		return nil, nil
 	}
@@ -52,7 +52,7 @@ func (a answerLog) find(id CommandID) ([]byte, error) {
 	if id.Epoch < p.Epoch {
 		return nil, ErrStale
 	}
-	if known := a.get(bucketAnswers, answerKey(id)); known != nil {
+	if known := a.get(bucketAnswers, resultKey(id)); known != nil {
 		return bytes.Clone(known), nil
 	}
 	if id.Epoch == p.Epoch && id.Seq <= p.Done {
@@ -62,7 +62,7 @@ func (a answerLog) find(id CommandID) ([]byte, error) {
 }
 
 // remember stores the answer until the node no longer needs it.
-func (a answerLog) remember(id CommandID, answer []byte) error {
+func (a resultLog) remember(id CommandID, answer []byte) error {
 	if id.Node == "" {
 		return nil
 	}
@@ -75,12 +75,12 @@ func (a answerLog) remember(id CommandID, answer []byte) error {
 		a.forget(id.Node, append(number(id.Epoch), number(id.Done+1)...))
 		p.Done = id.Done
 	}
-	a.put(bucketAnswers, answerKey(id), answer)
+	a.put(bucketAnswers, resultKey(id), answer)
 	return a.err
 }
 
 // forget removes a node's answers before an epoch and sequence number.
-func (a answerLog) forget(node model.NodeID, before []byte) {
+func (a resultLog) forget(node model.NodeID, before []byte) {
 	p := prefix(string(node))
 	end := slices.Concat(p, before)
 	var old [][]byte

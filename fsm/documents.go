@@ -77,7 +77,7 @@ func (p PutDocument) apply(c *change) (Answer, error) {
 	}
 	k := key(d.Kind, d.Name)
 	var known Document
-	c.record(bucketDocuments, k, &known)
+	c.getRecord(bucketDocuments, k, &known)
 	err := checkGeneration(known.Generation, p.Expected, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged)
 	if err != nil && !p.Overwrite {
 		return nil, err
@@ -98,7 +98,7 @@ type DeleteDocument struct {
 func (d DeleteDocument) apply(c *change) (Answer, error) {
 	k := key(d.Kind, d.Name)
 	var known Document
-	if !c.record(bucketDocuments, k, &known) {
+	if !c.getRecord(bucketDocuments, k, &known) {
 		return nil, ErrDocumentUnknown
 	}
 	if d.Expected != 0 && d.Expected != known.Generation {

@@ -20,9 +20,9 @@ var (
 		blobCommands, documentCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
-		tokenCommands, copyCommands, replicationCommands,
+		tokenCommands, mirrorCommands, replicationCommands,
 	}
-	answerTypes = []numbered{{
+	resultTypes = []numbered{{
 		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},
 		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyAnswer{},
 	}}
@@ -119,7 +119,7 @@ func Decode(data []byte) (CommandID, Command, error) {
 	return id, v.(Command), nil
 }
 
-func encodeAnswer(a Answer, err error) []byte {
+func encodeResult(a Answer, err error) []byte {
 	switch err.(type) {
 	case nil:
 	case *MissingError, *ReferencedError, *EpochError:
@@ -128,13 +128,13 @@ func encodeAnswer(a Answer, err error) []byte {
 		i := slices.IndexFunc(numberedErrors, func(known error) bool { return errors.Is(err, known) })
 		a = errorNumber(max(0, i))
 	}
-	data, _ := encodeTyped(answerTypes, a) // can't fail: each answer is in the table
+	data, _ := encodeTyped(resultTypes, a) // can't fail: each answer is in the table
 	return data
 }
 
 // DecodeAnswer returns the answer to a command, or the typed error with which the state refused it.
 func DecodeAnswer(data []byte) (Answer, error) {
-	answer, err := decodeTyped(answerTypes, data)
+	answer, err := decodeTyped(resultTypes, data)
 	switch a := answer.(type) {
 	case error:
 		return nil, a

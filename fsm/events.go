@@ -68,8 +68,8 @@ type eventRecord struct {
 // maxEventText bounds the texts that a manifest puts into an event.
 const maxEventText = 255
 
-// announce adds an event, and removes the oldest one if there are too many.
-func (c *change) announce(kind string, e eventRecord) {
+// addEvent adds an event, and removes the oldest one if there are too many.
+func (c *change) addEvent(kind string, e eventRecord) {
 	e.Type, e.Time, e.By = slices.Index(EventTypes, kind), c.now, c.by
 	e.MediaType = e.MediaType[:min(len(e.MediaType), maxEventText)]
 	e.ArtifactType = e.ArtifactType[:min(len(e.ArtifactType), maxEventText)]
@@ -78,28 +78,28 @@ func (c *change) announce(kind string, e eventRecord) {
 	if c.lastEvent > MaxEvents {
 		c.del(bucketEvents, number(c.lastEvent-MaxEvents))
 	}
-	c.awaited = c.awaited || hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
+	c.hasWebhookEvent = c.hasWebhookEvent || hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
 }
 
-// announceTag adds the event for a tag that has moved from previous to h. Either can be empty.
-func (c *change) announceTag(r repoID, t Tag, h, previous hash) {
+// addTagEvent adds the event for a tag that has moved from previous to h. Either can be empty.
+func (c *change) addTagEvent(r repoID, t Tag, h, previous hash) {
 	repo := c.repo(r)
 	if repo.Deleted != 0 {
 		return
 	}
 	e := eventRecord{Repo: repo.Name, Tag: t, Digest: h, Previous: previous}
 	if h == "" {
-		c.announce(EventTagDeleted, e)
+		c.addEvent(EventTagDeleted, e)
 		return
 	}
 	m, err := decodeSummary(c.get(bucketManifests, r.key(string(h))))
-	c.keep(err)
+	c.noteError(err)
 	e.MediaType, e.Size = m.MediaType, m.ImageSize
 	if subject, attached := SubjectOfTag(t); attached {
 		e.Subject = hashOf(subject)
-		c.announce(EventAttached, e)
+		c.addEvent(EventAttached, e)
 	} else {
-		c.announce(EventPushed, e)
+		c.addEvent(EventPushed, e)
 	}
 }
 

@@ -24,11 +24,11 @@ func (s *State) KeptUntil(r Repo, d digest.Digest) (time.Time, error) {
 			if tx.Bucket(bucketManifests).Get(i.repo.key(h)) == nil {
 				continue
 			}
-			due := dueOf(tx, i)
-			if due == nil || i.repo == repo && isKept(tx, i) {
+			due := leaseOf(tx, i)
+			if due == nil || i.repo == repo && isReferenced(tx, i) {
 				return time.Time{}, nil
 			}
-			return hourTime(tx, dueHour(due)), nil
+			return hourTime(tx, expiryHour(due)), nil
 		}
 		return time.Time{}, ErrManifestUnknown
 	})
@@ -36,8 +36,8 @@ func (s *State) KeptUntil(r Repo, d digest.Digest) (time.Time, error) {
 
 // leaseEnd returns when the lease of an item ends, or a zero time if it has none.
 func leaseEnd(tx *bolt.Tx, i item) time.Time {
-	if due := dueOf(tx, i); due != nil {
-		return hourTime(tx, dueHour(due))
+	if due := leaseOf(tx, i); due != nil {
+		return hourTime(tx, expiryHour(due))
 	}
 	return time.Time{}
 }
@@ -100,7 +100,7 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 					continue
 				}
 				if hour, ok := removal(h); ok {
-					leased[h], added = max(hour, dueHour(due)), true
+					leased[h], added = max(hour, expiryHour(due)), true
 				}
 			}
 		}
@@ -117,7 +117,7 @@ func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
 				continue
 			}
 			if len(due) > 0 {
-				hour = max(hour, dueHour(due))
+				hour = max(hour, expiryHour(due))
 			}
 			var rec blobRecord
 			if err := decode(tx.Bucket(bucketBlobs).Get([]byte(h)), &rec); err != nil {

@@ -44,11 +44,11 @@ func parseItem(k []byte) item {
 	}
 }
 
-// dueBytes is the size of an encoded lease: the hour in which it ends, and the log index of the command that gave it.
+// leaseBytes is the size of an encoded lease: the hour in which it ends, and the log index of the command that gave it.
 // The index keeps leases that were given together next to each other in the bucket.
-const dueBytes = 12
+const leaseBytes = 12
 
-func dueHour(due []byte) uint32 { return binary.BigEndian.Uint32(due) }
+func expiryHour(due []byte) uint32 { return binary.BigEndian.Uint32(due) }
 
 // leaseKey returns where an item's lease is stored. A blob's lease is the value of its link, since most blobs have one.
 func (i item) leaseKey() (bucket, k []byte) {
@@ -58,8 +58,8 @@ func (i item) leaseKey() (bucket, k []byte) {
 	return bucketLeases, i.key()
 }
 
-// dueOf returns an item's encoded lease (see dueBytes), or nil if it has none.
-func dueOf(tx *bolt.Tx, i item) []byte {
+// leaseOf returns an item's encoded lease (see leaseBytes), or nil if it has none.
+func leaseOf(tx *bolt.Tx, i item) []byte {
 	bucket, k := i.leaseKey()
 	if due := tx.Bucket(bucket).Get(k); len(due) > 0 {
 		return due
@@ -71,8 +71,8 @@ func dueOf(tx *bolt.Tx, i item) []byte {
 func (c *change) lease(i item, hours uint32) { c.leaseUntil(i, c.hour+hours) }
 
 func (c *change) leaseUntil(i item, hour uint32) {
-	if old := dueOf(c.tx, i); old != nil {
-		if dueHour(old) >= hour {
+	if old := leaseOf(c.tx, i); old != nil {
+		if expiryHour(old) >= hour {
 			return
 		}
 		c.del(bucketDue, append(bytes.Clone(old), i.key()...))
@@ -80,11 +80,11 @@ func (c *change) leaseUntil(i item, hour uint32) {
 	due := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, hour), c.index)
 	bucket, k := i.leaseKey()
 	c.put(bucket, k, due)
-	c.put(bucketDue, append(due[:dueBytes:dueBytes], i.key()...), nil)
+	c.put(bucketDue, append(due[:leaseBytes:leaseBytes], i.key()...), nil)
 }
 
 func (c *change) endLease(i item) {
-	due := dueOf(c.tx, i)
+	due := leaseOf(c.tx, i)
 	if due == nil {
 		return
 	}
@@ -135,8 +135,8 @@ func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 	})
 }
 
-// isKept reports whether something refers to an item of the repository, so that it needs no lease.
-func isKept(tx *bolt.Tx, i item) bool {
+// isReferenced reports whether something refers to an item of the repository, so that it needs no lease.
+func isReferenced(tx *bolt.Tx, i item) bool {
 	return i.kind == kindManifest && hasPrefix(tx, bucketTagged, i.repo.key(i.name)) ||
 		isNeeded(tx, i.repo, hash(i.name))
 }
@@ -175,7 +175,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 		return nil, ErrConditionFailed
 	}
 	var done Collection
-	c.record(bucketMeta, keyCollection, &done)
+	c.getRecord(bucketMeta, keyCollection, &done)
 	if s.Hour == c.hour+1 {
 		c.hour = s.Hour
 		done.Removed, done.Freed, done.Time = 0, 0, c.now
@@ -186,7 +186,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 	if held := isHeld(c.tx, c.hour, c.now); held && s.Before != 0 {
 		return nil, ErrHeld
 	} else if !held {
-		list, more, err = c.due(s)
+		list, more, err = c.dueItems(s)
 	}
 	if err != nil {
 		return nil, err
@@ -197,7 +197,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 			more = true
 			break
 		}
-		if due := dueOf(c.tx, list[0]); due == nil || !s.takes(due, c.hour) {
+		if due := leaseOf(c.tx, list[0]); due == nil || !s.endsLease(due, c.hour) {
 			continue // this command gave it a new lease
 		}
 		cost, gone := c.expire(list[0], n, s.modeFor(c.tx, list[0]))
@@ -234,25 +234,25 @@ func (s Sweep) modeFor(tx *bolt.Tx, i item) sweepMode {
 	return sweepHourly
 }
 
-// takes reports whether the sweep ends this encoded lease.
-func (s Sweep) takes(due []byte, now uint32) bool {
+// endsLease reports whether the sweep ends this encoded lease.
+func (s Sweep) endsLease(due []byte, now uint32) bool {
 	if s.Before != 0 {
 		return binary.BigEndian.Uint64(due[4:]) < s.Before
 	}
-	return dueHour(due) <= now
+	return expiryHour(due) <= now
 }
 
-// due lists items with a lease that the sweep ends, and reports whether there are more.
-func (c *change) due(s Sweep) (out []item, more bool, err error) {
+// dueItems lists items with a lease that the sweep ends, and reports whether there are more.
+func (c *change) dueItems(s Sweep) (out []item, more bool, err error) {
 	named := reposNamed(c.tx, s.Repo)
 	if len(named) == 0 && s.Repo != "" {
 		return nil, false, ErrNameUnknown
 	}
 	cur := c.tx.Bucket(bucketDue).Cursor()
-	for k, _ := cur.First(); k != nil && (s.Before != 0 || s.takes(k, c.hour)); k, _ = cur.Next() {
-		i := parseItem(k[dueBytes:])
-		spared := dueHour(k) != 0 && (s.Revoked || s.Trash && i.repo == i.repo.live())
-		if spared || !s.takes(k, c.hour) || s.Repo != "" && !named[i.repo.live()] {
+	for k, _ := cur.First(); k != nil && (s.Before != 0 || s.endsLease(k, c.hour)); k, _ = cur.Next() {
+		i := parseItem(k[leaseBytes:])
+		spared := expiryHour(k) != 0 && (s.Revoked || s.Trash && i.repo == i.repo.live())
+		if spared || !s.endsLease(k, c.hour) || s.Repo != "" && !named[i.repo.live()] {
 			continue
 		}
 		if len(out) == sweepSize {
@@ -280,7 +280,7 @@ func (c *change) expire(i item, n int, mode sweepMode) (cost int, gone bool) {
 		}
 		return 1, c.expireTag(i.repo, Tag(i.name))
 	case kindLink:
-		if !c.has(bucketLinks, i.repo.key(i.name)) || isKept(c.tx, i) {
+		if !c.has(bucketLinks, i.repo.key(i.name)) || isReferenced(c.tx, i) {
 			return 1, false
 		}
 		c.unlink(i.repo, hash(i.name))
@@ -293,11 +293,11 @@ func (c *change) expire(i item, n int, mode sweepMode) (cost int, gone bool) {
 func (c *change) expireManifest(i item, mode sweepMode) (cost int, gone bool) {
 	h, r := hash(i.name), i.repo.live()
 	var rec manifestRecord
-	if !c.record(bucketManifests, i.repo.key(i.name), &rec) {
+	if !c.getRecord(bucketManifests, i.repo.key(i.name), &rec) {
 		return 1, false
 	}
 	if i.repo == r {
-		if isKept(c.tx, i) {
+		if isReferenced(c.tx, i) {
 			return 1, false
 		}
 		if c.isRestorable(r) || mode == sweepHourly && c.wasRestored(r) || mode != sweepPurge && c.staysWithSubject(r, rec) {
@@ -329,7 +329,7 @@ func (c *change) release(r repoID, needs []hash) {
 			c.drop(r.trash(), h)
 		}
 		for _, i := range []item{{r, kindLink, string(h)}, {r, kindManifest, string(h)}} {
-			if exists(c.tx, i) && !isKept(c.tx, i) {
+			if exists(c.tx, i) && !isReferenced(c.tx, i) {
 				c.leaseAfterUse(i, uploadLease)
 			}
 		}
@@ -369,6 +369,6 @@ func (s *State) IsSweepDue() (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		k, _ := tx.Bucket(bucketDue).Cursor().First()
 		hour := uint32(readNumber(tx, keyHour))
-		return k != nil && !isHeld(tx, hour, readNumber(tx, keyTime)) && dueHour(k) <= hour, nil
+		return k != nil && !isHeld(tx, hour, readNumber(tx, keyTime)) && expiryHour(k) <= hour, nil
 	})
 }

@@ -67,17 +67,17 @@ func TestReleasedRecords(t *testing.T) {
 // The state remembers the answers to commands, and the leader sends them to other nodes.
 func TestReleasedAnswers(t *testing.T) {
 	golden.Bytes(t, "answers", slices.Concat(
-		encodeAnswer(Done{}, nil),
-		encodeAnswer(PutManifestAnswer{Digest: "a", Subject: "b"}, nil),
-		encodeAnswer(DeleteTagsAnswer{Deleted: 1}, nil),
-		encodeAnswer(SweepAnswer{Removed: 1, Freed: 2, More: true}, nil),
-		encodeAnswer(PrincipalAnswer{Generation: 1, First: true}, nil),
-		encodeAnswer(DocumentAnswer{Generation: 1}, nil),
-		encodeAnswer(PolicyAnswer{Was: Policy{Pattern: "a"}, Now: Policy{Pattern: "b"}}, nil),
-		encodeAnswer(nil, &MissingError{Digests: []digest.Digest{"a"}}),
-		encodeAnswer(nil, &ReferencedError{Manifests: []digest.Digest{"a"}}),
-		encodeAnswer(nil, &EpochError{Known: 1}),
-		encodeAnswer(nil, ErrNotCopy), // the last released error, whose number any insertion or removal would change
+		encodeResult(Done{}, nil),
+		encodeResult(PutManifestAnswer{Digest: "a", Subject: "b"}, nil),
+		encodeResult(DeleteTagsAnswer{Deleted: 1}, nil),
+		encodeResult(SweepAnswer{Removed: 1, Freed: 2, More: true}, nil),
+		encodeResult(PrincipalAnswer{Generation: 1, First: true}, nil),
+		encodeResult(DocumentAnswer{Generation: 1}, nil),
+		encodeResult(PolicyAnswer{Was: Policy{Pattern: "a"}, Now: Policy{Pattern: "b"}}, nil),
+		encodeResult(nil, &MissingError{Digests: []digest.Digest{"a"}}),
+		encodeResult(nil, &ReferencedError{Manifests: []digest.Digest{"a"}}),
+		encodeResult(nil, &EpochError{Known: 1}),
+		encodeResult(nil, ErrNotCopy), // the last released error, whose number any insertion or removal would change
 	))
 }
 

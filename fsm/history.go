@@ -16,13 +16,13 @@ const recentMoves = 100
 func (c *change) addHistory(r repoID, t Tag, h hash, pushed uint64) {
 	m := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
 	var manifest manifestRecord
-	if h != "" && c.record(bucketManifests, r.key(string(h)), &manifest) {
+	if h != "" && c.getRecord(bucketManifests, r.key(string(h)), &manifest) {
 		m.MediaType, m.Size, m.ImageSize = manifest.MediaType, manifest.Size, manifest.ImageSize
 	}
 	p := r.key(string(t), separator)
 	if k, v := c.tx.Bucket(bucketHistory).Cursor().Seek(p); bytes.HasPrefix(k, p) {
 		var last move
-		c.keep(decode(v, &last))
+		c.noteError(decode(v, &last))
 		m.Time = notBefore(m.Time, last.Time+1)
 		if last.Hour != c.hour { // at most once an hour, since it reads all keys
 			c.dropExpired(p, c.undoOf(r))
@@ -44,7 +44,7 @@ func (c *change) dropRepeated(p []byte) {
 		return
 	}
 	var m move
-	c.keep(decode(v, &m))
+	c.noteError(decode(v, &m))
 	if slices.ContainsFunc(recent, func(record []byte) bool { return bytes.Contains(record, []byte(m.Digest)) }) {
 		c.del(bucketHistory, bytes.Clone(k))
 	}
@@ -55,7 +55,7 @@ func (c *change) dropExpired(p []byte, undo uint32) {
 	keys := keysBelow[string](c.tx, bucketHistory, p, math.MaxInt)
 	for i := len(keys) - 1; i >= recentMoves; i-- {
 		var next move
-		if c.record(bucketHistory, slices.Concat(p, []byte(keys[i-1])), &next); c.hour < next.Hour+undo {
+		if c.getRecord(bucketHistory, slices.Concat(p, []byte(keys[i-1])), &next); c.hour < next.Hour+undo {
 			return
 		}
 		c.del(bucketHistory, slices.Concat(p, []byte(keys[i])))

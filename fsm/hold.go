@@ -36,7 +36,7 @@ type Hold struct {
 
 func (h Hold) apply(c *change) (Answer, error) {
 	var all []hold
-	c.record(bucketMeta, keyHolds, &all)
+	c.getRecord(bucketMeta, keyHolds, &all)
 	begin := c.hour
 	if i := slices.IndexFunc(all, func(old hold) bool { return old.Backup == h.Backup }); i >= 0 {
 		begin = all[i].Begin

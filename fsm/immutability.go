@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// checkMoves refuses to move a tag that a policy makes immutable.
-func (c *change) checkMoves(r repoID, h hash, tags []Tag) error {
+// checkTagsMovable refuses to move a tag that a policy makes immutable.
+func (c *change) checkTagsMovable(r repoID, h hash, tags []Tag) error {
 	for _, t := range tags {
 		if _, now := c.tag(r, t); now != "" && now != h && c.policyOf(c.repo(r).Name).isImmutable(t) {
 			return ErrTagImmutable

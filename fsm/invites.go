@@ -50,7 +50,7 @@ func (c *change) mayInvite(by model.Inviter) bool {
 		return true
 	}
 	var maker Principal
-	if !c.record(bucketPrincipals, []byte(by.Name), &maker) || maker.Generation != by.Generation {
+	if !c.getRecord(bucketPrincipals, []byte(by.Name), &maker) || maker.Generation != by.Generation {
 		return false
 	}
 	if by.Provider != "" {
@@ -59,7 +59,7 @@ func (c *change) mayInvite(by model.Inviter) bool {
 			k = key(KindTrust, strings.TrimPrefix(by.Provider, "rule:"))
 		}
 		var from Document
-		if !c.record(bucketDocuments, k, &from) || from.Generation != by.ProviderGeneration {
+		if !c.getRecord(bucketDocuments, k, &from) || from.Generation != by.ProviderGeneration {
 			return false
 		}
 	}
@@ -70,7 +70,7 @@ func (c *change) mayInvite(by model.Inviter) bool {
 func (c *change) deleteInvites(ended func(Invite) bool) {
 	for _, hash := range keysBelow[string](c.tx, bucketInvites, nil, math.MaxInt) {
 		var i Invite
-		if c.record(bucketInvites, []byte(hash), &i) && ended(i) {
+		if c.getRecord(bucketInvites, []byte(hash), &i) && ended(i) {
 			c.del(bucketInvites, []byte(hash))
 		}
 	}
@@ -83,7 +83,7 @@ type RedeemInvite struct {
 
 func (r RedeemInvite) apply(c *change) (Answer, error) {
 	var i Invite
-	if !c.record(bucketInvites, r.Hash, &i) {
+	if !c.getRecord(bucketInvites, r.Hash, &i) {
 		return nil, ErrInviteUnknown
 	}
 	if i.isExpired(c.now) {

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// space has the characters that JSON allows between its parts.
-const space = " \t\r\n"
+// whitespace has the characters that JSON allows between its parts.
+const whitespace = " \t\r\n"
 
 // checkJSON refuses JSON that clients may read differently, since a digest must mean the same to all: repeated keys,
 // and known keys with different capitalization. It also refuses deep nesting and text that isn't an object. The body
@@ -21,7 +21,7 @@ func checkJSON(body []byte, names keyNames) error {
 		names keyNames        // the known keys of this object, or of the objects in this list
 		seen  map[string]bool // the keys of this object so far
 	}
-	if start := bytes.TrimLeft(body, space); len(start) == 0 || start[0] != '{' {
+	if start := bytes.TrimLeft(body, whitespace); len(start) == 0 || start[0] != '{' {
 		return errors.New("not a JSON object")
 	}
 	open := []level{{list: true, names: names}}
@@ -41,10 +41,10 @@ func checkJSON(body []byte, names keyNames) error {
 		case '}', ']':
 			open = open[:len(open)-1]
 		case '"':
-			end := endOfText(body, at)
+			end := endOfString(body, at)
 			text := body[at:end]
 			at = end - 1
-			if rest := bytes.TrimLeft(body[end:], space); top.list || len(rest) == 0 || rest[0] != ':' {
+			if rest := bytes.TrimLeft(body[end:], whitespace); top.list || len(rest) == 0 || rest[0] != ':' {
 				continue
 			}
 			name := string(text[1 : len(text)-1])
@@ -70,8 +70,8 @@ func checkJSON(body []byte, names keyNames) error {
 	return nil
 }
 
-// endOfText returns the end of the string that begins at a position.
-func endOfText(body []byte, at int) int {
+// endOfString returns the end of the string that begins at a position.
+func endOfString(body []byte, at int) int {
 	for at++; body[at] != '"'; at++ {
 		if body[at] == '\\' {
 			at++

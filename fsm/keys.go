@@ -11,7 +11,7 @@ import (
 )
 
 // The layout of the file, as key → value. "repo" is a repoID, see repoID.key. ^ inverts a number, so that the newest
-// entry sorts first. For the encoding of a lease, see dueBytes.
+// entry sorts first. For the encoding of a lease, see leaseBytes.
 var (
 	bucketMeta       = []byte("meta")
 	bucketNames      = []byte("names")      // name of a repository → repo

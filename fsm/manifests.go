@@ -117,23 +117,23 @@ func (p PutManifest) store(c *change, isCopy bool) (none PutManifestAnswer, err 
 	}
 	r, h := findRepo(c.tx, p.Repo), hashOf(p.Digest)
 	rules := c.policyOf(p.Repo)
-	if missing := missing(c.tx, r, required(parsed, rules), false); len(missing) > 0 && !isCopy {
+	if missing := missingReferences(c.tx, r, required(parsed, rules), false); len(missing) > 0 && !isCopy {
 		return none, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
-	if p.Counted > 0 && c.anyNewer(r, parsed.Needs, p.Counted) {
+	if p.Counted > 0 && c.anyBlobNewer(r, parsed.Needs, p.Counted) {
 		return none, ErrBlobReplaced
 	}
 	if err := c.checkCondition(r, p); err != nil {
 		return none, err
 	}
-	if err := c.checkMoves(r, h, p.Tags); err != nil {
+	if err := c.checkTagsMovable(r, h, p.Tags); err != nil {
 		return none, err
 	}
 	if err := c.quotas.checkNewTags(p.Repo, r, p.Tags); err != nil {
 		return none, err
 	}
 	var old manifestRecord
-	if !c.record(bucketManifests, r.key(string(h)), &old) {
+	if !c.getRecord(bucketManifests, r.key(string(h)), &old) {
 		err = checkQuotas(c.tx, p.Repo, parsed.Size+entrySize)
 	} else if old.MediaType != parsed.MediaType { // a push must not change how clients read an existing image
 		err = ErrMediaType
@@ -153,13 +153,13 @@ func (p PutManifest) store(c *change, isCopy bool) (none PutManifestAnswer, err 
 	return PutManifestAnswer{Digest: p.Digest, Subject: parsed.Subject}, nil
 }
 
-// anyNewer reports whether the repository has one of the blobs in needs that was created after the log index: uploaded
-// for the first time, or uploaded again after it was deleted from all repositories.
-func (c *change) anyNewer(r repoID, needs []digest.Digest, index uint64) bool {
+// anyBlobNewer reports whether the repository has one of the blobs in needs that was created after the log index:
+// uploaded for the first time, or uploaded again after it was deleted from all repositories.
+func (c *change) anyBlobNewer(r repoID, needs []digest.Digest, index uint64) bool {
 	return readNumber(c.tx, keyLastBlob) > index && slices.ContainsFunc(needs, func(d digest.Digest) bool {
 		var rec blobRecord
 		h := hashOf(d)
-		return c.has(bucketLinks, r.key(string(h))) && c.record(bucketBlobs, []byte(h), &rec) && rec.First > index
+		return c.has(bucketLinks, r.key(string(h))) && c.getRecord(bucketBlobs, []byte(h), &rec) && rec.First > index
 	})
 }
 
@@ -217,7 +217,7 @@ func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte, partial bo
 	c.storeManifest(r, h, rec, body)
 	if p.Subject != "" {
 		c.addReferrer(r, h, p)
-		c.announce(EventAttached, eventRecord{
+		c.addEvent(EventAttached, eventRecord{
 			Repo: c.repo(r).Name, Digest: h, MediaType: p.MediaType, Size: rec.ImageSize, Subject: rec.Subject,
 			ArtifactType: p.ArtifactType,
 		})
@@ -231,7 +231,7 @@ func (c *change) imageSize(r repoID, h hash) int64 {
 		return 0
 	}
 	rec, err := decodeSummary(record)
-	c.keep(err)
+	c.noteError(err)
 	return rec.ImageSize
 }
 
@@ -254,7 +254,7 @@ func decodeSummary(record []byte) (rec manifestRecord, err error) {
 func (c *change) storeManifest(r repoID, h hash, rec manifestRecord, body []byte) {
 	k := r.key(string(h))
 	var old manifestRecord
-	if c.record(bucketManifests, k, &old) { // a copy in the trash may have another media type and other references
+	if c.getRecord(bucketManifests, k, &old) { // a copy in the trash may have another media type and other references
 		c.dropReferences(r, h, old)
 		c.del(bucketManifests, k)
 	} else {
@@ -314,10 +314,10 @@ type DeleteManifest struct {
 func (d DeleteManifest) apply(c *change) (Answer, error) {
 	r, h := findRepo(c.tx, d.Repo), hashOf(d.Digest)
 	var rec manifestRecord
-	if !c.record(bucketManifests, r.key(string(h)), &rec) {
+	if !c.getRecord(bucketManifests, r.key(string(h)), &rec) {
 		return nil, ErrManifestUnknown
 	}
-	parents := manifestsNaming(c.tx, r, h)
+	parents := referencingManifests(c.tx, r, h)
 	if rec.Subject != "" {
 		parents = indexesOfBoth(c.tx, r, h, rec.Subject)
 	}
@@ -352,8 +352,8 @@ func (c *change) copyBody(r repoID, h hash, rec manifestRecord) (body []byte) {
 	return body
 }
 
-// manifestsNaming lists at most 10 manifests of the repository that reference a digest.
-func manifestsNaming(tx *bolt.Tx, r repoID, h hash) []hash {
+// referencingManifests lists at most 10 manifests of the repository that reference a digest.
+func referencingManifests(tx *bolt.Tx, r repoID, h hash) []hash {
 	manifests := keysBelow[hash](tx, bucketNeeds, r.key(string(h)), 10)
 	for i, k := range manifests {
 		manifests[i] = k[createdBytes:]

@@ -21,10 +21,10 @@ import (
 // cacheLease is the number of hours for which a cached manifest stays without a tag: ten years.
 const cacheLease = 10 * 365 * 24
 
-var copyCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}}
+var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}}
 
-// checkCopy returns ErrNotCopy if the upstream doesn't exist, or if the repository has other content.
-func (c *change) checkCopy(upstream string, name Repo) error {
+// checkMirrored returns ErrNotCopy if the upstream doesn't exist, or if the repository has other content.
+func (c *change) checkMirrored(upstream string, name Repo) error {
 	r := findRepo(c.tx, name)
 	if !c.has(bucketDocuments, key(KindUpstream, upstream)) || r != 0 && c.peekRepo(r).Upstream != upstream {
 		return ErrNotCopy
@@ -42,7 +42,7 @@ type CopyManifest struct {
 }
 
 func (m CopyManifest) apply(c *change) (Answer, error) {
-	if err := c.checkCopy(m.Upstream, m.Put.Repo); err != nil {
+	if err := c.checkMirrored(m.Upstream, m.Put.Repo); err != nil {
 		return nil, err
 	}
 	answer, err := m.Put.store(c, true)
@@ -66,7 +66,7 @@ type CopyBlob struct {
 }
 
 func (b CopyBlob) apply(c *change) (Answer, error) {
-	if err := c.checkCopy(b.Upstream, b.Link.Repo); err != nil {
+	if err := c.checkMirrored(b.Upstream, b.Link.Repo); err != nil {
 		return nil, err
 	}
 	var link Command = b.Link
@@ -88,7 +88,7 @@ type EvictBlobs struct {
 }
 
 func (e EvictBlobs) apply(c *change) (Answer, error) {
-	if err := c.checkCopy(e.Upstream, e.Repo); err != nil {
+	if err := c.checkMirrored(e.Upstream, e.Repo); err != nil {
 		return nil, err
 	}
 	r := findRepo(c.tx, e.Repo)
@@ -126,7 +126,7 @@ func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, left *int) bool {
 	}
 	body, _ := manifestBody(tx, name, d) // a damaged one can't be parsed
 	p, err := ParseManifest(rec.MediaType, body)
-	if err != nil || len(missing(tx, r, Parsed{Blobs: p.Blobs, Others: p.Others}, false)) > 0 {
+	if err != nil || len(missingReferences(tx, r, Parsed{Blobs: p.Blobs, Others: p.Others}, false)) > 0 {
 		return false
 	}
 	return len(p.Manifests) == 0 ||

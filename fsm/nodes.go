@@ -31,7 +31,7 @@ func (b BootNode) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	var known model.Node
-	if c.record(bucketNodes, []byte(b.ID), &known) {
+	if c.getRecord(bucketNodes, []byte(b.ID), &known) {
 		if b.Epoch < known.Epoch || b.Epoch == known.Epoch && b.Nonce != known.Nonce {
 			return nil, &EpochError{Known: known.Epoch}
 		}
@@ -69,7 +69,7 @@ type MarkNode struct {
 
 func (m MarkNode) apply(c *change) (Answer, error) {
 	var n model.Node
-	if c.record(bucketNodes, []byte(m.ID), &n) {
+	if c.getRecord(bucketNodes, []byte(m.ID), &n) {
 		n.Away, n.Draining = m.Away, m.Draining
 		c.putRecord(bucketNodes, []byte(m.ID), &n)
 	}

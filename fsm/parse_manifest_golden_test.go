@@ -21,7 +21,7 @@ func TestParsingStaysTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	invalid := encodeAnswer(nil, ErrManifestInvalid)
+	invalid := encodeResult(nil, ErrManifestInvalid)
 	entries := strings.Split(strings.TrimSpace(string(data)), "\n\n")
 	for i, entry := range entries {
 		lines := append(strings.Split(entry, "\n"), "")[:4]
@@ -35,7 +35,7 @@ func TestParsingStaysTheSame(t *testing.T) {
 			result = fmt.Sprintf("type %q, blobs %q, manifests %q, others %q, needs %q, subject %q, artifact type %q, "+
 				"annotations %q", p.MediaType, listed(p.Blobs), listed(p.Manifests), listed(p.Others), p.Needs, p.Subject,
 				p.ArtifactType, p.Annotations)
-		} else if answer := encodeAnswer(nil, err); !bytes.Equal(answer, invalid) {
+		} else if answer := encodeResult(nil, err); !bytes.Equal(answer, invalid) {
 			t.Errorf("%s: the state would remember more than a code: %q", lines[0], answer)
 		}
 		if result != lines[3] && !*update {

@@ -34,7 +34,7 @@ type PutToken struct {
 
 func (t PutToken) apply(c *change) (Answer, error) {
 	var p Principal
-	if !c.record(bucketPrincipals, []byte(t.User), &p) || p.Robot {
+	if !c.getRecord(bucketPrincipals, []byte(t.User), &p) || p.Robot {
 		return nil, ErrPrincipalUnknown
 	}
 	i := slices.IndexFunc(p.Tokens, func(old PersonalToken) bool { return old.Name == t.Token.Name })
@@ -62,7 +62,7 @@ type DeleteToken struct {
 
 func (d DeleteToken) apply(c *change) (Answer, error) {
 	var p Principal
-	c.record(bucketPrincipals, []byte(d.User), &p)
+	c.getRecord(bucketPrincipals, []byte(d.User), &p)
 	i := slices.IndexFunc(p.Tokens, func(t PersonalToken) bool { return t.Name == d.Name })
 	if i < 0 {
 		return nil, ErrDocumentUnknown
@@ -85,7 +85,7 @@ func keptTokens(old, next Principal) []PersonalToken {
 func (c *change) deleteTokensOf(provider string) {
 	for _, name := range keysBelow[string](c.tx, bucketPrincipals, nil, math.MaxInt) {
 		var p Principal
-		if c.record(bucketPrincipals, []byte(name), &p) && p.Provider == provider && len(p.Tokens) > 0 {
+		if c.getRecord(bucketPrincipals, []byte(name), &p) && p.Provider == provider && len(p.Tokens) > 0 {
 			p.Tokens = nil
 			c.putRecord(bucketPrincipals, []byte(name), &p)
 		}

@@ -245,7 +245,7 @@ func (p PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
 func (p PutPolicy) apply(c *change) (Answer, error) {
 	k := []byte(p.Policy.Pattern)
 	var rec PolicyUse
-	exists := c.record(bucketPolicies, k, &rec)
+	exists := c.getRecord(bucketPolicies, k, &rec)
 	answer, err := p.result(c.tx)
 	if err != nil {
 		return nil, err
@@ -275,7 +275,7 @@ type DeletePolicy struct {
 
 func (d DeletePolicy) apply(c *change) (Answer, error) {
 	var rec PolicyUse
-	if !c.record(bucketPolicies, []byte(d.Pattern), &rec) {
+	if !c.getRecord(bucketPolicies, []byte(d.Pattern), &rec) {
 		return nil, ErrPolicyUnknown
 	}
 	c.del(bucketPolicies, []byte(d.Pattern))

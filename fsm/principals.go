@@ -149,7 +149,7 @@ func (p PutPrincipal) apply(c *change) (Answer, error) {
 		return nil, err
 	}
 	var known Principal
-	c.record(bucketPrincipals, []byte(p.Principal.Name), &known)
+	c.getRecord(bucketPrincipals, []byte(p.Principal.Name), &known)
 	err := checkGeneration(known.Generation, p.Expected, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged)
 	if err != nil {
 		return nil, err
@@ -243,7 +243,7 @@ func (d DeleteGrant) apply(c *change) (Answer, error) {
 
 // AccessVersion returns the version of Access without reading the file. It changes before the new Access can be read,
 // so a result of Access with this version is current.
-func (s *State) AccessVersion() uint64 { return s.access.Load() }
+func (s *State) AccessVersion() uint64 { return s.accessVersion.Load() }
 
 // Access returns all principals, grants, providers and trust rules.
 func (s *State) Access() (Access, error) {

@@ -10,7 +10,7 @@ import (
 
 // revoke ends the lease of an item now, if the repository has the item and nothing refers to it.
 func (c *change) revoke(i item) {
-	if !exists(c.tx, i) || i.repo == i.repo.live() && isKept(c.tx, i) {
+	if !exists(c.tx, i) || i.repo == i.repo.live() && isReferenced(c.tx, i) {
 		return
 	}
 	c.endLease(i)
@@ -18,8 +18,8 @@ func (c *change) revoke(i item) {
 }
 
 func isRevoked(tx *bolt.Tx, i item) bool {
-	due := dueOf(tx, i)
-	return due != nil && dueHour(due) == 0
+	due := leaseOf(tx, i)
+	return due != nil && expiryHour(due) == 0
 }
 
 // revokeParts revokes the leases of all that a removed manifest kept: its layers, its manifests and its referrers.
@@ -28,7 +28,7 @@ func (c *change) revokeParts(r repoID, h hash, rec manifestRecord) {
 	for _, need := range rec.Needs {
 		c.revoke(item{r, kindLink, string(need)})
 		var part manifestRecord
-		if c.record(bucketManifests, r.key(string(need)), &part) && !c.staysWithSubject(r, part) {
+		if c.getRecord(bucketManifests, r.key(string(need)), &part) && !c.staysWithSubject(r, part) {
 			c.revoke(item{r, kindManifest, string(need)})
 		}
 	}
@@ -88,7 +88,7 @@ func (c *change) previousImage(r repoID, t Tag, h hash) hash {
 		return ""
 	}
 	moves, err := readHistory(c.tx, r, t, recentMoves)
-	c.keep(err)
+	c.noteError(err)
 	for _, m := range moves {
 		if m.Digest != "" && m.Digest != h && c.has(bucketManifests, r.key(string(m.Digest))) {
 			return m.Digest

@@ -51,8 +51,8 @@ func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
 	return checkQuotas(q.tx, name, size+entrySize)
 }
 
-// limit reports whether a quota applies to a repository.
-func (q quotas) limit(name Repo) bool {
+// appliesTo reports whether a quota applies to a repository.
+func (q quotas) appliesTo(name Repo) bool {
 	return q.hasPolicies && slices.ContainsFunc(policiesOf(q.tx, name), func(p PolicyUse) bool { return p.Quota > 0 })
 }
 
@@ -97,9 +97,9 @@ func (q quotas) addUsage(r Repo, bytes int64) {
 	}
 }
 
-// checkMove refuses a new name for a repository if a quota for that name would be exceeded. Quotas that include the
-// repository already don't matter.
-func (c *change) checkMove(r repoID, to Repo) error {
+// checkRenameQuota refuses a new name for a repository if a quota for that name would be exceeded. Quotas that include
+// the repository already don't matter.
+func (c *change) checkRenameQuota(r repoID, to Repo) error {
 	rec := c.repo(r)
 	for _, p := range policiesOf(c.tx, to) {
 		if p.Quota > 0 && p.Used+rec.used() > p.Quota && !p.matches(rec.Name) {

@@ -19,9 +19,9 @@ func required(p Parsed, rules Policy) Parsed {
 	return p
 }
 
-// missing lists the digests that a manifest requires and the repository lacks, each once, in the manifest's order. With
-// restore, blobs in the trash don't count as missing, since they are restored with the manifest.
-func missing(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
+// missingReferences lists the digests that a manifest requires and the repository lacks, each once, in the manifest's
+// order. With restore, blobs in the trash don't count as missing, since they are restored with the manifest.
+func missingReferences(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
 	var out []digest.Digest
 	seen := make(map[digest.Digest]bool)
 	has := func(bucket []byte, h hash) bool { return tx.Bucket(bucket).Get(r.key(string(h))) != nil }
@@ -68,7 +68,7 @@ type References struct {
 func (s *State) References(name Repo, p Parsed) (References, error) {
 	return query(s, func(tx *bolt.Tx) (out References, err error) {
 		r := findRepo(tx, name)
-		if missing := missing(tx, r, required(p, policyOf(tx, name)), false); len(missing) > 0 {
+		if missing := missingReferences(tx, r, required(p, policyOf(tx, name)), false); len(missing) > 0 {
 			return out, &MissingError{Digests: missing}
 		}
 		for i, d := range slices.Concat(p.Blobs, p.Others, p.Optional, p.Manifests) {

@@ -29,12 +29,12 @@ func (c *change) addReferrer(r repoID, h hash, p Parsed) {
 	}
 	subject := hashOf(p.Subject)
 	c.putLargeRecord(bucketReferrers, r.key(string(subject), string(h)), &rec)
-	c.put(bucketKinds, kindKey(r, subject, rec.ArtifactType, h), nil)
+	c.put(bucketKinds, artifactTypeKey(r, subject, rec.ArtifactType, h), nil)
 }
 
-// kindKey is the key of a referrer in the index by artifact type, or its prefix for an empty hash. The type is hashed,
-// since it may be any string.
-func kindKey(r repoID, subject hash, artifactType string, h hash) []byte {
+// artifactTypeKey is the key of a referrer in the index by artifact type, or its prefix for an empty hash. The type is
+// hashed, since it may be any string.
+func artifactTypeKey(r repoID, subject hash, artifactType string, h hash) []byte {
 	sum := sha256.Sum256([]byte(artifactType))
 	return r.key(string(subject), string(sum[:]), string(h))
 }
@@ -43,9 +43,9 @@ func (c *change) dropReferrer(r repoID, subject, h hash) {
 	k := r.key(string(subject), string(h))
 	if v := c.get(bucketReferrers, k); v != nil {
 		rec, err := readReferrer(v, true)
-		c.keep(err)
+		c.noteError(err)
 		c.del(bucketReferrers, k)
-		c.del(bucketKinds, kindKey(r, subject, rec.ArtifactType, h))
+		c.del(bucketKinds, artifactTypeKey(r, subject, rec.ArtifactType, h))
 		if !hasPrefix(c.tx, bucketReferrers, r.key(string(subject))) {
 			c.del(bucketOrphaned, r.key(string(subject)))
 		}
@@ -78,7 +78,7 @@ func (s *State) Referrers(r Repo, subject digest.Digest, q ReferrerQuery, visit 
 		repo, about := findRepo(tx, r), hashOf(subject)
 		p, bucket, from := repo.key(string(about)), bucketReferrers, ""
 		if artifactType != "" {
-			p, bucket = kindKey(repo, about, artifactType, ""), bucketKinds
+			p, bucket = artifactTypeKey(repo, about, artifactType, ""), bucketKinds
 		}
 		if after != "" {
 			from = string(hashOf(digest.Digest(after)))
@@ -177,18 +177,18 @@ func (c *change) staysWithSubject(r repoID, rec manifestRecord) bool {
 }
 
 // dropAttachments allows sweeps to remove the referrers of a removed manifest when their leases end. It also removes
-// the manifest's attachedTags.
+// the manifest's attachmentSuffixes.
 func (c *change) dropAttachments(r repoID, h hash, mode sweepMode) {
 	if hasPrefix(c.tx, bucketReferrers, r.key(string(h))) {
 		c.put(bucketOrphaned, r.key(string(h)), nil)
 	}
-	for _, ending := range attachedTags {
+	for _, ending := range attachmentSuffixes {
 		t := attachedTag(h, ending)
 		attached := c.removeTag(r, t)
 		if attached == "" {
 			continue
 		}
-		c.announceTag(r, t, "", attached)
+		c.addTagEvent(r, t, "", attached)
 		c.dropHistory(r, t)
 		if mode == sweepPurge {
 			c.revoke(item{r, kindManifest, string(attached)})
@@ -196,8 +196,8 @@ func (c *change) dropAttachments(r repoID, h hash, mode sweepMode) {
 	}
 }
 
-// attachedTags are the endings of tags such as sha256-….sig, with which clients attach something to an image.
-var attachedTags = []string{"", ".sig", ".att", ".sbom"}
+// attachmentSuffixes are the endings of tags such as sha256-….sig, with which clients attach something to an image.
+var attachmentSuffixes = []string{"", ".sig", ".att", ".sbom"}
 
 func attachedTag(h hash, ending string) Tag {
 	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + ending)
@@ -205,7 +205,7 @@ func attachedTag(h hash, ending string) Tag {
 
 // AttachedTags returns the tags with which clients attach signatures and other referrers to an image.
 func AttachedTags(d digest.Digest) (tags []Tag) {
-	for _, ending := range attachedTags {
+	for _, ending := range attachmentSuffixes {
 		if t, err := ParseTag(string(attachedTag(hashOf(d), ending))); err == nil { // a sha512 is too long for a tag
 			tags = append(tags, t)
 		}

@@ -50,15 +50,15 @@ func (RecordFlags) Level() int { return 2 }
 
 func (r RecordFlags) apply(c *change) (Answer, error) {
 	var node model.Node
-	if !c.record(bucketNodes, []byte(r.ID), &node) {
+	if !c.getRecord(bucketNodes, []byte(r.ID), &node) {
 		return Done{}, nil
 	}
 
 	members, err := recordsOf[model.Node](c.tx, bucketNodes, nil)
-	c.keep(err)
+	c.noteError(err)
 
 	var record replicationRecord
-	c.record(bucketSettings, []byte(settingReplication), &record)
+	c.getRecord(bucketSettings, []byte(settingReplication), &record)
 
 	previous, known := record.previousFlags(node, members)
 	if !known { // a node that joins hasn't changed its flags
@@ -195,7 +195,7 @@ func (s SetReplication) apply(c *change) (Answer, error) {
 	}
 
 	var record replicationRecord
-	c.record(bucketSettings, []byte(settingReplication), &record)
+	c.getRecord(bucketSettings, []byte(settingReplication), &record)
 
 	record.Decided = true
 	record.Settings = s.Settings

@@ -146,7 +146,7 @@ func (d DeleteRepository) apply(c *change) (Answer, error) {
 	c.counts.Manifests -= rec.Manifests
 	c.counts.Tags -= rec.Tags
 	c.lease(item{r.trash(), kindRepo, ""}, c.policyOf(rec.Name).undo())
-	c.announce(EventRepoDeleted, eventRecord{Repo: d.Repo})
+	c.addEvent(EventRepoDeleted, eventRecord{Repo: d.Repo})
 	return Done{}, nil
 }
 
@@ -186,13 +186,13 @@ func (m RenameRepository) apply(c *change) (Answer, error) {
 	if !m.Force && c.hasImmutable(r) {
 		return nil, ErrDeletesImmutable
 	}
-	if err := c.checkMove(r, m.To); err != nil {
+	if err := c.checkRenameQuota(r, m.To); err != nil {
 		return nil, err
 	}
 	c.repo(r).Name, c.repo(r).Upstream = m.To, ""
 	c.del(bucketNames, []byte(m.Repo))
 	c.put(bucketNames, []byte(m.To), r.key())
-	c.announce(EventRepoRenamed, eventRecord{Repo: m.Repo, To: m.To})
+	c.addEvent(EventRepoRenamed, eventRecord{Repo: m.Repo, To: m.To})
 	return Done{}, nil
 }
 

@@ -36,7 +36,7 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 		return nil, ErrRepoExists
 	}
 	rec := c.repo(r)
-	if err := c.checkMove(r, m.As); err != nil {
+	if err := c.checkRenameQuota(r, m.As); err != nil {
 		return nil, err
 	}
 	c.del(bucketDeleted, deletedKey(rec, r))
@@ -49,7 +49,7 @@ func (m RestoreRepository) apply(c *change) (Answer, error) {
 	c.counts.Manifests += rec.Manifests
 	c.counts.Tags += rec.Tags
 	c.endLease(item{r.trash(), kindRepo, ""})
-	c.announce(EventRepoRestored, eventRecord{Repo: m.Repo, To: m.As})
+	c.addEvent(EventRepoRestored, eventRecord{Repo: m.Repo, To: m.As})
 	return Done{}, nil
 }
 
@@ -101,7 +101,7 @@ func (m RestoreManifest) apply(c *change) (Answer, error) {
 			return nil, ErrTagExists
 		}
 	}
-	if err := c.checkMoves(r, h, m.Tags); err != nil {
+	if err := c.checkTagsMovable(r, h, m.Tags); err != nil {
 		return nil, err
 	}
 	if err := c.quotas.checkNewTags(m.Repo, r, m.Tags); err != nil {
@@ -136,9 +136,9 @@ func (m RestoreManifest) apply(c *change) (Answer, error) {
 // markReturned notes that the last move of a tag was not a push, so that the next rollback can go further back.
 func (c *change) markReturned(r repoID, t Tag) {
 	var m move
-	if at, h := c.tag(r, t); h != "" && c.record(bucketHistory, r.key(at.move(t)), &m) {
+	if at, h := c.tag(r, t); h != "" && c.getRecord(bucketHistory, r.key(at.historyKey(t)), &m) {
 		m.Returned = true
-		c.putRecord(bucketHistory, r.key(at.move(t)), &m)
+		c.putRecord(bucketHistory, r.key(at.historyKey(t)), &m)
 	}
 }
 
@@ -147,7 +147,7 @@ func (c *change) markReturned(r repoID, t Tag) {
 func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
 	k := r.trash().key(string(h))
 	var rec manifestRecord
-	if !c.record(bucketManifests, k, &rec) {
+	if !c.getRecord(bucketManifests, k, &rec) {
 		return ErrManifestUnknown
 	}
 	d := h.digest()
@@ -176,7 +176,7 @@ func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
 			return !c.hasManifest(r, hashOf(d.Digest))
 		})
 	}
-	if missing := missing(c.tx, r, needed, true); len(missing) > 0 {
+	if missing := missingReferences(c.tx, r, needed, true); len(missing) > 0 {
 		return &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	c.removeManifest(r.trash(), h, rec)

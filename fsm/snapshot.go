@@ -131,14 +131,14 @@ func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 	if err != nil {
 		_ = f.Close()
-		return nil, nil, fmt.Errorf("copy the state for a follower: %w", a.makeRoom(err))
+		return nil, nil, fmt.Errorf("copy the state for a follower: %w", a.freeSpaceIfFull(err))
 	}
 	return meta, f, nil
 }
 
-// makeRoom calls Config.MakeRoom if err says that the disk is full. It returns err. Raft copies a snapshot again after
-// a failure.
-func (a *applier) makeRoom(err error) error {
+// freeSpaceIfFull calls Config.MakeRoom if err says that the disk is full. It returns err. Raft copies a snapshot again
+// after a failure.
+func (a *applier) freeSpaceIfFull(err error) error {
 	if boltfile.IsFull(err) {
 		a.cfg.MakeRoom(false)
 	}
@@ -170,7 +170,7 @@ func (k *sink) Write(p []byte) (int, error) {
 	k.sum = append(k.sum, p[:n]...)
 	written, err := k.to.Write(p[n:])
 	k.meta.Size += int64(written)
-	return n + written, k.a.makeRoom(err)
+	return n + written, k.a.freeSpaceIfFull(err)
 }
 
 func (k *sink) Cancel() error {
@@ -230,13 +230,13 @@ func (a *applier) Restore(io.ReadCloser) error {
 		a.stop(err) // otherwise Raft sends the same snapshot again and again
 	}
 	if err != nil {
-		return fmt.Errorf("install the snapshot: %w", errors.Join(a.makeRoom(err), os.Remove(next)))
+		return fmt.Errorf("install the snapshot: %w", errors.Join(a.freeSpaceIfFull(err), os.Remove(next)))
 	}
 	if err := disk.SyncDir(filepath.Dir(a.cfg.Path)); err != nil {
 		a.stop(err) // after a restart, either file may be there
 		return errors.Join(err, db.Close())
 	}
-	a.access.Store(access) // before queries read the new file: see AccessVersion
+	a.accessVersion.Store(access) // before queries read the new file: see AccessVersion
 	old := a.replaceFile(db)
 	a.install(index)
 	return old.Close()

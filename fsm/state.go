@@ -59,8 +59,8 @@ func Open(cfg Config) (*State, error) {
 	if cfg.Disk != nil {
 		s.budget = &cfg.Disk.Budget
 	}
-	s.access.Store(access)
-	s.due = time.AfterFunc(commitPause, s.commitDue)
+	s.accessVersion.Store(access)
+	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
 	return s, nil
 }
 

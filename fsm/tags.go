@@ -31,8 +31,8 @@ type sortKey string
 
 const sortKeyBytes = 16
 
-// move returns the key of the tag's last move in bucketHistory, without the repository.
-func (p sortKey) move(t Tag) string { return string(t) + separator + string(p[8:]) }
+// historyKey returns the key of the tag's last move in bucketHistory, without the repository.
+func (p sortKey) historyKey(t Tag) string { return string(t) + separator + string(p[8:]) }
 
 // time returns the time in the key, or 0 for the empty key.
 func (p sortKey) time() uint64 {
@@ -59,7 +59,7 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 		c.renewTag(r, t, h, at)
 		return
 	}
-	c.announceTag(r, t, h, c.removeTag(r, t))
+	c.addTagEvent(r, t, h, c.removeTag(r, t))
 	c.del(bucketUnwanted, r.key(string(t)))
 	c.countTags(r, 1)
 	if pushed == c.now {
@@ -74,14 +74,14 @@ func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
 // newest. Its history keeps the time and the user of the first push.
 func (c *change) renewTag(r repoID, t Tag, h hash, at sortKey) {
 	var m move
-	if !c.record(bucketHistory, r.key(at.move(t)), &m) {
+	if !c.getRecord(bucketHistory, r.key(at.historyKey(t)), &m) {
 		return
 	}
 	m.Hour, m.Pushed = c.hour, c.now
 	c.del(bucketMoves, r.key(string(at), string(t)))
-	c.del(bucketHistory, r.key(at.move(t)))
+	c.del(bucketHistory, r.key(at.historyKey(t)))
 	at = c.putTag(r, t, h, c.latest)
-	c.putRecord(bucketHistory, r.key(at.move(t)), &m)
+	c.putRecord(bucketHistory, r.key(at.historyKey(t)), &m)
 }
 
 func (c *change) putTag(r repoID, t Tag, h hash, pushed uint64) sortKey {
@@ -117,7 +117,7 @@ func (c *change) deleteTag(r repoID, t Tag) {
 		c.put(bucketUnwanted, r.key(string(t)), []byte(h))
 	}
 	h := c.removeTag(r, t)
-	c.announceTag(r, t, "", h)
+	c.addTagEvent(r, t, "", h)
 	c.addHistory(r, t, "", pushed)
 	c.dropTrashedTag(r, t)
 	c.putTag(r.trash(), t, h, c.now)
@@ -129,7 +129,7 @@ func (c *change) deleteTag(r repoID, t Tag) {
 func (c *change) pushedAt(r repoID, t Tag) uint64 {
 	var m move
 	if at, h := c.tag(r, t); h != "" {
-		c.record(bucketHistory, r.live().key(at.move(t)), &m)
+		c.getRecord(bucketHistory, r.live().key(at.historyKey(t)), &m)
 	}
 	return m.Pushed
 }
@@ -320,7 +320,7 @@ func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next str
 		for _, k := range found {
 			at, t := sortKey(k[:sortKeyBytes]), Tag(k[sortKeyBytes:])
 			var m move
-			v := tx.Bucket(bucketHistory).Get(repo.key(at.move(t)))
+			v := tx.Bucket(bucketHistory).Get(repo.key(at.historyKey(t)))
 			if err := decode(v, &m); err != nil {
 				return err
 			}

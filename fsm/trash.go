@@ -66,7 +66,7 @@ func deletedItem(tx *bolt.Tx, i item) (Deleted, error) {
 	if i.kind == kindTag {
 		var at sortKey
 		at, h = readTag(tx, i.repo, Tag(i.name))
-		m, _, err := read[move](tx, bucketHistory, live.key(at.move(Tag(i.name))))
+		m, _, err := read[move](tx, bucketHistory, live.key(at.historyKey(Tag(i.name))))
 		if err != nil {
 			return out, err
 		}

@@ -42,7 +42,7 @@ func (r Renew) apply(c *change) (Answer, error) {
 			c.notePull(repo, i.name)
 			hours = max(hours, pullLease)
 		}
-		if u.Pull && !isKept(c.tx, i) || endsSoon(c.tx, i, c.hour+hours/2) {
+		if u.Pull && !isReferenced(c.tx, i) || endsSoon(c.tx, i, c.hour+hours/2) {
 			c.lease(i, hours)
 		}
 	}
@@ -61,8 +61,8 @@ func (c *change) leaseAfterUse(i item, hours uint32) {
 
 // endsSoon reports whether an item will be removed before the given hour unless a client uses it.
 func endsSoon(tx *bolt.Tx, i item, hour uint32) bool {
-	due := dueOf(tx, i)
-	return due != nil && dueHour(due) < hour && !isKept(tx, i)
+	due := leaseOf(tx, i)
+	return due != nil && expiryHour(due) < hour && !isReferenced(tx, i)
 }
 
 // notePull notes the time of a pull. That is the time of its report, up to ten minutes later.
@@ -79,7 +79,7 @@ func (s *State) EndsSoon(r Repo, d digest.Digest, blob bool) (bool, error) {
 		if !blob {
 			i.kind = kindManifest
 		}
-		if dueOf(tx, i) == nil {
+		if leaseOf(tx, i) == nil {
 			return false, nil
 		}
 		if !blob {

@@ -63,14 +63,14 @@ func reasons(tx *bolt.Tx, name Repo, i item) (out []Reason) {
 		if at.kind == kindManifest {
 			tags = keysBelow[Tag](tx, bucketTagged, at.repo.key(at.name), 3)
 		}
-		parents := manifestsNaming(tx, at.repo, hash(at.name))
+		parents := referencingManifests(tx, at.repo, hash(at.name))
 		if len(at.path) == maxNested {
 			parents = nil
 		}
 		if len(tags) > 0 || len(parents) == 0 {
 			reason := Reason{Repo: name, Path: at.path, Tags: tags}
-			if due := dueOf(tx, at.item); due != nil && len(tags) == 0 {
-				reason.Until = hourTime(tx, dueHour(due))
+			if due := leaseOf(tx, at.item); due != nil && len(tags) == 0 {
+				reason.Until = hourTime(tx, expiryHour(due))
 			}
 			out = append(out, reason)
 		}

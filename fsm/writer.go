@@ -19,17 +19,17 @@ func (w *writer) put(bucket, k, v []byte) {
 		v = []byte{} // until the commit, bbolt would return nil for it, as for a key that isn't there
 	}
 	w.writes += 1 + len(v)/pageSize
-	w.keep(w.tx.Bucket(bucket).Put(k, v))
+	w.noteError(w.tx.Bucket(bucket).Put(k, v))
 }
 
 // putLarge stores a value that may be large. The key must not exist yet.
 func (w *writer) putLarge(bucket, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
-	w.keep(putLarge(w.tx, bucket, k, v))
+	w.noteError(putLarge(w.tx, bucket, k, v))
 }
 
-// keep records err unless an earlier error was recorded.
-func (w *writer) keep(err error) {
+// noteError records err unless an earlier error was recorded.
+func (w *writer) noteError(err error) {
 	if err != nil && w.err == nil {
 		w.err = err
 	}
@@ -37,27 +37,27 @@ func (w *writer) keep(err error) {
 
 func (w *writer) putRecord(bucket, k []byte, v any) {
 	data, err := encode(v)
-	w.keep(err)
+	w.noteError(err)
 	w.put(bucket, k, data)
 }
 
 // putLargeRecord stores a record that may be large. The key must not exist yet.
 func (w *writer) putLargeRecord(bucket, k []byte, v any) {
 	data, err := encode(v)
-	w.keep(err)
+	w.noteError(err)
 	w.putLarge(bucket, k, data)
 }
 
-func (w *writer) record(bucket, k []byte, v any) bool {
+func (w *writer) getRecord(bucket, k []byte, v any) bool {
 	data := w.get(bucket, k)
 	if data == nil {
 		return false
 	}
-	w.keep(decode(data, v))
+	w.noteError(decode(data, v))
 	return true
 }
 
 func (w *writer) del(bucket, k []byte) {
 	w.writes++
-	w.keep(deleteValue(w.tx, bucket, k))
+	w.noteError(deleteValue(w.tx, bucket, k))
 }
