@@ -12,64 +12,72 @@ import (
 	"pier/internal/boltfile"
 )
 
-// A push of a layer or a manifest is answered once it is in the Raft logs of a majority, before it is in the state
-// file. So several batches of log entries can share a transaction and its fsync. The transaction is committed when a
-// caller waits for one of its changes, when it is large, or after a pause. All other commands are committed at once, so
-// that nodes refuse disabled users without a delay.
+// The push of a layer or a manifest is acknowledged as soon as a majority of nodes have it in their Raft logs, before
+// it reaches the state file. This lets several batches of log entries share one transaction and one fsync. The
+// transaction is committed when a reader waits for one of its changes, when it grows large, or after a short delay. All
+// other commands are committed immediately, so that, for example, a disabled user is locked out at once.
 //
-// Queries see only what is committed, so a crash can't undo a change that a node has acted on.
+// Queries see only committed transactions, so a crash can't undo a change that a node has acted on.
 
 const (
+	// commitDelay is how long a transaction stays open if nothing is waiting for it.
 	commitDelay = 250 * time.Millisecond
-	// uploadCommitDelay replaces commitDelay after an upload, since other nodes begin to copy a layer only after the
-	// commit.
+	// uploadCommitDelay replaces commitDelay if the transaction contains an upload, because a node only starts to
+	// replicate the blob after the commit.
 	uploadCommitDelay = 50 * time.Millisecond
-	// eventCommitDelay does so after an event that a webhook waits for.
+	// eventCommitDelay replaces commitDelay if the transaction contains an event that a webhook may have to deliver.
 	eventCommitDelay = 20 * time.Millisecond
-	// maxEntries and maxBytes limit an open transaction, so that queries don't see a state that is far behind the log.
+
+	// maxEntries and maxBytes limit the log entries in an open transaction, so that queries don't lag far behind the log.
 	maxEntries = 256
 	maxBytes   = 8 << 20
-	// maxWrites limits the transaction's memory. bbolt keeps each changed page in memory, and each write can change
-	// another page. A short command can cause thousands of writes.
+	// maxWrites limits the memory that a transaction uses. bbolt keeps every changed page in memory, each write can
+	// change a different page, and even a short command can cause thousands of writes.
 	maxWrites = 10_000
 	pageSize  = 4 << 10
 )
 
-// writeLock is a mutex that may be held during a wait for disk space. A goroutine that waits for a sync.Mutex would
-// stop the fake clock of tests.
+// writeLock is a mutex that may be held while waiting for disk space. It is a channel because a goroutine that blocks
+// on a sync.Mutex stops the fake clock of testing/synctest.
 type writeLock chan struct{}
 
 func (l writeLock) Lock()   { l <- struct{}{} }
 func (l writeLock) Unlock() { <-l }
 
-// applier is the state as Raft sees it: it applies entries, commits them, and makes and installs snapshots.
+// applier is the part of State that Raft calls. It applies and commits log entries, and creates and installs snapshots.
 type applier struct {
 	stateFile
 	progress
-	accessVersion atomic.Uint64 // see AccessVersion
-	waitsForSpace atomic.Bool   // see WaitsForSpace
+	accessVersion atomic.Uint64
+	waitsForSpace atomic.Bool
 
-	writing        writeLock
-	open           *uncommitted // nil: all that was applied can be read
-	commitTimer    *time.Timer  // calls commitDue
-	commitQueued   atomic.Bool  // a call of commitDue waits for the lock
-	waitingReaders atomic.Int64 // callers of WaitApplied
+	// writing is held while entries are applied or committed.
+	writing writeLock
+	// open is the current write transaction. It is nil if all applied entries have been committed.
+	open *uncommitted
+	// commitTimer calls commitDue when it is time to commit the open transaction.
+	commitTimer *time.Timer
+	// commitQueued is true while a call to commitDue is waiting for the write lock.
+	commitQueued atomic.Bool
+	// waitingReaders counts the goroutines that are blocked in WaitApplied.
+	waitingReaders atomic.Int64
 
-	received atomic.Pointer[raft.SnapshotMeta] // the last snapshot from a leader
+	// received describes the last snapshot that this node received from a leader.
+	received atomic.Pointer[raft.SnapshotMeta]
 }
 
-// uncommitted is an open transaction and what was applied in it.
+// uncommitted is an open write transaction, together with the log entries that were applied in it.
 type uncommitted struct {
 	tx         *bolt.Tx
 	began      time.Time
 	change     *change
 	logs       []*raft.Log
-	size       int    // of logs, in bytes
+	size       int    // total size of the log entries, in bytes
 	last, term uint64 // index and term of the last applied entry
 }
 
-// IsPush reports whether a command pushes a layer or a manifest. Queries see its result only after a pause, or after
-// WaitApplied.
+// IsPush reports whether a command pushes a layer or a manifest. Such commands aren't committed to the state file
+// immediately, so call WaitApplied before a query that must see their changes.
 func IsPush(c Command) bool {
 	switch c := c.(type) {
 	case Guarded:
@@ -77,191 +85,263 @@ func IsPush(c Command) bool {
 	case LinkBlob, PutManifest:
 		return true
 	}
+
 	return false
 }
 
-// Apply applies one entry, and commits it. Raft uses ApplyBatch instead.
-func (a *applier) Apply(l *raft.Log) any {
-	answer := a.ApplyBatch([]*raft.Log{l})[0]
+// Apply applies one log entry and commits it. It returns the encoded result, or ErrHalted if the state has stopped.
+// Raft itself calls ApplyBatch instead.
+func (a *applier) Apply(entry *raft.Log) any {
+	result := a.ApplyBatch([]*raft.Log{entry})[0]
 	if err := a.Commit(); err != nil {
 		return err
 	}
-	return answer
+
+	return result
 }
 
-// ApplyBatch applies entries, and returns an encoded answer for each command. It skips entries that the state has
-// already, since Raft replays its log after a restart. If the state has stopped, it returns ErrHalted in place of each
-// answer. The log still has the commands: the proposing node sends them again to the next leader, which returns the
-// answers.
+// ApplyBatch applies log entries and returns an encoded result for each command. It skips entries that were applied
+// before, because Raft replays its log after a restart.
+//
+// Once the state has stopped, each result is ErrHalted. The commands are still in the log, so the proposing node gets
+// their real results when it retries them with the next leader.
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
-	answers := make([]any, len(logs))
-	for i := range answers {
-		answers[i] = ErrHalted
+	results := make([]any, len(logs))
+	for i := range results {
+		results[i] = ErrHalted
 	}
+
 	a.writing.Lock()
 	defer a.writing.Unlock()
+
 	for i := range logs {
-		if a.stopped.Load() { // also after a failed commit, since the next entry depends on the lost changes
-			return answers
+		// Check before every entry: if a commit fails in the middle of the batch, the rest depends on lost changes.
+		if a.stopped.Load() {
+			return results
 		}
-		answer, err := a.apply(logs[i : i+1])
+
+		applied, err := a.apply(logs[i : i+1])
 		if err != nil {
 			a.stop(err)
-			return answers
+			return results
 		}
-		answers[i] = answer[0]
-		last := i == len(logs)-1
-		if a.open.isFull() || last && a.open.change.urgent {
+		results[i] = applied[0]
+
+		if a.open.isFull() {
 			a.commit()
-		} else if last && a.waitingReaders.Load() > 0 {
-			a.commitTimer.Reset(0)
-		} else if last && a.open.change.hasWebhookEvent {
-			a.commitTimer.Reset(time.Until(a.open.began.Add(eventCommitDelay)))
-		} else if last && len(a.open.change.uploads) > 0 {
-			a.commitTimer.Reset(time.Until(a.open.began.Add(uploadCommitDelay)))
+		} else if i == len(logs)-1 {
+			a.scheduleCommit()
 		}
 	}
-	return answers
+
+	return results
 }
 
-func (o *uncommitted) isFull() bool {
-	return len(o.logs) >= maxEntries || o.size >= maxBytes || o.change.writes >= maxWrites
+// scheduleCommit runs at the end of a batch. It commits the open transaction if that is urgent, and otherwise brings
+// the commit forward if something is waiting for the changes.
+func (a *applier) scheduleCommit() {
+	switch {
+	case a.open.change.urgent:
+		a.commit()
+	case a.waitingReaders.Load() > 0:
+		a.commitTimer.Reset(0)
+	case a.open.change.hasWebhookEvent:
+		a.commitTimer.Reset(time.Until(a.open.began.Add(eventCommitDelay)))
+	case len(a.open.change.uploads) > 0:
+		a.commitTimer.Reset(time.Until(a.open.began.Add(uploadCommitDelay)))
+	}
 }
 
-// apply applies entries in the open transaction, or in a new one. After an error it rolls the transaction back.
-func (a *applier) apply(logs []*raft.Log) (answers [][]byte, err error) {
-	defer func() {
-		if err != nil && a.open != nil {
-			_ = a.open.tx.Rollback()
-			a.open = nil
-		}
-	}()
+func (u *uncommitted) isFull() bool {
+	return len(u.logs) >= maxEntries || u.size >= maxBytes || u.change.writes >= maxWrites
+}
+
+// apply applies log entries in the open transaction, which it begins if necessary, and returns their encoded results.
+// On an error it rolls back the whole transaction.
+func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 	if a.open == nil {
 		tx, err := a.db.Begin(true)
 		if err != nil {
 			return nil, err
 		}
+
 		a.open = &uncommitted{tx: tx, began: time.Now(), last: a.AppliedIndex()}
 		a.commitTimer.Reset(commitDelay)
 	}
-	o := a.open
-	answers = make([][]byte, len(logs))
-	return answers, boltfile.Guard(a.cfg.Path, func() error {
-		if o.change == nil {
-			o.change, o.term = newChange(o.tx), readNumber(o.tx, keyTerm)
-			o.change.leaveOut = a.cfg.LeaveOut
+
+	open := a.open
+	results := make([][]byte, len(logs))
+
+	err := boltfile.Guard(a.cfg.Path, func() error {
+		if open.change == nil {
+			open.change = newChange(open.tx)
+			open.change.leaveOut = a.cfg.LeaveOut
+			open.term = readNumber(open.tx, keyTerm)
 		}
-		for i, l := range logs {
-			if l.Index <= o.last {
-				if l.Term > o.term { // terms never decrease, so the log's entry at o.last isn't the applied one
-					return fmt.Errorf("entry %d of term %d: %w", l.Index, l.Term, ErrOverwritten)
-				}
-				continue
-			}
-			answer, err := o.change.applyEntry(l)
+
+		for i, entry := range logs {
+			result, err := open.add(entry)
 			if err != nil {
-				return fmt.Errorf("entry %d: %w", l.Index, err)
+				return err
 			}
-			answers[i] = answer
-			o.last, o.term = l.Index, l.Term
-			o.logs, o.size = append(o.logs, l), o.size+len(l.Data)
+			results[i] = result
 		}
+
 		return nil
 	})
+	if err != nil {
+		_ = open.tx.Rollback()
+		a.open = nil
+		return nil, err
+	}
+
+	return results, nil
 }
 
-// Commit makes all applied entries readable and durable. It returns ErrHalted if the state has stopped.
+// add applies one log entry in the transaction and returns its encoded result. It skips an entry that was applied
+// before.
+func (u *uncommitted) add(entry *raft.Log) ([]byte, error) {
+	if entry.Index <= u.last {
+		// Terms never decrease along a log. A higher term means that this log differs from the one that was applied.
+		if entry.Term > u.term {
+			return nil, fmt.Errorf("entry %d of term %d: %w", entry.Index, entry.Term, ErrOverwritten)
+		}
+		return nil, nil
+	}
+
+	result, err := u.change.applyEntry(entry)
+	if err != nil {
+		return nil, fmt.Errorf("entry %d: %w", entry.Index, err)
+	}
+
+	u.last = entry.Index
+	u.term = entry.Term
+	u.logs = append(u.logs, entry)
+	u.size += len(entry.Data)
+
+	return result, nil
+}
+
+// Commit makes all applied entries durable and visible to queries. It returns ErrHalted if the state has stopped.
 func (a *applier) Commit() error {
 	a.writing.Lock()
 	defer a.writing.Unlock()
+
 	a.commit()
 	if a.stopped.Load() {
 		return ErrHalted
 	}
+
 	return nil
 }
 
-// commitDue commits the open transaction, unless another call already waits to do so. Each waiting reader causes a
-// call, and on a full disk, where a commit waits for space, the calls would pile up.
+// commitDue commits the open transaction, unless another call is already waiting to do so. Every waiting reader
+// triggers a call, and the calls would pile up while a commit waits for space on a full disk.
 func (a *applier) commitDue() {
 	if a.commitQueued.Swap(true) {
 		return
 	}
+
 	a.writing.Lock()
 	defer a.writing.Unlock()
+
 	a.commitQueued.Store(false)
 	a.commit()
 }
 
-// commit ends the open transaction. On a full disk it waits for space, while queries continue.
+// commit commits the open transaction, if there is one, and stops the state if that fails. On a full disk it waits for
+// free space, while queries keep working. The caller must hold the write lock.
 func (a *applier) commit() {
 	if a.open == nil {
 		return
 	}
-	o, err := a.commitOnce()
+
+	attempt, err := a.commitOnce()
 	if boltfile.IsFull(err) {
 		a.waitsForSpace.Store(true)
 		defer a.waitsForSpace.Store(false)
 	}
+
+	// A failed commit discards the transaction, so each retry has to apply its log entries again.
 	for boltfile.IsFull(err) && a.cfg.MakeRoom(true) {
-		if _, err = a.apply(o.logs); err == nil {
-			o, err = a.commitOnce()
+		_, err = a.apply(attempt.logs)
+		if err != nil {
+			continue
 		}
+
+		attempt, err = a.commitOnce()
 	}
 	if err != nil {
 		a.stop(err)
 		return
 	}
-	a.advance(o.last, o.change.uploads)
+
+	a.advance(attempt.last, attempt.change.uploads)
 }
 
-// WaitsForSpace reports whether a commit waits for disk space.
+// WaitsForSpace reports whether a commit is blocked because the disk is full.
 func (a *applier) WaitsForSpace() bool { return a.waitsForSpace.Load() }
 
-// commitOnce commits the open transaction, and returns it. After an error its changes are lost.
+// commitOnce makes one attempt to commit the open transaction. If that fails, the changes are lost. It returns the
+// finished transaction in either case, so that the caller can retry its log entries.
 func (a *applier) commitOnce() (*uncommitted, error) {
-	o := a.open
+	open := a.open
 	a.open = nil
-	defer func() { _ = o.tx.Rollback() }()
-	return o, boltfile.Guard(a.cfg.Path, func() error {
-		putNumber(o.tx, keyApplied, o.last)
-		putNumber(o.tx, keyTerm, o.term)
-		if err := o.change.store(); err != nil {
+	defer func() { _ = open.tx.Rollback() }()
+
+	err := boltfile.Guard(a.cfg.Path, func() error {
+		putNumber(open.tx, keyApplied, open.last)
+		putNumber(open.tx, keyTerm, open.term)
+		if err := open.change.store(); err != nil {
 			return err
 		}
-		a.accessVersion.Store(readNumber(o.tx, keyAccess)) // before the commit: see AccessVersion
-		return a.budget.Do(0, o.tx.Commit)
+
+		// AccessVersion promises to change before queries can see the new permissions.
+		a.accessVersion.Store(readNumber(open.tx, keyAccess))
+		return a.budget.Do(0, open.tx.Commit)
 	})
+
+	return open, err
 }
 
-// StoreConfiguration stores a Raft configuration. Raft itself passes its configurations to ApplyBatch instead.
+// StoreConfiguration stores a Raft configuration as the log entry at index. Raft itself passes its configurations to
+// ApplyBatch instead.
 func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
 	a.Apply(&raft.Log{Index: index, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(cfg)})
 }
 
-// WaitApplied waits until the command or configuration at index can be read. If ctx ends first, it returns the error of
-// ctx.
+// WaitApplied blocks until queries can see the command or configuration at the given log index. It returns the
+// context's error if ctx is done first.
 func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 	if a.AppliedIndex() >= index {
 		return nil
 	}
+
 	a.waitingReaders.Add(1)
 	defer a.waitingReaders.Add(-1)
+
 	a.commitTimer.Reset(0)
 	return a.waitFor(ctx, index)
 }
 
-// Close waits for running queries and closes the file.
+// Close commits the open transaction, waits for running queries, and closes the state file. It returns an error only
+// if the file can't be closed.
 func (a *applier) Close() error {
 	a.writing.Lock()
 	defer a.writing.Unlock()
+
 	a.commitTimer.Stop()
 	if a.open != nil {
-		_, _ = a.commitOnce() // if it fails, Raft applies the entries again after the next start
+		// If the commit fails, Raft applies the entries again after the next start.
+		_, _ = a.commitOnce()
 	}
+
 	a.swap.Lock()
 	defer a.swap.Unlock()
+
+	// This empty transaction writes bbolt's list of free pages, which speeds up the next Open.
 	a.db.NoFreelistSync = false
-	_ = a.db.Update(func(*bolt.Tx) error { return nil }) // writes the list of free pages, for a faster Open
+	_ = a.db.Update(func(*bolt.Tx) error { return nil })
+
 	return a.db.Close()
 }

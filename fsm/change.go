@@ -9,90 +9,118 @@ import (
 	"pier/internal/model"
 )
 
-// change is the transaction of a batch of commands. Its methods are the steps that several commands share, each in the
-// file of its noun.
+// change is the write transaction in which a batch of commands is applied. Its methods are the steps that commands
+// share. They are declared next to those commands, in blobs.go, tags.go and so on.
 type change struct {
 	*writer
 	results resultLog
 	quotas  quotas
 
-	index   uint64
-	now     uint64 // the state's time, ms since 1970; see setTime
-	latest  uint64 // the highest time that the state has had; it orders the tags
-	hour    uint32 // number of hours that the cluster has run, see Sweep
-	by      string // the user that sent the current command
-	counts  Counts
-	uploads []model.Blob // uploaded in this transaction
-	urgent  bool         // commit at once, since the batch has an entry that isn't a push
+	index uint64 // log index of the current command
+	by    string // name of the user who sent the current command
 
-	lastEvent       uint64 // the number of the newest event
-	hasWebhookEvent bool   // a webhook waits for an event of this transaction
+	// now is the leader's time at the current command, in Unix milliseconds.
+	now uint64
+	// latest is the highest value that now has ever had. Tags are ordered by it, because it never goes backwards.
+	latest uint64
+	// hour is the cluster hour: the number of hours that the cluster has been running. Sweep advances it.
+	hour uint32
 
-	repos    map[repoID]*openRepo // written once, at the end of the batch
-	used     []repoID             // by the current command
-	rules    cachedRules          // see policyOf
-	leaveOut func(error)          // see Config
+	counts    Counts
+	lastEvent uint64 // sequence number of the newest event
+
+	// uploads lists the blobs that were uploaded in this transaction.
+	uploads []model.Blob
+	// urgent is true if the transaction contains an entry other than a push, and must be committed without delay.
+	urgent bool
+	// hasWebhookEvent is true if the transaction added an event while a webhook was configured.
+	hasWebhookEvent bool
+
+	// repos caches repository records, so that each is written only once, at the end of the transaction.
+	repos map[repoID]*openRepo
+	// used lists the repositories whose records the current command has accessed.
+	used []repoID
+
+	rules    cachedRules
+	leaveOut func(error)
 }
 
-// Counts says how much the registry contains. Each command updates it.
+// Counts holds the totals for the whole registry. Commands keep them up to date.
 type Counts struct {
 	Repositories, Manifests, Tags, Blobs uint64
-	Bytes                                int64
+	Bytes                                int64 // total size of all blobs
 }
 
 func newChange(tx *bolt.Tx) *change {
 	w := &writer{tx: tx}
 	c := &change{
-		writer: w, results: resultLog{w, make(map[model.NodeID]*sender)},
-		quotas: quotas{w, hasPrefix(tx, bucketPolicies, nil)},
-		now:    readNumber(tx, keyTime), latest: readNumber(tx, keyLatest),
-		hour: uint32(readNumber(tx, keyHour)), repos: make(map[repoID]*openRepo),
+		writer:    w,
+		results:   resultLog{writer: w, senders: make(map[model.NodeID]*sender)},
+		quotas:    quotas{writer: w, hasPolicies: hasPrefix(tx, bucketPolicies, nil)},
+		now:       readNumber(tx, keyTime),
+		latest:    readNumber(tx, keyLatest),
+		hour:      uint32(readNumber(tx, keyHour)),
 		lastEvent: readNumber(tx, keyLastEvent),
+		repos:     make(map[repoID]*openRepo),
 	}
-	tx.Bucket(bucketDue).FillPercent = 1 // new keys are appended, so the pages need no free space
+
+	// New keys are appended to these buckets, so their pages needn't leave space for insertions.
+	tx.Bucket(bucketDue).FillPercent = 1
 	tx.Bucket(bucketEvents).FillPercent = 1
+
 	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
 	return c
 }
 
-// applyEntry applies one log entry and returns its encoded answer, also for a refused command. After an error the
-// state has to stop.
-func (c *change) applyEntry(l *raft.Log) ([]byte, error) {
-	c.index, c.by = l.Index, ""
-	if l.Type == raft.LogConfiguration {
+// applyEntry applies one log entry and returns its encoded result. The refusal of a command is such a result. An error,
+// in contrast, means that this node can't apply the entry, and the state has to stop.
+func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
+	c.index = entry.Index
+	c.by = ""
+
+	if entry.Type == raft.LogConfiguration {
 		c.urgent = true
-		return nil, c.tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(l.Index), l.Data...))
+		return nil, c.tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(entry.Index), entry.Data...))
 	}
-	if l.Type != raft.LogCommand {
+	if entry.Type != raft.LogCommand {
 		return nil, nil
 	}
-	id, cmd, err := Decode(l.Data)
-	if unknown := new(UnknownCommandError); errors.As(err, &unknown) {
+
+	id, cmd, err := Decode(entry.Data)
+	if _, unknown := errors.AsType[*UnknownCommandError](err); unknown {
 		return nil, err
 	}
 	if err != nil {
 		return encodeResult(nil, err), nil
 	}
-	known, err := c.results.find(id)
+
+	originalResult, err := c.results.find(id)
 	if err != nil {
 		return encodeResult(nil, err), nil
 	}
-	if known != nil {
-		return known, nil
+	if originalResult != nil {
+		return originalResult, nil
 	}
-	if !l.AppendedAt.IsZero() {
-		c.setTime(uint64(max(l.AppendedAt.UnixMilli(), 0)))
+
+	if !entry.AppendedAt.IsZero() {
+		c.setTime(uint64(max(entry.AppendedAt.UnixMilli(), 0)))
 	}
-	c.urgent = c.urgent || !IsPush(cmd)
-	answer := encodeResult(cmd.apply(c))
+	if !IsPush(cmd) {
+		c.urgent = true
+	}
+
+	result := encodeResult(cmd.apply(c))
 	c.closeRepos()
-	return answer, errors.Join(c.err, c.results.remember(id, answer))
+
+	return result, errors.Join(c.err, c.results.remember(id, result))
 }
 
-// clockSlack is how far the clocks of leaders may differ, in ms. Beyond that, one of them is wrong.
+// clockSlack is the clock skew that is tolerated between leaders, in milliseconds. A larger difference means that one
+// of the clocks is wrong.
 const clockSlack = 5 * minute
 
-// notBefore returns now, or last if that is slightly later.
+// notBefore hides small backward steps of the clock. It returns last if now is at most clockSlack earlier than last,
+// and otherwise now.
 func notBefore(now, last uint64) uint64 {
 	if last > now && last-now <= clockSlack {
 		return last
@@ -100,75 +128,89 @@ func notBefore(now, last uint64) uint64 {
 	return now
 }
 
-// setTime follows the leader's clock. The state's time doesn't go back for a small difference between two leaders. It
-// does after a wrong clock, which would otherwise date all later changes.
+// setTime sets the state's time to the leader's timestamp. The time doesn't go backwards for a small skew between two
+// leaders. It does for a large one, or else a clock that was once far ahead would misdate all later changes.
 func (c *change) setTime(stamp uint64) {
 	c.now = notBefore(stamp, c.now)
 	c.latest = max(c.latest, c.now)
 }
 
+// store writes the values that the transaction has been keeping in memory. It returns the transaction's first error.
 func (c *change) store() error {
 	putNumber(c.tx, keyLatest, c.latest)
 	putNumber(c.tx, keyTime, c.now)
 	putNumber(c.tx, keyLastEvent, c.lastEvent)
 	putNumber(c.tx, keyHour, uint64(c.hour))
 	c.putRecord(bucketMeta, keyCounts, &c.counts)
-	for r, open := range c.repos {
+
+	for repo, open := range c.repos {
 		if open.changed {
-			c.putRecord(bucketRepos, r.key(), &open.now)
+			c.putRecord(bucketRepos, repo.key(), &open.now)
 		}
 	}
+
 	c.results.store()
 	return c.err
 }
 
-// openRepo has a repository's record before the current command (was), and after the command's changes (now).
+// openRepo is a repository record that a transaction keeps in memory.
 type openRepo struct {
-	was, now repoRecord
-	used     uint64 // index of the last command that used it
-	changed  bool   // by an earlier command of the batch
+	was     repoRecord // the record before the current command
+	now     repoRecord // the record with the current command's changes
+	used    uint64     // log index of the last command that accessed the record
+	changed bool       // whether an earlier command in the transaction has changed the record
 }
 
-// repo returns the record of a repository.
-func (c *change) repo(r repoID) *repoRecord {
-	r = r.live()
-	open := c.repos[r]
+// repo returns the record of a repository, given its own ID or that of its trash. Changes to the record are stored when
+// the transaction commits.
+func (c *change) repo(id repoID) *repoRecord {
+	id = id.live()
+
+	open := c.repos[id]
 	if open == nil {
 		open = &openRepo{}
-		c.getRecord(bucketRepos, r.key(), &open.now)
+		c.getRecord(bucketRepos, id.key(), &open.now)
 		open.was = open.now
-		c.repos[r] = open
+		c.repos[id] = open
 	}
+
 	if open.used != c.index {
 		open.used = c.index
-		c.used = append(c.used, r)
+		c.used = append(c.used, id)
 	}
+
 	return &open.now
 }
 
-// peekRepo returns a repository without holding it in memory until the commit.
-func (c *change) peekRepo(r repoID) (rec repoRecord) {
-	if open := c.repos[r.live()]; open != nil {
+// peekRepo returns a copy of a repository's record. Unlike repo, it doesn't keep the record in memory until the commit.
+func (c *change) peekRepo(id repoID) repoRecord {
+	if open := c.repos[id.live()]; open != nil {
 		return open.now
 	}
-	c.getRecord(bucketRepos, r.live().key(), &rec)
+
+	var rec repoRecord
+	c.getRecord(bucketRepos, id.live().key(), &rec)
 	return rec
 }
 
-// closeRepos updates the used bytes in policies for the repositories that the current command has changed, and removes
-// those that are empty now.
+// closeRepos runs after each command. It updates the quota usage for the repositories that the command has changed, and
+// removes the repositories that are now empty.
 func (c *change) closeRepos() {
-	for _, r := range c.used {
-		open := c.repos[r]
+	for _, repo := range c.used {
+		open := c.repos[repo]
 		if open.now == open.was {
 			continue
 		}
+
 		c.quotas.countUsage(open.was, open.now)
-		open.was, open.changed = open.now, true
+		open.was = open.now
+		open.changed = true
+
 		if open.now.isEmpty() {
-			c.removeRepo(r, open.now)
-			delete(c.repos, r)
+			c.removeRepo(repo, open.now)
+			delete(c.repos, repo)
 		}
 	}
+
 	c.used = c.used[:0]
 }

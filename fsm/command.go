@@ -2,28 +2,30 @@ package fsm
 
 import "pier/internal/model"
 
-// CommandID identifies a command, so that a command that is in the log twice is applied only once. Seq numbers the
-// node's commands since its start, and Epoch rises with each start. The node no longer needs the answers to its
-// commands with Seq <= Done.
+// CommandID identifies a command, so that it is applied only once even if a retry puts it into the log twice.
 type CommandID struct {
-	Node  model.NodeID
+	// Node is the node that proposed the command. If it is empty, the command isn't deduplicated.
+	Node model.NodeID
+	// Epoch is the node's boot epoch, which increases each time the node starts.
 	Epoch uint64
-	Seq   uint64
-	Done  uint64
+	// Seq numbers the commands that the node has proposed since it started.
+	Seq uint64
+	// Done tells the state that the node no longer needs the results of its commands with Seq <= Done.
+	Done uint64
 }
 
-// Command is one entry of the Raft log.
+// Command is a change to the replicated state. Each command is one entry in the Raft log.
 //
-// Each command's comment names the errors with which the state refuses it. A command that would store a malformed name
-// is also refused, with ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid or ErrIDInvalid. Any command is refused with
-// ErrStale if its node no longer waits for it.
+// The comment on each command lists the errors with which the state can refuse it. In addition, a command that would
+// store a malformed name is refused with ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid or ErrIDInvalid, and any
+// command is refused with ErrStale if the node that proposed it has stopped waiting for the result.
 type Command interface {
-	// apply checks the command, then changes the state. An error means that nothing was changed.
+	// apply validates the command and then changes the state. If it returns an error, it has changed nothing.
 	apply(*change) (Answer, error)
 }
 
-// Answer is the result of a command. Its type is Done unless the command's comment names another one.
+// Answer is what a successful command returns. Its type is Done unless the command's comment names another type.
 type Answer any
 
-// Done reports success.
+// Done is the result of a successful command that has nothing else to report.
 type Done struct{}

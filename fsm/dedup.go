@@ -7,88 +7,101 @@ import (
 	"pier/internal/model"
 )
 
-// resultLog recognizes repeated commands, and has their first answers.
+// resultLog deduplicates commands. It stores the result of each command until the proposing node no longer needs it,
+// and returns that result if the command appears in the log again. The scheme comes from RIFL (SOSP 2015).
 type resultLog struct {
 	*writer
-	senders map[model.NodeID]*sender // written once, at the end of the batch
+	// senders caches the sender records, so that each is written only once, at the end of the transaction.
+	senders map[model.NodeID]*sender
 }
 
-func (a resultLog) store() {
-	for id, p := range a.senders {
-		a.putRecord(bucketSenders, []byte(id), p)
+func (l resultLog) store() {
+	for id, proposer := range l.senders {
+		l.putRecord(bucketSenders, []byte(id), proposer)
 	}
 }
 
-// sender is what the state remembers about a node that proposes commands: its boot epoch, and the last command number
-// up to which the node needs no more answers. This is the scheme of RIFL (SOSP 2015).
+// sender is what the state remembers about a node that proposes commands.
 type sender struct {
-	Epoch, Done uint64
+	// Epoch is the highest boot epoch in which the node has proposed a command.
+	Epoch uint64
+	// Done is the sequence number up to which the node no longer needs the results of its commands.
+	Done uint64
 }
 
-func (a resultLog) sender(id model.NodeID) *sender {
-	p := a.senders[id]
-	if p == nil {
-		p = &sender{}
-		a.getRecord(bucketSenders, []byte(id), p)
-		a.senders[id] = p
+func (l resultLog) sender(id model.NodeID) *sender {
+	proposer := l.senders[id]
+	if proposer == nil {
+		proposer = &sender{}
+		l.getRecord(bucketSenders, []byte(id), proposer)
+		l.senders[id] = proposer
 	}
-	return p
+
+	return proposer
 }
 
 func resultKey(id CommandID) []byte {
-	return append(prefix(string(id.Node)), append(number(id.Epoch), number(id.Seq)...)...)
+	return slices.Concat(prefix(string(id.Node)), number(id.Epoch), number(id.Seq))
 }
 
-// find returns the answer of a repeated command, or nil for a new one. It refuses a command from an earlier
-// boot of the node, and a command that the node no longer waits for: applying it now could undo a newer change.
-func (a resultLog) find(id CommandID) ([]byte, error) {
+// find returns the stored result if a command is a duplicate, and nil if it is new. It returns ErrStale if the node has
+// restarted or given up since it proposed the command, because applying the command now could undo a newer change.
+func (l resultLog) find(id CommandID) ([]byte, error) {
 	if id.Node == "" {
 		return nil, nil
 	}
 	if err := checkID(string(id.Node)); err != nil {
 		return nil, err
 	}
-	p := a.sender(id.Node)
-	if id.Epoch < p.Epoch {
+
+	proposer := l.sender(id.Node)
+	if id.Epoch < proposer.Epoch {
 		return nil, ErrStale
 	}
-	if known := a.get(bucketAnswers, resultKey(id)); known != nil {
-		return bytes.Clone(known), nil
+
+	if result := l.get(bucketAnswers, resultKey(id)); result != nil {
+		return bytes.Clone(result), nil
 	}
-	if id.Epoch == p.Epoch && id.Seq <= p.Done {
+
+	if id.Epoch == proposer.Epoch && id.Seq <= proposer.Done {
 		return nil, ErrStale
 	}
+
 	return nil, nil
 }
 
-// remember stores the answer until the node no longer needs it.
-func (a resultLog) remember(id CommandID, answer []byte) error {
+// remember stores the result of a command, and removes the results that the proposing node no longer needs.
+func (l resultLog) remember(id CommandID, result []byte) error {
 	if id.Node == "" {
 		return nil
 	}
-	p := a.sender(id.Node)
-	if id.Epoch > p.Epoch {
-		a.forget(id.Node, append(number(id.Epoch), number(0)...))
-		*p = sender{Epoch: id.Epoch}
+
+	proposer := l.sender(id.Node)
+	if id.Epoch > proposer.Epoch {
+		l.forget(id.Node, id.Epoch, 0)
+		*proposer = sender{Epoch: id.Epoch}
 	}
-	if id.Done > p.Done {
-		a.forget(id.Node, append(number(id.Epoch), number(id.Done+1)...))
-		p.Done = id.Done
+	if id.Done > proposer.Done {
+		l.forget(id.Node, id.Epoch, id.Done+1)
+		proposer.Done = id.Done
 	}
-	a.put(bucketAnswers, resultKey(id), answer)
-	return a.err
+
+	l.put(bucketAnswers, resultKey(id), result)
+	return l.err
 }
 
-// forget removes a node's answers before an epoch and sequence number.
-func (a resultLog) forget(node model.NodeID, before []byte) {
-	p := prefix(string(node))
-	end := slices.Concat(p, before)
-	var old [][]byte
-	cur := a.tx.Bucket(bucketAnswers).Cursor()
-	for k, _ := cur.Seek(p); k != nil && bytes.Compare(k, end) < 0; k, _ = cur.Next() {
-		old = append(old, k)
+// forget removes the results of the commands that a node proposed before the given epoch and sequence number.
+func (l resultLog) forget(node model.NodeID, epoch, seq uint64) {
+	start := prefix(string(node))
+	end := slices.Concat(start, number(epoch), number(seq))
+
+	var obsolete [][]byte
+	cursor := l.tx.Bucket(bucketAnswers).Cursor()
+	for k, _ := cursor.Seek(start); k != nil && bytes.Compare(k, end) < 0; k, _ = cursor.Next() {
+		obsolete = append(obsolete, k)
 	}
-	for _, k := range old {
-		a.del(bucketAnswers, k)
+
+	for _, k := range obsolete {
+		l.del(bucketAnswers, k)
 	}
 }

@@ -1,10 +1,25 @@
 // Package fsm holds the replicated state of a cluster: repositories, manifests, tags, blob links, referrers, nodes,
-// invites, users, grants, documents and settings. Every node builds it from the same log, in one bbolt file.
+// invites, users, grants, documents and settings. It is the finite state machine to which Raft applies its log. Every
+// node builds the same state in one bbolt file, which also serves as the Raft snapshot. The package stores no blob
+// content and doesn't use the network.
 //
-// Invariants: apply reads no clock, no random numbers and no map order, so equal logs give equal content; each
-// transaction also writes the index of the last command, so the file always matches a prefix of the log; a repeated
-// command (same node, boot epoch and sequence number) gets the remembered answer; a refused command changes nothing.
-// The file itself is the Raft snapshot.
+// A [Command] changes the state, and the methods of [State] query it. Start reading at blobs.go, a typical file with
+// the records, commands and queries of one subject. Then see keys.go for the layout of the file, and apply.go and
+// change.go for how log entries become transactions. DESIGN.md explains garbage collection.
 //
-// The package holds no blob bytes and uses no network.
+// # Terms
+//
+//   - A link makes a blob part of a repository. Several repositories can link the same blob.
+//   - A lease protects an unreferenced blob or manifest from garbage collection for some time.
+//   - A sweep is one step of garbage collection. It removes the items whose leases have expired.
+//   - The trash of a repository holds deleted items for as long as they can be restored, which is the undo period.
+//   - The cluster hour is the number of hours that the cluster has been running. Leases are measured in cluster hours.
+//
+// # Invariants
+//
+//   - Applying a command never depends on the local clock, on random numbers or on map iteration order, so the same log
+//     produces the same state on every node.
+//   - Each transaction also stores the index of its last log entry, so the file always matches a prefix of the log.
+//   - A duplicate command (same node, boot epoch and sequence number) gets the result of the original.
+//   - A refused command changes nothing.
 package fsm

@@ -11,8 +11,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// numbered has a value of each type, at the index that stands for the type in the log. An index never changes,
-// and TestGoldenBytes fails if two commands have the same one.
+// numbered assigns numbers to the types of commands or results. The element at index n is a value of the type that is
+// encoded as n. These numbers are stored, so they must never change. TestGoldenBytes fails if two commands share one.
 type numbered []any
 
 var (
@@ -28,17 +28,20 @@ var (
 	}}
 )
 
-// errorNumber is an error in a remembered answer, as an index in numberedErrors. The answer has no text, since
-// all nodes must store the same bytes, and texts change with versions of Pier and of Go.
+// errorNumber is the stored form of an error with which a command was refused: an index into numberedErrors. The
+// message isn't stored, because all nodes must store the same bytes, and messages change between versions of Pier and
+// of Go.
 type errorNumber int
 
-// encodeTo writes values as MessagePack, and structs without the names of their fields.
+// encodeTo writes values as MessagePack. Structs are written as arrays, without field names, so the order and the
+// number of their fields are part of the format.
 func encodeTo(w io.Writer, values ...any) error {
-	enc := msgpack.GetEncoder()
-	defer msgpack.PutEncoder(enc)
-	enc.Reset(w)
-	enc.UseArrayEncodedStructs(true)
-	return enc.EncodeMulti(values...)
+	encoder := msgpack.GetEncoder()
+	defer msgpack.PutEncoder(encoder)
+
+	encoder.Reset(w)
+	encoder.UseArrayEncodedStructs(true)
+	return encoder.EncodeMulti(values...)
 }
 
 // encode encodes a record for the state file.
@@ -48,7 +51,7 @@ func encode(v any) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// decode reads a record of the file.
+// decode decodes a record from the state file into v, which must be a pointer.
 func decode(data []byte, v any) error {
 	if err := msgpack.Unmarshal(data, v); err != nil {
 		return fmt.Errorf("decode a record of the state: %w", err)
@@ -56,93 +59,119 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// encodeTyped writes the number of v's type, the header and v.
+// encodeTyped encodes the number that the tables assign to v's type, then the header values, and then v.
 func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
-	kind := 0
-	for _, t := range tables {
-		kind = max(kind, slices.IndexFunc(t, func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) }))
+	hasSameType := func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) }
+
+	typeNumber := 0
+	for _, table := range tables {
+		typeNumber = max(typeNumber, slices.IndexFunc(table, hasSameType))
 	}
-	if kind <= 0 {
+	if typeNumber <= 0 {
 		return nil, fmt.Errorf("%T is not a known type of command or answer", v)
 	}
-	b := bytes.NewBuffer([]byte{byte(kind)})
-	err := encodeTo(b, append(header, v)...)
-	return b.Bytes(), err
+
+	buf := bytes.NewBuffer([]byte{byte(typeNumber)})
+	err := encodeTo(buf, append(header, v)...)
+	return buf.Bytes(), err
 }
 
-// decodeTyped reads what encodeTyped wrote. The elements of header must be pointers. For an unknown type it returns an
-// *UnknownCommandError.
+// decodeTyped is the inverse of encodeTyped. The elements of header must be pointers. It returns an
+// *UnknownCommandError if none of the tables has the encoded type number.
 func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	if len(data) == 0 {
 		return nil, errors.New("decode an entry: it is empty")
 	}
-	at := slices.IndexFunc(tables, func(t numbered) bool { return int(data[0]) < len(t) && t[data[0]] != nil })
-	if at < 0 {
-		return nil, &UnknownCommandError{Type: data[0]}
+
+	typeNumber := data[0]
+	i := slices.IndexFunc(tables, func(table numbered) bool {
+		return int(typeNumber) < len(table) && table[typeNumber] != nil
+	})
+	if i < 0 {
+		return nil, &UnknownCommandError{Type: typeNumber}
 	}
-	v := reflect.New(reflect.TypeOf(tables[at][data[0]]))
-	dec := msgpack.GetDecoder()
-	defer msgpack.PutDecoder(dec)
-	dec.Reset(bytes.NewReader(data[1:]))
-	if err := dec.DecodeMulti(append(header, v.Interface())...); err != nil {
-		return nil, fmt.Errorf("decode a %s: %w", v.Type().Elem(), err)
+
+	decoder := msgpack.GetDecoder()
+	defer msgpack.PutDecoder(decoder)
+	decoder.Reset(bytes.NewReader(data[1:]))
+
+	target := reflect.New(reflect.TypeOf(tables[i][typeNumber]))
+	if err := decoder.DecodeMulti(append(header, target.Interface())...); err != nil {
+		return nil, fmt.Errorf("decode a %s: %w", target.Type().Elem(), err)
 	}
-	return v.Elem().Interface(), nil
+
+	return target.Elem().Interface(), nil
 }
 
-// guard has the fields of a Guarded that are stored in the log beside its command.
+// guard is the header that a log entry has if its command is wrapped in a Guarded.
 type guard struct {
 	Access uint64
 	Name   string
 }
 
-// Encode encodes a command for the log.
-func Encode(id CommandID, c Command) ([]byte, error) {
-	var by *guard
-	if g, ok := c.(Guarded); ok {
-		by, c = &guard{g.Access, g.By}, g.Command
+// Encode encodes a command and its ID as the data of a Raft log entry. It fails if the command's type has no number.
+func Encode(id CommandID, cmd Command) ([]byte, error) {
+	var header *guard
+	if guarded, ok := cmd.(Guarded); ok {
+		header = &guard{Access: guarded.Access, Name: guarded.By}
+		cmd = guarded.Command
 	}
-	return encodeTyped(commandTypes, c, &id, by)
+
+	return encodeTyped(commandTypes, cmd, &id, header)
 }
 
-// Decode decodes what Encode returned. For an unknown type it returns an *UnknownCommandError.
+// Decode is the inverse of Encode. It returns an *UnknownCommandError if this version of Pier doesn't know the
+// command's type, and another error if the data is malformed.
 func Decode(data []byte) (CommandID, Command, error) {
 	var id CommandID
-	var by *guard
-	v, err := decodeTyped(commandTypes, data, &id, &by)
+	var header *guard
+	decoded, err := decodeTyped(commandTypes, data, &id, &header)
 	if err != nil {
 		return id, nil, err
 	}
-	if by != nil {
-		return id, Guarded{Access: by.Access, By: by.Name, Command: v.(Command)}, nil
+
+	cmd := decoded.(Command)
+	if header != nil {
+		cmd = Guarded{Access: header.Access, By: header.Name, Command: cmd}
 	}
-	return id, v.(Command), nil
+
+	return id, cmd, nil
 }
 
-func encodeResult(a Answer, err error) []byte {
+// encodeResult encodes the result of a command, or err if the command was refused. An error that has neither a type
+// number nor a place in numberedErrors is encoded as ErrCommandInvalid.
+func encodeResult(result Answer, err error) []byte {
 	switch err.(type) {
 	case nil:
 	case *MissingError, *ReferencedError, *EpochError:
-		a = err
+		result = err
 	default:
 		i := slices.IndexFunc(numberedErrors, func(known error) bool { return errors.Is(err, known) })
-		a = errorNumber(max(0, i))
+		result = errorNumber(max(0, i))
 	}
-	data, _ := encodeTyped(resultTypes, a) // can't fail: each answer is in the table
+
+	// Encoding can't fail, because resultTypes lists every type of result.
+	data, _ := encodeTyped(resultTypes, result)
 	return data
 }
 
-// DecodeAnswer returns the answer to a command, or the typed error with which the state refused it.
+// DecodeAnswer decodes the result of a command, as returned by ApplyBatch. If the state refused the command, it returns
+// that error, which callers can test with errors.Is or errors.As. It also fails if the data is malformed.
 func DecodeAnswer(data []byte) (Answer, error) {
-	answer, err := decodeTyped(resultTypes, data)
-	switch a := answer.(type) {
+	result, err := decodeTyped(resultTypes, data)
+	if err != nil {
+		return nil, err
+	}
+
+	switch refusal := result.(type) {
 	case error:
-		return nil, a
+		return nil, refusal
 	case errorNumber:
-		if a < 0 || int(a) >= len(numberedErrors) {
+		if refusal < 0 || int(refusal) >= len(numberedErrors) {
 			return nil, ErrCommandInvalid
 		}
-		return nil, numberedErrors[a]
+		return nil, numberedErrors[refusal]
 	}
-	return answer, err
+
+	return result, nil
 }

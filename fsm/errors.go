@@ -7,8 +7,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Errors of the state. Those that answer a command keep their type, so errors.Is and errors.As find them on the
-// proposing node too.
+// These are the errors of commands and queries. An error with which a command is refused keeps its identity when it is
+// sent to the proposing node, so errors.Is works there too.
 var (
 	ErrNameInvalid      = errors.New("not a repository name")
 	ErrTagInvalid       = errors.New("not a tag")
@@ -51,13 +51,13 @@ var (
 	ErrNewerState       = errors.New("a newer version of pier has written this state; start that version on this node")
 )
 
-// ManifestError explains why a manifest is invalid. The answer to a command has only ErrManifestInvalid, without the
-// reason.
+// ManifestError explains why a manifest is invalid. The reason isn't replicated, so a command with an invalid manifest
+// is refused with a plain ErrManifestInvalid.
 type ManifestError struct{ Reason string }
 
 func (e *ManifestError) Error() string { return ErrManifestInvalid.Error() + ": " + e.Reason }
 
-// Is makes every ManifestError an ErrManifestInvalid.
+// Is makes errors.Is(err, ErrManifestInvalid) true for every ManifestError.
 func (e *ManifestError) Is(target error) bool { return target == ErrManifestInvalid }
 
 // DamagedManifestError reports that a manifest in this node's state file no longer matches its digest.
@@ -70,29 +70,31 @@ func (e *DamagedManifestError) Error() string {
 	return fmt.Sprintf("this node's copy of the manifest %s in %s is damaged", e.Digest, e.Repo)
 }
 
-// MissingError lists the blobs and manifests that a manifest references and the repository lacks.
+// MissingError reports that a manifest references blobs or manifests that aren't in the repository.
 type MissingError struct{ Digests []digest.Digest }
 
 func (e *MissingError) Error() string {
 	return fmt.Sprintf("the manifest references content that the repository does not have: %v", e.Digests)
 }
 
-// ReferencedError lists manifests that reference a blob or manifest, which therefore can't be deleted.
+// ReferencedError reports that a blob or manifest can't be deleted, and lists up to ten manifests that still reference
+// it.
 type ReferencedError struct{ Manifests []digest.Digest }
 
 func (e *ReferencedError) Error() string {
 	return fmt.Sprintf("the blob or manifest is still part of %v; delete those manifests first", e.Manifests)
 }
 
-// EpochError reports that a node started with a boot epoch that it had used before. So its disk is an old copy.
+// EpochError reports that a node has started with a boot epoch that it used before, which means that its disk was
+// rolled back to an older copy. Known is the last epoch that the cluster recorded for the node.
 type EpochError struct{ Known uint64 }
 
 func (e *EpochError) Error() string {
 	return fmt.Sprintf("this node has already run with boot epoch %d; its disk is an older copy", e.Known)
 }
 
-// UnknownCommandError reports a log entry of a newer version. The state stops at it, since a node that skipped the
-// entry would differ from the others.
+// UnknownCommandError reports a log entry that a newer version of Pier wrote. The state stops at such an entry, because
+// a node that skipped it would diverge from the other nodes.
 type UnknownCommandError struct{ Type byte }
 
 func (e *UnknownCommandError) Error() string {
@@ -100,7 +102,8 @@ func (e *UnknownCommandError) Error() string {
 		"pier in the cluster", e.Type)
 }
 
-// numberedErrors lists the errors of commands. Append only: the state remembers the numbers.
+// numberedErrors lists the errors with which commands are refused. The state stores an error as its index in this list,
+// so new errors must be added at the end.
 var numberedErrors = []error{
 	ErrCommandInvalid, ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid, ErrNameUnknown, ErrManifestUnknown,
 	ErrManifestTooBig, ErrManifestInvalid, ErrBlobUnknown, ErrConditionFailed, ErrSizeMismatch, ErrInviteUnknown,

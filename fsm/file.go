@@ -17,91 +17,116 @@ import (
 	"pier/internal/disk"
 )
 
-// stateFile is the bbolt file of the state. A snapshot can replace it while queries read it.
+// stateFile is the bbolt file that holds the state. A snapshot can replace the file while queries are running.
 type stateFile struct {
 	cfg     Config
 	budget  *disk.Budget
 	stopped atomic.Bool
 	fatal   sync.Once
 
-	// swap is held for reading while a transaction begins, and for writing while an installed snapshot replaces the
-	// file.
+	// swap guards db. It is read-locked to begin a transaction, and write-locked to replace the file with a snapshot.
 	swap sync.RWMutex
 	db   *bolt.DB
 }
 
-// initialMmap returns the address space that the file gets when it is opened. A file that outgrows it is mapped again,
-// and bbolt first waits for all reads to end. A long copy of the state would then delay every command. 64 GiB cost
-// nothing on a 64-bit system without a limit.
+// initialMmap returns how many bytes of address space to map when the file is opened. If the file outgrows its mapping,
+// bbolt waits for all read transactions before it remaps the file, so copying a large snapshot would block all
+// commands. Mapping 64 GiB costs nothing on a 64-bit system whose address space isn't limited.
 func initialMmap() int {
-	space := uint64(math.MaxUint)
+	addressSpace := uint64(math.MaxUint)
+
 	var limit syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_AS, &limit) == nil {
-		space = min(space, limit.Cur)
+	if err := syscall.Getrlimit(syscall.RLIMIT_AS, &limit); err == nil {
+		addressSpace = min(addressSpace, limit.Cur)
 	}
-	return int(min(space/32, 64<<30)) // a snapshot maps a second file, and `pier dev` runs three nodes
+
+	// Take only a fraction of the address space: installing a snapshot maps a second file, and `pier dev` runs three nodes
+	// in one process.
+	return int(min(addressSpace/32, 64<<30))
 }
 
 // formatVersion is the version of the file's layout. A release that changes the layout increments it.
 const formatVersion = 1
 
-// openFile opens or makes a state file. It also returns the last applied index and the version of Access.
-func openFile(path string) (db *bolt.DB, applied, access uint64, err error) {
-	for size := initialMmap(); ; size /= 8 {
-		db, err = boltfile.Open(path, &bolt.Options{
-			Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, InitialMmapSize: size,
-		})
-		if size == 0 || !errors.Is(err, syscall.ENOMEM) { // QEMU 7.2 refuses a large mapping, also without a limit
-			break
-		}
-	}
+// openFile opens or creates a state file. It also returns the index of the last applied log entry and the version of
+// the access rules.
+func openFile(path string) (db *bolt.DB, applied, accessVersion uint64, err error) {
+	db, err = openBolt(path)
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)
 	}
+
 	err = db.Update(func(tx *bolt.Tx) error {
 		for _, name := range slices.Concat(sharedBuckets, repoBuckets) {
 			if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 				return err
 			}
 		}
+
 		if readNumber(tx, keyFormat) > formatVersion {
 			return ErrNewerState
 		}
-		applied, access = readNumber(tx, keyApplied), readNumber(tx, keyAccess)
+
+		applied = readNumber(tx, keyApplied)
+		accessVersion = readNumber(tx, keyAccess)
 		return nil
 	})
 	if err != nil {
 		_ = db.Close()
 		return nil, 0, 0, fmt.Errorf("prepare the state file: %w", err)
 	}
-	return db, applied, access, nil
+
+	return db, applied, accessVersion, nil
 }
 
-// stop makes the state refuse all further log entries. Fatal gets only the first error.
+// openBolt opens a bbolt file, and retries with smaller memory mappings if the system refuses a large one. QEMU 7.2
+// does that even if the address space isn't limited.
+func openBolt(path string) (*bolt.DB, error) {
+	for size := initialMmap(); ; size /= 8 {
+		db, err := boltfile.Open(path, &bolt.Options{
+			Timeout:         5 * time.Second,
+			NoFreelistSync:  true,
+			FreelistType:    bolt.FreelistMapType,
+			InitialMmapSize: size,
+		})
+		if size == 0 || !errors.Is(err, syscall.ENOMEM) {
+			return db, err
+		}
+	}
+}
+
+// stop makes the state refuse all further log entries. It reports a disk fault to Config.Disk. Other errors go to
+// Config.Fatal, which is called only once.
 func (f *stateFile) stop(err error) {
 	f.stopped.Store(true)
+
 	if f.cfg.Disk != nil && boltfile.IsFault(err) && !boltfile.IsFull(err) {
 		f.cfg.Disk.Fail(fmt.Errorf("write the state: %w", err))
 		return
 	}
-	f.fatal.Do(func() { f.cfg.Fatal(fmt.Errorf("the replicated state has stopped: %w", err)) })
+
+	f.fatal.Do(func() {
+		f.cfg.Fatal(fmt.Errorf("the replicated state has stopped: %w", err))
+	})
 }
 
-// view runs a read transaction. The transaction reads the same file until its end, even if a snapshot replaces the
-// file. After Close, view returns ErrHalted. A damaged page stops the state.
+// view runs fn in a read transaction, which keeps reading the same file even if a snapshot replaces it. If fn hits a
+// damaged page, view stops the state. After Close, it returns ErrHalted.
 func (f *stateFile) view(fn func(*bolt.Tx) error) error {
 	err := f.tryView(fn)
-	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) {
+	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
 		f.stop(err)
 	}
+
 	return err
 }
 
-// tryView is like view, but a damaged page only returns an error, and doesn't stop the state.
+// tryView is like view, but it doesn't stop the state if fn hits a damaged page.
 func (f *stateFile) tryView(fn func(*bolt.Tx) error) error {
 	f.swap.RLock()
 	tx, err := f.db.Begin(false)
 	f.swap.RUnlock()
+
 	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
 		return fmt.Errorf("%w: the file is closed", ErrHalted)
 	}
@@ -109,14 +134,16 @@ func (f *stateFile) tryView(fn func(*bolt.Tx) error) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
+
 	return boltfile.Guard(f.cfg.Path, func() error { return fn(tx) })
 }
 
-// replaceFile makes db the state file, and returns the old one. Closing the old one waits for the queries that still
-// read it.
+// replaceFile switches new queries to db and returns the old database. The caller must close the old database, which
+// blocks until the queries that are still reading it have finished.
 func (f *stateFile) replaceFile(db *bolt.DB) *bolt.DB {
 	f.swap.Lock()
 	defer f.swap.Unlock()
+
 	old := f.db
 	f.db = db
 	return old

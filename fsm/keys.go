@@ -10,63 +10,107 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The layout of the file, as key → value. "repo" is a repoID, see repoID.key. ^ inverts a number, so that the newest
-// entry sorts first. For the encoding of a lease, see leaseBytes.
+// These are the buckets of the state file. In their descriptions, "repo" is a repoID, a digest is stored as a hash, and
+// a lease is encoded as described at leaseBytes. An inverted number has all its bits flipped, so that the newest entry
+// sorts first. The keys of an index have empty values.
 var (
-	bucketMeta       = []byte("meta")
-	bucketNames      = []byte("names")      // name of a repository → repo
-	bucketDeleted    = []byte("deleted")    // name of a deleted repository, ^time, repo → nothing
-	bucketRepos      = []byte("repos")      // repo → repoRecord
-	bucketManifests  = []byte("manifests")  // repo, digest → manifestRecord
-	bucketBodies     = []byte("bodies")     // repo, digest → body
-	bucketTags       = []byte("tags")       // repo, tag → sortKey, digest
-	bucketMoves      = []byte("moves")      // repo, sortKey, tag → nothing
-	bucketTagged     = []byte("tagged")     // repo, digest, tag → nothing
-	bucketHistory    = []byte("history")    // repo, tag, 0, ^index → move
-	bucketUnwanted   = []byte("unwanted")   // repo, tag that was deleted in a copy → its digest
-	bucketPulls      = []byte("pulls")      // repo, digest of a manifest → time and hour of the last pull
-	bucketBlobs      = []byte("blobs")      // digest → blobRecord
-	bucketLinks      = []byte("links")      // repo, digest → lease, or nothing
-	bucketNeeds      = []byte("needs")      // repo, digest, time and digest of a referencing manifest → nothing
-	bucketReferrers  = []byte("referrers")  // repo, subject, digest → referrer
-	bucketOrphaned   = []byte("orphaned")   // repo, subject that was removed and still has referrers → nothing
-	bucketKinds      = []byte("kinds")      // repo, subject, hash of the artifact type, digest → nothing
-	bucketLeases     = []byte("leases")     // item other than a link → lease
-	bucketDue        = []byte("due")        // lease, item → nothing
-	bucketPolicies   = []byte("policies")   // pattern → PolicyUse
-	bucketNodes      = []byte("nodes")      // node → Node
-	bucketSenders    = []byte("proposers")  // node → sender
-	bucketAnswers    = []byte("answers")    // node, epoch+seq → answer
-	bucketInvites    = []byte("invites")    // hash → Invite
-	bucketSettings   = []byte("settings")   // key → value
-	bucketPrincipals = []byte("principals") // name → Principal
-	bucketGrants     = []byte("grants")     // subject, right, pattern → Grant
-	bucketDocuments  = []byte("documents")  // kind, name → Document
-	bucketEvents     = []byte("events")     // number → eventRecord
-	bucketLarge      = []byte("large")      // bucket, key → bucket with a large value
+	// bucketMeta holds single values, under the keys that are declared below.
+	bucketMeta = []byte("meta")
 
-	// repoBuckets are the buckets with the content of a repository. When a deleted one is removed, its leases stay
-	// until they end.
+	// bucketNames maps the name of a repository to its ID.
+	bucketNames = []byte("names")
+	// bucketDeleted indexes deleted repositories by (name, inverted deletion time, repo).
+	bucketDeleted = []byte("deleted")
+	// bucketRepos maps the ID of a repository to its repoRecord.
+	bucketRepos = []byte("repos")
+
+	// bucketManifests maps (repo, digest) to a manifestRecord.
+	bucketManifests = []byte("manifests")
+	// bucketBodies maps (repo, digest) to the body of a manifest.
+	bucketBodies = []byte("bodies")
+
+	// bucketTags maps (repo, tag) to the tag's sortKey, followed by the digest of its manifest.
+	bucketTags = []byte("tags")
+	// bucketMoves indexes tags by push time. Its keys are (repo, sortKey, tag).
+	bucketMoves = []byte("moves")
+	// bucketTagged indexes tags by manifest. Its keys are (repo, digest, tag).
+	bucketTagged = []byte("tagged")
+	// bucketHistory maps (repo, tag, separator, inverted log index) to an entry in the tag's history.
+	bucketHistory = []byte("history")
+	// bucketUnwanted remembers the tags that were deleted from mirrored repositories. It maps (repo, tag) to a digest.
+	bucketUnwanted = []byte("unwanted")
+	// bucketPulls maps (repo, digest) to the time and the cluster hour at which a manifest was last pulled.
+	bucketPulls = []byte("pulls")
+
+	// bucketBlobs maps a digest to a blobRecord.
+	bucketBlobs = []byte("blobs")
+	// bucketLinks lists the blobs of each repository. It maps (repo, digest) to the blob's lease, which may be empty.
+	bucketLinks = []byte("links")
+	// bucketNeeds indexes manifests by what they reference. Its keys are (repo, referenced digest, creation time of the
+	// manifest, digest of the manifest).
+	bucketNeeds = []byte("needs")
+
+	// bucketReferrers maps (repo, subject, digest) to a referrer record.
+	bucketReferrers = []byte("referrers")
+	// bucketOrphaned has the key (repo, subject) for each subject that was removed but still has referrers.
+	bucketOrphaned = []byte("orphaned")
+	// bucketKinds indexes referrers by artifact type. Its keys are (repo, subject, SHA-256 of the type, digest).
+	bucketKinds = []byte("kinds")
+
+	// bucketLeases maps an item to its lease. The leases of blobs are in bucketLinks instead.
+	bucketLeases = []byte("leases")
+	// bucketDue indexes all leases in the order in which they expire. Its keys are (lease, item).
+	bucketDue = []byte("due")
+	// bucketPolicies maps a repository pattern to a PolicyUse.
+	bucketPolicies = []byte("policies")
+
+	// bucketNodes maps a node ID to a model.Node.
+	bucketNodes = []byte("nodes")
+	// bucketSenders maps a node ID to the sender record that is used to deduplicate the node's commands.
+	bucketSenders = []byte("proposers")
+	// bucketAnswers maps (node ID, boot epoch, sequence number) to the encoded result of a command.
+	bucketAnswers = []byte("answers")
+	// bucketInvites maps the hash of an invite's key to the Invite.
+	bucketInvites = []byte("invites")
+
+	// bucketSettings maps the name of a cluster setting to its value.
+	bucketSettings = []byte("settings")
+	// bucketPrincipals maps the name of a user or robot to a Principal.
+	bucketPrincipals = []byte("principals")
+	// bucketGrants maps (subject, permission, pattern) to a Grant.
+	bucketGrants = []byte("grants")
+	// bucketDocuments maps (kind, name) to a Document.
+	bucketDocuments = []byte("documents")
+	// bucketEvents maps a sequence number to an eventRecord.
+	bucketEvents = []byte("events")
+	// bucketLarge maps (bucket name, key) to a nested bucket that holds one large value. See large_values.go.
+	bucketLarge = []byte("large")
+
+	// repoBuckets are the buckets that hold the content of repositories. Removing a deleted repository clears its keys
+	// from these buckets. Its entries in bucketLeases remain until they expire.
 	repoBuckets = [][]byte{
 		bucketManifests, bucketBodies, bucketTags, bucketMoves, bucketTagged, bucketHistory, bucketPulls, bucketLinks,
 		bucketNeeds, bucketReferrers, bucketOrphaned, bucketKinds, bucketUnwanted,
 	}
-	// sharedBuckets are all other buckets.
+	// sharedBuckets are the buckets that aren't in repoBuckets.
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
 		bucketDocuments, bucketEvents, bucketLarge,
 	}
+)
 
+// These are the keys in bucketMeta.
+var (
 	keyApplied       = []byte("applied")
 	keyTerm          = []byte("term")
 	keyTime          = []byte("time")
 	keyLatest        = []byte("latest")
-	keyFormat        = []byte("format") // written by later versions only
+	keyFormat        = []byte("format") // absent until a future release changes the file format
 	keyConfiguration = []byte("configuration")
 	keyCounts        = []byte("counts")
 	keyLastRepo      = []byte("lastRepo")
-	keyLastBlob      = []byte("lastBlob") // the highest blobRecord.First
+	keyLastBlob      = []byte("lastBlob") // log index of the last upload that created a blob record
 	keyLastEvent     = []byte("lastEvent")
 	keyHour          = []byte("hour")
 	keyCollection    = []byte("collection")
@@ -75,77 +119,106 @@ var (
 
 const separator = "\x00"
 
-// key joins names. No name contains the separator, so keys sort like their parts.
-func key(parts ...string) []byte { return []byte(strings.Join(parts, separator)) }
+// key joins names into a key. No name contains the separator, so keys sort in the same order as their parts.
+func key(parts ...string) []byte {
+	return []byte(strings.Join(parts, separator))
+}
 
-// prefix returns the common beginning of all keys below the parts.
-func prefix(parts ...string) []byte { return []byte(strings.Join(parts, separator) + separator) }
+// prefix returns the prefix of all keys that start with the given parts and continue with more parts.
+func prefix(parts ...string) []byte {
+	return []byte(strings.Join(parts, separator) + separator)
+}
 
-func number(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+// number encodes n as eight big-endian bytes, which sort in numeric order.
+func number(n uint64) []byte {
+	return binary.BigEndian.AppendUint64(nil, n)
+}
 
-// read returns the record of a key, and whether there is one.
+// read decodes the record that is stored under a key. If the key doesn't exist, it returns the zero value and false.
 func read[T any](tx *bolt.Tx, bucket, k []byte) (rec T, found bool, err error) {
-	v := valueOf(tx, bucket, k)
-	if v != nil {
-		err = decode(v, &rec)
+	value := valueOf(tx, bucket, k)
+	if value == nil {
+		return rec, false, nil
 	}
-	return rec, v != nil, err
+
+	err = decode(value, &rec)
+	return rec, true, err
 }
 
+// readNumber returns a number from bucketMeta, or 0 if the key doesn't exist.
 func readNumber(tx *bolt.Tx, k []byte) uint64 {
-	if v := tx.Bucket(bucketMeta).Get(k); len(v) == 8 {
-		return binary.BigEndian.Uint64(v)
+	value := tx.Bucket(bucketMeta).Get(k)
+	if len(value) != 8 {
+		return 0
 	}
-	return 0
+
+	return binary.BigEndian.Uint64(value)
 }
 
-func putNumber(tx *bolt.Tx, k []byte, n uint64) { _ = tx.Bucket(bucketMeta).Put(k, number(n)) }
+func putNumber(tx *bolt.Tx, k []byte, n uint64) {
+	_ = tx.Bucket(bucketMeta).Put(k, number(n))
+}
 
-// repoID is the number of a repository. Keys contain it instead of the name, so renaming or deleting a repository
-// doesn't change them. The number is even. The next odd number is the repository's trash: deleted items are stored
-// under it, where only queries for the trash find them.
+// repoID identifies a repository. Keys contain the ID instead of the name, so they don't change when the repository is
+// renamed or deleted.
+//
+// The ID of a repository is even, and the next odd number identifies its trash. Deleted items are stored under the odd
+// ID, where ordinary queries don't find them.
 type repoID uint32
 
+// repoBytes is the length of an encoded repoID.
 const repoBytes = 4
 
 func (r repoID) trash() repoID { return r | 1 }
 func (r repoID) live() repoID  { return r &^ 1 }
+func (r repoID) isTrash() bool { return r == r.trash() }
 
-// key returns the key of something in the repository. Without parts it is the prefix of all such keys.
+// key returns the repository's ID followed by the parts, without separators. With no parts, it returns the prefix of
+// all keys of the repository.
 func (r repoID) key(parts ...string) []byte {
 	size := repoBytes
-	for _, p := range parts {
-		size += len(p)
+	for _, part := range parts {
+		size += len(part)
 	}
+
 	k := binary.BigEndian.AppendUint32(make([]byte, 0, size), uint32(r))
-	for _, p := range parts {
-		k = append(k, p...)
+	for _, part := range parts {
+		k = append(k, part...)
 	}
+
 	return k
 }
 
-// hash is a digest in the file: a byte for the algorithm, and the digest's bytes.
+// leadingRepo decodes the repoID at the start of a key or value.
+func leadingRepo(k []byte) repoID {
+	return repoID(binary.BigEndian.Uint32(k))
+}
+
+// hash is the binary form in which the state file stores a digest: one byte for the algorithm, then the raw checksum.
 type hash string
 
-// algorithms are the digest algorithms that the registry accepts. A hash begins with the index of its algorithm here.
+// algorithms lists the digest algorithms that the registry accepts. The first byte of a hash is an index into this
+// list.
 var algorithms = []digest.Algorithm{"", digest.SHA256, digest.SHA512}
 
-// noHash is the hash of an invalid digest. Nothing is stored under it.
+// noHash stands for an invalid digest. Nothing is stored under it, so looking it up finds nothing.
 const noHash hash = "\x00"
 
-// hashOf returns the hash of a digest.
+// hashOf converts a digest to its binary form. It returns noHash if the digest is invalid.
 func hashOf(d digest.Digest) hash {
-	for i, a := range algorithms[1:] {
-		text, ok := strings.CutPrefix(string(d), string(a)+":")
-		if !ok || len(text) != 2*a.Size() {
+	for i, algorithm := range algorithms[1:] {
+		digits, ok := strings.CutPrefix(string(d), string(algorithm)+":")
+		if !ok || len(digits) != 2*algorithm.Size() {
 			continue
 		}
-		out := make([]byte, 1+len(text)/2)
-		out[0] = byte(i + 1)
-		if _, err := hex.Decode(out[1:], []byte(text)); err == nil {
-			return hash(out)
+
+		raw := make([]byte, 1+len(digits)/2)
+		raw[0] = byte(i + 1)
+		if _, err := hex.Decode(raw[1:], []byte(digits)); err == nil {
+			return hash(raw)
 		}
 	}
+
 	return noHash
 }
 
@@ -153,61 +226,69 @@ func (h hash) digest() digest.Digest {
 	if h == "" || int(h[0]) >= len(algorithms) {
 		return ""
 	}
+
 	return digest.NewDigestFromEncoded(algorithms[h[0]], hex.EncodeToString([]byte(h[1:])))
 }
 
-// digests converts hashes.
-func digests(list []hash) []digest.Digest {
-	out := make([]digest.Digest, 0, len(list))
-	for _, h := range list {
-		out = append(out, h.digest())
+func digests(hashes []hash) []digest.Digest {
+	list := make([]digest.Digest, 0, len(hashes))
+	for _, h := range hashes {
+		list = append(list, h.digest())
 	}
-	return out
+
+	return list
 }
 
-// hasPrefix reports whether a bucket has a key with the prefix p.
-func hasPrefix(tx *bolt.Tx, bucket, p []byte) bool {
-	k, _ := tx.Bucket(bucket).Cursor().Seek(p)
-	return k != nil && bytes.HasPrefix(k, p)
+// hasPrefix reports whether any key in a bucket starts with keyPrefix.
+func hasPrefix(tx *bolt.Tx, bucket, keyPrefix []byte) bool {
+	k, _ := tx.Bucket(bucket).Cursor().Seek(keyPrefix)
+	return k != nil && bytes.HasPrefix(k, keyPrefix)
 }
 
-// recordsOf decodes the values of all keys with the prefix p.
-func recordsOf[T any](tx *bolt.Tx, bucket, p []byte) (out []T, err error) {
-	cur := tx.Bucket(bucket).Cursor()
-	for k, v := cur.Seek(p); k != nil && bytes.HasPrefix(k, p); k, v = cur.Next() {
-		var r T
-		if err := decode(v, &r); err != nil {
+// recordsOf decodes the values of all keys that start with keyPrefix.
+func recordsOf[T any](tx *bolt.Tx, bucket, keyPrefix []byte) ([]T, error) {
+	var records []T
+
+	cursor := tx.Bucket(bucket).Cursor()
+	for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+		var rec T
+		if err := decode(v, &rec); err != nil {
 			return nil, err
 		}
-		out = append(out, r)
+		records = append(records, rec)
 	}
-	return out, nil
+
+	return records, nil
 }
 
-// keysBelow returns at most n keys with the prefix p, without the prefix.
-func keysBelow[T ~string](tx *bolt.Tx, bucket, p []byte, n int) []T {
-	out, _ := page[T](tx, bucket, p, "", n)
-	return out
+// keysBelow returns up to limit keys that start with keyPrefix, with the prefix removed.
+func keysBelow[T ~string](tx *bolt.Tx, bucket, keyPrefix []byte, limit int) []T {
+	keys, _ := page[T](tx, bucket, keyPrefix, "", limit)
+	return keys
 }
 
-// page returns at most n keys with the prefix p, without the prefix, and whether there are more. It begins after the
-// key p+after.
-func page[T ~string](tx *bolt.Tx, bucket, p []byte, after string, n int) ([]T, bool) {
-	cur := tx.Bucket(bucket).Cursor()
-	from := append(bytes.Clone(p), after...)
-	k, _ := cur.Seek(from)
-	if after != "" && bytes.Equal(k, from) {
-		k, _ = cur.Next()
+// page returns up to limit keys that start with keyPrefix, with the prefix removed, and reports whether there are more.
+// To get the next page, pass the last returned key as after.
+func page[T ~string](tx *bolt.Tx, bucket, keyPrefix []byte, after string, limit int) ([]T, bool) {
+	cursor := tx.Bucket(bucket).Cursor()
+	start := append(bytes.Clone(keyPrefix), after...)
+
+	k, _ := cursor.Seek(start)
+	if after != "" && bytes.Equal(k, start) {
+		k, _ = cursor.Next()
 	}
-	var out []T
-	for ; k != nil && bytes.HasPrefix(k, p); k, _ = cur.Next() {
-		if len(out) == n {
-			return out, true
+
+	var keys []T
+	for ; k != nil && bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
+		if len(keys) == limit {
+			return keys, true
 		}
-		if out == nil {
-			out = make([]T, 0, min(n, 128))
+
+		if keys == nil {
+			keys = make([]T, 0, min(limit, 128))
 		}
-		out = append(out, T(k[len(p):]))
+		keys = append(keys, T(k[len(keyPrefix):]))
 	}
-	return out, false
+
+	return keys, false
 }

@@ -6,53 +6,65 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// bbolt rewrites a page when one of its keys changes, and a page has at least two keys, whatever their size. Storing a
-// tiny manifest next to one of 4 MiB would write megabytes. So each large value has pages of its own: it is in a bucket
-// below bucketLarge, and its original key holds only largeMark.
+// bbolt rewrites a whole page when one of its keys changes, and a page holds at least two keys, however large their
+// values are. Storing a tiny manifest next to a 4 MiB manifest would therefore write megabytes. To avoid that, each
+// large value is stored in its own nested bucket in bucketLarge, and its original key holds only a placeholder.
 
-// largeSize is the size above which a value is large.
+// largeSize is the size in bytes above which a value gets its own bucket.
 const largeSize = 8 << 10
 
 var (
-	largeMark = []byte("\x00large") // no other value begins with 0
-	largeKey  = []byte("value")     // the only key in the bucket of a large value
+	// largeMark is the placeholder for a large value. No record or manifest starts with a zero byte.
+	largeMark = []byte("\x00large")
+	// largeKey is the only key in the nested bucket of a large value.
+	largeKey = []byte("value")
 )
 
-// valueOf returns the value of a key, or nil if there is none.
+// valueOf returns the value of a key, whether it is small or large, or nil if the key doesn't exist. The bytes are only
+// valid during the transaction.
 func valueOf(tx *bolt.Tx, bucket, k []byte) []byte {
-	v := tx.Bucket(bucket).Get(k)
-	if !bytes.Equal(v, largeMark) {
-		return v
+	value := tx.Bucket(bucket).Get(k)
+	if !bytes.Equal(value, largeMark) {
+		return value
 	}
-	if b := tx.Bucket(bucketLarge).Bucket(largeName(bucket, k)); b != nil {
-		return b.Get(largeKey)
+
+	nested := tx.Bucket(bucketLarge).Bucket(largeName(bucket, k))
+	if nested == nil {
+		// The file is damaged. The caller will notice when it fails to decode the placeholder.
+		return largeMark
 	}
-	return largeMark // the file is damaged, and decoding this fails
+
+	return nested.Get(largeKey)
 }
 
-// putLarge stores a value that may be large. To replace a large value by a small one, delete the key first.
-func putLarge(tx *bolt.Tx, bucket, k, v []byte) error {
-	if len(v) <= largeSize {
-		return tx.Bucket(bucket).Put(k, v)
+// putLarge stores a value that may be large. To replace a large value with a small one, delete the key first.
+func putLarge(tx *bolt.Tx, bucket, k, value []byte) error {
+	if len(value) <= largeSize {
+		return tx.Bucket(bucket).Put(k, value)
 	}
-	b, err := tx.Bucket(bucketLarge).CreateBucketIfNotExists(largeName(bucket, k))
+
+	nested, err := tx.Bucket(bucketLarge).CreateBucketIfNotExists(largeName(bucket, k))
 	if err != nil {
 		return err
 	}
-	if err := b.Put(largeKey, v); err != nil {
+	if err := nested.Put(largeKey, value); err != nil {
 		return err
 	}
+
 	return tx.Bucket(bucket).Put(k, largeMark)
 }
 
-// deleteValue deletes a key with its value.
+// deleteValue deletes a key. If the value is large, it also deletes the nested bucket that holds it.
 func deleteValue(tx *bolt.Tx, bucket, k []byte) error {
 	if bytes.Equal(tx.Bucket(bucket).Get(k), largeMark) {
 		if err := tx.Bucket(bucketLarge).DeleteBucket(largeName(bucket, k)); err != nil {
 			return err
 		}
 	}
+
 	return tx.Bucket(bucket).Delete(k)
 }
 
-func largeName(bucket, k []byte) []byte { return bytes.Join([][]byte{bucket, k}, []byte(separator)) }
+func largeName(bucket, k []byte) []byte {
+	return bytes.Join([][]byte{bucket, k}, []byte(separator))
+}

@@ -9,35 +9,47 @@ import (
 	"pier/internal/model"
 )
 
-// progress is how far the state has applied the log.
+// progress tracks how much of the log is visible to queries, and wakes up the goroutines that wait for more.
 type progress struct {
 	mu       sync.Mutex
 	applied  uint64
 	changed  chan struct{}
 	installs uint64
 
-	uploads []model.Blob // the latest uploads, the oldest first
-	from    uint64       // uploads is complete after this log index
+	// uploads lists the most recently uploaded blobs, oldest first.
+	uploads []model.Blob
+	// from is the log index after which every upload is in that list.
+	from uint64
 }
 
-// advance notes that queries see all entries up to index, and which blobs were uploaded since the last call.
+// advance records that all entries up to index are committed, and adds the blobs that were uploaded since the last
+// call.
 func (p *progress) advance(index uint64, uploads []model.Blob) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.applied = max(p.applied, index)
 	p.uploads = append(p.uploads, uploads...)
-	if old := len(p.uploads) - maxUploads; old > maxUploads {
-		p.from, p.uploads = p.uploads[old-1].Since, slices.Clone(p.uploads[old:])
+
+	// Trimming copies the list, so let the list grow to twice its minimum length first.
+	if excess := len(p.uploads) - maxUploads; excess > maxUploads {
+		p.from = p.uploads[excess-1].Since
+		p.uploads = slices.Clone(p.uploads[excess:])
 	}
+
 	p.notify()
 }
 
-// install notes that a snapshot up to index has replaced the file.
+// install records that the state file was replaced with a snapshot that ends at index.
 func (p *progress) install(index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.applied, p.from, p.uploads = index, index, nil
+
+	p.applied = index
+	p.from = index
+	p.uploads = nil
 	p.installs++
+
 	p.notify()
 }
 
@@ -46,22 +58,23 @@ func (p *progress) notify() {
 	p.changed = make(chan struct{})
 }
 
-// AppliedIndex returns the index of the last command or configuration that can be read. Raft's no-ops don't count.
+// AppliedIndex returns the log index of the last command or configuration that queries can see. Raft's no-op entries
+// don't advance it.
 func (p *progress) AppliedIndex() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.applied
 }
 
-// Changed returns a channel that is closed after the next commit or installed snapshot. Call it before reading the
-// state, so that you miss no change.
+// Changed returns a channel that is closed after the next commit or snapshot installation. Call it before you read the
+// state, so that you don't miss a change in between.
 func (p *progress) Changed() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.changed
 }
 
-// Installs counts the snapshots that have replaced the file.
+// Installs returns how many times a snapshot has replaced the state file since Open.
 func (p *progress) Installs() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,28 +84,32 @@ func (p *progress) Installs() uint64 {
 func (p *progress) waitFor(ctx context.Context, index uint64) error {
 	for {
 		p.mu.Lock()
-		done, next := p.applied >= index, p.changed
+		applied := p.applied
+		changed := p.changed
 		p.mu.Unlock()
-		if done {
+
+		if applied >= index {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-next:
+		case <-changed:
 		}
 	}
 }
 
-// maxUploads is the minimum number of recent uploads that Uploads can list.
+// maxUploads is the number of recent uploads that remain in memory when their list is trimmed.
 const maxUploads = 4096
 
-// Uploads lists the blobs that were uploaded after an index, up to the last applied index, which it returns too. The
-// list is incomplete if some of these uploads are forgotten (see maxUploads), or if a snapshot has replaced the file
-// since.
+// Uploads returns the blobs that were uploaded after the given log index, oldest first, and the last applied index. The
+// caller must not modify the list. Only recent uploads are kept in memory, so complete is false if the given index is
+// too old, or if it precedes the last restart or snapshot installation.
 func (p *progress) Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	first := sort.Search(len(p.uploads), func(i int) bool { return p.uploads[i].Since > after })
-	return p.uploads[first:len(p.uploads):len(p.uploads)], p.applied, after >= p.from
+	return slices.Clip(p.uploads[first:]), p.applied, after >= p.from
 }

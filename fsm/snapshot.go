@@ -19,251 +19,332 @@ import (
 	"pier/internal/disk"
 )
 
-// The state file itself is the newest snapshot in Raft's store, up to its applied index, so taking a snapshot copies
-// nothing. For a follower that is too far behind, the leader copies the file in one read transaction, and sends a
-// checksum and then the copy. The follower writes the copy beside its own state file, and Raft then restores it.
+// The state file doubles as the newest Raft snapshot, so taking a snapshot copies nothing. When a follower is too far
+// behind, the leader copies the file in one read transaction, and sends a SHA-256 checksum followed by the copy. The
+// follower writes the copy next to its own state file, and Raft then calls Restore to install it.
 
 const (
+	// ownSnapshot is the snapshot ID that stands for this node's state file.
 	ownSnapshot = "state"
-	nextSuffix  = ".received-next" // of a snapshot that this node receives
-	sentSuffix  = ".sent-"         // of a copy for a follower; a UUID follows
+	// nextSuffix is appended to the state file's path to name a snapshot that this node is receiving.
+	nextSuffix = ".received-next"
+	// sentSuffix and a UUID are appended to the state file's path to name a temporary copy for a follower.
+	sentSuffix = ".sent-"
 )
 
-// Snapshot returns a snapshot that is on disk already. A stopped state returns ErrHalted: after a snapshot, Raft would
-// delete log entries that aren't applied.
+// Snapshot implements raft.FSM. It only has to commit the open transaction, because the state file is the snapshot. It
+// returns ErrHalted if the state has stopped, or else Raft would go on to delete log entries that were never applied.
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if err := a.Commit(); err != nil {
 		return nil, err
 	}
+
 	return ownFile{}, nil
 }
 
+// ownFile is a raft.FSMSnapshot that writes nothing, because the state file is already on disk.
 type ownFile struct{}
 
 func (ownFile) Persist(sink raft.SnapshotSink) error { return sink.Close() }
 func (ownFile) Release()                             {}
 
-// Snapshots is the state file as Raft's snapshot store.
+// Snapshots returns a Raft snapshot store that is backed by the state file.
 func (a *applier) Snapshots() raft.SnapshotStore { return snapshots{a} }
 
-type snapshots struct{ a *applier }
+type snapshots struct{ state *applier }
 
-// Create returns a sink for a snapshot. The sink makes its file with the first byte, so this node's own snapshot needs
-// no disk space. That matters on a full disk, since Raft shortens its log after a snapshot.
-func (v snapshots) Create(
+// Create returns a sink for a new snapshot, and never fails. The sink doesn't create a file until it is written to, so
+// a local snapshot needs no disk space. That matters on a full disk, because Raft only truncates its log after a
+// snapshot.
+func (s snapshots) Create(
 	version raft.SnapshotVersion, index, term uint64, cfg raft.Configuration, cfgIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
 	meta := raft.SnapshotMeta{
-		Version: version, ID: uuid.NewString(), Index: index, Term: term, Configuration: cfg,
+		Version:            version,
+		ID:                 uuid.NewString(),
+		Index:              index,
+		Term:               term,
+		Configuration:      cfg,
 		ConfigurationIndex: cfgIndex,
 	}
-	return &sink{a: v.a, meta: meta}, nil
+
+	return &sink{state: s.state, meta: meta}, nil
 }
 
-// List returns this node's own snapshot, if there is one.
-func (v snapshots) List() ([]*raft.SnapshotMeta, error) {
-	var own *raft.SnapshotMeta
-	err := v.a.view(func(tx *bolt.Tx) (err error) {
-		own, err = ownMeta(tx)
-		return err
+// List describes the state file as the only snapshot. The list is empty if no entry has been applied yet.
+func (s snapshots) List() ([]*raft.SnapshotMeta, error) {
+	var meta *raft.SnapshotMeta
+	err := s.state.view(func(tx *bolt.Tx) error {
+		meta = ownMeta(tx)
+		return nil
 	})
-	if err != nil || own == nil {
+	if err != nil || meta == nil {
 		return nil, err
 	}
-	return []*raft.SnapshotMeta{own}, nil
+
+	return []*raft.SnapshotMeta{meta}, nil
 }
 
-// ownMeta describes the state in a transaction. It returns nil if nothing was applied yet.
-func ownMeta(tx *bolt.Tx) (*raft.SnapshotMeta, error) {
+// ownMeta returns the snapshot metadata for the state that tx sees, or nil if no entry has been applied yet.
+func ownMeta(tx *bolt.Tx) *raft.SnapshotMeta {
 	index := readNumber(tx, keyApplied)
+
+	// The stored Raft configuration is preceded by its log index, in eight bytes.
 	stored := tx.Bucket(bucketMeta).Get(keyConfiguration)
 	if index == 0 || len(stored) < 8 {
-		return nil, nil
+		return nil
 	}
+
 	return &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax, ID: ownSnapshot, Index: index, Term: readNumber(tx, keyTerm),
+		Version:            raft.SnapshotVersionMax,
+		ID:                 ownSnapshot,
+		Index:              index,
+		Term:               readNumber(tx, keyTerm),
 		ConfigurationIndex: binary.BigEndian.Uint64(stored),
 		Configuration:      raft.DecodeConfiguration(bytes.Clone(stored[8:])),
 		Size:               tx.Size() + sha256.Size,
-	}, nil
+	}
 }
 
-// Open opens a snapshot for reading.
-func (v snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+// Open opens this node's own snapshot, or the last one that it received from a leader. It fails for any other ID.
+func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == ownSnapshot {
-		return v.a.openOwn()
+		return s.state.openOwn()
 	}
-	meta := v.a.received.Load()
+
+	meta := s.state.received.Load()
 	if meta == nil || meta.ID != id {
 		return nil, nil, fmt.Errorf("no snapshot %s", id)
 	}
-	f, err := os.Open(v.a.cfg.Path + nextSuffix)
-	return meta, f, err
+
+	file, err := os.Open(s.state.cfg.Path + nextSuffix)
+	return meta, file, err
 }
 
-// openOwn copies the state to an unlinked file. Without the copy, the read transaction would stay open while a slow
-// follower reads, and bbolt couldn't reuse freed pages.
+// openOwn copies the state to a temporary file and returns that file. Without the copy, a read transaction would stay
+// open for as long as a slow follower takes to download the snapshot, and bbolt couldn't reuse freed pages meanwhile.
 func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	path := a.cfg.Path + sentSuffix + uuid.NewString()
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, nil, fmt.Errorf("copy the state for a follower: %w", err)
 	}
-	_ = os.Remove(path) // the open file stays readable
+
+	// An unlinked file remains usable while it is open, and disappears when it is closed.
+	_ = os.Remove(path)
+
+	meta, err := a.writeSnapshot(file)
+	if err != nil {
+		_ = file.Close()
+		a.freeSpaceIfFull(err)
+		return nil, nil, fmt.Errorf("copy the state for a follower: %w", err)
+	}
+
+	return meta, file, nil
+}
+
+// writeSnapshot writes a checksum and a copy of the state to file, and then rewinds the file.
+func (a *applier) writeSnapshot(file *os.File) (*raft.SnapshotMeta, error) {
 	var meta *raft.SnapshotMeta
-	sum := sha256.New()
-	err = a.view(func(tx *bolt.Tx) error {
-		if meta, err = ownMeta(tx); err != nil {
-			return err
-		}
+	checksum := sha256.New()
+
+	err := a.view(func(tx *bolt.Tx) error {
+		meta = ownMeta(tx)
 		if meta == nil {
 			return errors.New("the state is empty")
 		}
-		to := a.budget.Writer(f, sha256.Size) // after the space for the checksum
-		_, err := tx.WriteTo(io.MultiWriter(to, sum))
-		return errors.Join(err, to.Wait())
+
+		// Leave space for the checksum at the start of the file.
+		w := a.budget.Writer(file, sha256.Size)
+		_, err := tx.WriteTo(io.MultiWriter(w, checksum))
+		return errors.Join(err, w.Wait())
 	})
-	if err == nil {
-		_, err = f.WriteAt(sum.Sum(nil), 0)
-	}
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
 	if err != nil {
-		_ = f.Close()
-		return nil, nil, fmt.Errorf("copy the state for a follower: %w", a.freeSpaceIfFull(err))
+		return nil, err
 	}
-	return meta, f, nil
+
+	if _, err := file.WriteAt(checksum.Sum(nil), 0); err != nil {
+		return nil, err
+	}
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+
+	return meta, nil
 }
 
-// freeSpaceIfFull calls Config.MakeRoom if err says that the disk is full. It returns err. Raft copies a snapshot again
-// after a failure.
-func (a *applier) freeSpaceIfFull(err error) error {
+// freeSpaceIfFull tries to free up disk space if err says that the disk is full. It doesn't wait for space, because
+// Raft retries a failed snapshot transfer by itself.
+func (a *applier) freeSpaceIfFull(err error) {
 	if boltfile.IsFull(err) {
 		a.cfg.MakeRoom(false)
 	}
-	return err
 }
 
-// sink writes a received snapshot to a file, which Restore renames to the state file. If Raft writes no bytes, the
-// snapshot is this node's own, and sink makes no file.
+// sink writes a snapshot from the leader to a file, which Restore later renames to the state file. For a local snapshot
+// Raft writes no bytes, and the sink creates no file.
 type sink struct {
-	a    *applier
-	f    *os.File // nil before the first byte
-	to   *disk.Writer
-	sum  []byte // the checksum in front of the snapshot
-	meta raft.SnapshotMeta
+	state    *applier
+	file     *os.File // nil until the first Write
+	writer   *disk.Writer
+	checksum []byte // the SHA-256 checksum that the leader sent ahead of the snapshot
+	meta     raft.SnapshotMeta
 }
 
-func (k *sink) ID() string { return k.meta.ID }
+func (s *sink) ID() string { return s.meta.ID }
 
-func (k *sink) Write(p []byte) (int, error) {
-	if k.f == nil {
-		f, err := disk.Create(k.a.cfg.Path + nextSuffix)
+func (s *sink) Write(p []byte) (int, error) {
+	if s.file == nil {
+		file, err := disk.Create(s.state.cfg.Path + nextSuffix)
 		if err != nil {
 			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
 		}
-		k.f, k.to = f, k.a.budget.Writer(f, 0)
-		k.to.Urgent = true // Raft answers no other message meanwhile
+
+		s.file = file
+		s.writer = s.state.budget.Writer(file, 0)
+		// The writes are urgent because Raft handles no other messages while it receives a snapshot.
+		s.writer.Urgent = true
 	}
-	n := min(len(p), sha256.Size-len(k.sum))
-	k.sum = append(k.sum, p[:n]...)
-	written, err := k.to.Write(p[n:])
-	k.meta.Size += int64(written)
-	return n + written, k.a.freeSpaceIfFull(err)
+
+	checksumBytes := min(len(p), sha256.Size-len(s.checksum))
+	s.checksum = append(s.checksum, p[:checksumBytes]...)
+
+	written, err := s.writer.Write(p[checksumBytes:])
+	s.meta.Size += int64(written)
+	s.state.freeSpaceIfFull(err)
+
+	return checksumBytes + written, err
 }
 
-func (k *sink) Cancel() error {
-	if k.f == nil {
+func (s *sink) Cancel() error {
+	if s.file == nil {
 		return nil
 	}
-	_ = k.to.Wait()
-	return errors.Join(k.f.Close(), os.Remove(k.f.Name()))
+
+	_ = s.writer.Wait()
+	return errors.Join(s.file.Close(), os.Remove(s.file.Name()))
 }
 
-// Close checks and syncs the snapshot.
-func (k *sink) Close() error {
-	if k.f == nil {
+// Close verifies the snapshot's checksum and syncs the file. If either fails, it removes the file.
+func (s *sink) Close() error {
+	if s.file == nil {
 		return nil
 	}
-	if err := k.check(); err != nil {
-		return errors.Join(err, k.Cancel())
+
+	if err := s.verifyAndSync(); err != nil {
+		return errors.Join(err, s.Cancel())
 	}
-	k.a.received.Store(&k.meta)
-	return k.f.Close()
+
+	s.state.received.Store(&s.meta)
+	return s.file.Close()
 }
 
-func (k *sink) check() error {
-	if err := k.to.Wait(); err != nil {
+func (s *sink) verifyAndSync() error {
+	if err := s.writer.Wait(); err != nil {
 		return err
 	}
-	sum := sha256.New()
-	if _, err := io.Copy(sum, io.NewSectionReader(k.f, 0, k.meta.Size)); err != nil {
+
+	actual := sha256.New()
+	if _, err := io.Copy(actual, io.NewSectionReader(s.file, 0, s.meta.Size)); err != nil {
 		return fmt.Errorf("read the snapshot: %w", err)
 	}
-	if !bytes.Equal(sum.Sum(nil), k.sum) {
+	if !bytes.Equal(actual.Sum(nil), s.checksum) {
 		return errors.New("the received snapshot is damaged")
 	}
-	return k.f.Sync()
+
+	return s.file.Sync()
 }
 
-// Restore replaces the state file by the snapshot that the last sink has received. It renames the file, since the disk
-// may have no space for a copy. Running queries finish on the old file. The state stops if the snapshot is from a newer
-// version (ErrNewerState), or ends before the last applied entry (ErrOverwritten).
+// Restore replaces the state file with the snapshot that was received last. It ignores the reader and renames the
+// snapshot's file, because the disk may not have space for another copy. Running queries finish on the old file.
+//
+// It returns ErrNewerState if a newer version of Pier wrote the snapshot, and ErrOverwritten if the snapshot ends
+// before the last applied entry. Both errors stop the state.
 func (a *applier) Restore(io.ReadCloser) error {
 	if err := a.Commit(); err != nil {
 		return err
 	}
-	next := a.cfg.Path + nextSuffix
-	db, index, access, err := openFile(next)
-	if err == nil {
-		if applied := a.AppliedIndex(); index < applied {
-			err = fmt.Errorf("the snapshot ends at entry %d, but %d is applied: %w", index, applied, ErrOverwritten)
-		} else {
-			err = os.Rename(next, a.cfg.Path)
-		}
-		if err != nil {
-			_ = db.Close()
-		}
-	}
-	if errors.Is(err, ErrNewerState) || errors.Is(err, ErrOverwritten) {
-		a.stop(err) // otherwise Raft sends the same snapshot again and again
-	}
+
+	path := a.cfg.Path + nextSuffix
+	db, index, accessVersion, err := openFile(path)
 	if err != nil {
-		return fmt.Errorf("install the snapshot: %w", errors.Join(a.freeSpaceIfFull(err), os.Remove(next)))
+		return a.discardSnapshot(path, err)
 	}
+
+	if err := a.renameSnapshot(path, index); err != nil {
+		_ = db.Close()
+		return a.discardSnapshot(path, err)
+	}
+
 	if err := disk.SyncDir(filepath.Dir(a.cfg.Path)); err != nil {
-		a.stop(err) // after a restart, either file may be there
+		// The rename may not be durable, so a restart could find either the old or the new state.
+		a.stop(err)
 		return errors.Join(err, db.Close())
 	}
-	a.accessVersion.Store(access) // before queries read the new file: see AccessVersion
+
+	// AccessVersion promises to change before queries can see the new permissions.
+	a.accessVersion.Store(accessVersion)
 	old := a.replaceFile(db)
 	a.install(index)
+
 	return old.Close()
 }
 
-// removeLeftovers removes files of snapshots that a crash interrupted.
-func removeLeftovers(path string) error {
-	dir, state := filepath.Dir(path), filepath.Base(path)
+// renameSnapshot renames a snapshot that ends at the given log index to the state file, unless that would undo entries
+// that this node has applied.
+func (a *applier) renameSnapshot(path string, index uint64) error {
+	if applied := a.AppliedIndex(); index < applied {
+		return fmt.Errorf("the snapshot ends at entry %d, but %d is applied: %w", index, applied, ErrOverwritten)
+	}
+
+	return os.Rename(path, a.cfg.Path)
+}
+
+// discardSnapshot removes a snapshot that couldn't be installed, and returns the error to report to Raft.
+func (a *applier) discardSnapshot(path string, cause error) error {
+	if errors.Is(cause, ErrNewerState) || errors.Is(cause, ErrOverwritten) {
+		// These errors are permanent. Unless the node stops, the leader keeps sending the same snapshot.
+		a.stop(cause)
+	}
+
+	a.freeSpaceIfFull(cause)
+	removeErr := os.Remove(path)
+
+	return fmt.Errorf("install the snapshot: %w", errors.Join(cause, removeErr))
+}
+
+// removeLeftovers removes the temporary snapshot files that a crash has left next to the state file.
+func removeLeftovers(statePath string) error {
+	dir := filepath.Dir(statePath)
+	stateName := filepath.Base(statePath)
+
 	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		id, sent := strings.CutPrefix(e.Name(), state+sentSuffix)
-		if e.Name() == state+nextSuffix || sent && uuid.Validate(id) == nil {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+	for _, entry := range entries {
+		id, hasSentPrefix := strings.CutPrefix(entry.Name(), stateName+sentSuffix)
+		isOutgoing := hasSentPrefix && uuid.Validate(id) == nil
+		isIncoming := entry.Name() == stateName+nextSuffix
+
+		if isIncoming || isOutgoing {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, entry.Name())))
 		}
 	}
+
 	return err
 }
 
-// compactBytes is the size of a transaction of Compact, which it holds in memory.
+// compactBytes limits the memory that Compact uses: it commits its copy each time it has written this many bytes.
 const compactBytes = 16 << 20
 
-// Compact copies the state to a new file. The copy has no free pages, which may contain removed manifests.
+// Compact copies the state to a new file at path, without the free pages, which may still contain removed manifests. It
+// doesn't sync the new file. It fails if the state can't be read or the file can't be written.
 func (s *State) Compact(path string) error {
-	to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
+	target, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
 	if err != nil {
 		return err
 	}
-	err = boltfile.Guard(s.cfg.Path, func() error { return bolt.Compact(to, s.db, compactBytes) })
-	return errors.Join(err, to.Close())
+
+	err = boltfile.Guard(s.cfg.Path, func() error {
+		return bolt.Compact(target, s.db, compactBytes)
+	})
+	return errors.Join(err, target.Close())
 }

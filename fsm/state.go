@@ -4,39 +4,44 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/internal/disk"
-
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/disk"
 )
 
-// Config holds the settings. Only Path is required.
+// Config configures a State. Only Path is required.
 type Config struct {
+	// Path is the location of the state file.
 	Path string
-	// Disk paces the writes. If the disk refuses a write, the state calls Disk.Fail. It then applies no more entries,
-	// but still answers queries. Without a Disk, that is an error for Fatal.
+	// Disk paces the writes to the disk that holds the file. If a write fails, the state calls Disk.Fail and stops
+	// applying entries, but keeps serving queries. If Disk is nil, a failed write is reported to Fatal instead.
 	Disk *disk.Disk
-	// Fatal is called once if the state can't apply an entry, for example at a damaged page. From then on Raft gets
-	// ErrHalted in place of each answer, and the process should end.
+	// Fatal is called once if the state can't apply an entry, for example because a page is damaged. From then on, the
+	// result of every entry is ErrHalted, and the process should exit.
 	Fatal func(error)
-	// LeaveOut is called for each command that restores a damaged manifest. The state then refuses the command. If
-	// LeaveOut is nil, the state stops instead, because other nodes can apply the command.
+	// LeaveOut lets disaster recovery skip a command that would restore a damaged manifest: the state passes the error to
+	// LeaveOut and refuses the command. If LeaveOut is nil, the state stops instead, because it would otherwise diverge
+	// from the nodes that can apply the command.
 	LeaveOut func(error)
-	// MakeRoom is called when the disk is full, and reports whether to try again. If wait is true, it blocks until there
-	// may be space (true), or until the process ends (false).
+	// MakeRoom is called to free up space when the disk is full, and reports whether to retry the write. If wait is true,
+	// it blocks until there may be free space, and returns false only if the process is shutting down.
 	MakeRoom func(wait bool) bool
 }
 
-// State is the replicated state. One goroutine, Raft's, applies entries; queries may run at the same time. Its own
-// methods are the queries, each in the file of its noun. Besides the errors that they name, they return ErrHalted after
-// Close, and a *boltfile.DamagedError, which stops the state.
+// State is one node's copy of the replicated state. Raft applies log entries to it from a single goroutine. Queries are
+// safe for concurrent use, even while entries are being applied.
+//
+// Every query fails if the state can't be read. The error is ErrHalted after Close, and a *boltfile.DamagedError if a
+// page of the file is damaged, which also stops the state.
 type State struct {
 	applier
 	nodes       atomic.Pointer[cachedNodes]
 	replication atomic.Pointer[cachedReplication]
 }
 
-// Open opens the state file, or makes it. If another process holds the file, it returns an error after five seconds. It
-// returns a *boltfile.DamagedError if the file is damaged, and ErrNewerState if a newer version has written it.
+// Open opens the state file, and creates it if necessary. It returns a *boltfile.DamagedError if the file is damaged,
+// and ErrNewerState if a newer version of Pier wrote it. If another process has locked the file, Open fails after five
+// seconds.
 func Open(cfg Config) (*State, error) {
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(error) {}
@@ -44,13 +49,16 @@ func Open(cfg Config) (*State, error) {
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
 	}
+
 	if err := removeLeftovers(cfg.Path); err != nil {
 		return nil, err
 	}
-	db, applied, access, err := openFile(cfg.Path)
+
+	db, applied, accessVersion, err := openFile(cfg.Path)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &State{applier: applier{
 		stateFile: stateFile{cfg: cfg, db: db, budget: new(disk.Budget)},
 		writing:   make(writeLock, 1),
@@ -59,35 +67,42 @@ func Open(cfg Config) (*State, error) {
 	if cfg.Disk != nil {
 		s.budget = &cfg.Disk.Budget
 	}
-	s.accessVersion.Store(access)
+	s.accessVersion.Store(accessVersion)
 	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
+
 	return s, nil
 }
 
-// Size returns the size of the state in bytes, with the free pages of its file. A copy for another node has this size.
+// Size returns the size of the state in bytes, including the free pages in its file. A snapshot for another node is
+// just as large. Size returns 0 if the state can't be read.
 func (s *State) Size() int64 {
 	size, _ := query(s, func(tx *bolt.Tx) (int64, error) { return tx.Size(), nil })
 	return size
 }
 
-// Time returns the state's time: that of the leader's clock at the last command. Invites expire by it.
+// Time returns the leader's timestamp on the last applied command. Invites expire according to this time. It fails only
+// if the state can't be read.
 func (s *State) Time() (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		return time.UnixMilli(int64(readNumber(tx, keyTime))), nil
 	})
 }
 
-// Term returns the term of the last applied entry.
+// Term returns the Raft term of the last applied entry. It fails only if the state can't be read.
 func (s *State) Term() (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyTerm), nil })
+	return query(s, func(tx *bolt.Tx) (uint64, error) {
+		return readNumber(tx, keyTerm), nil
+	})
 }
 
-// query returns what read finds in a read transaction.
-func query[T any](s *State, read func(*bolt.Tx) (T, error)) (out T, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+// query runs fn in a read transaction and returns its result.
+func query[T any](s *State, fn func(*bolt.Tx) (T, error)) (T, error) {
+	var result T
+	err := s.view(func(tx *bolt.Tx) error {
 		var err error
-		out, err = read(tx)
+		result, err = fn(tx)
 		return err
 	})
-	return out, err
+
+	return result, err
 }

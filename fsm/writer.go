@@ -2,8 +2,9 @@ package fsm
 
 import bolt "go.etcd.io/bbolt"
 
-// writer reads and writes the values of a transaction. It keeps the first error, which ends the batch. Commands write
-// through its methods, so that no error is lost.
+// writer reads and writes values in a transaction. Instead of returning errors, it remembers the first one, which
+// aborts the transaction after the current command. Commands write through a writer so that they can't overlook an
+// error.
 type writer struct {
 	tx     *bolt.Tx
 	writes int // estimated number of pages that the transaction changes
@@ -16,8 +17,10 @@ func (w *writer) has(bucket, k []byte) bool { return w.tx.Bucket(bucket).Get(k) 
 
 func (w *writer) put(bucket, k, v []byte) {
 	if v == nil {
-		v = []byte{} // until the commit, bbolt would return nil for it, as for a key that isn't there
+		// Until the commit, bbolt returns a nil value as nil, which would look like a missing key.
+		v = []byte{}
 	}
+
 	w.writes += 1 + len(v)/pageSize
 	w.noteError(w.tx.Bucket(bucket).Put(k, v))
 }
@@ -28,7 +31,7 @@ func (w *writer) putLarge(bucket, k, v []byte) {
 	w.noteError(putLarge(w.tx, bucket, k, v))
 }
 
-// noteError records err unless an earlier error was recorded.
+// noteError remembers err if it is the transaction's first error.
 func (w *writer) noteError(err error) {
 	if err != nil && w.err == nil {
 		w.err = err
@@ -48,11 +51,13 @@ func (w *writer) putLargeRecord(bucket, k []byte, v any) {
 	w.putLarge(bucket, k, data)
 }
 
+// getRecord decodes the record under a key into v, and reports whether the key exists. If it doesn't, v is unchanged.
 func (w *writer) getRecord(bucket, k []byte, v any) bool {
 	data := w.get(bucket, k)
 	if data == nil {
 		return false
 	}
+
 	w.noteError(decode(data, v))
 	return true
 }
