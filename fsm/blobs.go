@@ -9,248 +9,295 @@ import (
 	"pier/internal/model"
 )
 
+// blobRecord is the stored metadata of a blob. All repositories that contain the blob share one record.
 type blobRecord struct {
 	Size   int64
-	Origin model.NodeID
-	Since  uint64
-	Links  uint64
-	First  uint64 // log index of the upload that created this record
+	Origin model.NodeID // the node that received the latest upload
+	Since  uint64       // log index of the latest upload
+	Links  uint64       // number of repositories that contain the blob, even if only in their trash
+	First  uint64       // log index of the upload that created this record
 }
 
 var blobCommands = numbered{8: LinkBlob{}, 9: MountBlob{}, 10: DeleteBlob{}}
 
-// LinkBlob links a blob to a repository after an upload. The origin is the node that has the first copy. Every upload
-// changes the blob's Since. It is refused with ErrSizeMismatch if the blob is known with another size, and with
-// ErrQuota if it would exceed a quota.
+// LinkBlob adds a blob to a repository after an upload, and sets the blob's Since to the command's log index. It is
+// refused with ErrSizeMismatch if the registry already has the blob with a different size, and with ErrQuota if the
+// blob would exceed a quota.
 type LinkBlob struct {
 	Repo   Repo
 	Digest digest.Digest
 	Size   int64
+	// Origin is the node that received the upload, and therefore has the first replica.
 	Origin model.NodeID
 }
 
-func (l LinkBlob) apply(c *change) (Answer, error) {
-	if err := checkNames(l.Repo, "", l.Digest); err != nil {
+func (cmd LinkBlob) apply(c *change) (Answer, error) {
+	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
 		return nil, err
 	}
-	h := hashOf(l.Digest)
-	var rec blobRecord
-	known := c.getRecord(bucketBlobs, []byte(h), &rec)
-	if known && rec.Size != l.Size || l.Size < 0 {
+
+	h := hashOf(cmd.Digest)
+	var blob blobRecord
+	known := c.getRecord(bucketBlobs, []byte(h), &blob)
+
+	sizeDiffers := known && blob.Size != cmd.Size
+	if sizeDiffers || cmd.Size < 0 {
 		return nil, ErrSizeMismatch
 	}
-	if err := c.quotas.checkNewBlob(l.Repo, h, l.Size); err != nil {
+	if err := c.quotas.checkNewBlob(cmd.Repo, h, cmd.Size); err != nil {
 		return nil, err
 	}
+
 	if !known {
-		rec.First = c.index
+		blob.First = c.index
 		c.put(bucketMeta, keyLastBlob, number(c.index))
 		c.counts.Blobs++
-		c.counts.Bytes += l.Size
+		c.counts.Bytes += cmd.Size
 	}
-	rec.Size, rec.Origin, rec.Since = l.Size, l.Origin, c.index
-	c.link(l.Repo, h, rec)
-	c.uploads = append(c.uploads, rec.public(l.Digest))
+
+	blob.Size = cmd.Size
+	blob.Origin = cmd.Origin
+	blob.Since = c.index
+	c.link(cmd.Repo, h, blob)
+	c.uploads = append(c.uploads, blob.public(cmd.Digest))
+
 	return Done{}, nil
 }
 
-// MountBlob links a blob of the repository From, or of any repository if From is empty. It is refused with
-// ErrBlobUnknown if there is no such blob, and with ErrQuota if it would exceed a quota.
+// MountBlob adds an existing blob to a repository, without an upload. It is refused with ErrBlobUnknown if the source
+// repository doesn't have the blob, and with ErrQuota if the blob would exceed a quota.
 type MountBlob struct {
-	Repo   Repo
+	Repo Repo
+	// From is the source repository. If it is empty, the blob may come from any repository.
 	From   Repo
 	Digest digest.Digest
 }
 
-func (m MountBlob) apply(c *change) (Answer, error) {
-	if err := checkNames(m.Repo, "", m.Digest); err != nil {
+func (cmd MountBlob) apply(c *change) (Answer, error) {
+	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
 		return nil, err
 	}
-	h := hashOf(m.Digest)
-	var rec blobRecord
-	if !c.getRecord(bucketBlobs, []byte(h), &rec) {
+
+	h := hashOf(cmd.Digest)
+	var blob blobRecord
+	if !c.getRecord(bucketBlobs, []byte(h), &blob) {
 		return nil, ErrBlobUnknown
 	}
-	if m.From != "" && !c.has(bucketLinks, findRepo(c.tx, m.From).key(string(h))) {
+	if cmd.From != "" && !c.hasLink(findRepo(c.tx, cmd.From), h) {
 		return nil, ErrBlobUnknown
 	}
-	if err := c.quotas.checkNewBlob(m.Repo, h, rec.Size); err != nil {
+
+	if err := c.quotas.checkNewBlob(cmd.Repo, h, blob.Size); err != nil {
 		return nil, err
 	}
-	c.link(m.Repo, h, rec)
+
+	c.link(cmd.Repo, h, blob)
 	return Done{}, nil
 }
 
-// link links a blob to a repository, with a new lease, and stores the blob's record.
-func (c *change) link(name Repo, h hash, rec blobRecord) {
-	r := c.addRepo(name)
-	c.repo(r).Upstream = ""
-	switch {
-	case c.has(bucketLinks, r.key(string(h))):
-	case c.repo(r).Trash > 0 && c.has(bucketLinks, r.trash().key(string(h))):
-		c.moveLink(r.trash(), r, h)
-	default:
-		rec.Links++
-		repo := c.repo(r)
-		repo.Links++
-		repo.Bytes += rec.Size
-	}
-	c.putRecord(bucketBlobs, []byte(h), &rec)
-	c.lease(item{r, kindLink, string(h)}, uploadLease)
+// hasLink reports whether a repository contains a blob. To look in the trash, pass the ID of the trash.
+func (c *change) hasLink(repo repoID, h hash) bool {
+	return c.has(bucketLinks, repo.key(string(h)))
 }
 
-// moveLink moves a blob between a repository and its trash.
+// link adds a blob to a repository, which it creates if necessary. It stores the blob's record and renews its lease.
+func (c *change) link(name Repo, h hash, blob blobRecord) {
+	repo := c.addRepo(name)
+	rec := c.repo(repo)
+
+	// A push turns a mirrored repository into an ordinary one.
+	rec.Upstream = ""
+
+	switch {
+	case c.hasLink(repo, h):
+		// The repository already has the blob, so its counts don't change.
+	case rec.Trash > 0 && c.hasLink(repo.trash(), h):
+		c.moveLink(repo.trash(), repo, h)
+	default:
+		blob.Links++
+		rec.Links++
+		rec.Bytes += blob.Size
+	}
+
+	c.putRecord(bucketBlobs, []byte(h), &blob)
+
+	// The lease is stored as the link's value, so this call also creates the link if it is new.
+	c.lease(linkItem(repo, h), uploadLease)
+}
+
+// moveLink moves a blob from a repository to its trash, or back. The blob loses its lease.
 func (c *change) moveLink(from, to repoID, h hash) {
-	c.endLease(item{from, kindLink, string(h)})
+	c.endLease(linkItem(from, h))
 	c.del(bucketLinks, from.key(string(h)))
 	c.put(bucketLinks, to.key(string(h)), nil)
-	if repo := c.repo(to); to == to.trash() {
-		repo.Trash++
-		repo.Links--
+
+	rec := c.repo(to)
+	if to.isTrash() {
+		rec.Trash++
+		rec.Links--
 	} else {
-		repo.Trash--
-		repo.Links++
+		rec.Trash--
+		rec.Links++
 	}
 }
 
-// unlink removes a blob from a repository or from its trash. With the last link it removes the blob's record too, and
-// the nodes then remove the file.
-func (c *change) unlink(r repoID, h hash) {
-	var rec blobRecord
-	c.getRecord(bucketBlobs, []byte(h), &rec)
-	c.endLease(item{r, kindLink, string(h)})
-	c.del(bucketLinks, r.key(string(h)))
-	repo := c.repo(r)
-	repo.Bytes -= rec.Size
-	if r == r.trash() {
-		repo.Trash--
+// unlink removes a blob from a repository or from its trash. If no other repository contains the blob, it also removes
+// the blob's record, which allows the nodes to delete the file.
+func (c *change) unlink(repo repoID, h hash) {
+	var blob blobRecord
+	c.getRecord(bucketBlobs, []byte(h), &blob)
+
+	c.endLease(linkItem(repo, h))
+	c.del(bucketLinks, repo.key(string(h)))
+
+	rec := c.repo(repo)
+	rec.Bytes -= blob.Size
+	if repo.isTrash() {
+		rec.Trash--
 	} else {
-		repo.Links--
+		rec.Links--
 	}
-	if rec.Links--; rec.Links > 0 {
-		c.putRecord(bucketBlobs, []byte(h), &rec)
+
+	blob.Links--
+	if blob.Links > 0 {
+		c.putRecord(bucketBlobs, []byte(h), &blob)
 		return
 	}
+
 	c.del(bucketBlobs, []byte(h))
 	c.counts.Blobs--
-	c.counts.Bytes -= rec.Size
+	c.counts.Bytes -= blob.Size
 }
 
-// DeleteBlob unlinks a blob from a repository. It is refused with ErrBlobUnknown if the repository lacks the blob, and
-// with a *ReferencedError while a manifest there names it. If Since is neither 0 nor the blob's Since, it is refused
-// with ErrConditionFailed. So a blob that was uploaded again in the meantime stays.
+// DeleteBlob removes a blob from a repository. It is refused with ErrBlobUnknown if the repository doesn't have the
+// blob, and with a *ReferencedError if a manifest in the repository references the blob.
 type DeleteBlob struct {
 	Repo   Repo
 	Digest digest.Digest
-	Since  uint64
+	// Since protects a blob that has been uploaded again in the meantime. Unless it is 0 or the log index of the blob's
+	// latest upload, the command is refused with ErrConditionFailed.
+	Since uint64
 }
 
-// apply removes a blob from a repository. It moves the blob to the trash if a deleted manifest references it. Under a
-// quota it also keeps the blob in the trash until the next sweep, since the file uses space until then.
-func (d DeleteBlob) apply(c *change) (Answer, error) {
-	r, h := findRepo(c.tx, d.Repo), hashOf(d.Digest)
-	if !c.has(bucketLinks, r.key(string(h))) {
+func (cmd DeleteBlob) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+	h := hashOf(cmd.Digest)
+
+	if !c.hasLink(repo, h) {
 		return nil, ErrBlobUnknown
 	}
-	if parents := referencingManifests(c.tx, r, h); len(parents) > 0 {
+	if parents := referencingManifests(c.tx, repo, h); len(parents) > 0 {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
-	var rec blobRecord
-	c.getRecord(bucketBlobs, []byte(h), &rec)
-	if d.Since != 0 && d.Since != rec.Since {
+
+	var blob blobRecord
+	c.getRecord(bucketBlobs, []byte(h), &blob)
+	if cmd.Since != 0 && cmd.Since != blob.Since {
 		return nil, ErrConditionFailed
 	}
-	if hasPrefix(c.tx, bucketNeeds, r.trash().key(string(h))) {
-		c.moveLink(r, r.trash(), h)
-	} else if d.Since == 0 && c.quotas.appliesTo(d.Repo) {
-		c.keepUntilSweep(r, h)
-	} else {
-		c.drop(r, h)
+
+	switch {
+	case hasParent(c.tx, repo.trash(), h):
+		// A deleted manifest references the blob, and will need it if the manifest is restored.
+		c.moveLink(repo, repo.trash(), h)
+	case cmd.Since == 0 && c.quotas.appliesTo(cmd.Repo):
+		// The file takes up disk space until the next sweep, so it must count against the quota until then.
+		c.keepUntilSweep(repo, h)
+	default:
+		c.drop(repo, h)
 	}
+
 	return Done{}, nil
 }
 
-// drop unlinks a blob. While a backup runs, it keeps the blob in the trash instead, since the backup may still copy it.
-func (c *change) drop(r repoID, h hash) {
+// drop removes a blob from a repository. While a backup is running, it keeps the blob in the trash instead, because the
+// backup may still have to copy it.
+func (c *change) drop(repo repoID, h hash) {
 	if isHeld(c.tx, c.hour, c.now) {
-		c.keepUntilSweep(r, h)
+		c.keepUntilSweep(repo, h)
 	} else {
-		c.unlink(r, h)
+		c.unlink(repo, h)
 	}
 }
 
-// keepUntilSweep keeps a blob in the trash until the next sweep.
-func (c *change) keepUntilSweep(r repoID, h hash) {
-	if r == r.live() {
-		c.moveLink(r, r.trash(), h)
+// keepUntilSweep puts a blob in the trash with a lease that has already expired, so that the next sweep removes it.
+func (c *change) keepUntilSweep(repo repoID, h hash) {
+	if !repo.isTrash() {
+		c.moveLink(repo, repo.trash(), h)
 	}
-	c.lease(item{r.trash(), kindLink, string(h)}, 0)
+
+	c.lease(linkItem(repo.trash(), h), 0)
 }
 
-// checkNames checks the names in a command. The proposing node has done so too, but it may run another version of Pier.
-func checkNames(r Repo, t Tag, d digest.Digest) error {
-	if _, err := ParseRepo(string(r)); err != nil {
+// checkNames validates the repository name and the digest in a command. The proposing node has already done so, but it
+// may be running a different version of Pier.
+func checkNames(name Repo, d digest.Digest) error {
+	if _, err := ParseRepo(string(name)); err != nil {
 		return err
 	}
-	if t != "" {
-		if _, err := ParseTag(string(t)); err != nil {
-			return err
-		}
-	}
+
 	_, err := ParseDigest(string(d))
 	return err
 }
 
-// Blob returns a blob that is linked in the repository, or ErrBlobUnknown.
-func (s *State) Blob(r Repo, d digest.Digest) (model.Blob, error) {
+// Blob returns the metadata of a blob in a repository. It returns ErrBlobUnknown if the repository doesn't have the
+// blob.
+func (s *State) Blob(name Repo, d digest.Digest) (model.Blob, error) {
 	return s.blob(d, func(tx *bolt.Tx) bool {
-		return tx.Bucket(bucketLinks).Get(findRepo(tx, r).key(string(hashOf(d)))) != nil
+		return exists(tx, linkItem(findRepo(tx, name), hashOf(d)))
 	})
 }
 
-// BlobByDigest returns a blob that is linked in any repository, or ErrBlobUnknown.
+// BlobByDigest returns the metadata of a blob, whichever repository it is in. It returns ErrBlobUnknown if no
+// repository has the blob, not even in its trash.
 func (s *State) BlobByDigest(d digest.Digest) (model.Blob, error) {
 	return s.blob(d, func(*bolt.Tx) bool { return true })
 }
 
-func (s *State) blob(d digest.Digest, linked func(*bolt.Tx) bool) (model.Blob, error) {
+func (s *State) blob(d digest.Digest, isLinked func(*bolt.Tx) bool) (model.Blob, error) {
 	return query(s, func(tx *bolt.Tx) (model.Blob, error) {
-		v := tx.Bucket(bucketBlobs).Get([]byte(hashOf(d)))
-		if v == nil || !linked(tx) {
+		record := tx.Bucket(bucketBlobs).Get([]byte(hashOf(d)))
+		if record == nil || !isLinked(tx) {
 			return model.Blob{}, fmt.Errorf("%w: %s", ErrBlobUnknown, d)
 		}
-		return blobOf(d, v)
+
+		return blobOf(d, record)
 	})
 }
 
-func blobOf(d digest.Digest, v []byte) (model.Blob, error) {
-	var rec blobRecord
-	err := decode(v, &rec)
-	return rec.public(d), err
+// blobOf decodes the stored blobRecord of the blob with digest d.
+func blobOf(d digest.Digest, record []byte) (model.Blob, error) {
+	var blob blobRecord
+	err := decode(record, &blob)
+	return blob.public(d), err
 }
 
 func (rec blobRecord) public(d digest.Digest) model.Blob {
 	return model.Blob{Digest: d, Size: rec.Size, Origin: rec.Origin, Since: rec.Since}
 }
 
-// Blobs lists at most n blobs of all repositories, in the order of their digests, and reports whether there are more.
-// If after isn't empty, the list begins after that digest.
-func (s *State) Blobs(after digest.Digest, n int) (out []model.Blob, more bool, err error) {
-	from := ""
+// Blobs lists up to limit blobs from the whole registry, sorted by digest, and reports whether there are more. To get
+// the next page, pass the last returned digest as after. It fails only if the state can't be read.
+func (s *State) Blobs(after digest.Digest, limit int) (blobs []model.Blob, more bool, err error) {
+	afterKey := ""
 	if after != "" {
-		from = string(hashOf(after))
+		afterKey = string(hashOf(after))
 	}
+
 	err = s.view(func(tx *bolt.Tx) error {
-		var found []hash
-		found, more = page[hash](tx, bucketBlobs, nil, from, n)
-		for _, h := range found {
-			b, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
+		var hashes []hash
+		hashes, more = page[hash](tx, bucketBlobs, nil, afterKey, limit)
+
+		for _, h := range hashes {
+			blob, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
 			if err != nil {
 				return err
 			}
-			out = append(out, b)
+			blobs = append(blobs, blob)
 		}
+
 		return nil
 	})
-	return out, more, err
+
+	return blobs, more, err
 }

@@ -9,122 +9,179 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// hourTime estimates when the cluster will have run for a number of hours, if it runs without a pause until then.
+// hourTime estimates the wall-clock time of a cluster hour, assuming that the cluster keeps running until then.
 func hourTime(tx *bolt.Tx, hour uint32) time.Time {
-	left := int64(hour) - int64(readNumber(tx, keyHour))
-	return time.Now().Add(time.Duration(left) * time.Hour)
+	hoursLeft := int64(hour) - int64(readNumber(tx, keyHour))
+	return time.Now().Add(time.Duration(hoursLeft) * time.Hour)
 }
 
-// KeptUntil returns the earliest time at which an unreferenced manifest may be removed, or a zero time if the manifest
-// is referenced. The manifest may be in the trash. It returns ErrManifestUnknown if there is no such manifest.
-func (s *State) KeptUntil(r Repo, d digest.Digest) (time.Time, error) {
+// KeptUntil estimates the earliest time at which garbage collection may remove an unreferenced or deleted manifest. It
+// returns the zero time if the manifest is still referenced, and ErrManifestUnknown if it is neither in the repository
+// nor in its trash.
+func (s *State) KeptUntil(name Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
-		repo, h := findRepo(tx, r), string(hashOf(d))
-		for _, i := range []item{{repo, kindManifest, h}, {repo.trash(), kindManifest, h}} {
-			if tx.Bucket(bucketManifests).Get(i.repo.key(h)) == nil {
-				continue
-			}
-			due := leaseOf(tx, i)
-			if due == nil || i.repo == repo && isReferenced(tx, i) {
+		repo := findRepo(tx, name)
+		h := hashOf(d)
+
+		if live := manifestItem(repo, h); exists(tx, live) {
+			if isReferenced(tx, live) {
 				return time.Time{}, nil
 			}
-			return hourTime(tx, expiryHour(due)), nil
+			return leaseEnd(tx, live), nil
 		}
+
+		if trashed := manifestItem(repo.trash(), h); exists(tx, trashed) {
+			return leaseEnd(tx, trashed), nil
+		}
+
 		return time.Time{}, ErrManifestUnknown
 	})
 }
 
-// leaseEnd returns when the lease of an item ends, or a zero time if it has none.
-func leaseEnd(tx *bolt.Tx, i item) time.Time {
-	if due := leaseOf(tx, i); due != nil {
-		return hourTime(tx, expiryHour(due))
+// leaseEnd estimates when an item's lease expires. It returns the zero time if the item has no lease.
+func leaseEnd(tx *bolt.Tx, it item) time.Time {
+	lease := leaseOf(tx, it)
+	if lease == nil {
+		return time.Time{}
 	}
-	return time.Time{}
+
+	return hourTime(tx, expiryHour(lease))
 }
 
-// Reclaimable says how many bytes of blobs will be removed at the time When, unless clients use the blobs before.
+// Reclaimable is an amount of blob data that garbage collection will remove by a certain time, unless clients use the
+// blobs before then.
 type Reclaimable struct {
 	When  time.Time
 	Bytes int64
 }
 
-// Reclaimable returns the size of a repository's blobs that will be removed when leases end, grouped by the day of
-// removal. It returns nothing for a deleted repository.
-func (s *State) Reclaimable(r Repo) ([]Reclaimable, error) {
+// Reclaimable forecasts how much blob data garbage collection will remove from a repository, grouped by day, earliest
+// first. The list is empty for a deleted repository. It fails only if the state can't be read.
+func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
-		days := make(map[uint32]int64)
-		if repo := findRepo(tx, r); repo != 0 {
-			if err := reclaimable(tx, repo, days); err != nil {
-				return nil, err
-			}
+		repo := findRepo(tx, name)
+		if repo == 0 {
+			return nil, nil
 		}
-		var out []Reclaimable
-		for day, sum := range days {
-			out = append(out, Reclaimable{When: hourTime(tx, 24*day), Bytes: sum})
+
+		bytesByDay, err := newForecast(tx, repo).bytesByDay()
+		if err != nil {
+			return nil, err
 		}
-		slices.SortFunc(out, func(a, b Reclaimable) int { return a.When.Compare(b.When) })
-		return out, nil
+
+		var days []Reclaimable
+		for day, size := range bytesByDay {
+			days = append(days, Reclaimable{When: hourTime(tx, 24*day), Bytes: size})
+		}
+		slices.SortFunc(days, func(a, b Reclaimable) int { return a.When.Compare(b.When) })
+
+		return days, nil
 	})
 }
 
-// maxForecast is how many manifests of a repository reclaimable takes into account, since it holds them in memory. If
-// there are more, the result may be too low.
+// maxForecast limits how many manifests a forecast holds in memory. If more are going to expire, the forecast may be
+// too low.
 const maxForecast = 100_000
 
-// reclaimable adds the size of each blob that will be removed to days, under the day of its removal.
-func reclaimable(tx *bolt.Tx, r repoID, days map[uint32]int64) error {
-	leased := make(map[hash]uint32) // manifests that will be removed → hour of the removal
-	removal := func(h hash) (hour uint32, ok bool) {
-		for _, part := range []repoID{r, r.trash()} {
-			cur := tx.Bucket(bucketNeeds).Cursor()
-			p := part.key(string(h))
-			for k, _ := cur.Seek(p); k != nil && bytes.HasPrefix(k, p); k, _ = cur.Next() {
-				end, ok := leased[hash(k[len(p)+createdBytes:])]
-				if !ok {
-					return 0, false
-				}
-				hour = max(hour, end+uploadLease)
-			}
-		}
-		return hour, true
-	}
-	// An index is removed before its manifests.
-	for pass, added := 0, true; added && pass < maxNested && len(leased) < maxForecast; pass++ {
-		added = false
-		for _, part := range []repoID{r, r.trash()} {
-			p := part.key(string(kindManifest))
-			cur := tx.Bucket(bucketLeases).Cursor()
-			for k, due := cur.Seek(p); len(leased) < maxForecast && k != nil && bytes.HasPrefix(k, p); k, due = cur.Next() {
-				h := hash(k[len(p):])
-				if _, known := leased[h]; known || part == r && hasPrefix(tx, bucketTagged, r.key(string(h))) {
-					continue
-				}
-				if hour, ok := removal(h); ok {
-					leased[h], added = max(hour, expiryHour(due)), true
-				}
-			}
+// forecast predicts what garbage collection will remove from a repository and its trash.
+type forecast struct {
+	tx   *bolt.Tx
+	repo repoID
+	// expiring maps each manifest that is going to be removed to the cluster hour of its removal.
+	expiring map[hash]uint32
+}
+
+func newForecast(tx *bolt.Tx, repo repoID) forecast {
+	f := forecast{tx: tx, repo: repo, expiring: make(map[hash]uint32)}
+
+	// A manifest is only removed after the indexes that list it, so each level of nesting may take another round.
+	for range maxNested {
+		known := len(f.expiring)
+		f.addExpiringManifests(repo)
+		f.addExpiringManifests(repo.trash())
+
+		if len(f.expiring) == known {
+			break
 		}
 	}
-	for _, part := range []repoID{r, r.trash()} {
-		cur := tx.Bucket(bucketLinks).Cursor()
-		for k, due := cur.Seek(part.key()); k != nil && bytes.HasPrefix(k, part.key()); k, due = cur.Next() {
-			if len(due) == 0 && len(leased) == 0 {
-				continue // the blob is referenced by a manifest that stays
+
+	return f
+}
+
+// addExpiringManifests adds the manifests that have a lease and that nothing but expiring manifests reference. The
+// location is the repository or its trash.
+func (f forecast) addExpiringManifests(location repoID) {
+	keyPrefix := location.key(string(kindManifest))
+
+	cursor := f.tx.Bucket(bucketLeases).Cursor()
+	for k, lease := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, lease = cursor.Next() {
+		if len(f.expiring) >= maxForecast {
+			return
+		}
+
+		h := hash(k[len(keyPrefix):])
+		if _, known := f.expiring[h]; known {
+			continue
+		}
+		if !location.isTrash() && hasTag(f.tx, location, h) {
+			continue
+		}
+
+		if hour, ok := f.earliestRemoval(h); ok {
+			f.expiring[h] = max(hour, expiryHour(lease))
+		}
+	}
+}
+
+// earliestRemoval returns the cluster hour until which the manifests that reference h protect it. It returns false if
+// one of those manifests isn't known to expire.
+func (f forecast) earliestRemoval(h hash) (hour uint32, ok bool) {
+	for _, location := range []repoID{f.repo, f.repo.trash()} {
+		keyPrefix := location.key(string(h))
+
+		cursor := f.tx.Bucket(bucketNeeds).Cursor()
+		for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
+			parentRemoval, expires := f.expiring[hash(k[len(keyPrefix)+createdBytes:])]
+			if !expires {
+				return 0, false
 			}
+			hour = max(hour, parentRemoval+uploadLease)
+		}
+	}
+
+	return hour, true
+}
+
+// bytesByDay adds up the sizes of the blobs that will be removed. The keys are cluster hours divided by 24, rounded up.
+func (f forecast) bytesByDay() (map[uint32]int64, error) {
+	sizes := make(map[uint32]int64)
+
+	for _, location := range []repoID{f.repo, f.repo.trash()} {
+		keyPrefix := location.key()
+
+		cursor := f.tx.Bucket(bucketLinks).Cursor()
+		for k, lease := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, lease = cursor.Next() {
+			// A blob without a lease is referenced by a manifest, so it stays if no manifest expires.
+			if len(lease) == 0 && len(f.expiring) == 0 {
+				continue
+			}
+
 			h := hash(k[repoBytes:])
-			hour, ok := removal(h)
+			hour, ok := f.earliestRemoval(h)
 			if !ok {
 				continue
 			}
-			if len(due) > 0 {
-				hour = max(hour, expiryHour(due))
+			if len(lease) > 0 {
+				hour = max(hour, expiryHour(lease))
 			}
-			var rec blobRecord
-			if err := decode(tx.Bucket(bucketBlobs).Get([]byte(h)), &rec); err != nil {
-				return err
+
+			var blob blobRecord
+			if err := decode(f.tx.Bucket(bucketBlobs).Get([]byte(h)), &blob); err != nil {
+				return nil, err
 			}
-			days[(hour+23)/24] += rec.Size
+			sizes[(hour+23)/24] += blob.Size
 		}
 	}
-	return nil
+
+	return sizes, nil
 }

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -10,365 +8,523 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// A blob or a manifest stays in a repository while a tag or another manifest refers to it. After that it stays until
-// its lease ends, and then a Sweep removes it. DESIGN.md has the reasons.
+// A blob or a manifest stays in a repository as long as a tag or another manifest references it. After that, it stays
+// until its lease expires, and then a Sweep removes it. DESIGN.md explains the rules.
 
-// The kinds of items that have leases.
+// These are the kinds of items that can have a lease.
 const (
-	kindLink     = 'b' // a blob of a repository
+	kindLink     = 'b' // a blob in a repository
 	kindManifest = 'm'
-	kindTag      = 't' // only in the trash
+	kindTag      = 't' // a deleted tag
 	kindRepo     = 'r' // a deleted repository
 )
 
 const (
-	// uploadLease is the number of hours for which a blob stays without a manifest. A client that was told that a blob
+	// uploadLease is how many hours a blob is kept while no manifest references it. A client that was told that a blob
 	// exists has at least half of this time to push the manifest.
 	uploadLease = 24
-	// sweepSize limits roughly how many items one Sweep removes, since other commands wait meanwhile.
+	// sweepSize is roughly how many items one Sweep removes. It is limited because a sweep blocks all other commands.
 	sweepSize = 1000
 )
 
-// item is something that can have a lease.
+// item identifies a blob, manifest, tag or repository for garbage collection.
 type item struct {
 	repo repoID
 	kind byte
-	name string // a hash or a tag; empty for a repository
+	name string // the hash of a blob or manifest, or the name of a tag; empty for a repository
 }
 
-func (i item) key() []byte { return i.repo.key(string(i.kind), i.name) }
+func linkItem(repo repoID, h hash) item {
+	return item{repo: repo, kind: kindLink, name: string(h)}
+}
 
+func manifestItem(repo repoID, h hash) item {
+	return item{repo: repo, kind: kindManifest, name: string(h)}
+}
+
+func deletedTagItem(repo repoID, tag Tag) item {
+	return item{repo: repo.trash(), kind: kindTag, name: string(tag)}
+}
+
+func deletedRepoItem(repo repoID) item {
+	return item{repo: repo.trash(), kind: kindRepo}
+}
+
+func (it item) key() []byte { return it.repo.key(string(it.kind), it.name) }
+
+// parseItem is the inverse of item.key.
 func parseItem(k []byte) item {
-	return item{
-		repo: repoID(binary.BigEndian.Uint32(k)), kind: k[repoBytes], name: string(k[repoBytes+1:]),
-	}
+	return item{repo: leadingRepo(k), kind: k[repoBytes], name: string(k[repoBytes+1:])}
 }
 
-// leaseBytes is the size of an encoded lease: the hour in which it ends, and the log index of the command that gave it.
-// The index keeps leases that were given together next to each other in the bucket.
+// leaseBytes is the size of an encoded lease: four bytes for the cluster hour in which it expires, and eight for the
+// log index of the command that granted it. The index keeps leases that were granted together adjacent in bucketDue.
 const leaseBytes = 12
 
-func expiryHour(due []byte) uint32 { return binary.BigEndian.Uint32(due) }
+func expiryHour(lease []byte) uint32 { return binary.BigEndian.Uint32(lease) }
+func grantIndex(lease []byte) uint64 { return binary.BigEndian.Uint64(lease[4:]) }
 
-// leaseKey returns where an item's lease is stored. A blob's lease is the value of its link, since most blobs have one.
-func (i item) leaseKey() (bucket, k []byte) {
-	if i.kind == kindLink {
-		return bucketLinks, i.repo.key(i.name)
+// leaseKey returns the bucket and the key under which an item's lease is stored. Most blobs have a lease, so theirs is
+// stored as the value of the link instead of under a key of its own.
+func (it item) leaseKey() (bucket, k []byte) {
+	if it.kind == kindLink {
+		return bucketLinks, it.repo.key(it.name)
 	}
-	return bucketLeases, i.key()
+
+	return bucketLeases, it.key()
 }
 
-// leaseOf returns an item's encoded lease (see leaseBytes), or nil if it has none.
-func leaseOf(tx *bolt.Tx, i item) []byte {
-	bucket, k := i.leaseKey()
-	if due := tx.Bucket(bucket).Get(k); len(due) > 0 {
-		return due
+// dueKey returns the key of an item's lease in bucketDue, which sorts all leases by expiry.
+func (it item) dueKey(lease []byte) []byte {
+	return slices.Concat(lease, it.key())
+}
+
+// leaseOf returns an item's encoded lease, or nil if it has none.
+func leaseOf(tx *bolt.Tx, it item) []byte {
+	bucket, k := it.leaseKey()
+	if lease := tx.Bucket(bucket).Get(k); len(lease) > 0 {
+		return lease
 	}
+
 	return nil
 }
 
-// lease keeps an item for some hours from now, or longer if it has a longer lease.
-func (c *change) lease(i item, hours uint32) { c.leaseUntil(i, c.hour+hours) }
+// lease protects an item from garbage collection for the given number of hours. It never shortens an existing lease.
+func (c *change) lease(it item, hours uint32) {
+	c.leaseUntil(it, c.hour+hours)
+}
 
-func (c *change) leaseUntil(i item, hour uint32) {
-	if old := leaseOf(c.tx, i); old != nil {
+func (c *change) leaseUntil(it item, hour uint32) {
+	if old := leaseOf(c.tx, it); old != nil {
 		if expiryHour(old) >= hour {
 			return
 		}
-		c.del(bucketDue, append(bytes.Clone(old), i.key()...))
+		c.del(bucketDue, it.dueKey(old))
 	}
-	due := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, hour), c.index)
-	bucket, k := i.leaseKey()
-	c.put(bucket, k, due)
-	c.put(bucketDue, append(due[:leaseBytes:leaseBytes], i.key()...), nil)
+
+	lease := binary.BigEndian.AppendUint32(nil, hour)
+	lease = binary.BigEndian.AppendUint64(lease, c.index)
+
+	bucket, k := it.leaseKey()
+	c.put(bucket, k, lease)
+	c.put(bucketDue, it.dueKey(lease), nil)
 }
 
-func (c *change) endLease(i item) {
-	due := leaseOf(c.tx, i)
-	if due == nil {
+// endLease removes an item's lease, if it has one. The item itself remains.
+func (c *change) endLease(it item) {
+	lease := leaseOf(c.tx, it)
+	if lease == nil {
 		return
 	}
-	c.del(bucketDue, append(bytes.Clone(due), i.key()...))
-	if bucket, k := i.leaseKey(); i.kind == kindLink {
+
+	c.del(bucketDue, it.dueKey(lease))
+
+	bucket, k := it.leaseKey()
+	if it.kind == kindLink {
 		c.put(bucket, k, nil)
 	} else {
 		c.del(bucket, k)
 	}
 }
 
-// isNeeded reports whether a manifest of the repository, or of its trash, references a digest. If r is a trash, only
-// manifests in the trash count.
-func isNeeded(tx *bolt.Tx, r repoID, h hash) bool {
-	return hasPrefix(tx, bucketNeeds, r.key(string(h))) || hasPrefix(tx, bucketNeeds, r.trash().key(string(h)))
+// hasParent reports whether a manifest in a repository references h. To look at the deleted manifests instead, pass the
+// ID of the trash.
+func hasParent(tx *bolt.Tx, repo repoID, h hash) bool {
+	return hasPrefix(tx, bucketNeeds, repo.key(string(h)))
 }
 
-// Needed returns those of the blobs that a manifest references. Deleted manifests count while they can be restored. A
-// sweep removes the other blobs when their leases end. Needed looks the blobs up in each repository, so its cost grows
-// with the number of repositories, and not with the number of blobs in the registry.
+// hasTag reports whether a tag points directly at the manifest h.
+func hasTag(tx *bolt.Tx, repo repoID, h hash) bool {
+	return hasPrefix(tx, bucketTagged, repo.key(string(h)))
+}
+
+// isNeeded reports whether a manifest in a repository or in its trash references h. If repo is the ID of a trash, only
+// the deleted manifests count.
+func isNeeded(tx *bolt.Tx, repo repoID, h hash) bool {
+	return hasParent(tx, repo, h) || hasParent(tx, repo.trash(), h)
+}
+
+// Needed filters a list of blobs down to those that a manifest references. Deleted manifests count as long as they can
+// be restored. The other blobs will be garbage collected when their leases expire.
+//
+// Its cost grows with the number of repositories, but not with the number of blobs in the registry. It fails only if
+// the state can't be read.
 func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
-	asked := make([]hash, len(blobs))
+	candidates := make([]hash, len(blobs))
 	for i, d := range blobs {
-		asked[i] = hashOf(d)
+		candidates[i] = hashOf(d)
 	}
-	slices.Sort(asked)
+	slices.Sort(candidates)
 
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		needed := make(map[hash]bool)
 		links := tx.Bucket(bucketLinks).Cursor()
 
+		// Links are sorted by repository and hash, so the cursor can skip to the next candidate or the next repository.
 		for k, _ := links.First(); k != nil; {
-			repo := repoID(binary.BigEndian.Uint32(k))
+			repo := leadingRepo(k)
 			h := hash(k[repoBytes:])
 
-			switch next, found := slices.BinarySearch(asked, h); {
+			next, found := slices.BinarySearch(candidates, h)
+			switch {
 			case found:
 				needed[h] = needed[h] || isNeeded(tx, repo, h)
 				k, _ = links.Next()
-			case next < len(asked):
-				k, _ = links.Seek(repo.key(string(asked[next])))
+			case next < len(candidates):
+				k, _ = links.Seek(repo.key(string(candidates[next])))
 			default:
 				k, _ = links.Seek((repo + 1).key())
 			}
 		}
 
-		return slices.DeleteFunc(slices.Clone(blobs), func(d digest.Digest) bool { return !needed[hashOf(d)] }), nil
+		isUnneeded := func(d digest.Digest) bool { return !needed[hashOf(d)] }
+		return slices.DeleteFunc(slices.Clone(blobs), isUnneeded), nil
 	})
 }
 
-// isReferenced reports whether something refers to an item of the repository, so that it needs no lease.
-func isReferenced(tx *bolt.Tx, i item) bool {
-	return i.kind == kindManifest && hasPrefix(tx, bucketTagged, i.repo.key(i.name)) ||
-		isNeeded(tx, i.repo, hash(i.name))
+// isReferenced reports whether a tag or a manifest references an item, in which case the item needs no lease.
+func isReferenced(tx *bolt.Tx, it item) bool {
+	if it.kind == kindManifest && hasTag(tx, it.repo, hash(it.name)) {
+		return true
+	}
+
+	return isNeeded(tx, it.repo, hash(it.name))
 }
 
 var sweepCommands = numbered{12: Sweep{}}
 
-// Sweep removes unreferenced items with expired leases, about a thousand at a time. Leases are counted in hours that
-// the cluster has run, so that a wrong clock can't end them. Hour is the number of the current hour. A Sweep with the
-// next number begins the next hour.
+// Sweep runs one step of garbage collection: it removes about a thousand unreferenced items whose leases have expired.
+// Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
+// them expire. The command returns a SweepAnswer.
 //
-// If Before isn't 0, the sweep ignores the hours, and ends all leases that were given before the log entry Before. Repo
-// limits this to the repositories of that name, deleted ones included. Trash limits it to items in the trash, and
-// removes their images as Purge does. Revoked limits it to the items that a Purge has left to sweeps.
-//
-// A Sweep is refused with ErrConditionFailed if Before is 0 and Hour is neither the current hour nor the next. It is
-// refused with ErrHeld if Before isn't 0 while a backup runs, and with ErrNameUnknown if there is no Repo.
-// Answer: SweepAnswer.
+// It is refused with:
+//   - ErrConditionFailed if Before is 0 and Hour is neither the current nor the next cluster hour
+//   - ErrHeld if Before is set while a backup is running
+//   - ErrNameUnknown if Repo is set and no repository has that name
 type Sweep struct {
-	Hour    uint32
-	Before  uint64
-	Repo    Repo
-	Trash   bool
+	// Hour is the current cluster hour. Passing the next hour advances the cluster to it.
+	Hour uint32
+	// Before, unless it is 0, ends all leases that were granted before this log index, even if they haven't expired.
+	Before uint64
+	// Repo, unless it is empty, limits the sweep to the repositories with this name, including deleted ones.
+	Repo Repo
+	// Trash limits the sweep to the items in the trash, and removes their images completely, as Purge does.
+	Trash bool
+	// Revoked limits the sweep to the items whose leases a purge has revoked.
 	Revoked bool
 }
 
-// SweepAnswer has what a sweep removed, and whether there is more to do.
+// SweepAnswer reports what a Sweep has removed.
 type SweepAnswer struct {
-	Removed int
-	Freed   int64 // bytes of blobs
-	More    bool
+	Removed int   // number of removed items
+	Freed   int64 // total size of the blobs that left the registry, in bytes
+	More    bool  // whether another Sweep is needed to finish the work
 }
 
-// apply begins the next hour if the command says so, and removes items with expired leases.
 func (s Sweep) apply(c *change) (Answer, error) {
-	if s.Before == 0 && s.Hour != c.hour && s.Hour != c.hour+1 {
+	isForced := s.Before != 0
+	startsNextHour := s.Hour == c.hour+1
+	if !isForced && s.Hour != c.hour && !startsNextHour {
 		return nil, ErrConditionFailed
 	}
-	var done Collection
-	c.getRecord(bucketMeta, keyCollection, &done)
-	if s.Hour == c.hour+1 {
+
+	var stats Collection
+	c.getRecord(bucketMeta, keyCollection, &stats)
+
+	if startsNextHour {
 		c.hour = s.Hour
-		done.Removed, done.Freed, done.Time = 0, 0, c.now
+		stats.Removed = 0
+		stats.Freed = 0
 	}
-	done.Time = cmp.Or(done.Time, c.now)
-	var list []item
-	more, err := false, error(nil)
-	if held := isHeld(c.tx, c.hour, c.now); held && s.Before != 0 {
+	if startsNextHour || stats.Time == 0 {
+		stats.Time = c.now
+	}
+
+	backupRunning := isHeld(c.tx, c.hour, c.now)
+	if backupRunning && isForced {
 		return nil, ErrHeld
-	} else if !held {
-		list, more, err = c.dueItems(s)
 	}
-	if err != nil {
-		return nil, err
-	}
-	before, removed := c.counts.Bytes, 0
-	for n := sweepSize; len(list) > 0; list = list[1:] {
-		if n <= 0 {
-			more = true
-			break
-		}
-		if due := leaseOf(c.tx, list[0]); due == nil || !s.endsLease(due, c.hour) {
-			continue // this command gave it a new lease
-		}
-		cost, gone := c.expire(list[0], n, s.modeFor(c.tx, list[0]))
-		n -= cost
-		if gone {
-			removed++
-		} else if list[0].kind == kindRepo { // only a part of the repository was removed
-			more = true
+
+	var result SweepAnswer
+	if !backupRunning {
+		var err error
+		result, err = s.removeDueItems(c)
+		if err != nil {
+			return nil, err
 		}
 	}
-	freed := before - c.counts.Bytes
-	done.Removed, done.TotalRemoved = done.Removed+removed, done.TotalRemoved+removed
-	done.Freed, done.TotalFreed = done.Freed+freed, done.TotalFreed+freed
-	c.putRecord(bucketMeta, keyCollection, &done)
-	return SweepAnswer{Removed: removed, Freed: freed, More: more}, nil
+
+	stats.Removed += result.Removed
+	stats.TotalRemoved += result.Removed
+	stats.Freed += result.Freed
+	stats.TotalFreed += result.Freed
+	c.putRecord(bucketMeta, keyCollection, &stats)
+
+	return result, nil
 }
 
-// sweepMode says how much a sweep spares.
+// removeDueItems expires the items that the sweep selects, until it has removed about sweepSize records.
+func (s Sweep) removeDueItems(c *change) (SweepAnswer, error) {
+	items, more, err := c.dueItems(s)
+	if err != nil {
+		return SweepAnswer{}, err
+	}
+
+	result := SweepAnswer{More: more}
+	bytesBefore := c.counts.Bytes
+	budget := sweepSize
+
+	for _, it := range items {
+		if budget <= 0 {
+			result.More = true
+			break
+		}
+
+		// Removing an earlier item may have ended or renewed this item's lease.
+		lease := leaseOf(c.tx, it)
+		if lease == nil || !s.endsLease(lease, c.hour) {
+			continue
+		}
+
+		cost, gone := c.expire(it, budget, s.modeFor(c.tx, it))
+		budget -= cost
+
+		if gone {
+			result.Removed++
+		} else if it.kind == kindRepo {
+			// The repository was too large to remove in one sweep.
+			result.More = true
+		}
+	}
+
+	result.Freed = bytesBefore - c.counts.Bytes
+	return result, nil
+}
+
+// sweepMode says how aggressively a sweep removes an item.
 type sweepMode int
 
 const (
+	// sweepHourly is routine garbage collection.
 	sweepHourly sweepMode = iota
-	sweepNow              // `pier gc --now`
-	sweepPurge            // the parts of a removed image get no lease
+	// sweepNow is used by `pier gc --now`. It doesn't spare the manifests of a recently restored repository.
+	sweepNow
+	// sweepPurge also revokes the leases of everything that only the removed item referenced.
+	sweepPurge
 )
 
-func (s Sweep) modeFor(tx *bolt.Tx, i item) sweepMode {
+func (s Sweep) modeFor(tx *bolt.Tx, it item) sweepMode {
 	switch {
-	case s.Trash || isRevoked(tx, i):
+	case s.Trash || isRevoked(tx, it):
 		return sweepPurge
 	case s.Before != 0:
 		return sweepNow
+	default:
+		return sweepHourly
 	}
-	return sweepHourly
 }
 
-// endsLease reports whether the sweep ends this encoded lease.
-func (s Sweep) endsLease(due []byte, now uint32) bool {
+// endsLease reports whether the sweep treats an encoded lease as expired in the given cluster hour.
+func (s Sweep) endsLease(lease []byte, hour uint32) bool {
 	if s.Before != 0 {
-		return binary.BigEndian.Uint64(due[4:]) < s.Before
+		return grantIndex(lease) < s.Before
 	}
-	return expiryHour(due) <= now
+
+	return expiryHour(lease) <= hour
 }
 
-// dueItems lists items with a lease that the sweep ends, and reports whether there are more.
-func (c *change) dueItems(s Sweep) (out []item, more bool, err error) {
-	named := reposNamed(c.tx, s.Repo)
-	if len(named) == 0 && s.Repo != "" {
+// spares reports whether the sweep's Revoked or Trash option excludes an item. Neither excludes a revoked lease.
+func (s Sweep) spares(it item, lease []byte) bool {
+	if expiryHour(lease) == revokedHour {
+		return false
+	}
+
+	return s.Revoked || (s.Trash && !it.repo.isTrash())
+}
+
+// dueItems lists up to sweepSize items whose leases the sweep ends, and reports whether there are more.
+func (c *change) dueItems(s Sweep) (items []item, more bool, err error) {
+	selectedRepos := reposNamed(c.tx, s.Repo)
+	if s.Repo != "" && len(selectedRepos) == 0 {
 		return nil, false, ErrNameUnknown
 	}
-	cur := c.tx.Bucket(bucketDue).Cursor()
-	for k, _ := cur.First(); k != nil && (s.Before != 0 || s.endsLease(k, c.hour)); k, _ = cur.Next() {
-		i := parseItem(k[leaseBytes:])
-		spared := expiryHour(k) != 0 && (s.Revoked || s.Trash && i.repo == i.repo.live())
-		if spared || !s.endsLease(k, c.hour) || s.Repo != "" && !named[i.repo.live()] {
+
+	cursor := c.tx.Bucket(bucketDue).Cursor()
+	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
+		lease := k[:leaseBytes]
+		isDue := s.endsLease(lease, c.hour)
+		if !isDue && s.Before == 0 {
+			// The keys are sorted by expiry, so none of the remaining leases has expired either.
+			break
+		}
+
+		it := parseItem(k[leaseBytes:])
+		inOtherRepo := s.Repo != "" && !selectedRepos[it.repo.live()]
+		if !isDue || inOtherRepo || s.spares(it, lease) {
 			continue
 		}
-		if len(out) == sweepSize {
-			return out, true, nil
+
+		if len(items) == sweepSize {
+			return items, true, nil
 		}
-		out = append(out, i)
+		items = append(items, it)
 	}
-	return out, false, nil
+
+	return items, false, nil
 }
 
-// expire ends an item's lease, and removes the item unless something refers to it. It removes at most about n records,
-// and cost is their approximate number. gone reports whether the whole item was removed.
-func (c *change) expire(i item, n int, mode sweepMode) (cost int, gone bool) {
-	if i.kind == kindRepo {
-		if cost, gone = c.removeContent(i.repo, n); gone {
-			c.endLease(i)
+// expire ends an item's lease, and removes the item unless it is still referenced. It returns roughly how many records
+// it removed, and whether the item is gone. A repository with more records than the budget allows is only partly
+// removed, and keeps its lease so that the next sweep continues the work.
+func (c *change) expire(it item, budget int, mode sweepMode) (cost int, gone bool) {
+	if it.kind == kindRepo {
+		cost, gone = c.removeContent(it.repo, budget)
+		if gone {
+			c.endLease(it)
 		}
 		return cost + 1, gone
 	}
-	c.endLease(i)
-	switch i.kind {
+
+	c.endLease(it)
+
+	switch it.kind {
 	case kindTag:
-		if _, h := c.tag(i.repo, Tag(i.name)); mode == sweepPurge {
-			c.revoke(item{i.repo.live(), kindManifest, string(h)})
+		if mode == sweepPurge {
+			_, manifest := c.tag(it.repo, Tag(it.name))
+			c.revoke(manifestItem(it.repo.live(), manifest))
 		}
-		return 1, c.expireTag(i.repo, Tag(i.name))
+		return 1, c.expireTag(it.repo, Tag(it.name))
+
 	case kindLink:
-		if !c.has(bucketLinks, i.repo.key(i.name)) || isReferenced(c.tx, i) {
+		if !c.hasLink(it.repo, hash(it.name)) || isReferenced(c.tx, it) {
 			return 1, false
 		}
-		c.unlink(i.repo, hash(i.name))
+		c.unlink(it.repo, hash(it.name))
 		return 1, true
+
+	default:
+		return c.expireManifest(it, mode)
 	}
-	return c.expireManifest(i, mode)
 }
 
-// expireManifest removes a manifest after the end of its lease, unless it has another reason to stay.
-func (c *change) expireManifest(i item, mode sweepMode) (cost int, gone bool) {
-	h, r := hash(i.name), i.repo.live()
-	var rec manifestRecord
-	if !c.getRecord(bucketManifests, i.repo.key(i.name), &rec) {
+// expireManifest removes a manifest whose lease has ended, unless it is referenced or entitled to a new lease.
+func (c *change) expireManifest(it item, mode sweepMode) (cost int, gone bool) {
+	repo := it.repo.live()
+	h := hash(it.name)
+
+	var manifest manifestRecord
+	if !c.getRecord(bucketManifests, it.repo.key(it.name), &manifest) {
 		return 1, false
 	}
-	if i.repo == r {
-		if isReferenced(c.tx, i) {
+
+	if !it.repo.isTrash() {
+		if isReferenced(c.tx, it) {
 			return 1, false
 		}
-		if c.isRestorable(r) || mode == sweepHourly && c.wasRestored(r) || mode != sweepPurge && c.staysWithSubject(r, rec) {
-			c.lease(i, c.undoOf(r))
+		if c.getsNewLease(repo, manifest, mode) {
+			c.lease(it, c.undoOf(repo))
 			return 1, false
 		}
 	}
-	c.removeManifest(i.repo, h, rec)
-	c.release(r, rec.Needs)
-	if !c.hasManifest(r, h) {
-		c.dropAttachments(r, h, mode)
+
+	c.removeManifest(it.repo, h, manifest)
+	c.release(repo, manifest.Needs)
+
+	// A manifest can be in the repository and in the trash at once. Its attachments remain until both are gone.
+	if !c.hasManifest(repo, h) {
+		c.dropAttachments(repo, h, mode)
 	}
 	if mode == sweepPurge {
-		c.revokeParts(r, h, rec)
+		c.revokeParts(repo, h, manifest)
 	}
-	return 1 + len(rec.Needs), true
+
+	return 1 + len(manifest.Needs), true
+}
+
+// getsNewLease reports whether a sweep renews the lease of an unreferenced manifest instead of removing the manifest.
+func (c *change) getsNewLease(repo repoID, manifest manifestRecord, mode sweepMode) bool {
+	if c.isRestorable(repo) {
+		return true
+	}
+	if mode == sweepHourly && c.wasRestored(repo) {
+		return true
+	}
+
+	return mode != sweepPurge && c.staysWithSubject(repo, manifest)
 }
 
 // hasManifest reports whether a manifest is in a repository or in its trash.
-func (c *change) hasManifest(r repoID, h hash) bool {
-	return c.has(bucketManifests, r.live().key(string(h))) || c.has(bucketManifests, r.trash().key(string(h)))
+func (c *change) hasManifest(repo repoID, h hash) bool {
+	return c.has(bucketManifests, repo.live().key(string(h))) || c.has(bucketManifests, repo.trash().key(string(h)))
 }
 
-// release gives a lease to the blobs and manifests that a removed manifest referenced, unless something else refers to
-// them. It drops blobs in the trash that no other deleted manifest needs.
-func (c *change) release(r repoID, needs []hash) {
-	for _, h := range needs {
-		if c.has(bucketLinks, r.trash().key(string(h))) && !hasPrefix(c.tx, bucketNeeds, r.trash().key(string(h))) {
-			c.drop(r.trash(), h)
+// release takes care of the blobs and manifests that a removed manifest referenced. Those that are now unreferenced get
+// a lease, except for blobs that are already in the trash, which are dropped.
+func (c *change) release(repo repoID, references []hash) {
+	for _, h := range references {
+		if c.hasLink(repo.trash(), h) && !hasParent(c.tx, repo.trash(), h) {
+			c.drop(repo.trash(), h)
 		}
-		for _, i := range []item{{r, kindLink, string(h)}, {r, kindManifest, string(h)}} {
-			if exists(c.tx, i) && !isReferenced(c.tx, i) {
-				c.leaseAfterUse(i, uploadLease)
+
+		for _, it := range []item{linkItem(repo, h), manifestItem(repo, h)} {
+			if exists(c.tx, it) && !isReferenced(c.tx, it) {
+				c.leaseAfterUse(it, uploadLease)
 			}
 		}
 	}
 }
 
-func exists(tx *bolt.Tx, i item) bool {
+// exists reports whether the state contains an item, which must be a blob or a manifest.
+func exists(tx *bolt.Tx, it item) bool {
 	bucket := bucketManifests
-	if i.kind == kindLink {
+	if it.kind == kindLink {
 		bucket = bucketLinks
 	}
-	return tx.Bucket(bucket).Get(i.repo.key(i.name)) != nil
+
+	return tx.Bucket(bucket).Get(it.repo.key(it.name)) != nil
 }
 
-// Hour returns the number of hours that the cluster has run: see Sweep.
+// Hour returns the cluster hour: the number of hours that the cluster has been running, by which leases expire. It
+// fails only if the state can't be read.
 func (s *State) Hour() (uint32, error) {
-	return query(s, func(tx *bolt.Tx) (uint32, error) { return uint32(readNumber(tx, keyHour)), nil })
-}
-
-// Collection says what sweeps have removed.
-type Collection struct {
-	Time                  uint64 // when the current hour began, ms since 1970
-	Removed, TotalRemoved int    // blobs, manifests and tags; in this hour and in total
-	Freed, TotalFreed     int64  // bytes of blobs
-}
-
-// Collection returns what sweeps have removed.
-func (s *State) Collection() (Collection, error) {
-	return query(s, func(tx *bolt.Tx) (Collection, error) {
-		out, _, err := read[Collection](tx, bucketMeta, keyCollection)
-		return out, err
+	return query(s, func(tx *bolt.Tx) (uint32, error) {
+		return readHour(tx), nil
 	})
 }
 
-// IsSweepDue reports whether a lease has ended, so that there is something to sweep. It returns false during a backup.
+func readHour(tx *bolt.Tx) uint32 {
+	return uint32(readNumber(tx, keyHour))
+}
+
+// Collection holds the statistics of garbage collection.
+type Collection struct {
+	// Time is when the current cluster hour began, in Unix milliseconds.
+	Time uint64
+	// Removed counts the blobs, manifests and tags that were removed in this hour, and TotalRemoved those of all time.
+	Removed, TotalRemoved int
+	// Freed is the size in bytes of the blobs that were removed in this hour, and TotalFreed that of all time.
+	Freed, TotalFreed int64
+}
+
+// Collection returns the statistics of garbage collection. It fails only if the state can't be read.
+func (s *State) Collection() (Collection, error) {
+	return query(s, func(tx *bolt.Tx) (Collection, error) {
+		stats, _, err := read[Collection](tx, bucketMeta, keyCollection)
+		return stats, err
+	})
+}
+
+// IsSweepDue reports whether garbage collection has work to do: a lease has expired, and no backup is running. It fails
+// only if the state can't be read.
 func (s *State) IsSweepDue() (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		k, _ := tx.Bucket(bucketDue).Cursor().First()
-		hour := uint32(readNumber(tx, keyHour))
-		return k != nil && !isHeld(tx, hour, readNumber(tx, keyTime)) && expiryHour(k) <= hour, nil
+		earliest, _ := tx.Bucket(bucketDue).Cursor().First()
+		if earliest == nil {
+			return false, nil
+		}
+
+		hour := readHour(tx)
+		backupRunning := isHeld(tx, hour, readNumber(tx, keyTime))
+		return !backupRunning && expiryHour(earliest) <= hour, nil
 	})
 }

@@ -7,62 +7,79 @@ import (
 )
 
 const (
-	maxHold   = 24     // most hours that one Hold may ask for
-	maxBackup = 7 * 24 // most hours with renewals, so that an endless backup doesn't fill the disks
-	maxHolds  = 100
-	// maxRenewal is how long a hold lasts without a renewal, in ms. Without this limit, a backup that was killed would
-	// stop sweeps from freeing space for hours.
+	// maxHold is the longest duration that one Hold command may request, in hours.
+	maxHold = 24
+	// maxBackup is how many hours a hold can last with renewals, so that a backup that never ends can't fill the disks.
+	maxBackup = 7 * 24
+	// maxHolds is how many holds can exist at the same time.
+	maxHolds = 100
+	// maxRenewal is how long a hold lasts without being renewed, in milliseconds. Without this limit, a backup that was
+	// killed would block garbage collection for hours.
 	maxRenewal = 10 * minute
-	maxHoldID  = 64 // bytes
+	// maxHoldID is the maximum length of a backup's ID, in bytes.
+	maxHoldID = 64
 )
 
-// hold says that sweeps must remove nothing before the hour End, because a backup has been running since the hour
-// Begin.
+// hold is the stored record with which a running backup pauses garbage collection.
 type hold struct {
-	Backup     string
-	End, Begin uint32
-	Renewed    uint64 // ms since 1970
+	Backup  string
+	End     uint32 // cluster hour in which the hold expires
+	Begin   uint32 // cluster hour in which the backup started
+	Renewed uint64 // time of the last renewal, in Unix milliseconds
 }
 
 var holdCommands = numbered{13: Hold{}}
 
-// Hold stops sweeps from removing anything while a backup runs, for at most Hours. Each backup has its own hold, and
-// renews it by repeating the command. The hold ends with a Hold of 0 hours, or ten minutes after the last renewal. It
-// is refused with ErrCommandInvalid if Hours or Backup is too large, or if there are too many holds.
+// Hold pauses garbage collection while a backup is running. Each backup has its own hold, which lapses unless the
+// backup repeats the command within ten minutes. The command is refused with ErrCommandInvalid if a field exceeds its
+// limit, or if there are too many holds.
 type Hold struct {
-	Hours  uint32
-	Backup string // any ID
+	// Hours is the longest time that the hold may last, at most 24. A value of 0 releases the hold.
+	Hours uint32
+	// Backup identifies the backup. It can be any string of up to 64 bytes.
+	Backup string
 }
 
-func (h Hold) apply(c *change) (Answer, error) {
-	var all []hold
-	c.getRecord(bucketMeta, keyHolds, &all)
+func (cmd Hold) apply(c *change) (Answer, error) {
+	var holds []hold
+	c.getRecord(bucketMeta, keyHolds, &holds)
+
+	isSameBackup := func(h hold) bool { return h.Backup == cmd.Backup }
 	begin := c.hour
-	if i := slices.IndexFunc(all, func(old hold) bool { return old.Backup == h.Backup }); i >= 0 {
-		begin = all[i].Begin
+	if i := slices.IndexFunc(holds, isSameBackup); i >= 0 {
+		begin = holds[i].Begin
 	}
-	all = slices.DeleteFunc(all, func(old hold) bool { return old.Backup == h.Backup || old.End <= c.hour })
-	if h.Hours > maxHold || len(h.Backup) > maxHoldID || len(all) == maxHolds {
+
+	holds = slices.DeleteFunc(holds, func(h hold) bool { return isSameBackup(h) || h.End <= c.hour })
+	if cmd.Hours > maxHold || len(cmd.Backup) > maxHoldID || len(holds) == maxHolds {
 		return nil, ErrCommandInvalid
 	}
-	if h.Hours > 0 {
-		all = append(all, hold{h.Backup, c.hour + h.Hours, begin, c.now})
+
+	if cmd.Hours > 0 {
+		holds = append(holds, hold{Backup: cmd.Backup, End: c.hour + cmd.Hours, Begin: begin, Renewed: c.now})
 	}
-	c.putRecord(bucketMeta, keyHolds, all)
+	c.putRecord(bucketMeta, keyHolds, holds)
+
 	return Done{}, nil
 }
 
-// isHeld reports whether a backup's hold is active, given the state's current hour and time.
+// isHeld reports whether a backup is pausing garbage collection at the given cluster hour and time. To be safe, it also
+// returns true if the holds can't be decoded.
 func isHeld(tx *bolt.Tx, hour uint32, now uint64) bool {
-	all, _, err := read[[]hold](tx, bucketMeta, keyHolds)
-	return err != nil || slices.ContainsFunc(all, func(h hold) bool {
+	holds, _, err := read[[]hold](tx, bucketMeta, keyHolds)
+	if err != nil {
+		return true
+	}
+
+	return slices.ContainsFunc(holds, func(h hold) bool {
 		return hour < min(h.End, h.Begin+maxBackup) && now < h.Renewed+maxRenewal
 	})
 }
 
-// IsHeld reports whether a backup runs. Meanwhile no node removes the files of blobs.
+// IsHeld reports whether a running backup has paused garbage collection, in which case nodes don't delete blob files.
+// It fails only if the state can't be read.
 func (s *State) IsHeld() (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		return isHeld(tx, uint32(readNumber(tx, keyHour)), readNumber(tx, keyTime)), nil
+		return isHeld(tx, readHour(tx), readNumber(tx, keyTime)), nil
 	})
 }

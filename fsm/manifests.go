@@ -2,9 +2,7 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -18,515 +16,685 @@ import (
 	"pier/internal/wait"
 )
 
-// maxMissing bounds the digests in a MissingError, since the state stores it.
+// maxMissing limits the number of digests in the MissingError of a refused command, because the state stores that
+// error.
 const maxMissing = 100
 
-// maxTagsDeleted bounds the tags that are deleted with their manifest, since other changes wait meanwhile.
+// maxTagsDeleted limits how many tags one command deletes or restores, because it blocks all other commands meanwhile.
 const maxTagsDeleted = 10_000
 
-// Manifest is a stored manifest. Its body has exactly the pushed bytes.
+// Manifest is a stored manifest. Body holds exactly the bytes that were pushed.
 type Manifest struct {
 	ManifestInfo
 	Body []byte
 }
 
-// ManifestInfo is a manifest without its body.
+// ManifestInfo is the metadata of a stored manifest.
 type ManifestInfo struct {
 	Digest    digest.Digest
 	MediaType string
-	Size      int64
-	ImageSize int64 // of the manifest and everything that it lists
-	Created   time.Time
-	By        string    // the user that first pushed it; empty for anonymous callers
-	Pulled    time.Time // exact to ten minutes; zero if never
+	Size      int64     // size of the manifest itself, in bytes
+	ImageSize int64     // size of the manifest and everything that it references, in bytes
+	Created   time.Time // when the manifest was stored in this repository
+	By        string    // the user who first pushed the manifest; empty for anonymous callers
+	Pulled    time.Time // time of the last pull, accurate to ten minutes; zero if it was never pulled
 }
 
-// maxImageSize is the size that is recorded for larger images. Nested indexes could overflow the number otherwise.
+// maxImageSize caps the recorded size of an image. Without a cap, nested indexes could overflow an int64.
 const maxImageSize = 1 << 60
 
-type manifestRecord struct { // decodeSummary relies on the order of the first fields
+// manifestRecord is the stored metadata of a manifest. decodeSummary relies on the order of the first three fields.
+type manifestRecord struct {
 	MediaType       string
 	Size, ImageSize int64
-	Created         uint64
+	Created         uint64 // in Unix milliseconds
 	Subject         hash
-	Needs           []hash // see Parsed
-	Partial         bool   // the repository may lack what it references: it is a copy, or a sparse index
-	By              string
+	// Needs lists the blobs and manifests that this manifest references, except for its subject.
+	Needs []hash
+	// Partial is true for a mirrored manifest or a sparse index, whose references may be missing from the repository.
+	Partial bool
+	By      string
 }
 
 var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
 
-// PutManifest stores a manifest of at most 4 MiB and points tags at it. The repository must have all blobs and
-// manifests that it requires. The field If is a condition for the first tag. Counted is the last log index that the
-// pushing node had applied before it counted the copies of the blobs. The push is refused if one of the blobs was
-// deleted and uploaded again after that index, unless Counted is 0. Answer: PutManifestAnswer.
-//
-// Pushed is the original time of the tags in ms since 1970, or 0 for now. It only places them in TagsByTime: leases and
-// the time since the last use begin now. It is never later than now, and never makes an existing tag older. Otherwise a
-// caller that may only push could have a policy delete the tag.
+// PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
+// manifests that the manifest requires. The command returns a PutManifestAnswer.
 //
 // It is refused with:
-//   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest refuses Body
+//   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest rejects Body
 //   - ErrDigestInvalid if Body doesn't match Digest
 //   - a *MissingError if the repository lacks a required blob or manifest
-//   - ErrBlobReplaced if a blob is newer than Counted
-//   - ErrConditionFailed if the first tag doesn't meet the condition If
+//   - ErrBlobReplaced if a blob was created after the log index Counted
+//   - ErrConditionFailed if the first tag doesn't meet the precondition
 //   - ErrTagImmutable or ErrQuota if a policy forbids the push
-//   - ErrMediaType if the repository has the manifest with another media type
+//   - ErrMediaType if the repository already has the manifest with a different media type
 type PutManifest struct {
 	Repo      Repo
 	Digest    digest.Digest
 	MediaType string
 	Body      []byte
 	Tags      []Tag
-	If        Condition
-	Counted   uint64
-	Pushed    uint64
+	// If is a precondition on the first tag.
+	If Condition
+	// Counted is the last log index that the proposing node had applied before it counted the replicas of the blobs. If a
+	// blob has since been deleted and uploaded again, that count is out of date, and the push is refused. A value of 0
+	// disables the check.
+	Counted uint64
+	// Pushed is the original push time of imported tags in Unix milliseconds, or 0 for now. It only determines their order
+	// in TagsByTime; leases and the time since the last use still start now. A time in the future is treated as now. An
+	// existing tag never becomes older, or else a caller who may only push could get a retention policy to delete it.
+	Pushed uint64
 }
 
-// Condition allows a change of a tag only if the tag is absent, or only if it points at Digest. The zero value allows
-// every change.
+// Condition is a precondition for changing a tag. The zero value allows every change.
 type Condition struct {
+	// Absent requires that the tag doesn't exist yet.
 	Absent bool
+	// Digest, unless it is empty, requires that the tag currently points at this manifest.
 	Digest digest.Digest
 }
 
-// PutManifestAnswer has the manifest's digest, and its subject's digest if it has one.
+// PutManifestAnswer holds the digest of the stored manifest, and the digest of its subject if it has one.
 type PutManifestAnswer struct {
 	Digest, Subject digest.Digest
 }
 
-func (p PutManifest) apply(c *change) (Answer, error) { return p.store(c, false) }
+func (cmd PutManifest) apply(c *change) (Answer, error) {
+	return cmd.store(c, false)
+}
 
-// store stores the manifest. A copy requires nothing that it references.
-func (p PutManifest) store(c *change, isCopy bool) (none PutManifestAnswer, err error) {
-	if err := checkNames(p.Repo, "", p.Digest); err != nil {
-		return none, err
+// store validates the command, stores the manifest and moves the tags. A mirrored manifest is accepted even if the
+// repository doesn't have what it references.
+func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestAnswer, error) {
+	parsed, err := cmd.parse()
+	if err != nil {
+		return PutManifestAnswer{}, err
 	}
-	for _, t := range p.Tags {
-		if _, err := ParseTag(string(t)); err != nil {
-			return none, err
+
+	repo := findRepo(c.tx, cmd.Repo)
+	h := hashOf(cmd.Digest)
+	policy := c.policyOf(cmd.Repo)
+
+	missing := missingReferences(c.tx, repo, required(parsed, policy), false)
+	if len(missing) > 0 && !mirrored {
+		return PutManifestAnswer{}, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
+	}
+	if err := cmd.checkAllowed(c, repo, h, parsed); err != nil {
+		return PutManifestAnswer{}, err
+	}
+
+	repo = c.addRepo(cmd.Repo)
+
+	// A push turns a mirrored repository into an ordinary one. CopyManifest sets the upstream again afterwards.
+	c.repo(repo).Upstream = ""
+
+	mayBeSparse := policy.SparseIndexes && len(parsed.Manifests) > 0
+	c.putManifest(repo, h, parsed, cmd.Body, mirrored || mayBeSparse)
+
+	if cmd.Pushed == 0 || len(cmd.Tags) == 0 {
+		c.tagOrLease(repo, h, cmd.Tags, c.now)
+	} else {
+		c.setOldTags(repo, h, cmd.Tags, cmd.Pushed)
+	}
+	c.notePush(repo)
+
+	return PutManifestAnswer{Digest: cmd.Digest, Subject: parsed.Subject}, nil
+}
+
+// parse makes the checks that don't depend on the state, and returns the parsed manifest.
+func (cmd PutManifest) parse() (Parsed, error) {
+	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
+		return Parsed{}, err
+	}
+
+	for _, tag := range cmd.Tags {
+		if _, err := ParseTag(string(tag)); err != nil {
+			return Parsed{}, err
 		}
 	}
-	if p.Digest.Algorithm().FromBytes(p.Body) != p.Digest {
-		return none, ErrDigestInvalid
+
+	if !matchesDigest(cmd.Body, cmd.Digest) {
+		return Parsed{}, ErrDigestInvalid
 	}
-	parsed, err := ParseManifest(p.MediaType, p.Body)
-	if err != nil {
-		return none, err
-	}
-	r, h := findRepo(c.tx, p.Repo), hashOf(p.Digest)
-	rules := c.policyOf(p.Repo)
-	if missing := missingReferences(c.tx, r, required(parsed, rules), false); len(missing) > 0 && !isCopy {
-		return none, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
-	}
-	if p.Counted > 0 && c.anyBlobNewer(r, parsed.Needs, p.Counted) {
-		return none, ErrBlobReplaced
-	}
-	if err := c.checkCondition(r, p); err != nil {
-		return none, err
-	}
-	if err := c.checkTagsMovable(r, h, p.Tags); err != nil {
-		return none, err
-	}
-	if err := c.quotas.checkNewTags(p.Repo, r, p.Tags); err != nil {
-		return none, err
-	}
-	var old manifestRecord
-	if !c.getRecord(bucketManifests, r.key(string(h)), &old) {
-		err = checkQuotas(c.tx, p.Repo, parsed.Size+entrySize)
-	} else if old.MediaType != parsed.MediaType { // a push must not change how clients read an existing image
-		err = ErrMediaType
-	}
-	if err != nil {
-		return none, err
-	}
-	r = c.addRepo(p.Repo)
-	c.repo(r).Upstream = ""
-	c.putManifest(r, h, parsed, p.Body, isCopy || rules.SparseIndexes && len(parsed.Manifests) > 0)
-	if p.Pushed == 0 || len(p.Tags) == 0 {
-		c.tagOrLease(r, h, p.Tags, c.now)
-	} else {
-		c.setOldTags(r, h, p.Tags, p.Pushed)
-	}
-	c.notePush(r)
-	return PutManifestAnswer{Digest: p.Digest, Subject: parsed.Subject}, nil
+
+	return ParseManifest(cmd.MediaType, cmd.Body)
 }
 
-// anyBlobNewer reports whether the repository has one of the blobs in needs that was created after the log index:
-// uploaded for the first time, or uploaded again after it was deleted from all repositories.
-func (c *change) anyBlobNewer(r repoID, needs []digest.Digest, index uint64) bool {
-	return readNumber(c.tx, keyLastBlob) > index && slices.ContainsFunc(needs, func(d digest.Digest) bool {
-		var rec blobRecord
-		h := hashOf(d)
-		return c.has(bucketLinks, r.key(string(h))) && c.getRecord(bucketBlobs, []byte(h), &rec) && rec.First > index
-	})
-}
+// checkAllowed checks the push against its preconditions, the repository's policies, and any earlier push of the same
+// manifest. The ID repo is 0 if the repository doesn't exist yet.
+func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed Parsed) error {
+	if cmd.Counted > 0 && c.anyBlobNewer(repo, parsed.Needs, cmd.Counted) {
+		return ErrBlobReplaced
+	}
+	if err := c.checkCondition(repo, cmd); err != nil {
+		return err
+	}
 
-func (c *change) checkCondition(r repoID, p PutManifest) error {
-	if p.If == (Condition{}) || len(p.Tags) == 0 {
-		return nil
+	if err := c.checkTagsMovable(repo, h, cmd.Tags); err != nil {
+		return err
 	}
-	_, current := c.tag(r, p.Tags[0])
-	if p.If.Absent && current != "" || p.If.Digest != "" && current != hashOf(p.If.Digest) {
-		return ErrConditionFailed
+	if err := c.quotas.checkNewTags(cmd.Repo, repo, cmd.Tags); err != nil {
+		return err
 	}
+
+	var existing manifestRecord
+	if !c.getRecord(bucketManifests, repo.key(string(h)), &existing) {
+		return checkQuotas(c.tx, cmd.Repo, parsed.Size+entrySize)
+	}
+
+	// A push must not change how clients interpret an existing image.
+	if existing.MediaType != parsed.MediaType {
+		return ErrMediaType
+	}
+
 	return nil
 }
 
-// tagOrLease points tags at a manifest. Without tags it gives the manifest a lease, since it may be unreferenced.
-func (c *change) tagOrLease(r repoID, h hash, tags []Tag, pushed uint64) {
-	for _, t := range tags {
-		c.moveTag(r, t, h, pushed)
-	}
-	if len(tags) == 0 {
-		c.lease(item{r, kindManifest, string(h)}, c.policyOf(c.repo(r).Name).untagged())
-	}
+func matchesDigest(content []byte, d digest.Digest) bool {
+	return d.Algorithm().FromBytes(content) == d
 }
 
-// setOldTags points tags at a manifest with their original time. A tag that points there already stays as it is.
-func (c *change) setOldTags(r repoID, h hash, tags []Tag, pushed uint64) {
-	for _, t := range tags {
-		if at, old := c.tag(r, t); old != h {
-			c.moveTag(r, t, h, min(max(pushed, at.time()), c.now))
+// anyBlobNewer reports whether any of the given blobs in a repository was created after a log index. A blob is created
+// by its first upload, and again if it is uploaded after it was removed from all repositories.
+func (c *change) anyBlobNewer(repo repoID, blobs []digest.Digest, index uint64) bool {
+	if readNumber(c.tx, keyLastBlob) <= index {
+		return false
+	}
+
+	return slices.ContainsFunc(blobs, func(d digest.Digest) bool {
+		h := hashOf(d)
+		if !c.hasLink(repo, h) {
+			return false
 		}
-	}
+
+		var blob blobRecord
+		found := c.getRecord(bucketBlobs, []byte(h), &blob)
+		return found && blob.First > index
+	})
 }
 
-// putManifest stores a manifest in a repository, unless it is there.
-func (c *change) putManifest(r repoID, h hash, p Parsed, body []byte, partial bool) {
-	if c.has(bucketManifests, r.key(string(h))) {
+func (c *change) checkCondition(repo repoID, cmd PutManifest) error {
+	if cmd.If == (Condition{}) || len(cmd.Tags) == 0 {
+		return nil
+	}
+
+	_, current := c.tag(repo, cmd.Tags[0])
+	if cmd.If.Absent && current != "" {
+		return ErrConditionFailed
+	}
+	if cmd.If.Digest != "" && current != hashOf(cmd.If.Digest) {
+		return ErrConditionFailed
+	}
+
+	return nil
+}
+
+// tagOrLease points tags at a manifest. If there are no tags, the manifest may be unreferenced, so it gets a lease.
+func (c *change) tagOrLease(repo repoID, h hash, tags []Tag, pushed uint64) {
+	if len(tags) == 0 {
+		policy := c.policyOf(c.repo(repo).Name)
+		c.lease(manifestItem(repo, h), policy.untagged())
 		return
 	}
-	rec := manifestRecord{
-		MediaType: p.MediaType, Size: p.Size, ImageSize: p.Size, Created: c.now, Partial: partial, By: c.by,
+
+	for _, tag := range tags {
+		c.moveTag(repo, tag, h, pushed)
 	}
-	if p.Subject != "" {
-		rec.Subject = hashOf(p.Subject)
+}
+
+// setOldTags points tags at a manifest and backdates them to their original push time, but never to before a tag's
+// previous push. It skips tags that already point at the manifest.
+func (c *change) setOldTags(repo repoID, h hash, tags []Tag, pushed uint64) {
+	for _, tag := range tags {
+		position, current := c.tag(repo, tag)
+		if current == h {
+			continue
+		}
+
+		backdated := max(pushed, position.time())
+		c.moveTag(repo, tag, h, min(backdated, c.now))
 	}
-	for _, d := range p.Needs {
-		rec.Needs = append(rec.Needs, hashOf(d))
+}
+
+// putManifest adds a manifest to a repository, and registers it as a referrer if it has a subject. It does nothing if
+// the repository already has the manifest.
+func (c *change) putManifest(repo repoID, h hash, parsed Parsed, body []byte, partial bool) {
+	if exists(c.tx, manifestItem(repo, h)) {
+		return
 	}
-	add := func(size int64) { rec.ImageSize = min(rec.ImageSize+min(size, maxImageSize), maxImageSize) }
-	for _, d := range p.Blobs {
-		add(d.Size)
+
+	manifest := manifestRecord{
+		MediaType: parsed.MediaType,
+		Size:      parsed.Size,
+		ImageSize: c.totalSize(repo, parsed),
+		Created:   c.now,
+		Partial:   partial,
+		By:        c.by,
 	}
-	for _, d := range p.Manifests {
-		add(c.imageSize(r, hashOf(d.Digest)))
+	if parsed.Subject != "" {
+		manifest.Subject = hashOf(parsed.Subject)
 	}
-	c.storeManifest(r, h, rec, body)
-	if p.Subject != "" {
-		c.addReferrer(r, h, p)
+	for _, d := range parsed.Needs {
+		manifest.Needs = append(manifest.Needs, hashOf(d))
+	}
+
+	c.storeManifest(repo, h, manifest, body)
+
+	if parsed.Subject != "" {
+		c.addReferrer(repo, h, parsed)
 		c.addEvent(EventAttached, eventRecord{
-			Repo: c.repo(r).Name, Digest: h, MediaType: p.MediaType, Size: rec.ImageSize, Subject: rec.Subject,
-			ArtifactType: p.ArtifactType,
+			Repo:         c.repo(repo).Name,
+			Digest:       h,
+			MediaType:    parsed.MediaType,
+			Size:         manifest.ImageSize,
+			Subject:      manifest.Subject,
+			ArtifactType: parsed.ArtifactType,
 		})
 	}
 }
 
-// imageSize returns the ImageSize of a manifest, or 0 if there is no such manifest.
-func (c *change) imageSize(r repoID, h hash) int64 {
-	record := c.get(bucketManifests, r.key(string(h)))
+// totalSize adds up the sizes of a manifest, its blobs and the images that it lists, up to maxImageSize.
+func (c *change) totalSize(repo repoID, parsed Parsed) int64 {
+	total := parsed.Size
+	add := func(size int64) {
+		total = min(total+min(size, maxImageSize), maxImageSize)
+	}
+
+	for _, blob := range parsed.Blobs {
+		add(blob.Size)
+	}
+	for _, child := range parsed.Manifests {
+		add(c.imageSize(repo, hashOf(child.Digest)))
+	}
+
+	return total
+}
+
+// imageSize returns the recorded ImageSize of a manifest, or 0 if the repository doesn't have the manifest.
+func (c *change) imageSize(repo repoID, h hash) int64 {
+	record := c.get(bucketManifests, repo.key(string(h)))
 	if record == nil {
 		return 0
 	}
-	rec, err := decodeSummary(record)
+
+	summary, err := decodeSummary(record)
 	c.noteError(err)
-	return rec.ImageSize
+	return summary.ImageSize
 }
 
-// decodeSummary decodes only the media type and the sizes of a record, for speed: an index has thousands of references,
-// and another index can list thousands of such indexes.
-func decodeSummary(record []byte) (rec manifestRecord, err error) {
-	dec := msgpack.GetDecoder()
-	defer msgpack.PutDecoder(dec)
-	dec.Reset(bytes.NewReader(record))
-	if _, err = dec.DecodeArrayLen(); err == nil {
-		err = dec.DecodeMulti(&rec.MediaType, &rec.Size, &rec.ImageSize)
+// decodeSummary decodes only the media type and the sizes of a manifestRecord. Decoding everything would be too slow:
+// an index can have thousands of references, and another index can list thousands of such indexes.
+func decodeSummary(record []byte) (manifestRecord, error) {
+	decoder := msgpack.GetDecoder()
+	defer msgpack.PutDecoder(decoder)
+	decoder.Reset(bytes.NewReader(record))
+
+	var summary manifestRecord
+	if _, err := decoder.DecodeArrayLen(); err != nil {
+		return summary, fmt.Errorf("decode the record of a manifest: %w", err)
 	}
-	if err != nil {
-		err = fmt.Errorf("decode the record of a manifest: %w", err)
+	if err := decoder.DecodeMulti(&summary.MediaType, &summary.Size, &summary.ImageSize); err != nil {
+		return summary, fmt.Errorf("decode the record of a manifest: %w", err)
 	}
-	return rec, err
+
+	return summary, nil
 }
 
-// storeManifest stores a manifest in a repository or in its trash.
-func (c *change) storeManifest(r repoID, h hash, rec manifestRecord, body []byte) {
-	k := r.key(string(h))
-	var old manifestRecord
-	if c.getRecord(bucketManifests, k, &old) { // a copy in the trash may have another media type and other references
-		c.dropReferences(r, h, old)
+// storeManifest writes a manifest's record, body and references to a repository or to its trash.
+func (c *change) storeManifest(repo repoID, h hash, manifest manifestRecord, body []byte) {
+	k := repo.key(string(h))
+
+	var replaced manifestRecord
+	if c.getRecord(bucketManifests, k, &replaced) {
+		// The trash already has the same body, but possibly with another media type, and thus with other references.
+		c.dropReferences(repo, h, replaced)
 		c.del(bucketManifests, k)
 	} else {
 		c.putLarge(bucketBodies, k, body)
-		c.repo(r).Bytes += rec.Size
-		if r == r.live() {
-			c.countManifests(r, 1)
+		c.repo(repo).Bytes += manifest.Size
+		if repo.isTrash() {
+			c.repo(repo).Trash++
 		} else {
-			c.repo(r).Trash++
+			c.countManifests(repo, 1)
 		}
 	}
-	for _, need := range rec.Needs {
-		c.put(bucketNeeds, needKey(r, need, rec.Created, h), nil)
+
+	for _, referenced := range manifest.Needs {
+		c.put(bucketNeeds, needKey(repo, referenced, manifest.Created, h), nil)
 	}
-	c.putLargeRecord(bucketManifests, k, &rec)
-	c.release(r.live(), old.Needs)
+	c.putLargeRecord(bucketManifests, k, &manifest)
+
+	c.release(repo.live(), replaced.Needs)
 }
 
-// dropReferences removes the records of a manifest's references.
-func (c *change) dropReferences(r repoID, h hash, rec manifestRecord) {
-	for _, need := range rec.Needs {
-		c.del(bucketNeeds, needKey(r, need, rec.Created, h))
+// dropReferences removes a manifest from the index of references, and from the referrers of its subject.
+func (c *change) dropReferences(repo repoID, h hash, manifest manifestRecord) {
+	for _, referenced := range manifest.Needs {
+		c.del(bucketNeeds, needKey(repo, referenced, manifest.Created, h))
 	}
-	if rec.Subject != "" {
-		c.dropReferrer(r, rec.Subject, h)
+
+	if manifest.Subject != "" {
+		c.dropReferrer(repo, manifest.Subject, h)
 	}
 }
 
-// removeManifest removes a manifest without tags from a repository or from its trash.
-func (c *change) removeManifest(r repoID, h hash, rec manifestRecord) {
-	k := r.key(string(h))
-	c.dropReferences(r, h, rec)
+// removeManifest removes a manifest from a repository or from its trash. The caller is responsible for its tags.
+func (c *change) removeManifest(repo repoID, h hash, manifest manifestRecord) {
+	c.dropReferences(repo, h, manifest)
+
+	k := repo.key(string(h))
 	c.del(bucketManifests, k)
 	c.del(bucketBodies, k)
 	c.del(bucketPulls, k)
-	c.endLease(item{r, kindManifest, string(h)})
-	c.repo(r).Bytes -= rec.Size
-	if r == r.live() {
-		c.countManifests(r, -1)
+	c.endLease(manifestItem(repo, h))
+
+	c.repo(repo).Bytes -= manifest.Size
+	if repo.isTrash() {
+		c.repo(repo).Trash--
 	} else {
-		c.repo(r).Trash--
+		c.countManifests(repo, -1)
 	}
 }
 
-// DeleteManifest moves a manifest and its tags to the trash. It is refused with ErrManifestUnknown if the repository
-// lacks the manifest, and with ErrTooManyTags if it has more than 10,000 tags. It is refused with a *ReferencedError
-// while an index lists the manifest. If the manifest has a subject, only indexes that also list the subject count.
-// Without Force, it is refused with ErrDeletesImmutable if one of the tags is immutable.
+// DeleteManifest moves a manifest and its tags to the trash. The blobs and manifests that it references stay in the
+// repository until a sweep removes the manifest from the trash.
+//
+// It is refused with:
+//   - ErrManifestUnknown if the repository doesn't have the manifest
+//   - a *ReferencedError if an index lists the manifest; for a referrer, only indexes that also list its subject count
+//   - ErrTooManyTags if the manifest has more than 10,000 tags
+//   - ErrDeletesImmutable if one of the tags is immutable and Force is false
 type DeleteManifest struct {
 	Repo   Repo
 	Digest digest.Digest
 	Force  bool
 }
 
-// apply moves a manifest to the trash, with its tags. The blobs and manifests that it references stay in the repository
-// until a sweep removes the manifest from the trash.
-func (d DeleteManifest) apply(c *change) (Answer, error) {
-	r, h := findRepo(c.tx, d.Repo), hashOf(d.Digest)
-	var rec manifestRecord
-	if !c.getRecord(bucketManifests, r.key(string(h)), &rec) {
+func (cmd DeleteManifest) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+	h := hashOf(cmd.Digest)
+
+	var manifest manifestRecord
+	if !c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
 		return nil, ErrManifestUnknown
 	}
-	parents := referencingManifests(c.tx, r, h)
-	if rec.Subject != "" {
-		parents = indexesOfBoth(c.tx, r, h, rec.Subject)
+
+	parents := referencingManifests(c.tx, repo, h)
+	if manifest.Subject != "" {
+		parents = indexesOfBoth(c.tx, repo, h, manifest.Subject)
 	}
 	if len(parents) > 0 {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
-	tags := keysBelow[Tag](c.tx, bucketTagged, r.key(string(h)), maxTagsDeleted+1)
+
+	tags := keysBelow[Tag](c.tx, bucketTagged, repo.key(string(h)), maxTagsDeleted+1)
 	if len(tags) > maxTagsDeleted {
 		return nil, ErrTooManyTags
 	}
-	if !d.Force && c.anyImmutable(r, tags) {
+	if !cmd.Force && c.anyImmutable(repo, tags) {
 		return nil, ErrDeletesImmutable
 	}
-	for _, t := range tags {
-		c.deleteTag(r, t)
+
+	for _, tag := range tags {
+		c.deleteTag(repo, tag)
 	}
-	body := c.copyBody(r, h, rec)
-	c.removeManifest(r, h, rec)
-	c.storeManifest(r.trash(), h, rec, body)
-	c.lease(item{r.trash(), kindManifest, string(h)}, c.undoOf(r))
+
+	body := c.copyBody(repo, h, manifest)
+	c.removeManifest(repo, h, manifest)
+	c.storeManifest(repo.trash(), h, manifest, body)
+	c.lease(manifestItem(repo.trash(), h), c.undoOf(repo))
+
 	return Done{}, nil
 }
 
-// copyBody returns a copy of a manifest's body, or zeros if the disk can't read it. An error would stop this node each
-// time that it applies the deletion.
-func (c *change) copyBody(r repoID, h hash, rec manifestRecord) (body []byte) {
-	stored := c.get(bucketBodies, r.key(string(h)))
-	err := boltfile.Guard(c.tx.DB().Path(), func() error { body = bytes.Clone(stored); return nil })
+// copyBody returns a copy of a manifest's body. If the disk can't read the body, it returns zeros instead of an error,
+// because an error would stop this node every time it tries to apply the manifest's deletion.
+func (c *change) copyBody(repo repoID, h hash, manifest manifestRecord) []byte {
+	stored := c.get(bucketBodies, repo.key(string(h)))
+
+	var body []byte
+	err := boltfile.Guard(c.tx.DB().Path(), func() error {
+		body = bytes.Clone(stored)
+		return nil
+	})
 	if err != nil {
-		return make([]byte, rec.Size)
+		return make([]byte, manifest.Size)
 	}
+
 	return body
 }
 
-// referencingManifests lists at most 10 manifests of the repository that reference a digest.
-func referencingManifests(tx *bolt.Tx, r repoID, h hash) []hash {
-	manifests := keysBelow[hash](tx, bucketNeeds, r.key(string(h)), 10)
+// maxParents limits how many of the manifests that reference an item are listed, for example in a ReferencedError.
+const maxParents = 10
+
+// referencingManifests lists up to maxParents manifests in a repository that reference h.
+func referencingManifests(tx *bolt.Tx, repo repoID, h hash) []hash {
+	manifests := keysBelow[hash](tx, bucketNeeds, repo.key(string(h)), maxParents)
 	for i, k := range manifests {
 		manifests[i] = k[createdBytes:]
 	}
+
 	return manifests
 }
 
-// maxIndexes bounds the indexes of a referrer that a deletion examines, since other changes wait meanwhile.
+// maxIndexes limits how many indexes are examined when a referrer is deleted, because that blocks all other commands.
 const maxIndexes = 10_000
 
-// indexesOfBoth lists at most 10 indexes that list a referrer and its subject. Only these prevent the deletion of the
-// referrer. Indexes beyond maxIndexes count as such.
-func indexesOfBoth(tx *bolt.Tx, r repoID, referrer, subject hash) (indexes []hash) {
-	needs := tx.Bucket(bucketNeeds)
-	for i, k := range keysBelow[string](tx, bucketNeeds, r.key(string(referrer)), maxIndexes+1) {
-		if len(indexes) < 10 && (i == maxIndexes || needs.Get(r.key(string(subject), k)) != nil) {
+// indexesOfBoth returns up to maxParents indexes that list both a referrer and its subject. Only such indexes prevent
+// the referrer from being deleted. If there are too many indexes to examine, it assumes that the next one lists the
+// subject.
+func indexesOfBoth(tx *bolt.Tx, repo repoID, referrer, subject hash) []hash {
+	references := tx.Bucket(bucketNeeds)
+
+	var indexes []hash
+	for i, k := range keysBelow[string](tx, bucketNeeds, repo.key(string(referrer)), maxIndexes+1) {
+		if len(indexes) == maxParents {
+			break
+		}
+
+		if i == maxIndexes || references.Get(repo.key(string(subject), k)) != nil {
 			indexes = append(indexes, hash(k[createdBytes:]))
 		}
 	}
+
 	return indexes
 }
 
-// createdBytes is the length of the time in a needKey. That is enough until the year 10,000.
+// createdBytes is the length of the timestamp in a needKey. Six bytes of milliseconds last beyond the year 10,000.
 const createdBytes = 6
 
-// needKey returns the key which records that a manifest references a digest. It contains the manifest's time, so that
-// new images with the same base layer change the same page of the file.
-func needKey(r repoID, need hash, created uint64, manifest hash) []byte {
-	return r.key(string(need), string(number(created)[8-createdBytes:]), string(manifest))
+// needKey returns the key in bucketNeeds that records a manifest's reference to a digest. The key includes the
+// manifest's creation time, so that new images with the same base layer all write to the same page of the file.
+func needKey(repo repoID, referenced hash, created uint64, manifest hash) []byte {
+	timestamp := number(created)[8-createdBytes:]
+	return repo.key(string(referenced), string(timestamp), string(manifest))
 }
 
-// Manifest returns a manifest with its body. It returns ErrManifestUnknown if the repository lacks the manifest, and a
-// *DamagedManifestError if the body no longer matches the digest.
-func (s *State) Manifest(r Repo, d digest.Digest) (Manifest, error) {
+// Manifest returns a manifest with its body. It returns ErrManifestUnknown if the repository doesn't have the manifest,
+// and a *DamagedManifestError if the stored body no longer matches the digest.
+func (s *State) Manifest(name Repo, d digest.Digest) (Manifest, error) {
 	return query(s, func(tx *bolt.Tx) (Manifest, error) {
-		info, err := manifestInfo(tx, r, d)
+		info, err := manifestInfo(tx, name, d)
 		if err != nil {
 			return Manifest{}, err
 		}
-		body, err := manifestBody(tx, r, d)
+
+		body, err := manifestBody(tx, name, d)
 		return Manifest{ManifestInfo: info, Body: bytes.Clone(body)}, err
 	})
 }
 
-// ManifestBody is like Manifest, but returns only the body.
-func (s *State) ManifestBody(r Repo, d digest.Digest) ([]byte, error) {
+// ManifestBody returns only the body of a manifest. It returns the same errors as Manifest.
+func (s *State) ManifestBody(name Repo, d digest.Digest) ([]byte, error) {
 	return query(s, func(tx *bolt.Tx) ([]byte, error) {
-		body, err := manifestBody(tx, r, d)
-		if err != nil { // a deleted manifest isn't a damaged one
-			_, unknown := manifestInfo(tx, r, d)
-			return nil, cmp.Or(unknown, err)
+		body, err := manifestBody(tx, name, d)
+		if err != nil {
+			// A missing body looks like a damaged one, so check whether the manifest exists at all.
+			if _, infoErr := manifestInfo(tx, name, d); infoErr != nil {
+				return nil, infoErr
+			}
+			return nil, err
 		}
+
 		return bytes.Clone(body), nil
 	})
 }
 
-func manifestBody(tx *bolt.Tx, r Repo, d digest.Digest) ([]byte, error) {
-	return checkedBody(tx, findRepo(tx, r), r, d)
+func manifestBody(tx *bolt.Tx, name Repo, d digest.Digest) ([]byte, error) {
+	return checkedBody(tx, findRepo(tx, name), name, d)
 }
 
-// checkedBody returns a body from part, which is the repository r or its trash.
-func checkedBody(tx *bolt.Tx, part repoID, r Repo, d digest.Digest) ([]byte, error) {
-	body := valueOf(tx, bucketBodies, part.key(string(hashOf(d))))
-	damaged := &DamagedManifestError{Repo: r, Digest: d}
+// checkedBody reads a manifest's body from location, which is the named repository or its trash. It returns a
+// *DamagedManifestError if the body doesn't match the digest, or if the disk can't read it. The bytes are only valid
+// during the transaction.
+func checkedBody(tx *bolt.Tx, location repoID, name Repo, d digest.Digest) ([]byte, error) {
+	body := valueOf(tx, bucketBodies, location.key(string(hashOf(d))))
+
+	intact := false
 	err := boltfile.Guard(tx.DB().Path(), func() error {
-		if d.Algorithm().FromBytes(body) != d {
-			return damaged
-		}
+		intact = matchesDigest(body, d)
 		return nil
 	})
-	if err != nil { // also if the disk can't read a part of the body
-		return nil, damaged
+	if err != nil || !intact {
+		return nil, &DamagedManifestError{Repo: name, Digest: d}
 	}
+
 	return body, nil
 }
 
-// RepairManifest replaces a damaged manifest in this node's file. The bytes must match the digest, so the replicated
-// state stays the same. It returns ErrDigestInvalid if they don't match, and ErrManifestUnknown if the repository lacks
-// the manifest.
-func (s *State) RepairManifest(r Repo, d digest.Digest, body []byte) error {
-	if d.Algorithm().FromBytes(body) != d {
+// RepairManifest overwrites the damaged body of a manifest in this node's state file. It bypasses the Raft log, which
+// is safe because the new body must match the digest. It returns ErrDigestInvalid if the body doesn't match, and
+// ErrManifestUnknown if the repository doesn't have the manifest.
+func (s *State) RepairManifest(name Repo, d digest.Digest, body []byte) error {
+	if !matchesDigest(body, d) {
 		return ErrDigestInvalid
 	}
+
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	s.commit() // bbolt allows one transaction that writes
+
+	// bbolt allows only one write transaction at a time, so finish the open one first.
+	s.commit()
+
 	s.swap.RLock()
 	defer s.swap.RUnlock()
+
 	return boltfile.Guard(s.cfg.Path, func() error {
 		return s.db.Update(func(tx *bolt.Tx) error {
-			if _, err := manifestInfo(tx, r, d); err != nil {
+			if _, err := manifestInfo(tx, name, d); err != nil {
 				return err
 			}
-			return putLarge(tx, bucketBodies, findRepo(tx, r).key(string(hashOf(d))), body)
+
+			return putLarge(tx, bucketBodies, findRepo(tx, name).key(string(hashOf(d))), body)
 		})
 	})
 }
 
-// DamagedManifests reads all manifests of this node's file except deleted ones, and calls found for each damaged one.
-// If it can't read the list of manifests, it returns an error, and the node continues. If pause is true, it waits after
-// each manifest for as long as the read took, to leave disk bandwidth for clients.
-func (s *State) DamagedManifests(ctx context.Context, pause bool, found func(*DamagedManifestError) error) error {
-	for next := []byte{0}; next != nil; {
+// DamagedManifests verifies all manifests in this node's state file, except deleted ones, and calls found for each
+// damaged one. If throttle is true, it sleeps after each manifest for as long as the read took, to leave disk bandwidth
+// for clients.
+//
+// It returns an error if found does, if ctx is done, or if the manifests can't be listed. Unlike other queries, it
+// doesn't stop the state when it hits a damaged page.
+func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(*DamagedManifestError) error) error {
+	next := []byte{0}
+	for next != nil {
 		start := time.Now()
 		err := s.tryView(func(tx *bolt.Tx) (err error) {
 			next, err = checkManifest(tx, next)
 			return err
 		})
-		if pause {
+
+		if throttle {
 			_ = wait.Sleep(ctx, time.Since(start))
 		}
+
 		if damaged, ok := errors.AsType[*DamagedManifestError](err); ok {
 			err = found(damaged)
 		}
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+		if err != nil {
+			return err
+		}
+
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// checkManifest checks the first manifest at or after a key of bucketBodies. It returns the key to continue at, or nil
-// if there are no more manifests.
+// checkManifest verifies the first manifest at or after the given key in bucketBodies. It returns the key at which to
+// continue, even with an error, or nil if there are no more manifests.
 func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 	k, _ := tx.Bucket(bucketBodies).Cursor().Seek(from)
 	if k == nil {
 		return nil, nil
 	}
 	next = append(bytes.Clone(k), 0)
-	r := repoID(binary.BigEndian.Uint32(k))
-	rec, err := repoOf(tx, r.live())
-	if err == nil && r == r.live() && rec.Deleted == 0 {
-		_, err = manifestBody(tx, rec.Name, hash(k[repoBytes:]).digest())
+
+	repo := leadingRepo(k)
+	rec, err := repoOf(tx, repo.live())
+	if err != nil {
+		return next, err
 	}
+	if repo.isTrash() || rec.Deleted != 0 {
+		return next, nil
+	}
+
+	_, err = manifestBody(tx, rec.Name, hash(k[repoBytes:]).digest())
 	return next, err
 }
 
-// Manifests lists at most n manifests of a repository, in the order of their digests, and reports whether there are
-// more. If after isn't empty, the list begins after that digest.
-func (s *State) Manifests(r Repo, after digest.Digest, n int) (out []digest.Digest, more bool, err error) {
-	from := ""
+// Manifests lists the digests of up to limit manifests in a repository, in sorted order, and reports whether there are
+// more. To get the next page, pass the last returned digest as after. It fails only if the state can't be read.
+func (s *State) Manifests(name Repo, after digest.Digest, limit int) (list []digest.Digest, more bool, err error) {
+	afterKey := ""
 	if after != "" {
-		from = string(hashOf(after))
+		afterKey = string(hashOf(after))
 	}
+
 	err = s.view(func(tx *bolt.Tx) error {
-		var found []hash
-		found, more = page[hash](tx, bucketManifests, findRepo(tx, r).key(), from, n)
-		out = digests(found)
+		var hashes []hash
+		hashes, more = page[hash](tx, bucketManifests, findRepo(tx, name).key(), afterKey, limit)
+		list = digests(hashes)
 		return nil
 	})
-	return out, more, err
+
+	return list, more, err
 }
 
-// StatManifest returns a manifest without its body, or ErrManifestUnknown.
-func (s *State) StatManifest(r Repo, d digest.Digest) (ManifestInfo, error) {
-	return query(s, func(tx *bolt.Tx) (ManifestInfo, error) { return manifestInfo(tx, r, d) })
+// StatManifest returns the metadata of a manifest without reading its body. It returns ErrManifestUnknown if the
+// repository doesn't have the manifest.
+func (s *State) StatManifest(name Repo, d digest.Digest) (ManifestInfo, error) {
+	return query(s, func(tx *bolt.Tx) (ManifestInfo, error) {
+		return manifestInfo(tx, name, d)
+	})
 }
 
-func manifestInfo(tx *bolt.Tx, r Repo, d digest.Digest) (ManifestInfo, error) {
-	k := findRepo(tx, r).key(string(hashOf(d)))
-	rec, found, err := read[manifestRecord](tx, bucketManifests, k)
-	if !found {
-		err = fmt.Errorf("%w: %s in %s", ErrManifestUnknown, d, r)
-	}
+func manifestInfo(tx *bolt.Tx, name Repo, d digest.Digest) (ManifestInfo, error) {
+	k := findRepo(tx, name).key(string(hashOf(d)))
+
+	manifest, found, err := read[manifestRecord](tx, bucketManifests, k)
 	if err != nil {
 		return ManifestInfo{}, err
 	}
-	out := ManifestInfo{
-		Digest: d, MediaType: rec.MediaType, Size: rec.Size, ImageSize: rec.ImageSize, Created: FromMillis(rec.Created),
-		By: rec.By,
+	if !found {
+		return ManifestInfo{}, fmt.Errorf("%w: %s in %s", ErrManifestUnknown, d, name)
 	}
-	if pulled := tx.Bucket(bucketPulls).Get(k); pulled != nil {
-		out.Pulled = FromMillis(binary.BigEndian.Uint64(pulled))
+
+	info := ManifestInfo{
+		Digest:    d,
+		MediaType: manifest.MediaType,
+		Size:      manifest.Size,
+		ImageSize: manifest.ImageSize,
+		Created:   FromMillis(manifest.Created),
+		By:        manifest.By,
 	}
-	return out, nil
+	if lastPull := tx.Bucket(bucketPulls).Get(k); lastPull != nil {
+		info.Pulled = FromMillis(pullTime(lastPull))
+	}
+
+	return info, nil
 }

@@ -5,120 +5,165 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// A purge removes an image without the time to undo that. It revokes the leases of the image's parts, so that the next
-// Sweep removes them, and revokes the leases of their parts in turn. A revoked lease ends in the hour 0.
+// A purge removes an image permanently, without an undo period. It removes the manifest and revokes the leases of the
+// items that the manifest referenced. The next sweep removes those items, and revokes the leases of what they
+// referenced in turn.
 
-// revoke ends the lease of an item now, if the repository has the item and nothing refers to it.
-func (c *change) revoke(i item) {
-	if !exists(c.tx, i) || i.repo == i.repo.live() && isReferenced(c.tx, i) {
+// revokedHour is the expiry hour that marks a lease as revoked by a purge.
+const revokedHour = 0
+
+// revoke makes an item's lease expire immediately. It does nothing if the item doesn't exist, or if it is outside the
+// trash and still referenced.
+func (c *change) revoke(it item) {
+	if !exists(c.tx, it) {
 		return
 	}
-	c.endLease(i)
-	c.leaseUntil(i, 0)
+	if !it.repo.isTrash() && isReferenced(c.tx, it) {
+		return
+	}
+
+	c.endLease(it)
+	c.leaseUntil(it, revokedHour)
 }
 
-func isRevoked(tx *bolt.Tx, i item) bool {
-	due := leaseOf(tx, i)
-	return due != nil && expiryHour(due) == 0
+func isRevoked(tx *bolt.Tx, it item) bool {
+	lease := leaseOf(tx, it)
+	return lease != nil && expiryHour(lease) == revokedHour
 }
 
-// revokeParts revokes the leases of all that a removed manifest kept: its layers, its manifests and its referrers.
-// A signature that an index lists goes with its subject, not with the index.
-func (c *change) revokeParts(r repoID, h hash, rec manifestRecord) {
-	for _, need := range rec.Needs {
-		c.revoke(item{r, kindLink, string(need)})
-		var part manifestRecord
-		if c.getRecord(bucketManifests, r.key(string(need)), &part) && !c.staysWithSubject(r, part) {
-			c.revoke(item{r, kindManifest, string(need)})
+// revokeParts revokes the leases of a removed manifest's layers, child manifests and referrers.
+func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
+	for _, part := range manifest.Needs {
+		c.revoke(linkItem(repo, part))
+
+		// If an index lists a signature, the signature is removed with its subject, not with the index.
+		var child manifestRecord
+		isManifest := c.getRecord(bucketManifests, repo.key(string(part)), &child)
+		if isManifest && !c.staysWithSubject(repo, child) {
+			c.revoke(manifestItem(repo, part))
 		}
 	}
-	if c.hasManifest(r, h) { // it was pushed again after its deletion
-		c.revoke(item{r, kindManifest, string(h)})
+
+	// The manifest still exists if it was pushed again after it had been deleted. Its referrers then remain for now.
+	if c.hasManifest(repo, h) {
+		c.revoke(manifestItem(repo, h))
 		return
 	}
-	for _, referrer := range keysBelow[string](c.tx, bucketReferrers, r.key(string(h)), maxReferences) {
-		c.revoke(item{r, kindManifest, referrer})
+
+	for _, referrer := range keysBelow[hash](c.tx, bucketReferrers, repo.key(string(h)), maxReferences) {
+		c.revoke(manifestItem(repo, referrer))
 	}
 }
 
 var purgeCommands = numbered{40: Purge{}}
 
-// Purge removes a manifest and its tags for good, also from the trash. The following sweeps remove the layers,
-// manifests and referrers that only this manifest kept. A tag that had another image before stays in the trash with
-// that image. Purge is refused as DeleteManifest is, and with ErrHeld while a backup runs.
+// Purge permanently removes a manifest and its tags, even from the trash. The next sweeps remove the layers, manifests
+// and referrers that were only kept for this manifest. A tag that used to point at another image stays in the trash,
+// and can be restored to that image.
+//
+// It is refused with ErrHeld while a backup is running, and with the errors of a forced DeleteManifest.
 type Purge struct {
 	Repo   Repo
 	Digest digest.Digest
 }
 
-func (p Purge) apply(c *change) (Answer, error) {
-	r, h := findRepo(c.tx, p.Repo), hashOf(p.Digest)
-	if !c.hasManifest(r, h) {
+func (cmd Purge) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+	h := hashOf(cmd.Digest)
+
+	if !c.hasManifest(repo, h) {
 		return nil, ErrManifestUnknown
 	}
 	if isHeld(c.tx, c.hour, c.now) {
 		return nil, ErrHeld
 	}
-	if c.has(bucketManifests, r.key(string(h))) {
-		if _, err := (DeleteManifest{Repo: p.Repo, Digest: p.Digest, Force: true}).apply(c); err != nil {
+
+	if exists(c.tx, manifestItem(repo, h)) {
+		moveToTrash := DeleteManifest{Repo: cmd.Repo, Digest: cmd.Digest, Force: true}
+		if _, err := moveToTrash.apply(c); err != nil {
 			return nil, err
 		}
 	}
-	for _, t := range keysBelow[Tag](c.tx, bucketTagged, r.trash().key(string(h)), maxTagsDeleted) {
-		if before := c.previousImage(r, t, h); before != "" {
-			c.del(bucketTagged, r.trash().key(string(h), string(t)))
-			at, _ := c.tag(r.trash(), t)
-			c.put(bucketTags, r.trash().key(string(t)), []byte(string(at)+string(before)))
-			c.put(bucketTagged, r.trash().key(string(before), string(t)), nil)
-			c.lease(item{r, kindManifest, string(before)}, c.undoOf(r))
-		} else {
-			c.expireTag(r.trash(), t)
-		}
+
+	for _, tag := range keysBelow[Tag](c.tx, bucketTagged, repo.trash().key(string(h)), maxTagsDeleted) {
+		c.purgeTag(repo, tag, h)
 	}
-	i := item{r.trash(), kindManifest, string(h)}
-	c.endLease(i)
-	c.expireManifest(i, sweepPurge)
+
+	trashed := manifestItem(repo.trash(), h)
+	c.endLease(trashed)
+	c.expireManifest(trashed, sweepPurge)
+
 	return Done{}, nil
 }
 
-// previousImage returns the last manifest other than h that a deleted tag pointed at and that the repository still
-// has. It returns an empty hash if there is none, or if the tag exists again.
-func (c *change) previousImage(r repoID, t Tag, h hash) hash {
-	if _, now := c.tag(r, t); now != "" {
+// purgeTag handles a deleted tag whose manifest is being purged. It points the tag at its previous image, or removes
+// the tag from the trash if there is no such image.
+func (c *change) purgeTag(repo repoID, tag Tag, purged hash) {
+	trash := repo.trash()
+
+	previous := c.previousImage(repo, tag, purged)
+	if previous == "" {
+		c.expireTag(trash, tag)
+		return
+	}
+
+	c.del(bucketTagged, trash.key(string(purged), string(tag)))
+
+	position, _ := c.tag(trash, tag)
+	c.put(bucketTags, trash.key(string(tag)), []byte(string(position)+string(previous)))
+	c.put(bucketTagged, trash.key(string(previous), string(tag)), nil)
+	c.lease(manifestItem(repo, previous), c.undoOf(repo))
+}
+
+// previousImage searches the history of a deleted tag for the newest manifest, other than the purged one, that is still
+// in the repository. It returns an empty hash if there is none, or if the tag has been pushed again.
+func (c *change) previousImage(repo repoID, tag Tag, purged hash) hash {
+	if _, current := c.tag(repo, tag); current != "" {
 		return ""
 	}
-	moves, err := readHistory(c.tx, r, t, recentMoves)
+
+	moves, err := readHistory(c.tx, repo, tag, recentMoves)
 	c.noteError(err)
+
 	for _, m := range moves {
-		if m.Digest != "" && m.Digest != h && c.has(bucketManifests, r.key(string(m.Digest))) {
+		if m.Digest != "" && m.Digest != purged && exists(c.tx, manifestItem(repo, m.Digest)) {
 			return m.Digest
 		}
 	}
+
 	return ""
 }
 
-// LayersOf lists the blobs of a manifest and of the manifests that it lists, at most n. The manifest may be in the
-// trash.
-func (s *State) LayersOf(name Repo, d digest.Digest, n int) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (out []digest.Digest, err error) {
-		r, seen := findRepo(tx, name), make(map[hash]bool)
-		for next := []hash{hashOf(d)}; len(next) > 0 && len(seen) < n; next = next[1:] {
-			h := next[0]
+// LayersOf lists the blobs that a manifest references, directly or through other manifests. The manifest may be in the
+// trash. LayersOf stops after visiting limit blobs and manifests, and fails only if the state can't be read.
+func (s *State) LayersOf(name Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+		repo := findRepo(tx, name)
+		seen := make(map[hash]bool)
+		var layers []digest.Digest
+
+		for queue := []hash{hashOf(d)}; len(queue) > 0 && len(seen) < limit; queue = queue[1:] {
+			h := queue[0]
 			if seen[h] {
 				continue
 			}
 			seen[h] = true
-			for _, part := range []repoID{r, r.trash()} {
-				if exists(tx, item{part, kindLink, string(h)}) {
-					out = append(out, h.digest())
+
+			for _, location := range []repoID{repo, repo.trash()} {
+				if exists(tx, linkItem(location, h)) {
+					layers = append(layers, h.digest())
 				}
-				rec, _, err := read[manifestRecord](tx, bucketManifests, part.key(string(h)))
+
+				manifest, _, err := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
 				if err != nil {
 					return nil, err
 				}
-				next = append(next, rec.Needs[:min(len(rec.Needs), max(n-len(next), 0))]...)
+
+				freeSlots := max(limit-len(queue), 0)
+				queue = append(queue, manifest.Needs[:min(len(manifest.Needs), freeSlots)]...)
 			}
 		}
-		return out, nil
+
+		return layers, nil
 	})
 }

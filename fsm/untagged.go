@@ -7,89 +7,116 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// pullLease is the minimum number of hours for which a manifest without a tag stays after a pull. It is two days, so
-// that an image stays if it is pulled once a day.
+// pullLease is the minimum number of hours that an untagged manifest is kept after a pull. It covers two full days, so
+// that an image that is pulled once a day never expires.
 const pullLease = 2*24 + 1
 
 var renewCommands = numbered{11: Renew{}}
 
-// Renew renews the leases of blobs and manifests, so that clients can rely on them after asking whether they exist. It
-// also records pulls.
+// Renew extends the leases of blobs and manifests that clients have used, so that an item isn't garbage collected right
+// after a client was told that it exists. It also records when manifests were pulled. Unknown items are ignored.
 type Renew struct {
 	Uses []Use
 }
 
-// Use says that a client asked whether a blob or a manifest exists, or that it pulled a manifest.
+// Use reports that a client checked whether a blob or a manifest exists, or that it pulled a manifest.
 type Use struct {
 	Repo   Repo
 	Digest digest.Digest
-	Blob   bool // false for a manifest
-	Pull   bool // the manifest was pulled
+	Blob   bool // whether Digest identifies a blob rather than a manifest
+	Pull   bool // whether the client pulled the manifest
 }
 
-// apply renews leases that would end soon, and those of pulled manifests that are unreferenced. It also records pulls.
-func (r Renew) apply(c *change) (Answer, error) {
-	for _, u := range r.Uses {
-		repo := findRepo(c.tx, u.Repo)
-		i, hours := item{repo, kindLink, string(hashOf(u.Digest))}, uint32(uploadLease)
-		if !u.Blob {
-			i.kind, hours = kindManifest, c.policyOf(u.Repo).untagged()
-		}
-		if repo == 0 || !exists(c.tx, i) || isRevoked(c.tx, i) {
-			continue
-		}
-		if u.Pull {
-			c.notePull(repo, i.name)
-			hours = max(hours, pullLease)
-		}
-		if u.Pull && !isReferenced(c.tx, i) || endsSoon(c.tx, i, c.hour+hours/2) {
-			c.lease(i, hours)
-		}
+func (cmd Renew) apply(c *change) (Answer, error) {
+	for _, use := range cmd.Uses {
+		c.renew(use)
 	}
+
 	return Done{}, nil
 }
 
-// leaseAfterUse gives a lease to an item when a tag or a manifest stops referring to it. A manifest that was pulled
-// stays at least as long as if it had already been untagged at its last pull.
-func (c *change) leaseAfterUse(i item, hours uint32) {
-	if pulled := c.get(bucketPulls, i.repo.key(i.name)); i.kind == kindManifest && pulled != nil {
-		until := binary.BigEndian.Uint32(pulled[8:]) + max(c.policyOf(c.repo(i.repo).Name).untagged(), pullLease)
-		hours = max(hours, max(until, c.hour)-c.hour)
+// renew extends the lease of an unreferenced item if the item was pulled, or if less than half of its lease is left.
+func (c *change) renew(use Use) {
+	repo := findRepo(c.tx, use.Repo)
+
+	it := linkItem(repo, hashOf(use.Digest))
+	hours := uint32(uploadLease)
+	if !use.Blob {
+		it.kind = kindManifest
+		hours = c.policyOf(use.Repo).untagged()
 	}
-	c.lease(i, hours)
+
+	if repo == 0 || !exists(c.tx, it) || isRevoked(c.tx, it) {
+		return
+	}
+
+	if use.Pull {
+		c.notePull(repo, it.name)
+		hours = max(hours, pullLease)
+	}
+
+	pulledUnreferenced := use.Pull && !isReferenced(c.tx, it)
+	if pulledUnreferenced || endsSoon(c.tx, it, c.hour+hours/2) {
+		c.lease(it, hours)
+	}
 }
 
-// endsSoon reports whether an item will be removed before the given hour unless a client uses it.
-func endsSoon(tx *bolt.Tx, i item, hour uint32) bool {
-	due := leaseOf(tx, i)
-	return due != nil && expiryHour(due) < hour && !isReferenced(tx, i)
-}
-
-// notePull notes the time of a pull. That is the time of its report, up to ten minutes later.
-func (c *change) notePull(r repoID, manifest string) {
-	c.put(bucketPulls, r.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
-	c.repo(r).Pulled = c.now
-}
-
-// EndsSoon reports whether a blob or manifest will be removed within half the length of a lease unless a client uses
-// it. If so, renew its lease before you tell a client that it exists, since the client may rely on that for longer.
-func (s *State) EndsSoon(r Repo, d digest.Digest, blob bool) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
-		i, hours := item{findRepo(tx, r), kindLink, string(hashOf(d))}, uint32(uploadLease)
-		if !blob {
-			i.kind = kindManifest
+// leaseAfterUse gives an item a lease when a tag or a manifest stops referencing it. Pulls don't renew the lease of a
+// referenced manifest, so the new lease lasts at least as long as the one that the last pull would have granted.
+func (c *change) leaseAfterUse(it item, hours uint32) {
+	lastPull := c.get(bucketPulls, it.repo.key(it.name))
+	if it.kind == kindManifest && lastPull != nil {
+		policy := c.policyOf(c.repo(it.repo).Name)
+		until := pullHour(lastPull) + max(policy.untagged(), pullLease)
+		if until > c.hour {
+			hours = max(hours, until-c.hour)
 		}
-		if leaseOf(tx, i) == nil {
+	}
+
+	c.lease(it, hours)
+}
+
+// endsSoon reports whether an item is unreferenced and its lease expires before the given cluster hour.
+func endsSoon(tx *bolt.Tx, it item, hour uint32) bool {
+	lease := leaseOf(tx, it)
+	return lease != nil && expiryHour(lease) < hour && !isReferenced(tx, it)
+}
+
+// notePull records that a manifest was pulled. Nodes report pulls with a delay, so the recorded time can be up to ten
+// minutes after the actual pull.
+func (c *change) notePull(repo repoID, manifest string) {
+	c.put(bucketPulls, repo.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
+	c.repo(repo).Pulled = c.now
+}
+
+// pullTime extracts the time, in Unix milliseconds, from a value that notePull has stored.
+func pullTime(pull []byte) uint64 { return binary.BigEndian.Uint64(pull) }
+
+// pullHour extracts the cluster hour from a value that notePull has stored.
+func pullHour(pull []byte) uint32 { return binary.BigEndian.Uint32(pull[8:]) }
+
+// EndsSoon reports whether a blob or manifest is unreferenced and has less than half of its lease left. If so, propose
+// a Renew before you tell a client that the item exists, or it may be garbage collected while the client still relies
+// on it. EndsSoon fails only if the state can't be read.
+func (s *State) EndsSoon(name Repo, d digest.Digest, isBlob bool) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		it := linkItem(findRepo(tx, name), hashOf(d))
+		if !isBlob {
+			it.kind = kindManifest
+		}
+		if leaseOf(tx, it) == nil {
 			return false, nil
 		}
-		if !blob {
-			hours = policyOf(tx, r).untagged()
+
+		hours := uint32(uploadLease)
+		if !isBlob {
+			hours = policyOf(tx, name).untagged()
 		}
-		return endsSoon(tx, i, uint32(readNumber(tx, keyHour))+hours/2), nil
+
+		return endsSoon(tx, it, readHour(tx)+hours/2), nil
 	})
 }
 
-// untagged returns the number of hours for which a manifest without a tag stays after a push, or after a client asked
-// for it. It is at least uploadLease: with a short Undo, the manifests of an index could be removed before the index is
-// pushed.
+// untagged returns how many hours an untagged manifest is kept after a client has pushed or requested it. The minimum
+// is uploadLease, because with a short undo period the manifests of an index could expire before the index is pushed.
 func (p Policy) untagged() uint32 { return max(p.undo(), uploadLease) }

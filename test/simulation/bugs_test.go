@@ -22,7 +22,7 @@ var bugs = []bug{
 		{"images/put_manifest.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
 	{"link-count-is-ignored", []edit{
-		{"fsm/blobs.go", "rec.Links--; rec.Links > 0", "rec.Links--; false"},
+		{"fsm/blobs.go", "if blob.Links > 0 {", "if false {"},
 	}},
 	{"replica-is-released-without-asking", []edit{
 		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, copies[b.Digest])", "return false"},
