@@ -8,94 +8,119 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// recentMoves is how many moves of a tag are always kept. An older one is kept while it can be undone, unless a recent
-// move has the same image. So no number of moves makes a tag forget an image within the time of Policy.Undo.
+// recentMoves is how many of the newest entries in a tag's history are always kept. An older entry is kept for the undo
+// period, unless a recent entry has the same image. So however often a tag moves, it can be rolled back to any image
+// that it had during the undo period.
 const recentMoves = 100
 
-// addHistory adds a move to the tag's history.
-func (c *change) addHistory(r repoID, t Tag, h hash, pushed uint64) {
-	m := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
+// addHistory records that a tag now points at the manifest h, or was deleted if h is empty. It also prunes old entries.
+func (c *change) addHistory(repo repoID, tag Tag, h hash, pushed uint64) {
+	entry := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
+
 	var manifest manifestRecord
-	if h != "" && c.getRecord(bucketManifests, r.key(string(h)), &manifest) {
-		m.MediaType, m.Size, m.ImageSize = manifest.MediaType, manifest.Size, manifest.ImageSize
+	if h != "" && c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
+		entry.MediaType = manifest.MediaType
+		entry.Size = manifest.Size
+		entry.ImageSize = manifest.ImageSize
 	}
-	p := r.key(string(t), separator)
-	if k, v := c.tx.Bucket(bucketHistory).Cursor().Seek(p); bytes.HasPrefix(k, p) {
-		var last move
-		c.noteError(decode(v, &last))
-		m.Time = notBefore(m.Time, last.Time+1)
-		if last.Hour != c.hour { // at most once an hour, since it reads all keys
-			c.dropExpired(p, c.undoOf(r))
+
+	tagPrefix := repo.key(string(tag), separator)
+	k, v := c.tx.Bucket(bucketHistory).Cursor().Seek(tagPrefix)
+	if bytes.HasPrefix(k, tagPrefix) {
+		var previous move
+		c.noteError(decode(v, &previous))
+		entry.Time = notBefore(entry.Time, previous.Time+1)
+
+		// Looking for expired entries reads all keys of the tag's history, so do it at most once an hour.
+		if previous.Hour != c.hour {
+			c.dropExpired(tagPrefix, c.undoOf(repo))
 		}
 	}
-	c.putRecord(bucketHistory, slices.Concat(p, number(^c.index)), &m)
-	c.dropRepeated(p)
+
+	c.putRecord(bucketHistory, slices.Concat(tagPrefix, number(^c.index)), &entry)
+	c.dropRepeated(tagPrefix)
 }
 
-// dropRepeated removes the newest move that is no longer recent, if it is a deletion or a recent move has its image.
-func (c *change) dropRepeated(p []byte) {
+// dropRepeated examines the history entry that has just dropped out of a tag's recentMoves newest entries. It removes
+// the entry if a rollback has no use for it: if it is a deletion, or if a recent entry has the same image.
+func (c *change) dropRepeated(tagPrefix []byte) {
 	var recent [][]byte
-	cur := c.tx.Bucket(bucketHistory).Cursor()
-	k, v := cur.Seek(p)
-	for ; bytes.HasPrefix(k, p) && len(recent) < recentMoves; k, v = cur.Next() {
+
+	cursor := c.tx.Bucket(bucketHistory).Cursor()
+	k, v := cursor.Seek(tagPrefix)
+	for bytes.HasPrefix(k, tagPrefix) && len(recent) < recentMoves {
 		recent = append(recent, v)
+		k, v = cursor.Next()
 	}
-	if !bytes.HasPrefix(k, p) {
+	if !bytes.HasPrefix(k, tagPrefix) {
 		return
 	}
-	var m move
-	c.noteError(decode(v, &m))
-	if slices.ContainsFunc(recent, func(record []byte) bool { return bytes.Contains(record, []byte(m.Digest)) }) {
+
+	var entry move
+	c.noteError(decode(v, &entry))
+
+	// Searching the encoded records avoids decoding them. The empty digest of a deletion matches every record.
+	hasSameImage := func(record []byte) bool { return bytes.Contains(record, []byte(entry.Digest)) }
+	if slices.ContainsFunc(recent, hasSameImage) {
 		c.del(bucketHistory, bytes.Clone(k))
 	}
 }
 
-// dropExpired removes the moves that aren't recent, and that another move replaced more than undo hours ago.
-func (c *change) dropExpired(p []byte, undo uint32) {
-	keys := keysBelow[string](c.tx, bucketHistory, p, math.MaxInt)
+// dropExpired removes the entries of a tag's history that were superseded at least undoHours ago, starting with the
+// oldest. It never removes the recentMoves newest entries.
+func (c *change) dropExpired(tagPrefix []byte, undoHours uint32) {
+	keys := keysBelow[string](c.tx, bucketHistory, tagPrefix, math.MaxInt)
+
 	for i := len(keys) - 1; i >= recentMoves; i-- {
-		var next move
-		if c.getRecord(bucketHistory, slices.Concat(p, []byte(keys[i-1])), &next); c.hour < next.Hour+undo {
+		var successor move
+		c.getRecord(bucketHistory, slices.Concat(tagPrefix, []byte(keys[i-1])), &successor)
+		if c.hour < successor.Hour+undoHours {
 			return
 		}
-		c.del(bucketHistory, slices.Concat(p, []byte(keys[i])))
+
+		c.del(bucketHistory, slices.Concat(tagPrefix, []byte(keys[i])))
 	}
 }
 
-// dropHistory removes the history of a tag.
-func (c *change) dropHistory(r repoID, t Tag) {
-	p := r.key(string(t), separator)
-	for _, k := range keysBelow[string](c.tx, bucketHistory, p, math.MaxInt) {
-		c.del(bucketHistory, append(bytes.Clone(p), k...))
+// dropHistory removes the whole history of a tag.
+func (c *change) dropHistory(repo repoID, tag Tag) {
+	tagPrefix := repo.key(string(tag), separator)
+	for _, k := range keysBelow[string](c.tx, bucketHistory, tagPrefix, math.MaxInt) {
+		c.del(bucketHistory, slices.Concat(tagPrefix, []byte(k)))
 	}
 }
 
-// readHistory returns at most n moves of a tag, the newest first.
-func readHistory(tx *bolt.Tx, r repoID, t Tag, n int) (out []move, err error) {
-	p := r.key(string(t), separator)
-	cur := tx.Bucket(bucketHistory).Cursor()
-	for k, v := cur.Seek(p); bytes.HasPrefix(k, p) && len(out) < n; k, v = cur.Next() {
-		var m move
-		if err := decode(v, &m); err != nil {
+// readHistory returns up to limit entries of a tag's history, newest first.
+func readHistory(tx *bolt.Tx, repo repoID, tag Tag, limit int) ([]move, error) {
+	tagPrefix := repo.key(string(tag), separator)
+	var moves []move
+
+	cursor := tx.Bucket(bucketHistory).Cursor()
+	for k, v := cursor.Seek(tagPrefix); bytes.HasPrefix(k, tagPrefix) && len(moves) < limit; k, v = cursor.Next() {
+		var entry move
+		if err := decode(v, &entry); err != nil {
 			return nil, err
 		}
-		out = append(out, m)
+		moves = append(moves, entry)
 	}
-	return out, nil
+
+	return moves, nil
 }
 
-// MaxHistory is how many moves of a tag a client gets at most.
+// MaxHistory is the largest number of entries of a tag's history that are returned to a client.
 const MaxHistory = 10_000
 
-// History returns at most n moves of a tag, the newest first. It works for deleted tags too, as long as they can be
-// restored.
-func (s *State) History(r Repo, t Tag, n int) ([]Move, error) {
+// History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it
+// can be restored. History fails only if the state can't be read.
+func (s *State) History(name Repo, tag Tag, limit int) ([]Move, error) {
 	return query(s, func(tx *bolt.Tx) ([]Move, error) {
-		moves, err := readHistory(tx, findRepo(tx, r), t, n)
-		out := make([]Move, 0, len(moves))
-		for _, m := range moves {
-			out = append(out, m.public())
+		stored, err := readHistory(tx, findRepo(tx, name), tag, limit)
+
+		moves := make([]Move, 0, len(stored))
+		for _, entry := range stored {
+			moves = append(moves, entry.public())
 		}
-		return out, err
+
+		return moves, err
 	})
 }

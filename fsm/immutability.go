@@ -5,34 +5,48 @@ import (
 	"strings"
 )
 
-// checkTagsMovable refuses to move a tag that a policy makes immutable.
-func (c *change) checkTagsMovable(r repoID, h hash, tags []Tag) error {
-	for _, t := range tags {
-		if _, now := c.tag(r, t); now != "" && now != h && c.policyOf(c.repo(r).Name).isImmutable(t) {
+// checkTagsMovable returns ErrTagImmutable if pointing the tags at the manifest h would change an immutable tag.
+func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
+	for _, tag := range tags {
+		_, current := c.tag(repo, tag)
+		wouldMove := current != "" && current != h
+		if wouldMove && c.policyOf(c.repo(repo).Name).isImmutable(tag) {
 			return ErrTagImmutable
 		}
 	}
+
 	return nil
 }
 
-// anyImmutable reports whether a policy makes one of the tags immutable.
-func (c *change) anyImmutable(r repoID, tags []Tag) bool {
-	return slices.ContainsFunc(tags, c.policyOf(c.peekRepo(r).Name).isImmutable)
+// anyImmutable reports whether a policy makes any of the tags immutable.
+func (c *change) anyImmutable(repo repoID, tags []Tag) bool {
+	policy := c.policyOf(c.peekRepo(repo).Name)
+	return slices.ContainsFunc(tags, policy.isImmutable)
 }
 
-// hasImmutable reports whether a repository has an immutable tag. It looks at the first 10,000 tags that begin like a
-// pattern, since other changes wait meanwhile. If there are more, it returns true.
-func (c *change) hasImmutable(r repoID) bool {
-	left := maxTagsDeleted
-	for _, pattern := range c.policyOf(c.peekRepo(r).Name).Immutable {
-		start := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
-		tags, more := page[Tag](c.tx, bucketTags, r.key(start), "", left)
-		for i := range tags {
-			tags[i] = Tag(start) + tags[i]
+// hasImmutable reports whether a repository has an immutable tag. The search blocks all other commands, so it gives up
+// after 10,000 candidates and then returns true to be safe.
+func (c *change) hasImmutable(repo repoID) bool {
+	policy := c.policyOf(c.peekRepo(repo).Name)
+	budget := maxTagsDeleted
+
+	for _, pattern := range policy.Immutable {
+		// A tag can only match if it starts with the text before the pattern's first special character.
+		literalPrefix := pattern
+		if i := strings.IndexAny(pattern, `*?[\`); i >= 0 {
+			literalPrefix = pattern[:i]
 		}
-		if left -= len(tags); more || c.anyImmutable(r, tags) {
+
+		candidates, more := page[Tag](c.tx, bucketTags, repo.key(literalPrefix), "", budget)
+		for i := range candidates {
+			candidates[i] = Tag(literalPrefix) + candidates[i]
+		}
+		budget -= len(candidates)
+
+		if more || c.anyImmutable(repo, candidates) {
 			return true
 		}
 	}
+
 	return false
 }

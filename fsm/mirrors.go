@@ -2,8 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
-	"encoding/binary"
 	"math"
 	"slices"
 	"time"
@@ -14,223 +12,315 @@ import (
 	"pier/internal/model"
 )
 
-// A copy is a repository that an upstream has filled, see package mirror. Its manifests may lack what they reference,
-// since that is fetched on demand. Its blobs are linked after their download, as those of uploads are. The first push
-// or a new name makes it an ordinary repository, which no upstream changes.
+// A mirrored repository gets its content from an upstream registry; see package mirror. Content is fetched on demand,
+// so a manifest can be stored before the blobs and manifests that it references. A blob is linked once it has been
+// downloaded. Pushing to a mirrored repository, or renaming it, turns it into an ordinary repository that the upstream
+// no longer changes.
 
-// cacheLease is the number of hours for which a cached manifest stays without a tag: ten years.
+// cacheLease is how many hours a pull-through cache keeps an untagged manifest: ten years.
 const cacheLease = 10 * 365 * 24
 
 var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}}
 
-// checkMirrored returns ErrNotCopy if the upstream doesn't exist, or if the repository has other content.
+// checkMirrored returns ErrNotCopy if the upstream doesn't exist, or if the repository exists but doesn't mirror it.
 func (c *change) checkMirrored(upstream string, name Repo) error {
-	r := findRepo(c.tx, name)
-	if !c.has(bucketDocuments, key(KindUpstream, upstream)) || r != 0 && c.peekRepo(r).Upstream != upstream {
+	if !c.has(bucketDocuments, key(KindUpstream, upstream)) {
 		return ErrNotCopy
 	}
+
+	repo := findRepo(c.tx, name)
+	if repo != 0 && c.peekRepo(repo).Upstream != upstream {
+		return ErrNotCopy
+	}
+
 	return nil
 }
 
-// CopyManifest is a PutManifest for a copy. It requires nothing that the manifest references. With Cached, the manifest
-// stays without a tag unless the repository has a policy for retention or undo. It is refused as PutManifest is, and
-// with ErrNotCopy.
+// CopyManifest stores a manifest from an upstream in a mirrored repository. It works like PutManifest, with the same
+// result and errors, except that the referenced content may be missing. It is also refused with ErrNotCopy if the
+// repository doesn't mirror the upstream.
 type CopyManifest struct {
 	Upstream string
 	Put      PutManifest
-	Cached   bool
+	// Cached keeps the manifest even when it has no tag, unless a policy sets retention rules or an undo period.
+	Cached bool
 }
 
-func (m CopyManifest) apply(c *change) (Answer, error) {
-	if err := c.checkMirrored(m.Upstream, m.Put.Repo); err != nil {
+func (cmd CopyManifest) apply(c *change) (Answer, error) {
+	if err := c.checkMirrored(cmd.Upstream, cmd.Put.Repo); err != nil {
 		return nil, err
 	}
-	answer, err := m.Put.store(c, true)
+
+	result, err := cmd.Put.store(c, true)
 	if err != nil {
 		return nil, err
 	}
-	i, rules := item{findRepo(c.tx, m.Put.Repo), kindManifest, string(hashOf(m.Put.Digest))}, c.policyOf(m.Put.Repo)
-	c.repo(i.repo).Upstream = m.Upstream
-	isPart := answer.Subject != "" || isNeeded(c.tx, i.repo, hash(i.name))
-	if m.Cached && !isPart && rules.Undo == 0 && !rules.HasRetention() {
-		c.lease(i, cacheLease)
+
+	repo := findRepo(c.tx, cmd.Put.Repo)
+	c.repo(repo).Upstream = cmd.Upstream
+
+	h := hashOf(cmd.Put.Digest)
+	policy := c.policyOf(cmd.Put.Repo)
+	policyLimitsLifetime := policy.Undo != 0 || policy.HasRetention()
+	belongsToOtherImage := result.Subject != "" || isNeeded(c.tx, repo, h)
+
+	if cmd.Cached && !belongsToOtherImage && !policyLimitsLifetime {
+		c.lease(manifestItem(repo, h), cacheLease)
 	}
-	return answer, nil
+
+	return result, nil
 }
 
-// CopyBlob is a LinkBlob for a copy. It is refused as LinkBlob is, and with ErrNotCopy. If Link has no Origin, it links
-// a blob that another repository has, or is refused with ErrBlobUnknown.
+// CopyBlob adds a blob from an upstream to a mirrored repository. It works like LinkBlob, or like a MountBlob from any
+// repository if Link.Origin is empty. It is refused with the errors of those commands, and with ErrNotCopy if the
+// repository doesn't mirror the upstream.
 type CopyBlob struct {
 	Upstream string
 	Link     LinkBlob
 }
 
-func (b CopyBlob) apply(c *change) (Answer, error) {
-	if err := c.checkMirrored(b.Upstream, b.Link.Repo); err != nil {
+func (cmd CopyBlob) apply(c *change) (Answer, error) {
+	if err := c.checkMirrored(cmd.Upstream, cmd.Link.Repo); err != nil {
 		return nil, err
 	}
-	var link Command = b.Link
-	if b.Link.Origin == "" {
-		link = MountBlob{Repo: b.Link.Repo, Digest: b.Link.Digest}
+
+	var link Command = cmd.Link
+	if cmd.Link.Origin == "" {
+		link = MountBlob{Repo: cmd.Link.Repo, Digest: cmd.Link.Digest}
 	}
-	answer, err := link.apply(c)
-	if err == nil {
-		c.repo(findRepo(c.tx, b.Link.Repo)).Upstream = b.Upstream
+
+	result, err := link.apply(c)
+	if err != nil {
+		return nil, err
 	}
-	return answer, err
+
+	c.repo(findRepo(c.tx, cmd.Link.Repo)).Upstream = cmd.Upstream
+	return result, nil
 }
 
-// EvictBlobs unlinks blobs from a copy, although its manifests reference them. It is refused with ErrNotCopy.
+// EvictBlobs removes blobs from a mirrored repository, even if its manifests reference them. It is refused with
+// ErrNotCopy if the repository doesn't mirror the upstream.
 type EvictBlobs struct {
 	Upstream string
 	Repo     Repo
 	Digests  []digest.Digest
 }
 
-func (e EvictBlobs) apply(c *change) (Answer, error) {
-	if err := c.checkMirrored(e.Upstream, e.Repo); err != nil {
+func (cmd EvictBlobs) apply(c *change) (Answer, error) {
+	if err := c.checkMirrored(cmd.Upstream, cmd.Repo); err != nil {
 		return nil, err
 	}
-	r := findRepo(c.tx, e.Repo)
-	for _, d := range e.Digests {
-		if h := hashOf(d); c.has(bucketLinks, r.key(string(h))) {
-			c.drop(r, h)
+
+	repo := findRepo(c.tx, cmd.Repo)
+	for _, d := range cmd.Digests {
+		if h := hashOf(d); c.hasLink(repo, h) {
+			c.drop(repo, h)
 		}
 	}
+
 	return Done{}, nil
 }
 
-// WasDeleted reports whether a tag of a copy pointed at a digest when it was deleted here, and hasn't been set since.
-// The state knows that also after the time to undo the deletion, until the repository is empty.
-func (s *State) WasDeleted(name Repo, t Tag, d digest.Digest) (bool, error) {
+// WasDeleted reports whether a tag was deleted from a mirrored repository while it pointed at d, and hasn't been set
+// again. The state remembers such deletions beyond the undo period, until the repository is empty. WasDeleted fails
+// only if the state can't be read.
+func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		return hash(tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(t)))) == hashOf(d), nil
+		deleted := tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(tag)))
+		return hash(deleted) == hashOf(d), nil
 	})
 }
 
-// IsWhole reports whether a client can pull an image: the repository has its manifest with all layers, or an index with
-// at least one such manifest.
+// IsWhole reports whether a repository has everything that a client needs to pull an image: the manifest and all its
+// blobs. For an index, one complete image among those that it lists is enough. It returns false if the state can't be
+// read.
 func (s *State) IsWhole(name Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
-		left := maxReferences // of manifests to read, since nested indexes can list each other many times
-		return isWhole(tx, name, d, &left), nil
+		budget := maxReferences
+		return isWhole(tx, name, d, &budget), nil
 	})
+
 	return whole
 }
 
-func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, left *int) bool {
-	r := findRepo(tx, name)
-	rec, found, err := read[manifestRecord](tx, bucketManifests, r.key(string(hashOf(d))))
-	if *left--; !found || err != nil || *left < 0 {
+// isWhole implements State.IsWhole. The budget limits how many manifests it parses, because nested indexes can list the
+// same manifests a huge number of times.
+func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
+	repo := findRepo(tx, name)
+
+	*budget--
+	manifest, found, err := read[manifestRecord](tx, bucketManifests, repo.key(string(hashOf(d))))
+	if !found || err != nil || *budget < 0 {
 		return false
 	}
-	body, _ := manifestBody(tx, name, d) // a damaged one can't be parsed
-	p, err := ParseManifest(rec.MediaType, body)
-	if err != nil || len(missingReferences(tx, r, Parsed{Blobs: p.Blobs, Others: p.Others}, false)) > 0 {
+
+	body, err := manifestBody(tx, name, d)
+	if err != nil {
 		return false
 	}
-	return len(p.Manifests) == 0 ||
-		slices.ContainsFunc(p.Manifests, func(part Descriptor) bool { return isWhole(tx, name, part.Digest, left) })
+
+	parsed, err := ParseManifest(manifest.MediaType, body)
+	if err != nil {
+		return false
+	}
+
+	withoutChildren := Parsed{Blobs: parsed.Blobs, Others: parsed.Others}
+	if len(missingReferences(tx, repo, withoutChildren, false)) > 0 {
+		return false
+	}
+	if len(parsed.Manifests) == 0 {
+		return true
+	}
+
+	return slices.ContainsFunc(parsed.Manifests, func(child Descriptor) bool {
+		return isWhole(tx, name, child.Digest, budget)
+	})
 }
 
-// IncompleteImages returns the images of a repository that aren't whole (see IsWhole): at most n with a tag, as
-// NAME:TAG, and at most n without one, as NAME@DIGEST. The untagged manifests of an index aren't listed separately.
-func (s *State) IncompleteImages(name Repo, n int) (tagged, untagged []string, err error) {
+// IncompleteImages lists the images that a repository doesn't have completely, as defined by IsWhole. It returns up to
+// limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
+// aren't listed separately. It fails only if the state can't be read.
+func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		r := findRepo(tx, name)
-		for _, h := range keysBelow[hash](tx, bucketManifests, r.key(), math.MaxInt) {
-			k := r.key(string(h))
-			record, _, err := read[manifestRecord](tx, bucketManifests, k)
+		repo := findRepo(tx, name)
+
+		for _, h := range keysBelow[hash](tx, bucketManifests, repo.key(), math.MaxInt) {
+			k := repo.key(string(h))
+			manifest, _, err := read[manifestRecord](tx, bucketManifests, k)
 			if err != nil {
 				return err
 			}
-			if !record.Partial || isWhole(tx, name, h.digest(), new(maxReferences)) {
+			if !manifest.Partial || isWhole(tx, name, h.digest(), new(maxReferences)) {
 				continue
 			}
 
-			for _, tag := range keysBelow[Tag](tx, bucketTagged, k, n-len(tagged)) {
+			for _, tag := range keysBelow[Tag](tx, bucketTagged, k, limit-len(tagged)) {
 				tagged = append(tagged, string(name)+":"+string(tag))
 			}
 
-			standsAlone := !hasPrefix(tx, bucketTagged, k) && !hasPrefix(tx, bucketNeeds, k)
-			if standsAlone && len(untagged) < n {
+			standsAlone := !hasTag(tx, repo, h) && !hasParent(tx, repo, h)
+			if standsAlone && len(untagged) < limit {
 				untagged = append(untagged, string(name)+"@"+h.digest().String())
 			}
 		}
+
 		return nil
 	})
+
 	return tagged, untagged, err
 }
 
-// NewestParent returns the manifest that was stored last among those that reference a digest, or "" if there is none.
+// NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
+// fails only if the state can't be read.
 func (s *State) NewestParent(name Repo, d digest.Digest) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
-		p := findRepo(tx, name).key(string(hashOf(d)))
-		cur := tx.Bucket(bucketNeeds).Cursor()
-		cur.Seek(append(bytes.Clone(p), 0xff)) // no time begins with this byte
-		if k, _ := cur.Prev(); bytes.HasPrefix(k, p) {
-			return hash(k[len(p)+createdBytes:]).digest(), nil
+		keyPrefix := findRepo(tx, name).key(string(hashOf(d)))
+
+		k, _ := seekPastParents(tx, keyPrefix).Prev()
+		if !bytes.HasPrefix(k, keyPrefix) {
+			return "", nil
 		}
-		return "", nil
+
+		return hash(k[len(keyPrefix)+createdBytes:]).digest(), nil
 	})
 }
 
-// StoredImage is a manifest that no index lists, with what the repository has of it.
+// seekPastParents returns a cursor on bucketNeeds that is positioned just after the keys for one repository and digest.
+// Moving it backwards yields the manifests that reference the digest, newest first.
+func seekPastParents(tx *bolt.Tx, keyPrefix []byte) *bolt.Cursor {
+	cursor := tx.Bucket(bucketNeeds).Cursor()
+
+	// The prefix is followed by a timestamp, and no timestamp starts with 0xff.
+	cursor.Seek(append(bytes.Clone(keyPrefix), 0xff))
+	return cursor
+}
+
+// StoredImage describes a top-level manifest, which no index lists, and those of its blobs that the repository has.
 type StoredImage struct {
-	Digest digest.Digest // empty for the blobs that no manifest references
+	Digest digest.Digest
 	Tags   []Tag
 	Blobs  []model.Blob
-	// Stored is the last time that one of its manifests was stored, and Used the last time that one was stored or pulled.
-	Stored, Used time.Time
+	// Stored is the last time that one of the image's manifests was stored.
+	Stored time.Time
+	// Used is the last time that one of the image's manifests was stored or pulled.
+	Used time.Time
 }
 
-// StoredImages returns the images of a repository. Images can share blobs.
+// StoredImages returns the images in a repository. A blob can appear in several of them. The last element has no
+// digest, and holds the blobs that no manifest references. StoredImages fails only if the state can't be read.
 func (s *State) StoredImages(name Repo) ([]StoredImage, error) {
-	return query(s, func(tx *bolt.Tx) (out []StoredImage, err error) {
-		r, rest := findRepo(tx, name), StoredImage{}
-		for _, h := range keysBelow[hash](tx, bucketManifests, r.key(), math.MaxInt) {
-			if hasPrefix(tx, bucketNeeds, r.key(string(h))) {
+	return query(s, func(tx *bolt.Tx) ([]StoredImage, error) {
+		repo := findRepo(tx, name)
+
+		var images []StoredImage
+		for _, h := range keysBelow[hash](tx, bucketManifests, repo.key(), math.MaxInt) {
+			if hasParent(tx, repo, h) {
 				continue
 			}
-			img := StoredImage{Digest: h.digest(), Tags: keysBelow[Tag](tx, bucketTagged, r.key(string(h)), math.MaxInt)}
-			if err := img.add(tx, r, h, map[hash]bool{}); err != nil {
+
+			img := StoredImage{
+				Digest: h.digest(),
+				Tags:   keysBelow[Tag](tx, bucketTagged, repo.key(string(h)), math.MaxInt),
+			}
+			if err := img.add(tx, repo, h, map[hash]bool{}); err != nil {
 				return nil, err
 			}
-			out = append(out, img)
+			images = append(images, img)
 		}
-		for _, h := range keysBelow[hash](tx, bucketLinks, r.key(), math.MaxInt) {
-			if !hasPrefix(tx, bucketNeeds, r.key(string(h))) {
-				err = cmp.Or(err, rest.add(tx, r, h, map[hash]bool{}))
+
+		// The images are still useful to the caller if the record of an unreferenced blob is damaged.
+		var unreferenced StoredImage
+		var firstErr error
+		for _, h := range keysBelow[hash](tx, bucketLinks, repo.key(), math.MaxInt) {
+			if hasParent(tx, repo, h) {
+				continue
+			}
+
+			err := unreferenced.add(tx, repo, h, map[hash]bool{})
+			if firstErr == nil {
+				firstErr = err
 			}
 		}
-		return append(out, rest), err
+
+		return append(images, unreferenced), firstErr
 	})
 }
 
-// add adds a blob, or a manifest with all that it references.
-func (img *StoredImage) add(tx *bolt.Tx, r repoID, h hash, seen map[hash]bool) error {
+// add adds a blob to the image. If h is a manifest, it updates the image's times and adds everything that h references.
+func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool) error {
 	if seen[h] {
 		return nil
 	}
 	seen[h] = true
-	if exists(tx, item{r, kindLink, string(h)}) {
-		b, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
-		img.Blobs = append(img.Blobs, b)
+
+	if exists(tx, linkItem(repo, h)) {
+		blob, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
+		img.Blobs = append(img.Blobs, blob)
 		return err
 	}
-	rec, _, err := read[manifestRecord](tx, bucketManifests, r.key(string(h)))
-	used := rec.Created
-	if at := FromMillis(used); at.After(img.Stored) {
-		img.Stored = at
+
+	manifest, _, err := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	if err != nil {
+		return err
 	}
-	if pulled := tx.Bucket(bucketPulls).Get(r.key(string(h))); pulled != nil {
-		used = max(used, binary.BigEndian.Uint64(pulled))
+
+	if stored := FromMillis(manifest.Created); stored.After(img.Stored) {
+		img.Stored = stored
 	}
-	if at := FromMillis(used); at.After(img.Used) {
-		img.Used = at
+
+	lastUse := manifest.Created
+	if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(h))); lastPull != nil {
+		lastUse = max(lastUse, pullTime(lastPull))
 	}
-	for _, need := range rec.Needs {
-		err = cmp.Or(err, img.add(tx, r, need, seen))
+	if used := FromMillis(lastUse); used.After(img.Used) {
+		img.Used = used
 	}
-	return err
+
+	for _, referenced := range manifest.Needs {
+		if err := img.add(tx, repo, referenced, seen); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

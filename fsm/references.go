@@ -10,42 +10,49 @@ import (
 	"pier/internal/model"
 )
 
-// required returns a manifest with only the references that the repository must have. If the policy allows sparse
-// indexes, an index requires no manifests.
-func required(p Parsed, rules Policy) Parsed {
-	if rules.SparseIndexes {
-		p.Manifests = nil
+// required removes the references that a policy makes optional: if the policy allows sparse indexes, the manifests that
+// an index lists needn't be in the repository.
+func required(parsed Parsed, policy Policy) Parsed {
+	if policy.SparseIndexes {
+		parsed.Manifests = nil
 	}
-	return p
+
+	return parsed
 }
 
-// missingReferences lists the digests that a manifest requires and the repository lacks, each once, in the manifest's
-// order. With restore, blobs in the trash don't count as missing, since they are restored with the manifest.
-func missingReferences(tx *bolt.Tx, r repoID, p Parsed, restore bool) []digest.Digest {
-	var out []digest.Digest
+// missingReferences lists the digests that a manifest requires but the repository doesn't have, without duplicates and
+// in the manifest's order. If restoring is true, blobs in the trash count as present, because they are restored
+// together with the manifest.
+func missingReferences(tx *bolt.Tx, repo repoID, parsed Parsed, restoring bool) []digest.Digest {
+	hasBlob := func(h hash) bool {
+		if exists(tx, linkItem(repo, h)) {
+			return true
+		}
+		return restoring && exists(tx, linkItem(repo.trash(), h))
+	}
+	hasManifest := func(h hash) bool { return exists(tx, manifestItem(repo, h)) }
+	hasEither := func(h hash) bool { return hasBlob(h) || hasManifest(h) }
+
+	var missing []digest.Digest
 	seen := make(map[digest.Digest]bool)
-	has := func(bucket []byte, h hash) bool { return tx.Bucket(bucket).Get(r.key(string(h))) != nil }
-	add := func(ds []Descriptor, blob, manifest bool) {
-		for _, d := range ds {
-			if seen[d.Digest] {
-				continue
+
+	check := func(descriptors []Descriptor, isPresent func(hash) bool) {
+		for _, d := range descriptors {
+			if !seen[d.Digest] && !isPresent(hashOf(d.Digest)) {
+				missing = append(missing, d.Digest)
 			}
 			seen[d.Digest] = true
-			h := hashOf(d.Digest)
-			if blob && has(bucketLinks, h) || manifest && has(bucketManifests, h) ||
-				blob && restore && tx.Bucket(bucketLinks).Get(r.trash().key(string(h))) != nil {
-				continue
-			}
-			out = append(out, d.Digest)
 		}
 	}
-	add(p.Blobs, true, false)
-	add(p.Manifests, false, true)
-	add(p.Others, true, true)
-	return out
+
+	check(parsed.Blobs, hasBlob)
+	check(parsed.Manifests, hasManifest)
+	check(parsed.Others, hasEither)
+
+	return missing
 }
 
-// SizeError says that a manifest gives a blob or another manifest the wrong size. Sizes are in bytes.
+// SizeError reports that a descriptor in a manifest states the wrong size for a blob or manifest. Sizes are in bytes.
 type SizeError struct {
 	Digest          digest.Digest
 	Claimed, Actual int64
@@ -55,59 +62,78 @@ func (e *SizeError) Error() string {
 	return fmt.Sprintf("the manifest gives %s a size of %d bytes, but it has %d", e.Digest, e.Claimed, e.Actual)
 }
 
-// References is what a repository has of the things that a manifest names.
+// References describes which of a manifest's references are present in a repository.
 type References struct {
+	// Blobs lists the referenced blobs that the repository has, sorted by digest.
 	Blobs []model.Blob
-	// Partial says that the repository lacks something that is optional.
+	// Partial is true if an optional reference, such as a foreign layer or the subject, isn't in the repository.
 	Partial bool
 }
 
-// References compares each descriptor of a manifest with what it names in a repository. It returns a *MissingError if
-// the repository lacks something that the manifest requires, a *SizeError for a wrong size, and a *ManifestError for
-// the wrong media type of a manifest.
-func (s *State) References(name Repo, p Parsed) (References, error) {
-	return query(s, func(tx *bolt.Tx) (out References, err error) {
-		r := findRepo(tx, name)
-		if missing := missingReferences(tx, r, required(p, policyOf(tx, name)), false); len(missing) > 0 {
-			return out, &MissingError{Digests: missing}
+// References checks each descriptor in a manifest against the content of a repository, and returns the referenced
+// blobs. It returns a *MissingError if required content is missing, a *SizeError if a descriptor has the wrong size,
+// and a *ManifestError if the descriptor of a manifest has the wrong media type.
+func (s *State) References(name Repo, parsed Parsed) (References, error) {
+	return query(s, func(tx *bolt.Tx) (References, error) {
+		var refs References
+		repo := findRepo(tx, name)
+
+		missing := missingReferences(tx, repo, required(parsed, policyOf(tx, name)), false)
+		if len(missing) > 0 {
+			return refs, &MissingError{Digests: missing}
 		}
-		for i, d := range slices.Concat(p.Blobs, p.Others, p.Optional, p.Manifests) {
-			actual, found, err := describe(tx, r, d, i < len(p.Blobs))
+
+		for i, claimed := range slices.Concat(parsed.Blobs, parsed.Others, parsed.Optional, parsed.Manifests) {
+			mustBeBlob := i < len(parsed.Blobs)
+			actual, found, err := describe(tx, repo, claimed, mustBeBlob)
+
 			switch {
 			case err != nil:
-				return out, err
+				return refs, err
 			case !found:
-				out.Partial = true
-			case d.Size >= 0 && d.Size != actual.Size:
-				return out, &SizeError{Digest: d.Digest, Claimed: d.Size, Actual: actual.Size}
-			case d.Size >= 0 && d.MediaType != actual.MediaType:
-				return out, invalid("it gives %s the media type %.80q, but that is %s", d.Digest, d.MediaType, actual.MediaType)
+				refs.Partial = true
+			case claimed.Size < 0:
+				// A manifest of an unknown type only mentions the digest, so there is nothing to compare.
+			case claimed.Size != actual.Size:
+				return refs, &SizeError{Digest: claimed.Digest, Claimed: claimed.Size, Actual: actual.Size}
+			case claimed.MediaType != actual.MediaType:
+				return refs, invalid("it gives %s the media type %.80q, but that is %s",
+					claimed.Digest, claimed.MediaType, actual.MediaType)
 			}
 		}
-		for _, d := range slices.Compact(slices.Sorted(slices.Values(p.Needs))) {
-			if h := hashOf(d); exists(tx, item{r, kindLink, string(h)}) {
-				b, err := blobOf(d, tx.Bucket(bucketBlobs).Get([]byte(h)))
-				if err != nil {
-					return out, err
-				}
-				out.Blobs = append(out.Blobs, b)
+
+		distinct := slices.Compact(slices.Sorted(slices.Values(parsed.Needs)))
+		for _, d := range distinct {
+			h := hashOf(d)
+			if !exists(tx, linkItem(repo, h)) {
+				continue
 			}
+
+			blob, err := blobOf(d, tx.Bucket(bucketBlobs).Get([]byte(h)))
+			if err != nil {
+				return refs, err
+			}
+			refs.Blobs = append(refs.Blobs, blob)
 		}
-		return out, nil
+
+		return refs, nil
 	})
 }
 
-// describe returns the real size and media type of what a descriptor names: a manifest, or else a blob. A blob has no
-// media type of its own, so it gets the descriptor's.
-func describe(tx *bolt.Tx, r repoID, d Descriptor, onlyBlob bool) (actual Descriptor, found bool, err error) {
+// describe looks up the actual size and media type of the content that a descriptor points at. It looks for a manifest
+// first, unless mustBeBlob is true. Blobs have no stored media type, so for a blob it returns the descriptor's own.
+func describe(tx *bolt.Tx, repo repoID, d Descriptor, mustBeBlob bool) (actual Descriptor, found bool, err error) {
 	h := hashOf(d.Digest)
-	if !onlyBlob && exists(tx, item{r, kindManifest, string(h)}) {
-		rec, err := decodeSummary(valueOf(tx, bucketManifests, r.key(string(h))))
-		return Descriptor{MediaType: rec.MediaType, Size: rec.Size}, true, err
+
+	if !mustBeBlob && exists(tx, manifestItem(repo, h)) {
+		summary, err := decodeSummary(valueOf(tx, bucketManifests, repo.key(string(h))))
+		return Descriptor{MediaType: summary.MediaType, Size: summary.Size}, true, err
 	}
-	if !exists(tx, item{r, kindLink, string(h)}) {
-		return actual, false, nil
+
+	if exists(tx, linkItem(repo, h)) {
+		blob, err := blobOf(d.Digest, tx.Bucket(bucketBlobs).Get([]byte(h)))
+		return Descriptor{MediaType: d.MediaType, Size: blob.Size}, true, err
 	}
-	b, err := blobOf(d.Digest, tx.Bucket(bucketBlobs).Get([]byte(h)))
-	return Descriptor{MediaType: d.MediaType, Size: b.Size}, true, err
+
+	return Descriptor{}, false, nil
 }

@@ -14,88 +14,109 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// referrer is a manifest that names another one as its subject.
+// referrer is the stored descriptor of a manifest, such as a signature, that names another manifest as its subject.
 type referrer struct {
 	MediaType    string
 	Size         int64
 	ArtifactType string
-	Annotations  [][2]string // sorted: a map's order would differ between nodes
+	// Annotations holds key-value pairs, sorted by key. A map would be encoded in a different order on each node.
+	Annotations [][2]string
 }
 
-func (c *change) addReferrer(r repoID, h hash, p Parsed) {
-	rec := referrer{MediaType: p.MediaType, Size: p.Size, ArtifactType: p.ArtifactType}
-	for _, name := range slices.Sorted(maps.Keys(p.Annotations)) {
-		rec.Annotations = append(rec.Annotations, [2]string{name, p.Annotations[name]})
+// addReferrer adds the manifest h to the referrers of its subject.
+func (c *change) addReferrer(repo repoID, h hash, parsed Parsed) {
+	rec := referrer{MediaType: parsed.MediaType, Size: parsed.Size, ArtifactType: parsed.ArtifactType}
+	for _, name := range slices.Sorted(maps.Keys(parsed.Annotations)) {
+		rec.Annotations = append(rec.Annotations, [2]string{name, parsed.Annotations[name]})
 	}
-	subject := hashOf(p.Subject)
-	c.putLargeRecord(bucketReferrers, r.key(string(subject), string(h)), &rec)
-	c.put(bucketKinds, artifactTypeKey(r, subject, rec.ArtifactType, h), nil)
+
+	subject := hashOf(parsed.Subject)
+	c.putLargeRecord(bucketReferrers, repo.key(string(subject), string(h)), &rec)
+	c.put(bucketKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h), nil)
 }
 
-// artifactTypeKey is the key of a referrer in the index by artifact type, or its prefix for an empty hash. The type is
-// hashed, since it may be any string.
-func artifactTypeKey(r repoID, subject hash, artifactType string, h hash) []byte {
+// artifactTypeKey returns the key of the referrer h in the index by artifact type. If h is empty, it returns the prefix
+// of all the subject's referrers with that type. The type is hashed because it can be an arbitrary string.
+func artifactTypeKey(repo repoID, subject hash, artifactType string, h hash) []byte {
 	sum := sha256.Sum256([]byte(artifactType))
-	return r.key(string(subject), string(sum[:]), string(h))
+	return repo.key(string(subject), string(sum[:]), string(h))
 }
 
-func (c *change) dropReferrer(r repoID, subject, h hash) {
-	k := r.key(string(subject), string(h))
-	if v := c.get(bucketReferrers, k); v != nil {
-		rec, err := readReferrer(v, true)
-		c.noteError(err)
-		c.del(bucketReferrers, k)
-		c.del(bucketKinds, artifactTypeKey(r, subject, rec.ArtifactType, h))
-		if !hasPrefix(c.tx, bucketReferrers, r.key(string(subject))) {
-			c.del(bucketOrphaned, r.key(string(subject)))
-		}
+// dropReferrer removes the manifest h from the referrers of its subject, if it is listed there.
+func (c *change) dropReferrer(repo repoID, subject, h hash) {
+	k := repo.key(string(subject), string(h))
+	record := c.get(bucketReferrers, k)
+	if record == nil {
+		return
+	}
+
+	rec, err := readReferrer(record, true)
+	c.noteError(err)
+
+	c.del(bucketReferrers, k)
+	c.del(bucketKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h))
+
+	if !hasPrefix(c.tx, bucketReferrers, repo.key(string(subject))) {
+		c.del(bucketOrphaned, repo.key(string(subject)))
 	}
 }
 
-// ReferrerQuery selects referrers.
+// ReferrerQuery holds the options of State.Referrers. The zero value selects all referrers.
 type ReferrerQuery struct {
-	ArtifactType string // all if it is empty
-	After        string // the list begins after this digest
-	// Brief leaves out the annotations of referrers with records larger than briefSize. A manifest can have 150,000
-	// annotations, which take ten times their size in memory.
+	// ArtifactType, unless it is empty, selects only the referrers with this artifact type.
+	ArtifactType string
+	// After is the last digest of the previous page, or empty for the first page.
+	After string
+	// Brief omits the annotations of referrers whose records exceed 16 KiB. A manifest can have 150,000 annotations,
+	// which take ten times as much memory once they are decoded.
 	Brief bool
 }
 
 const briefSize = 16 << 10
 
-// Referrers calls visit for the subject's referrers in the repository, ordered by digest, until visit returns false. A
-// manifest is a referrer if its subject field says so, or if the index under the subject's fallback tag lists it. It
-// returns a *DamagedManifestError if that index is damaged.
-func (s *State) Referrers(r Repo, subject digest.Digest, q ReferrerQuery, visit func(Descriptor) bool) error {
-	artifactType, after := q.ArtifactType, q.After
+// Referrers calls visit for each referrer of a subject in a repository, sorted by digest, until visit returns false. A
+// manifest is a referrer if its subject field says so, or if it is listed in the index under the subject's fallback tag
+// (sha256-…). Referrers returns a *DamagedManifestError if that index is damaged.
+func (s *State) Referrers(name Repo, subject digest.Digest, q ReferrerQuery, visit func(Descriptor) bool) error {
 	return s.view(func(tx *bolt.Tx) error {
-		listed, err := listedReferrers(tx, r, subject, func(d Descriptor) bool {
-			return string(d.Digest) > after && (artifactType == "" || d.ArtifactType == artifactType)
-		})
+		fallback, err := listedReferrers(tx, name, subject, q)
 		if err != nil {
 			return err
 		}
-		repo, about := findRepo(tx, r), hashOf(subject)
-		p, bucket, from := repo.key(string(about)), bucketReferrers, ""
-		if artifactType != "" {
-			p, bucket = artifactTypeKey(repo, about, artifactType, ""), bucketKinds
+
+		repo := findRepo(tx, name)
+		subjectHash := hashOf(subject)
+
+		bucket := bucketReferrers
+		keyPrefix := repo.key(string(subjectHash))
+		if q.ArtifactType != "" {
+			bucket = bucketKinds
+			keyPrefix = artifactTypeKey(repo, subjectHash, q.ArtifactType, "")
 		}
-		if after != "" {
-			from = string(hashOf(digest.Digest(after)))
+
+		start := bytes.Clone(keyPrefix)
+		if q.After != "" {
+			start = append(start, hashOf(digest.Digest(q.After))...)
 		}
-		cur := tx.Bucket(bucket).Cursor()
-		for k, _ := cur.Seek(append(bytes.Clone(p), from...)); k != nil && bytes.HasPrefix(k, p); k, _ = cur.Next() {
-			h := hash(k[len(p):])
+
+		// Merge the stored referrers with those from the fallback tag. Both are sorted by digest.
+		cursor := tx.Bucket(bucket).Cursor()
+		for k, _ := cursor.Seek(start); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
+			h := hash(k[len(keyPrefix):])
 			d := h.digest()
-			if string(d) == after {
+			if string(d) == q.After {
 				continue
 			}
-			for ; len(listed) > 0 && listed[0].Digest < d; listed = listed[1:] {
-				if !visit(listed[0]) {
+
+			for len(fallback) > 0 && fallback[0].Digest < d {
+				if !visit(fallback[0]) {
 					return nil
 				}
+				fallback = fallback[1:]
 			}
-			rec, err := readReferrer(valueOf(tx, bucketReferrers, repo.key(string(about), string(h))), q.Brief)
+
+			record := valueOf(tx, bucketReferrers, repo.key(string(subjectHash), string(h)))
+			rec, err := readReferrer(record, q.Brief)
 			if err != nil {
 				return err
 			}
@@ -103,146 +124,213 @@ func (s *State) Referrers(r Repo, subject digest.Digest, q ReferrerQuery, visit 
 				return nil
 			}
 		}
-		for _, d := range listed {
-			if !visit(d) {
+
+		for _, descriptor := range fallback {
+			if !visit(descriptor) {
 				return nil
 			}
 		}
+
 		return nil
 	})
 }
 
-func readReferrer(v []byte, brief bool) (rec referrer, err error) {
-	if !brief || len(v) <= briefSize {
-		return rec, decode(v, &rec)
-	}
-	dec := msgpack.NewDecoder(bytes.NewReader(v)) // encode writes a struct as an array
-	if _, err := dec.DecodeArrayLen(); err != nil {
+// readReferrer decodes a referrer record. If brief is true, it skips the annotations of a large record.
+func readReferrer(record []byte, brief bool) (referrer, error) {
+	var rec referrer
+	if !brief || len(record) <= briefSize {
+		err := decode(record, &rec)
 		return rec, err
 	}
-	return rec, dec.DecodeMulti(&rec.MediaType, &rec.Size, &rec.ArtifactType)
+
+	// The record is an array of its fields, so the decoder can stop before the annotations.
+	decoder := msgpack.NewDecoder(bytes.NewReader(record))
+	if _, err := decoder.DecodeArrayLen(); err != nil {
+		return rec, err
+	}
+
+	err := decoder.DecodeMulti(&rec.MediaType, &rec.Size, &rec.ArtifactType)
+	return rec, err
 }
 
-// listedReferrers reads the index under the subject's fallback tag, where clients that don't use the referrers API keep
-// referrers (distribution spec, referrers tag schema). It returns the selected descriptors, ordered by digest. It
-// leaves out deleted manifests, and those with this subject in their own field, which Referrers finds without the
-// index.
-func listedReferrers(tx *bolt.Tx, r Repo, subject digest.Digest, selected func(Descriptor) bool) ([]Descriptor, error) {
-	repo, about := findRepo(tx, r), hashOf(subject)
-	_, h := readTag(tx, repo, attachedTag(about, ""))
-	if h == "" {
+// listedReferrers returns the referrers that match q in the index under the subject's fallback tag, sorted by digest.
+// Clients that don't use the referrers API maintain this index; see "Referrers Tag Schema" in the OCI distribution
+// spec. Deleted manifests are omitted, and so are those that Referrers already finds through their own subject field.
+func listedReferrers(tx *bolt.Tx, name Repo, subject digest.Digest, q ReferrerQuery) ([]Descriptor, error) {
+	repo := findRepo(tx, name)
+	subjectHash := hashOf(subject)
+
+	_, indexHash := readTag(tx, repo, attachedTag(subjectHash, ""))
+	if indexHash == "" {
 		return nil, nil
 	}
-	list := h.digest()
-	info, err := manifestInfo(tx, r, list)
-	if err != nil || info.MediaType != TypeOCIIndex {
-		return nil, err
-	}
-	var index struct {
-		Manifests []Descriptor `json:"manifests"`
-	}
-	body, err := manifestBody(tx, r, list)
+
+	listed, err := indexEntries(tx, name, indexHash.digest())
 	if err != nil {
 		return nil, err
+	}
+
+	listed = slices.DeleteFunc(listed, func(d Descriptor) bool {
+		hasOtherType := q.ArtifactType != "" && d.ArtifactType != q.ArtifactType
+		if hasOtherType || string(d.Digest) <= q.After {
+			return true
+		}
+
+		h := hashOf(d.Digest)
+		if !exists(tx, manifestItem(repo, h)) {
+			return true
+		}
+
+		namesSubjectItself := tx.Bucket(bucketReferrers).Get(repo.key(string(subjectHash), string(h))) != nil
+		return namesSubjectItself
+	})
+
+	slices.SortStableFunc(listed, func(a, b Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
+	return slices.CompactFunc(listed, func(a, b Descriptor) bool { return a.Digest == b.Digest }), nil
+}
+
+// indexEntries returns the descriptors in a stored OCI index, or nil if the manifest has another media type. Unlike
+// ParseManifest, it keeps their annotations and artifact types.
+func indexEntries(tx *bolt.Tx, name Repo, d digest.Digest) ([]Descriptor, error) {
+	info, err := manifestInfo(tx, name, d)
+	if err != nil {
+		return nil, err
+	}
+	if info.MediaType != TypeOCIIndex {
+		return nil, nil
+	}
+
+	body, err := manifestBody(tx, name, d)
+	if err != nil {
+		return nil, err
+	}
+
+	var index struct {
+		Manifests []Descriptor `json:"manifests"`
 	}
 	if err := json.Unmarshal(body, &index); err != nil {
 		return nil, &ManifestError{Reason: err.Error()}
 	}
-	out := slices.DeleteFunc(index.Manifests, func(d Descriptor) bool {
-		k := string(hashOf(d.Digest))
-		return !selected(d) || tx.Bucket(bucketManifests).Get(repo.key(k)) == nil ||
-			tx.Bucket(bucketReferrers).Get(repo.key(string(about), k)) != nil
-	})
-	slices.SortStableFunc(out, func(a, b Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
-	return slices.CompactFunc(out, func(a, b Descriptor) bool { return a.Digest == b.Digest }), nil
+
+	return index.Manifests, nil
 }
 
 func (r referrer) descriptor(d digest.Digest) Descriptor {
-	out := Descriptor{MediaType: r.MediaType, Digest: d, Size: r.Size, ArtifactType: r.ArtifactType}
+	descriptor := Descriptor{MediaType: r.MediaType, Digest: d, Size: r.Size, ArtifactType: r.ArtifactType}
+
 	if len(r.Annotations) > 0 {
-		out.Annotations = make(map[string]string, len(r.Annotations))
-		for _, a := range r.Annotations {
-			out.Annotations[a[0]] = a[1]
+		descriptor.Annotations = make(map[string]string, len(r.Annotations))
+		for _, pair := range r.Annotations {
+			descriptor.Annotations[pair[0]] = pair[1]
 		}
 	}
-	return out
+
+	return descriptor
 }
 
-// staysWithSubject reports whether a manifest such as a signature stays because its subject wasn't removed. The subject
-// may never have been there: clients can keep signatures in another repository. If the manifest also lists the subject,
-// it doesn't stay: each would keep the other for ever.
-func (c *change) staysWithSubject(r repoID, rec manifestRecord) bool {
-	return rec.Subject != "" && !slices.Contains(rec.Needs, rec.Subject) &&
-		(c.hasManifest(r, rec.Subject) || !c.has(bucketOrphaned, r.key(string(rec.Subject))))
-}
-
-// dropAttachments allows sweeps to remove the referrers of a removed manifest when their leases end. It also removes
-// the manifest's attachmentSuffixes.
-func (c *change) dropAttachments(r repoID, h hash, mode sweepMode) {
-	if hasPrefix(c.tx, bucketReferrers, r.key(string(h))) {
-		c.put(bucketOrphaned, r.key(string(h)), nil)
+// staysWithSubject reports whether a manifest, such as a signature, must be kept because its subject hasn't been
+// removed.
+func (c *change) staysWithSubject(repo repoID, manifest manifestRecord) bool {
+	if manifest.Subject == "" {
+		return false
 	}
-	for _, ending := range attachmentSuffixes {
-		t := attachedTag(h, ending)
-		attached := c.removeTag(r, t)
-		if attached == "" {
+
+	// If the manifest also lists its subject as a child, the two would keep each other alive forever.
+	if slices.Contains(manifest.Needs, manifest.Subject) {
+		return false
+	}
+
+	if c.hasManifest(repo, manifest.Subject) {
+		return true
+	}
+
+	// The subject may never have been here, because clients can store signatures in a separate repository.
+	subjectWasRemoved := c.has(bucketOrphaned, repo.key(string(manifest.Subject)))
+	return !subjectWasRemoved
+}
+
+// dropAttachments cleans up after the manifest h has been removed. It marks the manifest's referrers as orphaned, so
+// that their leases are no longer renewed, and removes the tags that are named after its digest, such as sha256-….sig.
+func (c *change) dropAttachments(repo repoID, h hash, mode sweepMode) {
+	if hasPrefix(c.tx, bucketReferrers, repo.key(string(h))) {
+		c.put(bucketOrphaned, repo.key(string(h)), nil)
+	}
+
+	for _, suffix := range attachmentSuffixes {
+		tag := attachedTag(h, suffix)
+		attachment := c.removeTag(repo, tag)
+		if attachment == "" {
 			continue
 		}
-		c.addTagEvent(r, t, "", attached)
-		c.dropHistory(r, t)
+
+		c.addTagEvent(repo, tag, "", attachment)
+		c.dropHistory(repo, tag)
 		if mode == sweepPurge {
-			c.revoke(item{r, kindManifest, string(attached)})
+			c.revoke(manifestItem(repo, attachment))
 		}
 	}
 }
 
-// attachmentSuffixes are the endings of tags such as sha256-….sig, with which clients attach something to an image.
+// attachmentSuffixes are the suffixes of the tags with which clients attach artifacts to an image, as in sha256-….sig.
+// The tag without a suffix is the fallback tag of the referrers API.
 var attachmentSuffixes = []string{"", ".sig", ".att", ".sbom"}
 
-func attachedTag(h hash, ending string) Tag {
-	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + ending)
+func attachedTag(h hash, suffix string) Tag {
+	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + suffix)
 }
 
-// AttachedTags returns the tags with which clients attach signatures and other referrers to an image.
-func AttachedTags(d digest.Digest) (tags []Tag) {
-	for _, ending := range attachmentSuffixes {
-		if t, err := ParseTag(string(attachedTag(hashOf(d), ending))); err == nil { // a sha512 is too long for a tag
-			tags = append(tags, t)
+// AttachedTags returns the tag names, such as sha256-….sig, under which clients may store an image's signatures and
+// other attachments. It returns none for a SHA-512 digest, which is too long for a tag.
+func AttachedTags(d digest.Digest) []Tag {
+	var tags []Tag
+	for _, suffix := range attachmentSuffixes {
+		name := attachedTag(hashOf(d), suffix)
+		if tag, err := ParseTag(string(name)); err == nil {
+			tags = append(tags, tag)
 		}
 	}
+
 	return tags
 }
 
-// SubjectOfTag returns the digest in a tag such as sha256-….sig, and whether it has one.
-func SubjectOfTag(t Tag) (digest.Digest, bool) {
-	name, _, _ := strings.Cut(string(t), ".")
+// SubjectOfTag returns the digest of the image that an attachment tag such as sha256-….sig is named after. It returns
+// false if the tag isn't named after a digest.
+func SubjectOfTag(tag Tag) (digest.Digest, bool) {
+	name, _, _ := strings.Cut(string(tag), ".")
 	d := digest.Digest(strings.Replace(name, "-", ":", 1))
 	return d, hashOf(d) != noHash
 }
 
-// IsTagged reports whether a tag leads to a manifest of the repository, directly or through an index.
-func (s *State) IsTagged(r Repo, d digest.Digest) bool {
+// IsTagged reports whether a manifest is reachable from a tag, either directly or through an index. It returns false if
+// the state can't be read.
+func (s *State) IsTagged(name Repo, d digest.Digest) bool {
 	tagged, _ := query(s, func(tx *bolt.Tx) (bool, error) {
-		i := item{findRepo(tx, r), kindManifest, string(hashOf(d))}
-		hasTags := func(why Reason) bool { return len(why.Tags) > 0 }
-		return exists(tx, i) && slices.ContainsFunc(reasons(tx, r, i), hasTags), nil
+		manifest := manifestItem(findRepo(tx, name), hashOf(d))
+		return exists(tx, manifest) && anyTagged(reasons(tx, name, manifest)), nil
 	})
+
 	return tagged
 }
 
-// NamesUntagged reports whether a tag is named after an image of the repository that no tag leads to, as the tag of a
-// signature is. Such a tag reveals the digest of a deleted or replaced image.
-func (s *State) NamesUntagged(r Repo, t Tag) bool {
-	d, ok := SubjectOfTag(t)
+// NamesUntagged reports whether a tag is an attachment tag, such as sha256-….sig, whose image is in the trash or isn't
+// reachable from any tag. Showing such a tag would reveal the digest of a deleted or replaced image. To be safe, it
+// returns true for any attachment tag if the state can't be read.
+func (s *State) NamesUntagged(name Repo, tag Tag) bool {
+	subject, ok := SubjectOfTag(tag)
 	if !ok {
 		return false
 	}
+
 	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) {
-		i := item{findRepo(tx, r), kindManifest, string(hashOf(d))}
-		if !exists(tx, i) {
-			return exists(tx, item{i.repo.trash(), i.kind, i.name}), nil
+		repo := findRepo(tx, name)
+		h := hashOf(subject)
+
+		if manifest := manifestItem(repo, h); exists(tx, manifest) {
+			return !anyTagged(reasons(tx, name, manifest)), nil
 		}
-		return !slices.ContainsFunc(reasons(tx, r, i), func(why Reason) bool { return len(why.Tags) > 0 }), nil
+
+		return exists(tx, manifestItem(repo.trash(), h)), nil
 	})
+
 	return untagged || err != nil
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"slices"
@@ -10,275 +9,328 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// repoRecord is what the state knows of a repository as a whole.
+// repoRecord is the stored metadata of a repository. Its times are in Unix milliseconds.
 type repoRecord struct {
 	Name                   Repo
 	Manifests, Tags, Links uint64
-	Trash                  uint64 // tags, manifests and blobs in the trash
-	Bytes                  int64  // of its blobs and manifests, also of those in the trash
-	Pushed, Pulled         uint64 // ms since 1970
-	Deleted                uint64 // ms since 1970; 0 if it isn't deleted
+	Trash                  uint64 // number of tags, manifests and blobs in the trash
+	Bytes                  int64  // total size of the blobs and manifests, including those in the trash
+	Pushed, Pulled         uint64 // times of the last push and the last pull
+	Deleted                uint64 // when the repository was deleted, or 0 if it isn't deleted
 	DeletedBy              string
-	Purging                bool   // a sweep has removed a part of it
-	Restored               uint32 // number of hours that the cluster had run at the last restoration, see Sweep
-	Upstream               string // that it is a copy of; see mirrors.go
+	Purging                bool   // whether a sweep has started to remove the deleted repository
+	Restored               uint32 // cluster hour in which the repository was last restored
+	Upstream               string // name of the upstream that the repository mirrors, if any
 }
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }
 
-// These are in ms. The time of a repository's last push is exact to the second.
+// These durations are in milliseconds, like the timestamps in the state.
 const (
 	second = 1000
 	minute = 60 * second
 )
 
-// findRepo returns the number of a repository, or 0 if there is none. Nothing is stored under 0.
+// findRepo returns the ID of a repository, or 0 if it doesn't exist. Nothing is stored under ID 0, so callers can use
+// the result for lookups without checking it.
 func findRepo(tx *bolt.Tx, name Repo) repoID {
-	if v := tx.Bucket(bucketNames).Get([]byte(name)); v != nil {
-		return repoID(binary.BigEndian.Uint32(v))
+	value := tx.Bucket(bucketNames).Get([]byte(name))
+	if value == nil {
+		return 0
 	}
-	return 0
+
+	return leadingRepo(value)
 }
 
-// reposNamed returns the repository with a name, and the deleted ones that had it.
+// reposNamed returns the IDs of the repository with the given name and of the deleted repositories that had this name.
 func reposNamed(tx *bolt.Tx, name Repo) map[repoID]bool {
-	out := make(map[repoID]bool)
-	if r := findRepo(tx, name); r != 0 {
-		out[r] = true
+	repos := make(map[repoID]bool)
+	if repo := findRepo(tx, name); repo != 0 {
+		repos[repo] = true
 	}
+
 	for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), sweepSize) {
-		out[trailingRepo(k)] = true
+		repos[trailingRepo(k)] = true
 	}
-	return out
+
+	return repos
 }
 
-// addRepo returns the number of a repository, and adds the repository if there is none with the name. The command must
-// put something into it.
+// addRepo returns the ID of a repository, and creates the repository if it doesn't exist. The command must then store
+// something in it, because empty repositories are removed.
 func (c *change) addRepo(name Repo) repoID {
-	if r := findRepo(c.tx, name); r != 0 {
-		return r
+	if repo := findRepo(c.tx, name); repo != 0 {
+		return repo
 	}
-	r := repoID(readNumber(c.tx, keyLastRepo) + 2)
-	putNumber(c.tx, keyLastRepo, uint64(r))
-	c.repo(r).Name = name
-	c.put(bucketNames, []byte(name), r.key())
+
+	// Each repository takes two IDs: one for itself and one for its trash.
+	repo := repoID(readNumber(c.tx, keyLastRepo) + 2)
+	putNumber(c.tx, keyLastRepo, uint64(repo))
+
+	c.repo(repo).Name = name
+	c.put(bucketNames, []byte(name), repo.key())
 	c.counts.Repositories++
-	return r
+
+	return repo
 }
 
 // removeRepo removes the record and the name of an empty repository.
-func (c *change) removeRepo(r repoID, rec repoRecord) {
-	c.del(bucketRepos, r.key())
-	for _, t := range keysBelow[string](c.tx, bucketUnwanted, r.key(), math.MaxInt) {
-		c.del(bucketUnwanted, r.key(t))
+func (c *change) removeRepo(repo repoID, rec repoRecord) {
+	c.del(bucketRepos, repo.key())
+	for _, tag := range keysBelow[string](c.tx, bucketUnwanted, repo.key(), math.MaxInt) {
+		c.del(bucketUnwanted, repo.key(tag))
 	}
+
 	if rec.Deleted != 0 {
-		c.del(bucketDeleted, deletedKey(&rec, r))
+		c.del(bucketDeleted, deletedKey(&rec, repo))
 		return
 	}
+
 	c.del(bucketNames, []byte(rec.Name))
 	c.counts.Repositories--
 }
 
-// deletedKey returns the key of a deleted repository. Keys are sorted by name, then by time, the last deletion first.
-func deletedKey(rec *repoRecord, r repoID) []byte {
-	return slices.Concat(prefix(string(rec.Name)), number(^rec.Deleted), r.key())
+// deletedKey returns a repository's key in bucketDeleted. The keys sort by name, and then by deletion time, newest
+// first.
+func deletedKey(rec *repoRecord, repo repoID) []byte {
+	return slices.Concat(prefix(string(rec.Name)), number(^rec.Deleted), repo.key())
 }
 
-// trailingRepo returns the repository at the end of a key or value.
+// trailingRepo decodes the repoID at the end of a key or value.
 func trailingRepo(k string) repoID {
-	return repoID(binary.BigEndian.Uint32([]byte(k[len(k)-repoBytes:])))
+	return leadingRepo([]byte(k[len(k)-repoBytes:]))
 }
 
-// maxPurging is how many deleted repositories of a name RestoreRepository looks at. It skips those that a sweep has
-// begun to remove.
+// maxPurging limits how many deleted repositories with the same name RestoreRepository examines while it looks for one
+// that a sweep hasn't started to remove.
 const maxPurging = 100
 
-// notePush notes the time of a push to a repository.
-func (c *change) notePush(r repoID) {
-	rec := c.repo(r)
-	if rec.Pushed != 0 && rec.Pushed <= c.now && c.now < rec.Pushed+second {
-		return
-	}
-	rec.Pushed = c.now
-}
+// notePush updates the time of a repository's last push, at most once per second.
+func (c *change) notePush(repo repoID) {
+	rec := c.repo(repo)
 
-// countManifests and countTags update the counts of a repository and of the registry. The registry's counts don't
-// include deleted repositories.
-func (c *change) countManifests(r repoID, n int) {
-	rec := c.repo(r)
-	rec.Manifests += uint64(n)
-	if rec.Deleted == 0 {
-		c.counts.Manifests += uint64(n)
+	isUpToDate := rec.Pushed != 0 && rec.Pushed <= c.now && c.now < rec.Pushed+second
+	if !isUpToDate {
+		rec.Pushed = c.now
 	}
 }
 
-func (c *change) countTags(r repoID, n int) {
-	rec := c.repo(r)
-	rec.Tags += uint64(n)
+// countManifests adds delta, which may be negative, to the manifest counts of a repository and of the registry. The
+// registry's count excludes deleted repositories.
+func (c *change) countManifests(repo repoID, delta int) {
+	rec := c.repo(repo)
+	rec.Manifests += uint64(delta)
 	if rec.Deleted == 0 {
-		c.counts.Tags += uint64(n)
+		c.counts.Manifests += uint64(delta)
+	}
+}
+
+// countTags is like countManifests, but for tags.
+func (c *change) countTags(repo repoID, delta int) {
+	rec := c.repo(repo)
+	rec.Tags += uint64(delta)
+	if rec.Deleted == 0 {
+		c.counts.Tags += uint64(delta)
 	}
 }
 
 var repositoryCommands = numbered{5: DeleteRepository{}, 7: RenameRepository{}}
 
-// DeleteRepository deletes a repository. It can be restored until its lease ends. The command is refused with
-// ErrNameUnknown if the repository doesn't exist, and without Force with ErrDeletesImmutable if it has immutable tags.
+// DeleteRepository deletes a repository, which can then be restored during the undo period. The command is refused with
+// ErrNameUnknown if the repository doesn't exist, and with ErrDeletesImmutable if it has immutable tags and Force is
+// false.
 type DeleteRepository struct {
 	Repo  Repo
 	Force bool
 }
 
-func (d DeleteRepository) apply(c *change) (Answer, error) {
-	r := findRepo(c.tx, d.Repo)
-	if r == 0 {
+func (cmd DeleteRepository) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+	if repo == 0 {
 		return nil, ErrNameUnknown
 	}
-	if !d.Force && c.hasImmutable(r) {
+	if !cmd.Force && c.hasImmutable(repo) {
 		return nil, ErrDeletesImmutable
 	}
-	rec := c.repo(r)
-	rec.Deleted, rec.DeletedBy = max(c.now, 1), c.by
-	c.del(bucketNames, []byte(d.Repo))
-	c.put(bucketDeleted, deletedKey(rec, r), nil)
+
+	rec := c.repo(repo)
+	rec.Deleted = max(c.now, 1) // A time of 0 would mean that the repository isn't deleted.
+	rec.DeletedBy = c.by
+	c.del(bucketNames, []byte(cmd.Repo))
+	c.put(bucketDeleted, deletedKey(rec, repo), nil)
+
 	c.counts.Repositories--
 	c.counts.Manifests -= rec.Manifests
 	c.counts.Tags -= rec.Tags
-	c.lease(item{r.trash(), kindRepo, ""}, c.policyOf(rec.Name).undo())
-	c.addEvent(EventRepoDeleted, eventRecord{Repo: d.Repo})
+
+	c.lease(deletedRepoItem(repo), c.policyOf(rec.Name).undo())
+	c.addEvent(EventRepoDeleted, eventRecord{Repo: cmd.Repo})
+
 	return Done{}, nil
 }
 
-// isRestorable reports whether a repository is deleted and can be restored. Its manifests stay until its own lease
-// ends, since clients can't renew the manifests' leases.
-func (c *change) isRestorable(r repoID) bool {
-	rec := c.peekRepo(r)
+// isRestorable reports whether a repository is deleted but can still be restored. Garbage collection spares the
+// manifests of such a repository, because clients have no way to renew their leases.
+func (c *change) isRestorable(repo repoID) bool {
+	rec := c.peekRepo(repo)
 	return rec.Deleted != 0 && !rec.Purging
 }
 
-// wasRestored reports whether a repository was restored within its Undo time. While it was deleted, clients couldn't
-// renew the leases of its manifests.
-func (c *change) wasRestored(r repoID) bool {
-	rec := c.peekRepo(r)
-	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(r)
+// wasRestored reports whether a repository was restored less than one undo period ago. Garbage collection spares its
+// manifests for that long, because clients couldn't renew their leases while the repository was deleted.
+func (c *change) wasRestored(repo repoID) bool {
+	rec := c.peekRepo(repo)
+	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(repo)
 }
 
-// RenameRepository renames a repository. It is refused with ErrNameUnknown if Repo doesn't exist, with ErrRepoExists if
-// To exists, and with ErrQuota if a quota for the new name would be exceeded. Without Force, it is refused with
-// ErrDeletesImmutable if the repository has immutable tags.
+// RenameRepository renames a repository. A mirrored repository becomes an ordinary one.
+//
+// It is refused with:
+//   - ErrNameUnknown if the repository doesn't exist
+//   - ErrRepoExists if the new name is taken
+//   - ErrDeletesImmutable if the repository has immutable tags and Force is false
+//   - ErrQuota if the repository would exceed a quota that applies to the new name
 type RenameRepository struct {
 	Repo, To Repo
 	Force    bool
 }
 
-func (m RenameRepository) apply(c *change) (Answer, error) {
-	if _, err := ParseRepo(string(m.To)); err != nil {
+func (cmd RenameRepository) apply(c *change) (Answer, error) {
+	if _, err := ParseRepo(string(cmd.To)); err != nil {
 		return nil, err
 	}
-	r := findRepo(c.tx, m.Repo)
-	if r == 0 {
+
+	repo := findRepo(c.tx, cmd.Repo)
+	if repo == 0 {
 		return nil, ErrNameUnknown
 	}
-	if findRepo(c.tx, m.To) != 0 {
+	if findRepo(c.tx, cmd.To) != 0 {
 		return nil, ErrRepoExists
 	}
-	if !m.Force && c.hasImmutable(r) {
+
+	if !cmd.Force && c.hasImmutable(repo) {
 		return nil, ErrDeletesImmutable
 	}
-	if err := c.checkRenameQuota(r, m.To); err != nil {
+	if err := c.checkRenameQuota(repo, cmd.To); err != nil {
 		return nil, err
 	}
-	c.repo(r).Name, c.repo(r).Upstream = m.To, ""
-	c.del(bucketNames, []byte(m.Repo))
-	c.put(bucketNames, []byte(m.To), r.key())
-	c.addEvent(EventRepoRenamed, eventRecord{Repo: m.Repo, To: m.To})
+
+	rec := c.repo(repo)
+	rec.Name = cmd.To
+	rec.Upstream = ""
+	c.del(bucketNames, []byte(cmd.Repo))
+	c.put(bucketNames, []byte(cmd.To), repo.key())
+	c.addEvent(EventRepoRenamed, eventRecord{Repo: cmd.Repo, To: cmd.To})
+
 	return Done{}, nil
 }
 
-// removeContent removes about n records of a deleted repository. It returns how many, and whether none are left.
-func (c *change) removeContent(r repoID, n int) (removed int, gone bool) {
-	left := n
-	for _, part := range []repoID{r.live(), r.trash()} {
-		for _, h := range keysBelow[hash](c.tx, bucketLinks, part.key(), max(left, 0)) {
-			c.unlink(part, h)
+// removeContent removes up to budget records of a deleted repository. It returns how many it removed, and whether it
+// has finished.
+func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool) {
+	left := budget
+	for _, location := range []repoID{repo.live(), repo.trash()} {
+		for _, h := range keysBelow[hash](c.tx, bucketLinks, location.key(), max(left, 0)) {
+			c.unlink(location, h)
 			left--
 		}
+
 		for _, bucket := range repoBuckets {
-			for _, rest := range keysBelow[string](c.tx, bucket, part.key(), max(left, 0)) {
-				c.del(bucket, part.key(rest))
+			for _, k := range keysBelow[string](c.tx, bucket, location.key(), max(left, 0)) {
+				c.del(bucket, location.key(k))
 				left--
 			}
 		}
 	}
-	rec := c.repo(r)
+
+	rec := c.repo(repo)
 	if left <= 0 {
 		rec.Purging = true
-		return n, false
+		return budget, false
 	}
-	rec.Manifests, rec.Tags, rec.Trash, rec.Bytes = 0, 0, 0, 0
-	return n - left, true
+
+	// With all its counts at zero, the repository's record is removed at the end of the command.
+	rec.Manifests = 0
+	rec.Tags = 0
+	rec.Trash = 0
+	rec.Bytes = 0
+
+	return budget - left, true
 }
 
-// Repositories lists at most n repositories with names that begin with prefix, in byte order, starting after the name
-// prefix+after. It reports whether there are more.
-func (s *State) Repositories(prefix, after string, n int) ([]Repo, bool, error) {
-	var out []Repo
-	var more bool
-	err := s.view(func(tx *bolt.Tx) error {
-		out, more = page[Repo](tx, bucketNames, []byte(prefix), after, n)
-		for i, name := range out {
-			out[i] = Repo(prefix) + name
+// Repositories lists up to limit repositories whose names start with prefix, in byte order, and reports whether there
+// are more. To get the next page, pass the last returned name, without the prefix, as after. It fails only if the state
+// can't be read.
+func (s *State) Repositories(prefix, after string, limit int) (names []Repo, more bool, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		names, more = page[Repo](tx, bucketNames, []byte(prefix), after, limit)
+		for i, suffix := range names {
+			names[i] = Repo(prefix) + suffix
 		}
 		return nil
 	})
-	return out, more, err
+
+	return names, more, err
 }
 
 // RepoInfo describes a repository.
 type RepoInfo struct {
 	Name            Repo
 	Tags, Manifests uint64
-	Bytes           int64
-	Pushed, Pulled  time.Time // zero if never
-	// Upstream is the name of the upstream that has filled the repository, which may have been removed since. It is
-	// empty after a push.
+	// Bytes is the total size of the repository's blobs and manifests, including those in its trash.
+	Bytes int64
+	// Pushed and Pulled are the times of the last push and the last pull. They are zero if there hasn't been one.
+	Pushed, Pulled time.Time
+	// Upstream is the name of the upstream that the repository mirrors, even if that upstream has since been removed. It
+	// is empty for an ordinary repository, and a push clears it.
 	Upstream string
 }
 
-// RepoInfo describes a repository. It returns ErrNameUnknown if the repository doesn't exist.
+// RepoInfo returns the size and the last activity of a repository. It returns ErrNameUnknown if the repository doesn't
+// exist.
 func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
 	return query(s, func(tx *bolt.Tx) (RepoInfo, error) {
 		rec, err := repoOf(tx, findRepo(tx, name))
 		return RepoInfo{
-			Name: name, Tags: rec.Tags, Manifests: rec.Manifests, Bytes: rec.Bytes, Pushed: FromMillis(rec.Pushed),
-			Pulled: FromMillis(rec.Pulled), Upstream: rec.Upstream,
+			Name:      name,
+			Tags:      rec.Tags,
+			Manifests: rec.Manifests,
+			Bytes:     rec.Bytes,
+			Pushed:    FromMillis(rec.Pushed),
+			Pulled:    FromMillis(rec.Pulled),
+			Upstream:  rec.Upstream,
 		}, err
 	})
 }
 
-func repoOf(tx *bolt.Tx, r repoID) (repoRecord, error) {
-	rec, found, err := read[repoRecord](tx, bucketRepos, r.key())
+// repoOf reads the record of a repository. It returns ErrNameUnknown if there is none.
+func repoOf(tx *bolt.Tx, repo repoID) (repoRecord, error) {
+	rec, found, err := read[repoRecord](tx, bucketRepos, repo.key())
 	if !found {
-		err = ErrNameUnknown
+		return repoRecord{}, ErrNameUnknown
 	}
+
 	return rec, err
 }
 
-// FromMillis converts ms since 1970 to a time. It returns the zero time for 0.
+// FromMillis converts Unix milliseconds to a time in UTC. The state uses 0 for "never", so 0 becomes the zero time.
 func FromMillis[T int64 | uint64](ms T) time.Time {
 	if ms == 0 {
 		return time.Time{}
 	}
+
 	return time.UnixMilli(int64(ms)).UTC()
 }
 
-// Counts returns how much the registry contains.
+// Counts returns how many repositories, manifests, tags and blobs the registry has. It fails only if the state can't be
+// read.
 func (s *State) Counts() (Counts, error) {
 	return query(s, func(tx *bolt.Tx) (Counts, error) {
-		out, _, err := read[Counts](tx, bucketMeta, keyCounts)
-		return out, err
+		counts, _, err := read[Counts](tx, bucketMeta, keyCounts)
+		return counts, err
 	})
 }
 
-func nameUnknown(r Repo) error { return fmt.Errorf("%w: %s", ErrNameUnknown, r) }
+func nameUnknown(name Repo) error {
+	return fmt.Errorf("%w: %s", ErrNameUnknown, name)
+}

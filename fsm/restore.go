@@ -11,65 +11,85 @@ import (
 
 var restoreCommands = numbered{4: RestoreManifest{}, 6: RestoreRepository{}}
 
-// RestoreRepository restores the deleted repository Repo under the name As. If several repositories named Repo were
-// deleted, it restores the one that was deleted last. It is refused with ErrNameUnknown if none can be restored, with
-// ErrRepoExists if As exists, and with ErrQuota if a quota for that name would be exceeded.
+// RestoreRepository restores the deleted repository Repo under the name As. If several deleted repositories had that
+// name, it restores the one that was deleted last.
+//
+// It is refused with:
+//   - ErrNameUnknown if there is no such repository that can still be restored
+//   - ErrRepoExists if the name As is taken
+//   - ErrQuota if the repository would exceed a quota that applies to the name As
 type RestoreRepository struct {
 	Repo, As Repo
 }
 
-func (m RestoreRepository) apply(c *change) (Answer, error) {
-	if _, err := ParseRepo(string(m.As)); err != nil {
+func (cmd RestoreRepository) apply(c *change) (Answer, error) {
+	if _, err := ParseRepo(string(cmd.As)); err != nil {
 		return nil, err
 	}
-	var r repoID // the one that was deleted last
-	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(m.Repo)), maxPurging) {
-		if r = trailingRepo(k); !c.repo(r).Purging {
-			break
-		}
-		r = 0
-	}
-	if r == 0 {
+
+	repo := c.findDeletedRepo(cmd.Repo)
+	if repo == 0 {
 		return nil, ErrNameUnknown
 	}
-	if findRepo(c.tx, m.As) != 0 {
+	if findRepo(c.tx, cmd.As) != 0 {
 		return nil, ErrRepoExists
 	}
-	rec := c.repo(r)
-	if err := c.checkRenameQuota(r, m.As); err != nil {
+
+	rec := c.repo(repo)
+	if err := c.checkRenameQuota(repo, cmd.As); err != nil {
 		return nil, err
 	}
-	c.del(bucketDeleted, deletedKey(rec, r))
-	if m.As != rec.Name {
+
+	c.del(bucketDeleted, deletedKey(rec, repo))
+	c.put(bucketNames, []byte(cmd.As), repo.key())
+
+	if cmd.As != rec.Name {
 		rec.Upstream = ""
 	}
-	rec.Name, rec.Deleted, rec.DeletedBy, rec.Restored = m.As, 0, "", c.hour
-	c.put(bucketNames, []byte(m.As), r.key())
+	rec.Name = cmd.As
+	rec.Deleted = 0
+	rec.DeletedBy = ""
+	rec.Restored = c.hour
+
 	c.counts.Repositories++
 	c.counts.Manifests += rec.Manifests
 	c.counts.Tags += rec.Tags
-	c.endLease(item{r.trash(), kindRepo, ""})
-	c.addEvent(EventRepoRestored, eventRecord{Repo: m.Repo, To: m.As})
+
+	c.endLease(deletedRepoItem(repo))
+	c.addEvent(EventRepoRestored, eventRecord{Repo: cmd.Repo, To: cmd.As})
+
 	return Done{}, nil
 }
 
-// DeletedBody returns the body of a manifest that is only in the trash, and nil for all others. It returns a
-// *DamagedManifestError if the body no longer matches the digest.
-func (s *State) DeletedBody(r Repo, d digest.Digest) ([]byte, error) {
+// findDeletedRepo returns the most recently deleted repository with the given name that can still be restored, or 0.
+func (c *change) findDeletedRepo(name Repo) repoID {
+	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(name)), maxPurging) {
+		repo := trailingRepo(k)
+		if !c.repo(repo).Purging {
+			return repo
+		}
+	}
+
+	return 0
+}
+
+// DeletedBody returns the body of a deleted manifest, for use in RestoreManifest. It returns nil if the manifest isn't
+// in the trash or has been pushed again, and a *DamagedManifestError if the stored body no longer matches the digest.
+func (s *State) DeletedBody(name Repo, d digest.Digest) ([]byte, error) {
 	return query(s, func(tx *bolt.Tx) ([]byte, error) {
-		repo, h := findRepo(tx, r), string(hashOf(d))
-		if hasPrefix(tx, bucketManifests, repo.key(h)) || !hasPrefix(tx, bucketManifests, repo.trash().key(h)) {
+		repo := findRepo(tx, name)
+		h := hashOf(d)
+		if exists(tx, manifestItem(repo, h)) || !exists(tx, manifestItem(repo.trash(), h)) {
 			return nil, nil
 		}
-		body, err := checkedBody(tx, repo.trash(), r, d)
+
+		body, err := checkedBody(tx, repo.trash(), name, d)
 		return bytes.Clone(body), err
 	})
 }
 
-// RestoreManifest points tags at a manifest, and takes the manifest out of the trash if the repository lacks it. Pushed
-// is the push time for tags that don't point at this manifest yet, in ms since 1970, and TagsByTime sorts by it. If
-// it is 0, a tag from the trash keeps its push time, and other tags count as pushed now. Body is the result of
-// State.DeletedBody. Without it each node reads its own copy in the trash, and stops if that is damaged.
+// RestoreManifest points tags at a manifest that was pushed earlier. If the manifest has been deleted, the command
+// first takes it out of the trash.
 //
 // It is refused with:
 //   - ErrManifestUnknown if the manifest is neither in the repository nor in its trash
@@ -83,108 +103,169 @@ type RestoreManifest struct {
 	Digest  digest.Digest
 	Tags    []Tag
 	Replace bool
-	Pushed  uint64
-	Body    []byte
+	// Pushed is the push time to record for the tags that change, in Unix milliseconds. TagsByTime sorts by it. If it is
+	// 0, a tag from the trash keeps its original push time, and other tags count as pushed now.
+	Pushed uint64
+	// Body is the manifest as returned by State.DeletedBody. If it is empty, each node reads the manifest from its own
+	// trash, and stops if its copy is damaged.
+	Body []byte
 }
 
-// apply points tags at a manifest, which it takes out of the trash if it is there.
-func (m RestoreManifest) apply(c *change) (Answer, error) {
-	r, h := findRepo(c.tx, m.Repo), hashOf(m.Digest)
-	if len(m.Tags) > maxTagsDeleted {
-		return nil, ErrTooManyTags
-	}
-	for _, t := range m.Tags {
-		if _, err := ParseTag(string(t)); err != nil {
-			return nil, err
-		}
-		if _, now := c.tag(r, t); now != "" && now != h && !m.Replace {
-			return nil, ErrTagExists
-		}
-	}
-	if err := c.checkTagsMovable(r, h, m.Tags); err != nil {
+func (cmd RestoreManifest) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+	h := hashOf(cmd.Digest)
+
+	if err := cmd.checkTags(c, repo, h); err != nil {
 		return nil, err
 	}
-	if err := c.quotas.checkNewTags(m.Repo, r, m.Tags); err != nil {
-		return nil, err
-	}
-	if !c.has(bucketManifests, r.key(string(h))) {
-		if err := c.restoreManifest(r, h, m.Body); err != nil {
+
+	if !exists(c.tx, manifestItem(repo, h)) {
+		if err := c.restoreManifest(repo, h, cmd.Body); err != nil {
 			return nil, err
 		}
 	}
-	if len(m.Tags) == 0 {
-		c.tagOrLease(r, h, nil, c.now)
+
+	if len(cmd.Tags) == 0 {
+		c.tagOrLease(repo, h, nil, c.now)
 	}
-	for _, t := range m.Tags {
-		pushed := m.Pushed
-		_, trashed := c.tag(r.trash(), t)
-		_, was := c.tag(r, t)
-		if trashed == h && was == "" {
-			pushed = cmp.Or(pushed, c.pushedAt(r.trash(), t))
-		}
-		c.tagOrLease(r, h, []Tag{t}, min(cmp.Or(pushed, c.now), c.now))
-		if was != h {
-			c.markReturned(r, t)
-		}
-		if trashed == h {
-			c.dropTrashedTag(r, t)
-		}
+	for _, tag := range cmd.Tags {
+		c.restoreTag(repo, tag, h, cmd.Pushed)
 	}
+
 	return Done{}, nil
 }
 
-// markReturned notes that the last move of a tag was not a push, so that the next rollback can go further back.
-func (c *change) markReturned(r repoID, t Tag) {
-	var m move
-	if at, h := c.tag(r, t); h != "" && c.getRecord(bucketHistory, r.key(at.historyKey(t)), &m) {
-		m.Returned = true
-		c.putRecord(bucketHistory, r.key(at.historyKey(t)), &m)
+// checkTags returns an error unless all the command's tags may be pointed at the manifest h.
+func (cmd RestoreManifest) checkTags(c *change, repo repoID, h hash) error {
+	if len(cmd.Tags) > maxTagsDeleted {
+		return ErrTooManyTags
+	}
+
+	for _, tag := range cmd.Tags {
+		if _, err := ParseTag(string(tag)); err != nil {
+			return err
+		}
+
+		_, current := c.tag(repo, tag)
+		wouldMove := current != "" && current != h
+		if wouldMove && !cmd.Replace {
+			return ErrTagExists
+		}
+	}
+
+	if err := c.checkTagsMovable(repo, h, cmd.Tags); err != nil {
+		return err
+	}
+
+	return c.quotas.checkNewTags(cmd.Repo, repo, cmd.Tags)
+}
+
+// restoreTag points a tag at the manifest h, and removes the matching deleted tag from the trash.
+// RestoreManifest.Pushed describes the push time.
+func (c *change) restoreTag(repo repoID, tag Tag, h hash, pushed uint64) {
+	_, trashed := c.tag(repo.trash(), tag)
+	_, previous := c.tag(repo, tag)
+
+	if trashed == h && previous == "" {
+		pushed = cmp.Or(pushed, c.pushedAt(repo.trash(), tag))
+	}
+	if pushed == 0 || pushed > c.now {
+		pushed = c.now
+	}
+
+	c.moveTag(repo, tag, h, pushed)
+
+	if previous != h {
+		c.markReturned(repo, tag)
+	}
+	if trashed == h {
+		c.dropTrashedTag(repo, tag)
 	}
 }
 
-// restoreManifest moves a manifest out of the trash, with the blobs that were deleted since. If it is an index, the
-// repository must already have the manifests that it lists: restore them first.
-func (c *change) restoreManifest(r repoID, h hash, body []byte) error {
-	k := r.trash().key(string(h))
-	var rec manifestRecord
-	if !c.getRecord(bucketManifests, k, &rec) {
+// markReturned records that a tag's last move was a restore or a rollback rather than a push. The next rollback can
+// then go further back in the history instead of undoing this move.
+func (c *change) markReturned(repo repoID, tag Tag) {
+	position, h := c.tag(repo, tag)
+	if h == "" {
+		return
+	}
+
+	k := repo.key(position.historyKey(tag))
+	var lastMove move
+	if c.getRecord(bucketHistory, k, &lastMove) {
+		lastMove.Returned = true
+		c.putRecord(bucketHistory, k, &lastMove)
+	}
+}
+
+// restoreManifest moves a manifest out of the trash, together with any of its blobs that were deleted. An index can
+// only be restored after the manifests that it lists.
+func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
+	var manifest manifestRecord
+	if !c.getRecord(bucketManifests, repo.trash().key(string(h)), &manifest) {
 		return ErrManifestUnknown
 	}
-	d := h.digest()
-	if len(body) == 0 { // the manifest was deleted after the command was proposed
-		body = c.copyBody(r.trash(), h, rec)
-	} else if d.Algorithm().FromBytes(body) != d {
-		return ErrDigestInvalid
-	}
-	if d.Algorithm().FromBytes(body) != d {
-		err := &DamagedManifestError{Repo: c.repo(r).Name, Digest: d}
-		if c.leaveOut == nil {
-			c.err = cmp.Or(c.err, error(err))
-		} else {
-			c.leaveOut(err)
-		}
-		return err
-	}
-	parsed, err := ParseManifest(rec.MediaType, body)
+
+	body, err := c.bodyToRestore(repo, h, manifest, body)
 	if err != nil {
 		return err
 	}
+
+	parsed, err := ParseManifest(manifest.MediaType, body)
+	if err != nil {
+		return err
+	}
+
 	needed := parsed
-	if rec.Partial { // an index still needs those of its manifests that can be restored
-		needed.Blobs, needed.Others = nil, nil
-		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(d Descriptor) bool {
-			return !c.hasManifest(r, hashOf(d.Digest))
+	if manifest.Partial {
+		// A mirrored manifest or a sparse index may lack content. It only requires the child manifests that still exist,
+		// so that those in the trash are restored first.
+		needed.Blobs = nil
+		needed.Others = nil
+		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(child Descriptor) bool {
+			return !c.hasManifest(repo, hashOf(child.Digest))
 		})
 	}
-	if missing := missingReferences(c.tx, r, needed, true); len(missing) > 0 {
+	if missing := missingReferences(c.tx, repo, needed, true); len(missing) > 0 {
 		return &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
-	c.removeManifest(r.trash(), h, rec)
-	for _, need := range rec.Needs {
-		if c.has(bucketLinks, r.trash().key(string(need))) && !c.has(bucketLinks, r.key(string(need))) {
-			c.moveLink(r.trash(), r, need)
+
+	c.removeManifest(repo.trash(), h, manifest)
+	for _, referenced := range manifest.Needs {
+		if c.hasLink(repo.trash(), referenced) && !c.hasLink(repo, referenced) {
+			c.moveLink(repo.trash(), repo, referenced)
 		}
 	}
-	c.putManifest(r, h, parsed, body, rec.Partial)
+	c.putManifest(repo, h, parsed, body, manifest.Partial)
+
 	return nil
+}
+
+// bodyToRestore returns the verified body of a deleted manifest, preferably the one that came with the command.
+func (c *change) bodyToRestore(repo repoID, h hash, manifest manifestRecord, proposed []byte) ([]byte, error) {
+	d := h.digest()
+
+	if len(proposed) > 0 {
+		if !matchesDigest(proposed, d) {
+			return nil, ErrDigestInvalid
+		}
+		return proposed, nil
+	}
+
+	// The command has no body if the manifest was deleted after the command had been proposed.
+	stored := c.copyBody(repo.trash(), h, manifest)
+	if matchesDigest(stored, d) {
+		return stored, nil
+	}
+
+	// Nodes with an intact copy will apply the command, so this node has to stop unless it was told to skip such commands.
+	err := &DamagedManifestError{Repo: c.repo(repo).Name, Digest: d}
+	if c.leaveOut == nil {
+		c.noteError(err)
+	} else {
+		c.leaveOut(err)
+	}
+
+	return nil, err
 }

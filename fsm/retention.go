@@ -11,179 +11,244 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// ByPolicy is the author of the deletions that retention makes. It has a space, unlike the names of users.
+// ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
+// user, because user names don't contain spaces.
 const ByPolicy = "a policy"
 
-// Retention decides which tags of a repository a policy keeps.
+// Retention decides which tags of one repository a retention policy keeps. Create one with State.Retention, and then
+// call Keeps for each tag. It isn't safe for concurrent use.
 type Retention struct {
-	// UsedIn returns where the image of a tag runs, or "". Such a tag stays, whatever the policy says. It may be nil.
+	// UsedIn, if it is set, returns where a tag's image is running, or "" if the image isn't in use. A tag that is in use
+	// is kept regardless of the policy.
 	UsedIn func(TagInfo) string
 
 	policy Policy
-	newest map[digest.Digest]bool // the images that KeepLast keeps
-	// KeepVersions keeps the versions from lowest upwards, and all tags of their images.
-	lowest  Version
+	// newest holds the images that the KeepLast rule has kept so far.
+	newest map[digest.Digest]bool
+	// lowest is the lowest version that the KeepVersions rule keeps.
+	lowest Version
+	// highest holds the images that the KeepVersions rule keeps, with all their tags.
 	highest map[digest.Digest]bool
 
-	kept    map[digest.Digest]versionedTag // the highest version that stays, by image
-	deleted versionedTag                   // the highest version that goes
+	// kept maps each image to the highest of its version tags that Keeps has kept.
+	kept map[digest.Digest]versionedTag
+	// deleted is the highest version tag that Keeps has rejected.
+	deleted versionedTag
 }
 
-// versionedTag is a tag that is a version.
+// versionedTag is a tag whose name is a version number, together with the parsed version.
 type versionedTag struct {
 	TagAt
 	version Version
 }
 
-// isAbove reports whether t has a higher version than other, or other is empty.
+// isAbove reports whether t has a higher version than other. It is always true if other is the zero value.
 func (t versionedTag) isAbove(other versionedTag) bool {
 	return other.Tag == "" || t.version.Compare(other.version) > 0
 }
 
-// HasRetention reports whether the policy may delete tags.
+// HasRetention reports whether the policy has a retention rule, and may therefore delete tags.
 func (p Policy) HasRetention() bool {
 	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed > 0 || len(p.KeepTags) > 0
 }
 
-// Retention returns the decisions of a policy for one repository.
-func (s *State) Retention(r Repo, p Policy) (*Retention, error) {
+// Retention prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
+// state can't be read.
+func (s *State) Retention(name Repo, policy Policy) (*Retention, error) {
 	var tags []TagAt
-	if p.KeepVersions > 0 {
-		err := s.EachTag(r, func(t TagAt) { tags = append(tags, t) })
+	if policy.KeepVersions > 0 {
+		err := s.EachTag(name, func(tag TagAt) { tags = append(tags, tag) })
 		if err != nil {
 			return nil, err
 		}
 	}
-	return newRetention(p, tags), nil
+
+	return newRetention(policy, tags), nil
 }
 
-// EachTag calls visit for each tag of a repository, in byte order. The function must not query the state.
-func (s *State) EachTag(r Repo, visit func(TagAt)) error {
+// EachTag calls visit for each tag of a repository, in byte order. The callback must not query the state. EachTag fails
+// only if the state can't be read.
+func (s *State) EachTag(name Repo, visit func(TagAt)) error {
 	return s.view(func(tx *bolt.Tx) error {
-		prefix := findRepo(tx, r).key()
-		cur := tx.Bucket(bucketTags).Cursor()
-		for k, v := cur.Seek(prefix); bytes.HasPrefix(k, prefix); k, v = cur.Next() {
-			visit(TagAt{Tag: Tag(k[repoBytes:]), Digest: hash(v[min(len(v), sortKeyBytes):]).digest()})
+		keyPrefix := findRepo(tx, name).key()
+
+		cursor := tx.Bucket(bucketTags).Cursor()
+		for k, v := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+			manifest := hash(v[min(len(v), sortKeyBytes):])
+			visit(TagAt{Tag: Tag(k[repoBytes:]), Digest: manifest.digest()})
 		}
+
 		return nil
 	})
 }
 
-// newRetention finds the versions that KeepVersions keeps among all tags of a repository. Only releases count, and each
-// counts once, also with several tags such as 1.2, 1.2.3 and 1.2.3-alpine. So pre-releases never displace a release.
-func newRetention(p Policy, tags []TagAt) *Retention {
+// newRetention works out which versions the KeepVersions rule keeps, given all tags of a repository. Only releases
+// count towards the limit, so a pre-release never displaces a release. A release counts once even if it has several
+// tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+func newRetention(policy Policy, tags []TagAt) *Retention {
 	r := &Retention{
-		policy: p, newest: make(map[digest.Digest]bool), highest: make(map[digest.Digest]bool),
-		lowest: Version{bare: true, prerelease: true}, kept: make(map[digest.Digest]versionedTag),
+		policy:  policy,
+		newest:  make(map[digest.Digest]bool),
+		lowest:  Version{bare: true, prerelease: true}, // This value is lower than any real version.
+		highest: make(map[digest.Digest]bool),
+		kept:    make(map[digest.Digest]versionedTag),
 	}
-	var versions []versionedTag
-	for _, t := range tags {
-		if v, ok := ParseVersion(t.Tag); ok {
-			versions = append(versions, versionedTag{t, v})
-		}
-	}
-	slices.SortStableFunc(versions, func(a, b versionedTag) int { return b.version.Compare(a.version) })
-	var last versionedTag // the last release that was counted
-	counted, releases := make(map[digest.Digest]bool), 0
-	for _, t := range versions {
-		if t.version.Compare(r.lowest) < 0 {
+
+	var lastRelease versionedTag
+	releases := 0
+	counted := make(map[digest.Digest]bool)
+
+	for _, tag := range sortByVersion(tags) {
+		if tag.version.Compare(r.lowest) < 0 {
 			break
 		}
-		r.highest[t.Digest] = true
-		if t.version.prerelease || counted[t.Digest] {
+		r.highest[tag.Digest] = true
+
+		if tag.version.prerelease || counted[tag.Digest] {
 			continue
 		}
-		counted[t.Digest] = true
-		if releases == 0 || last.isAbove(t) {
-			if last, releases = t, releases+1; releases == p.KeepVersions {
-				r.lowest = t.version
-			}
+		counted[tag.Digest] = true
+
+		isVariantOfLast := releases > 0 && !lastRelease.isAbove(tag)
+		if isVariantOfLast {
+			continue
+		}
+
+		lastRelease = tag
+		releases++
+		if releases == policy.KeepVersions {
+			r.lowest = tag.version
 		}
 	}
+
 	return r
 }
 
-// Keeps reports whether the policy keeps a tag, and the reason. It must be called for each tag of the repository, the
-// newest first.
-func (r *Retention) Keeps(t TagInfo) (bool, string) {
-	v, isVersion := ParseVersion(t.Tag)
-	keep, reason := r.decide(t, r.highest[t.Digest] || isVersion && v.Compare(r.lowest) >= 0)
-	if !keep && r.UsedIn != nil {
-		if place := r.UsedIn(t); place != "" {
-			keep, reason = true, "in use in "+place
+// sortByVersion returns the tags that are version numbers, highest first.
+func sortByVersion(tags []TagAt) []versionedTag {
+	var versions []versionedTag
+	for _, tag := range tags {
+		if version, ok := ParseVersion(tag.Tag); ok {
+			versions = append(versions, versionedTag{TagAt: tag, version: version})
 		}
 	}
-	switch tag := (versionedTag{TagAt{t.Tag, t.Digest}, v}); {
-	case isVersion && keep && tag.isAbove(r.kept[t.Digest]):
-		r.kept[t.Digest] = tag
-	case isVersion && !keep && tag.isAbove(r.deleted):
-		r.deleted = tag
+
+	slices.SortStableFunc(versions, func(a, b versionedTag) int { return b.version.Compare(a.version) })
+	return versions
+}
+
+// Keeps reports whether the policy keeps a tag, and gives a reason that can be shown to users. It counts the images
+// that it sees, so it must be called for every tag of the repository, newest first.
+func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
+	version, isVersion := ParseVersion(info.Tag)
+	isHighVersion := r.highest[info.Digest] || (isVersion && version.Compare(r.lowest) >= 0)
+
+	keep, reason = r.decide(info, isHighVersion)
+	if !keep && r.UsedIn != nil {
+		if place := r.UsedIn(info); place != "" {
+			keep = true
+			reason = "in use in " + place
+		}
 	}
+
+	if isVersion {
+		tag := versionedTag{TagAt: TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
+		switch {
+		case keep && tag.isAbove(r.kept[tag.Digest]):
+			r.kept[tag.Digest] = tag
+		case !keep && tag.isAbove(r.deleted):
+			r.deleted = tag
+		}
+	}
+
 	return keep, reason
 }
 
-// Inversion returns the highest version that Keeps has not kept, and the next lower version that it has kept. It
-// reports whether there is such a pair. Policies that go by time cause that if old versions were pushed last.
+// Inversion reports whether the policy deletes a version while it keeps a lower one. Time-based rules do that if old
+// versions were pushed last. It returns the highest deleted version and the next lower version that is kept. Call it
+// after all tags have been passed to Keeps.
 func (r *Retention) Inversion() (deleted, kept Tag, found bool) {
-	var lower versionedTag
-	for _, t := range r.kept {
-		if r.deleted.Tag == "" || !r.deleted.isAbove(t) || t.version.bare != r.deleted.version.bare {
+	if r.deleted.Tag == "" {
+		return "", "", false
+	}
+
+	var closest versionedTag
+	for _, tag := range r.kept {
+		isComparable := tag.version.bare == r.deleted.version.bare
+		if !isComparable || !r.deleted.isAbove(tag) {
 			continue
 		}
-		if t.isAbove(lower) || !lower.isAbove(t) && t.Tag < lower.Tag {
-			lower = t
+
+		// Ties are broken by name, so that the result doesn't depend on the map's iteration order.
+		if tag.isAbove(closest) || (!closest.isAbove(tag) && tag.Tag < closest.Tag) {
+			closest = tag
 		}
 	}
-	return r.deleted.Tag, lower.Tag, lower.Tag != ""
+
+	return r.deleted.Tag, closest.Tag, closest.Tag != ""
 }
 
-// decide applies the rules to a tag. The argument high says that the tag is among the highest versions.
-func (r *Retention) decide(t TagInfo, high bool) (bool, string) {
-	p := r.policy
-	if !p.HasRetention() {
+// decide applies the policy's rules to a tag. isHighVersion says whether the KeepVersions rule covers the tag.
+func (r *Retention) decide(info TagInfo, isHighVersion bool) (keep bool, reason string) {
+	policy := r.policy
+	if !policy.HasRetention() {
 		return true, "no policy deletes tags here"
 	}
-	if strings.HasPrefix(string(t.Tag), "sha256-") {
+	if strings.HasPrefix(string(info.Tag), "sha256-") {
 		return true, "deleted only with the image that it is attached to"
 	}
-	if p.isImmutable(t.Tag) { // otherwise newer pushes could cause its deletion, and free its name
+
+	// If retention deleted immutable tags, anyone could free such a tag for reuse by pushing enough newer images.
+	if policy.isImmutable(info.Tag) {
 		return true, "immutable"
 	}
-	for _, pattern := range p.KeepTags {
-		if matchesTag([]string{pattern}, t.Tag) {
+
+	for _, pattern := range policy.KeepTags {
+		if matchesTag([]string{pattern}, info.Tag) {
 			return true, "matches " + pattern
 		}
 	}
-	if len(r.newest) < p.KeepLast {
-		r.newest[t.Digest] = true
+
+	if len(r.newest) < policy.KeepLast {
+		r.newest[info.Digest] = true
 	}
-	if r.newest[t.Digest] {
-		return true, among(p.KeepLast, "newest image")
+	if r.newest[info.Digest] {
+		return true, among(policy.KeepLast, "newest image")
 	}
-	if p.KeepVersions > 0 && high {
-		return true, among(p.KeepVersions, "highest version")
+
+	if policy.KeepVersions > 0 && isHighVersion {
+		return true, among(policy.KeepVersions, "highest version")
 	}
-	days := english.Plural(int(t.Unused/24), "day", "")
-	if t.Unused < p.KeepUsed {
-		return true, "used " + days + " ago"
+
+	unusedFor := english.Plural(int(info.Unused/24), "day", "")
+	if info.Unused < policy.KeepUsed {
+		return true, "used " + unusedFor + " ago"
 	}
-	var missed []string
-	if p.KeepLast > 0 {
-		missed = append(missed, "not "+among(p.KeepLast, "newest image"))
-	}
-	if p.KeepVersions > 0 {
-		missed = append(missed, "not "+among(p.KeepVersions, "highest version"))
-	}
-	if p.KeepUsed > 0 {
-		missed = append(missed, "not used for "+days)
-	}
-	if len(missed) == 0 {
-		return false, "matches no pattern to keep"
-	}
-	return false, strings.Join(missed, ", and ")
+
+	return false, deletionReason(policy, unusedFor)
 }
 
-// among describes one of n things, such as "one of the 3 newest images".
+// deletionReason explains to users why none of a policy's retention rules keeps a tag.
+func deletionReason(policy Policy, unusedFor string) string {
+	var unmet []string
+	if policy.KeepLast > 0 {
+		unmet = append(unmet, "not "+among(policy.KeepLast, "newest image"))
+	}
+	if policy.KeepVersions > 0 {
+		unmet = append(unmet, "not "+among(policy.KeepVersions, "highest version"))
+	}
+	if policy.KeepUsed > 0 {
+		unmet = append(unmet, "not used for "+unusedFor)
+	}
+
+	if len(unmet) == 0 {
+		return "matches no pattern to keep"
+	}
+
+	return strings.Join(unmet, ", and ")
+}
+
+// among returns a phrase such as "one of the 3 newest images", or "the newest image" if n is 1.
 func among(n int, thing string) string {
 	if n == 1 {
 		return "the " + thing

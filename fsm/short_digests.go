@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,59 +9,83 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// ShortDigest is the beginning of a digest, with or without its algorithm. It has at least the 12 digits that Pier
-// prints. With fewer, a caller could find images that no tag leads to by trying all.
+// ShortDigest is an abbreviated digest, with or without its algorithm. It has at least the 12 hex digits that Pier
+// prints. With fewer digits, a caller could discover untagged images by trying every prefix.
 type ShortDigest struct {
-	algorithm digest.Algorithm // empty for any
+	algorithm digest.Algorithm // empty if any algorithm may match
 	digits    string
 }
 
 var shortDigest = regexp.MustCompile(`^(?:(sha256|sha512):)?([0-9a-f]{12,128})$`)
 
-// ParseShortDigest parses a digest that may be short. It returns ErrDigestInvalid for other text.
+// ParseShortDigest parses a full or abbreviated digest: 12 to 128 lower-case hex digits, optionally preceded by
+// "sha256:" or "sha512:". It returns ErrDigestInvalid for any other text.
 func ParseShortDigest(text string) (ShortDigest, error) {
-	m := shortDigest.FindStringSubmatch(text)
-	if m == nil {
+	match := shortDigest.FindStringSubmatch(text)
+	if match == nil {
 		return ShortDigest{}, ErrDigestInvalid
 	}
-	return ShortDigest{algorithm: digest.Algorithm(m[1]), digits: m[2]}, nil
+
+	return ShortDigest{algorithm: digest.Algorithm(match[1]), digits: match[2]}, nil
 }
 
-// CompleteDigest returns the digests of a repository's manifests and blobs that begin with short. Usually there is at
-// most one. If past is set, it also looks in the repository's trash. Otherwise it completes only digests that a tag
-// leads to.
-func (s *State) CompleteDigest(r Repo, short ShortDigest, past bool) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (out []digest.Digest, err error) {
-		parts := []repoID{findRepo(tx, r)}
-		if past {
-			parts = append(parts, parts[0].trash())
+// CompleteDigest returns the sorted digests of the manifests and blobs in a repository that start with short. There is
+// usually at most one. An abbreviation only matches content that is reachable from a tag, unless includePast is true,
+// which also searches untagged content and the trash. CompleteDigest fails only if the state can't be read.
+func (s *State) CompleteDigest(name Repo, short ShortDigest, includePast bool) ([]digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+		repo := findRepo(tx, name)
+
+		candidates := short.completions(tx, repo)
+		if includePast {
+			candidates = append(candidates, short.completions(tx, repo.trash())...)
 		}
-		for _, a := range algorithms[1:] {
-			if cmp.Or(short.algorithm, a) != a || len(short.digits) > 2*a.Size() {
-				continue
-			}
-			padded := digest.NewDigestFromEncoded(a, short.digits+strings.Repeat("0", 2*a.Size()-len(short.digits)))
-			begin := hashOf(padded)[:1+len(short.digits)/2]
-			for _, part := range parts {
-				for _, bucket := range [][]byte{bucketManifests, bucketLinks} {
-					for _, rest := range keysBelow[hash](tx, bucket, part.key(string(begin)), maxCompletions) {
-						d := (begin + rest).digest()
-						if strings.HasPrefix(d.Encoded(), short.digits) && (past || d.Encoded() == short.digits || isTagged(tx, r, d)) {
-							out = append(out, d)
-						}
-					}
-				}
+
+		var matches []digest.Digest
+		for _, d := range candidates {
+			isFullDigest := d.Encoded() == short.digits
+			if includePast || isFullDigest || isTagged(tx, name, d) {
+				matches = append(matches, d)
 			}
 		}
-		slices.Sort(out)
-		return slices.Compact(out), nil
+
+		slices.Sort(matches)
+		return slices.Compact(matches), nil
 	})
 }
 
-// isTagged reports whether a tag leads to a manifest or a blob.
-func isTagged(tx *bolt.Tx, r Repo, d digest.Digest) bool {
-	return slices.ContainsFunc(reasonsIn(tx, r, d), func(why Reason) bool { return len(why.Tags) > 0 })
+// completions returns the digests of the manifests and blobs in a repository, or in a trash, that start with s.
+func (s ShortDigest) completions(tx *bolt.Tx, repo repoID) []digest.Digest {
+	var found []digest.Digest
+
+	for _, algorithm := range algorithms[1:] {
+		isOtherAlgorithm := s.algorithm != "" && s.algorithm != algorithm
+		missingDigits := 2*algorithm.Size() - len(s.digits)
+		if isOtherAlgorithm || missingDigits < 0 {
+			continue
+		}
+
+		// Keys are binary, so the lookup can only use pairs of hex digits. An odd last digit is compared afterwards.
+		padded := digest.NewDigestFromEncoded(algorithm, s.digits+strings.Repeat("0", missingDigits))
+		hashPrefix := hashOf(padded)[:1+len(s.digits)/2]
+
+		for _, bucket := range [][]byte{bucketManifests, bucketLinks} {
+			for _, rest := range keysBelow[hash](tx, bucket, repo.key(string(hashPrefix)), maxCompletions) {
+				d := (hashPrefix + rest).digest()
+				if strings.HasPrefix(d.Encoded(), s.digits) {
+					found = append(found, d)
+				}
+			}
+		}
+	}
+
+	return found
 }
 
-// maxCompletions bounds the work for one short digest.
+// isTagged reports whether a manifest or a blob is reachable from a tag.
+func isTagged(tx *bolt.Tx, name Repo, d digest.Digest) bool {
+	return anyTagged(reasonsIn(tx, name, d))
+}
+
+// maxCompletions limits how many keys one lookup of a short digest reads.
 const maxCompletions = 10

@@ -8,76 +8,100 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// SignerRule is what the policies of a repository say about signatures. Without Signers they demand none.
+// SignerRule describes the signatures that policies require in a repository. If Signers is empty, none are required.
 type SignerRule struct {
-	Pattern    string // of the policy that names the signers
+	Pattern    string // repository pattern of the policy that names the signers
 	Signers    []string
-	SignedTags []string
+	SignedTags []string // patterns of the tags that may only point at signed images
 }
 
-// SignerRuleOf returns the rule of the policies that PoliciesOf has returned.
-func SignerRuleOf(applied []PolicyUse) (rule SignerRule) {
-	for _, p := range applied {
-		if len(p.Signers) > 0 {
-			rule.Pattern, rule.Signers = p.Pattern, p.Signers
+// SignerRuleOf extracts the signature requirements from the list of policies that State.PoliciesOf returns.
+func SignerRuleOf(applied []PolicyUse) SignerRule {
+	var rule SignerRule
+	for _, policy := range applied {
+		if len(policy.Signers) > 0 {
+			rule.Pattern = policy.Pattern
+			rule.Signers = policy.Signers
 		}
-		if len(p.SignedTags) > 0 {
-			rule.SignedTags = p.SignedTags
+		if len(policy.SignedTags) > 0 {
+			rule.SignedTags = policy.SignedTags
 		}
 	}
+
 	return rule
 }
 
-// SignerRule returns the rule for a repository.
-func (s *State) SignerRule(r Repo) (SignerRule, error) {
+// SignerRule returns the signature requirements for a repository. It fails only if the state can't be read.
+func (s *State) SignerRule(name Repo) (SignerRule, error) {
 	return query(s, func(tx *bolt.Tx) (SignerRule, error) {
-		if !hasPrefix(tx, bucketPolicies, nil) { // every pull asks
+		// This query runs for every pull, so return early if the registry has no policies at all.
+		if !hasPrefix(tx, bucketPolicies, nil) {
 			return SignerRule{}, nil
 		}
-		applied, err := policiesWith(tx, Policy{}, string(r))
-		merge(applied)
-		return SignerRuleOf(applied), err
-	})
-}
 
-// Protects reports whether a tag may point only at signed images. That never holds for tags such as sha256-….sig, with
-// which clients sign.
-func (r SignerRule) Protects(t Tag) bool {
-	_, attaches := SubjectOfTag(t)
-	return len(r.Signers) > 0 && !attaches && matchesTag(r.SignedTags, t)
-}
-
-// IndexesOf returns the indexes that list a manifest, the newest first, and then the indexes that list those. It looks
-// at n manifests at most. The repository need not have the manifest itself.
-func (s *State) IndexesOf(name Repo, d digest.Digest, n int) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
-		r := findRepo(tx, name)
-		direct, err := indexesListing(tx, r, hashOf(d), &n)
-		all := slices.Clone(direct)
-		for i := 0; i < len(direct) && err == nil; i++ {
-			var outer []hash
-			outer, err = indexesListing(tx, r, direct[i], &n)
-			all = append(all, outer...)
+		applied, err := policiesWith(tx, Policy{}, string(name))
+		if err != nil {
+			return SignerRule{}, err
 		}
-		return digests(all), err
+
+		// Merging clears the rules in the list that a more specific policy overrides.
+		merge(applied)
+		return SignerRuleOf(applied), nil
 	})
 }
 
-// indexesListing returns the indexes that list a manifest, the newest first. Each manifest that it reads lowers left.
-func indexesListing(tx *bolt.Tx, r repoID, h hash, left *int) (out []hash, err error) {
-	p := r.key(string(h))
-	cur := tx.Bucket(bucketNeeds).Cursor()
-	cur.Seek(append(bytes.Clone(p), 0xff)) // no time begins with this byte
-	for k, _ := cur.Prev(); bytes.HasPrefix(k, p) && *left > 0; k, _ = cur.Prev() {
-		*left--
-		parent := hash(k[len(p)+createdBytes:])
-		rec, err := decodeSummary(valueOf(tx, bucketManifests, r.key(string(parent))))
+// Protects reports whether a tag may only point at signed images. Attachment tags such as sha256-….sig are exempt,
+// because they hold the signatures themselves.
+func (r SignerRule) Protects(tag Tag) bool {
+	_, isAttachment := SubjectOfTag(tag)
+	return len(r.Signers) > 0 && !isAttachment && matchesTag(r.SignedTags, tag)
+}
+
+// IndexesOf returns the indexes that list a manifest, newest first, followed by the indexes that list those indexes.
+// The manifest itself needn't be in the repository. IndexesOf examines at most limit manifests, and fails only if the
+// state can't be read.
+func (s *State) IndexesOf(name Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+		repo := findRepo(tx, name)
+
+		parents, err := indexesListing(tx, repo, hashOf(d), &limit)
 		if err != nil {
 			return nil, err
 		}
-		if rec.MediaType == TypeOCIIndex || rec.MediaType == TypeDockerList {
-			out = append(out, parent)
+
+		indexes := slices.Clone(parents)
+		for _, parent := range parents {
+			grandparents, err := indexesListing(tx, repo, parent, &limit)
+			if err != nil {
+				return digests(indexes), err
+			}
+			indexes = append(indexes, grandparents...)
+		}
+
+		return digests(indexes), nil
+	})
+}
+
+// indexesListing returns the indexes that list the manifest h, newest first. It decrements the budget for each manifest
+// that it examines, and stops at zero.
+func indexesListing(tx *bolt.Tx, repo repoID, h hash, budget *int) ([]hash, error) {
+	keyPrefix := repo.key(string(h))
+	var indexes []hash
+
+	cursor := seekPastParents(tx, keyPrefix)
+	for k, _ := cursor.Prev(); bytes.HasPrefix(k, keyPrefix) && *budget > 0; k, _ = cursor.Prev() {
+		*budget--
+
+		parent := hash(k[len(keyPrefix)+createdBytes:])
+		summary, err := decodeSummary(valueOf(tx, bucketManifests, repo.key(string(parent))))
+		if err != nil {
+			return nil, err
+		}
+
+		if summary.MediaType == TypeOCIIndex || summary.MediaType == TypeDockerList {
+			indexes = append(indexes, parent)
 		}
 	}
-	return out, nil
+
+	return indexes, nil
 }

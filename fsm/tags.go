@@ -12,330 +12,409 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// move is a change of a tag. An empty digest is a deletion.
+// move is the stored form of a Move: one entry in the history of a tag.
 type move struct {
-	Digest          hash
-	Time            uint64 // ms since 1970, by the leader's clock; after the previous move, unless a clock was wrong
-	Pushed          uint64 // the same for the last push, also of the same manifest
-	Hour            uint32 // number of hours that the cluster had run at the last push, see Sweep
-	By              string // the user that asked for it; empty for anonymous callers
+	// Digest is the manifest that the tag was pointed at. It is empty if the tag was deleted.
+	Digest hash
+	// Time is when the tag changed, in Unix milliseconds. It is later than the previous move, unless a clock was wrong.
+	Time uint64
+	// Pushed is when the tag was last pushed, in Unix milliseconds. Pushing the same manifest again updates it.
+	Pushed uint64
+	// Hour is the cluster hour in which the tag was last pushed.
+	Hour uint32
+
+	By              string
 	MediaType       string
 	Size, ImageSize int64
-	Returned        bool // see Move
+	Returned        bool
 }
 
-// sortKey orders the tags in TagsByTime: by the time of a tag's last push, then by the log index of its last change.
-// Both are inverted, so that the newest tag sorts first. The time is change.latest, so that a wrong clock can't make a
-// new tag look old to a retention policy.
+// sortKey is the position of a tag in TagsByTime. It consists of the time of the tag's last push and the log index of
+// its last change, both inverted so that the newest tag sorts first. The time comes from change.latest, which never
+// goes backwards, so a wrong clock can't make a new tag look old to a retention policy.
 type sortKey string
 
 const sortKeyBytes = 16
 
-// historyKey returns the key of the tag's last move in bucketHistory, without the repository.
-func (p sortKey) historyKey(t Tag) string { return string(t) + separator + string(p[8:]) }
+// historyKey returns the key of the tag's last move in bucketHistory, without the leading repository ID.
+func (k sortKey) historyKey(tag Tag) string {
+	return string(tag) + separator + string(k[8:])
+}
 
-// time returns the time in the key, or 0 for the empty key.
-func (p sortKey) time() uint64 {
-	if p == "" {
+// time returns the push time in Unix milliseconds, or 0 if the key is empty.
+func (k sortKey) time() uint64 {
+	if k == "" {
 		return 0
 	}
-	return ^binary.BigEndian.Uint64([]byte(p))
+
+	return ^binary.BigEndian.Uint64([]byte(k))
 }
 
-// tag returns the sortKey of a tag and its manifest, or an empty hash if there is no such tag.
-func (c *change) tag(r repoID, t Tag) (sortKey, hash) { return readTag(c.tx, r, t) }
+// tag returns a tag's sort key and the manifest that it points at. Both are empty if the tag doesn't exist.
+func (c *change) tag(repo repoID, tag Tag) (sortKey, hash) {
+	return readTag(c.tx, repo, tag)
+}
 
-func readTag(tx *bolt.Tx, r repoID, t Tag) (sortKey, hash) {
-	v := tx.Bucket(bucketTags).Get(r.key(string(t)))
-	if len(v) < sortKeyBytes {
+func readTag(tx *bolt.Tx, repo repoID, tag Tag) (sortKey, hash) {
+	value := tx.Bucket(bucketTags).Get(repo.key(string(tag)))
+	if len(value) < sortKeyBytes {
 		return "", ""
 	}
-	return sortKey(v[:sortKeyBytes]), hash(v[sortKeyBytes:])
+
+	return sortKey(value[:sortKeyBytes]), hash(value[sortKeyBytes:])
 }
 
-// moveTag points a tag at a manifest of the repository. The argument pushed decides its position in TagsByTime.
-func (c *change) moveTag(r repoID, t Tag, h hash, pushed uint64) {
-	if at, old := c.tag(r, t); old == h {
-		c.renewTag(r, t, h, at)
+// moveTag points a tag at a manifest in the repository, and records an event and a history entry. The push time, in
+// Unix milliseconds, determines the tag's position in TagsByTime.
+func (c *change) moveTag(repo repoID, tag Tag, h hash, pushed uint64) {
+	if position, current := c.tag(repo, tag); current == h {
+		c.renewTag(repo, tag, h, position)
 		return
 	}
-	c.addTagEvent(r, t, h, c.removeTag(r, t))
-	c.del(bucketUnwanted, r.key(string(t)))
-	c.countTags(r, 1)
+
+	previous := c.removeTag(repo, tag)
+	c.addTagEvent(repo, tag, h, previous)
+	c.del(bucketUnwanted, repo.key(string(tag)))
+	c.countTags(repo, 1)
+
+	// A new push sorts first even if the clock has gone backwards. A restored or imported tag keeps its original time.
+	sortTime := pushed
 	if pushed == c.now {
-		c.putTag(r, t, h, c.latest)
-	} else { // a restored or imported tag
-		c.putTag(r, t, h, pushed)
+		sortTime = c.latest
 	}
-	c.addHistory(r, t, h, pushed)
+
+	c.putTag(repo, tag, h, sortTime)
+	c.addHistory(repo, tag, h, pushed)
 }
 
-// renewTag handles a repeated push of the same manifest to a tag. The tag then counts as used now, and as one of the
-// newest. Its history keeps the time and the user of the first push.
-func (c *change) renewTag(r repoID, t Tag, h hash, at sortKey) {
-	var m move
-	if !c.getRecord(bucketHistory, r.key(at.historyKey(t)), &m) {
+// renewTag handles a push to a tag that already points at the pushed manifest. The tag becomes the newest one and
+// counts as just used, but its history keeps the time and the user of the first push.
+func (c *change) renewTag(repo repoID, tag Tag, h hash, position sortKey) {
+	oldKey := repo.key(position.historyKey(tag))
+
+	var lastMove move
+	if !c.getRecord(bucketHistory, oldKey, &lastMove) {
 		return
 	}
-	m.Hour, m.Pushed = c.hour, c.now
-	c.del(bucketMoves, r.key(string(at), string(t)))
-	c.del(bucketHistory, r.key(at.historyKey(t)))
-	at = c.putTag(r, t, h, c.latest)
-	c.putRecord(bucketHistory, r.key(at.historyKey(t)), &m)
+	lastMove.Hour = c.hour
+	lastMove.Pushed = c.now
+
+	c.del(bucketMoves, repo.key(string(position), string(tag)))
+	c.del(bucketHistory, oldKey)
+
+	position = c.putTag(repo, tag, h, c.latest)
+	c.putRecord(bucketHistory, repo.key(position.historyKey(tag)), &lastMove)
 }
 
-func (c *change) putTag(r repoID, t Tag, h hash, pushed uint64) sortKey {
-	at := sortKey(append(number(^pushed), number(^c.index)...))
-	c.put(bucketTags, r.key(string(t)), []byte(string(at)+string(h)))
-	c.put(bucketTagged, r.key(string(h), string(t)), nil)
-	if r == r.live() {
-		c.put(bucketMoves, r.key(string(at), string(t)), nil)
+// putTag writes a tag and its index entries to a repository or to its trash, and returns the tag's new sort key.
+func (c *change) putTag(repo repoID, tag Tag, h hash, pushed uint64) sortKey {
+	position := sortKey(append(number(^pushed), number(^c.index)...))
+
+	c.put(bucketTags, repo.key(string(tag)), []byte(string(position)+string(h)))
+	c.put(bucketTagged, repo.key(string(h), string(tag)), nil)
+	if !repo.isTrash() {
+		c.put(bucketMoves, repo.key(string(position), string(tag)), nil)
 	}
-	return at
+
+	return position
 }
 
-// removeTag removes a tag, if it is there, and returns its manifest. The manifest gets a lease, so that the tag can be
-// moved back.
-func (c *change) removeTag(r repoID, t Tag) hash {
-	at, h := c.tag(r, t)
+// removeTag removes a tag and returns the manifest that it pointed at, or an empty hash if the tag doesn't exist. The
+// manifest gets a lease for the undo period, so that the tag can be rolled back to it.
+func (c *change) removeTag(repo repoID, tag Tag) hash {
+	position, h := c.tag(repo, tag)
 	if h == "" {
 		return ""
 	}
-	c.del(bucketTags, r.key(string(t)))
-	c.del(bucketTagged, r.key(string(h), string(t)))
-	c.del(bucketMoves, r.key(string(at), string(t)))
-	c.countTags(r, -1)
-	c.leaseAfterUse(item{r, kindManifest, string(h)}, c.undoOf(r))
+
+	c.del(bucketTags, repo.key(string(tag)))
+	c.del(bucketTagged, repo.key(string(h), string(tag)))
+	c.del(bucketMoves, repo.key(string(position), string(tag)))
+	c.countTags(repo, -1)
+
+	c.leaseAfterUse(manifestItem(repo, h), c.undoOf(repo))
 	return h
 }
 
-// deleteTag moves a tag to the trash. If the trash has an older tag of that name, the new one replaces it.
-func (c *change) deleteTag(r repoID, t Tag) {
-	pushed := c.pushedAt(r, t)
-	if _, h := c.tag(r, t); c.repo(r).Upstream != "" {
-		c.endLease(item{r, kindManifest, string(h)}) // see cacheLease
-		c.put(bucketUnwanted, r.key(string(t)), []byte(h))
+// deleteTag moves a tag to the trash, where it replaces any older tag with the same name.
+func (c *change) deleteTag(repo repoID, tag Tag) {
+	pushed := c.pushedAt(repo, tag)
+
+	if c.repo(repo).Upstream != "" {
+		// In a mirrored repository, end the ten-year lease that a cached manifest has, and remember the deletion so that
+		// a sync doesn't bring the same image back.
+		_, h := c.tag(repo, tag)
+		c.endLease(manifestItem(repo, h))
+		c.put(bucketUnwanted, repo.key(string(tag)), []byte(h))
 	}
-	h := c.removeTag(r, t)
-	c.addTagEvent(r, t, "", h)
-	c.addHistory(r, t, "", pushed)
-	c.dropTrashedTag(r, t)
-	c.putTag(r.trash(), t, h, c.now)
-	c.repo(r).Trash++
-	c.lease(item{r.trash(), kindTag, string(t)}, c.undoOf(r))
+
+	h := c.removeTag(repo, tag)
+	c.addTagEvent(repo, tag, "", h)
+	c.addHistory(repo, tag, "", pushed)
+
+	c.dropTrashedTag(repo, tag)
+	c.putTag(repo.trash(), tag, h, c.now)
+	c.repo(repo).Trash++
+	c.lease(deletedTagItem(repo, tag), c.undoOf(repo))
 }
 
-// pushedAt returns the time of the last push of a tag, which may be in the trash. It returns 0 if there is no such tag.
-func (c *change) pushedAt(r repoID, t Tag) uint64 {
-	var m move
-	if at, h := c.tag(r, t); h != "" {
-		c.getRecord(bucketHistory, r.live().key(at.historyKey(t)), &m)
+// pushedAt returns when a tag was last pushed, in Unix milliseconds, or 0 if the tag doesn't exist. For a deleted tag,
+// pass the ID of the trash.
+func (c *change) pushedAt(repo repoID, tag Tag) uint64 {
+	position, h := c.tag(repo, tag)
+	if h == "" {
+		return 0
 	}
-	return m.Pushed
+
+	var lastMove move
+	c.getRecord(bucketHistory, repo.live().key(position.historyKey(tag)), &lastMove)
+	return lastMove.Pushed
 }
 
-// dropTrashedTag removes a tag from the trash, if it is there.
-func (c *change) dropTrashedTag(r repoID, t Tag) bool {
-	r = r.trash()
-	_, h := c.tag(r, t)
+// dropTrashedTag removes a tag from a repository's trash, and reports whether it was there.
+func (c *change) dropTrashedTag(repo repoID, tag Tag) bool {
+	trash := repo.trash()
+	_, h := c.tag(trash, tag)
 	if h == "" {
 		return false
 	}
-	c.del(bucketTags, r.key(string(t)))
-	c.del(bucketTagged, r.key(string(h), string(t)))
-	c.endLease(item{r, kindTag, string(t)})
-	c.repo(r).Trash--
+
+	c.del(bucketTags, trash.key(string(tag)))
+	c.del(bucketTagged, trash.key(string(h), string(tag)))
+	c.endLease(deletedTagItem(repo, tag))
+	c.repo(repo).Trash--
+
 	return true
 }
 
-// expireTag removes a tag from the trash when its lease ends. It also removes the tag's history, unless the repository
-// has a tag of that name again.
-func (c *change) expireTag(r repoID, t Tag) bool {
-	if _, now := c.tag(r.live(), t); now == "" {
-		c.dropHistory(r.live(), t)
+// expireTag permanently removes a deleted tag, and reports whether it was in the trash. It also removes the tag's
+// history, unless a tag with the same name has been pushed since.
+func (c *change) expireTag(repo repoID, tag Tag) bool {
+	if _, current := c.tag(repo.live(), tag); current == "" {
+		c.dropHistory(repo.live(), tag)
 	}
-	return c.dropTrashedTag(r, t)
+
+	return c.dropTrashedTag(repo, tag)
 }
 
 var tagCommands = numbered{3: DeleteTags{}}
 
-// DeleteTags moves tags to the trash, at most 10,000 at a time. It is refused with ErrManifestUnknown if no tag
-// matches, and without Force with ErrDeletesImmutable if one of them is immutable. Answer: DeleteTagsAnswer.
+// DeleteTags moves tags to the trash, and returns a DeleteTagsAnswer. It considers only the first 10,000 tags, and
+// skips those that no longer exist or have moved. It is refused with ErrManifestUnknown if that leaves nothing to
+// delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.
 type DeleteTags struct {
 	Repo  Repo
 	Tags  []TagAt
 	Force bool
 }
 
-// TagAt selects a tag if it still points at Digest. If Digest is empty, it selects the tag wherever it points.
+// TagAt is a tag together with the manifest that it points at. In DeleteTags, an empty Digest matches any manifest.
 type TagAt struct {
 	Tag    Tag
 	Digest digest.Digest
 }
 
-// DeleteTagsAnswer counts the tags that were deleted.
+// DeleteTagsAnswer reports how many tags were deleted.
 type DeleteTagsAnswer struct{ Deleted int }
 
-// apply deletes the tags that still match their TagAt.
-func (d DeleteTags) apply(c *change) (Answer, error) {
-	r := findRepo(c.tx, d.Repo)
+func (cmd DeleteTags) apply(c *change) (Answer, error) {
+	repo := findRepo(c.tx, cmd.Repo)
+
 	var tags []Tag
 	seen := make(map[Tag]bool)
-	for _, t := range d.Tags[:min(len(d.Tags), maxTagsDeleted)] {
-		if _, now := c.tag(r, t.Tag); now != "" && (t.Digest == "" || now == hashOf(t.Digest)) && !seen[t.Tag] {
-			tags, seen[t.Tag] = append(tags, t.Tag), true
+	for _, requested := range cmd.Tags[:min(len(cmd.Tags), maxTagsDeleted)] {
+		_, current := c.tag(repo, requested.Tag)
+		hasMoved := requested.Digest != "" && current != hashOf(requested.Digest)
+		if current == "" || hasMoved || seen[requested.Tag] {
+			continue
 		}
+
+		seen[requested.Tag] = true
+		tags = append(tags, requested.Tag)
 	}
+
 	if len(tags) == 0 {
 		return nil, ErrManifestUnknown
 	}
-	if !d.Force && c.anyImmutable(r, tags) {
+	if !cmd.Force && c.anyImmutable(repo, tags) {
 		return nil, ErrDeletesImmutable
 	}
-	for _, t := range tags {
-		c.deleteTag(r, t)
+
+	for _, tag := range tags {
+		c.deleteTag(repo, tag)
 	}
+
 	return DeleteTagsAnswer{Deleted: len(tags)}, nil
 }
 
 // ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository
 // doesn't exist.
-func (s *State) ResolveTag(r Repo, t Tag) (digest.Digest, error) {
+func (s *State) ResolveTag(name Repo, tag Tag) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
-		_, h := readTag(tx, findRepo(tx, r), t)
+		_, h := readTag(tx, findRepo(tx, name), tag)
 		if h == "" {
-			return "", fmt.Errorf("%w: tag %s in %s", ErrManifestUnknown, t, r)
+			return "", fmt.Errorf("%w: tag %s in %s", ErrManifestUnknown, tag, name)
 		}
+
 		return h.digest(), nil
 	})
 }
 
-// Tags lists at most n tags after a name, in byte order, and reports whether there are more. It returns ErrNameUnknown
-// if the repository doesn't exist.
-func (s *State) Tags(r Repo, after string, n int) ([]Tag, bool, error) {
-	var out []Tag
-	more := false
-	err := s.view(func(tx *bolt.Tx) error {
-		repo := findRepo(tx, r)
+// Tags lists up to limit tags of a repository in byte order, and reports whether there are more. To get the next page,
+// pass the last returned tag as after. It returns ErrNameUnknown if the repository doesn't exist.
+func (s *State) Tags(name Repo, after string, limit int) (tags []Tag, more bool, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		repo := findRepo(tx, name)
 		if repo == 0 {
-			return nameUnknown(r)
+			return nameUnknown(name)
 		}
-		out, more = page[Tag](tx, bucketTags, repo.key(), after, n)
+
+		tags, more = page[Tag](tx, bucketTags, repo.key(), after, limit)
 		return nil
 	})
-	return out, more, err
+
+	return tags, more, err
 }
 
-// TagsOf lists at most n tags that point at a manifest, in byte order.
-func (s *State) TagsOf(r Repo, d digest.Digest, n int) ([]Tag, error) {
+// TagsOf lists up to limit tags that point at a manifest, in byte order. It fails only if the state can't be read.
+func (s *State) TagsOf(name Repo, d digest.Digest, limit int) ([]Tag, error) {
 	return query(s, func(tx *bolt.Tx) ([]Tag, error) {
-		return keysBelow[Tag](tx, bucketTagged, findRepo(tx, r).key(string(hashOf(d))), n), nil
+		return keysBelow[Tag](tx, bucketTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
 	})
 }
 
-// FindTags calls visit for the tags that contain a text, in upper or lower case, until visit returns false. It reads
-// the names of all tags in the repositories that selects accepts. Neither function may query the state.
-func (s *State) FindTags(text string, selects func(Repo) bool, visit func(Repo, Tag) bool) error {
+// FindTags calls visit for each tag whose name contains text, ignoring case, until visit returns false. It scans all
+// tags of the repositories for which include returns true. Neither callback may query the state. FindTags fails only if
+// the state can't be read.
+func (s *State) FindTags(text string, include func(Repo) bool, visit func(Repo, Tag) bool) error {
 	want := []byte(strings.ToLower(text))
+
 	return s.view(func(tx *bolt.Tx) error {
-		var at repoID
-		var repo repoRecord
-		var lower []byte
-		cur := tx.Bucket(bucketTags).Cursor()
-		for k, _ := cur.First(); k != nil; k, _ = cur.Next() {
-			for k != nil && repoID(binary.BigEndian.Uint32(k)) != at {
-				var err error
-				at = repoID(binary.BigEndian.Uint32(k))
-				if repo, err = repoOf(tx, at); err != nil && !errors.Is(err, ErrNameUnknown) { // a trash has no record
-					return err
-				}
-				if repo.Name == "" || repo.Deleted != 0 || !selects(repo.Name) {
-					k, _ = cur.Seek((at + 1).key())
-				}
+		var lowerTag []byte
+		cursor := tx.Bucket(bucketTags).Cursor()
+
+		k, _ := cursor.First()
+		for k != nil {
+			// The ID of a trash has no repository record, so deleted tags are skipped below.
+			repo := leadingRepo(k)
+			rec, err := repoOf(tx, repo)
+			if err != nil && !errors.Is(err, ErrNameUnknown) {
+				return err
 			}
-			if k == nil {
-				return nil
+
+			if rec.Name == "" || rec.Deleted != 0 || !include(rec.Name) {
+				k, _ = cursor.Seek((repo + 1).key())
+				continue
 			}
-			lower = append(lower[:0], k[repoBytes:]...)
-			for i, b := range lower {
-				if 'A' <= b && b <= 'Z' {
-					lower[i] += 'a' - 'A'
+
+			for ; k != nil && leadingRepo(k) == repo; k, _ = cursor.Next() {
+				tag := k[repoBytes:]
+				lowerTag = appendLower(lowerTag[:0], tag)
+				if bytes.Contains(lowerTag, want) && !visit(rec.Name, Tag(tag)) {
+					return nil
 				}
-			}
-			if bytes.Contains(lower, want) && !visit(repo.Name, Tag(k[repoBytes:])) {
-				return nil
 			}
 		}
+
 		return nil
 	})
 }
 
-// Move is a change of a tag. An empty digest is a deletion.
+// appendLower appends ASCII text to buf in lower case. Unlike bytes.ToLower, it lets the caller reuse a buffer.
+func appendLower(buf, text []byte) []byte {
+	for _, char := range text {
+		if 'A' <= char && char <= 'Z' {
+			char += 'a' - 'A'
+		}
+		buf = append(buf, char)
+	}
+
+	return buf
+}
+
+// Move is one entry in the history of a tag: the tag was pointed at the manifest Digest, or deleted if Digest is empty.
 type Move struct {
 	Digest    digest.Digest
 	Time      time.Time
-	By        string // the user that asked for it; empty for anonymous callers
+	By        string // the user who made the change; empty for anonymous callers
 	MediaType string
-	Size      int64 // of the manifest
-	ImageSize int64 // of the manifest and everything that it lists
-	Returned  bool  // RestoreManifest made the move, and not a push
+	Size      int64 // size of the manifest itself, in bytes
+	ImageSize int64 // size of the manifest and everything that it references, in bytes
+	Returned  bool  // whether the tag was moved by RestoreManifest, as in a rollback, rather than by a push
 }
 
 func (m move) public() Move {
 	return Move{
-		Digest: m.Digest.digest(), Time: FromMillis(m.Time), By: m.By, MediaType: m.MediaType, Size: m.Size,
-		ImageSize: m.ImageSize, Returned: m.Returned,
+		Digest:    m.Digest.digest(),
+		Time:      FromMillis(m.Time),
+		By:        m.By,
+		MediaType: m.MediaType,
+		Size:      m.Size,
+		ImageSize: m.ImageSize,
+		Returned:  m.Returned,
 	}
 }
 
-// TagInfo describes a tag and its image.
+// TagInfo describes a tag and the image that it points at.
 type TagInfo struct {
 	Tag Tag
 	Move
-	Pushed time.Time // also if the tag pointed at the same image before
-	Pulled time.Time // exact to ten minutes; zero if never
-	// Unused is the number of hours since the tag was last pushed or pulled, or its repository was restored. Like leases,
-	// it counts only hours that the cluster has run, so a wrong clock can't make an image look old.
+	// Pushed is when the tag was last pushed, even if that push didn't change its image.
+	Pushed time.Time
+	// Pulled is when the image was last pulled, accurate to ten minutes. It is zero if the image was never pulled.
+	Pulled time.Time
+	// Unused is the number of hours since the tag was last pushed or pulled, or since its repository was restored. Only
+	// the hours in which the cluster was running count, so a wrong clock can't make an image look old.
 	Unused uint32
 }
 
-// pullHours is how many hours after the recorded time a manifest may have been pulled again. A node without a majority
-// reports its pulls late, and the record has only the hour.
+// pullHours is a safety margin: a manifest counts as used for this many hours after its last recorded pull. A node that
+// is cut off from the majority reports its pulls late, and the record is only accurate to the hour.
 const pullHours = 25
 
-// TagsByTime lists at most n tags, the most recently pushed first. Pass an empty after for the first page, and then the
-// returned next, which is empty on the last page. It returns ErrNameUnknown if the repository doesn't exist.
-func (s *State) TagsByTime(r Repo, after string, n int) (out []TagInfo, next string, err error) {
+// TagsByTime lists up to limit tags of a repository, most recently pushed first. To get the following page, pass next
+// as after; next is empty on the last page. It returns ErrNameUnknown if the repository doesn't exist.
+func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		repo := findRepo(tx, r)
+		repo := findRepo(tx, name)
 		if repo == 0 {
-			return nameUnknown(r)
+			return nameUnknown(name)
 		}
+
 		rec, err := repoOf(tx, repo)
 		if err != nil {
 			return err
 		}
-		hour := uint32(readNumber(tx, keyHour))
-		found, more := page[string](tx, bucketMoves, repo.key(), after, n)
-		for _, k := range found {
-			at, t := sortKey(k[:sortKeyBytes]), Tag(k[sortKeyBytes:])
-			var m move
-			v := tx.Bucket(bucketHistory).Get(repo.key(at.historyKey(t)))
-			if err := decode(v, &m); err != nil {
+
+		hour := readHour(tx)
+		keys, more := page[string](tx, bucketMoves, repo.key(), after, limit)
+
+		for _, k := range keys {
+			position := sortKey(k[:sortKeyBytes])
+			tag := Tag(k[sortKeyBytes:])
+
+			var lastMove move
+			record := tx.Bucket(bucketHistory).Get(repo.key(position.historyKey(tag)))
+			if err := decode(record, &lastMove); err != nil {
 				return err
 			}
-			info := TagInfo{Tag: t, Move: m.public(), Pushed: FromMillis(m.Pushed)}
-			if pulled := tx.Bucket(bucketPulls).Get(repo.key(string(m.Digest))); pulled != nil {
-				info.Pulled = FromMillis(binary.BigEndian.Uint64(pulled))
-				m.Hour = max(m.Hour, min(binary.BigEndian.Uint32(pulled[8:])+pullHours, hour))
+
+			info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed)}
+			lastUsed := max(lastMove.Hour, rec.Restored)
+			if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
+				info.Pulled = FromMillis(pullTime(lastPull))
+				lastUsed = max(lastUsed, min(pullHour(lastPull)+pullHours, hour))
 			}
-			info.Unused = hour - max(m.Hour, rec.Restored)
-			out = append(out, info)
+			info.Unused = hour - lastUsed
+
+			tags = append(tags, info)
 		}
+
 		if more {
-			next = found[len(found)-1]
+			next = keys[len(keys)-1]
 		}
 		return nil
 	})
-	return out, next, err
+
+	return tags, next, err
 }

@@ -9,120 +9,165 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Deleted is something in the trash. Without a tag and a digest it is a whole repository.
+// Deleted describes a tag, a manifest or a repository that can be restored. Tag is empty for a manifest, and both Tag
+// and Digest are empty for a repository.
 type Deleted struct {
 	Repo      Repo
 	Tag       Tag
 	Digest    digest.Digest
-	Time      time.Time
-	Pushed    time.Time // of a tag
-	By        string
-	ImageSize int64
-	Until     time.Time // when a sweep may remove it at the earliest
+	Time      time.Time // when the tag or repository was deleted; zero for a manifest
+	Pushed    time.Time // when the tag was last pushed; zero for other items
+	By        string    // the user who deleted the tag or repository
+	ImageSize int64     // size of the image or of the whole repository, in bytes
+	Until     time.Time // the earliest time at which garbage collection may remove the item
 }
 
-// trashParts are the kinds of items that Trash lists, in its order.
+// trashParts are the kinds of items that Trash returns, in the order in which it lists them.
 var trashParts = []struct {
 	kind   byte
 	bucket []byte
-}{{kindTag, bucketTags}, {kindManifest, bucketManifests}}
+}{
+	{kindTag, bucketTags},
+	{kindManifest, bucketManifests},
+}
 
-// Trash lists at most n deleted items of a repository that can be restored: tags, then manifests that had no tags. Pass
-// an empty after for the first page, and then the returned next, which is empty on the last page.
-func (s *State) Trash(r Repo, after string, n int) (out []Deleted, next string, err error) {
+// Trash lists up to limit deleted items of a repository that can be restored: first the tags, then the untagged
+// manifests. To get the following page, pass next as after. A page may be short, so continue until next is empty. Trash
+// fails only if the state can't be read.
+func (s *State) Trash(name Repo, after string, limit int) (items []Deleted, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		repo := findRepo(tx, r)
+		repo := findRepo(tx, name)
+		if repo == 0 {
+			return nil
+		}
+		trash := repo.trash()
+
 		for _, part := range trashParts {
-			if repo == 0 || after != "" && after[0] != part.kind {
+			// A page token consists of one byte for the kind of item, followed by the last key that was read.
+			lastKey, resumesHere := strings.CutPrefix(after, string(part.kind))
+			if after != "" && !resumesHere {
 				continue
 			}
-			from := strings.TrimPrefix(after, string(part.kind))
-			found, more := page[string](tx, part.bucket, repo.trash().key(), from, n)
-			for _, from = range found {
-				n--
-				if part.kind == kindManifest && hasPrefix(tx, bucketTagged, repo.trash().key(from)) {
-					continue // listed by its tags
+
+			keys, more := page[string](tx, part.bucket, trash.key(), lastKey, limit)
+			for _, k := range keys {
+				lastKey = k
+
+				// A manifest that was deleted with its tags is already listed under those tags.
+				if part.kind == kindManifest && hasTag(tx, trash, hash(k)) {
+					continue
 				}
-				d, err := deletedItem(tx, item{repo.trash(), part.kind, from})
+
+				deleted, err := deletedItem(tx, item{repo: trash, kind: part.kind, name: k})
 				if err != nil {
 					return err
 				}
-				d.Repo = r
-				out = append(out, d)
+				deleted.Repo = name
+				items = append(items, deleted)
 			}
-			if after = ""; more {
-				next = string(part.kind) + from
+
+			if more {
+				next = string(part.kind) + lastKey
 				return nil
 			}
+
+			after = ""
+			limit -= len(keys)
 		}
+
 		return nil
 	})
-	return out, next, err
+
+	return items, next, err
 }
 
-// deletedItem describes a tag or a manifest in the trash.
-func deletedItem(tx *bolt.Tx, i item) (Deleted, error) {
-	out, h, live := Deleted{Until: leaseEnd(tx, i)}, hash(i.name), i.repo.live()
-	if i.kind == kindTag {
-		var at sortKey
-		at, h = readTag(tx, i.repo, Tag(i.name))
-		m, _, err := read[move](tx, bucketHistory, live.key(at.historyKey(Tag(i.name))))
+// deletedItem describes a tag or a manifest in the trash. It leaves the Repo field empty.
+func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
+	deleted := Deleted{Until: leaseEnd(tx, it)}
+	h := hash(it.name)
+
+	if it.kind == kindTag {
+		tag := Tag(it.name)
+		position, target := readTag(tx, it.repo, tag)
+		deletion, _, err := read[move](tx, bucketHistory, it.repo.live().key(position.historyKey(tag)))
 		if err != nil {
-			return out, err
+			return deleted, err
 		}
-		out.Tag, out.Time, out.Pushed, out.By = Tag(i.name), FromMillis(m.Time), FromMillis(m.Pushed), m.By
+
+		h = target
+		deleted.Tag = tag
+		deleted.Time = FromMillis(deletion.Time)
+		deleted.Pushed = FromMillis(deletion.Pushed)
+		deleted.By = deletion.By
 	}
-	out.Digest = h.digest()
-	for _, part := range []repoID{i.repo, live} {
-		if rec, found, err := read[manifestRecord](tx, bucketManifests, part.key(string(h))); found {
-			out.ImageSize = rec.ImageSize
-			return out, err
+	deleted.Digest = h.digest()
+
+	// If only the tag was deleted, its manifest is still in the repository.
+	for _, location := range []repoID{it.repo, it.repo.live()} {
+		manifest, found, err := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
+		if found {
+			deleted.ImageSize = manifest.ImageSize
+			return deleted, err
 		}
 	}
-	return out, nil
+
+	return deleted, nil
 }
 
-// DeletedRepositories lists at most n deleted repositories that can be restored, sorted by name. It leaves out those
-// for which selects returns false. Paging works as in Trash.
+// DeletedRepositories lists up to limit deleted repositories that can be restored and for which include returns true,
+// sorted by name. To get the following page, pass next as after; next is empty on the last page. It fails only if the
+// state can't be read.
 func (s *State) DeletedRepositories(
-	after string, n int, selects func(Repo) bool,
-) (out []Deleted, next string, err error) {
+	after string, limit int, include func(Repo) bool,
+) (repos []Deleted, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		last := after
-		cur := tx.Bucket(bucketDeleted).Cursor()
-		for k, _ := cur.Seek([]byte(after)); k != nil; k, _ = cur.Next() {
+		lastKey := after
+
+		cursor := tx.Bucket(bucketDeleted).Cursor()
+		for k, _ := cursor.Seek([]byte(after)); k != nil; k, _ = cursor.Next() {
 			name, _, _ := strings.Cut(string(k), separator)
-			if string(k) == after || !selects(Repo(name)) {
+			if string(k) == after || !include(Repo(name)) {
 				continue
 			}
-			r := trailingRepo(string(k))
-			rec, err := repoOf(tx, r)
+
+			repo := trailingRepo(string(k))
+			rec, err := repoOf(tx, repo)
 			if err != nil {
 				return err
 			}
 			if rec.Purging {
 				continue
 			}
-			if len(out) == n {
-				next = last
+
+			if len(repos) == limit {
+				next = lastKey
 				return nil
 			}
-			last = string(k)
-			out = append(out, Deleted{
-				Repo: rec.Name, Time: FromMillis(rec.Deleted), By: rec.DeletedBy, ImageSize: rec.Bytes,
-				Until: leaseEnd(tx, item{r.trash(), kindRepo, ""}),
+
+			lastKey = string(k)
+			repos = append(repos, Deleted{
+				Repo:      rec.Name,
+				Time:      FromMillis(rec.Deleted),
+				By:        rec.DeletedBy,
+				ImageSize: rec.Bytes,
+				Until:     leaseEnd(tx, deletedRepoItem(repo)),
 			})
 		}
+
 		return nil
 	})
-	return out, next, err
+
+	return repos, next, err
 }
 
-// defaultUndo is the default of Policy.Undo, in hours.
+// defaultUndo is how many hours a deleted item can be restored if no policy sets an undo period.
 const defaultUndo = 14 * 24
 
-// undoOf returns the number of hours in which deleted items of a repository can be restored.
-func (c *change) undoOf(r repoID) uint32 { return c.policyOf(c.repo(r).Name).undo() }
+// undoOf returns how many hours the deleted items of a repository are kept.
+func (c *change) undoOf(repo repoID) uint32 {
+	return c.policyOf(c.repo(repo).Name).undo()
+}
 
-// undo returns the hours for the lease of a deleted item. It adds one, since the current hour may end soon.
+// undo returns the length of a deleted item's lease, in hours. It is one hour longer than the undo period, because the
+// current hour may be almost over.
 func (p Policy) undo() uint32 { return cmp.Or(p.Undo, defaultUndo) + 1 }

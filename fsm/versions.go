@@ -8,10 +8,12 @@ import (
 	"strings"
 )
 
-// Version is the version in a tag such as 1.12, v2.0.0-rc.1 or 3.4-alpine.
+// Version is a version number that was parsed from a tag such as 1.12, v2.0.0-rc.1 or 3.4-alpine.
 type Version struct {
-	numbers    []uint64 // without trailing zeros, so that 1.2 equals 1.2.0
-	bare       bool     // one number without a v, which may be a build number, a date or a commit
+	// numbers holds the dot-separated components without trailing zeros, so that 1.2 equals 1.2.0.
+	numbers []uint64
+	// bare is true for a single number without a leading "v", which may really be a build number, a date or a commit.
+	bare       bool
 	prerelease bool
 	suffix     string
 }
@@ -23,48 +25,65 @@ var (
 	digitsOrText = regexp.MustCompile(`\d+|\D+`)
 )
 
-// ParseVersion returns the version in a tag, and reports whether the tag is one.
-func ParseVersion(t Tag) (Version, bool) {
-	m := versionTag.FindStringSubmatch(string(t))
-	if m == nil {
+// ParseVersion parses a tag as a version number. It returns false if the tag doesn't look like one.
+func ParseVersion(tag Tag) (Version, bool) {
+	match := versionTag.FindStringSubmatch(string(tag))
+	if match == nil {
 		return Version{}, false
 	}
-	v := Version{bare: m[1] == "" && !strings.Contains(m[2], "."), suffix: m[3]}
-	if v.bare && v.suffix != "" && v.suffix[0] != '-' { // a commit such as 3f2a1bc
+
+	hasLeadingV := match[1] != ""
+	numbers := match[2]
+	v := Version{bare: !hasLeadingV && !strings.Contains(numbers, "."), suffix: match[3]}
+
+	// A commit hash such as 3f2a1bc starts with a number too, but isn't a version.
+	if v.bare && v.suffix != "" && v.suffix[0] != '-' {
 		return Version{}, false
 	}
-	for part := range strings.SplitSeq(m[2], ".") {
+
+	for part := range strings.SplitSeq(numbers, ".") {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {
 			return Version{}, false
 		}
 		v.numbers = append(v.numbers, n)
 	}
+
 	for len(v.numbers) > 0 && v.numbers[len(v.numbers)-1] == 0 {
 		v.numbers = v.numbers[:len(v.numbers)-1]
 	}
+
 	v.prerelease = prereleaseSuffix.MatchString(v.suffix)
 	return v, true
 }
 
 // Compare returns -1, 0 or 1 if v is lower than, equal to or higher than w. A pre-release is lower than its release,
-// and a variant such as 3.4-alpine equals 3.4. A bare number such as 20261201 is lower than all other versions, so that
-// it can't displace a release.
+// and a variant such as 3.4-alpine equals 3.4. A plain number such as 20261201 is lower than any version with a dot or
+// a leading "v", so that a date or a build number can't displace a release.
 func (v Version) Compare(w Version) int {
-	c := cmp.Or(compareBools(w.bare, v.bare), slices.Compare(v.numbers, w.numbers),
-		compareBools(w.prerelease, v.prerelease))
-	if c != 0 || !v.prerelease {
-		return c
+	order := cmp.Or(
+		compareBools(w.bare, v.bare),
+		slices.Compare(v.numbers, w.numbers),
+		compareBools(w.prerelease, v.prerelease),
+	)
+	if order != 0 || !v.prerelease {
+		return order
 	}
-	return slices.CompareFunc(digitsOrText.FindAllString(v.suffix, -1), digitsOrText.FindAllString(w.suffix, -1),
-		func(a, b string) int {
-			m, errA := strconv.ParseUint(a, 10, 64)
-			n, errB := strconv.ParseUint(b, 10, 64)
-			if errA == nil && errB == nil {
-				return cmp.Compare(m, n)
-			}
-			return cmp.Compare(a, b)
-		})
+
+	vParts := digitsOrText.FindAllString(v.suffix, -1)
+	wParts := digitsOrText.FindAllString(w.suffix, -1)
+	return slices.CompareFunc(vParts, wParts, compareSuffixParts)
+}
+
+// compareSuffixParts compares two numbers by value, so that rc.9 is lower than rc.10, and anything else as text.
+func compareSuffixParts(a, b string) int {
+	numberA, errA := strconv.ParseUint(a, 10, 64)
+	numberB, errB := strconv.ParseUint(b, 10, 64)
+	if errA != nil || errB != nil {
+		return cmp.Compare(a, b)
+	}
+
+	return cmp.Compare(numberA, numberB)
 }
 
 // compareBools orders false before true.

@@ -8,79 +8,112 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// maxNested is how deeply queries follow manifests that reference others. No client nests them so deeply.
+// maxNested is how many levels of nested manifests a query follows. No real client nests manifests this deeply.
 const maxNested = 10
 
-// Reason is one reason why a repository keeps a blob or a manifest. Path is a chain of manifests: the first references
-// the kept item, and each further one references the previous one. Tags are the tags of the last manifest in Path, or
-// of the kept manifest if Path is empty.
+// Reason is one reason why a blob or a manifest hasn't been garbage collected: a chain of references that ends at a tag
+// or at a lease.
 type Reason struct {
-	Repo  Repo
-	Path  []digest.Digest
-	Tags  []Tag     // at most 3
-	Until time.Time // if there are no tags: when the lease of the last manifest ends
+	Repo Repo
+	// Path is a chain of manifests. The first one references the item, and each later one references its predecessor.
+	// If Path is empty, Tags and Until describe the item itself.
+	Path []digest.Digest
+	// Tags holds up to three tags of the last manifest in Path.
+	Tags []Tag
+	// Until is when the lease of the last manifest in Path expires. It is only set if that manifest has no tags.
+	Until time.Time
 }
 
-// Why lists why the repositories have a blob or a manifest, with at most 10 reasons for each.
+// Why explains which tags and leases keep a blob or a manifest in the registry, with up to ten reasons per repository.
+// It fails only if the state can't be read.
 func (s *State) Why(d digest.Digest) ([]Reason, error) {
-	return query(s, func(tx *bolt.Tx) (out []Reason, err error) {
-		err = tx.Bucket(bucketNames).ForEach(func(name, _ []byte) error {
-			out = append(out, reasonsIn(tx, Repo(name), d)...)
+	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
+		var found []Reason
+		err := tx.Bucket(bucketNames).ForEach(func(name, _ []byte) error {
+			found = append(found, reasonsIn(tx, Repo(name), d)...)
 			return nil
 		})
-		return out, err
+
+		return found, err
 	})
 }
 
-// WhyIn is Why for one repository.
+// WhyIn explains which tags and leases keep a blob or a manifest in one repository. It fails only if the state can't be
+// read.
 func (s *State) WhyIn(name Repo, d digest.Digest) ([]Reason, error) {
-	return query(s, func(tx *bolt.Tx) ([]Reason, error) { return reasonsIn(tx, name, d), nil })
+	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
+		return reasonsIn(tx, name, d), nil
+	})
 }
 
-func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) (out []Reason) {
-	for _, kind := range []byte{kindLink, kindManifest} {
-		if i := (item{findRepo(tx, name), kind, string(hashOf(d))}); exists(tx, i) {
-			out = append(out, reasons(tx, name, i)...)
+func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) []Reason {
+	repo := findRepo(tx, name)
+	h := hashOf(d)
+
+	var found []Reason
+	for _, it := range []item{linkItem(repo, h), manifestItem(repo, h)} {
+		if exists(tx, it) {
+			found = append(found, reasons(tx, name, it)...)
 		}
 	}
-	return out
+
+	return found
 }
 
-// maxSeen bounds the manifests that reasons looks at.
-const maxSeen = 1000
+// These constants limit the search for the reasons why one item is kept.
+const (
+	maxSeen       = 1000 // number of manifests to visit
+	maxReasons    = 10
+	maxReasonTags = 3
+)
 
-// reasons follows the manifests that refer to an item, up to a manifest that has tags or is unreferenced. It follows at
-// most maxNested manifests in a row.
-func reasons(tx *bolt.Tx, name Repo, i item) (out []Reason) {
+// reasons searches breadth-first from an item through the manifests that reference it, at most maxNested levels up. It
+// returns a Reason for each tagged manifest on the way, and for each point at which a chain of references ends.
+func reasons(tx *bolt.Tx, name Repo, start item) []Reason {
 	type step struct {
 		item
 		path []digest.Digest
 	}
-	seen := map[string]bool{i.name: true}
-	for next := []step{{item: i}}; len(next) > 0 && len(out) < 10 && len(seen) < maxSeen; next = next[1:] {
-		at := next[0]
-		tags := []Tag(nil)
-		if at.kind == kindManifest {
-			tags = keysBelow[Tag](tx, bucketTagged, at.repo.key(at.name), 3)
+
+	var found []Reason
+	queue := []step{{item: start}}
+	seen := map[hash]bool{hash(start.name): true}
+
+	for len(queue) > 0 && len(found) < maxReasons && len(seen) < maxSeen {
+		current := queue[0]
+		queue = queue[1:]
+
+		var tags []Tag
+		if current.kind == kindManifest {
+			tags = keysBelow[Tag](tx, bucketTagged, current.repo.key(current.name), maxReasonTags)
 		}
-		parents := referencingManifests(tx, at.repo, hash(at.name))
-		if len(at.path) == maxNested {
-			parents = nil
+
+		var parents []hash
+		if len(current.path) < maxNested {
+			parents = referencingManifests(tx, current.repo, hash(current.name))
 		}
-		if len(tags) > 0 || len(parents) == 0 {
-			reason := Reason{Repo: name, Path: at.path, Tags: tags}
-			if due := leaseOf(tx, at.item); due != nil && len(tags) == 0 {
-				reason.Until = hourTime(tx, expiryHour(due))
+
+		if len(tags) > 0 {
+			found = append(found, Reason{Repo: name, Path: current.path, Tags: tags})
+		} else if len(parents) == 0 {
+			found = append(found, Reason{Repo: name, Path: current.path, Until: leaseEnd(tx, current.item)})
+		}
+
+		for _, parent := range parents {
+			if seen[parent] {
+				continue
 			}
-			out = append(out, reason)
-		}
-		for _, p := range parents {
-			if !seen[string(p)] {
-				seen[string(p)] = true
-				next = append(next, step{item{at.repo, kindManifest, string(p)},
-					append(slices.Clone(at.path), p.digest())})
-			}
+			seen[parent] = true
+
+			path := append(slices.Clone(current.path), parent.digest())
+			queue = append(queue, step{item: manifestItem(current.repo, parent), path: path})
 		}
 	}
-	return out
+
+	return found
+}
+
+// anyTagged reports whether at least one of the reasons is a tag rather than a lease.
+func anyTagged(reasons []Reason) bool {
+	return slices.ContainsFunc(reasons, func(reason Reason) bool { return len(reason.Tags) > 0 })
 }
