@@ -2,59 +2,75 @@ package fsm
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	bolt "go.etcd.io/bbolt"
 )
 
-// Check reads the whole state, and returns the first fault: a damaged record, or records that disagree. A manifest that
-// doesn't match its digest is a *DamagedManifestError.
+// Check verifies the consistency of the whole state. It returns an error for the first record that is damaged or that
+// contradicts other records. If a manifest doesn't match its digest, the error wraps a *DamagedManifestError.
 func (s *State) Check() error {
 	return s.view(func(tx *bolt.Tx) error {
-		w := &checker{tx: tx, repos: map[repoID]*repoRecord{}, links: map[hash]uint64{}}
-		for _, step := range []func() error{
-			w.names, w.largeValues, w.manifests, w.tags, w.blobs, w.leases, w.records, w.policies,
-		} {
+		c := &checker{tx: tx, repos: map[repoID]*repoRecord{}, links: map[hash]uint64{}}
+
+		steps := []func() error{
+			c.names,
+			c.largeValues,
+			c.manifests,
+			c.tags,
+			c.histories,
+			c.blobLinks,
+			c.blobs,
+			c.leases,
+			c.leaks,
+			c.records,
+			c.policies,
+		}
+		for _, step := range steps {
 			if err := step(); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
 
-// checker holds what Check has counted.
+// checker runs the steps of Check. The early steps count the items that they find, and the last steps compare these
+// counts with the stored ones.
 type checker struct {
 	tx     *bolt.Tx
 	counts Counts
 	repos  map[repoID]*repoRecord
-	links  map[hash]uint64
+	links  map[hash]uint64 // number of links to each blob
 }
 
-// each calls fn for each key of a bucket, split into the repository and the rest.
-func (w *checker) each(bucket []byte, fn func(r repoID, k string, v []byte) error) error {
-	return w.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
-		if err := fn(repoID(binary.BigEndian.Uint32(k)), string(k[repoBytes:]), v); err != nil {
+// each calls fn for each entry of a bucket whose keys start with a repository ID. It passes the ID and the rest of the
+// key separately, and adds the bucket and the key to any error.
+func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) error) error {
+	return c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
+		if err := fn(leadingRepo(k), string(k[repoBytes:]), v); err != nil {
 			return fmt.Errorf("%s %x: %w", bucket, k, err)
 		}
 		return nil
 	})
 }
 
-func (w *checker) size(bucket []byte) int { return w.tx.Bucket(bucket).Stats().KeyN }
+func (c *checker) keyCount(bucket []byte) int { return c.tx.Bucket(bucket).Stats().KeyN }
 
-// largeValues checks that bucketLarge has the values of all keys with largeMark, and no others.
-func (w *checker) largeValues() error {
-	marks := 0
+// largeValues checks that bucketLarge has a value for each placeholder, and no other values.
+func (c *checker) largeValues() error {
+	placeholders := 0
 	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers} {
-		err := w.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
+		err := c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
 			if !bytes.Equal(v, largeMark) {
 				return nil
 			}
-			marks++
-			if len(valueOf(w.tx, bucket, k)) <= largeSize {
+
+			placeholders++
+			if len(valueOf(c.tx, bucket, k)) <= largeSize {
 				return fmt.Errorf("%s %x: its value is missing", bucket, k)
 			}
 			return nil
@@ -63,120 +79,175 @@ func (w *checker) largeValues() error {
 			return err
 		}
 	}
-	if n := w.size(bucketLarge); n != 2*marks { // each value's bucket has one key
-		return fmt.Errorf("%d large values are stored, but %d are in use", n/2, marks)
+
+	// Each large value counts as two keys: its nested bucket, and the one key in that bucket.
+	if keys := c.keyCount(bucketLarge); keys != 2*placeholders {
+		return fmt.Errorf("%d large values are stored, but %d are in use", keys/2, placeholders)
 	}
+
 	return nil
 }
 
-func (w *checker) has(bucket, k []byte) bool { return w.tx.Bucket(bucket).Get(k) != nil }
+func (c *checker) has(bucket, k []byte) bool { return c.tx.Bucket(bucket).Get(k) != nil }
 
-// names checks that each repository either has a name or is in the list of deleted ones. It also begins a count for
-// each repository. The other steps add to these counts, and checker.records compares them with the stored ones.
-func (w *checker) names() error {
-	return w.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
-		r := repoID(binary.BigEndian.Uint32(k))
+// names checks that each repository is listed either under its name or as deleted. It also makes a copy of each
+// repository's record with all counts at zero, to which the later steps add.
+func (c *checker) names() error {
+	return c.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
+		repo := leadingRepo(k)
+
 		var rec repoRecord
 		if err := decode(v, &rec); err != nil {
 			return err
 		}
-		rec.Manifests, rec.Tags, rec.Links, rec.Trash, rec.Bytes = 0, 0, 0, 0, 0
-		w.repos[r] = &rec
-		named, deleted := findRepo(w.tx, rec.Name) == r, w.has(bucketDeleted, deletedKey(&rec, r))
-		if named == deleted || deleted != (rec.Deleted != 0) || r != r.live() {
+
+		rec.Manifests = 0
+		rec.Tags = 0
+		rec.Links = 0
+		rec.Trash = 0
+		rec.Bytes = 0
+		c.repos[repo] = &rec
+
+		listedByName := findRepo(c.tx, rec.Name) == repo
+		listedAsDeleted := c.has(bucketDeleted, deletedKey(&rec, repo))
+		isDeleted := rec.Deleted != 0
+		if listedByName == listedAsDeleted || listedAsDeleted != isDeleted || repo.isTrash() {
 			return fmt.Errorf("the repository %s must be either in use (%t) or in the list of deleted ones (%t)",
-				rec.Name, named, deleted)
+				rec.Name, listedByName, listedAsDeleted)
 		}
-		if !deleted {
-			w.counts.Repositories++
+
+		if !isDeleted {
+			c.counts.Repositories++
 		}
 		return nil
 	})
 }
 
-func (w *checker) repo(r repoID) *repoRecord {
-	if w.repos[r.live()] == nil {
-		w.repos[r.live()] = &repoRecord{Name: "missing"}
+// repo returns the record in which a repository's items are counted. If the repository has no stored record, it adds a
+// stand-in, which the records step then reports.
+func (c *checker) repo(id repoID) *repoRecord {
+	if c.repos[id.live()] == nil {
+		c.repos[id.live()] = &repoRecord{Name: "missing"}
 	}
-	return w.repos[r.live()]
+
+	return c.repos[id.live()]
 }
 
-func (w *checker) manifests() error {
-	needs, attached := map[string]bool{}, 0
-	err := w.each(bucketManifests, func(r repoID, k string, _ []byte) error {
-		rec, _, err := read[manifestRecord](w.tx, bucketManifests, r.key(k))
+// manifests checks and counts all manifests, and checks that their indexes have no surplus entries.
+func (c *checker) manifests() error {
+	references := map[string]bool{}
+	referrers := 0
+
+	err := c.each(bucketManifests, func(repo repoID, k string, _ []byte) error {
+		manifest, _, err := read[manifestRecord](c.tx, bucketManifests, repo.key(k))
 		if err != nil {
 			return err
 		}
-		body := valueOf(w.tx, bucketBodies, r.key(k))
-		if d := hash(k).digest(); d.Algorithm().FromBytes(body) != d {
-			return &DamagedManifestError{Repo: w.repo(r).Name, Digest: d}
-		}
-		if int64(len(body)) != rec.Size {
-			return fmt.Errorf("the manifest has %d bytes, but its record says %d", len(body), rec.Size)
-		}
-		for _, need := range rec.Needs {
-			key := needKey(r, need, rec.Created, hash(k))
-			if needs[string(key)] = true; !w.has(bucketNeeds, key) {
-				return fmt.Errorf("the index of references lacks the one to %s", need.digest())
-			}
-		}
-		parsed, err := ParseManifest(rec.MediaType, body)
-		if err != nil {
+		if err := c.manifest(repo, hash(k), manifest, references); err != nil {
 			return err
 		}
-		parsed.Manifests, parsed.Others = nil, nil // an index may list attached manifests that were deleted
-		if lacks := missingReferences(w.tx, r.live(), parsed, r != r.live()); len(lacks) > 0 && !rec.Partial {
-			return fmt.Errorf("the repository lacks %v, which the manifest needs", lacks)
-		}
-		w.repo(r).Bytes += rec.Size
-		if r != r.live() {
-			w.repo(r).Trash++
+
+		rec := c.repo(repo)
+		rec.Bytes += manifest.Size
+		if repo.isTrash() {
+			rec.Trash++
 			return nil
 		}
-		if rec.Subject != "" {
-			attached++
-			if !w.has(bucketReferrers, r.key(string(rec.Subject), k)) ||
-				!w.has(bucketKinds, artifactTypeKey(r, rec.Subject, parsed.ArtifactType, hash(k))) {
-				return errors.New("the index of referrers lacks this manifest")
-			}
+
+		rec.Manifests++
+		if rec.Deleted == 0 {
+			c.counts.Manifests++
 		}
-		w.repo(r).Manifests++
-		if w.repo(r).Deleted == 0 {
-			w.counts.Manifests++
+		if manifest.Subject != "" {
+			referrers++
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if w.size(bucketReferrers) != attached || w.size(bucketKinds) != attached ||
-		w.size(bucketBodies) != w.size(bucketManifests) || w.size(bucketNeeds) != len(needs) {
+
+	bySubject := c.keyCount(bucketReferrers)
+	byType := c.keyCount(bucketKinds)
+	bodies := c.keyCount(bucketBodies)
+	manifests := c.keyCount(bucketManifests)
+	indexedReferences := c.keyCount(bucketNeeds)
+
+	if bySubject != referrers || byType != referrers || bodies != manifests || indexedReferences != len(references) {
 		return fmt.Errorf("the state's indexes don't match its manifests: %d referrers and %d referrers by type, "+
 			"expected %d of each; %d bodies, expected %d; %d references, expected %d",
-			w.size(bucketReferrers), w.size(bucketKinds), attached, w.size(bucketBodies), w.size(bucketManifests),
-			w.size(bucketNeeds), len(needs))
+			bySubject, byType, referrers, bodies, manifests, indexedReferences, len(references))
 	}
+
 	return nil
 }
 
-func (w *checker) tags() error {
-	live := 0
-	err := w.each(bucketTags, func(r repoID, k string, v []byte) error {
-		at, h := readTag(w.tx, r, Tag(k))
-		if !w.has(bucketTagged, r.key(string(h), k)) {
+// manifest checks one manifest's body, its index entries and the presence of its blobs. It adds the manifest's keys in
+// bucketNeeds to references.
+func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord, references map[string]bool) error {
+	body := valueOf(c.tx, bucketBodies, repo.key(string(h)))
+	if !matchesDigest(body, h.digest()) {
+		return &DamagedManifestError{Repo: c.repo(repo).Name, Digest: h.digest()}
+	}
+	if int64(len(body)) != manifest.Size {
+		return fmt.Errorf("the manifest has %d bytes, but its record says %d", len(body), manifest.Size)
+	}
+
+	for _, referenced := range manifest.Needs {
+		k := needKey(repo, referenced, manifest.Created, h)
+		if !c.has(bucketNeeds, k) {
+			return fmt.Errorf("the index of references lacks the one to %s", referenced.digest())
+		}
+		references[string(k)] = true
+	}
+
+	parsed, err := ParseManifest(manifest.MediaType, body)
+	if err != nil {
+		return err
+	}
+
+	// Only blobs must be present, because an index may list attachments that have since been deleted.
+	missing := missingReferences(c.tx, repo.live(), Parsed{Blobs: parsed.Blobs}, repo.isTrash())
+	if len(missing) > 0 && !manifest.Partial {
+		return fmt.Errorf("the repository lacks %v, which the manifest needs", missing)
+	}
+
+	if manifest.Subject == "" || repo.isTrash() {
+		return nil
+	}
+
+	indexedBySubject := c.has(bucketReferrers, repo.key(string(manifest.Subject), string(h)))
+	indexedByType := c.has(bucketKinds, artifactTypeKey(repo, manifest.Subject, parsed.ArtifactType, h))
+	if !indexedBySubject || !indexedByType {
+		return errors.New("the index of referrers lacks this manifest")
+	}
+
+	return nil
+}
+
+// tags counts all tags, and checks them against their manifests and indexes.
+func (c *checker) tags() error {
+	liveTags := 0
+
+	err := c.each(bucketTags, func(repo repoID, tag string, _ []byte) error {
+		position, h := readTag(c.tx, repo, Tag(tag))
+		if !c.has(bucketTagged, repo.key(string(h), tag)) {
 			return fmt.Errorf("the index of tags by manifest lacks this tag of %s", h.digest())
 		}
-		if r != r.live() {
-			w.repo(r).Trash++
+
+		rec := c.repo(repo)
+		if repo.isTrash() {
+			rec.Trash++
 			return nil
 		}
-		live++
-		w.repo(r).Tags++
-		if w.repo(r).Deleted == 0 {
-			w.counts.Tags++
+
+		liveTags++
+		rec.Tags++
+		if rec.Deleted == 0 {
+			c.counts.Tags++
 		}
-		if !w.has(bucketManifests, r.key(string(h))) || !w.has(bucketMoves, r.key(string(at), k)) {
+
+		if !exists(c.tx, manifestItem(repo, h)) || !c.has(bucketMoves, repo.key(string(position), tag)) {
 			return fmt.Errorf("the manifest %s is missing, or the index of tags by time lacks this tag", h.digest())
 		}
 		return nil
@@ -184,146 +255,206 @@ func (w *checker) tags() error {
 	if err != nil {
 		return err
 	}
-	if w.size(bucketTagged) != w.size(bucketTags) || w.size(bucketMoves) != live {
+
+	allTags := c.keyCount(bucketTags)
+	byManifest := c.keyCount(bucketTagged)
+	byTime := c.keyCount(bucketMoves)
+
+	if byManifest != allTags || byTime != liveTags {
 		return fmt.Errorf("the state's indexes don't match its tags: %d tags, %d by manifest; %d by time, expected %d",
-			w.size(bucketTags), w.size(bucketTagged), w.size(bucketMoves), live)
+			allTags, byManifest, byTime, liveTags)
 	}
-	seen := map[string]int{}
-	return w.each(bucketHistory, func(r repoID, k string, v []byte) error {
-		t := Tag(k[:len(k)-9])
-		var m move
-		if err := decode(v, &m); err != nil {
+
+	return nil
+}
+
+// histories checks that each history belongs to an existing or deleted tag, and that its newest entry matches the tag.
+func (c *checker) histories() error {
+	seen := map[string]bool{}
+
+	return c.each(bucketHistory, func(repo repoID, k string, v []byte) error {
+		// The tag is followed by a separator and a log index of eight bytes.
+		tag := Tag(k[:len(k)-len(separator)-8])
+
+		var entry move
+		if err := decode(v, &entry); err != nil {
 			return err
 		}
-		_, now := readTag(w.tx, r, t)
-		_, deleted := readTag(w.tx, r.trash(), t)
-		if seen[string(r.key(string(t)))]++; seen[string(r.key(string(t)))] == 1 && now != m.Digest {
+
+		tagKey := string(repo.key(string(tag)))
+		isNewest := !seen[tagKey]
+		seen[tagKey] = true
+
+		_, current := readTag(c.tx, repo, tag)
+		if isNewest && current != entry.Digest {
 			return fmt.Errorf("the tag points at %q, but the newest entry in its history is %q",
-				now.digest(), m.Digest.digest())
+				current.digest(), entry.Digest.digest())
 		}
-		if now == "" && deleted == "" {
+
+		_, trashed := readTag(c.tx, repo.trash(), tag)
+		if current == "" && trashed == "" {
 			return errors.New("the tag has a history, but is neither in the repository nor in the trash")
 		}
 		return nil
 	})
 }
 
-func (w *checker) blobs() error {
-	err := w.each(bucketLinks, func(r repoID, k string, due []byte) error {
-		w.links[hash(k)]++
-		var rec blobRecord
-		if err := decode(w.tx.Bucket(bucketBlobs).Get([]byte(k)), &rec); err != nil {
+// blobLinks counts the blobs in each repository, and checks that each blob in a trash has a reference or a lease.
+func (c *checker) blobLinks() error {
+	return c.each(bucketLinks, func(repo repoID, k string, lease []byte) error {
+		c.links[hash(k)]++
+
+		var blob blobRecord
+		if err := decode(c.tx.Bucket(bucketBlobs).Get([]byte(k)), &blob); err != nil {
 			return err
 		}
-		w.repo(r).Bytes += rec.Size
-		if r == r.live() {
-			w.repo(r).Links++
+
+		rec := c.repo(repo)
+		rec.Bytes += blob.Size
+		if !repo.isTrash() {
+			rec.Links++
 			return nil
 		}
-		w.repo(r).Trash++
-		if !hasPrefix(w.tx, bucketNeeds, r.key(k)) && len(due) == 0 {
+
+		rec.Trash++
+		if !hasParent(c.tx, repo, hash(k)) && len(lease) == 0 {
 			return errors.New("the blob is in the trash, but no deleted manifest and no backup needs it")
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return w.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
-		var rec blobRecord
-		if err := decode(v, &rec); err != nil {
-			return err
-		}
-		w.counts.Blobs++
-		w.counts.Bytes += rec.Size
-		if rec.Links == 0 || rec.Links != w.links[hash(k)] {
-			return fmt.Errorf("the record of the blob %x says %d links, expected %d", k, rec.Links, w.links[hash(k)])
 		}
 		return nil
 	})
 }
 
-// leases checks that each item has a reference or a lease.
-func (w *checker) leases() error {
+// blobs counts all blobs, and checks that each blob's record has the right number of links.
+func (c *checker) blobs() error {
+	return c.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
+		var blob blobRecord
+		if err := decode(v, &blob); err != nil {
+			return err
+		}
+
+		c.counts.Blobs++
+		c.counts.Bytes += blob.Size
+
+		links := c.links[hash(k)]
+		if blob.Links == 0 || blob.Links != links {
+			return fmt.Errorf("the record of the blob %x says %d links, expected %d", k, blob.Links, links)
+		}
+		return nil
+	})
+}
+
+// leases checks that the expiry queue in bucketDue has exactly one entry for each lease.
+func (c *checker) leases() error {
 	leases := 0
-	queued := func(i item, due []byte) error {
-		if leases++; !w.has(bucketDue, append(bytes.Clone(due), i.key()...)) {
-			return fmt.Errorf("the lease of %+v is not in the queue", i)
+	checkQueued := func(it item, lease []byte) error {
+		leases++
+		if !c.has(bucketDue, it.dueKey(lease)) {
+			return fmt.Errorf("the lease of %+v is not in the queue", it)
 		}
 		return nil
 	}
-	err := w.tx.Bucket(bucketLeases).ForEach(func(k, due []byte) error { return queued(parseItem(k), due) })
-	if err != nil {
-		return err
-	}
-	err = w.each(bucketLinks, func(r repoID, k string, due []byte) error {
-		if len(due) == 0 {
-			return nil
-		}
-		return queued(item{r, kindLink, k}, due)
+
+	err := c.tx.Bucket(bucketLeases).ForEach(func(k, lease []byte) error {
+		return checkQueued(parseItem(k), lease)
 	})
 	if err != nil {
 		return err
 	}
-	if leases != w.size(bucketDue) {
-		return fmt.Errorf("there are %d leases, but %d in the queue", leases, w.size(bucketDue))
+
+	err = c.each(bucketLinks, func(repo repoID, k string, lease []byte) error {
+		if len(lease) == 0 {
+			return nil
+		}
+		return checkQueued(linkItem(repo, hash(k)), lease)
+	})
+	if err != nil {
+		return err
 	}
-	for kind, bucket := range map[byte][]byte{kindLink: bucketLinks, kindManifest: bucketManifests, kindTag: bucketTags} {
-		err := w.each(bucket, func(r repoID, k string, _ []byte) error {
-			i := item{r, kind, k}
-			if leaseOf(w.tx, i) != nil || r == r.live() && (kind == kindTag || isReferenced(w.tx, i)) ||
-				r != r.live() && kind == kindLink {
-				return nil
+
+	if queued := c.keyCount(bucketDue); queued != leases {
+		return fmt.Errorf("there are %d leases, but %d in the queue", leases, queued)
+	}
+
+	return nil
+}
+
+// leaks checks that each item has a reference or a lease. Garbage collection would never find an item that has neither.
+func (c *checker) leaks() error {
+	buckets := map[byte][]byte{kindLink: bucketLinks, kindManifest: bucketManifests, kindTag: bucketTags}
+
+	for kind, bucket := range buckets {
+		err := c.each(bucket, func(repo repoID, k string, _ []byte) error {
+			it := item{repo: repo, kind: kind, name: k}
+			if leaseOf(c.tx, it) == nil && c.needsLease(it) {
+				return errors.New("nothing refers to it, and it has no lease that could end, so it would stay for ever")
 			}
-			return errors.New("nothing refers to it, and it has no lease that could end, so it would stay for ever")
+			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	for r, rec := range w.repos {
-		if rec.Deleted != 0 && leaseOf(w.tx, item{r.trash(), kindRepo, ""}) == nil {
+
+	for repo, rec := range c.repos {
+		if rec.Deleted != 0 && leaseOf(c.tx, deletedRepoItem(repo)) == nil {
 			return fmt.Errorf("the deleted repository %s has no lease", rec.Name)
 		}
 	}
+
 	return nil
 }
 
-func (w *checker) records() error {
-	if len(w.links) != int(w.counts.Blobs) {
-		return fmt.Errorf("the repositories link to %d blobs, but there are %d", len(w.links), w.counts.Blobs)
+func (c *checker) needsLease(it item) bool {
+	if it.repo.isTrash() {
+		// The blobLinks step has already checked the blobs in the trash.
+		return it.kind != kindLink
 	}
-	kept, _, err := read[Counts](w.tx, bucketMeta, keyCounts)
+
+	return it.kind != kindTag && !isReferenced(c.tx, it)
+}
+
+// records compares the stored counts of the registry and of each repository with what the earlier steps have counted.
+func (c *checker) records() error {
+	if len(c.links) != int(c.counts.Blobs) {
+		return fmt.Errorf("the repositories link to %d blobs, but there are %d", len(c.links), c.counts.Blobs)
+	}
+
+	stored, _, err := read[Counts](c.tx, bucketMeta, keyCounts)
 	if err != nil {
 		return err
 	}
-	if kept != w.counts {
-		return fmt.Errorf("the state counts %+v, expected %+v", kept, w.counts)
+	if stored != c.counts {
+		return fmt.Errorf("the state counts %+v, expected %+v", stored, c.counts)
 	}
-	for r, want := range w.repos {
-		if rec, err := repoOf(w.tx, r); err != nil || rec != *want || rec.isEmpty() {
+
+	for repo, want := range c.repos {
+		rec, err := repoOf(c.tx, repo)
+		if err != nil || rec != *want || rec.isEmpty() {
 			return fmt.Errorf("the record of a repository is %+v, expected %+v (error: %v)", rec, *want, err)
 		}
 	}
+
 	return nil
 }
 
-func (w *checker) policies() error {
-	return w.tx.Bucket(bucketPolicies).ForEach(func(k, v []byte) error {
-		var p PolicyUse
-		if err := decode(v, &p); err != nil {
+// policies checks that the quota usage stored with each policy is the total of the repositories that the policy
+// matches.
+func (c *checker) policies() error {
+	return c.tx.Bucket(bucketPolicies).ForEach(func(pattern, v []byte) error {
+		var policy PolicyUse
+		if err := decode(v, &policy); err != nil {
 			return err
 		}
-		var sum int64
-		for _, rec := range w.repos {
-			for _, pattern := range patternsOf(rec.Name) {
-				if pattern == string(k) {
-					sum += rec.used()
-				}
+
+		var used int64
+		for _, rec := range c.repos {
+			if slices.Contains(patternsOf(rec.Name), string(pattern)) {
+				used += rec.used()
 			}
 		}
-		if sum != p.Used {
-			return fmt.Errorf("the policy %s counts %d bytes, expected %d", k, p.Used, sum)
+
+		if used != policy.Used {
+			return fmt.Errorf("the policy %s counts %d bytes, expected %d", pattern, policy.Used, used)
 		}
 		return nil
 	})

@@ -8,74 +8,117 @@ import (
 	"unicode/utf8"
 )
 
-// whitespace has the characters that JSON allows between its parts.
+// whitespace lists the characters that JSON allows between tokens.
 const whitespace = " \t\r\n"
 
-// checkJSON refuses JSON that clients may read differently, since a digest must mean the same to all: repeated keys,
-// and known keys with different capitalization. It also refuses deep nesting and text that isn't an object. The body
-// must be valid JSON. Every node checks every manifest, and a json.Decoder would be too slow: it needs half a second
-// for 4 MiB of brackets.
-func checkJSON(body []byte, names keyNames) error {
-	type level struct {
-		list  bool
-		names keyNames        // the known keys of this object, or of the objects in this list
-		seen  map[string]bool // the keys of this object so far
-	}
-	if start := bytes.TrimLeft(body, whitespace); len(start) == 0 || start[0] != '{' {
+// checkJSON rejects ambiguous JSON, because a digest must mean the same image to every client. Duplicate keys are
+// ambiguous, and so are known keys in the wrong case. It also rejects deep nesting, too many keys, and a top-level
+// value that isn't an object. The body must already be known to be valid JSON.
+//
+// It scans the bytes itself because every node checks every manifest, and a json.Decoder takes half a second for 4 MiB
+// of brackets.
+func checkJSON(body []byte, knownKeys keyNames) error {
+	if nextTokenByte(body) != '{' {
 		return errors.New("not a JSON object")
 	}
-	open := []level{{list: true, names: names}}
-	value := names // the known keys of the next object
-	count := 0
-	for at := 0; at < len(body); at++ {
-		top := &open[len(open)-1]
-		switch c := body[at]; c {
+
+	// The top-level object is treated as an element of an imaginary array, so that the stack is never empty.
+	stack := []jsonScope{{isArray: true, knownKeys: knownKeys}}
+	keysOfNextValue := knownKeys
+	keyCount := 0
+
+	for pos := 0; pos < len(body); pos++ {
+		scope := &stack[len(stack)-1]
+
+		switch char := body[pos]; char {
 		case '{', '[':
-			if len(open) > maxDepth {
+			if len(stack) > maxDepth {
 				return fmt.Errorf("nested deeper than %d", maxDepth)
 			}
-			if top.list {
-				value = top.names
+			if scope.isArray {
+				keysOfNextValue = scope.knownKeys
 			}
-			open = append(open, level{list: c == '[', names: value})
+			stack = append(stack, jsonScope{isArray: char == '[', knownKeys: keysOfNextValue})
+
 		case '}', ']':
-			open = open[:len(open)-1]
+			stack = stack[:len(stack)-1]
+
 		case '"':
-			end := endOfString(body, at)
-			text := body[at:end]
-			at = end - 1
-			if rest := bytes.TrimLeft(body[end:], whitespace); top.list || len(rest) == 0 || rest[0] != ':' {
+			end := endOfString(body, pos)
+			quoted := body[pos:end]
+			pos = end - 1
+
+			isKey := !scope.isArray && nextTokenByte(body[end:]) == ':'
+			if !isKey {
 				continue
 			}
-			name := string(text[1 : len(text)-1])
-			if bytes.IndexByte(text, '\\') >= 0 || !utf8.Valid(text) {
-				_ = json.Unmarshal(text, &name) // can't fail: the body is valid
-			}
-			if count++; count > maxKeys {
+
+			keyCount++
+			if keyCount > maxKeys {
 				return fmt.Errorf("more than %d keys", maxKeys)
 			}
-			if top.seen[name] {
-				return fmt.Errorf("the key %.80q is repeated", name)
-			}
-			if top.seen == nil {
-				top.seen = make(map[string]bool)
-			}
-			top.seen[name] = true
-			if err := top.names.checkSpelling(name); err != nil {
+
+			name := unquote(quoted)
+			if err := scope.addKey(name); err != nil {
 				return err
 			}
-			value = top.names[name]
+			keysOfNextValue = scope.knownKeys[name]
 		}
 	}
+
 	return nil
 }
 
-// endOfString returns the end of the string that begins at a position.
-func endOfString(body []byte, at int) int {
-	for at++; body[at] != '"'; at++ {
-		if body[at] == '\\' {
-			at++
-		}
+// jsonScope is an object or an array that checkJSON is currently inside.
+type jsonScope struct {
+	isArray   bool
+	knownKeys keyNames        // the keys that are expected in this object, or in the objects of this array
+	seen      map[string]bool // the keys that have occurred in this object so far
+}
+
+// addKey records a key of the object. It fails if the key is a duplicate, or a known key in the wrong case.
+func (s *jsonScope) addKey(name string) error {
+	if s.seen[name] {
+		return fmt.Errorf("the key %.80q is repeated", name)
 	}
-	return at + 1
+
+	if s.seen == nil {
+		s.seen = make(map[string]bool)
+	}
+	s.seen[name] = true
+
+	return s.knownKeys.checkSpelling(name)
+}
+
+// nextTokenByte returns the first byte in text that isn't whitespace, or 0 if there is none.
+func nextTokenByte(text []byte) byte {
+	text = bytes.TrimLeft(text, whitespace)
+	if len(text) == 0 {
+		return 0
+	}
+
+	return text[0]
+}
+
+// unquote decodes a valid JSON string. It only uses the slow JSON decoder for escape sequences and invalid UTF-8.
+func unquote(quoted []byte) string {
+	text := string(quoted[1 : len(quoted)-1])
+	if bytes.IndexByte(quoted, '\\') >= 0 || !utf8.Valid(quoted) {
+		_ = json.Unmarshal(quoted, &text)
+	}
+
+	return text
+}
+
+// endOfString returns the offset just past the closing quote of the JSON string whose opening quote is at start.
+func endOfString(body []byte, start int) int {
+	pos := start + 1
+	for body[pos] != '"' {
+		if body[pos] == '\\' {
+			pos++
+		}
+		pos++
+	}
+
+	return pos + 1
 }

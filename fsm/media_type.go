@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The media types whose references the registry understands.
+// These are the manifest media types whose structure the registry understands.
 const (
 	TypeOCIManifest    = "application/vnd.oci.image.manifest.v1+json"
 	TypeOCIIndex       = "application/vnd.oci.image.index.v1+json"
@@ -18,7 +18,7 @@ var knownTypes = []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, Typ
 
 func isKnownType(t string) bool { return slices.Contains(knownTypes, t) }
 
-// genericTypes are the defaults of HTTP libraries. They say nothing about a manifest.
+// genericTypes are the content types that HTTP libraries send by default. They say nothing about a manifest's format.
 var genericTypes = []string{
 	"", "*/*", "application/json", "application/octet-stream", "application/x-www-form-urlencoded",
 	"binary/octet-stream", "text/json", "text/plain",
@@ -29,7 +29,8 @@ func isGenericType(t string) bool { return slices.Contains(genericTypes, strings
 var errSchema1 = invalid("schema 1 is not supported, since current clients can't pull it; convert the image with " +
 	"`skopeo copy --format v2s2`, or push it with a newer client")
 
-// firstByte is the first byte of a JSON value, such as [ for a list. It is 0 if the value is missing.
+// firstByte decodes only the first byte of a JSON value, which is enough to tell an array from an object. It is 0 if
+// the value is missing.
 type firstByte byte
 
 func (f *firstByte) UnmarshalJSON(value []byte) error {
@@ -37,36 +38,59 @@ func (f *firstByte) UnmarshalJSON(value []byte) error {
 	return nil
 }
 
-// mediaTypeOf returns the type of a manifest that came with a Content-Type. If that is generic, the content decides.
+// typeHints are the fields from which the media type of a manifest can be detected.
+type typeHints struct {
+	SchemaVersion                       int
+	MediaType                           string
+	Config, Layers, Manifests, FSLayers firstByte
+}
+
+// guess returns the OCI media type that a manifest's structure suggests, or "". It never guesses a Docker media type,
+// because a Docker manifest must state its type in the body.
+func (h typeHints) guess() string {
+	switch {
+	case h.Config == '{' && (h.Layers == '[' || h.SchemaVersion == 2):
+		return TypeOCIManifest
+	case h.Manifests == '[':
+		return TypeOCIIndex
+	default:
+		return ""
+	}
+}
+
+// mediaTypeOf determines the media type of a manifest from the Content-Type of its push. If the Content-Type is
+// generic, it detects the type from the body.
 func mediaTypeOf(contentType string, body []byte) (string, error) {
 	if lower := strings.ToLower(contentType); isKnownType(lower) {
 		return lower, nil
 	}
-	var m struct {
-		SchemaVersion                       int
-		MediaType                           string
-		Config, Layers, Manifests, FSLayers firstByte
-	}
-	_ = json.Unmarshal(body, &m) // the caller reports invalid JSON
-	looksLike := ""
-	switch {
-	case m.SchemaVersion == 1 && m.FSLayers == '[',
-		strings.HasPrefix(contentType+m.MediaType, "application/vnd.docker.distribution.manifest.v1+"):
+
+	// Invalid JSON is ignored here, because the caller reports it.
+	var hints typeHints
+	_ = json.Unmarshal(body, &hints)
+
+	looksLikeSchema1 := hints.SchemaVersion == 1 && hints.FSLayers == '['
+	claimsSchema1 := strings.HasPrefix(contentType+hints.MediaType, "application/vnd.docker.distribution.manifest.v1+")
+	if looksLikeSchema1 || claimsSchema1 {
 		return "", errSchema1
-	case m.Config == '{' && (m.Layers == '[' || m.SchemaVersion == 2):
-		looksLike = TypeOCIManifest // Docker's own types must be named in the body
-	case m.Manifests == '[':
-		looksLike = TypeOCIIndex
 	}
-	switch generic := isGenericType(contentType); {
-	case generic && !isGenericType(m.MediaType):
-		return m.MediaType, nil
-	case generic && looksLike != "" && m.MediaType == "":
-		return looksLike, nil
+
+	guessed := ""
+	if hints.MediaType == "" {
+		guessed = hints.guess()
+	}
+
+	generic := isGenericType(contentType)
+	switch {
+	case generic && !isGenericType(hints.MediaType):
+		return hints.MediaType, nil
+	case generic && guessed != "":
+		return guessed, nil
 	case generic && json.Valid(body):
 		return "", invalid("its content doesn't show its type; send the manifest's media type as the Content-Type")
-	case looksLike != "" && m.MediaType == "":
-		return "", invalid("no client could pull it as %.80q; send the Content-Type %s", contentType, looksLike)
+	case guessed != "":
+		return "", invalid("no client could pull it as %.80q; send the Content-Type %s", contentType, guessed)
+	default:
+		return contentType, nil
 	}
-	return contentType, nil
 }

@@ -8,17 +8,18 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	// The registry accepts digests of these two algorithms.
+	// Package digest can only use the hash algorithms that are linked into the binary.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
 )
 
-// Repo is a repository's name.
+// Repo is the name of a repository, such as team/app.
 type Repo string
 
 // Tag is a name for a manifest in a repository.
 type Tag string
 
+// These are the maximum lengths of a repository name and of an ID, in bytes.
 const (
 	maxRepo = 255
 	maxID   = 255
@@ -29,11 +30,11 @@ var (
 	tagGrammar  = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}$`)
 )
 
-// The names that these functions return are copies. Otherwise a name in a cache would keep the whole header of its
-// request in memory.
+// The parsers below return a copy of their input. Otherwise a cached name would keep the whole HTTP header that it came
+// from in memory.
 
-// ParseRepo checks a repository's name: at most 255 bytes of the spec's grammar. It returns ErrNameInvalid for any
-// other text.
+// ParseRepo validates a repository name. It returns ErrNameInvalid if the name is longer than 255 bytes or doesn't
+// follow the grammar of the OCI distribution spec.
 func ParseRepo(s string) (Repo, error) {
 	if len(s) > maxRepo || !repoGrammar.MatchString(s) {
 		return "", fmt.Errorf("%w: %.80q", ErrNameInvalid, s)
@@ -41,7 +42,8 @@ func ParseRepo(s string) (Repo, error) {
 	return Repo(strings.Clone(s)), nil
 }
 
-// ParseTag checks a tag: at most 128 bytes of the spec's grammar. It returns ErrTagInvalid for any other text.
+// ParseTag validates a tag. It returns ErrTagInvalid if the tag is longer than 128 bytes or doesn't follow the grammar
+// of the OCI distribution spec.
 func ParseTag(s string) (Tag, error) {
 	if !tagGrammar.MatchString(s) {
 		return "", fmt.Errorf("%w: %.80q", ErrTagInvalid, s)
@@ -49,8 +51,8 @@ func ParseTag(s string) (Tag, error) {
 	return Tag(strings.Clone(s)), nil
 }
 
-// checkID refuses an ID or name that can't be a key in the file. The write would fail, so a log entry with such a name
-// would stop every node, at each start.
+// checkID returns ErrIDInvalid if an ID or a name can't be used as a key in the state file. Without this check the
+// write would fail, and that log entry would stop every node, again after each restart.
 func checkID(s string) error {
 	if len(s) == 0 || len(s) > maxID || strings.ContainsFunc(s, unicode.IsControl) {
 		return fmt.Errorf("%w: %.80q", ErrIDInvalid, s)
@@ -58,10 +60,10 @@ func checkID(s string) error {
 	return nil
 }
 
-// ParseDigest checks a digest: sha256 or sha512, with the right number of lower-case hex digits. It returns
-// ErrDigestInvalid for any other text.
+// ParseDigest validates a digest. It returns ErrDigestInvalid unless the text is "sha256:" or "sha512:" followed by the
+// right number of lower-case hex digits.
 func ParseDigest(s string) (digest.Digest, error) {
-	// Digest.Validate is slower: it matches two regular expressions.
+	// This check is faster than Digest.Validate, which matches two regular expressions.
 	if hashOf(digest.Digest(s)) == noHash || strings.ToLower(s) != s {
 		return "", fmt.Errorf("%w: %.160q", ErrDigestInvalid, s)
 	}

@@ -13,20 +13,27 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// MaxManifest is the size of the largest manifest, in bytes.
+// MaxManifest is the maximum size of a manifest, in bytes.
 const MaxManifest = 4 << 20
 
+// These limits bound the cost of a manifest, because all other commands wait while one is parsed, stored or removed.
 const (
-	maxDepth      = 64
-	maxReferences = 12_000 // of a manifest, since all other changes wait while the state stores or removes them
-	maxObjects    = 50_000 // more than the descriptors that fit in 4 MiB: the shortest takes 84 bytes
-	maxValues     = 3 * maxObjects
-	maxKeys       = 10 * maxReferences // each key delays all other changes by more than a microsecond
-	maxMediaType  = 255
-	maxReason     = 300
+	// maxDepth limits the nesting of JSON objects and arrays.
+	maxDepth = 64
+	// maxReferences limits the number of blobs and manifests that one manifest references.
+	maxReferences = 12_000
+	// maxObjects limits the number of JSON objects. A descriptor takes at least 84 bytes, so fewer than this fit in 4 MiB.
+	maxObjects = 50_000
+	maxValues  = 3 * maxObjects
+	// maxKeys limits the number of JSON keys, each of which takes more than a microsecond to process.
+	maxKeys = 10 * maxReferences
+	// maxMediaType limits the length of a media type, in bytes.
+	maxMediaType = 255
+	// maxReason limits the length of the reason in a ManifestError, in bytes.
+	maxReason = 300
 )
 
-// Descriptor points at content, as in the OCI image spec.
+// Descriptor is a reference to a blob or a manifest, as defined by the OCI image spec.
 type Descriptor struct {
 	MediaType    string            `json:"mediaType"`
 	Digest       digest.Digest     `json:"digest"`
@@ -38,27 +45,30 @@ type Descriptor struct {
 	Data string `json:"data,omitempty"`
 }
 
-// Parsed holds the parts of a manifest that the registry uses.
+// Parsed holds the parts of a manifest that the registry uses. Its descriptors have only a media type, a digest and a
+// size.
 type Parsed struct {
 	MediaType string
-	// Blobs and Manifests must be in the repository. Layers that clients download elsewhere are left out.
+	// Blobs and Manifests list the content that must be in the repository. Foreign layers, which clients download from
+	// elsewhere, aren't included.
 	Blobs, Manifests []Descriptor
-	// Others must be in the repository too, as blobs or as manifests. They are the entries of an index with a media type
-	// that isn't a manifest's, such as layers in BuildKit's caches.
+	// Others lists the entries of an index whose media type isn't a known manifest type, such as the layers in a BuildKit
+	// cache. They must be in the repository too, either as blobs or as manifests.
 	Others []Descriptor
-	// Optional may be missing: foreign layers and the subject. For a manifest of an unknown type, they are the digests in
-	// its text. A size that isn't known is -1.
+	// Optional lists the references that may be missing from the repository: foreign layers and the subject. For a
+	// manifest of an unknown type, it lists the digests that occur in the text, each with a size of -1.
 	Optional []Descriptor
-	// Needs are all digests that the manifest references, except its subject. The repository keeps those blobs and
-	// manifests as long as this manifest.
-	Needs        []digest.Digest
+	// Needs lists all digests that the manifest references, except for its subject. They are protected from garbage
+	// collection as long as the manifest exists.
+	Needs []digest.Digest
+
 	Subject      digest.Digest
 	ArtifactType string
 	Annotations  map[string]string
 	Size         int64
 }
 
-// manifestFields are the fields of the four known types.
+// manifestFields are the JSON fields of OCI and Docker image manifests and indexes.
 type manifestFields struct {
 	commonFields
 	SchemaVersion int          `json:"schemaVersion"`
@@ -67,7 +77,7 @@ type manifestFields struct {
 	Manifests     []Descriptor `json:"manifests"`
 }
 
-// commonFields are the fields that the registry reads in a manifest of any type.
+// commonFields are the JSON fields that the registry reads from every manifest, even if its media type is unknown.
 type commonFields struct {
 	MediaType    string `json:"mediaType"`
 	ArtifactType string `json:"artifactType"`
@@ -79,8 +89,8 @@ type commonFields struct {
 	Annotations map[string]string `json:"annotations"`
 }
 
-// keyNames are the known keys of a JSON object, each with the known keys of the objects in its value. They serve to
-// refuse a key such as "Layers": Go's decoder accepts it for "layers", and decoders of other languages don't.
+// keyNames maps each known key of a JSON object to the known keys of the objects in its value. It is used to reject a
+// key such as "Layers", which Go's decoder would accept as "layers" although decoders in other languages wouldn't.
 type keyNames map[string]keyNames
 
 var (
@@ -94,69 +104,128 @@ var (
 	}
 )
 
-// ParseManifest reads a manifest. If mediaType is empty or generic, such as application/json, the content tells the
-// type. A manifest of an unknown type may be any JSON object, and requires nothing.
+// ParseManifest validates a manifest and extracts its references. If mediaType is empty or generic, such as
+// application/json, the type is detected from the body. A manifest of an unknown type may be any JSON object, and all
+// its references are optional.
 //
-// It returns ErrManifestTooBig for a body larger than MaxManifest, and a *ManifestError for an invalid one. The result
-// is replicated state, so it must not change with the version of Go: see TestParsingStaysTheSame.
+// It returns ErrManifestTooBig if the body is larger than MaxManifest, and a *ManifestError if the body is invalid.
+//
+// The result becomes part of the replicated state, so it must be the same with every version of Go.
+// TestParsingStaysTheSame checks that.
 func ParseManifest(mediaType string, body []byte) (Parsed, error) {
 	if len(body) > MaxManifest {
 		return Parsed{}, ErrManifestTooBig
 	}
+
 	mediaType, err := mediaTypeOf(mediaType, body)
 	if err != nil {
 		return Parsed{}, err
 	}
-	var m manifestFields
-	var into any = &m
-	known := isKnownType(mediaType)
-	if !known {
-		into = &m.commonFields
-	} else if bytes.Count(body, []byte{'{'}) > maxObjects || bytes.Count(body, []byte{','}) > maxValues {
-		// An empty object takes 2 bytes of JSON, but 100 bytes of memory. An empty string takes half a microsecond.
-		return Parsed{}, invalid("more than %d objects or %d values", maxObjects, maxValues)
+
+	fields, err := decodeFields(mediaType, body)
+	if err != nil {
+		return Parsed{}, err
 	}
-	var mismatch *json.UnmarshalTypeError // a field has an unexpected type; the other fields were decoded
-	err = json.Unmarshal(body, into)
-	if err != nil && !errors.As(err, &mismatch) {
-		return Parsed{}, invalid("not JSON: %s", err)
-	}
-	if m.MediaType != "" && m.MediaType != mediaType {
-		return Parsed{}, invalid("the body says mediaType %.80q, the Content-Type header %.80q", m.MediaType, mediaType)
-	}
-	if len(mediaType) > maxMediaType || strings.ContainsFunc(mediaType, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return Parsed{}, invalid("%.80q is not a media type", mediaType)
-	}
-	if known && mismatch != nil {
-		return Parsed{}, invalid("%s", mismatch)
-	}
-	var names keyNames
-	if known {
-		names = manifestKeys
-		if err := m.checkSchema(mediaType); err != nil {
+
+	var knownKeys keyNames
+	if isKnownType(mediaType) {
+		knownKeys = manifestKeys
+		if err := fields.checkSchema(mediaType); err != nil {
 			return Parsed{}, err
 		}
 	}
-	if err := checkJSON(body, names); err != nil {
+	if err := checkJSON(body, knownKeys); err != nil {
 		return Parsed{}, invalid("%s", err)
 	}
-	p := Parsed{MediaType: mediaType, ArtifactType: m.ArtifactType, Annotations: m.Annotations, Size: int64(len(body))}
-	if m.Subject != nil {
-		d, err := ParseDigest(string(m.Subject.Digest))
-		if known && err != nil {
-			return Parsed{}, invalid("subject: %s", err)
-		}
-		if p.Subject = d; known && m.Subject.MediaType != "" && m.Subject.Size != 0 { // clients find referrers without both
-			p.Optional = []Descriptor{{MediaType: m.Subject.MediaType, Digest: d, Size: m.Subject.Size}}
-		}
+
+	parsed := Parsed{
+		MediaType:    mediaType,
+		ArtifactType: fields.ArtifactType,
+		Annotations:  fields.Annotations,
+		Size:         int64(len(body)),
 	}
-	if p.Subject != "" && !utf8.Valid(body) { // each invalid byte would become three bytes in a list of referrers
-		return Parsed{}, invalid("a manifest with a subject must be valid UTF-8")
+	if err := parsed.addSubject(fields, body); err != nil {
+		return Parsed{}, err
 	}
-	return p, p.references(m, body)
+
+	err = parsed.addReferences(fields, body)
+	return parsed, err
 }
 
-// checkSchema refuses a manifest of a known type that clients refuse.
+// decodeFields decodes a manifest's JSON and checks its media type. If the media type is unknown, it decodes only the
+// commonFields, and ignores those that have an unexpected JSON type.
+func decodeFields(mediaType string, body []byte) (manifestFields, error) {
+	var fields manifestFields
+	var target any = &fields.commonFields
+
+	known := isKnownType(mediaType)
+	if known {
+		// Estimate the cost before decoding. An empty object takes 2 bytes of JSON but 100 bytes of memory, and even an empty
+		// string takes half a microsecond to decode.
+		if bytes.Count(body, []byte{'{'}) > maxObjects || bytes.Count(body, []byte{','}) > maxValues {
+			return fields, invalid("more than %d objects or %d values", maxObjects, maxValues)
+		}
+		target = &fields
+	}
+
+	// If a field has the wrong JSON type, Unmarshal still decodes all the other fields.
+	err := json.Unmarshal(body, target)
+	typeErr, isTypeErr := errors.AsType[*json.UnmarshalTypeError](err)
+	if err != nil && !isTypeErr {
+		return fields, invalid("not JSON: %s", err)
+	}
+
+	if fields.MediaType != "" && fields.MediaType != mediaType {
+		return fields, invalid("the body says mediaType %.80q, the Content-Type header %.80q",
+			fields.MediaType, mediaType)
+	}
+
+	isForbidden := func(char rune) bool { return char <= ' ' || char > '~' }
+	if len(mediaType) > maxMediaType || strings.ContainsFunc(mediaType, isForbidden) {
+		return fields, invalid("%.80q is not a media type", mediaType)
+	}
+
+	if known && isTypeErr {
+		return fields, invalid("%s", typeErr)
+	}
+
+	return fields, nil
+}
+
+// addSubject records the manifest's subject, if it has one. In a manifest of an unknown type, an invalid subject is
+// ignored.
+func (p *Parsed) addSubject(fields manifestFields, body []byte) error {
+	subject := fields.Subject
+	if subject == nil {
+		return nil
+	}
+
+	known := isKnownType(p.MediaType)
+	d, err := ParseDigest(string(subject.Digest))
+	if err != nil {
+		if known {
+			return invalid("subject: %s", err)
+		}
+		return nil
+	}
+
+	// In a list of referrers, each invalid byte would grow into a replacement character of three bytes.
+	if !utf8.Valid(body) {
+		return invalid("a manifest with a subject must be valid UTF-8")
+	}
+
+	p.Subject = d
+
+	// Clients only need the digest to find referrers, so the rest of the descriptor is only checked if it is complete.
+	if known && subject.MediaType != "" && subject.Size != 0 {
+		p.Optional = []Descriptor{{MediaType: subject.MediaType, Digest: d, Size: subject.Size}}
+	}
+
+	return nil
+}
+
+// checkSchema rejects an OCI or Docker manifest that clients couldn't pull because of its schemaVersion or mediaType
+// field.
 func (m manifestFields) checkSchema(mediaType string) error {
 	switch {
 	case m.SchemaVersion == 1:
@@ -169,19 +238,36 @@ func (m manifestFields) checkSchema(mediaType string) error {
 	return nil
 }
 
-// checkData refuses embedded content that differs from what the descriptor names. Some clients use it without a check.
-func (d Descriptor) checkData() error {
+// check validates a descriptor's digest, its size and any embedded content.
+func (d Descriptor) check() error {
+	if _, err := ParseDigest(string(d.Digest)); err != nil {
+		return invalid("%s", err)
+	}
+	if d.Size < 0 {
+		return invalid("%s has a negative size", d.Digest)
+	}
 	if d.Data == "" {
 		return nil
 	}
+
+	// Some clients use embedded content without verifying it, so the registry has to.
 	data, err := base64.StdEncoding.DecodeString(d.Data)
-	if err != nil || int64(len(data)) != d.Size || d.Digest.Algorithm().FromBytes(data) != d.Digest {
+	if err != nil || int64(len(data)) != d.Size || !matchesDigest(data, d.Digest) {
 		return invalid(`the field "data" of %s doesn't have that digest and size`, d.Digest)
 	}
+
 	return nil
 }
 
-// invalid returns a ManifestError with a bounded reason: the decoder may quote a number as long as the manifest.
+// isForeign reports whether clients download a layer from somewhere other than the registry.
+func (d Descriptor) isForeign() bool {
+	return len(d.URLs) > 0 ||
+		strings.Contains(d.MediaType, "nondistributable") ||
+		strings.Contains(d.MediaType, "foreign")
+}
+
+// invalid returns a *ManifestError with a formatted reason. It truncates the reason, because an error from the JSON
+// decoder can quote a number that is as long as the whole manifest.
 func invalid(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	if len(reason) > maxReason {
@@ -193,81 +279,113 @@ func invalid(format string, args ...any) error {
 // digestText finds digests in a manifest of an unknown type.
 var digestText = regexp.MustCompile(`sha256:[a-f0-9]{64}|sha512:[a-f0-9]{128}`)
 
-func (p *Parsed) references(m manifestFields, body []byte) error {
-	var all []Descriptor
+// addReferences validates the manifest's descriptors, and fills in Blobs, Manifests, Others, Optional and Needs.
+func (p *Parsed) addReferences(fields manifestFields, body []byte) error {
+	var descriptors []Descriptor
+
 	switch p.MediaType {
 	case TypeOCIManifest, TypeDockerManifest:
-		if len(m.Manifests) > 0 {
-			return invalid(`an image manifest must not have the field "manifests"`)
+		if err := p.addImageBlobs(fields); err != nil {
+			return err
 		}
-		if m.Config == nil {
-			return invalid("an image manifest needs a config")
-		}
-		p.Blobs = []Descriptor{*m.Config}
-		if p.ArtifactType == "" {
-			p.ArtifactType = m.Config.MediaType
-		}
-		for _, l := range m.Layers {
-			if len(l.URLs) == 0 && !strings.Contains(l.MediaType, "nondistributable") &&
-				!strings.Contains(l.MediaType, "foreign") {
-				p.Blobs = append(p.Blobs, l)
-			} else {
-				p.Optional = append(p.Optional, l)
-			}
-		}
-		all = append([]Descriptor{*m.Config}, m.Layers...)
+		descriptors = append([]Descriptor{*fields.Config}, fields.Layers...)
+
 	case TypeOCIIndex, TypeDockerList:
-		if len(m.Layers) > 0 {
-			return invalid(`an index must not have the field "layers"`)
+		if err := p.addIndexEntries(fields); err != nil {
+			return err
 		}
-		for _, d := range m.Manifests {
-			if d.MediaType == "" || isKnownType(d.MediaType) {
-				p.Manifests = append(p.Manifests, d)
-			} else {
-				p.Others = append(p.Others, d)
-			}
-		}
-		all = m.Manifests
+		descriptors = fields.Manifests
+
 	default:
-		for _, text := range digestText.FindAllString(string(body), maxReferences+1) {
-			if text != string(p.Subject) {
-				p.Needs = append(p.Needs, digest.Digest(text))
-				p.Optional = append(p.Optional, Descriptor{Digest: digest.Digest(text), Size: -1})
-			}
-		}
+		p.addMentionedDigests(body)
 	}
-	if len(all)+len(p.Needs) > maxReferences {
+
+	if len(descriptors)+len(p.Needs) > maxReferences {
 		return invalid("it references more than %d layers or manifests", maxReferences)
 	}
-	for _, d := range all {
-		if _, err := ParseDigest(string(d.Digest)); err != nil {
-			return invalid("%s", err)
-		}
-		if d.Size < 0 {
-			return invalid("%s has a negative size", d.Digest)
-		}
-		if err := d.checkData(); err != nil {
+
+	for _, d := range descriptors {
+		if err := d.check(); err != nil {
 			return err
 		}
 		p.Needs = append(p.Needs, d.Digest)
 	}
+
+	// Drop annotations, URLs and embedded content. They can be large, and would stay in memory while a push is waiting.
 	for _, list := range [][]Descriptor{p.Blobs, p.Manifests, p.Others, p.Optional} {
-		for i, d := range list { // the other fields may be large, and would stay in memory while a push waits
+		for i, d := range list {
 			list[i] = Descriptor{MediaType: d.MediaType, Digest: d.Digest, Size: d.Size}
 		}
 	}
+
 	return nil
 }
 
-// checkSpelling refuses a key that differs from a known one only in case.
+// addImageBlobs records the config and the layers of an image manifest.
+func (p *Parsed) addImageBlobs(fields manifestFields) error {
+	if len(fields.Manifests) > 0 {
+		return invalid(`an image manifest must not have the field "manifests"`)
+	}
+	if fields.Config == nil {
+		return invalid("an image manifest needs a config")
+	}
+
+	p.Blobs = []Descriptor{*fields.Config}
+	if p.ArtifactType == "" {
+		p.ArtifactType = fields.Config.MediaType
+	}
+
+	for _, layer := range fields.Layers {
+		if layer.isForeign() {
+			p.Optional = append(p.Optional, layer)
+		} else {
+			p.Blobs = append(p.Blobs, layer)
+		}
+	}
+
+	return nil
+}
+
+// addIndexEntries records the manifests and other content that an index lists.
+func (p *Parsed) addIndexEntries(fields manifestFields) error {
+	if len(fields.Layers) > 0 {
+		return invalid(`an index must not have the field "layers"`)
+	}
+
+	for _, entry := range fields.Manifests {
+		if entry.MediaType == "" || isKnownType(entry.MediaType) {
+			p.Manifests = append(p.Manifests, entry)
+		} else {
+			p.Others = append(p.Others, entry)
+		}
+	}
+
+	return nil
+}
+
+// addMentionedDigests treats each digest in a manifest of an unknown type as an optional reference, so that garbage
+// collection doesn't remove content that the manifest may depend on.
+func (p *Parsed) addMentionedDigests(body []byte) {
+	for _, text := range digestText.FindAllString(string(body), maxReferences+1) {
+		d := digest.Digest(text)
+		if d != p.Subject {
+			p.Needs = append(p.Needs, d)
+			p.Optional = append(p.Optional, Descriptor{Digest: d, Size: -1})
+		}
+	}
+}
+
+// checkSpelling rejects a JSON key that differs from a known key only in case.
 func (k keyNames) checkSpelling(key string) error {
-	if _, right := k[key]; right {
+	if _, exact := k[key]; exact {
 		return nil
 	}
+
 	for name := range k {
 		if strings.EqualFold(name, key) {
 			return fmt.Errorf("the key %.80q must be written %q", key, name)
 		}
 	}
+
 	return nil
 }
