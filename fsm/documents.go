@@ -6,142 +6,175 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Document is a small record whose body the state doesn't read.
+// Document is a small named record that another package stores in the replicated state, such as the configuration of a
+// webhook. The state doesn't interpret the body, which can have up to 256 KiB.
 type Document struct {
 	Kind string
 	Name string
-	Body []byte // at most 256 KiB
-	// Generation is the log index of the last change.
+	Body []byte
+	// Generation is the log index of the document's last change.
 	Generation uint64
 }
 
-// The kinds of documents. The first four belong to Access.
+// These are the kinds of documents. The first four are part of the access rules that State.Access returns.
 const (
-	KindProvider = "provider" // an external provider of users
-	KindTrust    = "trust"    // a rule that maps ID tokens to a robot
-	KindProject  = "project"  // the permanent ID of the project that the trust rule with the same name is bound to
-	KindRemoved  = "removed"  // when a user or robot with this name was removed
-	KindACME     = "acme"     // account, certificates and challenges of the ACME client
-	KindUpstream = "upstream" // a registry that repositories are copied from; a change counts as one of Access
-	KindSync     = "sync"     // the last copy ahead from the upstream with the same name
-	KindWaiting  = "waiting"  // a tag that has moved at an upstream with a delay
-	KindSigner   = "signer"   // public keys that verify signatures
-	KindInUse    = "in-use"   // the images that run in a cluster or on a host
-	KindWebhook  = "webhook"  // a URL that events are sent to
-	KindPaused   = "paused"   // the webhook with this name is paused; it has no body
-	KindDelivery = "delivery" // how far all webhooks have got
-	KindRotation = "rotation" // progress of the rotation of the cluster's secret
+	// KindProvider configures an external identity provider.
+	KindProvider = "provider"
+	// KindTrust is a trust rule, which maps OpenID tokens to a robot.
+	KindTrust = "trust"
+	// KindProject binds the trust rule with the same name to the permanent ID of a project.
+	KindProject = "project"
+	// KindRemoved records when the user or robot with the same name was removed.
+	KindRemoved = "removed"
+
+	// KindACME holds the ACME client's account, certificates and challenges.
+	KindACME = "acme"
+	// KindUpstream configures a registry to mirror. Changing an upstream also changes the version of the access rules.
+	KindUpstream = "upstream"
+	// KindSync describes the last sync run of the upstream with the same name.
+	KindSync = "sync"
+	// KindWaiting records that a tag has changed at an upstream, while the update waits for the configured delay.
+	KindWaiting = "waiting"
+	// KindSigner holds the public keys that verify a signer's signatures.
+	KindSigner = "signer"
+	// KindInUse lists the images that are running in a cluster or on a host.
+	KindInUse = "in-use"
+	// KindWebhook configures a URL to which events are delivered.
+	KindWebhook = "webhook"
+	// KindPaused marks the webhook with the same name as paused. The document has no body.
+	KindPaused = "paused"
+	// KindDelivery records which events have been delivered to each webhook.
+	KindDelivery = "delivery"
+	// KindRotation records the progress of rotating the cluster secret.
+	KindRotation = "rotation"
 )
 
 const maxDocument = 256 << 10
 
-// documentChanged ends what depends on a document that was replaced or removed.
+// documentChanged invalidates whatever depends on a document that was just stored or removed.
 func (c *change) documentChanged(kind, name string) {
 	switch kind {
 	case KindProvider:
 		c.deleteTokensOf(name)
+		c.bumpAccessVersion()
 	case KindTrust:
 		c.del(bucketDocuments, key(KindProject, name))
+		c.bumpAccessVersion()
 	case KindProject, KindUpstream:
-	default:
-		return
+		c.bumpAccessVersion()
 	}
-	c.bumpAccessVersion()
 }
 
 var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
 
-// PutDocument adds a document (Expected 0), or replaces the one with the generation Expected. With Overwrite, Expected
-// doesn't matter. It is refused with ErrDocumentExists, ErrDocumentUnknown or ErrDocumentChanged if Expected doesn't
-// match (see IsDocumentConflict), and with ErrDocumentTooBig if the body is too large. Answer: DocumentAnswer.
+// PutDocument creates or replaces a document, and returns a DocumentAnswer. It is refused with ErrDocumentTooBig if the
+// body exceeds 256 KiB. If Expected doesn't match, it is refused with ErrDocumentExists, ErrDocumentUnknown or
+// ErrDocumentChanged, all of which IsDocumentConflict recognizes.
 type PutDocument struct {
-	Document  Document
-	Expected  uint64
+	Document Document
+	// Expected is the generation of the document to replace, or 0 to create a new document.
+	Expected uint64
+	// Overwrite stores the document regardless of Expected.
 	Overwrite bool
 }
 
-// DocumentAnswer has the new generation.
+// DocumentAnswer holds the generation of the document that PutDocument has stored.
 type DocumentAnswer struct {
 	Generation uint64
 }
 
-func (p PutDocument) apply(c *change) (Answer, error) {
-	d := p.Document
-	for _, part := range []string{d.Kind, d.Name} {
-		if err := checkID(part); err != nil {
+func (cmd PutDocument) apply(c *change) (Answer, error) {
+	doc := cmd.Document
+	if err := checkID(doc.Kind); err != nil {
+		return nil, err
+	}
+	if err := checkID(doc.Name); err != nil {
+		return nil, err
+	}
+	if len(doc.Body) > maxDocument {
+		return nil, ErrDocumentTooBig
+	}
+
+	k := key(doc.Kind, doc.Name)
+	var old Document
+	c.getRecord(bucketDocuments, k, &old)
+
+	if !cmd.Overwrite {
+		err := checkGeneration(old.Generation, cmd.Expected, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if len(d.Body) > maxDocument {
-		return nil, ErrDocumentTooBig
-	}
-	k := key(d.Kind, d.Name)
-	var known Document
-	c.getRecord(bucketDocuments, k, &known)
-	err := checkGeneration(known.Generation, p.Expected, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged)
-	if err != nil && !p.Overwrite {
-		return nil, err
-	}
-	d.Generation = c.index
-	c.putRecord(bucketDocuments, k, &d)
-	c.documentChanged(d.Kind, d.Name)
-	return DocumentAnswer{Generation: d.Generation}, nil
+
+	doc.Generation = c.index
+	c.putRecord(bucketDocuments, k, &doc)
+	c.documentChanged(doc.Kind, doc.Name)
+
+	return DocumentAnswer{Generation: doc.Generation}, nil
 }
 
-// DeleteDocument removes a document. It is refused with ErrDocumentUnknown if there is none, and with
-// ErrDocumentChanged if Expected is neither 0 nor the document's generation.
+// DeleteDocument removes a document. It is refused with ErrDocumentUnknown if the document doesn't exist, and with
+// ErrDocumentChanged if Expected is neither 0 nor the document's current generation.
 type DeleteDocument struct {
 	Kind, Name string
 	Expected   uint64
 }
 
-func (d DeleteDocument) apply(c *change) (Answer, error) {
-	k := key(d.Kind, d.Name)
-	var known Document
-	if !c.getRecord(bucketDocuments, k, &known) {
+func (cmd DeleteDocument) apply(c *change) (Answer, error) {
+	k := key(cmd.Kind, cmd.Name)
+
+	var doc Document
+	if !c.getRecord(bucketDocuments, k, &doc) {
 		return nil, ErrDocumentUnknown
 	}
-	if d.Expected != 0 && d.Expected != known.Generation {
+	if cmd.Expected != 0 && cmd.Expected != doc.Generation {
 		return nil, ErrDocumentChanged
 	}
+
 	c.del(bucketDocuments, k)
-	if d.Kind == KindWebhook {
-		c.del(bucketDocuments, key(KindPaused, d.Name))
+	if cmd.Kind == KindWebhook {
+		c.del(bucketDocuments, key(KindPaused, cmd.Name))
 	}
-	c.documentChanged(d.Kind, d.Name)
+	c.documentChanged(cmd.Kind, cmd.Name)
+
 	return Done{}, nil
 }
 
-// checkGeneration compares a record's generation with the one that a command expects. Generation 0 is a missing record.
-func checkGeneration(current, expected uint64, unknown, exists, changed error) error {
+// checkGeneration returns one of the given errors if a record doesn't have the generation that a command expects.
+// Generation 0 means that the record doesn't exist.
+func checkGeneration(current, expected uint64, errUnknown, errExists, errChanged error) error {
 	switch {
 	case current == expected:
 		return nil
 	case current == 0:
-		return unknown
+		return errUnknown
 	case expected == 0:
-		return exists
+		return errExists
+	default:
+		return errChanged
 	}
-	return changed
 }
 
-// Document returns a document, or false if there is none.
-func (s *State) Document(kind, name string) (out Document, found bool, err error) {
+// Document looks up a document by its kind and name, and reports whether it exists. It fails only if the state can't be
+// read.
+func (s *State) Document(kind, name string) (doc Document, found bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		out, found, err = read[Document](tx, bucketDocuments, key(kind, name))
+		doc, found, err = read[Document](tx, bucketDocuments, key(kind, name))
 		return err
 	})
-	return out, found, err
+
+	return doc, found, err
 }
 
-// Documents returns all documents of a kind, ordered by name.
+// Documents returns all documents of one kind, sorted by name. It fails only if the state can't be read.
 func (s *State) Documents(kind string) ([]Document, error) {
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
 		return recordsOf[Document](tx, bucketDocuments, prefix(kind))
 	})
 }
 
-// IsDocumentConflict reports whether err says that a document doesn't have the generation that a PutDocument expected.
+// IsDocumentConflict reports whether a PutDocument was refused because the document had been created, changed or
+// removed since the caller read it.
 func IsDocumentConflict(err error) bool {
 	return errors.Is(err, ErrDocumentExists) || errors.Is(err, ErrDocumentUnknown) || errors.Is(err, ErrDocumentChanged)
 }

@@ -1,14 +1,18 @@
 package fsm
 
-// startAccess ends the open access of a new registry when it gets its first user, who becomes its administrator.
-func (c *change) startAccess(name string) bool {
+// startAccess makes the first user of a new registry its administrator, and turns on access control. If the registry is
+// no longer new, it does nothing and returns false.
+func (c *change) startAccess(user string) bool {
 	if string(c.get(bucketSettings, []byte(SettingAccess))) != AccessNew {
 		return false
 	}
-	c.putGrant(firstGrant(name))
+
+	c.putGrant(firstGrant(user))
 	c.put(bucketSettings, []byte(SettingAccess), []byte(AccessOn))
 	return true
 }
 
-// firstGrant makes the first user an administrator.
-func firstGrant(name string) Grant { return Grant{Subject: name, Right: "admin", Pattern: "**"} }
+// firstGrant returns the grant that the first user gets: the admin permission on all repositories.
+func firstGrant(subject string) Grant {
+	return Grant{Subject: subject, Right: "admin", Pattern: "**"}
+}

@@ -11,94 +11,118 @@ import (
 	"pier/internal/model"
 )
 
-// Invite is an unused invite, by the hash of its key.
+// Invite allows one new node to join the cluster. The state stores only the hash of the invite's secret key.
 type Invite struct {
 	Hash     []byte
-	Created  uint64 // ms since 1970
-	Lifetime uint64 // ms
+	Created  uint64 // in Unix milliseconds
+	Lifetime uint64 // in milliseconds
 	By       model.Inviter
 }
 
-// isExpired reports whether the state's time is outside an invite's lifetime. It is before it after a wrong clock.
-func (i Invite) isExpired(now uint64) bool { return now < i.Created || now-i.Created > i.Lifetime }
+// isExpired reports whether now is outside the invite's lifetime. An invite that seems to come from the future, because
+// a clock was wrong, counts as expired.
+func (i Invite) isExpired(now uint64) bool {
+	return now < i.Created || now-i.Created > i.Lifetime
+}
 
 var inviteCommands = numbered{19: CreateInvite{}, 20: RedeemInvite{}}
 
-// CreateInvite stores the hash of an invite's key, and removes expired invites. The invite ends when its maker's login
-// ends, or loses admin on **. If that has happened already, the command is refused with ErrAccessChanged.
+// CreateInvite stores a new invite, and removes the expired ones. An invite is revoked when its creator's credentials
+// become invalid, or when the creator loses the admin permission on all repositories. If that has already happened, the
+// command is refused with ErrAccessChanged.
 type CreateInvite struct {
 	Hash     []byte
-	Lifetime uint64 // ms
+	Lifetime uint64 // in milliseconds
 	By       model.Inviter
 }
 
-func (i CreateInvite) apply(c *change) (Answer, error) {
-	if err := checkID(hex.EncodeToString(i.Hash)); err != nil {
+func (cmd CreateInvite) apply(c *change) (Answer, error) {
+	if err := checkID(hex.EncodeToString(cmd.Hash)); err != nil {
 		return nil, err
 	}
-	if !c.mayInvite(i.By) {
+	if !c.mayInvite(cmd.By) {
 		return nil, ErrAccessChanged
 	}
+
 	c.deleteInvites(func(old Invite) bool { return old.isExpired(c.now) })
-	c.putRecord(bucketInvites, i.Hash, &Invite{Hash: i.Hash, Created: c.now, Lifetime: i.Lifetime, By: i.By})
+	c.putRecord(bucketInvites, cmd.Hash, &Invite{Hash: cmd.Hash, Created: c.now, Lifetime: cmd.Lifetime, By: cmd.By})
+
 	return Done{}, nil
 }
 
-// mayInvite reports whether a login is still valid, and has admin on **.
-func (c *change) mayInvite(by model.Inviter) bool {
-	if by.Name == "" {
+// mayInvite reports whether the creator of an invite still has valid credentials and the admin permission on all
+// repositories. An invite that names no creator doesn't depend on any account.
+func (c *change) mayInvite(inviter model.Inviter) bool {
+	if inviter.Name == "" {
 		return true
 	}
-	var maker Principal
-	if !c.getRecord(bucketPrincipals, []byte(by.Name), &maker) || maker.Generation != by.Generation {
+
+	var account Principal
+	found := c.getRecord(bucketPrincipals, []byte(inviter.Name), &account)
+	if !found || account.Generation != inviter.Generation {
 		return false
 	}
-	if by.Provider != "" {
-		k := key(KindProvider, by.Provider)
-		if maker.Robot {
-			k = key(KindTrust, strings.TrimPrefix(by.Provider, "rule:"))
+
+	// The identity provider or trust rule that authenticated the creator must be unchanged too.
+	if inviter.Provider != "" {
+		k := key(KindProvider, inviter.Provider)
+		if account.Robot {
+			k = key(KindTrust, strings.TrimPrefix(inviter.Provider, "rule:"))
 		}
-		var from Document
-		if !c.getRecord(bucketDocuments, k, &from) || from.Generation != by.ProviderGeneration {
+
+		var provider Document
+		found := c.getRecord(bucketDocuments, k, &provider)
+		if !found || provider.Generation != inviter.ProviderGeneration {
 			return false
 		}
 	}
+
 	isAdmin := func(subject string) bool { return c.has(bucketGrants, grantKey(firstGrant(subject))) }
-	return isAdmin(by.Name) || slices.ContainsFunc(by.Groups, func(g string) bool { return isAdmin(SubjectGroup + g) })
+	isAdminGroup := func(group string) bool { return isAdmin(SubjectGroup + group) }
+
+	return isAdmin(inviter.Name) || slices.ContainsFunc(inviter.Groups, isAdminGroup)
 }
 
-func (c *change) deleteInvites(ended func(Invite) bool) {
-	for _, hash := range keysBelow[string](c.tx, bucketInvites, nil, math.MaxInt) {
-		var i Invite
-		if c.getRecord(bucketInvites, []byte(hash), &i) && ended(i) {
-			c.del(bucketInvites, []byte(hash))
+func (c *change) deleteInvites(shouldDelete func(Invite) bool) {
+	for _, k := range keysBelow[string](c.tx, bucketInvites, nil, math.MaxInt) {
+		var invite Invite
+		found := c.getRecord(bucketInvites, []byte(k), &invite)
+		if found && shouldDelete(invite) {
+			c.del(bucketInvites, []byte(k))
 		}
 	}
 }
 
-// RedeemInvite removes an invite that was used or revoked. It is refused with ErrInviteUnknown or ErrInviteExpired.
+// RedeemInvite removes an invite, either because a node is using it to join or to revoke it. The command is refused
+// with ErrInviteUnknown or ErrInviteExpired if the invite isn't valid.
 type RedeemInvite struct {
 	Hash []byte
 }
 
-func (r RedeemInvite) apply(c *change) (Answer, error) {
-	var i Invite
-	if !c.getRecord(bucketInvites, r.Hash, &i) {
+func (cmd RedeemInvite) apply(c *change) (Answer, error) {
+	var invite Invite
+	if !c.getRecord(bucketInvites, cmd.Hash, &invite) {
 		return nil, ErrInviteUnknown
 	}
-	if i.isExpired(c.now) {
+	if invite.isExpired(c.now) {
 		return nil, ErrInviteExpired
 	}
-	c.del(bucketInvites, r.Hash)
+
+	c.del(bucketInvites, cmd.Hash)
 	return Done{}, nil
 }
 
-// HasInvite reports whether there is an unused invite with this hash. It may have expired.
-func (s *State) HasInvite(hash []byte) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) { return tx.Bucket(bucketInvites).Get(hash) != nil, nil })
+// HasInvite reports whether an unused invite has the given key hash, without checking whether the invite has expired.
+// It fails only if the state can't be read.
+func (s *State) HasInvite(keyHash []byte) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		return tx.Bucket(bucketInvites).Get(keyHash) != nil, nil
+	})
 }
 
-// Invites returns the unused invites. Some may have expired.
+// Invites returns all unused invites, some of which may have expired. It fails only if the state can't be read.
 func (s *State) Invites() ([]Invite, error) {
-	return query(s, func(tx *bolt.Tx) ([]Invite, error) { return recordsOf[Invite](tx, bucketInvites, nil) })
+	return query(s, func(tx *bolt.Tx) ([]Invite, error) {
+		return recordsOf[Invite](tx, bucketInvites, nil)
+	})
 }

@@ -7,35 +7,47 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Detach turns the state into that of a new cluster with one server. It forgets the old cluster's nodes, invites and
-// ID, and returns the last term. The holds of running backups end. Images, users, permissions, policies and the
-// progress of a secret rotation stay.
+// Detach prepares the state for disaster recovery, by making server the only member of a new cluster. It removes the
+// old cluster's ID, nodes, invites and backup holds. Images, users, permissions, policies and the progress of a secret
+// rotation remain. It returns the Raft term of the last applied entry.
+//
+// Detach bypasses the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (s *State) Detach(server raft.Server) (term uint64, err error) {
 	cfg := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}})
+
 	err = s.db.Update(func(tx *bolt.Tx) error {
 		term = readNumber(tx, keyTerm)
-		for _, name := range [][]byte{bucketNodes, bucketSenders, bucketAnswers, bucketInvites} {
-			if err := errors.Join(tx.DeleteBucket(name), create(tx, name)); err != nil {
+		applied := readNumber(tx, keyApplied)
+
+		for _, bucket := range [][]byte{bucketNodes, bucketSenders, bucketAnswers, bucketInvites} {
+			if err := clearBucket(tx, bucket); err != nil {
 				return err
 			}
 		}
+
 		return errors.Join(
-			tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(readNumber(tx, keyApplied)), cfg...)),
+			tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(applied), cfg...)),
 			tx.Bucket(bucketMeta).Delete(keyHolds),
 			tx.Bucket(bucketSettings).Delete([]byte(SettingClusterID)),
 		)
 	})
+
 	return term, err
 }
 
-// ForgetRotation deletes the progress of the rotation of the cluster's secret.
+// ForgetRotation deletes the record of a rotation of the cluster secret, when a backup is restored. It bypasses the
+// log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (s *State) ForgetRotation() error {
 	return s.db.Update(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketDocuments).Delete(key(KindRotation, "secret"))
 	})
 }
 
-func create(tx *bolt.Tx, bucket []byte) error {
+func clearBucket(tx *bolt.Tx, bucket []byte) error {
+	if err := tx.DeleteBucket(bucket); err != nil {
+		return err
+	}
+
 	_, err := tx.CreateBucket(bucket)
 	return err
 }

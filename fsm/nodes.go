@@ -10,93 +10,124 @@ import (
 
 var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
 
-// BootNode records the start of a node. It is refused with an *EpochError if the node has started before with a higher
-// Epoch, or with the same Epoch and another Nonce.
+// BootNode records that a node has started, with the fields that model.Node describes. It is refused with an
+// *EpochError if the node has started before with a higher Epoch, or with the same Epoch and a different Nonce. Either
+// means that the node's disk was rolled back to an older copy.
 type BootNode struct {
 	ID                          model.NodeID
 	Name, API, Cluster, Version string
 	Epoch                       uint64
 	Nonce                       string
-	Level                       int // see Level
+	Level                       int // the highest command level that the node can apply
 	Zone                        string
 	Capacity                    int64
-	// DefaultCapacity says that Capacity was derived from the disk's size. It then replaces the recorded capacity only
-	// if they differ by a tenth: some file systems report another size at each start, and each change moves blobs.
+	// DefaultCapacity is true if Capacity was derived from the size of the disk. It then only replaces the recorded
+	// capacity if they differ by at least 10%. Some file systems report a different size at each start, and every change
+	// of capacity moves blobs between nodes.
 	DefaultCapacity bool
 	NonVoter        bool
 }
 
-func (b BootNode) apply(c *change) (Answer, error) {
-	if err := checkID(string(b.ID)); err != nil {
+func (cmd BootNode) apply(c *change) (Answer, error) {
+	if err := checkID(string(cmd.ID)); err != nil {
 		return nil, err
 	}
-	var known model.Node
-	if c.getRecord(bucketNodes, []byte(b.ID), &known) {
-		if b.Epoch < known.Epoch || b.Epoch == known.Epoch && b.Nonce != known.Nonce {
-			return nil, &EpochError{Known: known.Epoch}
+
+	var previous model.Node
+	if c.getRecord(bucketNodes, []byte(cmd.ID), &previous) {
+		reusesEpoch := cmd.Epoch == previous.Epoch && cmd.Nonce != previous.Nonce
+		if cmd.Epoch < previous.Epoch || reusesEpoch {
+			return nil, &EpochError{Known: previous.Epoch}
 		}
 	}
-	if !c.has(bucketSettings, []byte(SettingAccess)) { // the first start in a new cluster
+
+	isNewCluster := !c.has(bucketSettings, []byte(SettingAccess))
+	if isNewCluster {
 		c.put(bucketSettings, []byte(SettingAccess), []byte(AccessNew))
 		c.bumpAccessVersion()
 	}
-	if b.DefaultCapacity && max(b.Capacity-known.Capacity, known.Capacity-b.Capacity) < known.Capacity/10 {
-		b.Capacity = known.Capacity
+
+	capacity := cmd.Capacity
+	difference := max(capacity-previous.Capacity, previous.Capacity-capacity)
+	if cmd.DefaultCapacity && difference < previous.Capacity/10 {
+		capacity = previous.Capacity
 	}
-	c.putRecord(bucketNodes, []byte(b.ID), &model.Node{
-		ID: b.ID, Name: b.Name, API: b.API, Cluster: b.Cluster, Version: b.Version, Epoch: b.Epoch, Nonce: b.Nonce,
-		Level: b.Level, Zone: b.Zone, Capacity: b.Capacity, NonVoter: b.NonVoter, Draining: known.Draining,
+
+	c.putRecord(bucketNodes, []byte(cmd.ID), &model.Node{
+		ID:       cmd.ID,
+		Name:     cmd.Name,
+		API:      cmd.API,
+		Cluster:  cmd.Cluster,
+		Version:  cmd.Version,
+		Epoch:    cmd.Epoch,
+		Nonce:    cmd.Nonce,
+		Level:    cmd.Level,
+		Zone:     cmd.Zone,
+		Capacity: capacity,
+		NonVoter: cmd.NonVoter,
+		Draining: previous.Draining,
 	})
+
 	return Done{}, nil
 }
 
-// ForgetNode removes the record of a node that left the cluster.
+// ForgetNode removes the record of a node that has left the cluster. It does nothing if the node is unknown.
 type ForgetNode struct {
 	ID model.NodeID
 }
 
-func (f ForgetNode) apply(c *change) (Answer, error) {
-	c.del(bucketNodes, []byte(f.ID))
+func (cmd ForgetNode) apply(c *change) (Answer, error) {
+	c.del(bucketNodes, []byte(cmd.ID))
 	return Done{}, nil
 }
 
-// MarkNode marks a node as down for a long time (Away), or as about to leave (Draining). Blobs are then placed on other
-// nodes.
+// MarkNode records whether a node has been down for a long time (Away), and whether it is being drained (Draining).
+// Blobs are placed on other nodes while either flag is set. The command does nothing if the node is unknown.
 type MarkNode struct {
 	ID             model.NodeID
 	Away, Draining bool
 }
 
-func (m MarkNode) apply(c *change) (Answer, error) {
-	var n model.Node
-	if c.getRecord(bucketNodes, []byte(m.ID), &n) {
-		n.Away, n.Draining = m.Away, m.Draining
-		c.putRecord(bucketNodes, []byte(m.ID), &n)
+func (cmd MarkNode) apply(c *change) (Answer, error) {
+	var node model.Node
+	if !c.getRecord(bucketNodes, []byte(cmd.ID), &node) {
+		return Done{}, nil
 	}
+
+	node.Away = cmd.Away
+	node.Draining = cmd.Draining
+	c.putRecord(bucketNodes, []byte(cmd.ID), &node)
+
 	return Done{}, nil
 }
 
-// Nodes lists the nodes that have started in this cluster, ordered by ID.
+// Nodes lists the nodes that have started in this cluster and haven't been removed, sorted by ID. It fails only if the
+// state can't be read.
 func (s *State) Nodes() ([]model.Node, error) {
 	return query(s, func(tx *bolt.Tx) ([]model.Node, error) {
-		if last := s.nodes.Load(); last != nil && last.db == tx.DB() && last.commit == tx.ID() {
-			return slices.Clone(last.nodes), nil
+		cached := s.nodes.Load()
+		if cached != nil && cached.db == tx.DB() && cached.commit == tx.ID() {
+			return slices.Clone(cached.nodes), nil
 		}
+
 		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
-		if err == nil {
-			s.nodes.Store(&cachedNodes{tx.DB(), tx.ID(), nodes})
+		if err != nil {
+			return nil, err
 		}
-		return slices.Clone(nodes), err
+
+		s.nodes.Store(&cachedNodes{db: tx.DB(), commit: tx.ID(), nodes: nodes})
+		return slices.Clone(nodes), nil
 	})
 }
 
-// cachedNodes are the nodes as of one commit to one file. A push reads them dozens of times.
+// cachedNodes caches the list of nodes, which a single push reads dozens of times. It is valid until the next commit,
+// or until a snapshot replaces the file.
 type cachedNodes struct {
 	db     *bolt.DB
 	commit int
 	nodes  []model.Node
 }
 
-// SettingClusterID is the cluster's ID. It is set once: a deposed leader must not replace the ID that its successor has
-// set.
+// SettingClusterID is the cluster setting that holds the cluster's ID. It can only be set once, so that a deposed
+// leader can't replace the ID that its successor has chosen.
 const SettingClusterID = "cluster_id"

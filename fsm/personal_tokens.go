@@ -6,88 +6,107 @@ import (
 	"slices"
 )
 
-// PersonalToken is a secret that a user made for a program, by its hash.
+// PersonalToken is an access token that a user has created for a program. The state stores only the hash of its secret.
 type PersonalToken struct {
-	ID       string // random
-	Name     string // that the user chose
+	ID       string // a random identifier
+	Name     string // the name that the user gave the token
 	Hash     []byte
-	Expires  int64 // ms since 1970
+	Expires  int64 // in Unix milliseconds
 	ReadOnly bool
-	Groups   []string // that an OpenID provider named at the user's last login
-	// ExternalName is the user's name at its provider, if it was changed there.
+	// Groups lists the groups that the OpenID provider reported at the user's last login.
+	Groups []string
+	// ExternalName is the user's name at the identity provider, if the user has been renamed there.
 	ExternalName string
 }
 
-// MaxTokens is how many personal tokens a user may have.
+// MaxTokens is the maximum number of personal tokens per user.
 const MaxTokens = 32
 
 var tokenCommands = numbered{31: PutToken{}, 32: DeleteToken{}}
 
-// PutToken gives a user a personal token. With Update, it replaces the token with the same ID, and changes nothing if
-// there is none. It is refused with ErrPrincipalUnknown, with ErrDocumentExists if a token has the name, and with
-// ErrCommandInvalid if the user has MaxTokens.
+// PutToken adds a personal token to a user, or updates one.
+//
+// It is refused with:
+//   - ErrPrincipalUnknown if there is no such user
+//   - ErrDocumentExists if a new token has the same name as another of the user's tokens
+//   - ErrCommandInvalid if a new token would exceed MaxTokens
 type PutToken struct {
-	User   string
-	Token  PersonalToken
+	User  string
+	Token PersonalToken
+	// Update replaces the token that has the same name and ID. If there is no such token, the command does nothing.
 	Update bool
 }
 
-func (t PutToken) apply(c *change) (Answer, error) {
-	var p Principal
-	if !c.getRecord(bucketPrincipals, []byte(t.User), &p) || p.Robot {
+func (cmd PutToken) apply(c *change) (Answer, error) {
+	var user Principal
+	found := c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
+	if !found || user.Robot {
 		return nil, ErrPrincipalUnknown
 	}
-	i := slices.IndexFunc(p.Tokens, func(old PersonalToken) bool { return old.Name == t.Token.Name })
+
+	i := slices.IndexFunc(user.Tokens, func(token PersonalToken) bool { return token.Name == cmd.Token.Name })
+	nameExists := i >= 0
+
 	switch {
-	case t.Update && (i < 0 || p.Tokens[i].ID != t.Token.ID):
-		return Done{}, nil
-	case t.Update:
-		p.Tokens[i] = t.Token
-	case i >= 0:
+	case cmd.Update:
+		if !nameExists || user.Tokens[i].ID != cmd.Token.ID {
+			return Done{}, nil
+		}
+		user.Tokens[i] = cmd.Token
+	case nameExists:
 		return nil, ErrDocumentExists
-	case len(p.Tokens) >= MaxTokens:
+	case len(user.Tokens) >= MaxTokens:
 		return nil, ErrCommandInvalid
 	default:
-		p.Tokens = append(p.Tokens, t.Token)
+		user.Tokens = append(user.Tokens, cmd.Token)
 	}
-	c.putRecord(bucketPrincipals, []byte(p.Name), &p)
+
+	c.putRecord(bucketPrincipals, []byte(user.Name), &user)
 	c.bumpAccessVersion()
+
 	return Done{}, nil
 }
 
-// DeleteToken revokes a personal token. It is refused with ErrDocumentUnknown if the user has none with this name.
+// DeleteToken revokes a personal token. It is refused with ErrDocumentUnknown if the user has no token with this name.
 type DeleteToken struct {
 	User, Name string
 }
 
-func (d DeleteToken) apply(c *change) (Answer, error) {
-	var p Principal
-	c.getRecord(bucketPrincipals, []byte(d.User), &p)
-	i := slices.IndexFunc(p.Tokens, func(t PersonalToken) bool { return t.Name == d.Name })
+func (cmd DeleteToken) apply(c *change) (Answer, error) {
+	var user Principal
+	c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
+
+	i := slices.IndexFunc(user.Tokens, func(token PersonalToken) bool { return token.Name == cmd.Name })
 	if i < 0 {
 		return nil, ErrDocumentUnknown
 	}
-	p.Tokens = slices.Delete(p.Tokens, i, i+1)
-	c.putRecord(bucketPrincipals, []byte(p.Name), &p)
+
+	user.Tokens = slices.Delete(user.Tokens, i, i+1)
+	c.putRecord(bucketPrincipals, []byte(user.Name), &user)
 	c.bumpAccessVersion()
+
 	return Done{}, nil
 }
 
-// keptTokens returns the tokens that outlive a change of their user. Tokens end with the credentials that made them.
-func keptTokens(old, next Principal) []PersonalToken {
-	if next.Disabled || !bytes.Equal(old.Password, next.Password) || old.ExternalID != next.ExternalID {
+// keptTokens returns the personal tokens that remain valid when a user is updated. Disabling the user, or changing the
+// credentials with which the tokens were created, revokes them all.
+func keptTokens(old, updated Principal) []PersonalToken {
+	credentialsChanged := !bytes.Equal(old.Password, updated.Password) || old.ExternalID != updated.ExternalID
+	if updated.Disabled || credentialsChanged {
 		return nil
 	}
+
 	return old.Tokens
 }
 
-// deleteTokensOf revokes the personal tokens of all users of a provider.
+// deleteTokensOf revokes the personal tokens of all users who log in through an identity provider.
 func (c *change) deleteTokensOf(provider string) {
 	for _, name := range keysBelow[string](c.tx, bucketPrincipals, nil, math.MaxInt) {
-		var p Principal
-		if c.getRecord(bucketPrincipals, []byte(name), &p) && p.Provider == provider && len(p.Tokens) > 0 {
-			p.Tokens = nil
-			c.putRecord(bucketPrincipals, []byte(name), &p)
+		var user Principal
+		found := c.getRecord(bucketPrincipals, []byte(name), &user)
+		if found && user.Provider == provider && len(user.Tokens) > 0 {
+			user.Tokens = nil
+			c.putRecord(bucketPrincipals, []byte(name), &user)
 		}
 	}
 }

@@ -11,49 +11,54 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Principal is a user or a robot.
+// Principal is the account of a user or a robot.
 type Principal struct {
 	Name     string
 	Robot    bool
-	Password []byte // a user's bcrypt hash
+	Password []byte // bcrypt hash of a user's password
 	Secrets  []RobotSecret
 	Groups   []string
 	Disabled bool
-	Expires  int64 // ms since 1970; 0: never
-	// Generation is the log index of the last change. Tokens from before it are invalid.
+	Expires  int64 // in Unix milliseconds; 0 if the account never expires
+
+	// Generation is the log index of the account's last update. Bearer tokens from before that update are invalid.
 	Generation uint64
-	Former     uint64 // tokens of this older generation are valid too; 0: none
-	Provider   string // the external provider that checks the user's password; empty for local users
-	// ExternalID stands for the user's permanent ID at the provider. It is empty until the first login.
+	// Former is an older generation whose bearer tokens are still accepted, or 0 if there is none.
+	Former uint64
+
+	// Provider is the external identity provider that authenticates the user. It is empty for local users.
+	Provider string
+	// ExternalID identifies the user permanently at the identity provider. It is empty until the user's first login.
 	ExternalID string
-	Tokens     []PersonalToken // PutPrincipal ignores them
+	// Tokens holds the user's personal tokens. PutPrincipal ignores this field; use PutToken and DeleteToken instead.
+	Tokens []PersonalToken
 }
 
-// RobotSecret is one of a robot's secrets, by its hash.
+// RobotSecret holds the hash of one of the secrets with which a robot authenticates.
 type RobotSecret struct {
 	ID      string
 	Hash    []byte
-	Expires int64 // ms since 1970; 0: never
+	Expires int64 // in Unix milliseconds; 0 if the secret never expires
 }
 
-// Subjects of grants that aren't principals: all callers, all that are logged in, and the prefix of groups.
+// A grant can name one of these subjects instead of a single user or robot.
 const (
-	SubjectAnonymous     = "anonymous"
-	SubjectAuthenticated = "authenticated"
-	SubjectGroup         = "group:"
+	SubjectAnonymous     = "anonymous"     // all callers, even without credentials
+	SubjectAuthenticated = "authenticated" // all callers who have logged in
+	SubjectGroup         = "group:"        // the members of the group whose name follows this prefix
 )
 
-// Grant gives a subject a right on the repositories of a pattern.
+// Grant gives a subject a permission (Right) on the repositories that match a pattern.
 type Grant struct {
 	Subject string
 	Right   string
 	Pattern string
 }
 
-// Access holds the users, robots and grants at one version.
+// Access is a consistent snapshot of the access rules: users, robots, grants, identity providers and trust rules.
 type Access struct {
-	Version    uint64
-	Mode       string // AccessOn, AccessOpen or AccessNew; empty while this node has no state
+	Version    uint64 // log index of the last change to the access rules
+	Mode       string // AccessOn, AccessOpen or AccessNew; empty until this node has received the state
 	Principals []Principal
 	Grants     []Grant
 	Providers  []Document
@@ -62,136 +67,169 @@ type Access struct {
 	Removed    []Document
 }
 
-// HasRules reports whether there is a user, a robot, a grant, a provider or a trust rule.
+// HasRules reports whether any user, robot, grant, identity provider or trust rule exists.
 func (a Access) HasRules() bool {
 	return len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) > 0
 }
 
-// IsClosed reports whether clients must log in. The registry is open if access control was turned off. A new registry
-// is open on the nodes that don't start closed, until it has a rule. A node without any state is closed.
+// IsClosed reports whether the registry requires authentication. It does, with two exceptions: an administrator has
+// turned access control off, or the registry is new and has no access rules yet. A node can rule out the second
+// exception by passing true for startsClosed. A node that hasn't received the state yet always requires authentication.
 func (a Access) IsClosed(startsClosed bool) bool {
-	return a.Mode != AccessOpen && (a.Mode != AccessNew || startsClosed || a.HasRules())
+	switch a.Mode {
+	case AccessOpen:
+		return false
+	case AccessNew:
+		return startsClosed || a.HasRules()
+	default:
+		return true
+	}
 }
 
-// The values of SettingAccess. Without a value clients must log in. That protects a new node, since its state is
-// still empty.
 const (
+	// SettingAccess is the cluster setting that says whether clients must authenticate. If it has no value, they must.
+	// That protects a new node whose state is still empty.
 	SettingAccess = "access"
-	AccessOn      = "on"   // callers log in
-	AccessOpen    = "open" // an administrator opened the registry
-	AccessNew     = "new"  // no user was added yet; each node's settings say whether it is open
+
+	// AccessOn means that access control is enforced.
+	AccessOn = "on"
+	// AccessOpen means that an administrator has turned access control off.
+	AccessOpen = "open"
+	// AccessNew means that no user has been added yet. Each node's configuration decides whether it requires
+	// authentication.
+	AccessNew = "new"
 )
 
-// keyAccess is the key for the log index of the last change of Access.
+// keyAccess is the key in bucketMeta that holds the version of the access rules: the log index of their last change.
 var keyAccess = []byte("access")
 
-// bumpAccessVersion follows each change of Access. It ends the invites of makers that may no longer invite.
+// bumpAccessVersion must be called after every change to the access rules. It also revokes the invites whose creators
+// are no longer allowed to invite nodes.
 func (c *change) bumpAccessVersion() {
 	c.put(bucketMeta, keyAccess, number(c.index))
-	c.deleteInvites(func(i Invite) bool { return !c.mayInvite(i.By) })
+	c.deleteInvites(func(invite Invite) bool { return !c.mayInvite(invite.By) })
 }
 
-// isCollective reports whether a subject stands for several callers.
+// isCollective reports whether the subject of a grant is a set of callers rather than a single user or robot.
 func isCollective(subject string) bool {
 	return subject == SubjectAnonymous || subject == SubjectAuthenticated || strings.HasPrefix(subject, SubjectGroup)
 }
 
-// Guarded is a command that a node authorized with one version of the permissions, given in Access. If the permissions
-// have changed since, the command is refused with ErrAccessChanged, so a node with outdated permissions can't use them.
-// Answer: the command's.
+// Guarded wraps a command that a node has authorized, and returns that command's result. If the access rules have
+// changed since the node checked them, it is refused with ErrAccessChanged. A node that lags behind therefore can't act
+// on a permission that has been revoked.
 type Guarded struct {
-	Access  uint64
-	By      string // the user that asked for it; empty for anonymous callers
+	Access  uint64 // the version of the access rules that authorized the command
+	By      string // the user who sent the command; empty for anonymous callers
 	Command Command
 }
 
-// AnyAccess as Guarded.Access skips the check of the version. It is for requests through the control socket, which need
-// no permissions, and for the cluster's own changes.
+// AnyAccess is a value for Guarded.Access that skips the version check. It is meant for requests through the control
+// socket, which need no permissions, and for changes that the cluster makes by itself.
 const AnyAccess = math.MaxUint64
 
 func (g Guarded) apply(c *change) (Answer, error) {
 	if g.Access != AnyAccess && readNumber(c.tx, keyAccess) != g.Access {
 		return nil, ErrAccessChanged
 	}
+
 	c.by = g.By
 	return g.Command.apply(c)
 }
 
-// checkPrincipal refuses invalid names, and reserved ones such as anonymous: a user with that name would get the grants
-// of all anonymous callers.
+// checkPrincipal rejects invalid and reserved account names. For example, the grants of a user named "anonymous" would
+// be indistinguishable from those of all anonymous callers.
 func checkPrincipal(name string) error {
 	if isCollective(name) {
 		return fmt.Errorf("%w: %.80q", ErrIDInvalid, name)
 	}
+
 	return checkID(name)
 }
 
 var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}}
 
-// PutPrincipal adds a user or robot (Expected 0), or replaces the one with the generation Expected. It also adds
-// Grants. The first user becomes administrator and turns access control on. It is refused with ErrPrincipalExists,
-// ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match, and with ErrPrincipalUnknown if a grant has
-// another subject. Answer: PrincipalAnswer.
+// PutPrincipal creates or replaces a user or robot, and returns a PrincipalAnswer. Creating the first user of a new
+// registry makes that user an administrator and turns on access control.
+//
+// It is refused with ErrPrincipalExists, ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match, and with
+// ErrPrincipalUnknown if one of the grants is for a different subject.
 type PutPrincipal struct {
 	Principal Principal
-	Expected  uint64
-	Grants    []Grant
+	// Expected is the generation of the account to replace, or 0 to create a new account.
+	Expected uint64
+	// Grants are added to the grants that the account already has.
+	Grants []Grant
 }
 
-// PrincipalAnswer has the new generation, and whether this is the cluster's first user.
+// PrincipalAnswer holds the new generation of the account that PutPrincipal has stored.
 type PrincipalAnswer struct {
 	Generation uint64
-	First      bool
+	First      bool // whether the account is the registry's first user, and has become its administrator
 }
 
-func (p PutPrincipal) apply(c *change) (Answer, error) {
-	if err := checkPrincipal(p.Principal.Name); err != nil {
+func (cmd PutPrincipal) apply(c *change) (Answer, error) {
+	account := cmd.Principal
+	if err := checkPrincipal(account.Name); err != nil {
 		return nil, err
 	}
-	var known Principal
-	c.getRecord(bucketPrincipals, []byte(p.Principal.Name), &known)
-	err := checkGeneration(known.Generation, p.Expected, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged)
+
+	var old Principal
+	c.getRecord(bucketPrincipals, []byte(account.Name), &old)
+	err := checkGeneration(old.Generation, cmd.Expected, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged)
 	if err != nil {
 		return nil, err
 	}
-	for _, g := range p.Grants {
-		if err := checkGrant(g); err != nil {
+
+	for _, grant := range cmd.Grants {
+		if err := checkGrant(grant); err != nil {
 			return nil, err
 		}
-		if g.Subject != p.Principal.Name {
+		if grant.Subject != account.Name {
 			return nil, ErrPrincipalUnknown
 		}
 	}
-	next := p.Principal
-	next.Generation, next.Tokens = c.index, keptTokens(known, next)
-	c.putRecord(bucketPrincipals, []byte(next.Name), &next)
-	// A login at a provider adds its user too, and must not make that user the administrator.
-	first := !next.Robot && next.ExternalID == "" && known.Generation == 0 && c.startAccess(next.Name)
-	for _, g := range p.Grants {
-		c.putGrant(g)
+
+	account.Generation = c.index
+	account.Tokens = keptTokens(old, account)
+	c.putRecord(bucketPrincipals, []byte(account.Name), &account)
+
+	// Logging in through an identity provider creates a user too, but that must not make the user an administrator.
+	result := PrincipalAnswer{Generation: account.Generation}
+	isNewUser := !account.Robot && old.Generation == 0
+	if isNewUser && account.ExternalID == "" {
+		result.First = c.startAccess(account.Name)
+	}
+
+	for _, grant := range cmd.Grants {
+		c.putGrant(grant)
 	}
 	c.bumpAccessVersion()
-	return PrincipalAnswer{Generation: next.Generation, First: first}, nil
+
+	return result, nil
 }
 
-// DeletePrincipal removes a user or robot and its grants, and notes the time in a document of KindRemoved. It is
-// refused with ErrPrincipalUnknown if there is none with this name.
+// DeletePrincipal removes a user or robot with all its grants, and records the time of the removal for
+// Access.RemovedAt. It is refused with ErrPrincipalUnknown if the account doesn't exist.
 type DeletePrincipal struct {
 	Name string
 }
 
-func (d DeletePrincipal) apply(c *change) (Answer, error) {
-	if !c.has(bucketPrincipals, []byte(d.Name)) {
+func (cmd DeletePrincipal) apply(c *change) (Answer, error) {
+	if !c.has(bucketPrincipals, []byte(cmd.Name)) {
 		return nil, ErrPrincipalUnknown
 	}
-	c.del(bucketPrincipals, []byte(d.Name))
-	note := Document{Kind: KindRemoved, Name: d.Name, Body: number(c.now), Generation: c.index}
-	c.putRecord(bucketDocuments, key(note.Kind, note.Name), &note)
-	p := prefix(d.Name)
-	for _, rest := range keysBelow[string](c.tx, bucketGrants, p, math.MaxInt) {
-		c.del(bucketGrants, append(p[:len(p):len(p)], rest...))
+
+	c.del(bucketPrincipals, []byte(cmd.Name))
+
+	tombstone := Document{Kind: KindRemoved, Name: cmd.Name, Body: number(c.now), Generation: c.index}
+	c.putRecord(bucketDocuments, key(tombstone.Kind, tombstone.Name), &tombstone)
+
+	for _, rest := range keysBelow[string](c.tx, bucketGrants, prefix(cmd.Name), math.MaxInt) {
+		c.del(bucketGrants, key(cmd.Name, rest))
 	}
 	c.bumpAccessVersion()
+
 	return Done{}, nil
 }
 
@@ -205,25 +243,30 @@ func checkGrant(g Grant) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// PutGrant adds a grant. It succeeds if the grant exists. It is refused with ErrPrincipalUnknown if the subject is a
-// user or robot that doesn't exist.
+// PutGrant adds a grant. Adding a grant that already exists isn't an error. The command is refused with
+// ErrPrincipalUnknown if the subject is a user or robot that doesn't exist.
 type PutGrant struct {
 	Grant Grant
 }
 
-func (p PutGrant) apply(c *change) (Answer, error) {
-	if err := checkGrant(p.Grant); err != nil {
+func (cmd PutGrant) apply(c *change) (Answer, error) {
+	if err := checkGrant(cmd.Grant); err != nil {
 		return nil, err
 	}
-	// A later principal of the same name must not inherit the grant.
-	if s := p.Grant.Subject; !isCollective(s) && !c.has(bucketPrincipals, []byte(s)) {
+
+	// A grant for an unknown name would be inherited by whoever gets that name later.
+	subject := cmd.Grant.Subject
+	if !isCollective(subject) && !c.has(bucketPrincipals, []byte(subject)) {
 		return nil, ErrPrincipalUnknown
 	}
-	c.putGrant(p.Grant)
+
+	c.putGrant(cmd.Grant)
 	c.bumpAccessVersion()
+
 	return Done{}, nil
 }
 
@@ -232,42 +275,51 @@ type DeleteGrant struct {
 	Grant Grant
 }
 
-func (d DeleteGrant) apply(c *change) (Answer, error) {
-	if !c.has(bucketGrants, grantKey(d.Grant)) {
+func (cmd DeleteGrant) apply(c *change) (Answer, error) {
+	k := grantKey(cmd.Grant)
+	if !c.has(bucketGrants, k) {
 		return nil, ErrGrantUnknown
 	}
-	c.del(bucketGrants, grantKey(d.Grant))
+
+	c.del(bucketGrants, k)
 	c.bumpAccessVersion()
+
 	return Done{}, nil
 }
 
-// AccessVersion returns the version of Access without reading the file. It changes before the new Access can be read,
-// so a result of Access with this version is current.
+// AccessVersion returns the version of the access rules without reading the state file. The version changes before
+// queries can see the new rules, so a cached Access that has this version is guaranteed to be current.
 func (s *State) AccessVersion() uint64 { return s.accessVersion.Load() }
 
-// Access returns all principals, grants, providers and trust rules.
+// Access returns all users, robots, grants, identity providers and trust rules. It fails only if the state can't be
+// read.
 func (s *State) Access() (Access, error) {
 	return query(s, func(tx *bolt.Tx) (Access, error) {
-		out := Access{Version: readNumber(tx, keyAccess)}
-		out.Mode = string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess)))
-		var faults [6]error
-		out.Principals, faults[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
-		out.Grants, faults[1] = recordsOf[Grant](tx, bucketGrants, nil)
-		out.Providers, faults[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
-		out.Trusts, faults[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
-		out.Projects, faults[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
-		out.Removed, faults[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
-		return out, errors.Join(faults[:]...)
+		access := Access{
+			Version: readNumber(tx, keyAccess),
+			Mode:    string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess))),
+		}
+
+		var errs [6]error
+		access.Principals, errs[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
+		access.Grants, errs[1] = recordsOf[Grant](tx, bucketGrants, nil)
+		access.Providers, errs[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
+		access.Trusts, errs[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
+		access.Projects, errs[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
+		access.Removed, errs[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
+
+		return access, errors.Join(errs[:]...)
 	})
 }
 
-// RemovedAt returns when each name last belonged to a user or robot that was removed.
+// RemovedAt maps the name of each removed user or robot to the time of its most recent removal.
 func (a Access) RemovedAt() map[string]time.Time {
-	out := make(map[string]time.Time, len(a.Removed))
-	for _, d := range a.Removed {
-		if len(d.Body) == 8 {
-			out[d.Name] = time.UnixMilli(int64(binary.BigEndian.Uint64(d.Body)))
+	times := make(map[string]time.Time, len(a.Removed))
+	for _, tombstone := range a.Removed {
+		if len(tombstone.Body) == 8 {
+			times[tombstone.Name] = time.UnixMilli(int64(binary.BigEndian.Uint64(tombstone.Body)))
 		}
 	}
-	return out
+
+	return times
 }

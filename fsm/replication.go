@@ -11,29 +11,30 @@ import (
 
 var replicationCommands = numbered{60: RecordFlags{}, 61: SetReplication{}}
 
-// settingReplication is the key of the replicationRecord among the settings.
+// settingReplication is the key in bucketSettings under which the replicationRecord is stored.
 const settingReplication = "replication"
 
-// replicationRecord holds the cluster's replication settings, and what is needed to notice a change of the flags.
+// replicationRecord holds the cluster's replication settings. It also remembers each node's command-line flags, in
+// order to detect when an operator changes them.
 type replicationRecord struct {
 	// Decided is false until all nodes of a new or upgraded cluster have recorded their flags.
 	Decided  bool
 	Settings model.Replication
-	// Upgraded says that the cluster has run version 0.1.0.
+	// Upgraded is true if the cluster was upgraded from version 0.1.0.
 	Upgraded bool
 	// Agreed has, for each flag, the last value that all nodes had in common.
 	Agreed model.ReplicationOptions
 	Nodes  []nodeFlags
 }
 
-// nodeFlags are the flags with which a node last started.
+// nodeFlags holds the --replicas and --write-quorum flags with which a node last started.
 type nodeFlags struct {
 	ID    model.NodeID
 	Name  string
 	Flags model.ReplicationOptions
 }
 
-// RecordFlags records the flags --replicas and --write-quorum of a node. It does nothing if the node isn't a member.
+// RecordFlags records a node's --replicas and --write-quorum flags. It does nothing if the node isn't a member.
 //
 // When all nodes have recorded their flags for the first time, the safest values become the cluster's settings. Later,
 // a setting changes only when a node's changed flag makes all nodes agree on a new value. A restart with the same flags
@@ -41,11 +42,11 @@ type nodeFlags struct {
 type RecordFlags struct {
 	ID    model.NodeID
 	Flags model.ReplicationOptions
-	// Upgraded says that the node has seen a member with version 0.1.0.
+	// Upgraded is true if the node has seen a member that runs version 0.1.0.
 	Upgraded bool
 }
 
-// Level returns the level that a node needs to apply the command.
+// Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (RecordFlags) Level() int { return 2 }
 
 func (r RecordFlags) apply(c *change) (Answer, error) {
@@ -61,7 +62,8 @@ func (r RecordFlags) apply(c *change) (Answer, error) {
 	c.getRecord(bucketSettings, []byte(settingReplication), &record)
 
 	previous, known := record.previousFlags(node, members)
-	if !known { // a node that joins hasn't changed its flags
+	if !known {
+		// The flags of a new member don't count as a change.
 		previous = r.Flags
 	}
 
@@ -124,8 +126,9 @@ func (r *replicationRecord) followFlags(previous model.ReplicationOptions, membe
 	}
 }
 
-// newAgreement notes in agreed the value that all nodes give for a flag, if they give the same one. It returns that
-// value if it is new, and if the agreement came about because a node changed its flag from previous.
+// newAgreement checks whether all nodes have the same value for one flag, and if so stores that value in agreed. It
+// returns the value only if the cluster should adopt it, which requires that it differs both from the last agreed value
+// and from the previous flag of the node that has just started. Otherwise it returns an unset value.
 func newAgreement(agreed *model.OptionalInt, previous model.OptionalInt, flags []model.OptionalInt) model.OptionalInt {
 	value := flags[0]
 	if slices.ContainsFunc(flags, func(flag model.OptionalInt) bool { return flag != value }) {
@@ -158,7 +161,8 @@ func (r *replicationRecord) candidates(flags []model.OptionalInt) []int {
 	return values
 }
 
-// safestSettings chooses the most replicas and the largest write quorum among the candidates.
+// safestSettings chooses the most replicas and the largest write quorum among the candidates. For replicas, 0 means all
+// nodes, and for the write quorum, it means a majority of the replicas.
 func safestSettings(replicas, quorums []int, members []model.Node) model.Replication {
 	safest := model.Replication{Replicas: slices.Max(replicas), WriteQuorum: slices.Max(quorums)}
 	if slices.Contains(replicas, 0) {
@@ -186,7 +190,7 @@ type SetReplication struct {
 	Settings model.Replication
 }
 
-// Level returns the level that a node needs to apply the command.
+// Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (SetReplication) Level() int { return 2 }
 
 func (s SetReplication) apply(c *change) (Answer, error) {
@@ -204,14 +208,14 @@ func (s SetReplication) apply(c *change) (Answer, error) {
 	return Done{}, nil
 }
 
-// cachedReplication is the replicationRecord as of one log index. A push reads the settings dozens of times.
+// cachedReplication caches the replicationRecord as of one log index, because a single push reads it dozens of times.
 type cachedReplication struct {
 	index  uint64
 	record replicationRecord
 }
 
-// readReplication returns the record, which the caller must not change. If the state can't be read, which stops the
-// node anyway, it returns the last record that it has read.
+// readReplication returns the current replicationRecord, which the caller must not modify. If the state can't be read,
+// the node is about to stop anyway, and the last cached record is returned.
 func (s *State) readReplication() replicationRecord {
 	index := s.AppliedIndex()
 	cached := s.replication.Load()
@@ -231,14 +235,14 @@ func (s *State) readReplication() replicationRecord {
 	return record
 }
 
-// Replication returns the cluster's replication settings. decided is false while the cluster has none: during its first
-// moments, and during an upgrade from version 0.1.0.
+// Replication returns the cluster's number of replicas and write quorum. decided is false if the cluster hasn't settled
+// on them yet, which is the case just after it was created and during an upgrade from version 0.1.0.
 func (s *State) Replication() (settings model.Replication, decided bool) {
 	record := s.readReplication()
 	return record.Settings, record.Decided
 }
 
-// RecordedFlags returns the flags of a node's last RecordFlags, or false if there was none.
+// RecordedFlags returns the replication flags that a node last reported with RecordFlags, or false if it never has.
 func (s *State) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool) {
 	for _, n := range s.readReplication().Nodes {
 		if n.ID == id {

@@ -4,33 +4,38 @@ import bolt "go.etcd.io/bbolt"
 
 var settingCommands = numbered{21: SetSetting{}}
 
-// SetSetting changes a setting of the cluster. An empty value removes it. It is refused with ErrIDInvalid if the value
-// for SettingAccess is neither AccessOn nor AccessOpen.
+// SetSetting changes a cluster setting, or removes the setting if Value is empty. It is refused with ErrIDInvalid if it
+// would set SettingAccess to anything other than AccessOn or AccessOpen.
 type SetSetting struct {
 	Key, Value string
 }
 
-func (s SetSetting) apply(c *change) (Answer, error) {
-	if err := checkID(s.Key); err != nil {
+func (cmd SetSetting) apply(c *change) (Answer, error) {
+	if err := checkID(cmd.Key); err != nil {
 		return nil, err
 	}
-	if s.Key == SettingAccess && s.Value != AccessOn && s.Value != AccessOpen {
+	if cmd.Key == SettingAccess && cmd.Value != AccessOn && cmd.Value != AccessOpen {
 		return nil, ErrIDInvalid
 	}
+
+	k := []byte(cmd.Key)
 	switch {
-	case s.Key == SettingClusterID && c.has(bucketSettings, []byte(s.Key)):
-	case s.Value == "":
-		c.del(bucketSettings, []byte(s.Key))
+	case cmd.Key == SettingClusterID && c.has(bucketSettings, k):
+		// The cluster's ID never changes once it is set.
+	case cmd.Value == "":
+		c.del(bucketSettings, k)
 	default:
-		c.put(bucketSettings, []byte(s.Key), []byte(s.Value))
+		c.put(bucketSettings, k, []byte(cmd.Value))
 	}
-	if s.Key == SettingAccess {
+
+	if cmd.Key == SettingAccess {
 		c.bumpAccessVersion()
 	}
+
 	return Done{}, nil
 }
 
-// Setting returns a setting of the cluster, or "" if it isn't set.
+// Setting returns the value of a cluster setting, or "" if it isn't set. It fails only if the state can't be read.
 func (s *State) Setting(name string) (string, error) {
 	return query(s, func(tx *bolt.Tx) (string, error) {
 		return string(tx.Bucket(bucketSettings).Get([]byte(name))), nil
