@@ -18,42 +18,49 @@ import (
 	"pier/internal/pattern"
 )
 
-// MaxEvents is how many events the state keeps.
+// MaxEvents is how many of the most recent events the state keeps.
 const MaxEvents = 100_000
 
-// The types of events.
+// These are the types of events.
 const (
-	EventPushed       = "image.pushed"      // a tag points at another image, also after a rollback or a restore
-	EventTagDeleted   = "tag.deleted"       // by a user or a policy, or with the image that a signature's tag names
-	EventAttached     = "attachment.pushed" // a referrer, or a tag such as sha256-….sig
+	// EventPushed means that a tag was created or pointed at a different image, by a push, a rollback or a restore.
+	EventPushed = "image.pushed"
+	// EventTagDeleted means that a user or a retention policy deleted a tag, or that an attachment tag was removed
+	// together with its image.
+	EventTagDeleted = "tag.deleted"
+	// EventAttached means that an attachment was pushed, either as a referrer or under a tag such as sha256-….sig.
+	EventAttached = "attachment.pushed"
+
 	EventRepoDeleted  = "repository.deleted"
 	EventRepoRenamed  = "repository.renamed"
 	EventRepoRestored = "repository.restored"
 )
 
-// EventTypes has all types. The state stores a type as its index here.
+// EventTypes lists all types of events. The state stores a type as its index in this list, so add new types at the end.
 var EventTypes = []string{
 	EventPushed, EventTagDeleted, EventAttached, EventRepoDeleted, EventRepoRenamed, EventRepoRestored,
 }
 
-// Event says that a tag or a repository has changed. Fields that don't apply to its type are empty.
+// Event reports a change to a tag or a repository. Fields that don't apply to the event's type are empty.
 type Event struct {
-	Sequence uint64 // from 1, without gaps, and the same on all nodes
+	// Sequence numbers the events from 1, without gaps. An event has the same number on all nodes.
+	Sequence uint64
 	Type     string
 	Time     time.Time
-	By       string // the user; empty for anonymous callers
+	By       string // the user who made the change; empty for anonymous callers
 	Repo     Repo
-	To       Repo // the name after a rename or a restore
+	To       Repo // the repository's name after it was renamed or restored
 	Tag      Tag
-	// Digest is the pushed manifest, and Previous the one that the tag pointed at before.
+	// Digest is the manifest that was pushed, and Previous is the manifest that the tag pointed at before.
 	Digest, Previous digest.Digest
 	MediaType        string
-	Size             int64 // of the manifest and everything that it lists
+	Size             int64 // size of the manifest and everything that it references, in bytes
 	// Subject is the image that an attachment belongs to.
 	Subject      digest.Digest
 	ArtifactType string
 }
 
+// eventRecord is the stored form of an Event. The sequence number is its key.
 type eventRecord struct {
 	Type                      int
 	Time                      uint64
@@ -65,45 +72,75 @@ type eventRecord struct {
 	Size                      int64
 }
 
-// maxEventText bounds the texts that a manifest puts into an event.
+func (e eventRecord) public(sequence uint64) Event {
+	return Event{
+		Sequence:     sequence,
+		Type:         EventTypes[e.Type],
+		Time:         FromMillis(e.Time),
+		By:           e.By,
+		Repo:         e.Repo,
+		To:           e.To,
+		Tag:          e.Tag,
+		Digest:       e.Digest.digest(),
+		Previous:     e.Previous.digest(),
+		MediaType:    e.MediaType,
+		Size:         e.Size,
+		Subject:      e.Subject.digest(),
+		ArtifactType: e.ArtifactType,
+	}
+}
+
+// maxEventText is the length in bytes to which an event's media type and artifact type are truncated.
 const maxEventText = 255
 
-// addEvent adds an event, and removes the oldest one if there are too many.
-func (c *change) addEvent(kind string, e eventRecord) {
-	e.Type, e.Time, e.By = slices.Index(EventTypes, kind), c.now, c.by
-	e.MediaType = e.MediaType[:min(len(e.MediaType), maxEventText)]
-	e.ArtifactType = e.ArtifactType[:min(len(e.ArtifactType), maxEventText)]
+// addEvent stores an event with the current time and user. Once there are MaxEvents events, it also removes the oldest.
+func (c *change) addEvent(eventType string, event eventRecord) {
+	event.Type = slices.Index(EventTypes, eventType)
+	event.Time = c.now
+	event.By = c.by
+	event.MediaType = event.MediaType[:min(len(event.MediaType), maxEventText)]
+	event.ArtifactType = event.ArtifactType[:min(len(event.ArtifactType), maxEventText)]
+
 	c.lastEvent++
-	c.putRecord(bucketEvents, number(c.lastEvent), &e)
+	c.putRecord(bucketEvents, number(c.lastEvent), &event)
 	if c.lastEvent > MaxEvents {
 		c.del(bucketEvents, number(c.lastEvent-MaxEvents))
 	}
-	c.hasWebhookEvent = c.hasWebhookEvent || hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
+
+	if !c.hasWebhookEvent {
+		c.hasWebhookEvent = hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
+	}
 }
 
-// addTagEvent adds the event for a tag that has moved from previous to h. Either can be empty.
-func (c *change) addTagEvent(r repoID, t Tag, h, previous hash) {
-	repo := c.repo(r)
-	if repo.Deleted != 0 {
+// addTagEvent stores the event for a tag that has moved from one manifest to another. For a deleted tag current is
+// empty, and for a new tag previous is empty. Changes inside a deleted repository produce no events.
+func (c *change) addTagEvent(repo repoID, tag Tag, current, previous hash) {
+	rec := c.repo(repo)
+	if rec.Deleted != 0 {
 		return
 	}
-	e := eventRecord{Repo: repo.Name, Tag: t, Digest: h, Previous: previous}
-	if h == "" {
-		c.addEvent(EventTagDeleted, e)
+
+	event := eventRecord{Repo: rec.Name, Tag: tag, Digest: current, Previous: previous}
+	if current == "" {
+		c.addEvent(EventTagDeleted, event)
 		return
 	}
-	m, err := decodeSummary(c.get(bucketManifests, r.key(string(h))))
+
+	summary, err := decodeSummary(c.get(bucketManifests, repo.key(string(current))))
 	c.noteError(err)
-	e.MediaType, e.Size = m.MediaType, m.ImageSize
-	if subject, attached := SubjectOfTag(t); attached {
-		e.Subject = hashOf(subject)
-		c.addEvent(EventAttached, e)
+	event.MediaType = summary.MediaType
+	event.Size = summary.ImageSize
+
+	if subject, isAttachment := SubjectOfTag(tag); isAttachment {
+		event.Subject = hashOf(subject)
+		c.addEvent(EventAttached, event)
 	} else {
-		c.addEvent(EventPushed, e)
+		c.addEvent(EventPushed, event)
 	}
 }
 
-// EventRange has the numbers of the oldest and the newest event. Without events, First is 1 and Last is 0.
+// EventRange holds the sequence numbers of the oldest and the newest stored event. If there are no events, First is 1
+// and Last is 0.
 type EventRange struct{ First, Last uint64 }
 
 func eventRange(tx *bolt.Tx) EventRange {
@@ -111,57 +148,69 @@ func eventRange(tx *bolt.Tx) EventRange {
 	return EventRange{First: max(last, MaxEvents) - MaxEvents + 1, Last: last}
 }
 
-// Events returns at most n events that follow a number, and the range of all events. If the next event is no longer
-// kept, it begins with the oldest one.
-func (s *State) Events(after uint64, n int) (out []Event, all EventRange, err error) {
+// Events returns up to limit events with sequence numbers greater than after, oldest first, and the range of all stored
+// events. If some of the requested events have already been discarded, the list starts with the oldest remaining one.
+// It fails if the state can't be read, or if an event has an unknown type.
+func (s *State) Events(after uint64, limit int) (events []Event, stored EventRange, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		if all = eventRange(tx); after >= all.Last {
+		stored = eventRange(tx)
+		if after >= stored.Last {
 			return nil
 		}
-		cur := tx.Bucket(bucketEvents).Cursor()
-		for k, v := cur.Seek(number(after + 1)); k != nil && len(out) < n; k, v = cur.Next() {
-			var e eventRecord
-			if err := decode(v, &e); err != nil {
+
+		cursor := tx.Bucket(bucketEvents).Cursor()
+		for k, v := cursor.Seek(number(after + 1)); k != nil && len(events) < limit; k, v = cursor.Next() {
+			var event eventRecord
+			if err := decode(v, &event); err != nil {
 				return err
 			}
-			if e.Type < 0 || e.Type >= len(EventTypes) {
-				return fmt.Errorf("an event has the unknown type %d", e.Type)
+			if event.Type < 0 || event.Type >= len(EventTypes) {
+				return fmt.Errorf("an event has the unknown type %d", event.Type)
 			}
-			out = append(out, Event{
-				Sequence: binary.BigEndian.Uint64(k), Type: EventTypes[e.Type], Time: FromMillis(e.Time), By: e.By,
-				Repo: e.Repo, To: e.To, Tag: e.Tag, Digest: e.Digest.digest(), Previous: e.Previous.digest(),
-				MediaType: e.MediaType, Size: e.Size, Subject: e.Subject.digest(), ArtifactType: e.ArtifactType,
-			})
+
+			events = append(events, event.public(binary.BigEndian.Uint64(k)))
 		}
+
 		return nil
 	})
-	return out, all, err
+
+	return events, stored, err
 }
 
-// LastEventBefore returns the number after which the events from a time on follow.
+// LastEventBefore returns the sequence number to pass to Events in order to get the events that happened at or after t.
+// It fails only if the state can't be read.
 func (s *State) LastEventBefore(t time.Time) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (n uint64, err error) {
-		all := eventRange(tx)
-		older := sort.Search(int(all.Last+1-all.First), func(i int) bool {
-			e, _, failed := read[eventRecord](tx, bucketEvents, number(all.First+uint64(i)))
-			if failed != nil {
-				err = failed
+	return query(s, func(tx *bolt.Tx) (uint64, error) {
+		stored := eventRange(tx)
+		count := int(stored.Last + 1 - stored.First)
+
+		var readErr error
+		olderEvents := sort.Search(count, func(i int) bool {
+			event, _, err := read[eventRecord](tx, bucketEvents, number(stored.First+uint64(i)))
+			if err != nil {
+				readErr = err
 			}
-			return !FromMillis(e.Time).Before(t)
+			return !FromMillis(event.Time).Before(t)
 		})
-		return all.First - 1 + uint64(older), err
+
+		return stored.First - 1 + uint64(olderEvents), readErr
 	})
 }
 
-// EventPrefix returns the beginning of the IDs of events, which end with their number. It is the start of the cluster's
-// ID, since a restored cluster uses numbers again. A new cluster gets its ID a moment after its first leader, and
-// EventPrefix waits for that. If ctx ends first, the error is model.ErrUnavailable.
+// EventPrefix returns the text that precedes the sequence number in the ID of an event. It is derived from the
+// cluster's ID, because a cluster that was restored from a backup reuses sequence numbers.
+//
+// A new cluster gets its ID shortly after it elects its first leader, and EventPrefix waits for that. It returns
+// model.ErrUnavailable if ctx is done first.
 func (s *State) EventPrefix(ctx context.Context) (string, error) {
 	for {
 		changed := s.Changed()
-		if id, err := s.Setting(SettingClusterID); id != "" || err != nil {
+
+		id, err := s.Setting(SettingClusterID)
+		if id != "" || err != nil {
 			return fmt.Sprintf("%.8s-", id), err
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -170,23 +219,28 @@ func (s *State) EventPrefix(ctx context.Context) (string, error) {
 	}
 }
 
-// EventFilter selects events. An empty list selects all. Tags applies only to the tags of images.
+// EventFilter selects events by repository, tag and type. An empty list matches everything.
 type EventFilter struct {
-	Repositories []string `json:"repositories,omitempty"` // see pattern.Pattern
-	Tags         []string `json:"tags,omitempty"`         // patterns such as v*
-	Types        []string `json:"types,omitempty"`
+	// Repositories holds repository patterns, such as team/**.
+	Repositories []string `json:"repositories,omitempty"`
+	// Tags holds tag patterns, such as v*. They don't apply to pushed attachments, or to events without a tag.
+	Tags  []string `json:"tags,omitempty"`
+	Types []string `json:"types,omitempty"`
 }
 
-// Check returns an error that names an invalid pattern or type.
+// Check validates the filter. It returns an error if a pattern or an event type is invalid, or if there are more than
+// 100.
 func (f EventFilter) Check() error {
 	for _, kind := range f.Types {
 		if !slices.Contains(EventTypes, kind) {
 			return fmt.Errorf("%.40q is not a type of events; want one of %s", kind, strings.Join(EventTypes, ", "))
 		}
 	}
+
 	if len(f.Repositories)+len(f.Tags)+len(f.Types) > 100 {
 		return errors.New("a filter can have 100 patterns and types")
 	}
+
 	return pattern.CheckAll(f.Repositories, f.Tags)
 }
 
@@ -208,14 +262,16 @@ func (f EventFilter) Matches(e Event) bool {
 	return len(f.Tags) == 0 || !hasImageTag || matchesTag(f.Tags, e.Tag)
 }
 
-// PauseWebhooks pauses all webhooks of a state that Raft doesn't use yet.
+// PauseWebhooks pauses all webhooks, when a backup is restored. It bypasses the log, so call it only while Raft isn't
+// running. It fails if the state file can't be written.
 func (s *State) PauseWebhooks() error {
 	return s.db.Update(func(tx *bolt.Tx) error {
 		w := &writer{tx: tx}
 		for _, name := range keysBelow[string](tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
-			d := Document{Kind: KindPaused, Name: name, Generation: readNumber(tx, keyApplied)}
-			w.putRecord(bucketDocuments, key(d.Kind, d.Name), &d)
+			marker := Document{Kind: KindPaused, Name: name, Generation: readNumber(tx, keyApplied)}
+			w.putRecord(bucketDocuments, key(marker.Kind, marker.Name), &marker)
 		}
+
 		return w.err
 	})
 }

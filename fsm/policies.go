@@ -10,73 +10,100 @@ import (
 	"pier/internal/pattern"
 )
 
-// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule with the zero value is not set, and
-// is inherited from policies with shorter patterns.
+// Policy holds the rules for the repositories that match a pattern. A rule whose field has the zero value isn't set,
+// and is inherited from policies with less specific patterns.
+//
+// The four Keep fields are the retention rules, which are inherited as a group. If any of them is set, the tags that
+// none of them keeps are deleted.
 type Policy struct {
+	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
-	// Undo is the number of hours in which deleted and replaced images can be restored.
+	// Undo is the undo period: the number of hours during which deleted and replaced images can be restored.
 	Undo uint32
-	// Immutable has patterns of tags that can't be moved, such as v*.
+	// Immutable holds patterns, such as v*, for the tags that can't be pointed at a different image.
 	Immutable []string
-	// Quota limits the bytes of the blobs and manifests in all repositories of the pattern. Unlike the other rules, the
-	// quotas of all matching policies apply.
+	// Quota limits the total size of all matching repositories, in bytes. Unlike other rules, a quota is never overridden:
+	// the quotas of all matching policies apply.
 	Quota int64
-	// KeepLast keeps the tags of that many newest images, and KeepVersions the tags of that many highest releases.
-	// KeepUsed keeps the tags that were used within that many hours, and KeepTags the tags that match a pattern. If any
-	// of the four is set, all other tags are deleted.
-	KeepLast     int
+
+	// KeepLast keeps the tags of this many most recently pushed images.
+	KeepLast int
+	// KeepVersions keeps the tags of this many releases with the highest version numbers.
 	KeepVersions int
-	KeepUsed     uint32
-	KeepTags     []string
-	// SparseIndexes accepts an index although the repository lacks some of the manifests that it lists.
+	// KeepUsed keeps the tags that were pushed or pulled within this many hours.
+	KeepUsed uint32
+	// KeepTags keeps the tags that match one of these patterns.
+	KeepTags []string
+
+	// SparseIndexes allows an index to be pushed even if some of the manifests that it lists aren't in the repository.
 	SparseIndexes bool
-	// Signers must all have signed an image, or only callers that may push can pull it. SignedTags has patterns of tags
-	// that may point only at such images. Package images enforces both, since the state doesn't read blobs.
-	Signers    []string
+
+	// Signers lists who must have signed an image. Unless all of them have, only callers with the push permission can pull
+	// it. Package images enforces this rule and SignedTags, because the state can't read the blobs that hold signatures.
+	Signers []string
+	// SignedTags holds patterns for the tags that may only point at images that all Signers have signed.
 	SignedTags []string
-	// Generation is the log index of the last change.
+
+	// Generation is the log index of the policy's last change.
 	Generation uint64
 }
 
-// PolicyUse is a policy with the bytes that its repositories use.
+// PolicyUse is a policy together with the number of bytes that count against its quota.
 type PolicyUse struct {
 	Policy
 	Used int64
 }
 
+// maxPolicyPatterns limits the length of each list in a policy.
 const maxPolicyPatterns = 100
 
+// check returns ErrPolicyInvalid if the policy's pattern or one of its rules is invalid.
 func (p Policy) check() error {
-	if _, err := ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil && p.Pattern != "**" {
-		return ErrPolicyInvalid
+	if p.Pattern != "**" {
+		if _, err := ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil {
+			return ErrPolicyInvalid
+		}
 	}
+
 	for _, list := range [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags} {
 		if len(list) > maxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
-		for _, tag := range list {
-			if pattern.CheckTag(tag) != nil || len(tag) > maxID {
+
+		for _, entry := range list {
+			if pattern.CheckTag(entry) != nil || len(entry) > maxID {
 				return ErrPolicyInvalid
 			}
 		}
 	}
+
 	if p.Quota < 0 || p.KeepLast < 0 || p.KeepVersions < 0 {
 		return ErrPolicyInvalid
 	}
+
 	return nil
 }
 
-// isEmpty reports whether the policy sets no rule.
+// isEmpty reports whether the policy sets no rules at all.
 func (p Policy) isEmpty() bool {
-	return p.Undo == 0 && len(p.Immutable) == 0 && p.Quota == 0 && !p.HasRetention() && !p.SparseIndexes &&
-		len(p.Signers) == 0 && len(p.SignedTags) == 0
+	return p.Undo == 0 &&
+		len(p.Immutable) == 0 &&
+		p.Quota == 0 &&
+		!p.HasRetention() &&
+		!p.SparseIndexes &&
+		len(p.Signers) == 0 &&
+		len(p.SignedTags) == 0
 }
 
-// with returns p with the rules that other sets.
+// with returns a copy of p in which each rule that other sets has other's value.
 func (p Policy) with(other Policy) Policy {
-	p.Undo, p.Quota = cmp.Or(other.Undo, p.Undo), cmp.Or(other.Quota, p.Quota)
-	p.KeepLast, p.KeepVersions = cmp.Or(other.KeepLast, p.KeepLast), cmp.Or(other.KeepVersions, p.KeepVersions)
-	p.KeepUsed, p.SparseIndexes = cmp.Or(other.KeepUsed, p.KeepUsed), other.SparseIndexes || p.SparseIndexes
+	p.Undo = cmp.Or(other.Undo, p.Undo)
+	p.Quota = cmp.Or(other.Quota, p.Quota)
+	p.KeepLast = cmp.Or(other.KeepLast, p.KeepLast)
+	p.KeepVersions = cmp.Or(other.KeepVersions, p.KeepVersions)
+	p.KeepUsed = cmp.Or(other.KeepUsed, p.KeepUsed)
+	p.SparseIndexes = other.SparseIndexes || p.SparseIndexes
+
 	if len(other.Immutable) > 0 {
 		p.Immutable = other.Immutable
 	}
@@ -89,10 +116,11 @@ func (p Policy) with(other Policy) Policy {
 	if len(other.SignedTags) > 0 {
 		p.SignedTags = other.SignedTags
 	}
+
 	return p
 }
 
-// unset drops a rule, and reports whether name is the name of a rule.
+// unset clears the rule with the given name. It returns false if no rule has that name.
 func (p *Policy) unset(name string) bool {
 	switch name {
 	case "undo":
@@ -121,90 +149,115 @@ func (p *Policy) unset(name string) bool {
 	return true
 }
 
-// patternsOf lists the patterns that match a repository, the longest first.
-func patternsOf(r Repo) []string {
-	out := []string{string(r)}
-	for name := string(r); ; {
-		i := strings.LastIndexByte(name, '/')
-		if i < 0 {
-			return append(out, "**")
+// patternsOf lists all policy patterns that match a repository, most specific first. For a/b, these are a/b, a/** and
+// **.
+func patternsOf(name Repo) []string {
+	patterns := []string{string(name)}
+
+	parent := string(name)
+	for {
+		slash := strings.LastIndexByte(parent, '/')
+		if slash < 0 {
+			return append(patterns, "**")
 		}
-		name = name[:i]
-		out = append(out, name+"/**")
+
+		parent = parent[:slash]
+		patterns = append(patterns, parent+"/**")
 	}
 }
 
-// matches reports whether a policy is for a repository. It is called for each upload, and allocates nothing.
-func (p Policy) matches(r Repo) bool {
-	name, all := strings.CutSuffix(p.Pattern, "**")
-	return string(r) == name || all && strings.HasPrefix(string(r), name)
+// matches reports whether the policy applies to a repository. It runs for every upload, so it avoids allocations.
+func (p Policy) matches(name Repo) bool {
+	if namePrefix, isWildcard := strings.CutSuffix(p.Pattern, "**"); isWildcard {
+		return strings.HasPrefix(string(name), namePrefix)
+	}
+
+	return string(name) == p.Pattern
 }
 
-// policiesOf returns the policies that match a repository, the one with the longest pattern first.
-func policiesOf(tx *bolt.Tx, r Repo) []PolicyUse {
-	var out []PolicyUse
+// policiesOf returns the policies that match a repository, most specific first. It skips records that can't be decoded.
+func policiesOf(tx *bolt.Tx, name Repo) []PolicyUse {
 	if !hasPrefix(tx, bucketPolicies, nil) {
 		return nil
 	}
-	for _, pattern := range patternsOf(r) {
-		if rec, found, err := read[PolicyUse](tx, bucketPolicies, []byte(pattern)); found && err == nil {
-			out = append(out, rec)
+
+	var policies []PolicyUse
+	for _, candidate := range patternsOf(name) {
+		policy, found, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
+		if found && err == nil {
+			policies = append(policies, policy)
 		}
 	}
-	return out
+
+	return policies
 }
 
-// policyOf returns the rules for a repository. Its Pattern and Quota are empty.
+// policyOf returns the effective rules for a repository, merged from all matching policies. Pattern and Quota aren't
+// set.
 func policyOf(tx *bolt.Tx, r Repo) Policy { return merge(policiesOf(tx, r)) }
 
-// merge decides which rules apply. The policies must be sorted, the longest pattern first. It returns the rules, and
-// clears each overridden rule in policies. So policies then explains where each rule comes from.
+// merge combines policies, which must be sorted most specific first, into the effective rules. It also modifies the
+// slice by clearing each rule that a more specific policy overrides, so that the slice shows where each effective rule
+// comes from.
 func merge(policies []PolicyUse) Policy {
-	var rules Policy
+	var effective Policy
 	for i := range policies {
-		p := &policies[i].Policy
-		if rules.Undo != 0 {
-			p.Undo = 0
-		}
-		if len(rules.Immutable) > 0 {
-			p.Immutable = nil
-		}
-		if rules.HasRetention() {
-			p.KeepLast, p.KeepVersions, p.KeepUsed, p.KeepTags = 0, 0, 0, nil
-		}
-		if rules.SparseIndexes {
-			p.SparseIndexes = false
-		}
-		if len(rules.Signers) > 0 {
-			p.Signers = nil
-		}
-		if len(rules.SignedTags) > 0 {
-			p.SignedTags = nil
-		}
-		rules = rules.with(*p)
+		policy := &policies[i].Policy
+		policy.clearOverridden(effective)
+		effective = effective.with(*policy)
 	}
-	rules.Quota = 0
-	return rules
+
+	// Quotas can't be merged, because each covers a different set of repositories.
+	effective.Quota = 0
+	return effective
 }
 
-// policyOf returns the rules for a repository. It caches them until the command ends: a command may need them for each
-// of thousands of tags, and a name can match more than a hundred patterns.
-func (c *change) policyOf(r Repo) Policy {
-	if c.rules.index != c.index || c.rules.repo != r {
-		c.rules = cachedRules{index: c.index, repo: r, policy: policyOf(c.tx, r)}
+// clearOverridden clears the rules of p that a more specific policy has already set.
+func (p *Policy) clearOverridden(specific Policy) {
+	if specific.Undo != 0 {
+		p.Undo = 0
 	}
+	if len(specific.Immutable) > 0 {
+		p.Immutable = nil
+	}
+
+	if specific.HasRetention() {
+		p.KeepLast = 0
+		p.KeepVersions = 0
+		p.KeepUsed = 0
+		p.KeepTags = nil
+	}
+
+	if specific.SparseIndexes {
+		p.SparseIndexes = false
+	}
+	if len(specific.Signers) > 0 {
+		p.Signers = nil
+	}
+	if len(specific.SignedTags) > 0 {
+		p.SignedTags = nil
+	}
+}
+
+// policyOf returns the effective rules for a repository, and caches them for the current command. A command may need
+// the rules for each of thousands of tags, and a name can match more than a hundred patterns.
+func (c *change) policyOf(name Repo) Policy {
+	if c.rules.index != c.index || c.rules.repo != name {
+		c.rules = cachedRules{index: c.index, repo: name, policy: policyOf(c.tx, name)}
+	}
+
 	return c.rules.policy
 }
 
-// cachedRules has the rules for a repository during the command with a log index.
+// cachedRules holds the effective rules for one repository. They are only valid for the command at the given log index.
 type cachedRules struct {
 	index  uint64
 	repo   Repo
 	policy Policy
 }
 
-// isImmutable reports whether a tag can't be moved. Tags such as sha256-… can always be moved: clients attach
-// signatures with them.
+// isImmutable reports whether the policy forbids pointing a tag at a different image. Tags that start with "sha256-"
+// are exempt, because clients update them to attach signatures.
 func (p Policy) isImmutable(t Tag) bool {
 	return !strings.HasPrefix(string(t), "sha256-") && matchesTag(p.Immutable, t)
 }
@@ -215,103 +268,130 @@ func matchesTag(patterns []string, t Tag) bool {
 
 var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
 
-// PutPolicy changes the policy of Policy.Pattern, or adds it. It drops the rules in Unset, and sets the rules that
-// Policy sets. All other rules stay. A policy that is left without rules is removed. The command is refused with
-// ErrPolicyInvalid if a pattern or a rule is invalid. Answer: PolicyAnswer.
+// PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyAnswer. It first clears the rules
+// named in Unset, then applies the rules that Policy sets, and leaves all other rules unchanged. If no rules remain,
+// the policy is removed. The command is refused with ErrPolicyInvalid if a pattern or a rule is invalid.
 type PutPolicy struct {
 	Policy Policy
-	Unset  []string // names of rules, such as keep-last
+	Unset  []string // names of the rules to clear, such as keep-last
 }
 
-// PolicyAnswer has a policy before and after a change. A policy that doesn't exist has only its Pattern.
+// PolicyAnswer holds a policy as it was before a change and as it is now. A policy that doesn't exist is represented by
+// its Pattern without any rules.
 type PolicyAnswer struct{ Was, Now Policy }
 
-// result computes the change, and stores nothing.
-func (p PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
-	if err := p.Policy.check(); err != nil {
+// result computes the policy that the command would produce, without storing it.
+func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
+	if err := cmd.Policy.check(); err != nil {
 		return PolicyAnswer{}, err
 	}
-	rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(p.Policy.Pattern))
-	rec.Pattern = p.Policy.Pattern
-	now := rec.Policy
-	for _, name := range p.Unset {
-		if !now.unset(name) {
+
+	stored, _, readErr := read[PolicyUse](tx, bucketPolicies, []byte(cmd.Policy.Pattern))
+	stored.Pattern = cmd.Policy.Pattern
+
+	updated := stored.Policy
+	for _, rule := range cmd.Unset {
+		if !updated.unset(rule) {
 			return PolicyAnswer{}, ErrPolicyInvalid
 		}
 	}
-	return PolicyAnswer{Was: rec.Policy, Now: now.with(p.Policy)}, err
+
+	return PolicyAnswer{Was: stored.Policy, Now: updated.with(cmd.Policy)}, readErr
 }
 
-func (p PutPolicy) apply(c *change) (Answer, error) {
-	k := []byte(p.Policy.Pattern)
+func (cmd PutPolicy) apply(c *change) (Answer, error) {
+	k := []byte(cmd.Policy.Pattern)
 	var rec PolicyUse
-	exists := c.getRecord(bucketPolicies, k, &rec)
-	answer, err := p.result(c.tx)
+	found := c.getRecord(bucketPolicies, k, &rec)
+
+	result, err := cmd.result(c.tx)
 	if err != nil {
 		return nil, err
 	}
-	if answer.Now.isEmpty() {
+
+	if result.Now.isEmpty() {
 		c.del(bucketPolicies, k)
-		return answer, nil
+		return result, nil
 	}
-	if !exists {
-		rec.Used = c.usage(p.Policy.Pattern)
+
+	if !found {
+		rec.Used = c.usage(cmd.Policy.Pattern)
 	}
-	rec.Policy = answer.Now
+	rec.Policy = result.Now
 	rec.Generation = c.index
 	c.putRecord(bucketPolicies, k, &rec)
 	c.quotas.hasPolicies = true
-	return answer, nil
+
+	return result, nil
 }
 
-// TryPolicy returns what a PutPolicy would answer, and changes nothing.
-func (s *State) TryPolicy(p PutPolicy) (PolicyAnswer, error) { return query(s, p.result) }
+// TryPolicy is a dry run of a PutPolicy: it returns the command's result without changing the state. It returns
+// ErrPolicyInvalid if a pattern or a rule is invalid.
+func (s *State) TryPolicy(cmd PutPolicy) (PolicyAnswer, error) {
+	return query(s, cmd.result)
+}
 
-// DeletePolicy removes a policy. It is refused with ErrPolicyUnknown if there is none with this pattern. Answer:
-// PolicyAnswer.
+// DeletePolicy removes a policy, and returns a PolicyAnswer. It is refused with ErrPolicyUnknown if no policy has this
+// pattern.
 type DeletePolicy struct {
 	Pattern string
 }
 
-func (d DeletePolicy) apply(c *change) (Answer, error) {
+func (cmd DeletePolicy) apply(c *change) (Answer, error) {
 	var rec PolicyUse
-	if !c.getRecord(bucketPolicies, []byte(d.Pattern), &rec) {
+	if !c.getRecord(bucketPolicies, []byte(cmd.Pattern), &rec) {
 		return nil, ErrPolicyUnknown
 	}
-	c.del(bucketPolicies, []byte(d.Pattern))
-	return PolicyAnswer{Was: rec.Policy, Now: Policy{Pattern: d.Pattern}}, nil
+
+	c.del(bucketPolicies, []byte(cmd.Pattern))
+	return PolicyAnswer{Was: rec.Policy, Now: Policy{Pattern: cmd.Pattern}}, nil
 }
 
-// Policies returns all policies, by pattern.
+// Policies returns all policies, sorted by pattern. It fails only if the state can't be read.
 func (s *State) Policies() ([]PolicyUse, error) {
-	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return recordsOf[PolicyUse](tx, bucketPolicies, nil) })
+	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
+		return recordsOf[PolicyUse](tx, bucketPolicies, nil)
+	})
 }
 
-// PoliciesOf returns the policies that match a repository, and their merged rules. The longest pattern comes first, and
-// each policy has only the rules that apply.
+// PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
+// from them. Overridden rules are cleared in the returned policies. It fails only if the state can't be read.
 func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error) {
 	return s.PoliciesWith(Policy{}, string(r))
 }
 
-// PoliciesWith is like PoliciesOf, but p takes the place of the stored policy with its pattern. The name is a
-// repository, or a pattern that stands for its repositories.
-func (s *State) PoliciesWith(p Policy, name string) (applied []PolicyUse, rules Policy, err error) {
-	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesWith(tx, p, name) })
-	return applied, merge(applied), err
+// PoliciesWith previews a policy change: it returns what PoliciesOf would return if draft replaced the stored policy
+// with the same pattern. The name can be a repository or a policy pattern. It fails only if the state can't be read.
+func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, rules Policy, err error) {
+	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
+		return policiesWith(tx, draft, name)
+	})
+	if err != nil {
+		return nil, Policy{}, err
+	}
+
+	rules = merge(applied)
+	return applied, rules, nil
 }
 
-func policiesWith(tx *bolt.Tx, p Policy, name string) (matching []PolicyUse, err error) {
-	for _, pattern := range slices.Compact(patternsOf(Repo(name))) {
-		rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(pattern))
+func policiesWith(tx *bolt.Tx, draft Policy, name string) ([]PolicyUse, error) {
+	// If the name is itself a pattern such as team/**, patternsOf lists it twice.
+	candidates := slices.Compact(patternsOf(Repo(name)))
+
+	var matching []PolicyUse
+	for _, candidate := range candidates {
+		rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
 		if err != nil {
 			return nil, err
 		}
-		if pattern == p.Pattern {
-			rec.Policy = p
+
+		if candidate == draft.Pattern {
+			rec.Policy = draft
 		}
 		if !rec.isEmpty() {
 			matching = append(matching, rec)
 		}
 	}
+
 	return matching, nil
 }

@@ -1,129 +1,154 @@
 package fsm
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
 )
 
-// entrySize is added to a quota's usage for each tag, manifest and blob. It is about the size of one in the state.
-// Otherwise tags and tiny blobs could fill the disks.
+// entrySize is the overhead in bytes that each tag, manifest and blob counts against a quota, roughly the space that it
+// takes in the state file. Without this overhead, tags and tiny blobs could fill the disks.
 const entrySize = 1 << 10
 
-// used returns how many bytes of a quota the repository uses.
+// used returns how many bytes the repository counts against a quota.
 func (r repoRecord) used() int64 {
 	return r.Bytes + entrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
 }
 
-// quotas checks the quotas of policies, and counts the bytes that they use.
+// quotas enforces the quotas of policies, and keeps their usage up to date.
 type quotas struct {
 	*writer
-	hasPolicies bool // if there are none, pushes needn't look for them
+	// hasPolicies is false if the registry has no policies at all, which lets pushes skip the lookups.
+	hasPolicies bool
 }
 
-// checkNewTags refuses new tags that would exceed a quota. A tag in the repository's trash isn't new.
-func (q quotas) checkNewTags(name Repo, r repoID, tags []Tag) error {
+// checkNewTags returns ErrQuota if creating the tags would exceed a quota. Tags that already exist in the repository or
+// in its trash don't count.
+func (q quotas) checkNewTags(name Repo, repo repoID, tags []Tag) error {
 	if !q.hasPolicies {
 		return nil
 	}
+
 	var size int64
-	for _, t := range tags {
-		if !q.has(bucketTags, r.key(string(t))) && !q.has(bucketTags, r.trash().key(string(t))) {
+	for _, tag := range tags {
+		if !q.has(bucketTags, repo.key(string(tag))) && !q.has(bucketTags, repo.trash().key(string(tag))) {
 			size += entrySize
 		}
 	}
 	if size == 0 {
 		return nil
 	}
+
 	return checkQuotas(q.tx, name, size)
 }
 
-// checkNewBlob refuses a blob that is new to a repository and would exceed a quota.
+// checkNewBlob returns ErrQuota if adding a blob to a repository would exceed a quota. A blob that is already in the
+// repository or in its trash doesn't count.
 func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
 	if !q.hasPolicies {
 		return nil
 	}
-	r := findRepo(q.tx, name)
-	if q.has(bucketLinks, r.key(string(h))) || q.has(bucketLinks, r.trash().key(string(h))) {
+
+	repo := findRepo(q.tx, name)
+	if exists(q.tx, linkItem(repo, h)) || exists(q.tx, linkItem(repo.trash(), h)) {
 		return nil
 	}
+
 	return checkQuotas(q.tx, name, size+entrySize)
 }
 
-// appliesTo reports whether a quota applies to a repository.
+// appliesTo reports whether any quota applies to a repository.
 func (q quotas) appliesTo(name Repo) bool {
-	return q.hasPolicies && slices.ContainsFunc(policiesOf(q.tx, name), func(p PolicyUse) bool { return p.Quota > 0 })
+	hasQuota := func(policy PolicyUse) bool { return policy.Quota > 0 }
+	return q.hasPolicies && slices.ContainsFunc(policiesOf(q.tx, name), hasQuota)
 }
 
+// checkQuotas returns ErrQuota if adding size bytes to a repository would exceed a quota.
 func checkQuotas(tx *bolt.Tx, name Repo, size int64) error {
-	for _, p := range policiesOf(tx, name) {
-		if p.Quota > 0 && p.Used+size > p.Quota {
+	for _, policy := range policiesOf(tx, name) {
+		if policy.Quota > 0 && policy.Used+size > policy.Quota {
 			return ErrQuota
 		}
 	}
+
 	return nil
 }
 
-// CheckQuota returns ErrQuota if a quota has no room for another blob. The callback uploads returns how many bytes are
-// being uploaded to the repositories that match the filter to.
-func (s *State) CheckQuota(r Repo, uploads func(to func(Repo) bool) int64) error {
+// CheckQuota returns ErrQuota if a quota leaves no space for another blob in a repository. Uploads in progress count
+// too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches is
+// true.
+func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) int64) error {
 	return s.view(func(tx *bolt.Tx) error {
-		for _, p := range policiesOf(tx, r) {
-			if p.Quota > 0 && p.Used+uploads(p.matches)+entrySize > p.Quota {
+		for _, policy := range policiesOf(tx, name) {
+			if policy.Quota > 0 && policy.Used+uploading(policy.matches)+entrySize > policy.Quota {
 				return ErrQuota
 			}
 		}
+
 		return nil
 	})
 }
 
-// countUsage updates the used bytes in the policies that match a repository's old or new name.
-func (q quotas) countUsage(was, now repoRecord) {
-	if was.Name == now.Name && was.used() == now.used() {
+// countUsage updates the usage of the matching policies after a repository has changed its size or its name.
+func (q quotas) countUsage(before, after repoRecord) {
+	if before.Name == after.Name && before.used() == after.used() {
 		return
 	}
-	q.addUsage(was.Name, -was.used())
-	q.addUsage(now.Name, now.used())
+
+	q.addUsage(before.Name, -before.used())
+	q.addUsage(after.Name, after.used())
 }
 
-func (q quotas) addUsage(r Repo, bytes int64) {
-	if bytes == 0 || !q.hasPolicies {
+func (q quotas) addUsage(name Repo, delta int64) {
+	if delta == 0 || !q.hasPolicies {
 		return
 	}
-	for _, p := range policiesOf(q.tx, r) {
-		p.Used += bytes
-		q.putRecord(bucketPolicies, []byte(p.Pattern), &p)
+
+	for _, policy := range policiesOf(q.tx, name) {
+		policy.Used += delta
+		q.putRecord(bucketPolicies, []byte(policy.Pattern), &policy)
 	}
 }
 
-// checkRenameQuota refuses a new name for a repository if a quota for that name would be exceeded. Quotas that include
-// the repository already don't matter.
-func (c *change) checkRenameQuota(r repoID, to Repo) error {
-	rec := c.repo(r)
-	for _, p := range policiesOf(c.tx, to) {
-		if p.Quota > 0 && p.Used+rec.used() > p.Quota && !p.matches(rec.Name) {
+// checkRenameQuota returns ErrQuota if a repository would exceed a quota under its new name. It ignores the quotas that
+// already cover the repository, because their usage doesn't change.
+func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
+	rec := c.repo(repo)
+
+	for _, policy := range policiesOf(c.tx, newName) {
+		wouldExceed := policy.Quota > 0 && policy.Used+rec.used() > policy.Quota
+		if wouldExceed && !policy.matches(rec.Name) {
 			return ErrQuota
 		}
 	}
+
 	return nil
 }
 
-// usage adds up the bytes of the repositories that match a pattern.
+// usage adds up the quota usage of all repositories that match a policy pattern, including deleted repositories.
 func (c *change) usage(pattern string) int64 {
-	var sum int64
-	name, all := strings.CutSuffix(pattern, "**")
+	namePrefix, isWildcard := strings.CutSuffix(pattern, "**")
+	keyPrefix := []byte(namePrefix)
+
+	var total int64
 	for _, bucket := range [][]byte{bucketNames, bucketDeleted} {
-		cur := c.tx.Bucket(bucket).Cursor()
-		for k, v := cur.Seek([]byte(name)); k != nil && strings.HasPrefix(string(k), name); k, v = cur.Next() {
-			found, _, deleted := strings.Cut(string(k), separator)
-			if deleted {
-				v = k
+		cursor := c.tx.Bucket(bucket).Cursor()
+		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+			name, _, isDeleted := strings.Cut(string(k), separator)
+			if !isWildcard && name != pattern {
+				continue
 			}
-			if all || found == name {
-				sum += c.peekRepo(trailingRepo(string(v))).used()
+
+			// bucketNames has the repository's ID in the value, and bucketDeleted has it at the end of the key.
+			endsWithID := v
+			if isDeleted {
+				endsWithID = k
 			}
+			total += c.peekRepo(trailingRepo(string(endsWithID))).used()
 		}
 	}
-	return sum
+
+	return total
 }
