@@ -304,20 +304,6 @@ func FuzzHistory(f *testing.F) {
 	})
 }
 
-func compare(t *testing.T, how string, want, got map[string]string) {
-	t.Helper()
-	for k, v := range want {
-		if got[k] != v {
-			t.Errorf("%s: %q is %q, not %q", how, k, got[k], v)
-		}
-	}
-	for k := range got {
-		if _, ok := want[k]; !ok {
-			t.Errorf("%s: unexpected key %q", how, k)
-		}
-	}
-}
-
 func TestFromMillis(t *testing.T) {
 	if !FromMillis(uint64(0)).IsZero() || !FromMillis(int64(1_000_000)).Equal(time.UnixMilli(1_000_000)) {
 		t.Error("FromMillis returns another time")

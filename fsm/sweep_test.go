@@ -15,48 +15,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// pass lets hours pass, and sweeps as the leader does.
-func pass(t *testing.T, s *State, hours int) {
-	t.Helper()
-	for range hours {
-		hour, err := s.Hour()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for more := true; more; {
-			more = must(t, s, Sweep{Hour: hour + 1}).(SweepAnswer).More
-		}
-	}
-	checkWhole(t, s)
-}
-
-// blobs returns which of the blobs 0 to 9 a repository has.
-func blobs(t *testing.T, s *State, r Repo) []int {
-	t.Helper()
-	var out []int
-	for i := range 10 {
-		if _, err := s.Blob(r, blobDigest(i)); err == nil {
-			out = append(out, i)
-		} else if !errors.Is(err, ErrBlobUnknown) {
-			t.Fatal(err)
-		}
-	}
-	return out
-}
-
-// push links blobs and stores an image that has them.
-func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tags ...Tag) digest.Digest {
-	t.Helper()
-	var parts []digest.Digest
-	for _, i := range list {
-		parts = append(parts, blobDigest(i))
-		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1 << (i % 10)})
-	}
-	m := image(r, parts, subject, tags...)
-	must(t, s, m)
-	return m.Digest
-}
-
 // What a tag leads to stays, and the rest goes when its time is over.
 func TestSweep(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
