@@ -13,6 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
+// open opens a state file for the duration of the test. The test fails if the state stops.
 func open(t testing.TB, path string) *State {
 	t.Helper()
 	s, err := Open(Config{Path: path, Fatal: func(err error) { t.Error(err) }})
@@ -23,7 +24,7 @@ func open(t testing.TB, path string) *State {
 	return s
 }
 
-// stopping opens a state, and returns the error with which it stops.
+// stopping is like open, but for a state that is expected to stop. The returned pointer receives the fatal error.
 func stopping(t *testing.T, path string) (*State, *error) {
 	t.Helper()
 	fatal := new(error)
@@ -35,23 +36,34 @@ func stopping(t *testing.T, path string) (*State, *error) {
 	return s, fatal
 }
 
+// configure stores a Raft configuration as the first log entry. A state can't produce a snapshot without one.
 func configure(s *State) {
 	s.StoreConfiguration(1, raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "a:1"}}})
 }
 
-// do applies a command and returns its answer.
-func do(t testing.TB, s *State, c Command) (Answer, error) {
+// do applies and commits a command as the next log entry. It returns the command's result, or the error that refused
+// it.
+func do(t testing.TB, s *State, cmd Command) (Answer, error) {
 	t.Helper()
-	data, err := Encode(CommandID{}, c)
+
+	data, err := Encode(CommandID{}, cmd)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	index := s.AppliedIndex() + 1
-	l := &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: data,
-		AppendedAt: time.UnixMilli(int64(1e12 + index))}
-	return DecodeAnswer(s.Apply(l).([]byte))
+	entry := &raft.Log{
+		Index:      index,
+		Term:       1,
+		Type:       raft.LogCommand,
+		Data:       data,
+		AppendedAt: time.UnixMilli(int64(1e12 + index)),
+	}
+
+	return DecodeAnswer(s.Apply(entry).([]byte))
 }
 
+// must is like do, but fails the test if the command is refused.
 func must(t testing.TB, s *State, c Command) Answer {
 	t.Helper()
 	a, err := do(t, s, c)
@@ -61,6 +73,7 @@ func must(t testing.TB, s *State, c Command) Answer {
 	return a
 }
 
+// checkWhole fails the test if the state is inconsistent.
 func checkWhole(t *testing.T, s *State) {
 	t.Helper()
 	if err := s.Check(); err != nil {
@@ -68,12 +81,16 @@ func checkWhole(t *testing.T, s *State) {
 	}
 }
 
+// blobDigest returns the digest of test blob number i.
 func blobDigest(i int) digest.Digest { return digest.FromString(fmt.Sprintf("blob %d", i)) }
 
+// image returns a command that pushes an image manifest. The first blob is its config, and the rest are its layers. The
+// subject may be empty.
 func image(repo Repo, blobs []digest.Digest, subject digest.Digest, tags ...Tag) PutManifest {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `{"schemaVersion":2,"mediaType":%q,"config":{"mediaType":"c","digest":%q,"size":1},"layers":[`,
 		TypeOCIManifest, blobs[0])
+
 	for i, d := range blobs[1:] {
 		if i > 0 {
 			b.WriteByte(',')
@@ -81,20 +98,28 @@ func image(repo Repo, blobs []digest.Digest, subject digest.Digest, tags ...Tag)
 		fmt.Fprintf(&b, `{"mediaType":"l","digest":%q,"size":1}`, d)
 	}
 	b.WriteByte(']')
+
 	if subject != "" {
 		fmt.Fprintf(&b, `,"subject":{"mediaType":"m","digest":%q,"size":1},"annotations":{"b":"2","a":"1"}`, subject)
 	}
 	b.WriteByte('}')
-	return PutManifest{Repo: repo, Digest: digest.FromBytes(b.Bytes()), MediaType: TypeOCIManifest, Body: b.Bytes(),
-		Tags: tags}
+
+	return PutManifest{
+		Repo:      repo,
+		Digest:    digest.FromBytes(b.Bytes()),
+		MediaType: TypeOCIManifest,
+		Body:      b.Bytes(),
+		Tags:      tags,
+	}
 }
 
-// content returns all of the file except Raft's position.
+// content commits the open transaction, and returns every value in the state file under the name "bucket/key".
 func content(t testing.TB, s *State) map[string]string {
 	t.Helper()
 	if err := s.Commit(); err != nil && !errors.Is(err, ErrHalted) {
 		t.Fatal(err)
 	}
+
 	out := map[string]string{}
 	err := s.view(func(tx *bolt.Tx) error {
 		for _, name := range slices.Concat(sharedBuckets, repoBuckets) {
@@ -114,6 +139,7 @@ func content(t testing.TB, s *State) map[string]string {
 	return out
 }
 
+// compare reports each difference between two results of content as a test failure.
 func compare(t *testing.T, how string, want, got map[string]string) {
 	t.Helper()
 	for k, v := range want {
@@ -128,7 +154,7 @@ func compare(t *testing.T, how string, want, got map[string]string) {
 	}
 }
 
-// push links blobs and stores an image that has them.
+// push links the test blobs with the given numbers, stores an image that consists of them, and returns its digest.
 func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tags ...Tag) digest.Digest {
 	t.Helper()
 	var parts []digest.Digest
@@ -136,27 +162,33 @@ func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tag
 		parts = append(parts, blobDigest(i))
 		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1 << (i % 10)})
 	}
+
 	m := image(r, parts, subject, tags...)
 	must(t, s, m)
 	return m.Digest
 }
 
-// pass lets hours pass, and sweeps as the leader does.
+// pass advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks that
+// the state is consistent.
 func pass(t *testing.T, s *State, hours int) {
 	t.Helper()
+
 	for range hours {
 		hour, err := s.Hour()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for more := true; more; {
-			more = must(t, s, Sweep{Hour: hour + 1}).(SweepAnswer).More
+			result := must(t, s, Sweep{Hour: hour + 1}).(SweepAnswer)
+			more = result.More
 		}
 	}
+
 	checkWhole(t, s)
 }
 
-// blobs returns which of the blobs 0 to 9 a repository has.
+// blobs returns the numbers of the test blobs, from 0 to 9, that a repository contains.
 func blobs(t *testing.T, s *State, r Repo) []int {
 	t.Helper()
 	var out []int
