@@ -52,7 +52,7 @@ type checker struct {
 func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) error) error {
 	return c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
 		if err := fn(leadingRepo(k), string(k[repoBytes:]), v); err != nil {
-			return fmt.Errorf("%s %x: %w", bucket, k, err)
+			return fmt.Errorf("bucket %s, key %x: %w", bucket, k, err)
 		}
 		return nil
 	})
@@ -71,7 +71,7 @@ func (c *checker) largeValues() error {
 
 			placeholders++
 			if len(valueOf(c.tx, bucket, k)) <= largeSize {
-				return fmt.Errorf("%s %x: its value is missing", bucket, k)
+				return fmt.Errorf("bucket %s, key %x: the large value that the key points at is missing", bucket, k)
 			}
 			return nil
 		})
@@ -112,7 +112,7 @@ func (c *checker) names() error {
 		listedAsDeleted := c.has(bucketDeleted, deletedKey(&rec, repo))
 		isDeleted := rec.Deleted != 0
 		if listedByName == listedAsDeleted || listedAsDeleted != isDeleted || repo.isTrash() {
-			return fmt.Errorf("the repository %s must be either in use (%t) or in the list of deleted ones (%t)",
+			return fmt.Errorf("the repository %s is indexed incorrectly (listed as existing: %t, listed as deleted: %t)",
 				rec.Name, listedByName, listedAsDeleted)
 		}
 
@@ -196,7 +196,7 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord, referen
 	for _, referenced := range manifest.Needs {
 		k := needKey(repo, referenced, manifest.Created, h)
 		if !c.has(bucketNeeds, k) {
-			return fmt.Errorf("the index of references lacks the one to %s", referenced.digest())
+			return fmt.Errorf("the index of references lacks this manifest's reference to %s", referenced.digest())
 		}
 		references[string(k)] = true
 	}
@@ -349,7 +349,7 @@ func (c *checker) leases() error {
 	checkQueued := func(it item, lease []byte) error {
 		leases++
 		if !c.has(bucketDue, it.dueKey(lease)) {
-			return fmt.Errorf("the lease of %+v is not in the queue", it)
+			return fmt.Errorf("the lease of %+v is missing from the expiry queue", it)
 		}
 		return nil
 	}
@@ -372,7 +372,7 @@ func (c *checker) leases() error {
 	}
 
 	if queued := c.keyCount(bucketDue); queued != leases {
-		return fmt.Errorf("there are %d leases, but %d in the queue", leases, queued)
+		return fmt.Errorf("there are %d leases, but the expiry queue has %d entries", leases, queued)
 	}
 
 	return nil
@@ -386,7 +386,7 @@ func (c *checker) leaks() error {
 		err := c.each(bucket, func(repo repoID, k string, _ []byte) error {
 			it := item{repo: repo, kind: kind, name: k}
 			if leaseOf(c.tx, it) == nil && c.needsLease(it) {
-				return errors.New("nothing refers to it, and it has no lease that could end, so it would stay for ever")
+				return errors.New("the item has neither a reference nor a lease, so it would never be removed")
 			}
 			return nil
 		})
@@ -416,7 +416,7 @@ func (c *checker) needsLease(it item) bool {
 // records compares the stored counts of the registry and of each repository with what the earlier steps have counted.
 func (c *checker) records() error {
 	if len(c.links) != int(c.counts.Blobs) {
-		return fmt.Errorf("the repositories link to %d blobs, but there are %d", len(c.links), c.counts.Blobs)
+		return fmt.Errorf("the repositories link to %d blobs, but there are %d blob records", len(c.links), c.counts.Blobs)
 	}
 
 	stored, _, err := read[Counts](c.tx, bucketMeta, keyCounts)
@@ -424,7 +424,7 @@ func (c *checker) records() error {
 		return err
 	}
 	if stored != c.counts {
-		return fmt.Errorf("the state counts %+v, expected %+v", stored, c.counts)
+		return fmt.Errorf("the registry's stored totals are %+v, expected %+v", stored, c.counts)
 	}
 
 	for repo, want := range c.repos {
@@ -454,7 +454,7 @@ func (c *checker) policies() error {
 		}
 
 		if used != policy.Used {
-			return fmt.Errorf("the policy %s counts %d bytes, expected %d", pattern, policy.Used, used)
+			return fmt.Errorf("the policy %s records a usage of %d bytes, expected %d", pattern, policy.Used, used)
 		}
 		return nil
 	})

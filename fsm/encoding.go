@@ -68,7 +68,7 @@ func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
 		typeNumber = max(typeNumber, slices.IndexFunc(table, hasSameType))
 	}
 	if typeNumber <= 0 {
-		return nil, fmt.Errorf("%T is not a known type of command or answer", v)
+		return nil, fmt.Errorf("%T is not a known type of command or result", v)
 	}
 
 	buf := bytes.NewBuffer([]byte{byte(typeNumber)})
@@ -80,7 +80,7 @@ func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
 // *UnknownCommandError if none of the tables has the encoded type number.
 func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	if len(data) == 0 {
-		return nil, errors.New("decode an entry: it is empty")
+		return nil, errors.New("can't decode a command or result from empty data")
 	}
 
 	typeNumber := data[0]

@@ -11,27 +11,27 @@ import (
 // sent to the proposing node, so errors.Is works there too.
 var (
 	ErrNameInvalid      = errors.New("not a repository name")
-	ErrTagInvalid       = errors.New("not a tag")
+	ErrTagInvalid       = errors.New("not a valid tag name")
 	ErrDigestInvalid    = errors.New("not a sha256 or sha512 digest")
 	ErrNameUnknown      = errors.New("no such repository")
 	ErrManifestUnknown  = errors.New("no such manifest")
 	ErrManifestInvalid  = errors.New("not a valid manifest")
 	ErrManifestTooBig   = errors.New("the manifest is larger than 4 MiB")
 	ErrBlobUnknown      = errors.New("no such blob in the repository")
-	ErrConditionFailed  = errors.New("the tag or blob has changed")
-	ErrSizeMismatch     = errors.New("the registry has this blob with another size")
-	ErrInviteUnknown    = errors.New("the invite is unknown or was used")
+	ErrConditionFailed  = errors.New("the tag or blob was changed by another request")
+	ErrSizeMismatch     = errors.New("the registry already has this blob with a different size")
+	ErrInviteUnknown    = errors.New("the invite is unknown or has already been used")
 	ErrInviteExpired    = errors.New("the invite has expired")
 	ErrPrincipalUnknown = errors.New("no such user or robot")
-	ErrPrincipalExists  = errors.New("a user or robot with this name exists")
-	ErrPrincipalChanged = errors.New("this user or robot was changed at the same time")
+	ErrPrincipalExists  = errors.New("a user or robot with this name already exists")
+	ErrPrincipalChanged = errors.New("this user or robot was changed by another request at the same time")
 	ErrGrantUnknown     = errors.New("no such grant")
 	ErrDocumentUnknown  = errors.New("no such document")
-	ErrDocumentExists   = errors.New("a document with this name exists")
-	ErrDocumentChanged  = errors.New("this document was changed at the same time")
+	ErrDocumentExists   = errors.New("a document with this name already exists")
+	ErrDocumentChanged  = errors.New("this document was changed by another request at the same time")
 	ErrDocumentTooBig   = errors.New("the document is larger than 256 KiB")
 	ErrAccessChanged    = errors.New("permissions changed during this request")
-	ErrStale            = errors.New("the node that proposed this command no longer waits for it")
+	ErrStale            = errors.New("the node that proposed this command has stopped waiting for its result")
 	ErrCommandInvalid   = errors.New("not a valid command")
 	ErrHalted           = errors.New("the replicated state has stopped")
 	ErrOverwritten      = errors.New("the log contradicts a change that this node has applied")
@@ -40,14 +40,14 @@ var (
 	ErrTagImmutable     = errors.New("a policy makes this tag immutable")
 	ErrDeletesImmutable = errors.New("this would delete an immutable tag")
 	ErrRepoExists       = errors.New("a repository already has this name")
-	ErrNotCopy          = errors.New("the repository is no copy of this upstream")
+	ErrNotCopy          = errors.New("the repository is not a mirror of this upstream")
 	ErrMediaType        = errors.New("the repository has this manifest with another media type")
 	ErrQuota            = errors.New("the repository has reached a quota")
 	ErrHeld             = errors.New("a backup is running")
 	ErrPolicyInvalid    = errors.New("not a valid policy")
 	ErrBlobReplaced     = errors.New("a blob was deleted and uploaded again during the push")
 	ErrPolicyUnknown    = errors.New("no such policy")
-	ErrIDInvalid        = errors.New("not an ID: 1 to 255 bytes, no control characters")
+	ErrIDInvalid        = errors.New("an ID or name must have 1 to 255 bytes and no control characters")
 	ErrNewerState       = errors.New("a newer version of pier has written this state; start that version on this node")
 )
 
@@ -90,7 +90,8 @@ func (e *ReferencedError) Error() string {
 type EpochError struct{ Known uint64 }
 
 func (e *EpochError) Error() string {
-	return fmt.Sprintf("this node has already run with boot epoch %d; its disk is an older copy", e.Known)
+	return fmt.Sprintf("this node's disk was rolled back to an older copy: the node has already run with boot epoch %d",
+		e.Known)
 }
 
 // UnknownCommandError reports a log entry that a newer version of Pier wrote. The state stops at such an entry, because

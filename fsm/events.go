@@ -233,12 +233,12 @@ type EventFilter struct {
 func (f EventFilter) Check() error {
 	for _, kind := range f.Types {
 		if !slices.Contains(EventTypes, kind) {
-			return fmt.Errorf("%.40q is not a type of events; want one of %s", kind, strings.Join(EventTypes, ", "))
+			return fmt.Errorf("%.40q is not an event type; want one of %s", kind, strings.Join(EventTypes, ", "))
 		}
 	}
 
 	if len(f.Repositories)+len(f.Tags)+len(f.Types) > 100 {
-		return errors.New("a filter can have 100 patterns and types")
+		return errors.New("a filter can have at most 100 patterns and event types")
 	}
 
 	return pattern.CheckAll(f.Repositories, f.Tags)

@@ -19,7 +19,7 @@ const whitespace = " \t\r\n"
 // of brackets.
 func checkJSON(body []byte, knownKeys keyNames) error {
 	if nextTokenByte(body) != '{' {
-		return errors.New("not a JSON object")
+		return errors.New("the body is not a JSON object")
 	}
 
 	// The top-level object is treated as an element of an imaginary array, so that the stack is never empty.
@@ -33,7 +33,7 @@ func checkJSON(body []byte, knownKeys keyNames) error {
 		switch char := body[pos]; char {
 		case '{', '[':
 			if len(stack) > maxDepth {
-				return fmt.Errorf("nested deeper than %d", maxDepth)
+				return fmt.Errorf("the JSON is nested more than %d levels deep", maxDepth)
 			}
 			if scope.isArray {
 				keysOfNextValue = scope.knownKeys
@@ -55,7 +55,7 @@ func checkJSON(body []byte, knownKeys keyNames) error {
 
 			keyCount++
 			if keyCount > maxKeys {
-				return fmt.Errorf("more than %d keys", maxKeys)
+				return fmt.Errorf("the JSON has more than %d keys", maxKeys)
 			}
 
 			name := unquote(quoted)

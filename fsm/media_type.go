@@ -87,9 +87,10 @@ func mediaTypeOf(contentType string, body []byte) (string, error) {
 	case generic && guessed != "":
 		return guessed, nil
 	case generic && json.Valid(body):
-		return "", invalid("its content doesn't show its type; send the manifest's media type as the Content-Type")
+		return "", invalid("the manifest's body doesn't show its type; send the media type as the Content-Type")
 	case guessed != "":
-		return "", invalid("no client could pull it as %.80q; send the Content-Type %s", contentType, guessed)
+		return "", invalid("the manifest was sent as %.80q, so no client could pull it; send the Content-Type %s",
+			contentType, guessed)
 	default:
 		return contentType, nil
 	}

@@ -163,7 +163,7 @@ func decodeFields(mediaType string, body []byte) (manifestFields, error) {
 		// Estimate the cost before decoding. An empty object takes 2 bytes of JSON but 100 bytes of memory, and even an empty
 		// string takes half a microsecond to decode.
 		if bytes.Count(body, []byte{'{'}) > maxObjects || bytes.Count(body, []byte{','}) > maxValues {
-			return fields, invalid("more than %d objects or %d values", maxObjects, maxValues)
+			return fields, invalid("the JSON has more than %d objects or %d values", maxObjects, maxValues)
 		}
 		target = &fields
 	}
@@ -172,11 +172,11 @@ func decodeFields(mediaType string, body []byte) (manifestFields, error) {
 	err := json.Unmarshal(body, target)
 	typeErr, isTypeErr := errors.AsType[*json.UnmarshalTypeError](err)
 	if err != nil && !isTypeErr {
-		return fields, invalid("not JSON: %s", err)
+		return fields, invalid("the body is not valid JSON: %s", err)
 	}
 
 	if fields.MediaType != "" && fields.MediaType != mediaType {
-		return fields, invalid("the body says mediaType %.80q, the Content-Type header %.80q",
+		return fields, invalid("the mediaType %.80q in the body doesn't match the Content-Type header %.80q",
 			fields.MediaType, mediaType)
 	}
 
@@ -231,7 +231,7 @@ func (m manifestFields) checkSchema(mediaType string) error {
 	case m.SchemaVersion == 1:
 		return errSchema1
 	case m.SchemaVersion != 2:
-		return invalid(`it needs the field "schemaVersion": 2`)
+		return invalid(`the manifest needs the field "schemaVersion": 2`)
 	case m.MediaType == "" && (mediaType == TypeDockerManifest || mediaType == TypeDockerList):
 		return invalid(`Docker needs the field "mediaType": %q`, mediaType)
 	}
@@ -253,7 +253,7 @@ func (d Descriptor) check() error {
 	// Some clients use embedded content without verifying it, so the registry has to.
 	data, err := base64.StdEncoding.DecodeString(d.Data)
 	if err != nil || int64(len(data)) != d.Size || !matchesDigest(data, d.Digest) {
-		return invalid(`the field "data" of %s doesn't have that digest and size`, d.Digest)
+		return invalid(`the field "data" of %s doesn't match the descriptor's digest and size`, d.Digest)
 	}
 
 	return nil
@@ -301,7 +301,7 @@ func (p *Parsed) addReferences(fields manifestFields, body []byte) error {
 	}
 
 	if len(descriptors)+len(p.Needs) > maxReferences {
-		return invalid("it references more than %d layers or manifests", maxReferences)
+		return invalid("the manifest references more than %d layers or manifests", maxReferences)
 	}
 
 	for _, d := range descriptors {

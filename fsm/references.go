@@ -59,7 +59,8 @@ type SizeError struct {
 }
 
 func (e *SizeError) Error() string {
-	return fmt.Sprintf("the manifest gives %s a size of %d bytes, but it has %d", e.Digest, e.Claimed, e.Actual)
+	return fmt.Sprintf("the manifest lists %s with a size of %d bytes, but its actual size is %d",
+		e.Digest, e.Claimed, e.Actual)
 }
 
 // References describes which of a manifest's references are present in a repository.
@@ -97,7 +98,7 @@ func (s *State) References(name Repo, parsed Parsed) (References, error) {
 			case claimed.Size != actual.Size:
 				return refs, &SizeError{Digest: claimed.Digest, Claimed: claimed.Size, Actual: actual.Size}
 			case claimed.MediaType != actual.MediaType:
-				return refs, invalid("it gives %s the media type %.80q, but that is %s",
+				return refs, invalid("the manifest lists %s with the media type %.80q, but its actual type is %s",
 					claimed.Digest, claimed.MediaType, actual.MediaType)
 			}
 		}

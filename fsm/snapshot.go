@@ -114,7 +114,7 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 
 	meta := s.state.received.Load()
 	if meta == nil || meta.ID != id {
-		return nil, nil, fmt.Errorf("no snapshot %s", id)
+		return nil, nil, fmt.Errorf("this node has no snapshot with the ID %s", id)
 	}
 
 	file, err := os.Open(s.state.cfg.Path + nextSuffix)
@@ -197,7 +197,7 @@ func (s *sink) Write(p []byte) (int, error) {
 	if s.file == nil {
 		file, err := disk.Create(s.state.cfg.Path + nextSuffix)
 		if err != nil {
-			return 0, fmt.Errorf("make a file for a snapshot: %w", err)
+			return 0, fmt.Errorf("create a file for the incoming snapshot: %w", err)
 		}
 
 		s.file = file
@@ -294,7 +294,8 @@ func (a *applier) Restore(io.ReadCloser) error {
 // that this node has applied.
 func (a *applier) renameSnapshot(path string, index uint64) error {
 	if applied := a.AppliedIndex(); index < applied {
-		return fmt.Errorf("the snapshot ends at entry %d, but %d is applied: %w", index, applied, ErrOverwritten)
+		return fmt.Errorf("the snapshot ends at log entry %d, but this node has already applied entry %d: %w",
+			index, applied, ErrOverwritten)
 	}
 
 	return os.Rename(path, a.cfg.Path)

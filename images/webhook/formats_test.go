@@ -79,7 +79,7 @@ func TestCheck(t *testing.T) {
 		"registry: ":      func(w *Webhook) { w.Registry = "https://r.lan/path" },
 		"one line":        func(w *Webhook) { w.Secret = "hunter2\nx" },
 		"headers: ":       func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
-		"not a type":      func(w *Webhook) { w.Types = []string{"push"} },
+		"not an event":    func(w *Webhook) { w.Types = []string{"push"} },
 		"a whole segment": func(w *Webhook) { w.Repositories = []string{"a**/x"} },
 	} {
 		w := NewWebhook("argo")
