@@ -416,7 +416,15 @@ func (g *testCluster) placedOn(size int, first ...model.NodeID) []byte {
 
 // chain returns the order in which the nodes copy a blob if all hold it.
 func chain(b model.Blob, nodes []model.Node) []model.NodeID {
-	return placement.New(nodes, placement.Settings{}).Chain(b)
+	layout := placement.New(nodes, placement.Settings{})
+
+	order := make([]model.NodeID, len(nodes))
+	for _, n := range nodes {
+		ahead, _ := layout.Sources(n.ID, b)
+		order[len(ahead)] = n.ID
+	}
+
+	return order
 }
 
 func payload(n int, mark string) []byte {

@@ -7,12 +7,6 @@ import (
 	"pier/internal/model"
 )
 
-// Chain returns the order in which nodes copy a new blob: its origin, and then its holders. Each node downloads from
-// the node before it, which may still be downloading the blob. The chain enters each zone once.
-func (l *Layout) Chain(b model.Blob) []model.NodeID {
-	return ids(chain(l.find(b.Origin), l.holders(b.Digest)))
-}
-
 // chain sorts nodes by zone, beginning with the origin, which may be nil. Nodes that may not vote are taken to be far
 // away, so their zones come last.
 func chain(origin *node, nodes []*node) []*node {
@@ -29,7 +23,7 @@ func chain(origin *node, nodes []*node) []*node {
 }
 
 // Sources returns the other nodes in the order in which a node asks them for a blob. The nodes in ahead may download
-// the blob for it. They come before it in the Chain, so no two nodes wait for each other.
+// the blob for it. They come before it in the chain, so no two nodes wait for each other.
 //
 // A node outside the chain begins with a holder in its zone. If there is none, all nodes of the zone begin with the
 // same holder, which then knows that one of them has the blob.

@@ -217,7 +217,8 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 		if !l.Durable(followers) || len(followers) > l.Quorum()+1 {
 			t.Fatalf("%+v, %+v: the followers are %v", nodes, s, followers)
 		}
-		for _, order := range [][]model.NodeID{l.Chain(b), followers} {
+		holders := ids(chain(l.find(b.Origin), l.holders(b.Digest)))
+		for _, order := range [][]model.NodeID{holders, followers} {
 			entries := 1
 			for i := range order[1:] {
 				if !l.SameZone(order[i], order[i+1]) {

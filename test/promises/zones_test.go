@@ -124,8 +124,9 @@ func imageAtRisk(zone []*harness.Node) harness.Image {
 	for i := 0; ; i++ {
 		img := harness.NewImage("team/app", fmt.Sprint(zone[0].Name, "-", i), size)
 		for d, data := range img.Blobs {
-			chain := unzoned.Chain(model.Blob{Digest: d, Origin: origin})
-			if len(data) == size && unzoned.Holds(origin, d) && chain[1] == next {
+			ahead, _ := unzoned.Sources(next, model.Blob{Digest: d, Origin: origin})
+			secondInChain := slices.Equal(ahead, []model.NodeID{origin})
+			if len(data) == size && unzoned.Holds(origin, d) && secondInChain {
 				return img
 			}
 		}
