@@ -49,12 +49,12 @@ type announcer struct {
 	announced sync.Map // *Upload → nil
 }
 
-// followUploads makes this node announce its large uploads, and follow those of other nodes.
-func (s *Sync) followUploads() {
+// setUpTailing makes this node announce its large uploads, and follow those of other nodes.
+func (s *Sync) setUpTailing() {
 	s.cfg.LargeLayer = cmp.Or(s.cfg.LargeLayer, defaultLargeLayer)
 	s.store.Uploads.Grown = (&announcer{fetcher: s.fetches}).grown
-	s.fetches.followed = &followedUploads{
-		fetches: s.fetches, dropUnwanted: s.dropUnwantedFetches, all: make(map[string]*followedUpload),
+	s.fetches.tailed = &tailedUploads{
+		fetches: s.fetches, dropUnwanted: s.dropUnwantedFetches, all: make(map[string]*tailedUpload),
 	}
 }
 
@@ -76,7 +76,7 @@ func (a *announcer) grown(u *Upload, size int64) {
 }
 
 // announce sends notices until the upload has ended or is abandoned. When this node stops, it sends no last notice: the
-// followers keep their copies for followLease, since the client may continue after a restart.
+// followers keep their copies for tailLease, since the client may continue after a restart.
 func (a *announcer) announce(ctx context.Context, u *Upload) {
 	open, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,7 +91,7 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 	failures := make(map[model.NodeID]int)
 	for size, grew := int64(0), time.Now(); open.Err() == nil && time.Since(grew) < abandonedAfter; {
 		state := u.State()
-		chain = a.chooseFollowers(state.Name, failures)
+		chain = a.chooseTailers(state.Name, failures)
 		for i, err := range a.notify(open, chain, state) {
 			if failures[chain[i]]++; err == nil {
 				delete(failures, chain[i])
@@ -110,18 +110,18 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 	}
 }
 
-// chooseFollowers returns the chain of an upload's followers. A node that has failed or was down stays out, since its
+// chooseTailers returns the chain of an upload's followers. A node that has failed or was down stays out, since its
 // replacement has more bytes by now. Such nodes get another chance when no other node is left.
-func (a *announcer) chooseFollowers(name string, failures map[model.NodeID]int) []model.NodeID {
+func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []model.NodeID {
 	nodes := a.peers.Nodes()
-	wanted := len(a.layoutOf(nodes).Followers(name, a.peers.ID()))
+	wanted := len(a.layoutOf(nodes).Tailers(name, a.peers.ID()))
 	for i, n := range nodes {
 		if !n.Up {
 			failures[n.ID] = maxUnanswered
 		}
 		nodes[i].Up = failures[n.ID] < maxUnanswered
 	}
-	chain := a.layoutOf(nodes).Followers(name, a.peers.ID())
+	chain := a.layoutOf(nodes).Tailers(name, a.peers.ID())
 	if len(chain) < wanted {
 		for id := range failures {
 			if !slices.Contains(chain, id) {
@@ -166,14 +166,14 @@ func (c *cluster) exchange(ctx context.Context, id model.NodeID, path string, qu
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%w: it answered %s", errRefused, resp.Status)
 	}
-	return json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(answer)
+	return json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(answer)
 }
 
 // serveExchange answers the questions of exchange.
 func serveExchange[Q, A any](answer func(Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var question Q
-		if err := json.NewDecoder(io.LimitReader(r.Body, maxList)).Decode(&question); err != nil {
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&question); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		} else if a, err := answer(question); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
@@ -187,7 +187,7 @@ func serveExchange[Q, A any](answer func(Q) (A, error)) http.HandlerFunc {
 func (s server) handleUploads(mux *http.ServeMux) {
 	mux.HandleFunc("GET /blobs/uploads/{name}", s.serveUpload)
 	mux.HandleFunc("POST /blobs/uploads/follow", serveExchange(func(n uploadNotice) (struct{}, error) {
-		return struct{}{}, s.fetches.followed.handle(n)
+		return struct{}{}, s.fetches.tailed.handle(n)
 	}))
 	mux.HandleFunc("POST /blobs/uploads/state", serveExchange(func(name string) (store.UploadState, error) {
 		return s.store.Uploads.State(name), nil

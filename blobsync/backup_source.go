@@ -25,10 +25,10 @@ type Source interface {
 const (
 	// sourceID stands for the source among the nodes to download from. No node has such an ID.
 	sourceID model.NodeID = "blob-source"
-	// distrustedFor is how long the source isn't asked again for a blob that is damaged there.
-	distrustedFor = time.Hour
-	// sourceWait bounds how long Reachable waits for a blob from the source.
-	sourceWait = 3 * time.Second
+	// distrustTime is how long the source isn't asked again for a blob that is damaged there.
+	distrustTime = time.Hour
+	// sourceTimeout bounds how long Reachable waits for a blob from the source.
+	sourceTimeout = 3 * time.Second
 )
 
 // receiveFromSource downloads the rest of a blob from the source.
@@ -78,7 +78,7 @@ func (w *sourceWriter) Write(p []byte) (int, error) {
 
 func (f *fetcher) distrustSource(b model.Blob) {
 	f.cfg.Logger.Error("a blob is damaged in the blob source", "digest", b.Digest)
-	f.distrusted.Store(b.Digest, time.Now().Add(distrustedFor))
+	f.distrusted.Store(b.Digest, time.Now().Add(distrustTime))
 }
 
 // usesSource reports whether there is a source, and its copy of the blob isn't known to be damaged.

@@ -78,7 +78,7 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 	})
 }
 
-// Clients can ask for any number of blobs that only the source has, and hang up. Beyond maxStarted downloads they wait.
+// Clients can ask for any number of blobs that only the source has, and hang up. Beyond downloadLimitForPulls downloads they wait.
 func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -94,12 +94,12 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 			defer x.fetches.mu.Unlock()
 			return len(x.fetches.downloads)
 		}
-		for i := range maxStarted {
+		for i := range downloadLimitForPulls {
 			b := saved(i)
 			go func() { _, _ = x.Open(t.Context(), b, false) }()
 		}
 		wait.Until(t, 30*time.Second, "as many downloads as clients may start", func() error {
-			if n := downloads(); n < maxStarted {
+			if n := downloads(); n < downloadLimitForPulls {
 				return fmt.Errorf("%d are under way", n)
 			}
 			return nil
@@ -108,7 +108,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		defer hangUp()
 		var clients sync.WaitGroup
 		for i := range 60 {
-			b := saved(maxStarted + i)
+			b := saved(downloadLimitForPulls + i)
 			clients.Go(func() {
 				if i%3 == 0 {
 					x.Reachable(ctx, b)
@@ -118,7 +118,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 			})
 		}
 		clients.Wait()
-		if n := downloads(); n > maxStarted+workers {
+		if n := downloads(); n > downloadLimitForPulls+workers {
 			t.Errorf("%d downloads are under way", n)
 		}
 	})
@@ -223,12 +223,12 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 		b := g.link(model.Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
 		tries := func(n int64) {
 			t.Helper()
-			from := g.nodes[0].looks.Load()
+			from := g.nodes[0].nodesCalls.Load()
 			time.Sleep(5 * compareInterval)
 			if _, err := g.Blob(b.Digest); err != nil {
 				t.Fatalf("dropped: %v", err)
 			}
-			if g.nodes[0].looks.Load() < from+n {
+			if g.nodes[0].nodesCalls.Load() < from+n {
 				t.Fatal("the node doesn't try again often enough")
 			}
 		}

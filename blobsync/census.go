@@ -149,7 +149,7 @@ func (s *Sync) askInventory(ctx context.Context, id model.NodeID, request invent
 
 func (s server) serveInventory(w http.ResponseWriter, r *http.Request) {
 	var request inventoryRequest
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxList)).Decode(&request); err != nil {
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&request); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}

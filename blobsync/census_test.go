@@ -55,14 +55,14 @@ func TestCensusOfALargeBacklog(t *testing.T) {
 			origin.push([]byte(fmt.Sprint("blob ", i)))
 		}
 		time.Sleep(model.UploadGrace + time.Second)
-		scans := g.whole.Load()
+		scans := g.fullListings.Load()
 
 		wantCensus(t, origin.census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
 
 		time.Sleep(time.Second)
 		wantCensus(t, origin.census(nil), placement.Census{Groups: []placement.Group{{Nodes: []model.NodeID{"n1"}}}})
 
-		if g.whole.Load() != scans {
+		if g.fullListings.Load() != scans {
 			t.Error("a census has listed all blobs")
 		}
 	})
@@ -83,7 +83,7 @@ func TestCensusCountsOnlyBlobsThatWerePromised(t *testing.T) {
 func TestCensusDistrustsAnotherPlacement(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
-		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n2": {Draining: true}})
+		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Draining: true}})
 		g.nodes[0].push(payload(10, "a"))
 
 		wantCensus(t, g.nodes[0].census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})

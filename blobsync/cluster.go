@@ -96,7 +96,7 @@ func askJSON[Response any](
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(&response)
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(&response)
 	return response, err
 }
 
@@ -168,7 +168,7 @@ func (c *cluster) askReads(ctx context.Context, id model.NodeID, blobs []model.B
 
 // have returns those of the blobs that are on this disk, and synced.
 func (c *cluster) have(blobs []model.Blob) []digest.Digest {
-	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasCopy(b.Digest, b.Size) })
+	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasReplica(b.Digest, b.Size) })
 }
 
 // readable returns those of the blobs that are on this disk, also if they are only cached.

@@ -75,7 +75,7 @@ func (c *comparer) run(ctx context.Context) {
 
 // readLayout reads the nodes and the settings, and reports whether they have changed.
 func (c *comparer) readLayout() bool {
-	nodes := withoutUp(c.peers.Nodes())
+	nodes := withoutLiveness(c.peers.Nodes())
 	settings := c.cfg.Replication()
 	if c.current != nil && slices.Equal(nodes, c.nodes) && settings == c.settings {
 		return false

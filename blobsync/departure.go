@@ -89,7 +89,7 @@ func (c *departureCheck) isEnough(replicas []model.NodeID) bool {
 
 // locate returns for each blob the nodes that say yes, and remembers the nodes that don't answer.
 func (c *departureCheck) locate(
-	ctx context.Context, ask listQuestion, nodes []model.NodeID, blobs []model.Blob,
+	ctx context.Context, ask listQuery, nodes []model.NodeID, blobs []model.Blob,
 ) map[digest.Digest][]model.NodeID {
 	replicas, silent := locate(ctx, ask, without(nodes, c.silent), blobs)
 	c.silent = append(c.silent, silent...)

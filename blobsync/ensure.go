@@ -23,7 +23,7 @@ import (
 // nodes say that they lack a blob, it returns a *LostError. If too few nodes have room, it returns ErrNodesFull.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	durable := func(layout *placement.Layout, _, copies []model.NodeID) bool { return layout.Durable(copies) }
-	return (&copyRequest{s: s, blobs: blobs, enough: durable, full: make(map[model.NodeID]bool)}).run(ctx)
+	return (&replicationRequest{s: s, blobs: blobs, enough: durable, full: make(map[model.NodeID]bool)}).run(ctx)
 }
 
 // displace makes a substitute keep the copy that this node has no room for. It reports whether the blob has all its
@@ -37,7 +37,7 @@ func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
 		complete = len(without(copies, []model.NodeID{s.peers.ID()})) >= layout.Replicas()
 		return len(without(targets, copies)) == 0
 	}
-	r := &copyRequest{s: s, blobs: []model.Blob{b}, enough: allTargets, full: map[model.NodeID]bool{s.peers.ID(): true}}
+	r := &replicationRequest{s: s, blobs: []model.Blob{b}, enough: allTargets, full: map[model.NodeID]bool{s.peers.ID(): true}}
 	if r.run(ctx) != nil || !complete {
 		return false
 	}
@@ -46,8 +46,8 @@ func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
 	return true
 }
 
-// copyRequest asks nodes to copy blobs.
-type copyRequest struct {
+// replicationRequest asks nodes to copy blobs.
+type replicationRequest struct {
 	s     *Sync
 	blobs []model.Blob
 	// enough reports whether a blob has enough copies. targets are the best nodes that can take it.
@@ -56,7 +56,7 @@ type copyRequest struct {
 	grown  func()                // is called while bytes arrive
 }
 
-func (r *copyRequest) run(ctx context.Context) error {
+func (r *replicationRequest) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(ensureTimeout, cancel)
@@ -74,12 +74,12 @@ func (r *copyRequest) run(ctx context.Context) error {
 // shortBlob is a blob that has too few copies yet.
 type shortBlob struct {
 	model.Blob
-	targets, asked, copies []model.NodeID
+	targets, asked, replicas []model.NodeID
 }
 
 // choose returns the blobs with the nodes to ask. Holders that seem to be down are asked too, since gossip may be
 // wrong. So are full nodes, which may have the blob already.
-func (r *copyRequest) choose(layout *placement.Layout) map[digest.Digest]*shortBlob {
+func (r *replicationRequest) choose(layout *placement.Layout) map[digest.Digest]*shortBlob {
 	nodes := layout.Nodes()
 	up := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return !n.Up || layout.IsCache(n.ID) }))
 	anyNode := up < layout.Quorum() // too few nodes seem to be up, so this node's view doesn't help
@@ -96,14 +96,14 @@ func (r *copyRequest) choose(layout *placement.Layout) map[digest.Digest]*shortB
 
 // try takes at most a third of ensureTimeout. The next try chooses the nodes again, since one of them may have failed.
 // A try ends early when it finds a full node.
-func (r *copyRequest) try(ctx context.Context) error {
+func (r *replicationRequest) try(ctx context.Context) error {
 	s := r.s
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	defer cancel()
 	layout := s.silentAsDown(s.peers.Nodes())
-	short, answers := r.choose(layout), make(chan ensureAnswer, 64)
+	short, answers := r.choose(layout), make(chan ensureResponse, 64)
 	ask := func(question string, nodes func(*shortBlob) []model.NodeID) {
 		for id, list := range byNode(short, nodes) {
 			if id == s.peers.ID() { // an fsync can't be canceled, and a slow one must not delay the push
@@ -113,12 +113,12 @@ func (r *copyRequest) try(ctx context.Context) error {
 			}
 		}
 	}
-	ask(askCopy, func(b *shortBlob) []model.NodeID { return b.asked })
-	late, lost := time.After(lostCheck), make(chan []digest.Digest, 1)
+	ask(ensureEndpoint, func(b *shortBlob) []model.NodeID { return b.asked })
+	late, lost := time.After(lostCheckDelay), make(chan []digest.Digest, 1)
 	for len(short) > 0 {
 		select {
 		case <-late:
-			ask(askArrived, func(b *shortBlob) []model.NodeID { return b.bystanders(layout) })
+			ask(arrivedEndpoint, func(b *shortBlob) []model.NodeID { return b.bystanders(layout) })
 			left := slices.DeleteFunc(slices.Clone(r.blobs), func(b model.Blob) bool { return short[b.Digest] == nil })
 			asked.Go(func() { lost <- s.missing.lostOf(ctx, left) })
 		case digests := <-lost:
@@ -127,18 +127,18 @@ func (r *copyRequest) try(ctx context.Context) error {
 			}
 		case a := <-answers:
 			switch b := short[a.digest]; {
-			case a.digest == growingAnswer:
+			case a.digest == growingResponse:
 				r.grown()
-			case a.digest == fullAnswer && !r.full[a.node]:
+			case a.digest == fullResponse && !r.full[a.node]:
 				r.full[a.node] = true
 				cancel()
 			case b != nil:
-				if b.copies = append(b.copies, a.node); r.enough(layout, b.targets, b.copies) {
+				if b.replicas = append(b.replicas, a.node); r.enough(layout, b.targets, b.replicas) {
 					delete(short, a.digest)
 				}
 			}
 		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) && r.lacksRoom(layout, short) {
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) && r.blockedByFullDisks(layout, short) {
 				return ErrNodesFull
 			}
 			return &ShortError{Digests: slices.Collect(maps.Keys(short)), Need: layout.Quorum()}
@@ -147,11 +147,11 @@ func (r *copyRequest) try(ctx context.Context) error {
 	return nil
 }
 
-// lacksRoom reports whether full disks keep a blob from ever getting enough copies.
-func (r *copyRequest) lacksRoom(layout *placement.Layout, short map[digest.Digest]*shortBlob) bool {
+// blockedByFullDisks reports whether full disks keep a blob from ever getting enough copies.
+func (r *replicationRequest) blockedByFullDisks(layout *placement.Layout, short map[digest.Digest]*shortBlob) bool {
 	roomy := without(layout.Storing(), slices.Collect(maps.Keys(r.full)))
 	for _, b := range short {
-		if len(r.full) > 0 && !layout.Durable(slices.Concat(roomy, b.copies)) {
+		if len(r.full) > 0 && !layout.Durable(slices.Concat(roomy, b.replicas)) {
 			return true
 		}
 	}
@@ -178,21 +178,21 @@ func byNode(short map[digest.Digest]*shortBlob, nodes func(*shortBlob) []model.N
 	return lists
 }
 
-// The questions of a push: askCopy makes a node download the blobs, and askArrived doesn't.
+// The questions of a push: ensureEndpoint makes a node download the blobs, and arrivedEndpoint doesn't.
 const (
-	askCopy    = "ensure"
-	askArrived = "ensure?arrived=1"
+	ensureEndpoint  = "ensure"
+	arrivedEndpoint = "ensure?arrived=1"
 )
 
-// lostCheck is how long a push waits for copies before it asks whether any node has its blobs.
-const lostCheck = time.Second
+// lostCheckDelay is how long a push waits for copies before it asks whether any node has its blobs.
+const lostCheckDelay = time.Second
 
-// growingAnswer says, in place of a digest, that a node is receiving bytes of a missing blob.
-const growingAnswer = "growing"
+// growingResponse says, in place of a digest, that a node is receiving bytes of a missing blob.
+const growingResponse = "growing"
 
-// ensureAnswer says that a node has a copy of a blob. With fullAnswer in place of a digest, it says that the node has
+// ensureResponse says that a node has a copy of a blob. With fullResponse in place of a digest, it says that the node has
 // no space for one of the blobs.
-type ensureAnswer struct {
+type ensureResponse struct {
 	node   model.NodeID
 	digest digest.Digest
 }
@@ -200,24 +200,24 @@ type ensureAnswer struct {
 // ensureOn reports each blob of the list once, when the node has it. It retries until ctx ends.
 func (s *Sync) ensureOn(
 	ctx context.Context, layout *placement.Layout, id model.NodeID, question string, list []model.Blob,
-	answers chan<- ensureAnswer,
+	answers chan<- ensureResponse,
 ) {
 	left := make(map[digest.Digest]bool, len(list))
 	for _, b := range list {
 		left[b.Digest] = true
 	}
 	report := func(d digest.Digest) {
-		if !left[d] && d != fullAnswer && d != growingAnswer {
+		if !left[d] && d != fullResponse && d != growingResponse {
 			return // reported before, and a node has only one copy
 		}
 		delete(left, d)
 		select {
-		case answers <- ensureAnswer{id, d}:
+		case answers <- ensureResponse{id, d}:
 		case <-ctx.Done():
 		}
 	}
-	_ = wait.Backoff(ctx, firstPause, lastEnsurePause, func() bool {
-		if id == s.peers.ID() && question == askArrived {
+	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
+		if id == s.peers.ID() && question == arrivedEndpoint {
 			s.fetches.fetchForPush(ctx, s.arrived(list), report)
 		} else if id == s.peers.ID() {
 			s.fetches.fetchForPush(ctx, list, report)
@@ -229,7 +229,7 @@ func (s *Sync) ensureOn(
 	})
 }
 
-// confirmation is a node's answer that it has a blob. It is cached for confirmationAge, since images share layers and
+// confirmation is a node's answer that it has a blob. It is cached for confirmationTTL, since images share layers and
 // each push would ask for them again. It is ignored while the node is down. It is also ignored after the node has
 // restarted or the blob was uploaded again, since the node's copy may be gone by then. A node that shouldn't hold the
 // blob may delete its copy at any time, so its answer isn't cached.
@@ -241,7 +241,7 @@ type confirmation struct {
 }
 
 const (
-	confirmationAge  = time.Minute
+	confirmationTTL  = time.Minute
 	maxConfirmations = 10_000
 )
 
@@ -253,7 +253,7 @@ func (s *Sync) ensureOnPeer(
 	unknown := make(map[digest.Digest]model.Blob)
 	for _, b := range list {
 		at, known := s.confirmed.Get(confirmation{id, node.Epoch, b.Digest, b.Since})
-		if known && node.Up && time.Since(at) < confirmationAge {
+		if known && node.Up && time.Since(at) < confirmationTTL {
 			report(b.Digest)
 		} else {
 			unknown[b.Digest] = b
@@ -306,7 +306,7 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 func (c *cluster) counted(blobs []model.Blob) (here []digest.Digest, others []model.Blob) {
 	held := make([]bool, len(blobs))
 	for i, b := range blobs {
-		held[i] = c.store.HasCopy(b.Digest, b.Size)
+		held[i] = c.store.HasReplica(b.Digest, b.Size)
 	}
 	layout := c.layout()
 	for i, b := range blobs {

@@ -94,8 +94,8 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 			}
 			return g.nodes[0].Ensure(t.Context(), []model.Blob{b})
 		})
-		ensure := func() error { // all calls together must take less than confirmationAge
-			ctx, cancel := context.WithTimeout(t.Context(), confirmationAge/10)
+		ensure := func() error { // all calls together must take less than confirmationTTL
+			ctx, cancel := context.WithTimeout(t.Context(), confirmationTTL/10)
 			defer cancel()
 			return g.nodes[0].Ensure(ctx, []model.Blob{b})
 		}
@@ -117,11 +117,11 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		for _, x := range g.nodes[1:] {
 			x.silent.Store(false)
 		}
-		g.nodes[0].marks.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
+		g.nodes[0].view.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
 		if err := ensure(); err == nil {
 			t.Error("it trusted answers from before the nodes started again")
 		}
-		g.nodes[0].marks.Store(nil)
+		g.nodes[0].view.Store(nil)
 		b.Since++
 		if err := ensure(); err == nil {
 			t.Error("it trusted an answer from before the last upload")
@@ -164,14 +164,14 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 			}
 		}
 		for _, y := range g.nodes[1:] {
-			y.marks.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
+			y.view.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
 		}
 		if err := x.Ensure(t.Context(), []model.Blob{b}); err == nil {
 			t.Error("a push counts the copy of a node that leaves")
 		}
 		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
 		for _, leaving := range []bool{false, true} {
-			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
+			x.view.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
 			x.SetLeaving(leaving)
 			if here, _ := x.counted([]model.Blob{b}); len(here) > 0 == leaving {
 				t.Errorf("leaving: %t, and pushes count %v", leaving, here)

@@ -71,9 +71,9 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 			data := ordered(t, size, "n1", "n2", "late")
 			b := g.nodes[0].push(data)
 			g.nodes[1].arrives(b)
-			g.nodes[1].rotten.Store(true)
+			g.nodes[1].corrupts.Store(true)
 			late := g.newcomer("late", Config{})
-			if size <= unverifiedTail { // verified before the client gets any of it
+			if size <= withheldBytes { // verified before the client gets any of it
 				if got, err := late.read(b); err != nil || !bytes.Equal(got, data) {
 					t.Errorf("%d bytes, %v", len(got), err)
 				}
@@ -282,7 +282,7 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 		for replicas, need := range map[int]int{0: 3, 3: 2} {
 			g := newTestCluster(t, 5, Config{Replication: replication(replicas, 0)}, 0)
 			for _, x := range g.nodes {
-				x.marks.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
+				x.view.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}, "n4": {Away: true}, "n5": {Away: true}})
 			}
 			for _, x := range g.nodes[need-1:] {
 				x.down.Store(true)
@@ -346,11 +346,11 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 		for _, x := range g.nodes {
-			x.marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
+			x.view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		}
 		b := g.nodes[0].push(payload(1000, "views"))
 		g.nodes[1].arrives(b)
-		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
+		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
 		var both sync.WaitGroup
 		for _, x := range g.nodes {
 			x.answerWith(func(w http.ResponseWriter, r *http.Request) bool { // the questions cross on their way
@@ -368,7 +368,7 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 			}
 		}
 		// Once both have the same view, the node that is away releases its copy.
-		g.nodes[1].marks.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
+		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		g.nodes[0].surplus.release(t.Context(), []model.Blob{b})
 		if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
 			t.Error("n1 did not release its copy to n2")
@@ -389,7 +389,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		before, after := g.nodes[0], g.nodes[1]
 		before.run()
 		after.run()
-		before.marks.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
+		before.view.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
 		before.compareOne(before.layout(), b, overdue())
@@ -410,7 +410,7 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 		}
 		at[holder[0]].arrives(b)
 		for _, x := range g.nodes {
-			x.marks.Store(&map[model.NodeID]model.Node{holder[0]: {Away: true}})
+			x.view.Store(&map[model.NodeID]model.Node{holder[0]: {Away: true}})
 		}
 		at[holder[1]].arrivesWithin(2*compareInterval, b)
 		time.Sleep(2 * compareInterval)
@@ -469,12 +469,12 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		x := g.nodes[0]
 		b := x.push(payload(10, "tick"))
 		time.Sleep(10 * compareInterval)
-		before, looks := g.whole.Load(), x.looks.Load()
+		before, looks := g.fullListings.Load(), x.nodesCalls.Load()
 		time.Sleep(compareAllIntervals / 2 * compareInterval)
-		if x.looks.Load() < looks+compareAllIntervals/2 {
+		if x.nodesCalls.Load() < looks+compareAllIntervals/2 {
 			t.Fatal("compare does not run")
 		}
-		if n := g.whole.Load() - before; n > 1 {
+		if n := g.fullListings.Load() - before; n > 1 {
 			t.Errorf("everything was read %d times", n)
 		}
 		// A missing file is found after compareAllIntervals ticks.
@@ -543,7 +543,7 @@ func TestQueueOrder(t *testing.T) {
 		}
 		g.link(first.blob)
 		m.fetch(t.Context(), first)
-		if again := m.next(t.Context()); again != first || again.pause != 2*firstPause {
+		if again := m.next(t.Context()); again != first || again.backoff != 2*minBackoff {
 			t.Errorf("%v was not retried", first)
 		}
 		var stats Stats

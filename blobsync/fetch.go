@@ -23,26 +23,26 @@ import (
 
 const (
 	copyBuffer = 256 << 10
-	// failedFor is how long downloads try a failed peer only after all other peers.
-	failedFor = 30 * time.Second
-	// maxUrgent bounds the running downloads that pushes have started, separately for small and for large blobs.
-	maxUrgent = 64
-	// maxStarted is how many downloads may be under way when a client starts another one. Each takes a file and memory,
+	// failurePenalty is how long downloads try a failed peer only after all other peers.
+	failurePenalty = 30 * time.Second
+	// pushSlots bounds the running downloads that pushes have started, separately for small and for large blobs.
+	pushSlots = 64
+	// downloadLimitForPulls is how many downloads may be under way when a client starts another one. Each takes a file and memory,
 	// and continues when its client has disconnected.
-	maxStarted = 256
-	// maxForPushes is the same limit for pushes. It is higher, so that pulls don't delay pushes. maxSmall, for small
+	downloadLimitForPulls = 256
+	// downloadLimitForPushes is the same limit for pushes. It is higher, so that pulls don't delay pushes. downloadLimitForSmallBlobs, for small
 	// blobs, is higher still, so that they don't wait for large ones.
-	maxForPushes = 2 * maxStarted
-	maxSmall     = 2 * maxForPushes
-	smallBlob    = 1 << 20
+	downloadLimitForPushes     = 2 * downloadLimitForPulls
+	downloadLimitForSmallBlobs = 2 * downloadLimitForPushes
+	smallBlob                  = 1 << 20
 	// The download of a largeBlob gets its own connection, unless maxConnections downloads are under way: a peer
 	// accepts only so many handshakes at a time.
 	largeBlob      = 8 << 20
 	maxConnections = 64
-	// speedTime is how long the speed of a peer is measured. If the rest of the blob would take longer than slowRest at
+	// speedSampleTime is how long the speed of a peer is measured. If the rest of the blob would take longer than maxRemainingTime at
 	// that speed, this node tries the blob's origin.
-	speedTime = 2 * time.Second
-	slowRest  = 5 * time.Second
+	speedSampleTime  = 2 * time.Second
+	maxRemainingTime = 5 * time.Second
 	// startPause is how often a request checks whether it may start a download.
 	startPause = 50 * time.Millisecond
 )
@@ -51,15 +51,15 @@ const (
 // one download.
 type fetcher struct {
 	*cluster
-	failed   sync.Map                            // NodeID → time.Time until which downloads try the other peers first
-	limit    *rate.Limiter                       // nil: no limit
-	fetched  func(*placement.Layout, model.Blob) // is called for each new copy
-	received atomic.Int64                        // bytes from other nodes and the source
-	streams  atomic.Int64                        // ranges that have a connection of their own
-	urgent   chan struct{}                       // has an element for each download that a push has started
-	small    chan struct{}                       // the same for small blobs
+	failed     sync.Map                            // NodeID → time.Time until which downloads try the other peers first
+	limit      *rate.Limiter                       // nil: no limit
+	fetched    func(*placement.Layout, model.Blob) // is called for each new copy
+	received   atomic.Int64                        // bytes from other nodes and the source
+	streams    atomic.Int64                        // ranges that have a connection of their own
+	largeSlots chan struct{}                       // has an element for each download that a push has started
+	smallSlots chan struct{}                       // the same for small blobs
 
-	followed *followedUploads
+	tailed *tailedUploads
 
 	distrusted   sync.Map       // digest → time.Time until which the source isn't asked for this damaged blob
 	sourceFailed rate.Sometimes // limits messages about the source
@@ -164,7 +164,7 @@ func (f *fetcher) fetch(ctx context.Context, b model.Blob, grown func()) error {
 }
 
 // fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk
-// and that a push may count. It reports fullAnswer if this disk refuses a blob, and growingAnswer while bytes
+// and that a push may count. It reports fullResponse if this disk refuses a blob, and growingResponse while bytes
 // arrive.
 func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(digest.Digest)) {
 	var mu sync.Mutex
@@ -181,9 +181,9 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 	}
 	bySize := func(a, b model.Blob) int { return cmp.Compare(a.Size, b.Size) }
 	for _, b := range slices.SortedFunc(slices.Values(missing), bySize) {
-		limit, urgent := maxForPushes, f.urgent
+		limit, urgent := downloadLimitForPushes, f.largeSlots
 		if b.Size <= smallBlob {
-			limit, urgent = maxSmall, f.small
+			limit, urgent = downloadLimitForSmallBlobs, f.smallSlots
 		}
 		if f.waitToStart(ctx, b.Digest, limit) != nil { // counts downloads of pushes that gave up, too
 			return
@@ -197,13 +197,13 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 			}
 		}
 		work.Go(func() {
-			err := f.fetch(ctx, b, func() { reportOne(growingAnswer) })
+			err := f.fetch(ctx, b, func() { reportOne(growingResponse) })
 			if starts {
 				<-urgent
 			}
 			if disk.IsRefused(err) {
-				reportOne(fullAnswer)
-			} else if err == nil && f.store.HasCopy(b.Digest, b.Size) && f.countsHere(f.layout(), b.Digest) {
+				reportOne(fullResponse)
+			} else if err == nil && f.store.HasReplica(b.Digest, b.Size) && f.countsHere(f.layout(), b.Digest) {
 				reportOne(b.Digest)
 			}
 		})
@@ -281,7 +281,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 	if isDamaged(err) && !isUnlinked(d.blob) { // else the peers have only passed on what the upstream sent
 		for _, id := range from {
 			f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
-			f.failed.Store(id, time.Now().Add(failedFor))
+			f.failed.Store(id, time.Now().Add(failurePenalty))
 		}
 		if d.partial.Found() == 0 && slices.Equal(from, []model.NodeID{sourceID}) { // else a peer may have sent wrong bytes
 			f.distrustSource(d.blob)
@@ -327,12 +327,12 @@ func (f *fetcher) finish(d *download) (*placement.Layout, error) {
 
 // receive downloads all bytes, and returns the peers that sent some.
 func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) (from []model.NodeID, err error) {
-	f.followed.continueDownload(ctx, d)
+	f.tailed.continueDownload(ctx, d)
 	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
 		return nil, err
 	}
 	need := d.blob.Size - d.partial.Size()
-	if !isUnlinked(d.blob) && f.lacksRoom(layout, need) {
+	if !isUnlinked(d.blob) && f.lacksSpace(layout, need) {
 		return nil, disk.ErrNoSpace
 	}
 	if err := f.store.Accepts(need); err != nil {
@@ -377,7 +377,7 @@ func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *down
 			continue
 		}
 		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) && !isUnlinked(d.blob) {
-			f.failed.Store(src.id, time.Now().Add(failedFor))
+			f.failed.Store(src.id, time.Now().Add(failurePenalty))
 		}
 		failed = append(failed, fmt.Errorf("%s: %w", src.id, err))
 	}
@@ -392,10 +392,10 @@ func shortcut(suppliers []supplier, d *download) (origin supplier, least float64
 	if i <= 0 || suppliers[0].near && !suppliers[i].near {
 		return supplier{}, 0
 	}
-	return suppliers[i], float64(d.blob.Size-d.partial.Size()) / slowRest.Seconds()
+	return suppliers[i], float64(d.blob.Size-d.partial.Size()) / maxRemainingTime.Seconds()
 }
 
-// receiveFrom downloads the rest of a blob from one peer or from the source. After speedTime, if the speed is below
+// receiveFrom downloads the rest of a blob from one peer or from the source. After speedSampleTime, if the speed is below
 // least bytes per second, it returns the speed and errSlow.
 func (f *fetcher) receiveFrom(
 	ctx context.Context, d *download, src supplier, least float64,
@@ -404,7 +404,7 @@ func (f *fetcher) receiveFrom(
 		return 0, f.receiveFromSource(ctx, d)
 	}
 	began, first := time.Now(), d.partial.Size()
-	src.own = d.blob.Size-first >= largeBlob && f.count() < maxConnections
+	src.dedicated = d.blob.Size-first >= largeBlob && f.count() < maxConnections
 	from, err := f.read(ctx, src, d.blob, first, d.blob.Size)
 	if err != nil {
 		return 0, err
@@ -420,7 +420,7 @@ func (f *fetcher) receiveFrom(
 		if err != nil && d.partial.Size() < d.blob.Size {
 			return 0, err
 		}
-		if took := time.Since(began); least > 0 && took > speedTime {
+		if took := time.Since(began); least > 0 && took > speedSampleTime {
 			if speed := float64(d.partial.Size()-first) / took.Seconds(); speed < least {
 				return speed, errSlow
 			}

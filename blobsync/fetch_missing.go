@@ -56,7 +56,7 @@ func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	}
 
 	m.noted++
-	p := &pending{blob: b, number: m.noted, since: since, pause: firstPause}
+	p := &pending{blob: b, number: m.noted, since: since, backoff: minBackoff}
 	m.all[b.Digest] = p
 	m.push(p)
 }
@@ -76,7 +76,7 @@ func (m *missingBlobs) endGrace() {
 
 // retryDisplaced queues as many of the displaced blobs as fit on the disk by now.
 func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
-	if m.store.Disk.Fault() != nil || m.lacksRoom(layout, 0) {
+	if m.store.Disk.Fault() != nil || m.lacksSpace(layout, 0) {
 		return
 	}
 
@@ -87,7 +87,7 @@ func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
 	var bytes int64
 	for _, p := range displaced {
 		bytes += p.blob.Size
-		if m.lacksRoom(layout, bytes) {
+		if m.lacksSpace(layout, bytes) {
 			return
 		}
 		m.add(p.blob, overdue())
@@ -172,13 +172,13 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 		m.retryAfter(p, displacedPause)
 		return true
 	}
-	m.retryAfter(p, p.pause)
-	if p.pause < lastPause && 2*p.pause >= lastPause && ctx.Err() == nil { // once, not at every try
+	m.retryAfter(p, p.backoff)
+	if p.backoff < maxBackoff && 2*p.backoff >= maxBackoff && ctx.Err() == nil { // once, not at every try
 		m.warnings.Do(func() {
 			m.cfg.Logger.Warn("still can't download a blob", "digest", p.blob.Digest, "err", err)
 		})
 	}
-	p.pause = min(2*p.pause, lastPause)
+	p.backoff = min(2*p.backoff, maxBackoff)
 	return false
 }
 
@@ -195,12 +195,12 @@ func (m *missingBlobs) retryAfter(p *pending, pause time.Duration) {
 // reread puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
 // minutes, so the pause between tries doubles each time, without a limit.
 func (m *missingBlobs) reread(p *pending) bool {
-	if time.Now().Before(p.reread) {
+	if time.Now().Before(p.nextReread) {
 		return false
 	}
 	err := m.store.Quarantine.Reread(p.blob.Digest)
-	p.rereadPause = max(2*p.rereadPause, firstPause)
-	p.reread = time.Now().Add(p.rereadPause)
+	p.rereadBackoff = max(2*p.rereadBackoff, minBackoff)
+	p.nextReread = time.Now().Add(p.rereadBackoff)
 	return err == nil
 }
 
@@ -210,11 +210,11 @@ func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob
 	lost, now := len(m.lostOf(ctx, []model.Blob{b})) > 0, time.Now()
 	m.mu.Lock()
 	if !lost {
-		p.lost = time.Time{}
-	} else if p.lost.IsZero() {
-		p.lost = now
+		p.lostSince = time.Time{}
+	} else if p.lostSince.IsZero() {
+		p.lostSince = now
 	}
-	drop := lost && now.Sub(p.lost) >= compareInterval
+	drop := lost && now.Sub(p.lostSince) >= compareInterval
 	m.mu.Unlock()
 	if !drop {
 		return false
@@ -228,7 +228,7 @@ func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob
 		m.cfg.Logger.Debug("can't drop a lost blob from the state", "digest", b.Digest, "err", err)
 	}
 	m.mu.Lock()
-	p.trash = err == nil
+	p.onlyInTrash = err == nil
 	m.mu.Unlock()
 	if _, err := m.index.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
 		return false
@@ -265,7 +265,7 @@ func (m *missingBlobs) lost() []digest.Digest {
 	defer m.mu.Unlock()
 	var out []digest.Digest
 	for d, p := range m.all {
-		if !p.lost.IsZero() && !p.trash {
+		if !p.lostSince.IsZero() && !p.onlyInTrash {
 			out = append(out, d)
 		}
 	}
@@ -279,7 +279,7 @@ func (m *missingBlobs) count(s *Stats) {
 	for _, p := range m.all {
 		if p.displaced {
 			s.Displaced++
-		} else if !p.trash {
+		} else if !p.onlyInTrash {
 			s.Missing, s.MissingBytes = s.Missing+1, s.MissingBytes+p.blob.Size
 			s.OldestMissing = max(s.OldestMissing, time.Since(p.since))
 		}
@@ -302,7 +302,7 @@ func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete
 	list.noted = m.noted
 	for _, p := range m.all {
 		switch {
-		case p.trash || p.number <= after:
+		case p.onlyInTrash || p.number <= after:
 		case len(list.arriving)+len(list.overdue) == limit:
 			return missingList{}, false
 		case p.isArriving():
@@ -326,7 +326,7 @@ func (m *missingBlobs) fetchable() int {
 
 	count := 0
 	for d, p := range m.all {
-		keepsFailing := p.pause > 4*firstPause && !running[d]
+		keepsFailing := p.backoff > 4*minBackoff && !running[d]
 		if !keepsFailing && !p.displaced && !p.isArriving() {
 			count++
 		}

@@ -32,17 +32,17 @@ import (
 // testCluster is a cluster with one list of wanted blobs. Unlike with package harness, a test decides
 // which nodes each node believes to be up, and can make a node send wrong, slow or incomplete answers.
 type testCluster struct {
-	t         testing.TB
-	net       *faultnet.View
-	transport *http.Transport
-	mu        sync.Mutex
-	blobs     []model.Blob
-	links     uint64 // how many blobs were ever linked
-	marks     int    // how many blobs placedOn has tried
-	moved     chan struct{}
-	whole     atomic.Int64 // how often the whole list was read
-	nodes     []*testNode
-	bps       int // bytes per second that a node can send; 0: no limit
+	t            testing.TB
+	net          *faultnet.View
+	transport    *http.Transport
+	mu           sync.Mutex
+	blobs        []model.Blob
+	links        uint64 // how many blobs were ever linked
+	placedTries  int    // how many blobs placedOn has tried
+	changed      chan struct{}
+	fullListings atomic.Int64 // how often the whole list was read
+	nodes        []*testNode
+	bps          int // bytes per second that a node can send; 0: no limit
 
 	needed  []digest.Digest // blobs that images need
 	catchUp func() error    // is called by Current
@@ -50,24 +50,24 @@ type testCluster struct {
 
 type testNode struct {
 	*Sync
-	id      model.NodeID
-	zone    string
-	cache   bool // it has no capacity, and doesn't vote
-	dir     string
-	cluster *testCluster
-	store   *store.Store
-	address string
-	sent    *rate.Limiter
-	down    atomic.Bool
-	silent  atomic.Bool  // it answers, but the others believe that it is down
-	rotten  atomic.Bool  // it sends wrong bytes
-	breaks  atomic.Int64 // if above zero, its answers end after this many bytes
-	drips   atomic.Bool  // it sends byte by byte
-	gets    atomic.Int64 // requests for blobs that it answered
-	looks   atomic.Int64 // calls of Nodes
+	id         model.NodeID
+	zone       string
+	cache      bool // it has no capacity, and doesn't vote
+	dir        string
+	cluster    *testCluster
+	store      *store.Store
+	address    string
+	sent       *rate.Limiter
+	down       atomic.Bool
+	silent     atomic.Bool  // it answers, but the others believe that it is down
+	corrupts   atomic.Bool  // it sends wrong bytes
+	breaks     atomic.Int64 // if above zero, its answers end after this many bytes
+	drips      atomic.Bool  // it sends byte by byte
+	gets       atomic.Int64 // requests for blobs that it answered
+	nodesCalls atomic.Int64 // calls of Nodes
 
 	reserve int64                                       // of its disk
-	marks   atomic.Pointer[map[model.NodeID]model.Node] // its own view of the others
+	view    atomic.Pointer[map[model.NodeID]model.Node] // its own view of the others
 	answer  atomic.Pointer[answerFunc]
 }
 
@@ -84,7 +84,7 @@ func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 // newZones starts a node in each of the zones. A node in a zone that begins with "cache" is a cache.
 func newZones(t testing.TB, cfg Config, bps int, zones ...string) *testCluster {
 	t.Helper()
-	g := &testCluster{t: t, net: faultnet.New().Of("nodes"), moved: make(chan struct{}), bps: bps}
+	g := &testCluster{t: t, net: faultnet.New().Of("nodes"), changed: make(chan struct{}), bps: bps}
 	g.transport = g.net.Transport()
 	t.Cleanup(g.transport.CloseIdleConnections)
 	for i, zone := range zones {
@@ -184,7 +184,7 @@ func (w *wire) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 func (w *wire) Write(p []byte) (int, error) {
 	x := w.node
 	if w.blob {
-		if x.rotten.Load() {
+		if x.corrupts.Load() {
 			p = bytes.Repeat([]byte{'!'}, len(p))
 		}
 		for x.drips.Load() && len(p) > 1 {
@@ -229,12 +229,12 @@ func (x *testNode) Nodes() []model.Node {
 		if y.cache {
 			n.Capacity, n.NonVoter, n.Votes = 0, true, false
 		}
-		if marks := x.marks.Load(); marks != nil {
+		if marks := x.view.Load(); marks != nil {
 			n.Away, n.Draining, n.Epoch = (*marks)[y.id].Away, (*marks)[y.id].Draining, (*marks)[y.id].Epoch
 		}
 		out = append(out, n)
 	}
-	x.looks.Add(1)
+	x.nodesCalls.Add(1)
 	return out
 }
 
@@ -267,7 +267,7 @@ func (g *testCluster) Blob(d digest.Digest) (model.Blob, error) {
 
 func (g *testCluster) Blobs(after digest.Digest, n int) ([]model.Blob, bool, error) {
 	if after == "" {
-		g.whole.Add(1)
+		g.fullListings.Add(1)
 	}
 	out, _, _ := g.Uploads(0)
 	slices.SortFunc(out, func(a, b model.Blob) int { return cmp.Compare(a.Digest, b.Digest) })
@@ -294,7 +294,7 @@ func (g *testCluster) Uploads(after uint64) (out []model.Blob, last uint64, comp
 func (g *testCluster) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.moved
+	return g.changed
 }
 
 func (g *testCluster) Current(context.Context) error {
@@ -334,8 +334,8 @@ func (g *testCluster) link(b model.Blob) model.Blob {
 	g.links++
 	b.Since = g.links
 	g.blobs = append(g.blobs, b)
-	close(g.moved)
-	g.moved = make(chan struct{})
+	close(g.changed)
+	g.changed = make(chan struct{})
 	return b
 }
 
@@ -406,8 +406,8 @@ func place(d digest.Digest, nodes []model.Node, replicas int) []model.NodeID {
 func (g *testCluster) placedOn(size int, first ...model.NodeID) []byte {
 	data := payload(size, "placed")
 	for nodes := g.nodes[0].Nodes(); ; {
-		g.marks++
-		copy(data, fmt.Sprint(g.marks, " "))
+		g.placedTries++
+		copy(data, fmt.Sprint(g.placedTries, " "))
 		if slices.Equal(place(digest.FromBytes(data), nodes, len(first)), first) {
 			return data
 		}

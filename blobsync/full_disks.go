@@ -21,7 +21,7 @@ const (
 	// fullInterval is how often this node asks the others whether their disks are full.
 	fullInterval = 5 * time.Second
 	fullTimeout  = time.Second
-	fullAnswer   = "full"
+	fullResponse = "full"
 )
 
 // errFewNodes says that a push can't get enough copies.
@@ -110,10 +110,10 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	return nil
 }
 
-// lacksRoom reports whether this node should leave n bytes of a blob to a substitute. Where there are substitutes, a
+// blockedByFullDisks reports whether this node should leave n bytes of a blob to a substitute. Where there are substitutes, a
 // small disk fills up long before the cluster does. Its node must still take pushes, so it keeps a hundredth of the
 // disk free beyond the reserve.
-func (c *cluster) lacksRoom(layout *placement.Layout, n int64) bool {
+func (c *cluster) lacksSpace(layout *placement.Layout, n int64) bool {
 	if layout.Settings().Replicas == 0 || len(layout.Storing()) <= layout.Replicas() {
 		return false
 	}
@@ -127,7 +127,7 @@ func UploadMargin(usage disk.Usage) int64 { return store.UploadSpace + usage.Siz
 
 // LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
 func (c *cluster) LacksRoom() bool {
-	return c.cfg.Replication().Replicas > 0 && c.lacksRoom(c.layout(), 0)
+	return c.cfg.Replication().Replicas > 0 && c.lacksSpace(c.layout(), 0)
 }
 
 // refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
@@ -177,8 +177,8 @@ func (c *cluster) askSpace(
 				return
 			}
 			defer func() { _ = resp.Body.Close() }()
-			answer, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullAnswer))))
-			fn(id, string(answer) == fullAnswer, err)
+			answer, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullResponse))))
+			fn(id, string(answer) == fullResponse, err)
 		})
 	}
 	asked.Wait()
@@ -206,12 +206,12 @@ func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	}
 }
 
-// serveSpace answers fullAnswer if a disk of this node is full or refuses writes. If a disk hangs, it answers 503. The
+// serveSpace answers fullResponse if a disk of this node is full or refuses writes. If a disk hangs, it answers 503. The
 // asking node then treats this node as unreachable and not as full, so its pushes wait instead of failing.
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
 	if err := s.checkDisks(); errors.Is(err, disk.ErrHangs) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else if err != nil || s.LacksRoom() {
-		_, _ = io.WriteString(w, fullAnswer)
+		_, _ = io.WriteString(w, fullResponse)
 	}
 }

@@ -60,7 +60,7 @@ func (c *cluster) askIntact(ctx context.Context, id model.NodeID, blobs []model.
 // intact reads and hashes this node's replicas of the blobs, and returns those that match their digests.
 func (c *cluster) intact(ctx context.Context, blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool {
-		if ctx.Err() != nil || !c.store.HasCopy(b.Digest, b.Size) {
+		if ctx.Err() != nil || !c.store.HasReplica(b.Digest, b.Size) {
 			return false
 		}
 

@@ -47,7 +47,7 @@ type peerReader struct {
 	from     io.Reader
 	fill     bool // Read tries to fill its buffer
 	timer    *time.Timer
-	left     time.Duration // of the idle timeout
+	idleLeft time.Duration // of the idle timeout
 	progress int           // bytes since the idle timeout began
 }
 
@@ -57,7 +57,7 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		return c.readUpstream(ctx, b, offset)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout}
+	r := &peerReader{ctx: ctx, cancel: cancel, idleLeft: idleTimeout}
 	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	query, patience := url.Values{}, joinTimeout
 	if src.join {
@@ -80,7 +80,7 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		return nil, err
 	}
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, end-1))
-	req.Close = src.own
+	req.Close = src.dedicated
 	resp, err := c.peers.Transport().RoundTrip(req)
 	r.timer.Stop()
 	if err != nil {
@@ -88,7 +88,7 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		r.stop()
 		return nil, err
 	}
-	r.Closer, r.from, r.fill = resp.Body, resp.Body, src.own
+	r.Closer, r.from, r.fill = resp.Body, resp.Body, src.dedicated
 	if err := checkRange(resp, offset); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -130,7 +130,7 @@ func checkRange(resp *http.Response, offset int64) error {
 
 func (r *peerReader) Read(p []byte) (int, error) {
 	started := time.Now()
-	r.timer.Reset(r.left)
+	r.timer.Reset(r.idleLeft)
 	n, err := r.from.Read(p)
 	for r.fill && err == nil && n < len(p) && time.Since(started) < fillTime {
 		var more int
@@ -138,9 +138,9 @@ func (r *peerReader) Read(p []byte) (int, error) {
 		n += more
 	}
 	r.timer.Stop()
-	r.left -= time.Since(started)
+	r.idleLeft -= time.Since(started)
 	if r.progress += n; r.progress >= minProgress {
-		r.progress, r.left = 0, idleTimeout
+		r.progress, r.idleLeft = 0, idleTimeout
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = r.cause(err)

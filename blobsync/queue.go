@@ -9,20 +9,20 @@ import (
 
 // pending is a missing blob.
 type pending struct {
-	blob   model.Blob
-	number uint64 // rises with each blob that is noted as missing
-	since  time.Time
-	pause  time.Duration // after the next failure
-	due    time.Time     // when to try again; zero: not tried yet
-	lost   time.Time     // since when no node has the blob; zero: a node may have it
-	trash  bool          // it is lost, and only deleted images need it
+	blob        model.Blob
+	number      uint64 // rises with each blob that is noted as missing
+	since       time.Time
+	backoff     time.Duration // after the next failure
+	due         time.Time     // when to try again; zero: not tried yet
+	lostSince   time.Time     // since when no node has the blob; zero: a node may have it
+	onlyInTrash bool          // it is lost, and only deleted images need it
 	// displaced says that other nodes keep all replicas, since this disk has no room.
 	displaced bool
 	retry     *time.Timer // queues the blob when it is due
 
-	reread      time.Time // when to read its file in quarantine again
-	rereadPause time.Duration
-	refetch     time.Time // when to ask an upstream for the lost blob again
+	nextReread    time.Time // when to read its file in quarantine again
+	rereadBackoff time.Duration
+	nextRefetch   time.Time // when to ask an upstream for the lost blob again
 }
 
 // isArriving reports whether the blob is a new upload that is expected here any moment.

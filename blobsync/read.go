@@ -61,30 +61,30 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 	if !errors.Is(err, store.ErrUnknown) && !isDamaged(err) {
 		s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
 		r := s.remoteReader(ctx, b)
-		if r.next(nil) != nil {
+		if r.nextHolder(nil) != nil {
 			return nil, err
 		}
 		return r, nil
 	}
-	download := !ranges && s.fetches.mayStart(b.Digest, maxStarted)
+	download := !ranges && s.fetches.mayStart(b.Digest, downloadLimitForPulls)
 	if download {
-		f, err := s.fetches.follow(ctx, b, unverifiedTail)
+		f, err := s.fetches.tail(ctx, b, withheldBytes)
 		if !disk.IsRefused(err) || isUnlinked(b) {
 			return f, err
 		}
 	}
 	r := s.remoteReader(ctx, b)
-	err = r.next(nil)
-	if err == nil && ranges && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, maxStarted) {
-		if f, err := s.fetches.follow(ctx, b, unverifiedTail); err == nil {
-			return &cacheRange{follower: f, remote: r}, nil
+	err = r.nextHolder(nil)
+	if err == nil && ranges && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
+		if f, err := s.fetches.tail(ctx, b, withheldBytes); err == nil {
+			return &cacheRange{tailReader: f, remote: r}, nil
 		}
 	}
 	if err != nil && !download { // a download also tries nodes that seem to be down, and the source
-		if err := s.fetches.waitToStart(ctx, b.Digest, maxStarted); err != nil {
+		if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 			return nil, err
 		}
-		return s.fetches.follow(ctx, b, b.Size)
+		return s.fetches.tail(ctx, b, b.Size)
 	}
 	return r, err
 }
@@ -189,7 +189,7 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if !s.fetches.usesSource(b.Digest) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, sourceWait)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	return s.fetches.waitToStart(ctx, b.Digest, maxStarted) == nil && s.fetches.fetch(ctx, b, func() {}) == nil
+	return s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls) == nil && s.fetches.fetch(ctx, b, func() {}) == nil
 }

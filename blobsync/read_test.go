@@ -78,7 +78,7 @@ func hang(w http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 }
 
-// Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond maxStarted of them,
+// Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond downloadLimitForPulls of them,
 // a client gets its layer without a download.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 		hungUp, cancel := context.WithCancel(t.Context())
 		cancel()
 		var last []byte
-		for i, n := 0, 0; n < maxStarted+10; i++ {
+		for i, n := 0, 0; n < downloadLimitForPulls+10; i++ {
 			data := payload(size, fmt.Sprint(i, ","))
 			if place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
 				continue
@@ -107,7 +107,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 			n++
 		}
 		reader.fetches.mu.Lock()
-		if n := len(reader.fetches.downloads); n > maxStarted {
+		if n := len(reader.fetches.downloads); n > downloadLimitForPulls {
 			t.Errorf("%d downloads are under way", n)
 		}
 		reader.fetches.mu.Unlock()
@@ -134,12 +134,12 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 			return true
 		})
 		var blobs []model.Blob
-		for i := range 2 * maxForPushes {
+		for i := range 2 * downloadLimitForPushes {
 			blobs = append(blobs, g.link(model.Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1,
 				Origin: "n1"}))
 		}
 		fetches := g.nodes[1].fetches
-		for range 2 * maxForPushes / maxUrgent {
+		for range 2 * downloadLimitForPushes / pushSlots {
 			ctx, giveUp := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
 			giveUp()
@@ -150,7 +150,7 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 		}
 		fetches.mu.Lock()
 		defer fetches.mu.Unlock()
-		if n := len(fetches.downloads); n > maxForPushes+maxUrgent {
+		if n := len(fetches.downloads); n > downloadLimitForPushes+pushSlots {
 			t.Errorf("%d downloads are under way", n)
 		}
 	})

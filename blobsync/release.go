@@ -17,10 +17,10 @@ import (
 	"pier/internal/wait"
 )
 
-// The pause between two tries to release a blob doubles from firstReleasePause to lastReleasePause.
+// The pause between two tries to release a blob doubles from minReleaseBackoff to maxReleaseBackoff.
 const (
-	firstReleasePause = time.Second
-	lastReleasePause  = 5 * time.Minute
+	minReleaseBackoff = time.Second
+	maxReleaseBackoff = 5 * time.Minute
 )
 
 // surplusBlobs are the copies on this disk that only other nodes should hold. Such a copy is released to the cache when
@@ -38,15 +38,15 @@ type surplusBlobs struct {
 
 type surplusBlob struct {
 	model.Blob
-	due   time.Time
-	pause time.Duration
+	due     time.Time
+	backoff time.Duration
 }
 
 // add notes a copy as surplus, and schedules a try to release it.
 func (s *surplusBlobs) add(b model.Blob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.blobs[b.Digest] = &surplusBlob{Blob: b, pause: firstReleasePause}
+	s.blobs[b.Digest] = &surplusBlob{Blob: b, backoff: minReleaseBackoff}
 	select {
 	case s.added <- struct{}{}:
 	default:
@@ -67,7 +67,7 @@ func (s *surplusBlobs) count() int64 {
 
 // run releases copies until ctx ends.
 func (s *surplusBlobs) run(ctx context.Context) {
-	for wait.Sleep(ctx, firstReleasePause) == nil {
+	for wait.Sleep(ctx, minReleaseBackoff) == nil {
 		due, next := s.takeDue()
 		for page := range slices.Chunk(due, pageSize) {
 			s.release(ctx, page)
@@ -85,11 +85,11 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	next = now.Add(lastReleasePause)
+	next = now.Add(maxReleaseBackoff)
 	for _, b := range s.blobs {
 		if !b.due.After(now) {
 			due = append(due, b.Blob)
-			b.due, b.pause = now.Add(b.pause), min(2*b.pause, lastReleasePause)
+			b.due, b.backoff = now.Add(b.backoff), min(2*b.backoff, maxReleaseBackoff)
 		}
 		if b.due.Before(next) {
 			next = b.due
@@ -208,5 +208,5 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 // keeps reports whether other nodes may rely on this node's copy of a blob.
 func (s *surplusBlobs) keeps(b model.Blob) bool {
 	_, releasing := s.releasing.Load(b.Digest)
-	return !releasing && !s.leaving.Load() && s.store.HasCopy(b.Digest, b.Size)
+	return !releasing && !s.leaving.Load() && s.store.HasReplica(b.Digest, b.Size)
 }

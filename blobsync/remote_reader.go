@@ -30,8 +30,8 @@ func (s *Sync) remoteReader(ctx context.Context, b model.Blob) *remoteReader {
 	return &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: newBuffer(b.Size)}
 }
 
-// next chooses the next node that has the blob and hasn't failed yet.
-func (r *remoteReader) next(failed error) error {
+// nextHolder chooses the next node that has the blob and hasn't failed yet.
+func (r *remoteReader) nextHolder(failed error) error {
 	if r.holder != "" {
 		r.failed = append(r.failed, r.holder)
 	}
@@ -57,7 +57,7 @@ func (r *remoteReader) Part(at, n int64) (io.Reader, int64, error) {
 		if old && !errors.Is(err, errIdle) {
 			continue
 		}
-		if err := r.next(err); err != nil {
+		if err := r.nextHolder(err); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -72,7 +72,7 @@ func (r *remoteReader) read(n int64) (int64, error) {
 		if !own {
 			r.end = r.at + part
 		}
-		stream, err := r.fetches.read(r.ctx, supplier{id: r.holder, own: own}, r.blob, r.at, r.end)
+		stream, err := r.fetches.read(r.ctx, supplier{id: r.holder, dedicated: own}, r.blob, r.at, r.end)
 		if err != nil {
 			r.fetches.returnStream(own)
 			return 0, err

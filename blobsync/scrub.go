@@ -22,13 +22,13 @@ const (
 
 // scrubber reads all files again and again, to find damage while other nodes have good copies.
 type scrubber struct {
-	s       *Sync
-	now     chan struct{}
-	folder  atomic.Int64 // next folder to read
-	files   atomic.Int64 // read since this node started
-	damaged atomic.Int64
-	checked atomic.Pointer[time.Time] // when the last complete pass without pauses ended
-	failed  bool                      // something couldn't be checked or repaired in this pass
+	s         *Sync
+	requested chan struct{}
+	folder    atomic.Int64 // next folder to read
+	files     atomic.Int64 // read since this node started
+	damaged   atomic.Int64
+	checked   atomic.Pointer[time.Time] // when the last complete pass without pauses ended
+	failed    bool                      // something couldn't be checked or repaired in this pass
 }
 
 // run reads one folder after the other, so that all are read within the interval. It chooses the first folder by the
@@ -47,8 +47,8 @@ func (c *scrubber) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			c.next(ctx)
-		case <-c.now:
+			c.scrubNextFolder(ctx)
+		case <-c.requested:
 			c.finishPass(ctx, store.ScrubProgress{Running: true, Checked: *c.checked.Load()})
 			tick.Reset(every) // drops a pending tick, which would begin the next pass at once
 		}
@@ -68,7 +68,7 @@ func (c *scrubber) finishPass(ctx context.Context, p store.ScrubProgress) {
 	saving := rate.Sometimes{Interval: time.Minute}
 	for ; p.Next < store.Folders; p.Next++ {
 		saving.Do(save)
-		if c.next(ctx); ctx.Err() != nil {
+		if c.scrubNextFolder(ctx); ctx.Err() != nil {
 			return
 		}
 		p.Failed = c.failed
@@ -79,7 +79,7 @@ func (c *scrubber) finishPass(ctx context.Context, p store.ScrubProgress) {
 	}
 }
 
-func (c *scrubber) next(ctx context.Context) {
+func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	folder := int(c.folder.Load() % store.Folders)
 	if folder == 0 {
 		damaged, err := c.s.cfg.CheckState(ctx)
@@ -133,7 +133,7 @@ func (s *Sync) Scrub(now bool) Scrub {
 	if now {
 		out.Done = 0
 		select {
-		case s.scrubber.now <- struct{}{}:
+		case s.scrubber.requested <- struct{}{}:
 		default: // a pass is about to begin
 		}
 	}

@@ -23,7 +23,7 @@ func TestScrubStaysComplete(t *testing.T) {
 			time.Sleep(pause * 3 / 2)
 			return 0, nil
 		}
-		x := &testNode{id: "n1", cluster: &testCluster{t: t, moved: make(chan struct{})}}
+		x := &testNode{id: "n1", cluster: &testCluster{t: t, changed: make(chan struct{})}}
 		if x.Sync, err = New(Config{CheckState: slowCheck}, disk, x.cluster, x); err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 			t.Fatal(err)
 		}
 		failure := errors.New("no other node answers")
-		x := &testNode{id: "n1", cluster: &testCluster{t: t, moved: make(chan struct{})}}
+		x := &testNode{id: "n1", cluster: &testCluster{t: t, changed: make(chan struct{})}}
 		check := func(context.Context) (int64, error) { return 1, failure }
 		if x.Sync, err = New(Config{CheckState: check}, disk, x.cluster, x); err != nil {
 			t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"pier/internal/model"
 )
 
-// maxList bounds a list of blobs in a request or an answer, in bytes.
-const maxList = 16 << 20
+// maxMessageSize bounds a list of blobs in a request or an answer, in bytes.
+const maxMessageSize = 16 << 20
 
 // referralHeader names the node that a reader is referred to.
 const referralHeader = "Pier-Node"
@@ -53,7 +53,7 @@ func serveList(pick func([]model.Blob) []digest.Digest) http.HandlerFunc {
 
 func readList(w http.ResponseWriter, r *http.Request) ([]model.Blob, bool) {
 	var list []model.Blob
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxList)).Decode(&list); err != nil {
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&list); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return nil, false
 	}
@@ -105,7 +105,7 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 		s.store.Cache.Use(d)
 		src.blob.Size, src.from = f.Size(), f
 	} else if dl := s.joinDownload(r, d); dl != nil {
-		src.blob, src.from = dl.blob, &follower{ctx: r.Context(), download: dl, buf: newBuffer(dl.blob.Size)}
+		src.blob, src.from = dl.blob, &tailReader{ctx: r.Context(), download: dl, buf: newBuffer(dl.blob.Size)}
 	} else if f, err = s.store.Open(d); err == nil { // the download has just ended
 		src.blob.Size, src.from = f.Size(), f
 	} else {

@@ -16,11 +16,11 @@ const searchPause = 500 * time.Millisecond
 
 // supplier is a peer to read from, the Source, or the upstream.
 type supplier struct {
-	id    model.NodeID
-	join  bool // a peer that lacks the blob may send it from its download; a holder may begin that download
-	refer bool // the peer may refer this node to another one
-	near  bool // the peer is in this node's zone
-	own   bool // the request gets its own connection
+	id        model.NodeID
+	join      bool // a peer that lacks the blob may send it from its download; a holder may begin that download
+	refer     bool // the peer may refer this node to another one
+	near      bool // the peer is in this node's zone
+	dedicated bool // the request gets its own connection
 }
 
 // suppliers lists the peers to try, in the order of Layout.Sources. Peers that are down or failed lately come last.

@@ -24,21 +24,21 @@ const (
 	// surveyAfter is after how many displaced blobs a node surveys them although nobody has asked, so that ordinary pushes
 	// don't leave too many for the next census.
 	surveyAfter = maxInstantSurvey / 5
-	// After a survey in the background, a node rests for surveyRest times as long as the survey took, and at least for
+	// After a survey in the background, a node rests for surveyPauseFactor times as long as the survey took, and at least for
 	// minSurveyPause.
-	surveyRest     = 20
-	minSurveyPause = 2 * time.Second
+	surveyPauseFactor = 20
+	minSurveyPause    = 2 * time.Second
 	// maxSurveyPause is the time after which a large backlog is surveyed again although nobody has asked.
 	maxSurveyPause = 15 * time.Minute
 )
 
-// listQuestion asks a node about some blobs, and returns those for which the answer is yes.
-type listQuestion func(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error)
+// listQuery asks a node about some blobs, and returns those for which the answer is yes.
+type listQuery func(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error)
 
 // locate asks nodes about blobs. For each blob, it returns the nodes that said yes, in the given order. It also returns
 // the nodes that didn't answer.
 func locate(
-	ctx context.Context, ask listQuestion, nodes []model.NodeID, blobs []model.Blob,
+	ctx context.Context, ask listQuery, nodes []model.NodeID, blobs []model.Blob,
 ) (replicas map[digest.Digest][]model.NodeID, silent []model.NodeID) {
 	if len(blobs) == 0 {
 		return nil, nil
@@ -153,7 +153,7 @@ func (s *surveyor) run(ctx context.Context) {
 		result, err := s.surveyBacklog(ctx, s.wantsFull.Swap(false))
 		s.last.Store(result)
 
-		pause := max(minSurveyPause, surveyRest*time.Since(began))
+		pause := max(minSurveyPause, surveyPauseFactor*time.Since(began))
 		if err != nil {
 			s.cfg.Logger.Debug("can't count the replicas of the missing blobs", "err", err)
 			pause = minSurveyPause

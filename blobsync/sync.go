@@ -148,10 +148,10 @@ const (
 	collectInterval = time.Hour
 
 	pageSize   = 1000
-	firstPause = 250 * time.Millisecond
-	lastPause  = 30 * time.Second
-	// lastEnsurePause replaces lastPause while a push waits for copies.
-	lastEnsurePause = 4 * time.Second
+	minBackoff = 250 * time.Millisecond
+	maxBackoff = 30 * time.Second
+	// maxEnsureBackoff replaces maxBackoff while a push waits for copies.
+	maxEnsureBackoff = 4 * time.Second
 )
 
 // New returns a Sync that does nothing until Run.
@@ -178,9 +178,9 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	}
 	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
 	s.fetches = &fetcher{
-		cluster: c, fetched: s.afterDownload, urgent: make(chan struct{}, maxUrgent),
-		small:     make(chan struct{}, maxUrgent),
-		downloads: make(map[digest.Digest]*download), sourceFailed: rate.Sometimes{Interval: time.Minute},
+		cluster: c, fetched: s.afterDownload, largeSlots: make(chan struct{}, pushSlots),
+		smallSlots: make(chan struct{}, pushSlots),
+		downloads:  make(map[digest.Digest]*download), sourceFailed: rate.Sometimes{Interval: time.Minute},
 	}
 	if cfg.Rate > 0 {
 		s.fetches.limit = rate.NewLimiter(rate.Limit(cfg.Rate), max(int(min(cfg.Rate, 4<<20)), copyBuffer))
@@ -190,12 +190,12 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		all: make(map[digest.Digest]*pending), warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 	s.surplus = &surplusBlobs{cluster: c, added: make(chan struct{}, 1), blobs: make(map[digest.Digest]*surplusBlob)}
-	s.collector = &collector{cluster: c, turn: make(chan struct{}, 1)}
-	s.scrubber = &scrubber{s: s, now: make(chan struct{}, 1)}
+	s.collector = &collector{cluster: c, lock: make(chan struct{}, 1)}
+	s.scrubber = &scrubber{s: s, requested: make(chan struct{}, 1)}
 	s.comparer = &comparer{Sync: s}
 	s.surveyor = &surveyor{Sync: s, wanted: make(chan struct{}, 1)}
 	st.Quarantined = s.refetchDamaged
-	s.followUploads()
+	s.setUpTailing()
 	return s, nil
 }
 
@@ -221,8 +221,8 @@ func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
 	}
 }
 
-// withoutUp clears Up and Votes in all nodes, since they have no influence on which nodes should hold a blob.
-func withoutUp(nodes []model.Node) []model.Node {
+// withoutLiveness clears Up and Votes in all nodes, since they have no influence on which nodes should hold a blob.
+func withoutLiveness(nodes []model.Node) []model.Node {
 	for i := range nodes {
 		nodes[i].Up, nodes[i].Votes = false, false
 	}
@@ -282,7 +282,7 @@ func (s *Sync) Stats() Stats {
 		FetchedBytes: s.fetches.received.Load(), ServedBytes: s.served.Load(),
 		UploadsOpen: int64(s.store.Uploads.Open()), Damaged: s.scrubber.damaged.Load(),
 	}
-	out.Followed = s.fetches.followed.stats()
+	out.Followed = s.fetches.tailed.stats()
 	blobs, bytes := s.store.Count()
 	cached, cacheBytes := s.store.Cache.Count()
 	out.Blobs, out.Bytes, out.CacheBytes = max(blobs-cached, 0), max(bytes-cacheBytes, 0), cacheBytes

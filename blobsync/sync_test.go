@@ -81,7 +81,7 @@ func TestBrokenTransferGoesOnElsewhere(t *testing.T) {
 func TestWrongBytesAreNoBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
-		g.nodes[0].rotten.Store(true)
+		g.nodes[0].corrupts.Store(true)
 		data := payload(1<<20, "true")
 		b := g.nodes[0].push(data)
 		if got, err := g.nodes[1].read(b); err == nil || bytes.Equal(got, data) || len(got) == len(data) {
@@ -90,7 +90,7 @@ func TestWrongBytesAreNoBlob(t *testing.T) {
 		if g.nodes[1].holds(b) {
 			t.Error("wrong bytes became a blob")
 		}
-		g.nodes[0].rotten.Store(false)
+		g.nodes[0].corrupts.Store(false)
 		g.nodes[1].arrives(b)
 	})
 }
@@ -249,7 +249,7 @@ func TestStrandedByLeaving(t *testing.T) {
 			t.Errorf("a blob has one other copy: %d have none, %d too few", only, short)
 		}
 		for _, x := range g.nodes {
-			x.marks.Store(&map[model.NodeID]model.Node{leaver.id: {Draining: true}})
+			x.view.Store(&map[model.NodeID]model.Node{leaver.id: {Draining: true}})
 		}
 		err := leaver.Ensure(t.Context(), []model.Blob{b})
 		g.link(model.Blob{Digest: digest.FromString("on its way between others"), Size: 1})
@@ -265,7 +265,7 @@ func TestPushWithADrainedAndADeadNode(t *testing.T) {
 		for size := 3; size <= 4; size++ {
 			g := newTestCluster(t, size, Config{}, 0)
 			for _, x := range g.nodes {
-				x.marks.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}})
+				x.view.Store(&map[model.NodeID]model.Node{"n3": {Draining: true}})
 			}
 			b := g.nodes[0].push(payload(100, "b"))
 			g.nodes[1].down.Store(true)
@@ -417,7 +417,7 @@ func TestFullNodesOfAClientThatHangsUp(t *testing.T) {
 				if r.URL.Path != "/blobs/space" {
 					return false
 				}
-				_, _ = io.WriteString(w, fullAnswer)
+				_, _ = io.WriteString(w, fullResponse)
 				return true
 			})
 		}

@@ -29,8 +29,8 @@ const upstreamID model.NodeID = "the upstream"
 // resumeTime is how long a large part of a blob is kept after its download from an upstream has failed.
 const resumeTime = time.Hour
 
-// maxRefetchPause is the longest time between two attempts to get a lost blob from an upstream.
-const maxRefetchPause = time.Hour
+// maxRefetchBackoff is the longest time between two attempts to get a lost blob from an upstream.
+const maxRefetchBackoff = time.Hour
 
 // UseUpstreams sets where blobs with CopyIn come from.
 func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
@@ -38,7 +38,7 @@ func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 // Fetch returns nil once a blob is on this disk. The download goes on if ctx ends. The error is a *DamagedError for
 // wrong bytes, or ErrNoHolder with the errors of all that were asked.
 func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
-	if err := s.fetches.waitToStart(ctx, b.Digest, maxStarted); err != nil {
+	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 		return err
 	}
 	for tries := 1; !s.store.Has(b.Digest, b.Size); tries++ {
@@ -97,10 +97,10 @@ func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
 // deleted the blob, so the pause between attempts doubles.
 func (m *missingBlobs) refetch(ctx context.Context, p *pending, b model.Blob) bool {
 	upstreams := m.upstreams.Load()
-	if upstreams == nil || time.Now().Before(p.refetch) {
+	if upstreams == nil || time.Now().Before(p.nextRefetch) {
 		return false
 	}
-	p.refetch = time.Now().Add(min(time.Since(p.lost), maxRefetchPause))
+	p.nextRefetch = time.Now().Add(min(time.Since(p.lostSince), maxRefetchBackoff))
 
 	repositories, err := (*upstreams).MirroredIn(b.Digest)
 	if err != nil {
@@ -141,7 +141,7 @@ func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, all []sup
 // readUpstream requests the bytes of a blob from an offset on, with the idle timeout of a peer.
 func (c *cluster) readUpstream(ctx context.Context, b model.Blob, offset int64) (*peerReader, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	r := &peerReader{ctx: ctx, cancel: cancel, left: idleTimeout, fill: true}
+	r := &peerReader{ctx: ctx, cancel: cancel, idleLeft: idleTimeout, fill: true}
 	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	r.timer.Stop() // OpenBlob has its own timeout
 	body, err := (*c.upstreams.Load()).OpenBlob(ctx, b, offset)

@@ -219,7 +219,7 @@ func TestOriginOfALargeBlobCounts(t *testing.T) {
 			})
 		}
 		b, began := g.nodes[0].push(g.placedOn(largeBlob, "n2", "n3", "n4")), time.Now()
-		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || time.Since(began) > 2*lostCheck {
+		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || time.Since(began) > 2*lostCheckDelay {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})

@@ -55,10 +55,10 @@ func nearFirst(nodes []*node, near func(*node) bool) []*node {
 		filter(nodes, func(n *node) bool { return !near(n) && n.NonVoter }))
 }
 
-// Followers returns the nodes that copy a large upload while it arrives, as a chain that begins after its origin.
+// Tailers returns the nodes that copy a large upload while it arrives, as a chain that begins after its origin.
 // With the origin, their copies are Durable if enough nodes are up. They may not be holders, since the digest isn't
 // known yet.
-func (l *Layout) Followers(uploadID string, origin model.NodeID) []model.NodeID {
+func (l *Layout) Tailers(uploadID string, origin model.NodeID) []model.NodeID {
 	from, up := l.find(origin), filter(l.active, func(n *node) bool { return n.Up })
 	order := filter(chain(from, l.best(uploadID, up, len(up))), func(n *node) bool {
 		return n.weight > 0 && (n != from || n.isActive())

@@ -213,12 +213,12 @@ func TestTargetsAreDurableIfAnyNodesAre(t *testing.T) {
 func TestChainEntersEachZoneOnce(t *testing.T) {
 	eachCluster(func(r *rand.Rand, nodes []model.Node, s Settings) {
 		l, b := New(nodes, s), model.Blob{Digest: nthDigest(r.Int()), Origin: nodes[0].ID}
-		followers := append([]model.NodeID{b.Origin}, l.Followers(string(b.Digest), b.Origin)...)
-		if !l.Durable(followers) || len(followers) > l.Quorum()+1 {
-			t.Fatalf("%+v, %+v: the followers are %v", nodes, s, followers)
+		tailers := append([]model.NodeID{b.Origin}, l.Tailers(string(b.Digest), b.Origin)...)
+		if !l.Durable(tailers) || len(tailers) > l.Quorum()+1 {
+			t.Fatalf("%+v, %+v: the tailers are %v", nodes, s, tailers)
 		}
 		holders := ids(chain(l.find(b.Origin), l.holders(b.Digest)))
-		for _, order := range [][]model.NodeID{holders, followers} {
+		for _, order := range [][]model.NodeID{holders, tailers} {
 			entries := 1
 			for i := range order[1:] {
 				if !l.SameZone(order[i], order[i+1]) {

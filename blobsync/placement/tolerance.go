@@ -22,7 +22,7 @@ type Tolerance struct {
 // Tolerance returns what can fail in addition to the nodes that health shows as failed. For pulls, it counts only the
 // replicas that the census confirms.
 func (l *Layout) Tolerance(health map[model.NodeID]Health, census Census) Tolerance {
-	return Tolerance{Pushes: max(0, l.stopPushes(health)) - 1, Pulls: l.fewestReplicas(health, census) - 1}
+	return Tolerance{Pushes: max(0, l.failuresToStopPushes(health)) - 1, Pulls: l.fewestReplicas(health, census) - 1}
 }
 
 // Voters returns how many nodes have a vote, and how many of them can use it.
@@ -41,8 +41,8 @@ func (l *Layout) Voters(health map[model.NodeID]Health) (voters, electing int) {
 	return voters, electing
 }
 
-// stopPushes returns the fewest failures after which the voters have no majority, or no copies are Durable.
-func (l *Layout) stopPushes(health map[model.NodeID]Health) int {
+// failuresToStopPushes returns the fewest failures after which the voters have no majority, or no copies are Durable.
+func (l *Layout) failuresToStopPushes(health map[model.NodeID]Health) int {
 	if l.RefusesPushes() {
 		return 0
 	}
@@ -80,18 +80,18 @@ func (l *Layout) byZone(nodes []*node) [][]*node {
 	return slices.DeleteFunc(zones, func(zone []*node) bool { return len(zone) == 0 })
 }
 
-// maxRoom bounds the room of one node, so that sums don't overflow.
-const maxRoom = 1 << 52
+// maxNodeBytes bounds the room of one node, so that sums don't overflow.
+const maxNodeBytes = 1 << 52
 
 // Room returns how many bytes of blobs fit with all their copies, in as many zones as possible. free has the free bytes
 // of each node. Nodes that it lacks are left out, as if they were away.
 func (l *Layout) Room(free map[model.NodeID]int64) int64 {
 	nodes := filter(l.active, func(n *node) bool { _, known := free[n.ID]; return known })
-	return room(l.byZone(nodes), l.replicasOn(len(nodes)), func(n *node) int64 { return free[n.ID] })
+	return usableSpace(l.byZone(nodes), l.replicasOn(len(nodes)), func(n *node) int64 { return free[n.ID] })
 }
 
-// room finds the largest amount that fits by bisection.
-func room(zones [][]*node, replicas int, free func(*node) int64) int64 {
+// usableSpace finds the largest amount that fits by bisection.
+func usableSpace(zones [][]*node, replicas int, free func(*node) int64) int64 {
 	fits := func(amount int64) bool {
 		var total int64
 		for _, zone := range zones {
@@ -109,7 +109,7 @@ func room(zones [][]*node, replicas int, free func(*node) int64) int64 {
 		return replicas > 0 && total/int64(replicas) >= amount
 	}
 	var amount int64
-	for step := int64(maxRoom); step > 0; step /= 2 {
+	for step := int64(maxNodeBytes); step > 0; step /= 2 {
 		if fits(amount + step) {
 			amount += step
 		}
@@ -120,9 +120,9 @@ func room(zones [][]*node, replicas int, free func(*node) int64) int64 {
 // LimitingZone returns the named zone with the least capacity, if spreading copies over zones leaves more than a fifth
 // of the room unused that the nodes' capacities would give otherwise. If not, it returns "".
 func (l *Layout) LimitingZone() string {
-	capacity := func(n *node) int64 { return min(n.Capacity, maxRoom) }
+	capacity := func(n *node) int64 { return min(n.Capacity, maxNodeBytes) }
 	zones, alone := l.byZone(l.active), slices.Collect(slices.Chunk(l.active, 1))
-	if 5*room(zones, l.Replicas(), capacity) >= 4*room(alone, l.Replicas(), capacity) {
+	if 5*usableSpace(zones, l.Replicas(), capacity) >= 4*usableSpace(alone, l.Replicas(), capacity) {
 		return ""
 	}
 	name, least := "", int64(0)

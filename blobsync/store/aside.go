@@ -32,7 +32,7 @@ func (a Aside) Hide(ctx context.Context, pick func(digest.Digest) bool) error {
 	if !moved {
 		return err
 	}
-	for d := range a.s.Uploads.targets() { // after the walk, since an upload may rely on a file that was there before
+	for d := range a.s.Uploads.unlinkedDigests() { // after the walk, since an upload may rely on a file that was there before
 		if info, failed := os.Lstat(a.s.pathIn("aside", d)); failed == nil {
 			err = errors.Join(err, a.s.putBack(a.s.pathIn("aside", d), d, info.Size()))
 		}

@@ -70,8 +70,8 @@ func TestCachedBlobIsNoCopy(t *testing.T) {
 		}
 		for _, s := range []*Store{s, open(t, dir)} {
 			for i, want := range []bool{false, true, true} {
-				if s.HasCopy(blobs[i], 100) != want {
-					t.Errorf("blob %d: HasCopy is %v", i, !want)
+				if s.HasReplica(blobs[i], 100) != want {
+					t.Errorf("blob %d: HasReplica is %v", i, !want)
 				}
 			}
 			if n, size := s.Cache.Count(); n != 1 || size != 100 {

@@ -19,9 +19,9 @@ const (
 	// smallSize is the size of the largest blob that is checked at each read. For so few bytes, a checksum costs less
 	// than asking the kernel whether they are in the page cache.
 	smallSize = 64 << 10
-	// checkedFor is how long a reader trusts a piece without asking the kernel again whether the piece is in the page
+	// pieceTrustTime is how long a reader trusts a piece without asking the kernel again whether the piece is in the page
 	// cache.
-	checkedFor = time.Second
+	pieceTrustTime = time.Second
 )
 
 // hasher hashes content, and computes a checksum (CRC-32C) of each piece.
@@ -55,8 +55,8 @@ func (h *hasher) Write(p []byte) (int, error) {
 	return h.Hash().Write(p)
 }
 
-// checked holds the checksums of a verified file.
-type checked struct {
+// pieceChecksums holds the checksums of a verified file.
+type pieceChecksums struct {
 	version fileVersion
 	sums    []uint32
 	// suspect marks the pieces to check before their next use: the page cache has dropped a part of the file since the
@@ -65,11 +65,11 @@ type checked struct {
 	stored  bool // the sums come from checksums/, and this process hasn't hashed the file
 }
 
-func newChecked(version fileVersion, sums []uint32) *checked {
-	return &checked{version: version, sums: sums, suspect: make([]atomic.Bool, len(sums))}
+func newPieceChecksums(version fileVersion, sums []uint32) *pieceChecksums {
+	return &pieceChecksums{version: version, sums: sums, suspect: make([]atomic.Bool, len(sums))}
 }
 
-func (c *checked) suspectAll() {
+func (c *pieceChecksums) suspectAll() {
 	for i := range c.suspect {
 		c.suspect[i].Store(true)
 	}
@@ -78,19 +78,19 @@ func (c *checked) suspectAll() {
 // File is a blob's file, open for reading. It returns only bytes that were checked after they came from the disk. It is
 // not safe for concurrent use.
 type File struct {
-	s     *verifier
-	d     digest.Digest
-	file  *os.File
-	known *checked
-	small []byte // all of a blob of at most smallSize; file is nil then
+	s         *verifier
+	d         digest.Digest
+	file      *os.File
+	checksums *pieceChecksums
+	small     []byte // all of a blob of at most smallSize; file is nil then
 
-	pos   int64     // where the next read from file begins
-	piece int64     // the last checked piece
-	until time.Time // when to check it again
+	pos          int64     // where the next read from file begins
+	piece        int64     // the last checked piece
+	trustedUntil time.Time // when to check it again
 }
 
 // Size is the blob's size.
-func (f *File) Size() int64 { return f.known.version.Size }
+func (f *File) Size() int64 { return f.checksums.version.Size }
 
 // Close closes the file.
 func (f *File) Close() error {
@@ -118,7 +118,7 @@ func (s *verifier) readSmall(d digest.Digest) *File {
 		s.verified.Remove(d)
 		return nil
 	}
-	return &File{known: known, small: data}
+	return &File{checksums: known, small: data}
 }
 
 // Part returns a reader of 1 to n bytes starting at offset at, and their number. The reader must be read to its end
@@ -146,21 +146,21 @@ func (f *File) Part(at, n int64) (io.Reader, int64, error) {
 // verifyPiece checks a piece if it may have left the page cache since its last check.
 func (f *File) verifyPiece(piece int64) error {
 	now := time.Now()
-	if piece == f.piece && now.Before(f.until) {
+	if piece == f.piece && now.Before(f.trustedUntil) {
 		return nil
 	}
 	at := piece * pieceSize
-	cached := f.s.cached(f.file, at, min(pieceSize, f.Size()-at))
+	cached := f.s.inPageCache(f.file, at, min(pieceSize, f.Size()-at))
 	if !cached {
-		f.known.suspectAll() // reading this piece may load others into the page cache, unchecked
+		f.checksums.suspectAll() // reading this piece may load others into the page cache, unchecked
 	}
-	if !cached || f.known.suspect[piece].Load() {
+	if !cached || f.checksums.suspect[piece].Load() {
 		if err := f.check(piece); err != nil {
 			return err
 		}
-		f.known.suspect[piece].Store(false)
+		f.checksums.suspect[piece].Store(false)
 	}
-	f.piece, f.until = piece, now.Add(checkedFor)
+	f.piece, f.trustedUntil = piece, now.Add(pieceTrustTime)
 	return nil
 }
 
@@ -169,7 +169,7 @@ func (f *File) check(piece int64) error {
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	size := min(pieceSize, f.Size()-piece*pieceSize)
 	n, err := io.CopyBuffer(sum, io.NewSectionReader(f.file, piece*pieceSize, size), make([]byte, bufferSize))
-	if err == nil && n == size && sum.Sum32() == f.known.sums[piece] {
+	if err == nil && n == size && sum.Sum32() == f.checksums.sums[piece] {
 		return nil
 	}
 	f.s.verified.Remove(f.d)

@@ -12,28 +12,28 @@ import (
 	"pier/internal/disk"
 )
 
-// growingFile is the open file of an upload or a download.
-type growingFile struct {
-	s     *Store
-	f     *os.File
-	to    *disk.Writer // nil before the first write
-	space int64        // bytes to write before the next Store.Accepts
+// appender is the open file of an upload or a download.
+type appender struct {
+	s         *Store
+	f         *os.File
+	writer    *disk.Writer // nil before the first write
+	allowance int64        // bytes to write before the next Store.Accepts
 }
 
 // write writes p at the file's end, which is at. First, and after each UploadSpace bytes, it makes sure that the disk
 // accepts need bytes. It returns the errors of wait too.
-func (g *growingFile) write(p []byte, at, need int64) (int, error) {
-	if g.space < int64(len(p)) {
+func (g *appender) write(p []byte, at, need int64) (int, error) {
+	if g.allowance < int64(len(p)) {
 		if err := g.s.Accepts(need); err != nil {
 			return 0, err
 		}
-		g.space = UploadSpace
+		g.allowance = UploadSpace
 	}
-	g.space -= int64(len(p))
-	if g.to == nil {
-		g.to = g.s.Disk.Writer(g.f, at)
+	g.allowance -= int64(len(p))
+	if g.writer == nil {
+		g.writer = g.s.Disk.Writer(g.f, at)
 	}
-	n, err := g.to.Write(p)
+	n, err := g.writer.Write(p)
 	if err != nil {
 		err = cmp.Or(g.wait(), disk.Wrap(err))
 	}
@@ -41,11 +41,11 @@ func (g *growingFile) write(p []byte, at, need int64) (int, error) {
 }
 
 // wait waits until the disk has written the bytes that it was given. After an ErrLost, the caller must remove the file.
-func (g *growingFile) wait() error {
-	if g.to == nil {
+func (g *appender) wait() error {
+	if g.writer == nil {
 		return nil
 	}
-	if err := g.to.Wait(); err != nil {
+	if err := g.writer.Wait(); err != nil {
 		return fmt.Errorf("%w: %w", ErrLost, disk.Wrap(err))
 	}
 	return nil
@@ -124,7 +124,7 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	if repeated, err := u.keepLast(f, d); err != nil {
+	if repeated, err := u.keepRepeatedBody(f, d); err != nil {
 		return nil, fmt.Errorf("look for a repeated body: %w", disk.Wrap(err))
 	} else if repeated {
 		return u.check(d)

@@ -43,7 +43,7 @@ func TestOpenDamagedFileIsNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	upload(t, s, []byte("hello"))
-	if s.known(d, old) != nil {
+	if s.checksumsOf(d, old) != nil {
 		t.Error("the damaged file was taken for the repaired one")
 	}
 	if err := old.Close(); err != nil {
@@ -66,7 +66,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	if err := os.WriteFile(s.path("fetches", "sha256-"+d.Encoded()), []byte("hello"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.uncache = func(f *os.File) {
+	s.dropPageCache = func(f *os.File) {
 		if _, err := f.WriteAt([]byte{0, 0}, 0); err != nil {
 			t.Error(err)
 		}

@@ -29,7 +29,7 @@ var folders = []string{
 type files struct {
 	cfg      Config
 	fsync    func(*os.File) error
-	verified *lru.Cache[digest.Digest, *checked] // a file that is moved has to be verified again
+	verified *lru.Cache[digest.Digest, *pieceChecksums] // a file that is moved has to be verified again
 	cache    *Cache
 	blobs    atomic.Int64
 	bytes    atomic.Int64

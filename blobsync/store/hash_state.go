@@ -16,9 +16,9 @@ import (
 const (
 	// hashStateSuffix follows the name of an upload's file in the name of its stored hash state.
 	hashStateSuffix = ".hash"
-	// hashStateEvery is the number of bytes between two stored states, in units of files.largeSize. Each state costs an
+	// hashStateInterval is the number of bytes between two stored states, in units of files.largeSize. Each state costs an
 	// fsync, and after a restart the bytes since the last state are read again.
-	hashStateEvery = 4
+	hashStateInterval = 4
 )
 
 // hashState is the stored hash of the first Length bytes of an upload. It is written only after these bytes were
@@ -32,7 +32,7 @@ type hashState struct {
 }
 
 // saveHash syncs the upload's file, and then stores its hash state. After an ErrLost, the caller must remove the file.
-func (u *Upload) saveHash(file *growingFile) error {
+func (u *Upload) saveHash(file *appender) error {
 	if err := file.wait(); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (u *Upload) hashRest(h *hasher) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	u.s.uncache(f)
+	u.s.dropPageCache(f)
 	rest := u.size - h.length
 	if _, err := io.CopyN(h, io.NewSectionReader(f, h.length, rest), rest); err != nil {
 		return fmt.Errorf("hash the upload: %w", err)

@@ -19,7 +19,7 @@ import (
 func openLarge(t *testing.T, dir string) *Store {
 	t.Helper()
 	s := open(t, dir)
-	s.largeSize = pieceSize / hashStateEvery
+	s.largeSize = pieceSize / hashStateInterval
 	return s
 }
 
@@ -60,10 +60,10 @@ func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
 	dir, data := t.TempDir(), randomBytes(2*pieceSize+5, 1)
 	d := upload(t, openLarge(t, dir), data)
 	s := openLarge(t, dir)
-	s.cached = func(*os.File, int64, int64) bool { return true }
+	s.inPageCache = func(*os.File, int64, int64) bool { return true }
 	flipByte(t, s.blobPath(d), 2*pieceSize)
-	if !s.HasCopy(d, int64(len(data))) {
-		t.Fatal("HasCopy has read the file")
+	if !s.HasReplica(d, int64(len(data))) {
+		t.Fatal("HasReplica has read the file")
 	}
 	f, err := s.Open(d)
 	must(t, err)
@@ -231,7 +231,7 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old[:pieceSize/2], data)
 		must(t, u.Commit(digest.FromBytes(data)))
 		if state := u.State(); state.Open || state.Digest != "" {
-			t.Errorf("followers would keep their bytes: %+v", state)
+			t.Errorf("tailers would keep their bytes: %+v", state)
 		}
 	})
 	t.Run("the upload is gone", func(t *testing.T) {
@@ -242,10 +242,10 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 	})
 }
 
-func follow(t *testing.T, s *Store, data []byte) *FollowedFile {
+func tail(t *testing.T, s *Store, data []byte) *TailedFile {
 	t.Helper()
 	name := uploadName("r", "6ba7b810-9dad-11d1-80b4-00c04fd430c8")
-	f, err := s.Followed.New(UploadState{Name: name, Algorithm: digest.SHA256})
+	f, err := s.Tailed.New(UploadState{Name: name, Algorithm: digest.SHA256})
 	must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
 	_, err = f.Write(data)
@@ -253,13 +253,13 @@ func follow(t *testing.T, s *Store, data []byte) *FollowedFile {
 	return f
 }
 
-func TestDownloadAdoptsAFollowedFile(t *testing.T) {
+func TestDownloadAdoptsATailedFile(t *testing.T) {
 	for alg, wantReads := range map[digest.Algorithm]int{digest.SHA256: 0, digest.SHA512: 1} {
 		s, d, reads := open(t, t.TempDir()), alg.FromString("hello"), 0
-		s.uncache = func(*os.File) { reads++ }
+		s.dropPageCache = func(*os.File) { reads++ }
 		p, err := s.Partials.New(d, 5)
 		must(t, err)
-		if p.Adopt(follow(t, s, []byte("too long"))) || !p.Adopt(follow(t, s, []byte("hel"))) {
+		if p.Adopt(tail(t, s, []byte("too long"))) || !p.Adopt(tail(t, s, []byte("hel"))) {
 			t.Fatal("adopted the wrong file")
 		}
 		must(t, p.Resume(t.Context()))
@@ -271,12 +271,12 @@ func TestDownloadAdoptsAFollowedFile(t *testing.T) {
 	}
 }
 
-func TestFollowedFilesGoAtAStartAndOnAFullDisk(t *testing.T) {
+func TestTailedFilesGoAtAStartAndOnAFullDisk(t *testing.T) {
 	s := open(t, t.TempDir())
-	if follow(t, s, []byte("layer")); leftovers(t, open(t, s.cfg.Dir), "followed") != 0 {
+	if tail(t, s, []byte("layer")); leftovers(t, open(t, s.cfg.Dir), "followed") != 0 {
 		t.Error("the file outlives a restart")
 	}
-	f := follow(t, s, []byte("layer"))
+	f := tail(t, s, []byte("layer"))
 	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "followed") != 0 {
 		t.Errorf("the file stays on a full disk: %v", err)
 	}

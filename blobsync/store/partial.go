@@ -17,10 +17,10 @@ import (
 // Partial is a blob that is being downloaded. One goroutine writes; any number may read the bytes received, which are
 // unverified until Finish. The file stays open until Close.
 type Partial struct {
-	growingFile
-	d       digest.Digest
-	want    int64
-	removed bool
+	appender
+	d        digest.Digest
+	blobSize int64
+	removed  bool
 
 	mu    sync.Mutex
 	found int64   // bytes that an earlier download or a followed upload left in the file
@@ -50,7 +50,7 @@ func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 		return nil, fmt.Errorf("begin to download %s: %w", d, disk.Wrap(err))
 	}
 	p := &Partial{
-		growingFile: growingFile{s: ps.s, f: f}, d: d, want: size, found: found, hash: newHasher(d.Algorithm()),
+		appender: appender{s: ps.s, f: f}, d: d, blobSize: size, found: found, hash: newHasher(d.Algorithm()),
 		grown: make(chan struct{}),
 	}
 	if kept, ok := ps.hashes.LoadAndDelete(d); ok && kept.(hasher).length <= p.found {
@@ -74,7 +74,7 @@ func openPartial(path string, size int64) (f *os.File, found int64, err error) {
 // received.
 func (p *Partial) Resume(ctx context.Context) error {
 	if p.Size() < p.found {
-		p.s.uncache(p.f)
+		p.s.dropPageCache(p.f)
 	}
 	buf := make([]byte, min(bufferSize, p.found))
 	for p.Size() < p.found && ctx.Err() == nil {
@@ -115,10 +115,10 @@ func (p *Partial) Size() int64 {
 // rest of the blob doesn't fit on the disk.
 func (p *Partial) Write(b []byte) (int, error) {
 	at := p.Size()
-	if at+int64(len(b)) > p.want {
+	if at+int64(len(b)) > p.blobSize {
 		return 0, &DamagedError{Digest: p.d}
 	}
-	n, err := p.write(b, at, p.want-at)
+	n, err := p.write(b, at, p.blobSize-at)
 	p.add(b[:n])
 	return n, err
 }
@@ -151,8 +151,8 @@ func (p *Partial) Finish() error {
 	if err := p.Flush(); err != nil {
 		return err
 	}
-	if p.Size() != p.want {
-		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.want, io.ErrUnexpectedEOF)
+	if p.Size() != p.blobSize {
+		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.blobSize, io.ErrUnexpectedEOF)
 	}
 	if p.hash.Digest() != p.d {
 		return p.discard(&DamagedError{Digest: p.d})

@@ -23,7 +23,7 @@ func (q Quarantine) Reread(d digest.Digest) error {
 		if err != nil {
 			continue
 		}
-		q.s.uncache(f) // memory may have the wrong bytes
+		q.s.dropPageCache(f) // memory may have the wrong bytes
 		h, err := hashAll(d.Algorithm(), f)
 		if _ = f.Close(); err == nil && h.Digest() == d {
 			q.s.cfg.Logger.Warn("a damaged file matches its digest again; the disk or the memory may be failing", "digest", d)

@@ -80,7 +80,7 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if s.Uploads.forget(u); !s.Uploads.targets()[d] {
+	if s.Uploads.forget(u); !s.Uploads.unlinkedDigests()[d] {
 		t.Error("no upload protects the file")
 	}
 	u.Linked()

@@ -9,12 +9,12 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// keepLast discards the bytes before the last request body, if that body alone matches the digest d. After an
+// keepRepeatedBody discards the bytes before the last request body, if that body alone matches the digest d. After an
 // interrupted request, containerd, regctl and Jib send the whole blob again to the same upload. Each body is checked
 // only once, since the check reads it from the disk.
-func (u *Upload) keepLast(f *os.File, d digest.Digest) (repeated bool, err error) {
-	began := u.last
-	if u.last = 0; began == 0 {
+func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, err error) {
+	began := u.lastBodyStart
+	if u.lastBodyStart = 0; began == 0 {
 		return false, nil
 	}
 	size := u.size - began

@@ -46,7 +46,7 @@ type Store struct {
 	*syncer
 	Uploads    *Uploads
 	Partials   *Partials
-	Followed   *Followed
+	Tailed     *Tailed
 	Aside      Aside
 	Quarantine Quarantine
 	Removed    Removed
@@ -60,21 +60,21 @@ func Open(cfg Config) (*Store, error) {
 	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
-	verified, err := lru.New[digest.Digest, *checked](maxVerified)
+	verified, err := lru.New[digest.Digest, *pieceChecksums](maxVerified)
 	if err != nil {
 		return nil, err
 	}
 	names := &files{cfg: cfg, verified: verified, fsync: disk.Sync, largeSize: defaultLargeSize}
-	checks := &verifier{files: names, cached: inPageCache, uncache: dropPageCache}
+	checks := &verifier{files: names, inPageCache: inPageCache, dropPageCache: dropPageCache}
 	s := &Store{
-		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*newFile)},
+		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*unsyncedFile)},
 		Space:  cmp.Or(cfg.Space, disk.NewSpace(cfg.Dir, disk.Reserve{}, cfg.Logger)),
 		Disk:   cfg.Disk,
 	}
 	s.Cache = &Cache{s: names}
 	names.cache, s.Space.Reclaim, s.Space.Cached = s.Cache, s.reclaim, s.Cache.bytes.Load
 	s.Partials, s.Aside, s.Quarantine, s.Removed = &Partials{s: s}, Aside{s}, Quarantine{s.syncer}, Removed{names}
-	s.Followed = &Followed{s: s}
+	s.Tailed = &Tailed{s: s}
 	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
 	if err := s.makeFolders(); err != nil {
@@ -103,14 +103,14 @@ func Open(cfg Config) (*Store, error) {
 	if _, err := s.Aside.Settle(func(digest.Digest) bool { return true }); err != nil {
 		return nil, err
 	}
-	s.Followed.removeOld()
+	s.Tailed.removeOld()
 	s.removeUnusedChecksums()
 	return s, s.Uploads.load()
 }
 
 // Run syncs new blobs, and removes idle uploads and old files in removed/, until ctx ends.
 func (s *Store) Run(ctx context.Context) error {
-	for syncs, minutes := time.Tick(syncEvery), time.Tick(time.Minute); ; {
+	for syncs, minutes := time.Tick(syncInterval), time.Tick(time.Minute); ; {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -171,19 +171,19 @@ func (s *Store) ReleaseAll(ctx context.Context) error {
 
 const timestampLength = 20
 
-// freedAtOnce is how many bytes reclaim frees beyond what is needed, since listing a large folder is slow.
-const freedAtOnce = 1 << 30
+// reclaimBatch is how many bytes reclaim frees beyond what is needed, since listing a large folder is slow.
+const reclaimBatch = 1 << 30
 
 // reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, then cached blobs, then
-// followed files, and then uploads that have been idle for idleWhenFull.
+// followed files, and then uploads that have been idle for idleTTLWhenFull.
 func (s *Store) reclaim(lacks func(n int64) bool) {
-	_ = s.Removed.trim(func(string) bool { return lacks(freedAtOnce) }) // Purge reports files that stay
+	_ = s.Removed.trim(func(string) bool { return lacks(reclaimBatch) }) // Purge reports files that stay
 	// A write that wouldn't fit anyway doesn't empty the cache, unless the cache is in the reserve.
 	if !lacks(-s.Cache.bytes.Load()) || s.Space.Check(0) != nil {
 		s.Cache.evict(lacks)
 	}
-	s.Followed.reclaim(lacks)
+	s.Tailed.reclaim(lacks)
 	if lacks(0) {
-		s.Uploads.expire(idleWhenFull)
+		s.Uploads.expire(idleTTLWhenFull)
 	}
 }

@@ -296,7 +296,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 			t.Fatal(err)
 		}
 		dropped := true
-		s.cached = func(*os.File, int64, int64) bool {
+		s.inPageCache = func(*os.File, int64, int64) bool {
 			was := !dropped
 			dropped = false // reading one piece brings back all of them
 			return was

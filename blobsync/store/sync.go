@@ -23,7 +23,7 @@ import (
 // start verify it.
 
 const (
-	syncEvery = time.Second
+	syncInterval = time.Second
 	// maxUnsynced is how many blobs may wait, and maxUnsyncedSize how large each may be. They bound the time that
 	// syncAll takes, and a start after a crash.
 	maxUnsynced     = 512
@@ -39,24 +39,24 @@ type syncer struct {
 	syncing singleflight.Group // calls of syncAll
 
 	mu       sync.Mutex // held while a file enters blobs/, or is set aside
-	unsynced map[digest.Digest]*newFile
+	unsynced map[digest.Digest]*unsyncedFile
 	dirty    int64 // bytes that were installed since syncAll last began
 }
 
-// newFile is the file of an unsynced blob.
-type newFile struct {
+// unsyncedFile is the file of an unsynced blob.
+type unsyncedFile struct {
 	dirty int64 // bytes that the disk still has to write
 	lost  bool  // it must go to quarantine; another fsync doesn't make it a copy
 }
 
-// HasCopy reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
+// HasReplica reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
 // A cached blob is no copy.
 //
 // It verifies a small file of an earlier process. The names in unsynced/ aren't synced, so after a power cut a file
 // system without a journal may have kept a blob's name, but neither that second name nor the bytes.
-func (s *syncer) HasCopy(d digest.Digest, size int64) bool {
+func (s *syncer) HasReplica(d digest.Digest, size int64) bool {
 	s.sync(d)
-	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.removeDamaged(d) != nil {
+	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.quarantineIfDamaged(d) != nil {
 		return false
 	}
 	return s.Keeps(d, size) && !s.isUnsynced(d)
@@ -109,7 +109,7 @@ func (s *syncer) pathsToSync(d digest.Digest) []string {
 
 // startSyncs starts an fsync for each path of the blobs, and returns functions that wait for the results. The fsyncs
 // run at the same time, so that they share a commit of the file system's journal.
-func (s *syncer) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() error {
+func (s *syncer) startSyncs(blobs map[digest.Digest]*unsyncedFile) map[string]func() error {
 	var group errgroup.Group
 	group.SetLimit(maxSyncs)
 	syncs := make(map[string]func() error)
@@ -129,7 +129,7 @@ func (s *syncer) startSyncs(blobs map[digest.Digest]*newFile) map[string]func() 
 }
 
 // finishSync handles the result of the fsyncs for a file. Another file may have replaced it meanwhile.
-func (s *syncer) finishSync(d digest.Digest, f *newFile, err error) {
+func (s *syncer) finishSync(d digest.Digest, f *unsyncedFile, err error) {
 	if errors.Is(err, ErrLost) {
 		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
 		s.mu.Lock()
@@ -153,7 +153,7 @@ func (s *syncer) loadUnsynced() error {
 	blobs, err := s.list("unsynced")
 	for _, d := range blobs {
 		size, _ := s.Stat(d) // of a large blob, only the name may be unsynced
-		s.unsynced[d] = &newFile{lost: size <= maxUnsyncedSize && s.Scrub(d) != nil}
+		s.unsynced[d] = &unsyncedFile{lost: size <= maxUnsyncedSize && s.Scrub(d) != nil}
 	}
 	s.syncAll()
 	return err
@@ -174,7 +174,7 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	}
 	due, err := s.install(path, d, h.length)
 	if errors.Is(err, fs.ErrExist) {
-		if err := s.removeDamaged(d); err != nil {
+		if err := s.quarantineIfDamaged(d); err != nil {
 			return err
 		}
 		due, err = s.install(path, d, h.length)
@@ -203,7 +203,7 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (due bool, er
 	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
 		return false, cmp.Or(err, fs.ErrExist)
 	}
-	s.unsynced[d] = new(newFile)
+	s.unsynced[d] = new(unsyncedFile)
 	if size <= maxUnsyncedSize {
 		s.unsynced[d].dirty, s.dirty = size, s.dirty+size
 	}

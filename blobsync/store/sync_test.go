@@ -38,7 +38,7 @@ func TestNewBlobsAreSyncedTogether(t *testing.T) {
 	if got := read(t, s, a); string(got) != "hello" || len(syncs()) != 0 || leftovers(t, s, "unsynced") != 2 {
 		t.Fatalf("before a copy is needed: %q, fsyncs %v", got, syncs())
 	}
-	if !s.HasCopy(a, 5) || !s.HasCopy(b, 5) || leftovers(t, s, "unsynced") != 0 {
+	if !s.HasReplica(a, 5) || !s.HasReplica(b, 5) || leftovers(t, s, "unsynced") != 0 {
 		t.Fatal("the blobs aren't copies")
 	}
 	want := map[string]int{s.path("blobs", "sha256"): 1}
@@ -91,7 +91,7 @@ func TestPowerCutLosesOnlyUnsyncedBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = open(t, dir)
-	if !s.HasCopy(kept, 5) || s.Has(lost, 5) || s.Has(gone, 5) || leftovers(t, s, "unsynced") != 0 {
+	if !s.HasReplica(kept, 5) || s.Has(lost, 5) || s.Has(gone, 5) || leftovers(t, s, "unsynced") != 0 {
 		t.Errorf("kept %v, lost %v, gone %v", s.Has(kept, 5), s.Has(lost, 5), s.Has(gone, 5))
 	}
 	if blobs, size := s.Count(); blobs != 1 || size != 5 {
@@ -113,14 +113,14 @@ func TestFailedFsyncLosesASmallBlob(t *testing.T) {
 			}
 			return nil
 		}
-		if s.HasCopy(d, 5) {
+		if s.HasReplica(d, 5) {
 			t.Errorf("%s: a copy without an fsync", broken)
 		}
 		countSyncs(s) // the kernel has dropped the pages, and says so only once
-		if s.HasCopy(d, 5) || s.Has(d, 5) {
+		if s.HasReplica(d, 5) || s.Has(d, 5) {
 			t.Errorf("%s: the store has what the disk lost", broken)
 		}
-		if upload(t, s, []byte("hello")); !s.HasCopy(d, 5) {
+		if upload(t, s, []byte("hello")); !s.HasReplica(d, 5) {
 			t.Errorf("%s: no copy after another upload", broken)
 		}
 	}
@@ -135,7 +135,7 @@ func TestFailedFsyncIsRemembered(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.syncAll()
-	if countSyncs(s); s.HasCopy(d, 5) {
+	if countSyncs(s); s.HasReplica(d, 5) {
 		t.Error("a second fsync made a copy")
 	}
 	if err := s.makeFolders(); err != nil {

@@ -30,8 +30,8 @@ const (
 	committedTTL = 10 * time.Minute
 	// maxCommitted bounds the committed uploads in memory, since clients can push any number of tiny blobs.
 	maxCommitted = 10_000
-	// idleWhenFull is how long an upload may be idle on a full disk, and how long it counts for quotas.
-	idleWhenFull = 10 * time.Minute
+	// idleTTLWhenFull is how long an upload may be idle on a full disk, and how long it counts for quotas.
+	idleTTLWhenFull = 10 * time.Minute
 )
 
 // Uploads are the uploads of a store.
@@ -123,7 +123,7 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 func (us *Uploads) Bytes(ok func(label string) bool) (sum int64) {
 	now := time.Now()
 	for u := range us.each {
-		if u.idle(now) <= idleWhenFull && ok(u.label) {
+		if u.idle(now) <= idleTTLWhenFull && ok(u.label) {
 			sum += u.size
 		}
 	}
@@ -148,9 +148,9 @@ func (us *Uploads) each(yield func(*Upload) bool) {
 	maps.Values(us.all)(yield)
 }
 
-// targets returns the digests passed to Commit for which Linked wasn't called yet. Perhaps no repository has these
+// unlinkedDigests returns the digests passed to Commit for which Linked wasn't called yet. Perhaps no repository has these
 // blobs yet.
-func (us *Uploads) targets() map[digest.Digest]bool {
+func (us *Uploads) unlinkedDigests() map[digest.Digest]bool {
 	out := make(map[digest.Digest]bool)
 	for u := range us.each {
 		if u.digest != "" && !u.linked {
@@ -192,8 +192,8 @@ type Upload struct {
 	ended  chan struct{} // see Ended
 
 	// Only the writer uses these fields.
-	hashes hashers
-	last   int64 // start of the last body that was appended without an offset
+	hashes        hashers
+	lastBodyStart int64 // start of the last body that was appended without an offset
 
 	// Only the writer changes size, algorithm and digest, so it can read them without mu.
 	mu        *sync.Mutex // of Uploads
@@ -284,7 +284,7 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 	}
 	buf := u.s.Uploads.buffers.Get().(*[bufferSize]byte)
 	defer u.s.Uploads.buffers.Put(buf)
-	file, began := growingFile{s: u.s, f: f}, u.size
+	file, began := appender{s: u.s, f: f}, u.size
 	for err == nil {
 		// After aligned writes the kernel caches the file in large pages, which it writes and sends faster.
 		p, n := buf[u.size%bufferSize:], 0
@@ -293,7 +293,7 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 		}
 	}
 	if at < 0 && u.size > began {
-		u.last = began
+		u.lastBodyStart = began
 	}
 	if err == io.EOF {
 		err = nil
@@ -305,7 +305,7 @@ func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
 }
 
 // write appends to the upload's file, and updates size and hash.
-func (u *Upload) write(file *growingFile, p []byte) error {
+func (u *Upload) write(file *appender, p []byte) error {
 	n, err := file.write(p, u.size, UploadSpace)
 	for _, h := range u.hashes {
 		_, _ = h.Write(p[:n]) // never fails
@@ -320,7 +320,7 @@ func (u *Upload) write(file *growingFile, p []byte) error {
 	if grown := u.s.Uploads.Grown; grown != nil {
 		grown(u, u.size)
 	}
-	if every := hashStateEvery * u.s.largeSize; err == nil && u.size%every < int64(n) {
+	if every := hashStateInterval * u.s.largeSize; err == nil && u.size%every < int64(n) {
 		return u.saveHash(file)
 	}
 	return err

@@ -46,7 +46,7 @@ func TestFullDiskRemovesIdleUploads(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(idleWhenFull)
+		time.Sleep(idleTTLWhenFull)
 		recent, err := s.Uploads.New("r", "")
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestIdleUploadsDontCount(t *testing.T) {
 		if _, err := u.Append(-1, strings.NewReader("pier")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(idleWhenFull)
+		time.Sleep(idleTTLWhenFull)
 		want(4, "soon after the last byte")
 		time.Sleep(time.Second)
 		want(0, "after a while")

@@ -22,9 +22,9 @@ const (
 // verifier opens the files of blobs, checks them, and moves damaged ones to quarantine.
 type verifier struct {
 	*files
-	hashing singleflight.Group // calls of verify, by digest
-	cached  func(f *os.File, at, n int64) bool
-	uncache func(*os.File)
+	hashing       singleflight.Group // calls of verify, by digest
+	inPageCache   func(f *os.File, at, n int64) bool
+	dropPageCache func(*os.File)
 }
 
 // Has reports whether a blob of that size is on this disk. If the file has another size, Has verifies it, and moves a
@@ -32,7 +32,7 @@ type verifier struct {
 func (s *verifier) Has(d digest.Digest, size int64) bool {
 	got, err := s.Stat(d)
 	if err == nil && got != size {
-		_ = s.removeDamaged(d)
+		_ = s.quarantineIfDamaged(d)
 	}
 	return err == nil && got == size
 }
@@ -51,8 +51,8 @@ func (s *verifier) Open(d digest.Digest) (*File, error) {
 		if err != nil {
 			return nil, err
 		}
-		if known := s.known(d, f); known != nil {
-			return &File{s: s, d: d, file: f, known: known}, nil
+		if known := s.checksumsOf(d, f); known != nil {
+			return &File{s: s, d: d, file: f, checksums: known}, nil
 		}
 		if err := errors.Join(f.Close(), s.verify(d)); err != nil {
 			return nil, err
@@ -61,8 +61,8 @@ func (s *verifier) Open(d digest.Digest) (*File, error) {
 	return nil, fmt.Errorf("open %s: its file keeps changing", d)
 }
 
-// known returns the checksums of an open file, or nil if this version of the file wasn't verified.
-func (s *verifier) known(d digest.Digest, f *os.File) *checked {
+// checksumsOf returns the checksums of an open file, or nil if this version of the file wasn't verified.
+func (s *verifier) checksumsOf(d digest.Digest, f *os.File) *pieceChecksums {
 	now, err := versionOf(f.Stat())
 	if err != nil {
 		return nil
@@ -74,7 +74,7 @@ func (s *verifier) known(d digest.Digest, f *os.File) *checked {
 	if sums == nil {
 		return nil
 	}
-	known := newChecked(now, sums)
+	known := newPieceChecksums(now, sums)
 	known.stored = true
 	known.suspectAll()
 	s.verified.Add(d, known)
@@ -83,7 +83,7 @@ func (s *verifier) known(d digest.Digest, f *os.File) *checked {
 
 // remember keeps the checksums of a file that was just hashed.
 func (s *verifier) remember(d digest.Digest, version fileVersion, sums []uint32) {
-	known := newChecked(version, sums)
+	known := newPieceChecksums(version, sums)
 	if version.Size >= s.largeSize { // a part may have left the page cache since it was hashed, and have come back
 		known.suspectAll()
 	}
@@ -124,17 +124,17 @@ func (s *verifier) openFile(d digest.Digest) (*os.File, error) {
 		return nil, ErrUnknown
 	case errors.Is(err, syscall.EIO):
 		s.cfg.Logger.Error("a blob's file can't be opened; moving it to quarantine", "digest", d, "err", err)
-		return nil, s.removeBad(d)
+		return nil, s.moveToQuarantine(d)
 	case err != nil:
 		return nil, fmt.Errorf("open %s: %w", d, err)
 	}
 	return f, nil
 }
 
-// removeBad moves a damaged file to quarantine, and returns a *DamagedError, so that the caller fetches a new copy. If
+// moveToQuarantine moves a damaged file to quarantine, and returns a *DamagedError, so that the caller fetches a new copy. If
 // the move fails, it returns another error, since no copy can be stored. The file stays in quarantine until Reread or
 // Discard.
-func (s *verifier) removeBad(d digest.Digest) error {
+func (s *verifier) moveToQuarantine(d digest.Digest) error {
 	if err := s.moveOut(d, "quarantine"); err != nil {
 		return fmt.Errorf("can't move a damaged file to quarantine: %w", err)
 	}
@@ -162,7 +162,7 @@ func (s *verifier) verify(d digest.Digest) error {
 		}
 		if err != nil || h.Digest() != d {
 			s.cfg.Logger.Error("a blob's file is damaged; moving it to quarantine", "digest", d)
-			return nil, s.removeBad(d)
+			return nil, s.moveToQuarantine(d)
 		}
 		s.remember(d, before, h.sums)
 		return nil, nil
@@ -170,11 +170,11 @@ func (s *verifier) verify(d digest.Digest) error {
 	return err
 }
 
-// removeDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
-func (s *verifier) removeDamaged(d digest.Digest) error {
+// quarantineIfDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
+func (s *verifier) quarantineIfDamaged(d digest.Digest) error {
 	f, err := s.Open(d)
 	if err == nil {
-		if err = f.Close(); f.known.stored { // Open hasn't read the file
+		if err = f.Close(); f.checksums.stored { // Open hasn't read the file
 			err = s.verify(d)
 		}
 	}
@@ -192,8 +192,8 @@ func (s *verifier) Scrub(d digest.Digest) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	s.uncache(f) // else verify would read from memory
-	defer s.uncache(f)
+	s.dropPageCache(f) // else verify would read from memory
+	defer s.dropPageCache(f)
 	if !s.verified.Contains(d) {
 		defer s.verified.Remove(d) // keep the memory for checksums of blobs that clients read
 	}

@@ -10,11 +10,11 @@ import (
 	"pier/internal/model"
 )
 
-// unverifiedTail is how many bytes at the end of a blob are held back from a client until the digest is verified.
-const unverifiedTail = 64 << 10
+// withheldBytes is how many bytes at the end of a blob are held back from a client until the digest is verified.
+const withheldBytes = 64 << 10
 
-// follow joins or starts a blob's download, and returns once new bytes have arrived or the download has ended.
-func (f *fetcher) follow(ctx context.Context, b model.Blob, verifiedOnly int64) (*follower, error) {
+// tail joins or starts a blob's download, and returns once new bytes have arrived or the download has ended.
+func (f *fetcher) tail(ctx context.Context, b model.Blob, verifiedOnly int64) (*tailReader, error) {
 	d, err := f.joinOrStart(b)
 	if err != nil {
 		return nil, err
@@ -23,21 +23,21 @@ func (f *fetcher) follow(ctx context.Context, b model.Blob, verifiedOnly int64) 
 		d.leave()
 		return nil, err
 	}
-	return &follower{ctx: ctx, download: d, verifiedOnly: verifiedOnly, buf: make([]byte, unverifiedTail)}, nil
+	return &tailReader{ctx: ctx, download: d, withheld: verifiedOnly, buf: make([]byte, withheldBytes)}, nil
 }
 
-// follower reads a blob during its download.
-type follower struct {
+// tailReader reads a blob during its download.
+type tailReader struct {
 	ctx      context.Context // of the request that reads
 	download *download
-	// verifiedOnly is how many bytes at the end are read only from the verified file. It is 0 for other nodes, which
+	// withheld is how many bytes at the end are read only from the verified file. It is 0 for other nodes, which
 	// check the digest themselves.
-	verifiedOnly int64
-	buf          []byte
+	withheld int64
+	buf      []byte
 }
 
-func (r *follower) Part(at, n int64) (io.Reader, int64, error) {
-	need, readable := at, r.download.blob.Size-r.verifiedOnly
+func (r *tailReader) Part(at, n int64) (io.Reader, int64, error) {
+	need, readable := at, r.download.blob.Size-r.withheld
 	if at >= readable {
 		need = r.download.blob.Size // WaitFor returns at the end of the download
 	}
@@ -45,7 +45,7 @@ func (r *follower) Part(at, n int64) (io.Reader, int64, error) {
 	switch {
 	case done && at > 0 && err != nil: // the bytes sent so far may be wrong, so the answer must not look complete
 		return nil, 0, fmt.Errorf("%w: the bytes sent so far were not verified (%v)", ErrNoHolder, err)
-	case done && (err != nil || r.verifiedOnly > 0):
+	case done && (err != nil || r.withheld > 0):
 		return nil, 0, errReopen
 	case err != nil:
 		return nil, 0, err
@@ -57,7 +57,7 @@ func (r *follower) Part(at, n int64) (io.Reader, int64, error) {
 	return bytes.NewReader(r.buf[:m]), int64(m), nil
 }
 
-func (r *follower) Close() error {
+func (r *tailReader) Close() error {
 	r.download.leave()
 	return nil
 }
@@ -69,18 +69,18 @@ const maxRangeGap = 1 << 20
 // download if it can begin soon, as when a client resumes its pull. Any other range is read from another node: it could
 // be verified only when the download has ended.
 type cacheRange struct {
-	*follower
+	*tailReader
 	remote *remoteReader
 	chosen content
 }
 
 func (r *cacheRange) Part(at, n int64) (io.Reader, int64, error) {
 	if d := r.download; r.chosen == nil && at+n >= d.blob.Size && at <= d.partial.Size()+maxRangeGap {
-		r.chosen = r.follower
+		r.chosen = r.tailReader
 	} else if r.chosen == nil {
 		r.chosen = r.remote
 	}
 	return r.chosen.Part(at, n)
 }
 
-func (r *cacheRange) Close() error { return errors.Join(r.follower.Close(), r.remote.Close()) }
+func (r *cacheRange) Close() error { return errors.Join(r.tailReader.Close(), r.remote.Close()) }

@@ -13,13 +13,13 @@ import (
 	"pier/internal/model"
 )
 
-// collectWait bounds how long a collection waits for the latest state.
-const collectWait = 30 * time.Second
+// stateTimeout bounds how long a collection waits for the latest state.
+const stateTimeout = 30 * time.Second
 
 // collector removes the files of blobs that no repository has any more.
 type collector struct {
 	*cluster
-	turn chan struct{} // full during a collection
+	lock chan struct{} // full during a collection
 
 	mu     sync.Mutex
 	pinned []digest.Digest // one element for each call of Pin that is in effect
@@ -62,7 +62,7 @@ func (c *collector) run(ctx context.Context) {
 		next.Reset(short)
 		usage, err := c.store.Space.Usage()
 		if time.Since(last) < collectInterval && err == nil && usage.Fits(store.UploadSpace) {
-			latest, cancel := context.WithTimeout(ctx, collectWait)
+			latest, cancel := context.WithTimeout(ctx, stateTimeout)
 			if c.index.Current(latest) == nil {
 				_ = c.discardDamaged(latest) // the next collection tries again
 			}
@@ -86,8 +86,8 @@ func (c *collector) run(ctx context.Context) {
 // already in the state, and never counts files that are set aside. Without a majority, collect removes nothing.
 func (c *collector) collect(ctx context.Context) (int64, error) {
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -99,7 +99,7 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 		return errors.Is(err, ErrUnwanted)
 	}
 	err := c.store.Aside.Hide(ctx, unwanted)
-	latest, cancel := context.WithTimeout(ctx, collectWait)
+	latest, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	failed := c.index.Current(latest)
 	freed, settled := c.store.Aside.Settle(func(d digest.Digest) bool { return failed != nil || !unwanted(d) })
@@ -126,7 +126,7 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	others := slices.DeleteFunc(layout.Storing(), func(id model.NodeID) bool {
 		return id == c.peers.ID() || !layout.Node(id).Up
 	})
-	return !c.store.HasCopy(d, b.Size) && c.search(ctx, "has", b, others) == ""
+	return !c.store.HasReplica(d, b.Size) && c.search(ctx, "has", b, others) == ""
 }
 
 // Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of these

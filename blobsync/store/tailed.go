@@ -75,8 +75,8 @@ func (s *Store) OpenGrowing(name string) (GrowingFile, error) {
 		}
 		return state.Size, state.Open
 	}
-	if f, ok := s.Followed.all.Load(name); ok {
-		folder, size = "followed", f.(*FollowedFile).progress
+	if f, ok := s.Tailed.all.Load(name); ok {
+		folder, size = "followed", f.(*TailedFile).progress
 	}
 	if _, open := size(); !open {
 		return GrowingFile{}, ErrUploadUnknown
@@ -85,17 +85,17 @@ func (s *Store) OpenGrowing(name string) (GrowingFile, error) {
 	return GrowingFile{f, size}, err
 }
 
-// Followed is the folder followed/, which has copies of uploads to other nodes. They are removed at a start, and when
+// Tailed is the folder followed/, which has copies of uploads to other nodes. They are removed at a start, and when
 // their space is needed.
-type Followed struct {
+type Tailed struct {
 	s   *Store
-	all sync.Map // name → *FollowedFile
+	all sync.Map // name → *TailedFile
 }
 
-// FollowedFile is the copy of an upload to another node. It is hashed while it is written. One goroutine writes, and
+// TailedFile is the copy of an upload to another node. It is hashed while it is written. One goroutine writes, and
 // calls Close at the end. Size, Matches and Remove may be called at any time.
-type FollowedFile struct {
-	growingFile
+type TailedFile struct {
+	appender
 	name      string
 	algorithm digest.Algorithm
 	adopted   bool // a Partial has taken the file and the hash
@@ -107,7 +107,7 @@ type FollowedFile struct {
 }
 
 // New begins the copy of an upload. It returns the errors of Store.Accepts for UploadSpace bytes.
-func (fs *Followed) New(upload UploadState) (*FollowedFile, error) {
+func (fs *Tailed) New(upload UploadState) (*TailedFile, error) {
 	if !isUploadName(upload.Name) || !upload.Algorithm.Available() {
 		return nil, ErrUploadUnknown
 	}
@@ -118,8 +118,8 @@ func (fs *Followed) New(upload UploadState) (*FollowedFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("follow an upload: %w", disk.Wrap(err))
 	}
-	f := &FollowedFile{
-		growingFile: growingFile{s: fs.s, f: file}, name: upload.Name, algorithm: upload.Algorithm,
+	f := &TailedFile{
+		appender: appender{s: fs.s, f: file}, name: upload.Name, algorithm: upload.Algorithm,
 		hash: newHasher(upload.Algorithm),
 	}
 	fs.all.Store(f.name, f)
@@ -127,7 +127,7 @@ func (fs *Followed) New(upload UploadState) (*FollowedFile, error) {
 }
 
 // removeOld removes the files of an earlier process.
-func (fs *Followed) removeOld() {
+func (fs *Tailed) removeOld() {
 	entries, _ := os.ReadDir(fs.s.path("followed")) // the next start tries again
 	for _, e := range entries {
 		if !e.IsDir() && isUploadName(e.Name()) {
@@ -137,40 +137,40 @@ func (fs *Followed) removeOld() {
 }
 
 // reclaim removes files for as long as lacks returns true.
-func (fs *Followed) reclaim(lacks func(n int64) bool) {
+func (fs *Tailed) reclaim(lacks func(n int64) bool) {
 	for _, f := range fs.all.Range {
 		if !lacks(0) {
 			return
 		}
-		f.(*FollowedFile).Remove()
+		f.(*TailedFile).Remove()
 	}
 }
 
-func (f *FollowedFile) progress() (size int64, open bool) {
+func (f *TailedFile) progress() (size int64, open bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.size, !f.gone
 }
 
 // Size returns the number of bytes received.
-func (f *FollowedFile) Size() int64 {
+func (f *TailedFile) Size() int64 {
 	size, _ := f.progress()
 	return size
 }
 
 // Matches reports whether the file is still in followed/, and its bytes have the digest d.
-func (f *FollowedFile) Matches(d digest.Digest) bool {
+func (f *TailedFile) Matches(d digest.Digest) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.gone && f.hash.Digest() == d
 }
 
 // Adopted reports whether a Partial has adopted the file.
-func (f *FollowedFile) Adopted() bool { return f.adopted }
+func (f *TailedFile) Adopted() bool { return f.adopted }
 
 // Write appends to the file. It returns ErrUploadUnknown if the file was removed, ErrLost if the disk lost its bytes,
 // and the errors of Store.Accepts.
-func (f *FollowedFile) Write(p []byte) (int, error) {
+func (f *TailedFile) Write(p []byte) (int, error) {
 	n, err := f.write(p, f.size, UploadSpace)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -182,10 +182,10 @@ func (f *FollowedFile) Write(p []byte) (int, error) {
 }
 
 // Remove removes the file and frees its space, unless a Partial has adopted it.
-func (f *FollowedFile) Remove() { _ = f.leave(disk.Free) }
+func (f *TailedFile) Remove() { _ = f.leave(disk.Free) }
 
 // leave calls move to take the file out of followed/. It returns ErrUploadUnknown if the file has left already.
-func (f *FollowedFile) leave(move func(path string) error) error {
+func (f *TailedFile) leave(move func(path string) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.gone {
@@ -196,8 +196,8 @@ func (f *FollowedFile) leave(move func(path string) error) error {
 }
 
 // Close removes and closes the file, unless a Partial has adopted it.
-func (f *FollowedFile) Close() error {
-	f.s.Followed.all.CompareAndDelete(f.name, f)
+func (f *TailedFile) Close() error {
+	f.s.Tailed.all.CompareAndDelete(f.name, f)
 	if f.adopted {
 		return nil
 	}
@@ -210,7 +210,7 @@ func (f *FollowedFile) Close() error {
 // hash, so Resume doesn't read the file unless the algorithms differ. Call it before Resume, and after the file's last
 // Write. Adopt refuses a file that is larger than the blob, and prefers an earlier download that is longer or
 // already hashed.
-func (p *Partial) Adopt(f *FollowedFile) bool {
+func (p *Partial) Adopt(f *TailedFile) bool {
 	size := f.Size()
 	rename := func(path string) error {
 		err := os.Rename(path, p.path())
@@ -219,7 +219,7 @@ func (p *Partial) Adopt(f *FollowedFile) bool {
 		}
 		return err
 	}
-	if size > p.want || size <= p.Found() || p.Size() > 0 || f.wait() != nil || f.leave(rename) != nil {
+	if size > p.blobSize || size <= p.Found() || p.Size() > 0 || f.wait() != nil || f.leave(rename) != nil {
 		return false
 	}
 	f.adopted = true

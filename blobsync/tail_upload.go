@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// followLease is how long a follower keeps its copy without a notice from the origin.
-	followLease = time.Minute
-	// maxFollowed is how many uploads a node follows at a time. Each takes a connection and a buffer.
-	maxFollowed = 32
+	// tailLease is how long a follower keeps its copy without a notice from the origin.
+	tailLease = time.Minute
+	// maxTailed is how many uploads a node follows at a time. Each takes a connection and a buffer.
+	maxTailed = 32
 )
 
-// followedUploads copies large uploads to other nodes while they arrive. When such an upload becomes a blob, the blob's
+// tailedUploads copies large uploads to other nodes while they arrive. When such an upload becomes a blob, the blob's
 // download continues with the copy.
-type followedUploads struct {
+type tailedUploads struct {
 	fetches *fetcher
 	// dropUnwanted removes unfinished downloads that this node doesn't need.
 	dropUnwanted               func()
 	open, bytes, kept, dropped atomic.Int64 // see FollowStats
 
 	mu  sync.Mutex
-	all map[string]*followedUpload // by name
+	all map[string]*tailedUpload // by name
 }
 
 // FollowStats are numbers about the uploads to other nodes that this node has followed since it started.
@@ -43,27 +43,27 @@ type FollowStats struct {
 	Kept, Dropped int64
 }
 
-// followedUpload is an upload that this node follows.
-type followedUpload struct {
-	file    *store.FollowedFile
+// tailedUpload is an upload that this node follows.
+type tailedUpload struct {
+	file    *store.TailedFile
 	lease   *time.Timer
 	end     context.CancelFunc // removes the copy
 	stop    context.CancelFunc // ends the copying, and keeps the copy
 	stopped chan struct{}      // closed after the last write to file
 	using   sync.Mutex         // held while a download looks at file, and while file is closed
 
-	// followedUploads.mu guards these fields.
+	// tailedUploads.mu guards these fields.
 	notice    uploadNotice
 	reconnect context.CancelFunc // ends the request to notice.From
 	failed    bool               // this disk has refused or removed the copy
 }
 
-func (fs *followedUploads) stats() FollowStats {
+func (fs *tailedUploads) stats() FollowStats {
 	return FollowStats{Open: fs.open.Load(), Bytes: fs.bytes.Load(), Kept: fs.kept.Load(), Dropped: fs.dropped.Load()}
 }
 
 // handle acts on a notice from an upload's origin. It returns an error if this node can't follow the upload.
-func (fs *followedUploads) handle(n uploadNotice) error {
+func (fs *tailedUploads) handle(n uploadNotice) error {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	u := fs.all[n.Name]
@@ -74,14 +74,14 @@ func (fs *followedUploads) handle(n uploadNotice) error {
 	case !n.Open && (n.Digest == "" || u.failed):
 		u.end()
 	case u.failed:
-		u.lease.Reset(followLease) // so that the next notice doesn't start another copy
+		u.lease.Reset(tailLease) // so that the next notice doesn't start another copy
 		return errRefused
 	case n.Open:
 		if n.From != u.notice.From {
 			u.reconnect()
 		}
 		u.notice = n
-		u.lease.Reset(followLease)
+		u.lease.Reset(tailLease)
 	default:
 		u.notice = n
 		u.stop()
@@ -90,18 +90,18 @@ func (fs *followedUploads) handle(n uploadNotice) error {
 }
 
 // start begins to follow an upload. The caller holds mu.
-func (fs *followedUploads) start(n uploadNotice) error {
-	if len(fs.all) >= maxFollowed || fs.fetches.leaving.Load() || fs.fetches.LacksRoom() {
+func (fs *tailedUploads) start(n uploadNotice) error {
+	if len(fs.all) >= maxTailed || fs.fetches.leaving.Load() || fs.fetches.LacksRoom() {
 		return errRefused
 	}
-	file, err := fs.fetches.store.Followed.New(n.UploadState)
+	file, err := fs.fetches.store.Tailed.New(n.UploadState)
 	if err != nil {
 		return err
 	}
 	kept, end := context.WithCancel(context.Background())
 	copying, stop := context.WithCancel(kept)
-	u := &followedUpload{
-		file: file, lease: time.AfterFunc(followLease, end), end: end, stop: stop, stopped: make(chan struct{}),
+	u := &tailedUpload{
+		file: file, lease: time.AfterFunc(tailLease, end), end: end, stop: stop, stopped: make(chan struct{}),
 		notice: n, reconnect: func() {},
 	}
 	started := fs.fetches.spawn(func(ctx context.Context) {
@@ -125,13 +125,13 @@ func (fs *followedUploads) start(n uploadNotice) error {
 
 // copy receives an upload's bytes until ctx ends or this disk refuses them. It returns the blob if the origin has
 // reported the commit.
-func (fs *followedUploads) copy(ctx context.Context, u *followedUpload) (b model.Blob, committed bool) {
+func (fs *tailedUploads) copy(ctx context.Context, u *tailedUpload) (b model.Blob, committed bool) {
 	defer close(u.stopped)
 	var err error
 	buf := make([]byte, copyBuffer)
 	for err == nil && ctx.Err() == nil {
 		if err = fs.receive(ctx, u, buf); err == nil {
-			_ = wait.Sleep(ctx, firstPause)
+			_ = wait.Sleep(ctx, minBackoff)
 		}
 	}
 	if err != nil {
@@ -145,7 +145,7 @@ func (fs *followedUploads) copy(ctx context.Context, u *followedUpload) (b model
 }
 
 // receive appends the bytes that one request brings. It returns only the errors of this disk.
-func (fs *followedUploads) receive(ctx context.Context, u *followedUpload, buf []byte) error {
+func (fs *tailedUploads) receive(ctx context.Context, u *tailedUpload, buf []byte) error {
 	f := fs.fetches
 	request, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -180,14 +180,14 @@ func (fs *followedUploads) receive(ctx context.Context, u *followedUpload, buf [
 }
 
 // finish downloads the rest of a committed upload, also if this node needn't hold the blob: a push counts the copy.
-func (fs *followedUploads) finish(ctx context.Context, b model.Blob) {
+func (fs *tailedUploads) finish(ctx context.Context, b model.Blob) {
 	if err := fs.fetches.fetch(ctx, b, func() {}); err != nil && ctx.Err() == nil {
 		fs.dropUnwanted()
 	}
 }
 
 // remove removes the copy, unless a download has adopted it.
-func (fs *followedUploads) remove(u *followedUpload) {
+func (fs *tailedUploads) remove(u *tailedUpload) {
 	u.end()
 	u.lease.Stop()
 	u.using.Lock()
@@ -206,7 +206,7 @@ func (fs *followedUploads) remove(u *followedUpload) {
 
 // continueDownload gives a new download the copy of the blob's upload, if this node has followed it. Then it gets the
 // rest from the origin, since other nodes may have only just begun. After a failure, the caller tries other nodes.
-func (fs *followedUploads) continueDownload(ctx context.Context, d *download) {
+func (fs *tailedUploads) continueDownload(ctx context.Context, d *download) {
 	for _, u := range fs.candidates(ctx, d.blob) {
 		u.stop()
 		<-u.stopped
@@ -221,7 +221,7 @@ func (fs *followedUploads) continueDownload(ctx context.Context, d *download) {
 
 // candidates returns the followed uploads that have become the blob. The blob's link, or a push, may reach this node
 // before the notice of the commit. So candidates asks the origin about its uploads that still seem to be open.
-func (fs *followedUploads) candidates(ctx context.Context, b model.Blob) (out []*followedUpload) {
+func (fs *tailedUploads) candidates(ctx context.Context, b model.Blob) (out []*tailedUpload) {
 	if b.Size < fs.fetches.cfg.LargeLayer {
 		return nil
 	}

@@ -21,13 +21,13 @@ import (
 	"pier/test/kit/wait"
 )
 
-// largeUpload is an upload to the first node of a cluster that follows uploads from 100 kB on.
+// largeUpload is an upload to the first node of a cluster that tails uploads from 100 kB on.
 type largeUpload struct {
 	*Upload
-	t         *testing.T
-	origin    *testNode
-	followers []*testNode
-	data      []byte
+	t       *testing.T
+	origin  *testNode
+	tailers []*testNode
+	data    []byte
 }
 
 const firstPart, largeSize = 300_000, 500_000
@@ -43,8 +43,8 @@ func testLargeUpload(t *testing.T, nodes int, cfg Config, alg digest.Algorithm, 
 		if u.Upload, err = u.origin.Uploads.New("r", alg); err != nil {
 			t.Fatal(err)
 		}
-		for _, id := range u.origin.layout().Followers(u.State().Name, u.origin.id) {
-			u.followers = append(u.followers, g.nodes[id[1]-'1'])
+		for _, id := range u.origin.layout().Tailers(u.State().Name, u.origin.id) {
+			u.tailers = append(u.tailers, g.nodes[id[1]-'1'])
 		}
 		test(u)
 	})
@@ -59,7 +59,7 @@ func (u *largeUpload) send(data []byte) {
 
 func (u *largeUpload) until(what string, ok func() bool) {
 	u.t.Helper()
-	wait.Until(u.t, followLease/2, what, func() error {
+	wait.Until(u.t, tailLease/2, what, func() error {
 		if !ok() {
 			return errors.New("not yet")
 		}
@@ -67,12 +67,12 @@ func (u *largeUpload) until(what string, ok func() bool) {
 	})
 }
 
-// sendFirstPart returns when all followers have the first part.
+// sendFirstPart returns when all tailers have the first part.
 func (u *largeUpload) sendFirstPart() {
 	u.t.Helper()
 	u.send(u.data[:firstPart])
-	for _, x := range u.followers {
-		u.until(string(x.id)+" follows", func() bool { return x.Stats().Followed.Bytes == firstPart })
+	for _, x := range u.tailers {
+		u.until(string(x.id)+" tails", func() bool { return x.Stats().Followed.Bytes == firstPart })
 	}
 	time.Sleep(time.Millisecond) // until the bytes are written and counted
 }
@@ -116,19 +116,19 @@ func (x *testNode) ignore(part string) {
 	})
 }
 
-// The blob isn't linked, so only the notice of the commit makes the followers finish.
-func TestFollowersFormAChain(t *testing.T) {
+// The blob isn't linked, so only the notice of the commit makes the tailers finish.
+func TestTailersFormAChain(t *testing.T) {
 	for name, c := range map[string]struct{ begin, commit digest.Algorithm }{
 		"sha256": {"", digest.SHA256}, "sha512": {digest.SHA512, digest.SHA512}, "sha512 at the end": {"", digest.SHA512},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testLargeUpload(t, 5, Config{}, c.begin, func(u *largeUpload) {
 				u.sendFirstPart()
-				if len(u.followers) != 2 || u.origin.Stats().ServedBytes != firstPart {
-					u.t.Fatalf("the origin has sent %d bytes to %d nodes", u.origin.Stats().ServedBytes, len(u.followers))
+				if len(u.tailers) != 2 || u.origin.Stats().ServedBytes != firstPart {
+					u.t.Fatalf("the origin has sent %d bytes to %d nodes", u.origin.Stats().ServedBytes, len(u.tailers))
 				}
 				b := u.commit(c.commit)
-				for _, x := range u.followers {
+				for _, x := range u.tailers {
 					u.wantKept(x, b)
 				}
 			})
@@ -136,11 +136,11 @@ func TestFollowersFormAChain(t *testing.T) {
 	}
 }
 
-func TestSmallUploadIsNotFollowed(t *testing.T) {
+func TestSmallUploadIsNotTailed(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.send(u.data[:99_999])
-		if time.Sleep(noticeInterval); u.followers[0].Stats().Followed.Open != 0 {
-			u.t.Error("a node follows")
+		if time.Sleep(noticeInterval); u.tailers[0].Stats().Followed.Open != 0 {
+			u.t.Error("a node tails")
 		}
 	})
 }
@@ -148,16 +148,16 @@ func TestSmallUploadIsNotFollowed(t *testing.T) {
 func TestLinkArrivesBeforeTheNoticeOfTheCommit(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.sendFirstPart()
-		u.followers[0].ignore("/follow")
+		u.tailers[0].ignore("/follow")
 		u.origin.ignore(u.State().Name)
-		u.followers[0].fetches.followed.reconnectAll()
-		u.wantKept(u.followers[0], u.origin.cluster.link(u.commit(digest.SHA256)))
+		u.tailers[0].fetches.tailed.reconnectAll()
+		u.wantKept(u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256)))
 	})
 }
 
 func TestWholeCopyOutlivesItsOrigin(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
-		x := u.followers[0]
+		x := u.tailers[0]
 		u.send(u.data)
 		u.until("the copy is whole", func() bool { return x.Stats().Followed.Bytes == largeSize })
 		time.Sleep(growthPause)
@@ -175,12 +175,12 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 			time.Sleep(abandonedAfter)
 		},
 		"the origin is dead": func(u *largeUpload) {
-			u.followers[0].ignore("/follow")
-			time.Sleep(followLease)
+			u.tailers[0].ignore("/follow")
+			time.Sleep(tailLease)
 		},
 		"the origin dies after the commit": func(u *largeUpload) {
 			u.origin.down.Store(true)
-			u.followers[0].fetches.followed.reconnectAll()
+			u.tailers[0].fetches.tailed.reconnectAll()
 			u.commit(digest.SHA256)
 		},
 		"the body was repeated": func(u *largeUpload) {
@@ -192,8 +192,8 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 			testLargeUpload(t, 2, Config{}, "", func(u *largeUpload) {
 				u.sendFirstPart()
 				end(u)
-				if u.wantNoFiles(u.followers[0]); u.followers[0].Stats().Blobs != 0 {
-					u.t.Error("the follower has a blob")
+				if u.wantNoFiles(u.tailers[0]); u.tailers[0].Stats().Blobs != 0 {
+					u.t.Error("the tailer has a blob")
 				}
 			})
 		})
@@ -201,7 +201,7 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 }
 
 // reconnectAll breaks the connections, and returns when they are closed.
-func (fs *followedUploads) reconnectAll() {
+func (fs *tailedUploads) reconnectAll() {
 	fs.mu.Lock()
 	for _, u := range fs.all {
 		u.reconnect()
@@ -210,20 +210,20 @@ func (fs *followedUploads) reconnectAll() {
 	time.Sleep(growthPause)
 }
 
-func TestFollowerChecksTheDigest(t *testing.T) {
+func TestTailerChecksTheDigest(t *testing.T) {
 	testLargeUpload(t, 2, Config{}, "", func(u *largeUpload) {
-		u.origin.rotten.Store(true)
+		u.origin.corrupts.Store(true)
 		u.sendFirstPart()
-		u.origin.rotten.Store(false)
-		x, b := u.followers[0], u.origin.cluster.link(u.commit(digest.SHA256))
+		u.origin.corrupts.Store(false)
+		x, b := u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256))
 		x.arrives(b)
 		if got, err := os.ReadFile(store.Path(x.dir, b.Digest)); err != nil || !bytes.Equal(got, u.data) {
-			u.t.Errorf("the follower has other bytes: %v", err)
+			u.t.Errorf("the tailer has other bytes: %v", err)
 		}
 	})
 }
 
-func TestFailedFollowerIsReplaced(t *testing.T) {
+func TestFailedTailerIsReplaced(t *testing.T) {
 	for name, fail := range map[string]func(x *testNode){
 		"down":   func(x *testNode) { x.down.Store(true) },
 		"silent": func(x *testNode) { x.ignore("/") },
@@ -233,13 +233,13 @@ func TestFailedFollowerIsReplaced(t *testing.T) {
 			testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 				u.sendFirstPart()
 				other := u.origin.cluster.nodes[1]
-				if other == u.followers[0] {
+				if other == u.tailers[0] {
 					other = u.origin.cluster.nodes[2]
 				}
-				fail(u.followers[0])
+				fail(u.tailers[0])
 				u.send(u.data[firstPart : firstPart+1])
-				u.until("another node follows", func() bool { return other.Stats().Followed.Bytes > firstPart })
-				u.followers[0].down.Store(false) // it doesn't displace its replacement
+				u.until("another node tails", func() bool { return other.Stats().Followed.Bytes > firstPart })
+				u.tailers[0].down.Store(false) // it doesn't displace its replacement
 				time.Sleep(2 * noticeInterval)
 				u.wantKept(other, u.commit(digest.SHA256))
 			})
@@ -248,11 +248,11 @@ func TestFailedFollowerIsReplaced(t *testing.T) {
 }
 
 // In a bubble, time passes only if the upload waits for a node.
-func TestHungFollowerDelaysNothing(t *testing.T) {
+func TestHungTailerDelaysNothing(t *testing.T) {
 	testLargeUpload(t, 5, Config{}, "", func(u *largeUpload) {
 		u.sendFirstPart()
 		var hangs atomic.Bool
-		u.followers[1].answerWith(func(http.ResponseWriter, *http.Request) bool {
+		u.tailers[1].answerWith(func(http.ResponseWriter, *http.Request) bool {
 			hangs.Store(true)
 			<-u.t.Context().Done()
 			return true
@@ -263,13 +263,13 @@ func TestHungFollowerDelaysNothing(t *testing.T) {
 		if time.Since(began) > 0 {
 			u.t.Error("the upload has waited")
 		}
-		u.followers[0].arrivesWithin(noticeTimeout/2, b)
+		u.tailers[0].arrivesWithin(noticeTimeout/2, b)
 	})
 }
 
-func TestFollowerKeepsTheRateLimit(t *testing.T) {
+func TestTailerKeepsTheRateLimit(t *testing.T) {
 	testLargeUpload(t, 2, Config{Rate: 10_000}, "", func(u *largeUpload) {
-		x := u.followers[0]
+		x := u.tailers[0]
 		if err := x.fetches.limit.WaitN(context.Background(), x.fetches.limit.Burst()); err != nil {
 			u.t.Fatal(err)
 		}
