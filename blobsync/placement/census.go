@@ -9,19 +9,20 @@ import (
 	"pier/internal/model"
 )
 
-// Census says where the blobs really are, as a list of exceptions to a Layout. The zero value means that every node has
-// confirmed all the replicas that the layout gives it.
+// Census describes where the replicas actually are, as a list of exceptions to a Layout. The zero value means that
+// every node has confirmed all the replicas that the layout assigns to it.
 type Census struct {
-	// Unconfirmed are the nodes that answer, but can't say yet which blobs they lack. Their planned replicas don't count.
+	// Unconfirmed lists the nodes that are reachable, but can't report yet which blobs they lack. The replicas that the
+	// layout assigns to them are not counted.
 	Unconfirmed []model.NodeID
-	// Groups describe the blobs that one of their holders lacks.
+	// Groups describe the blobs that are missing on at least one of their holders.
 	Groups []Group
 }
 
 // Group stands for all blobs that have their confirmed replicas on the same nodes. Nodes send it to each other as JSON.
 type Group struct {
 	Nodes []model.NodeID `json:"nodes"`
-	// Arriving says that the blobs were uploaded a moment ago, so that missing replicas are no fault yet.
+	// Arriving is true if the blobs were uploaded so recently that missing replicas are still expected.
 	Arriving bool `json:"arriving,omitempty"`
 }
 
@@ -37,7 +38,7 @@ func (l *Layout) Fingerprint() string {
 	return hex.EncodeToString(hash.Sum(nil)[:16])
 }
 
-// fewestReplicas returns a lower bound of the confirmed replicas that any blob has on the nodes that serve.
+// fewestReplicas returns a lower bound on the number of confirmed replicas that every blob has on reachable nodes.
 func (l *Layout) fewestReplicas(health map[model.NodeID]Health, census Census) int {
 	fewest := l.fewestHolders(func(id model.NodeID) bool {
 		return health[id].Serves && !slices.Contains(census.Unconfirmed, id)
@@ -57,7 +58,8 @@ func (l *Layout) fewestReplicas(health map[model.NodeID]Health, census Census) i
 }
 
 // UnderReplicated reports whether blobs are less safe than the layout intends: a holder is down, a blob has too few
-// replicas, or all of a blob's replicas are in one zone although they should span several. Arriving blobs don't count.
+// replicas, or all of a blob's replicas are in one zone although they should span several. It ignores blobs that were
+// uploaded a moment ago.
 func (l *Layout) UnderReplicated(health map[model.NodeID]Health, census Census) bool {
 	if slices.ContainsFunc(l.active, func(n *node) bool { return !health[n.ID].Serves }) {
 		return true

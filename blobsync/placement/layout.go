@@ -10,62 +10,75 @@ import (
 	"pier/internal/model"
 )
 
-// Settings are the same on all nodes. Zero values mean the defaults.
+// Settings are the cluster-wide number of replicas and write quorum. Zero values select the defaults.
 type Settings = model.Replication
 
-// Layout is the placement of blobs on a list of nodes. It never changes, and is safe for concurrent use.
+// Layout is the placement of blobs on a list of nodes. It is immutable, and safe for concurrent use.
 type Layout struct {
 	settings Settings
-	nodes    []node  // ordered by ID
-	storing  []*node // the nodes with a capacity
-	active   []*node // those of them that hold blobs now
-	zones    int
+	nodes    []node  // all nodes, ordered by ID
+	storing  []*node // the storage nodes
+	active   []*node // the storage nodes that blobs are currently placed on
+	zones    int     // the number of zones
 }
 
+// node is a cluster member together with the values that placement derives from its record.
 type node struct {
 	model.Node
-	seed   uint64
-	weight uint64 // 0: a cache
-	zone   int    // numbered from 0
+	seed   uint64 // the hash of the node's ID
+	weight uint64 // the node's capacity, which is 0 for a cache node
+	zone   int    // the index of the node's zone, counted from 0
 }
 
-// New returns the layout of the nodes. If no node has a capacity, all have the same, so that blobs keep their holders.
+// New returns the layout for the given nodes, whose order doesn't matter. If every node is a cache node, New gives all
+// nodes the same weight, so that blobs still have holders.
 func New(nodes []model.Node, s Settings) *Layout {
 	l := &Layout{settings: s, nodes: make([]node, len(nodes))}
-	hasCapacity := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Capacity > 0 })
-	zones := make(map[string]int)
+	anyCapacity := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Capacity > 0 })
+
+	zoneIndexes := make(map[string]int)
 	for i, n := range nodes {
-		zone, known := zones[n.Zone]
+		// A node without a zone name forms a zone of its own.
+		zone, known := zoneIndexes[n.Zone]
 		if !known || n.Zone == "" {
-			zone, zones[n.Zone] = l.zones, l.zones
+			zone = l.zones
+			zoneIndexes[n.Zone] = zone
 			l.zones++
 		}
-		l.nodes[i] = node{Node: n, seed: seed(string(n.ID)), weight: uint64(max(n.Capacity, 0)), zone: zone}
-		if !hasCapacity {
-			l.nodes[i].weight = 1
+
+		weight := uint64(1)
+		if anyCapacity {
+			weight = uint64(max(n.Capacity, 0))
 		}
+
+		l.nodes[i] = node{Node: n, seed: seed(string(n.ID)), weight: weight, zone: zone}
 	}
 	slices.SortFunc(l.nodes, func(a, b node) int { return cmp.Compare(a.ID, b.ID) })
+
 	for i := range l.nodes {
 		if l.nodes[i].weight > 0 {
 			l.storing = append(l.storing, &l.nodes[i])
 		}
 	}
 	l.active = l.preferActive(l.storing)
+
 	return l
 }
 
-// preferActive leaves out nodes that are away or draining, unless fewer than a majority of the replicas would remain.
+// preferActive returns the nodes that are neither away nor draining. If they are too few to hold a majority of a blob's
+// replicas, it returns all the given nodes.
 func (l *Layout) preferActive(nodes []*node) []*node {
-	if active := filter(nodes, (*node).isActive); len(active) >= l.majority() {
-		return active
+	active := filter(nodes, (*node).isActive)
+	if len(active) < l.majority() {
+		return nodes
 	}
-	return nodes
+
+	return active
 }
 
 func (n *node) isActive() bool { return !n.Away && !n.Draining }
 
-// find returns the node with an ID, or nil.
+// find returns the node with the given ID, or nil if the layout has no such node.
 func (l *Layout) find(id model.NodeID) *node {
 	i, found := slices.BinarySearchFunc(l.nodes, id, func(n node, id model.NodeID) int {
 		return strings.Compare(string(n.ID), string(id))
@@ -73,13 +86,14 @@ func (l *Layout) find(id model.NodeID) *node {
 	if !found {
 		return nil
 	}
+
 	return &l.nodes[i]
 }
 
 // Settings returns the settings that the layout was made with.
 func (l *Layout) Settings() Settings { return l.settings }
 
-// Node returns the node with an ID, or the zero value.
+// Node returns the node with the given ID, or the zero value if the layout has no such node.
 func (l *Layout) Node(id model.NodeID) model.Node {
 	if n := l.find(id); n != nil {
 		return n.Node
@@ -87,51 +101,60 @@ func (l *Layout) Node(id model.NodeID) model.Node {
 	return model.Node{}
 }
 
-// Nodes returns all nodes, ordered by ID.
+// Nodes returns all nodes, ordered by ID. The caller may modify the slice.
 func (l *Layout) Nodes() []model.Node {
-	out := make([]model.Node, len(l.nodes))
+	nodes := make([]model.Node, len(l.nodes))
 	for i, n := range l.nodes {
-		out[i] = n.Node
+		nodes[i] = n.Node
 	}
-	return out
+
+	return nodes
 }
 
-// Storing returns the nodes with a capacity.
+// Storing returns the sorted IDs of all storage nodes, including those that are away or draining.
 func (l *Layout) Storing() []model.NodeID { return ids(l.storing) }
 
-// Active returns the nodes that hold blobs now: those with a capacity that are neither away nor draining. If they are
-// fewer than a majority of the replicas, it returns all nodes with a capacity.
+// Active returns the sorted IDs of the nodes that blobs are currently placed on: the storage nodes that are neither
+// away nor draining. If those are too few to hold a majority of a blob's replicas, it returns all storage nodes.
 func (l *Layout) Active() []model.NodeID { return ids(l.active) }
 
-// IsCache reports whether a node is in the layout and has no capacity.
+// IsCache reports whether a node is a cache node, which holds no replicas. It returns false for an unknown ID.
 func (l *Layout) IsCache(id model.NodeID) bool {
 	n := l.find(id)
 	return n != nil && n.weight == 0
 }
 
-// SameZone reports whether two nodes are in one zone. A node without a zone is a zone of its own.
+// SameZone reports whether two nodes are in the same zone. A node without a zone name forms a zone of its own. SameZone
+// returns false if either ID is unknown.
 func (l *Layout) SameZone(a, b model.NodeID) bool {
 	m, n := l.find(a), l.find(b)
 	return m != nil && n != nil && m.zone == n.zone
 }
 
-// Replicas returns how many holders each blob has.
+// Replicas returns how many nodes should hold each blob: the configured number, limited to the number of active nodes.
 func (l *Layout) Replicas() int { return l.replicasOn(len(l.active)) }
 
-func (l *Layout) replicasOn(nodes int) int { return min(cmp.Or(l.settings.Replicas, nodes), nodes) }
+// replicasOn returns the number of replicas per blob on the given number of nodes. By default, every node gets one.
+func (l *Layout) replicasOn(nodes int) int {
+	return min(cmp.Or(l.settings.Replicas, nodes), nodes)
+}
 
-// Holders returns the nodes that should hold a blob: first the best active node of each zone, then the best of the
-// rest.
+// Holders returns the nodes that should hold a blob. It picks the highest-scoring active node of each zone first, and
+// then the highest-scoring of the remaining nodes, until it has as many as there are Replicas.
 func (l *Layout) Holders(d digest.Digest) []model.NodeID { return ids(l.holders(d)) }
 
-func (l *Layout) holders(d digest.Digest) []*node { return l.best(string(d), l.active, l.Replicas()) }
+func (l *Layout) holders(d digest.Digest) []*node {
+	return l.best(string(d), l.active, l.Replicas())
+}
 
-// Holds reports whether a node is among the Holders of a blob.
+// Holds reports whether a node should hold a blob, that is, whether it is one of the blob's Holders.
 func (l *Layout) Holds(id model.NodeID, d digest.Digest) bool {
+	// There is no need to compute scores if every active node holds every blob.
 	holders := l.active
 	if l.Replicas() < len(holders) {
 		holders = l.holders(d)
 	}
+
 	return slices.Contains(holders, l.find(id))
 }
 
@@ -141,41 +164,60 @@ type scored struct {
 	score
 }
 
-// beats reports whether s comes before t in the order. Every node beats the zero value.
+// beats reports whether s ranks higher than t. The lower ID wins a tie, and every node beats the zero value.
 func (s scored) beats(t scored) bool {
 	if t.node == nil {
 		return true
 	}
+
 	order := s.compare(t.score)
-	return order > 0 || order == 0 && s.ID < t.ID
+	if order == 0 {
+		return s.ID < t.ID
+	}
+
+	return order > 0
 }
 
-// best returns the first n of the nodes in the order of a key: the best node of each zone, and then the others.
+// best ranks the nodes for a key, and returns the first n. The ranking begins with the highest-scoring node of each
+// zone, and continues with all other nodes. Both parts are ordered by score.
 func (l *Layout) best(key string, nodes []*node, n int) []*node {
-	keySeed, zones, others := seed(key), make([]scored, l.zones), make([]scored, 0, n)
+	keySeed := seed(key)
+
+	bestInZone := make([]scored, l.zones)
+	runnersUp := make([]scored, 0, n)
 	for _, x := range nodes {
-		s := scored{x, newScore(x.weight, x.seed, keySeed)}
-		if s.beats(zones[x.zone]) {
-			s, zones[x.zone] = zones[x.zone], s
+		candidate := scored{x, newScore(x.weight, x.seed, keySeed)}
+		if candidate.beats(bestInZone[x.zone]) {
+			runnersUp = rank(runnersUp, bestInZone[x.zone])
+			bestInZone[x.zone] = candidate
+		} else {
+			runnersUp = rank(runnersUp, candidate)
 		}
-		others = rank(others, s)
 	}
-	first := make([]scored, 0, n)
-	for _, s := range zones {
-		first = rank(first, s)
+
+	ranking := make([]scored, 0, n)
+	for _, winner := range bestInZone {
+		ranking = rank(ranking, winner)
 	}
-	out := make([]*node, 0, n)
-	for _, s := range append(first, others[:min(len(others), n-len(first))]...) {
-		out = append(out, s.node)
+
+	vacancies := min(len(runnersUp), n-len(ranking))
+	ranking = append(ranking, runnersUp[:vacancies]...)
+
+	chosen := make([]*node, 0, n)
+	for _, s := range ranking {
+		chosen = append(chosen, s.node)
 	}
-	return out
+
+	return chosen
 }
 
-// rank inserts a node into a sorted list. The list doesn't grow beyond its capacity, so the last node may drop out.
+// rank inserts s into a list that is sorted by descending score, unless s is the zero value. The list never grows
+// beyond its capacity: when it is full, the node with the lowest score drops out.
 func rank(list []scored, s scored) []scored {
 	if s.node == nil {
 		return list
 	}
+
 	i := len(list)
 	for i > 0 && s.beats(list[i-1]) {
 		i--
@@ -183,9 +225,15 @@ func rank(list []scored, s scored) []scored {
 	if i == cap(list) {
 		return list
 	}
-	return slices.Insert(list[:min(len(list), cap(list)-1)], i, s)
+
+	if len(list) == cap(list) {
+		list = list[:len(list)-1]
+	}
+
+	return slices.Insert(list, i, s)
 }
 
+// filter returns a new slice with the nodes for which keep returns true.
 func filter(nodes []*node, keep func(*node) bool) []*node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return !keep(n) })
 }

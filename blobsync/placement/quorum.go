@@ -9,71 +9,87 @@ import (
 	"pier/internal/model"
 )
 
-// majority returns a majority of the replicas. Nodes that are away or draining count: otherwise two copies could be the
-// only ones in a cluster of five, and both be lost.
+// majority returns how many replicas of a blob form a majority. Nodes that are away or draining count toward the total.
+// Otherwise a five-node cluster could accept a push with only two replicas, and lose it when two nodes fail.
 func (l *Layout) majority() int { return l.replicasOn(len(l.storing))/2 + 1 }
 
-// Quorum returns how many copies of a blob a push waits for: WriteQuorum or, by default, a majority of the replicas. If
-// blobs have fewer holders now, a push waits for that many copies.
+// Quorum returns how many replicas of a blob a push waits for. This is the WriteQuorum setting, or by default a
+// majority of the replicas. It is limited to the current number of holders per blob, but is always at least 1.
 func (l *Layout) Quorum() int {
-	return min(cmp.Or(l.settings.WriteQuorum, l.majority()), max(l.Replicas(), 1))
+	wanted := cmp.Or(l.settings.WriteQuorum, l.majority())
+	return min(wanted, max(l.Replicas(), 1))
 }
 
-// Durable reports whether copies on these nodes are enough for a push. They must be a Quorum, and must not all be in
-// one zone that the cluster would survive. Caches and strangers don't count. With a quorum of 1, zones don't matter.
-func (l *Layout) Durable(copies []model.NodeID) bool {
-	return l.durable(filter(l.storing, func(n *node) bool { return slices.Contains(copies, n.ID) }))
+// Durable reports whether replicas on the given nodes are enough to acknowledge a push. The nodes must form a Quorum.
+// Unless the quorum is 1, they must also not all be in a single zone whose loss the cluster would otherwise tolerate.
+// Cache nodes, unknown IDs and duplicates are ignored.
+func (l *Layout) Durable(replicas []model.NodeID) bool {
+	storing := filter(l.storing, func(n *node) bool { return slices.Contains(replicas, n.ID) })
+	return l.durable(storing)
 }
 
-func (l *Layout) durable(copies []*node) bool {
-	return len(copies) >= l.Quorum() && !l.lacksZone(copies)
+func (l *Layout) durable(replicas []*node) bool {
+	return len(replicas) >= l.Quorum() && !l.lacksZone(replicas)
 }
 
-// lacksZone reports whether the copies need another one outside their zone: they are all in one zone, a majority of the
-// voters is elsewhere, and so is a node with a capacity.
-func (l *Layout) lacksZone(copies []*node) bool {
-	if len(copies) == 0 || l.Quorum() == 1 {
+// lacksZone reports whether a push must wait for a replica in a second zone. That is the case if all replicas share one
+// zone, while a majority of the voters and at least one storage node are outside that zone.
+func (l *Layout) lacksZone(replicas []*node) bool {
+	if len(replicas) == 0 || l.Quorum() == 1 {
 		return false
 	}
-	outside := func(n *node) bool { return n.zone != copies[0].zone }
-	if slices.ContainsFunc(copies, outside) || !slices.ContainsFunc(l.storing, outside) {
+
+	isOutside := func(n *node) bool { return n.zone != replicas[0].zone }
+	if slices.ContainsFunc(replicas, isOutside) || !slices.ContainsFunc(l.storing, isOutside) {
 		return false
 	}
-	lead := 0 // of the voters outside the zone over those inside
+
+	var votersInside, votersOutside int
 	for i := range l.nodes {
-		if n := &l.nodes[i]; n.Votes && outside(n) {
-			lead++
-		} else if n.Votes {
-			lead--
+		n := &l.nodes[i]
+		if !n.Votes {
+			continue
+		}
+
+		if isOutside(n) {
+			votersOutside++
+		} else {
+			votersInside++
 		}
 	}
-	return lead > 0
+
+	return votersOutside > votersInside
 }
 
-// Targets returns the nodes that should get a blob if only the usable ones can take it. These are its usable holders,
-// and the next nodes in the order for the others. Nodes that are away or draining are among them only if the copies
-// wouldn't be Durable otherwise.
+// Targets returns the nodes that should store a blob when only the nodes for which usable returns true can take it.
+// Each unusable holder is replaced by a substitute, which is the next node in the blob's ranking. Nodes that are away
+// or draining are considered only if the replicas wouldn't be Durable without them.
 func (l *Layout) Targets(d digest.Digest, usable func(model.Node) bool) []model.NodeID {
 	all := filter(l.storing, func(n *node) bool { return usable(n.Node) })
 	active := filter(all, func(n *node) bool { return slices.Contains(l.active, n) })
+
 	targets := l.best(string(d), active, l.replicasOn(len(active)))
 	if !l.durable(targets) {
 		targets = l.best(string(d), all, l.replicasOn(len(all)))
 	}
+
 	return ids(targets)
 }
 
-// MissingNodes returns how many more nodes with a capacity the setting Replicas needs.
-func (l *Layout) MissingNodes() int { return max(0, max(1, l.settings.Replicas)-l.WithCapacity()) }
+// MissingNodes returns how many more storage nodes the cluster needs to keep the configured number of replicas.
+func (l *Layout) MissingNodes() int {
+	needed := max(1, l.settings.Replicas)
+	return max(0, needed-l.WithCapacity())
+}
 
 // WithCapacity counts the nodes that aren't cache nodes.
 func (l *Layout) WithCapacity() int {
 	return len(filter(l.storing, func(n *node) bool { return n.Capacity > 0 }))
 }
 
-// RefusesPushes reports whether the cluster refuses pushes because too many of its nodes are cache nodes. One node with
-// a capacity is enough, so that a cluster can grow, and can go on after a dead node was removed. Version 0.1.0 needs as
-// many such nodes as replicas, and its rule holds while a member runs it.
+// RefusesPushes reports whether the cluster refuses pushes because too many of its nodes are cache nodes. One storage
+// node is enough, so that pushes work while a cluster grows and after a dead node was removed. Version 0.1.0 requires
+// as many storage nodes as replicas, and that stricter rule applies as long as any member runs that version.
 func (l *Layout) RefusesPushes() bool {
 	hasCacheNodes := slices.ContainsFunc(l.nodes, func(n node) bool { return n.Capacity == 0 })
 	if !hasCacheNodes {

@@ -6,26 +6,30 @@ import (
 	"pier/internal/model"
 )
 
-// Health is what a node can do now. The zero value is a node that is down.
+// Health describes what a node is currently able to do. The zero value describes a node that is down.
 type Health struct {
-	Serves bool // it answers
-	Stores bool // it takes new blobs
-	Elects bool // it takes part in elections if it is a voter
+	Serves bool // The node responds to requests.
+	Stores bool // The node accepts new blobs.
+	Elects bool // The node takes part in elections, provided that it is a voter.
 }
 
-// Tolerance says how many more nodes can fail, in any choice, before something stops. -1 means that it has stopped.
+// Tolerance is the number of additional nodes that can fail, whichever nodes they are, without breaking pushes or
+// pulls. A value of -1 means that the operation is already failing.
 type Tolerance struct {
 	Pushes int
 	Pulls  int
 }
 
-// Tolerance returns what can fail in addition to the nodes that health shows as failed. For pulls, it counts only the
-// replicas that the census confirms.
+// Tolerance returns how many nodes can fail in addition to those that health shows as failed. For pulls, it counts only
+// the replicas that the census confirms.
 func (l *Layout) Tolerance(health map[model.NodeID]Health, census Census) Tolerance {
-	return Tolerance{Pushes: max(0, l.failuresToStopPushes(health)) - 1, Pulls: l.fewestReplicas(health, census) - 1}
+	return Tolerance{
+		Pushes: max(0, l.failuresToStopPushes(health)) - 1,
+		Pulls:  l.fewestReplicas(health, census) - 1,
+	}
 }
 
-// Voters returns how many nodes have a vote, and how many of them can use it.
+// Voters returns the number of Raft voters, and how many of them can currently take part in an election.
 func (l *Layout) Voters(health map[model.NodeID]Health) (voters, electing int) {
 	for _, n := range l.nodes {
 		if !n.Votes {
@@ -41,34 +45,49 @@ func (l *Layout) Voters(health map[model.NodeID]Health) (voters, electing int) {
 	return voters, electing
 }
 
-// failuresToStopPushes returns the fewest failures after which the voters have no majority, or no copies are Durable.
+// failuresToStopPushes returns the smallest number of node failures that would stop pushes, either because Raft loses
+// its majority or because the remaining nodes can't make a blob Durable. It is at most 0 if pushes already fail.
 func (l *Layout) failuresToStopPushes(health map[model.NodeID]Health) int {
 	if l.RefusesPushes() {
 		return 0
 	}
 
 	voters, electing := l.Voters(health)
+	toLoseMajority := electing - voters/2
+
 	writable := filter(l.storing, func(n *node) bool { return health[n.ID].Stores })
-	fewest := min(electing-voters/2, len(writable)-l.Quorum()+1)
+	toLoseQuorum := len(writable) - l.Quorum() + 1
+
+	// If a zone can't make a blob durable by itself, pushes also stop once all nodes outside that zone have failed.
+	fewest := min(toLoseMajority, toLoseQuorum)
 	for _, zone := range l.byZone(writable) {
-		if !l.durable(zone) { // pushes stop when the other zones have failed
+		if !l.durable(zone) {
 			fewest = min(fewest, len(writable)-len(zone))
 		}
 	}
+
 	return fewest
 }
 
-// fewestHolders returns the fewest holders that any blob can have among the nodes that count.
-func (l *Layout) fewestHolders(counts func(model.NodeID) bool) int {
+// fewestHolders returns how many of a blob's holders are available in the worst case, over all possible digests.
+func (l *Layout) fewestHolders(isAvailable func(model.NodeID) bool) int {
 	zones := l.byZone(l.active)
-	down, damagedZones := 0, 0
+
+	var unavailable, affectedZones int
 	for _, zone := range zones {
-		n := len(filter(zone, func(n *node) bool { return !counts(n.ID) }))
-		down, damagedZones = down+n, damagedZones+min(n, 1)
+		count := len(filter(zone, func(n *node) bool { return !isAvailable(n.ID) }))
+		if count > 0 {
+			unavailable += count
+			affectedZones++
+		}
 	}
-	// A blob has one holder in each of some zones, and the others anywhere.
+
+	// A blob's first holders are spread over distinct zones, so each affected zone can take out only one of them. Any
+	// extra holders can be anywhere, so each further unavailable node can take out one of those.
 	spread := min(l.Replicas(), len(zones))
-	return max(0, spread-damagedZones) + max(0, l.Replicas()-spread-(down-damagedZones))
+	extra := l.Replicas() - spread
+
+	return max(0, spread-affectedZones) + max(0, extra-(unavailable-affectedZones))
 }
 
 // byZone groups nodes by zone, without empty groups.
@@ -77,63 +96,91 @@ func (l *Layout) byZone(nodes []*node) [][]*node {
 	for _, n := range nodes {
 		zones[n.zone] = append(zones[n.zone], n)
 	}
+
 	return slices.DeleteFunc(zones, func(zone []*node) bool { return len(zone) == 0 })
 }
 
-// maxNodeBytes bounds the room of one node, so that sums don't overflow.
+// maxNodeBytes caps the space that is counted for one node, so that sums over all nodes don't overflow.
 const maxNodeBytes = 1 << 52
 
-// Room returns how many bytes of blobs fit with all their copies, in as many zones as possible. free has the free bytes
-// of each node. Nodes that it lacks are left out, as if they were away.
+// Room returns how many more bytes of blobs the cluster can store, given that each blob needs all its replicas, spread
+// over as many zones as possible. free maps each node to its free space in bytes. Nodes without an entry are ignored.
 func (l *Layout) Room(free map[model.NodeID]int64) int64 {
-	nodes := filter(l.active, func(n *node) bool { _, known := free[n.ID]; return known })
+	nodes := filter(l.active, func(n *node) bool {
+		_, known := free[n.ID]
+		return known
+	})
+
 	return usableSpace(l.byZone(nodes), l.replicasOn(len(nodes)), func(n *node) int64 { return free[n.ID] })
 }
 
-// usableSpace finds the largest amount that fits by bisection.
+// usableSpace finds, by binary search, the largest number of bytes that the zones can store with all replicas.
 func usableSpace(zones [][]*node, replicas int, free func(*node) int64) int64 {
-	fits := func(amount int64) bool {
-		var total int64
-		for _, zone := range zones {
-			var inZone int64
-			for _, n := range zone {
-				inZone += min(max(free(n), 0), amount) // a node has at most one copy
-			}
-			if replicas <= len(zones) { // so has a zone
-				inZone = min(inZone, amount)
-			} else if inZone < amount { // each zone has at least one
-				return false
-			}
-			total += inZone
-		}
-		return replicas > 0 && total/int64(replicas) >= amount
-	}
 	var amount int64
 	for step := int64(maxNodeBytes); step > 0; step /= 2 {
-		if fits(amount + step) {
+		if canStore(zones, replicas, free, amount+step) {
 			amount += step
 		}
 	}
+
 	return amount
 }
 
-// LimitingZone returns the named zone with the least capacity, if spreading copies over zones leaves more than a fifth
-// of the room unused that the nodes' capacities would give otherwise. If not, it returns "".
+// canStore reports whether the zones have enough free space for all replicas of amount bytes of blobs.
+func canStore(zones [][]*node, replicas int, free func(*node) int64, amount int64) bool {
+	var total int64
+	for _, zone := range zones {
+		// A node holds at most one replica of each blob, so any space beyond amount is of no use.
+		var inZone int64
+		for _, n := range zone {
+			inZone += min(max(free(n), 0), amount)
+		}
+
+		// With enough zones, each zone holds at most one replica of a blob. Otherwise, each holds at least one.
+		if replicas <= len(zones) {
+			inZone = min(inZone, amount)
+		} else if inZone < amount {
+			return false
+		}
+
+		total += inZone
+	}
+
+	return replicas > 0 && total/int64(replicas) >= amount
+}
+
+// LimitingZone detects unbalanced zones. If spreading replicas over zones costs more than a fifth of the space that the
+// same nodes would offer without zones, it returns the name of the zone with the least capacity. Otherwise it returns
+// an empty string.
 func (l *Layout) LimitingZone() string {
 	capacity := func(n *node) int64 { return min(n.Capacity, maxNodeBytes) }
-	zones, alone := l.byZone(l.active), slices.Collect(slices.Chunk(l.active, 1))
-	if 5*usableSpace(zones, l.Replicas(), capacity) >= 4*usableSpace(alone, l.Replicas(), capacity) {
+	zones := l.byZone(l.active)
+	zonePerNode := slices.Collect(slices.Chunk(l.active, 1))
+
+	withZones := usableSpace(zones, l.Replicas(), capacity)
+	withoutZones := usableSpace(zonePerNode, l.Replicas(), capacity)
+	if 5*withZones >= 4*withoutZones {
 		return ""
 	}
-	name, least := "", int64(0)
+
+	var smallest string
+	var smallestCapacity int64
 	for _, zone := range zones {
+		name := zone[0].Zone
+		if name == "" {
+			continue
+		}
+
 		var sum int64
 		for _, n := range zone {
 			sum += capacity(n)
 		}
-		if zone[0].Zone != "" && (name == "" || sum < least) {
-			name, least = zone[0].Zone, sum
+
+		if smallest == "" || sum < smallestCapacity {
+			smallest = name
+			smallestCapacity = sum
 		}
 	}
-	return name
+
+	return smallest
 }
