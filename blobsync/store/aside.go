@@ -8,60 +8,80 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Aside is the folder aside/. A collection hides blobs there, and then asks the state once more whether they may go.
+// Aside manages the aside/ directory. Garbage collection first hides blobs there, and then checks against the latest
+// replicated state whether they can really be removed.
 type Aside struct{ s *Store }
 
-// Hide hides the blobs that pick returns true for: until Settle, the store behaves as if it didn't have them. It
-// doesn't hide uploaded blobs that aren't linked to a repository yet (see Upload.Linked). So when Hide returns, the
-// link of each hidden blob is already in the log.
+// Hide moves the blobs for which pick returns true to aside/. Until Settle is called, the store behaves as if it didn't
+// have them. Hide fails if ctx ends or a file can't be moved, and Settle must be called even then.
+//
+// Hide spares uploaded blobs that aren't linked to a repository yet (see Upload.Linked). So when it returns, the link
+// of each hidden blob is already in the Raft log.
 func (a Aside) Hide(ctx context.Context, pick func(digest.Digest) bool) error {
 	a.s.syncAll()
-	moved := false
+
+	movedAny := false
 	err := a.s.Walk(ctx, func(d digest.Digest, size int64) error {
 		if !pick(d) {
 			return nil
 		}
+
 		a.s.mu.Lock()
 		defer a.s.mu.Unlock()
-		if a.s.unsynced[d] != nil { // after a crash, files in aside/ are put back unverified
+
+		// Only synced files may be hidden, because after a crash the files in aside/ are put back without verification.
+		if a.s.unsynced[d] != nil {
 			return nil
 		}
-		moved = true
+
+		movedAny = true
 		return a.s.move(d, size, a.s.pathIn("aside", d))
 	})
-	if !moved {
+	if !movedAny {
 		return err
 	}
-	for d := range a.s.Uploads.unlinkedDigests() { // after the walk, since an upload may rely on a file that was there before
-		if info, failed := os.Lstat(a.s.pathIn("aside", d)); failed == nil {
-			err = errors.Join(err, a.s.putBack(a.s.pathIn("aside", d), d, info.Size()))
+
+	// An upload that was committed during the walk may rely on an existing file that has just been hidden, so the
+	// uploads must be checked afterwards.
+	for d := range a.s.Uploads.unlinkedDigests() {
+		path := a.s.pathIn("aside", d)
+		if info, statErr := os.Lstat(path); statErr == nil {
+			err = errors.Join(err, a.s.putBack(path, d, info.Size()))
 		}
 	}
+
 	return errors.Join(err, a.s.syncPath(a.s.path("aside")))
 }
 
-// Has reports whether a blob was set aside. Settle may put it back.
+// Has reports whether a blob is currently hidden in aside/, from where Settle may still restore it.
 func (a Aside) Has(d digest.Digest) bool {
 	_, err := os.Lstat(a.s.pathIn("aside", d))
 	return err == nil
 }
 
-// Settle decides about the blobs that were set aside. It puts a blob back if keep returns true. It moves all other
-// blobs to removed/, and returns their size in bytes.
-func (a Aside) Settle(keep func(digest.Digest) bool) (bytes int64, err error) {
+// Settle empties aside/. It restores the blobs for which keep returns true, moves the others to removed/, and returns
+// the total size of the removed blobs in bytes. If a file can't be moved, Settle continues, and returns all errors.
+func (a Aside) Settle(keep func(digest.Digest) bool) (int64, error) {
 	blobs, err := a.s.list("aside")
 	if err != nil || len(blobs) == 0 {
 		return 0, err
 	}
+
+	var removedBytes int64
+	var errs []error
 	for path, d := range blobs {
-		info, failed := os.Lstat(path)
-		if failed == nil && keep(d) {
-			failed = a.s.putBack(path, d, info.Size())
-		} else if failed == nil {
-			bytes += info.Size()
-			failed = os.Rename(path, a.s.movedPath("removed", d))
+		info, err := os.Lstat(path)
+		switch {
+		case err != nil:
+			errs = append(errs, err)
+		case keep(d):
+			errs = append(errs, a.s.putBack(path, d, info.Size()))
+		default:
+			removedBytes += info.Size()
+			errs = append(errs, os.Rename(path, a.s.movedPath("removed", d)))
 		}
-		err = errors.Join(err, failed)
 	}
-	return bytes, errors.Join(err, a.s.syncPath(a.s.path("aside")), a.s.syncPath(a.s.path("removed")))
+
+	errs = append(errs, a.s.syncPath(a.s.path("aside")), a.s.syncPath(a.s.path("removed")))
+	return removedBytes, errors.Join(errs...)
 }

@@ -15,149 +15,189 @@ import (
 	"pier/internal/disk"
 )
 
-// useInterval is how exactly the disk records the last use of a cached blob.
+// useInterval is the shortest time between two updates of a cached blob's last-use time on disk.
 const useInterval = 10 * time.Minute
 
-// Cache is the blobs that this node needn't keep. They are read like other blobs, but never count as copies, and the
-// least recently used are deleted when their space is needed. Each has an empty file in cached/, with the time of its
-// last use.
+// Cache tracks the blobs that are on this disk although the node doesn't have to keep them. They are read like other
+// blobs, but never count as replicas, and the least recently used ones are evicted when their space is needed.
+//
+// Each cached blob has an empty marker file in cached/, whose modification time is the blob's last use. A Cache is safe
+// for concurrent use.
 type Cache struct {
 	s     *files
 	bytes atomic.Int64
 
 	mu    sync.Mutex
 	blobs map[digest.Digest]*cachedBlob
-	// moving is held while a blob is evicted, and while Keep syncs. Reads never wait for it.
+
+	// moving keeps an eviction and a call of Keep from overlapping. It is separate from mu, so that readers don't wait
+	// for their disk operations.
 	moving sync.Mutex
 }
 
 type cachedBlob struct {
-	size           int64
-	used, recorded time.Time
+	size     int64
+	used     time.Time // when the blob was last read
+	recorded time.Time // the last-use time that the marker file has
 }
 
-// load reads cached/, and removes the marks of blobs that are gone.
+// load reads the markers in cached/, and removes those of blobs that no longer exist.
 func (c *Cache) load() error {
 	c.blobs = make(map[digest.Digest]*cachedBlob)
-	marks, err := c.s.list("cached")
-	for path, d := range marks {
-		size, absent := c.s.Stat(d)
-		if info, failed := os.Lstat(path); absent == nil && failed == nil {
-			c.blobs[d] = &cachedBlob{size: size, used: info.ModTime(), recorded: info.ModTime()}
-			c.bytes.Add(size)
-		} else {
-			_ = os.Remove(path) // the next start tries again
+
+	markers, err := c.s.list("cached")
+	for path, d := range markers {
+		size, blobErr := c.s.Stat(d)
+		marker, markerErr := os.Lstat(path)
+		if blobErr != nil || markerErr != nil {
+			_ = os.Remove(path) // If this fails, it is retried at the next startup.
+			continue
 		}
+
+		c.blobs[d] = &cachedBlob{size: size, used: marker.ModTime(), recorded: marker.ModTime()}
+		c.bytes.Add(size)
 	}
+
 	return err
 }
 
-// Add makes a blob part of the cache. The mark isn't synced: without it, the node only keeps the blob for longer.
+// Add marks a blob of size bytes as cached, which allows its eviction. It fails if the marker file can't be created.
+// The marker isn't fsynced, because losing it only makes the node keep the blob for longer.
 func (c *Cache) Add(d digest.Digest, size int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.add(d, size)
 }
 
-// Expect is Add for a blob that is about to be stored, so that it never counts as a copy. It does nothing if the blob
-// is there already, since a push may have counted that file. If the blob isn't stored after all, call Keep.
+// Expect marks a blob as cached before it is stored, so that it doesn't count as a replica even for a moment. If
+// storing the blob then fails, call Keep to remove the marker.
+//
+// Expect does nothing if the blob already exists, because a push may have counted that file as a replica. It fails if
+// the marker file can't be created.
 func (c *Cache) Expect(d digest.Digest, size int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.s.isMissing(d) {
 		return nil
 	}
+
 	return c.add(d, size)
 }
 
+// add marks a blob as cached. The caller must hold c.mu.
 func (c *Cache) add(d digest.Digest, size int64) error {
 	if c.blobs[d] != nil {
 		return nil
 	}
+
 	if err := createFile(c.s.pathIn("cached", d)); err != nil {
 		return disk.Wrap(err)
 	}
+
 	c.blobs[d] = &cachedBlob{size: size, used: time.Now(), recorded: time.Now()}
 	c.bytes.Add(size)
+
 	return nil
 }
 
-// Has reports whether a blob is cached.
+// Has reports whether a blob is marked as cached.
 func (c *Cache) Has(d digest.Digest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.blobs[d] != nil
 }
 
-// Count returns the number of cached blobs and their bytes.
+// Count returns the number of cached blobs and their total size in bytes.
 func (c *Cache) Count() (blobs, bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return int64(len(c.blobs)), c.bytes.Load()
 }
 
-// Use notes that a blob was read, if it is cached.
+// Use records that a blob was just read, which postpones its eviction. It does nothing if the blob isn't cached.
 func (c *Cache) Use(d digest.Digest) {
 	if c.bytes.Load() == 0 {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b := c.blobs[d]; b != nil {
-		if b.used = time.Now(); b.used.Sub(b.recorded) >= useInterval {
-			b.recorded = b.used
-			_ = os.Chtimes(c.s.pathIn("cached", d), b.used, b.used) // only the order after a restart depends on it
-		}
+
+	b := c.blobs[d]
+	if b == nil {
+		return
 	}
+
+	b.used = time.Now()
+	if b.used.Sub(b.recorded) < useInterval {
+		return
+	}
+
+	// A failure is harmless, because the marker's time affects only the order of evictions after a restart.
+	_ = os.Chtimes(c.s.pathIn("cached", d), b.used, b.used)
+	b.recorded = b.used
 }
 
-// Keep takes a blob out of the cache, so that it stays on the disk, also after a power cut. The blob may have been
-// evicted just before.
+// Keep protects a blob from eviction by durably removing its marker, and fails if the disk refuses that. Success
+// doesn't prove that the blob exists, because it may have been evicted just before the call.
 func (c *Cache) Keep(d digest.Digest) error {
 	if !c.Has(d) {
 		return nil
 	}
+
 	c.moving.Lock()
 	defer c.moving.Unlock()
-	if err := os.Remove(c.s.pathIn("cached", d)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+
+	err := os.Remove(c.s.pathIn("cached", d))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return disk.Wrap(err)
 	}
+
 	if err := c.s.syncPath(c.s.path("cached")); err != nil {
 		return err
 	}
+
 	c.forget(d)
 	return nil
 }
 
-// forget removes a blob's mark.
+// forget removes a blob's marker from memory and from the disk, without an fsync.
 func (c *Cache) forget(d digest.Digest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b := c.blobs[d]; b != nil {
-		_ = os.Remove(c.s.pathIn("cached", d)) // the next start tries again
-		c.bytes.Add(-b.size)
-		delete(c.blobs, d)
+
+	b := c.blobs[d]
+	if b == nil {
+		return
 	}
+
+	_ = os.Remove(c.s.pathIn("cached", d)) // If this fails, it is retried at the next startup.
+	c.bytes.Add(-b.size)
+	delete(c.blobs, d)
 }
 
-// evict deletes the least recently used blobs while lacks returns true. It frees a sixteenth of the cache more than
-// that, since sorting many blobs is slow.
+// evict deletes the least recently used blobs for as long as lacks reports a shortage of space. Sorting many blobs is
+// slow, so it frees an extra sixteenth of the cache to put off the next eviction.
 func (c *Cache) evict(lacks func(n int64) bool) {
 	total := c.bytes.Load()
 	if total == 0 || !lacks(0) {
 		return
 	}
+
 	for _, d := range c.byLastUse() {
 		if !lacks(total / 16) {
 			return
 		}
-		if err := c.evictBlob(d); err != nil && !errors.Is(err, ErrUnknown) {
+
+		err := c.evictBlob(d)
+		if err != nil && !errors.Is(err, ErrUnknown) {
 			c.s.cfg.Logger.Warn("can't delete a cached blob", "digest", d, "err", err)
 		}
 	}
 }
 
-// byLastUse returns the cached blobs, the least recently used first. It sorts without the lock, which reads need.
+// byLastUse returns the cached blobs, least recently used first. It sorts a snapshot, so as not to block readers.
 func (c *Cache) byLastUse() []digest.Digest {
 	c.mu.Lock()
 	used := make(map[digest.Digest]time.Time, len(c.blobs))
@@ -165,19 +205,27 @@ func (c *Cache) byLastUse() []digest.Digest {
 		used[d] = b.used
 	}
 	c.mu.Unlock()
+
 	return slices.SortedFunc(maps.Keys(used), func(a, b digest.Digest) int { return used[a].Compare(used[b]) })
 }
 
+// evictBlob deletes a blob's file, unless Keep has taken the blob out of the cache in the meantime.
 func (c *Cache) evictBlob(d digest.Digest) error {
 	c.moving.Lock()
 	defer c.moving.Unlock()
+
 	size, err := c.s.Stat(d)
-	if err != nil || !c.Has(d) {
+	if err != nil {
 		return err
 	}
-	to := c.s.movedPath("removed", d)
-	if err := c.s.move(d, size, to); err != nil {
+	if !c.Has(d) {
+		return nil
+	}
+
+	removed := c.s.movedPath("removed", d)
+	if err := c.s.move(d, size, removed); err != nil {
 		return err
 	}
-	return disk.Free(to)
+
+	return disk.Free(removed)
 }

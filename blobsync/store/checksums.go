@@ -15,48 +15,65 @@ import (
 	"pier/internal/disk"
 )
 
-// The checksums of a large blob's pieces are stored in checksums/, so that after a restart a reader checks only the
-// pieces that it reads. These files are hints, and aren't synced. The store ignores one that is damaged or was made for
-// another file. If a piece doesn't match, the digest decides whether the blob is damaged.
+// The checksums of a large blob's pieces are stored in checksums/, so that after a restart a reader has to check only
+// the pieces that it reads. Stored checksums are hints, and aren't fsynced. The store ignores them if they are damaged
+// or were computed for another file. If a piece doesn't match, the store hashes the whole blob to find out whether it
+// is really damaged.
 
 const (
-	// defaultLargeSize is the size of the smallest blob with stored checksums. A smaller one is hashed within 0.1 s.
+	// defaultLargeSize is the size in bytes from which a blob's checksums are stored. Hashing a smaller blob again takes
+	// less than 0.1 seconds.
 	defaultLargeSize = 64 << 20
-	// maxRecord bounds a file that readRecord reads. It is enough for a blob of 5 TB.
+
+	// maxRecord is the most bytes that readRecord reads, which is enough for the checksums of a 5 TB blob.
 	maxRecord = 64 << 20
 )
 
-// storedChecksums is the record in a file in checksums/.
+// storedChecksums is the JSON content of a file in checksums/.
 type storedChecksums struct {
 	Digest  digest.Digest
 	Version fileVersion
 	Sums    []uint32
 }
 
-// saveChecksums stores the checksums of a large, verified file. After a failure, the next process hashes the file.
+// saveChecksums stores the checksums of a verified file if the file is large. It ignores failures, which only mean that
+// the file is hashed again after a restart.
 func (s *files) saveChecksums(d digest.Digest, version fileVersion, sums []uint32) {
 	if version.Size < s.largeSize || slices.Equal(s.loadChecksums(d, version), sums) {
 		return
 	}
+
 	path := s.pathIn("checksums", d)
-	if writeRecord(path, storedChecksums{d, version, sums}) != nil || s.isMissing(d) { // it may have just been moved
+	err := writeRecord(path, storedChecksums{Digest: d, Version: version, Sums: sums})
+
+	// The blob may have been removed while its checksums were being written.
+	if err != nil || s.isMissing(d) {
 		_ = os.Remove(path)
 	}
 }
 
-// loadChecksums returns the stored checksums of this version of a blob's file, or nil.
+// loadChecksums returns the stored checksums for the given version of a blob's file, or nil if there are no valid ones.
 func (s *files) loadChecksums(d digest.Digest, version fileVersion) []uint32 {
-	var got storedChecksums
-	if version.Size < s.largeSize || !readRecord(s.pathIn("checksums", d), &got) ||
-		got.Digest != d || got.Version != version || len(got.Sums) != pieces(version.Size) {
+	if version.Size < s.largeSize {
 		return nil
 	}
-	return got.Sums
+
+	var stored storedChecksums
+	if !readRecord(s.pathIn("checksums", d), &stored) {
+		return nil
+	}
+
+	sameFile := stored.Digest == d && stored.Version == version
+	if !sameFile || len(stored.Sums) != pieces(version.Size) {
+		return nil
+	}
+
+	return stored.Sums
 }
 
 // removeUnusedChecksums removes the checksums of blobs that are gone, for example after a crash.
 func (s *files) removeUnusedChecksums() {
-	blobs, _ := s.list("checksums") // the next start tries again
+	blobs, _ := s.list("checksums") // If this fails, it is retried at the next startup.
 	for path, d := range blobs {
 		if s.isMissing(d) {
 			_ = os.Remove(path)
@@ -64,31 +81,45 @@ func (s *files) removeUnusedChecksums() {
 	}
 }
 
-// pieces returns the number of checksums for size bytes.
+// pieces returns the number of pieces, and therefore of checksums, in a file of size bytes.
 func pieces(size int64) int { return int((size + pieceSize - 1) / pieceSize) }
 
-// writeRecord replaces a file with the CRC-32 of v's JSON, followed by the JSON. It doesn't sync the file.
+// writeRecord replaces a file with the JSON encoding of v, preceded by its CRC-32. It doesn't fsync the file.
 func writeRecord(path string, v any) error {
-	data, err := json.Marshal(v)
+	payload, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
+
+	record := binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(payload))
+	record = append(record, payload...)
+
 	f, err := disk.Create(path)
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(append(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(data)), data...))
+
+	_, err = f.Write(record)
 	return errors.Join(err, f.Close())
 }
 
-// readRecord reads a file of writeRecord into v. It returns false if the file is missing or damaged.
+// readRecord decodes a file that writeRecord wrote into v. It returns false if the file is missing or damaged.
 func readRecord(path string, v any) bool {
 	f, err := openPath(path, os.O_RDONLY|syscall.O_NOFOLLOW)
 	if err != nil {
 		return false
 	}
 	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxRecord))
-	return err == nil && len(data) > crc32.Size &&
-		binary.BigEndian.Uint32(data) == crc32.ChecksumIEEE(data[crc32.Size:]) && json.Unmarshal(data[crc32.Size:], v) == nil
+
+	record, err := io.ReadAll(io.LimitReader(f, maxRecord))
+	if err != nil || len(record) <= crc32.Size {
+		return false
+	}
+
+	payload := record[crc32.Size:]
+	if binary.BigEndian.Uint32(record) != crc32.ChecksumIEEE(payload) {
+		return false
+	}
+
+	return json.Unmarshal(payload, v) == nil
 }

@@ -6,15 +6,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dropPageCache removes a file from the page cache, so that the next read comes from the disk. After a failed write,
-// the cache may have bytes that the disk lacks, and a later fsync succeeds. Bytes that the kernel still has to write
-// stay in the cache.
-func dropPageCache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+// dropPageCache evicts a file's clean pages from the page cache, so that the next read comes from the disk. This
+// matters after a failed write: the cache may then hold data that never reached the disk, even though a later fsync
+// succeeds. Dirty pages stay in the cache.
+func dropPageCache(f *os.File) {
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+}
 
-// inPageCache reports whether n bytes of a file are in the page cache. Before Linux 6.5 it returns false.
-func inPageCache(f *os.File, at, n int64) bool {
-	var got unix.Cachestat_t
-	err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{Off: uint64(at), Len: uint64(n)}, &got, 0)
-	page := int64(os.Getpagesize())
-	return err == nil && int64(got.Cache) == (n+page-1)/page
+// inPageCache reports whether all n bytes at the page-aligned offset are in the page cache. It always returns false
+// before Linux 6.5, which added the cachestat system call.
+func inPageCache(f *os.File, offset, n int64) bool {
+	var stat unix.Cachestat_t
+	byteRange := unix.CachestatRange{Off: uint64(offset), Len: uint64(n)}
+	if err := unix.Cachestat(uint(f.Fd()), &byteRange, &stat, 0); err != nil {
+		return false
+	}
+
+	pageSize := int64(os.Getpagesize())
+	pages := (n + pageSize - 1) / pageSize
+
+	return int64(stat.Cache) == pages
 }

@@ -4,7 +4,7 @@ package store
 
 import "os"
 
-// inPageCache returns false, since this system has no call that tells what the page cache holds.
+// inPageCache always returns false, because only Linux has the cachestat system call.
 func inPageCache(*os.File, int64, int64) bool { return false }
 
 func dropPageCache(*os.File) {}

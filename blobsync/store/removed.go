@@ -8,14 +8,16 @@ import (
 	"pier/internal/disk"
 )
 
-// removedTTL is how long a released blob stays in removed/.
+// removedTTL is how long a file stays in removed/ if its space isn't needed sooner.
 const removedTTL = 24 * time.Hour
 
-// Removed is the folder removed/, where the files of released blobs wait until they are deleted.
+// Removed manages the removed/ directory, where the files of removed blobs wait until they are deleted for good.
 type Removed struct{ s *files }
 
-// Purge removes all files in removed/.
-func (r Removed) Purge() error { return r.trim(func(string) bool { return true }) }
+// Purge deletes all blob files in removed/ now. If a file can't be deleted, Purge continues, and returns all errors.
+func (r Removed) Purge() error {
+	return r.trim(func(string) bool { return true })
+}
 
 // expire removes files that have been in removed/ for removedTTL.
 func (r Removed) expire() {
@@ -23,20 +25,24 @@ func (r Removed) expire() {
 	_ = r.trim(func(name string) bool { return name < limit })
 }
 
-// trim deletes files in removed/, the oldest first, until more returns false for the name of the next one. That
-// frees their space even while slow clients still read them. These downloads continue if another node has the blob.
-func (r Removed) trim(more func(name string) bool) error {
-	files, err := os.ReadDir(r.s.path("removed")) // ordered by name, so by time: see movedPath
-	for _, e := range files {
-		if _, ok := blobOf("removed", e); !ok {
+// trim deletes files in removed/, oldest first, until shouldDelete returns false for a file's name. The space is freed
+// even if slow clients are still reading a file. Their pulls continue from another node that has the blob.
+func (r Removed) trim(shouldDelete func(name string) bool) error {
+	// ReadDir sorts by name, and each name begins with the time of the removal.
+	entries, err := os.ReadDir(r.s.path("removed"))
+	for _, entry := range entries {
+		if _, isBlob := blobOf("removed", entry); !isBlob {
 			continue
 		}
-		if !more(e.Name()) {
+		if !shouldDelete(entry.Name()) {
 			break
 		}
-		if failed := disk.Free(r.s.path("removed", e.Name())); !errors.Is(failed, os.ErrNotExist) { // else it is gone already
-			err = errors.Join(err, failed)
+
+		freeErr := disk.Free(r.s.path("removed", entry.Name()))
+		if !errors.Is(freeErr, os.ErrNotExist) {
+			err = errors.Join(err, freeErr)
 		}
 	}
+
 	return err
 }

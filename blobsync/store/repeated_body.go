@@ -4,39 +4,54 @@ import (
 	"io"
 	"os"
 
-	"pier/internal/disk"
-
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
-// keepRepeatedBody discards the bytes before the last request body, if that body alone matches the digest d. After an
-// interrupted request, containerd, regctl and Jib send the whole blob again to the same upload. Each body is checked
-// only once, since the check reads it from the disk.
+// keepRepeatedBody checks whether the last request body alone has the digest d, and if so discards everything before it
+// in the upload's file f. After an interrupted request, containerd, regctl and Jib send the whole blob again to the
+// same upload. Each body is checked only once, because the check reads it back from the disk.
 func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, err error) {
-	began := u.lastBodyStart
-	if u.lastBodyStart = 0; began == 0 {
+	start := u.lastBodyStart
+	if start == 0 {
 		return false, nil
 	}
-	size := u.size - began
-	if h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, began, size)); err != nil || h.Digest() != d {
+	u.lastBodyStart = 0
+
+	size := u.size - start
+	h, err := hashAll(d.Algorithm(), io.NewSectionReader(f, start, size))
+	if err != nil {
 		return false, err
 	}
+	if h.Digest() != d {
+		return false, nil
+	}
+
 	if err := u.removeHash(); err != nil {
 		return false, err
 	}
-	to := f
-	if links, err := disk.Links(f); err != nil || links > 1 { // the other names keep the old bytes
-		if to, err = disk.Create(u.path()); err != nil {
+
+	// If the file may have other hard links, write to a new file, so that their content doesn't change.
+	target := f
+	links, err := disk.Links(f)
+	if err != nil || links > 1 {
+		target, err = disk.Create(u.path())
+		if err != nil {
 			return false, err
 		}
-		defer func() { _ = to.Close() }()
+		defer func() { _ = target.Close() }()
 	}
+
 	u.mu.Lock()
-	u.size, u.hashes = size, hashers{}
-	u.end("") // the followers have other bytes
+	u.size = size
+	u.hashes = hashers{}
+	u.end("") // Nodes that tail this upload must discard their copies, which no longer match it.
 	u.mu.Unlock()
-	if _, err := io.Copy(io.NewOffsetWriter(to, 0), io.NewSectionReader(f, began, size)); err != nil {
+
+	if _, err := io.Copy(io.NewOffsetWriter(target, 0), io.NewSectionReader(f, start, size)); err != nil {
 		return false, err
 	}
-	return true, to.Truncate(size)
+
+	return true, target.Truncate(size)
 }

@@ -10,24 +10,34 @@ import (
 
 const scrubFile = "scrub.json"
 
-// ScrubProgress says how far a requested check of all files has come, so that it survives a restart.
+// ScrubProgress records how far a requested scrub, which verifies every blob on the disk, has come. It is stored as
+// JSON, so that the scrub can resume after a restart.
 type ScrubProgress struct {
 	Running bool
-	Next    int       // the folder to read next
-	Failed  bool      // something couldn't be checked or repaired
-	Checked time.Time // when the last check without a failure ended
+	Next    int       // the number of the directory to read next, as WalkFolder takes it
+	Failed  bool      // whether this scrub has failed to check or repair something
+	Checked time.Time // when the last scrub without failures ended
 }
 
-// ScrubProgress returns what SaveScrubProgress has stored. If the file is damaged, the check begins again.
-func (s *Store) ScrubProgress() (p ScrubProgress) {
+// ScrubProgress returns the progress that SaveScrubProgress has stored, or the zero value if the file can't be read. If
+// the file is damaged, the result restarts the scrub from the beginning.
+func (s *Store) ScrubProgress() ScrubProgress {
 	data, err := os.ReadFile(s.path(scrubFile))
-	if err == nil && (json.Unmarshal(data, &p) != nil || p.Next < 0) {
+	if err != nil {
+		return ScrubProgress{}
+	}
+
+	var progress ScrubProgress
+	err = json.Unmarshal(data, &progress)
+	if err != nil || progress.Next < 0 {
 		return ScrubProgress{Running: true}
 	}
-	return p
+
+	return progress
 }
 
-// SaveScrubProgress stores the progress durably. Only one call at a time may run.
+// SaveScrubProgress stores the progress durably, and fails if the disk refuses the write. It must not be called
+// concurrently.
 func (s *Store) SaveScrubProgress(p ScrubProgress) error {
 	return disk.WriteFile(s.path(scrubFile), func(f *os.File) error { return json.NewEncoder(f).Encode(p) })
 }

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,53 +17,67 @@ import (
 	"pier/internal/disk"
 )
 
-// A push has to be durable only when its manifest is acknowledged. So a new blob can be read at once, and is synced
-// later, together with all other new blobs. Until then its file has a second name in unsynced/, which makes the next
-// start verify it.
+// A push has to be durable only when its manifest is acknowledged. So a new blob is readable at once, and is fsynced
+// later, in a batch with all other new blobs. Until then it has a marker in unsynced/, which tells the store to verify
+// the file after a crash.
 
 const (
+	// syncInterval is how often new blobs are fsynced if no caller needs them to be durable sooner.
 	syncInterval = time.Second
-	// maxUnsynced is how many blobs may wait, and maxUnsyncedSize how large each may be. They bound the time that
-	// syncAll takes, and a start after a crash.
+
+	// maxUnsynced is how many blobs may wait for their fsync, and maxUnsyncedSize is how many bytes each may have. They
+	// limit how long syncAll takes, and how long startup takes after a crash.
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
-	maxSyncs        = 64 // concurrent fsyncs
-	// unsyncedBudgets is how many times the disk's write budget the waiting blobs may have in all.
+
+	// maxSyncs limits the number of concurrent fsyncs.
+	maxSyncs = 64
+
+	// unsyncedBudgets limits the total size of the unsynced blobs, as a multiple of the disk's write budget.
 	unsyncedBudgets = 8
 )
 
-// syncer makes files blobs, and syncs them.
+// syncer moves complete files into blobs/, and makes them durable.
 type syncer struct {
 	*verifier
-	syncing singleflight.Group // calls of syncAll
+	syncing singleflight.Group // merges concurrent calls of syncAll
 
-	mu       sync.Mutex // held while a file enters blobs/, or is set aside
+	// mu guards the fields below. It is also held while a file is moved into blobs/ or aside/.
+	mu       sync.Mutex
 	unsynced map[digest.Digest]*unsyncedFile
-	dirty    int64 // bytes that were installed since syncAll last began
+	dirty    int64 // the total size of the small blobs that were added since syncAll last started
 }
 
-// unsyncedFile is the file of an unsynced blob.
+// unsyncedFile is the file of a blob that is waiting for its fsync.
 type unsyncedFile struct {
-	dirty int64 // bytes that the disk still has to write
-	lost  bool  // it must go to quarantine; another fsync doesn't make it a copy
+	// dirty is the number of bytes that the disk still has to write.
+	dirty int64
+	// lost is true if the disk may have lost the data. The file must then be quarantined, even if a later fsync succeeds.
+	lost bool
 }
 
-// HasReplica reports whether a blob of that size is on this disk and survives a power cut. It syncs a new blob first.
-// A cached blob is no copy.
-//
-// It verifies a small file of an earlier process. The names in unsynced/ aren't synced, so after a power cut a file
-// system without a journal may have kept a blob's name, but neither that second name nor the bytes.
+// HasReplica reports whether a blob of size bytes is on this disk and would survive a power failure. If the blob is
+// new, HasReplica fsyncs it first. A blob that is only cached doesn't count as a replica.
 func (s *syncer) HasReplica(d digest.Digest, size int64) bool {
 	s.sync(d)
-	if size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d) && s.quarantineIfDamaged(d) != nil {
-		return false
+
+	// Small files from before a restart are verified once. The markers in unsynced/ aren't fsynced, so after a power
+	// failure a file system without a journal may have kept a blob's name, but lost both its marker and its data.
+	needsVerification := size <= maxUnsyncedSize && s.valid(d) && !s.verified.Contains(d)
+	if needsVerification {
+		if err := s.quarantineIfDamaged(d); err != nil {
+			return false
+		}
 	}
+
 	return s.Keeps(d, size) && !s.isUnsynced(d)
 }
 
-// Keeps reports whether a blob of that size is on this disk, and isn't cached. An eviction removes the file before its
-// mark, and Cache.Expect sets the mark before the file exists. So Keeps looks for the mark before and after the file.
+// Keeps reports whether a blob of size bytes is on this disk and safe from cache eviction. Unlike HasReplica, it
+// doesn't require the blob to be durable yet.
 func (s *syncer) Keeps(d digest.Digest, size int64) bool {
+	// An eviction removes the file before the cache marker, and Cache.Expect sets the marker before the file exists.
+	// Checking the marker both before and after the file covers both races.
 	return !s.cache.Has(d) && s.Has(d, size) && !s.cache.Has(d)
 }
 
@@ -74,110 +87,146 @@ func (s *syncer) isUnsynced(d digest.Digest) bool {
 	return s.unsynced[d] != nil
 }
 
-// sync syncs a blob if it is new.
+// sync fsyncs a blob if that hasn't happened yet.
 func (s *syncer) sync(d digest.Digest) {
-	for try := 0; try < 2 && s.isUnsynced(d); try++ { // a call that is under way may have begun without the blob
+	// The first attempt may only join a batch that started before the blob was added.
+	for range 2 {
+		if !s.isUnsynced(d) {
+			return
+		}
 		s.syncAll()
 	}
 }
 
-// syncAll syncs all new blobs, or waits for a call that is under way. If the disk loses a blob's bytes or its name, the
-// file goes to quarantine. After another error, the blob stays unsynced.
+// syncAll fsyncs all new blobs, or waits for a batch that is already running. If the disk loses a blob's data or its
+// directory entry, the file is quarantined. After any other error, the blob stays unsynced.
 func (s *syncer) syncAll() {
 	_, _, _ = s.syncing.Do("sync", func() (any, error) {
 		s.mu.Lock()
-		blobs := maps.Clone(s.unsynced)
+		batch := maps.Clone(s.unsynced)
 		s.dirty = 0
 		s.mu.Unlock()
-		syncs := s.startSyncs(blobs)
-		for d := range blobs {
+
+		waitFor := s.startSyncs(batch)
+		for d, file := range batch {
 			var err error
 			for _, path := range s.pathsToSync(d) {
-				err = errors.Join(err, syncs[path]())
+				err = errors.Join(err, waitFor[path]())
 			}
-			s.finishSync(d, blobs[d], err)
+			s.finishSync(d, file, err)
 		}
+
 		return nil, nil
 	})
 }
 
-// pathsToSync returns the paths of a blob's file and of the folders above it.
+// pathsToSync returns the path of a blob's file, followed by those of the two directories above it.
 func (s *syncer) pathsToSync(d digest.Digest) []string {
 	file := s.blobPath(d)
 	return []string{file, filepath.Dir(file), filepath.Dir(filepath.Dir(file))}
 }
 
-// startSyncs starts an fsync for each path of the blobs, and returns functions that wait for the results. The fsyncs
-// run at the same time, so that they share a commit of the file system's journal.
+// startSyncs starts one fsync for each file and directory of the blobs. For each path, it returns a function that waits
+// for the result. The fsyncs run concurrently, so that they share a commit of the file system's journal.
 func (s *syncer) startSyncs(blobs map[digest.Digest]*unsyncedFile) map[string]func() error {
 	var group errgroup.Group
 	group.SetLimit(maxSyncs)
+
 	syncs := make(map[string]func() error)
-	for d, f := range blobs {
+	for d, file := range blobs {
 		for i, path := range s.pathsToSync(d) {
-			dirty := f.dirty
-			if i > 0 { // a folder
-				dirty = 0
+			if syncs[path] != nil {
+				continue
 			}
-			if syncs[path] == nil {
-				syncs[path] = sync.OnceValue(func() error { return s.syncBytes(path, dirty) })
-				group.Go(syncs[path])
+
+			// Only the first path is the file itself. Directories don't count against the write budget.
+			var dirty int64
+			if i == 0 {
+				dirty = file.dirty
 			}
+
+			syncs[path] = sync.OnceValue(func() error { return s.syncBytes(path, dirty) })
+			group.Go(syncs[path])
 		}
 	}
+
 	return syncs
 }
 
-// finishSync handles the result of the fsyncs for a file. Another file may have replaced it meanwhile.
-func (s *syncer) finishSync(d digest.Digest, f *unsyncedFile, err error) {
+// finishSync acts on err, the result of the fsyncs for a blob's file. Another file may have replaced that file in the
+// meantime, and then still needs its own fsync.
+func (s *syncer) finishSync(d digest.Digest, file *unsyncedFile, err error) {
 	if errors.Is(err, ErrLost) {
 		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
+
+		// Files are fsynced by path, so the failure may concern a replacement. Distrust whichever file is there now.
 		s.mu.Lock()
-		f = s.unsynced[d] // the fsync may have been that of the other file
+		file = s.unsynced[d]
 		s.mu.Unlock()
-		f.lost = true
+		file.lost = true
 	}
-	if f.lost {
-		_ = s.moveOut(d, "quarantine") // the next call tries again
+
+	if file.lost {
+		_ = s.moveOut(d, "quarantine") // If this fails, the next batch tries again.
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.unsynced[d] == f && (err == nil && !f.lost || s.isMissing(d)) {
+
+	replaced := s.unsynced[d] != file
+	if replaced {
+		return
+	}
+
+	synced := err == nil && !file.lost
+	if synced || s.isMissing(d) {
 		delete(s.unsynced, d)
 		_ = os.Remove(s.pathIn("unsynced", d))
 	}
 }
 
-// loadUnsynced verifies the blobs that an earlier process hadn't synced, and syncs them.
+// loadUnsynced verifies and fsyncs the blobs that were still unsynced when the previous process ended.
 func (s *syncer) loadUnsynced() error {
 	blobs, err := s.list("unsynced")
 	for _, d := range blobs {
-		size, _ := s.Stat(d) // of a large blob, only the name may be unsynced
-		s.unsynced[d] = &unsyncedFile{lost: size <= maxUnsyncedSize && s.Scrub(d) != nil}
+		file := new(unsyncedFile)
+
+		// A large blob needs no verification, because its data was fsynced before it was moved into blobs/.
+		size, _ := s.Stat(d)
+		if size <= maxUnsyncedSize {
+			file.lost = s.Scrub(d) != nil
+		}
+
+		s.unsynced[d] = file
 	}
+
 	s.syncAll()
 	return err
 }
 
-// commitFile makes a whole, verified file a blob. If the blob exists, the file is removed instead. After an ErrLost,
-// the caller must remove the file.
+// commitFile turns a complete, verified file into a blob. If an intact file of that blob already exists, it removes the
+// new file instead. After ErrLost, the caller must remove the file.
 func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	large := h.length > maxUnsyncedSize
 	if large {
-		if err := s.syncBytes(path, h.length%s.cfg.Disk.Piece()); err != nil {
+		unwritten := h.length % s.cfg.Disk.Piece()
+		if err := s.syncBytes(path, unwritten); err != nil {
 			return err
 		}
 	}
+
 	version, err := versionOf(os.Stat(path))
 	if err != nil {
 		return err
 	}
-	due, err := s.install(path, d, h.length)
+
+	syncDue, err := s.install(path, d, h.length)
 	if errors.Is(err, fs.ErrExist) {
+		// The existing file may be damaged, in which case the new one replaces it.
 		if err := s.quarantineIfDamaged(d); err != nil {
 			return err
 		}
-		due, err = s.install(path, d, h.length)
+		syncDue, err = s.install(path, d, h.length)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return os.Remove(path)
@@ -185,50 +234,82 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	if err != nil {
 		return err
 	}
+
 	s.remember(d, version, h.sums)
-	if large || due {
-		if s.sync(d); s.isMissing(d) {
+
+	if large || syncDue {
+		s.sync(d)
+		if s.isMissing(d) {
 			return ErrLost
 		}
 	}
+
 	return nil
 }
 
-// install moves a file to its blob's name, and reports whether too much waits for a sync. If the blob exists, it
-// returns fs.ErrExist.
-func (s *syncer) install(path string, d digest.Digest, size int64) (due bool, err error) {
-	final := s.blobPath(d)
+// install moves a file into blobs/ as an unsynced blob, and reports whether so much is now unsynced that the caller
+// should sync at once. It returns fs.ErrExist if the blob already exists.
+func (s *syncer) install(path string, d digest.Digest, size int64) (syncDue bool, err error) {
+	target := s.blobPath(d)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, err := os.Lstat(final); !errors.Is(err, fs.ErrNotExist) {
-		return false, cmp.Or(err, fs.ErrExist)
+
+	_, err = os.Lstat(target)
+	if err == nil {
+		return false, fs.ErrExist
 	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+
 	s.unsynced[d] = new(unsyncedFile)
 	if size <= maxUnsyncedSize {
-		s.unsynced[d].dirty, s.dirty = size, s.dirty+size
+		s.unsynced[d].dirty = size
+		s.dirty += size
 	}
-	err = os.MkdirAll(filepath.Dir(final), 0o700)
-	if mark := s.pathIn("unsynced", d); err == nil && os.Link(path, mark) != nil {
-		err = createFile(mark) // a link is faster, but some file systems have none
-	}
-	if err == nil {
-		err = os.Rename(path, final)
-	}
-	if err != nil {
+
+	if err := markAndRename(path, s.pathIn("unsynced", d), target); err != nil {
 		return false, fmt.Errorf("store %s: %w", d, disk.Wrap(err))
 	}
 	s.count(1, size)
-	load := s.cfg.Disk.Load() // the next regular sync ends a guess
-	return len(s.unsynced) > maxUnsynced || !load.Guessed && s.dirty > unsyncedBudgets*load.Limit, nil
+
+	// The write budget doesn't apply while the disk's speed is only a guess. The next periodic sync measures the speed.
+	load := s.cfg.Disk.Load()
+	overBudget := !load.Guessed && s.dirty > unsyncedBudgets*load.Limit
+
+	return overBudget || len(s.unsynced) > maxUnsynced, nil
 }
 
-// putBack moves a blob's file back to blobs/. If the blob was stored again meanwhile, putBack removes the old file.
+// markAndRename creates the marker file, and then renames path to target.
+func markAndRename(path, marker, target string) error {
+	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
+		return err
+	}
+
+	// A hard link is faster to create than a file, but some file systems don't support links.
+	if err := os.Link(path, marker); err != nil {
+		if err := createFile(marker); err != nil {
+			return err
+		}
+	}
+
+	return os.Rename(path, target)
+}
+
+// putBack moves a blob's file from path back into blobs/. If the blob has been stored again in the meantime and is
+// durable, putBack removes the file at path instead.
 func (s *syncer) putBack(path string, d digest.Digest, size int64) error {
-	s.sync(d) // a new file may turn out to be lost
+	// Sync any newer file of the blob first. If the disk turns out to have lost it, the old file can take its place.
+	s.sync(d)
+
 	_, err := s.install(path, d, size)
 	s.sync(d)
-	if errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d) {
+
+	superseded := errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d)
+	if superseded {
 		return os.Remove(path)
 	}
+
 	return err
 }

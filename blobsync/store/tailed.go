@@ -10,27 +10,36 @@ import (
 	"pier/internal/disk"
 )
 
-// UploadState describes an upload to the nodes that follow it.
+// UploadState describes an upload to the nodes that tail it, that is, copy it while it is still growing. Nodes send it
+// to each other as JSON.
 type UploadState struct {
-	Name      string // identifies the upload on all nodes
+	Name      string // the name that identifies the upload on all nodes
 	Algorithm digest.Algorithm
-	Size      int64
-	Open      bool          // the upload may still grow, and its bytes haven't changed
-	Digest    digest.Digest // set once these bytes have become a blob
+	Size      int64         // the number of bytes received
+	Open      bool          // true until the upload is committed, removed or rewritten
+	Digest    digest.Digest // set once the upload has become a blob without being rewritten
 }
 
-// State returns the upload's state. After a restart, Algorithm is empty until the upload is continued.
+// State returns a snapshot of the upload's state. After a restart, Algorithm is empty until the client continues the
+// upload.
 func (u *Upload) State() UploadState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return UploadState{Name: u.name, Algorithm: u.algorithm, Size: u.size, Open: !u.hasEnded(), Digest: u.became}
+
+	return UploadState{
+		Name:      u.name,
+		Algorithm: u.algorithm,
+		Size:      u.size,
+		Open:      !u.hasEnded(),
+		Digest:    u.became,
+	}
 }
 
-// Ended returns a channel that is closed when UploadState.Open becomes false.
+// Ended returns a channel that is closed when the upload is committed or removed, or when its content is rewritten.
 func (u *Upload) Ended() <-chan struct{} { return u.ended }
 
-// end records that the upload's bytes became the blob d. An empty digest says that they were removed or changed. Only
-// the first call counts. The caller holds mu.
+// end records that the upload became the blob d or, if d is empty, that its content was removed or rewritten. Only the
+// first call has an effect. The caller must hold u.mu.
 func (u *Upload) end(d digest.Digest) {
 	if !u.hasEnded() {
 		u.became = d
@@ -47,98 +56,114 @@ func (u *Upload) hasEnded() bool {
 	}
 }
 
-// State returns the state of the upload with that UploadState.Name. An unknown upload isn't open and has no digest.
+// State returns the state of the upload with the given UploadState.Name. An unknown upload is reported as ended without
+// a digest.
 func (us *Uploads) State(name string) UploadState {
 	us.mu.Lock()
 	u := us.all[name]
 	us.mu.Unlock()
+
 	if u == nil {
 		return UploadState{Name: name}
 	}
+
 	return u.State()
 }
 
-// GrowingFile reads the bytes of an upload while they arrive. They are unverified.
+// GrowingFile gives read access to an upload that is still in progress. Its content is unverified.
 type GrowingFile struct {
 	*os.File
 	// Size returns the number of bytes received, and whether more may follow.
 	Size func() (n int64, open bool)
 }
 
-// OpenGrowing opens an upload of this store, or the copy of an upload that it follows. It returns ErrUploadUnknown if
-// there is none with that UploadState.Name.
+// OpenGrowing opens an upload in progress for reading, by its UploadState.Name. It may be a local upload, or this
+// node's copy of an upload on another node. The caller must close the file. OpenGrowing returns ErrUploadUnknown if the
+// upload doesn't exist or has ended.
 func (s *Store) OpenGrowing(name string) (GrowingFile, error) {
-	folder, size := "uploads", func() (int64, bool) {
+	folder := "uploads"
+	progress := func() (int64, bool) {
 		state := s.Uploads.State(name)
-		if !state.Open && state.Digest == "" {
+		discarded := !state.Open && state.Digest == ""
+		if discarded {
 			return 0, false
 		}
 		return state.Size, state.Open
 	}
-	if f, ok := s.Tailed.all.Load(name); ok {
-		folder, size = "followed", f.(*TailedFile).progress
+
+	if tailed, ok := s.Tailed.all.Load(name); ok {
+		folder = "followed"
+		progress = tailed.(*TailedFile).progress
 	}
-	if _, open := size(); !open {
+
+	if _, open := progress(); !open {
 		return GrowingFile{}, ErrUploadUnknown
 	}
+
 	f, err := openPath(s.path(folder, name), os.O_RDONLY)
-	return GrowingFile{f, size}, err
+	return GrowingFile{File: f, Size: progress}, err
 }
 
-// Tailed is the folder followed/, which has copies of uploads to other nodes. They are removed at a start, and when
-// their space is needed.
+// Tailed manages the followed/ directory, which holds this node's copies of uploads that are in progress on other
+// nodes. The copies are removed at startup, and when their space is needed.
 type Tailed struct {
 	s   *Store
-	all sync.Map // name → *TailedFile
+	all sync.Map // maps the name of an upload to its *TailedFile
 }
 
-// TailedFile is the copy of an upload to another node. It is hashed while it is written. One goroutine writes, and
-// calls Close at the end. Size, Matches and Remove may be called at any time.
+// TailedFile is this node's copy of an upload that is in progress on another node. It is hashed while it is written.
+// One goroutine writes it, and calls Close at the end. Size, Matches and Remove are safe for concurrent use.
 type TailedFile struct {
 	appender
 	name      string
 	algorithm digest.Algorithm
-	adopted   bool // a Partial has taken the file and the hash
+	adopted   bool // whether a download has taken over the file and its hash
 
 	mu   sync.Mutex
 	hash *hasher
 	size int64
-	gone bool // the file has left followed/
+	gone bool // whether the file has been deleted or moved out of followed/
 }
 
-// New begins the copy of an upload. It returns the errors of Store.Accepts for UploadSpace bytes.
-func (fs *Tailed) New(upload UploadState) (*TailedFile, error) {
+// New creates an empty file for the copy of another node's upload. It returns ErrUploadUnknown if the upload's name or
+// algorithm is invalid, disk.ErrNoSpace if UploadSpace bytes don't fit, and disk.ErrFaulty if the disk refuses writes.
+func (t *Tailed) New(upload UploadState) (*TailedFile, error) {
 	if !isUploadName(upload.Name) || !upload.Algorithm.Available() {
 		return nil, ErrUploadUnknown
 	}
-	if err := fs.s.Accepts(UploadSpace); err != nil {
+	if err := t.s.Accepts(UploadSpace); err != nil {
 		return nil, err
 	}
-	file, err := disk.Create(fs.s.path("followed", upload.Name))
+
+	file, err := disk.Create(t.s.path("followed", upload.Name))
 	if err != nil {
 		return nil, fmt.Errorf("follow an upload: %w", disk.Wrap(err))
 	}
+
 	f := &TailedFile{
-		appender: appender{s: fs.s, f: file}, name: upload.Name, algorithm: upload.Algorithm,
-		hash: newHasher(upload.Algorithm),
+		appender:  appender{s: t.s, f: file},
+		name:      upload.Name,
+		algorithm: upload.Algorithm,
+		hash:      newHasher(upload.Algorithm),
 	}
-	fs.all.Store(f.name, f)
+	t.all.Store(f.name, f)
+
 	return f, nil
 }
 
-// removeOld removes the files of an earlier process.
-func (fs *Tailed) removeOld() {
-	entries, _ := os.ReadDir(fs.s.path("followed")) // the next start tries again
-	for _, e := range entries {
-		if !e.IsDir() && isUploadName(e.Name()) {
-			_ = os.Remove(fs.s.path("followed", e.Name()))
+// removeOld removes the files that are left from before a restart. It ignores errors, since it runs at every startup.
+func (t *Tailed) removeOld() {
+	entries, _ := os.ReadDir(t.s.path("followed"))
+	for _, entry := range entries {
+		if !entry.IsDir() && isUploadName(entry.Name()) {
+			_ = os.Remove(t.s.path("followed", entry.Name()))
 		}
 	}
 }
 
-// reclaim removes files for as long as lacks returns true.
-func (fs *Tailed) reclaim(lacks func(n int64) bool) {
-	for _, f := range fs.all.Range {
+// reclaim removes tailed files for as long as lacks reports a shortage of space.
+func (t *Tailed) reclaim(lacks func(n int64) bool) {
+	for _, f := range t.all.Range {
 		if !lacks(0) {
 			return
 		}
@@ -158,78 +183,108 @@ func (f *TailedFile) Size() int64 {
 	return size
 }
 
-// Matches reports whether the file is still in followed/, and its bytes have the digest d.
+// Matches reports whether the bytes received so far have the digest d. It returns false once the file has been removed
+// or taken over by a download.
 func (f *TailedFile) Matches(d digest.Digest) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.gone && f.hash.Digest() == d
 }
 
-// Adopted reports whether a Partial has adopted the file.
+// Adopted reports whether a download has taken over the file through Partial.Adopt. If so, the download owns the file,
+// and Remove and Close leave it alone. Adopted must not be called concurrently with Partial.Adopt.
 func (f *TailedFile) Adopted() bool { return f.adopted }
 
-// Write appends to the file. It returns ErrUploadUnknown if the file was removed, ErrLost if the disk lost its bytes,
-// and the errors of Store.Accepts.
+// Write appends p to the file. It returns ErrUploadUnknown if the file was removed, ErrLost if the disk lost earlier
+// bytes, disk.ErrNoSpace if the disk is full, and disk.ErrFaulty if it refuses writes.
 func (f *TailedFile) Write(p []byte) (int, error) {
 	n, err := f.write(p, f.size, UploadSpace)
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, _ = f.hash.Write(p[:n]) // never fails
-	if f.size += int64(n); f.gone {
+
+	_, _ = f.hash.Write(p[:n]) // Writing to a hash never fails.
+	f.size += int64(n)
+
+	if f.gone {
 		return n, ErrUploadUnknown
 	}
+
 	return n, err
 }
 
-// Remove removes the file and frees its space, unless a Partial has adopted it.
+// Remove deletes the file and frees its space, unless a download has taken the file over.
 func (f *TailedFile) Remove() { _ = f.leave(disk.Free) }
 
-// leave calls move to take the file out of followed/. It returns ErrUploadUnknown if the file has left already.
+// leave takes the file out of followed/ by calling move, which renames or deletes it. It returns ErrUploadUnknown if
+// that has already happened.
 func (f *TailedFile) leave(move func(path string) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.gone {
 		return ErrUploadUnknown
 	}
+
 	f.gone = true
 	return move(f.s.path("followed", f.name))
 }
 
-// Close removes and closes the file, unless a Partial has adopted it.
+// Close deletes and closes the file, unless a download has taken it over. It returns the error of os.File.Close.
 func (f *TailedFile) Close() error {
 	f.s.Tailed.all.CompareAndDelete(f.name, f)
 	if f.adopted {
 		return nil
 	}
-	_ = f.wait() // the bytes aren't needed
+
+	_ = f.wait() // Write errors don't matter for a file that is about to be deleted.
 	f.Remove()
+
 	return f.f.Close()
 }
 
-// Adopt makes a followed file the beginning of the download, and reports whether it has done so. It keeps the file's
-// hash, so Resume doesn't read the file unless the algorithms differ. Call it before Resume, and after the file's last
-// Write. Adopt refuses a file that is larger than the blob, and prefers an earlier download that is longer or
-// already hashed.
+// Adopt takes over the copy of a tailed upload as the beginning of this download, and reports whether it did so. It
+// also takes the file's hash, so that Resume doesn't have to read the file unless the algorithms differ. Call it before
+// Resume, and after the last Write to f.
+//
+// Adopt refuses a file that is larger than the blob. It also refuses if an earlier download has left at least as many
+// bytes, or bytes that are already hashed.
 func (p *Partial) Adopt(f *TailedFile) bool {
 	size := f.Size()
-	rename := func(path string) error {
+	preferEarlierDownload := size <= p.Found() || p.Size() > 0
+	if size > p.blobSize || preferEarlierDownload {
+		return false
+	}
+
+	if err := f.wait(); err != nil {
+		return false
+	}
+
+	renameOrRemove := func(path string) error {
 		err := os.Rename(path, p.path())
 		if err != nil {
 			_ = os.Remove(path)
 		}
 		return err
 	}
-	if size > p.blobSize || size <= p.Found() || p.Size() > 0 || f.wait() != nil || f.leave(rename) != nil {
+	if err := f.leave(renameOrRemove); err != nil {
 		return false
 	}
 	f.adopted = true
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.f.Close() // no reader uses it, since no bytes were received
-	if p.f, p.found = f.f, size; f.algorithm == p.d.Algorithm() {
+
+	// No reader uses the old file, because the download hasn't received any bytes yet.
+	_ = p.f.Close()
+	p.f = f.f
+	p.found = size
+
+	if f.algorithm == p.d.Algorithm() {
 		p.hash = f.hash
 		close(p.grown)
 		p.grown = make(chan struct{})
 	}
+
 	return true
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -23,155 +22,216 @@ import (
 
 const (
 	bufferSize = 128 << 10
-	// UploadSpace is how many bytes an upload asks Space.Ensure for at a time. A node with less free space refuses
-	// uploads.
+
+	// UploadSpace is the free space, in bytes, that an upload needs to start. The check is repeated each time that the
+	// upload has written this much. A node with less free space refuses uploads.
 	UploadSpace = 8 << 20
-	// committedTTL is how long an upload that became a blob still answers a repeated commit.
+
+	// committedTTL is how long a committed upload is remembered, so that a client can repeat the commit.
 	committedTTL = 10 * time.Minute
-	// maxCommitted bounds the committed uploads in memory, since clients can push any number of tiny blobs.
+
+	// maxCommitted limits how many committed uploads are remembered, because clients can push any number of tiny blobs.
 	maxCommitted = 10_000
-	// idleTTLWhenFull is how long an upload may be idle on a full disk, and how long it counts for quotas.
+
+	// idleTTLWhenFull is how long an upload may be idle before it is removed to free space on a full disk. After this
+	// time, it also stops counting toward quotas.
 	idleTTLWhenFull = 10 * time.Minute
+
+	// labelHashLength is how many hex digits of the hash of an upload's label are part of its file name.
+	labelHashLength = 16
 )
 
-// Uploads are the uploads of a store.
+// Uploads manages the uploads that clients send to this node. It is safe for concurrent use.
 type Uploads struct {
-	// Grown is called after each write to an upload, with its size. It must not block. It may be nil. Set it before a
-	// goroutine uses the uploads.
+	// Grown, if not nil, is called after each write to an upload, with the upload's new size in bytes. It must not block,
+	// and must be set before the uploads are used concurrently.
 	Grown func(u *Upload, size int64)
 
 	s       *Store
 	buffers sync.Pool
 
-	mu     sync.Mutex         // also guards the state of each upload; not held during I/O
-	all    map[string]*Upload // by the names of their files
-	linked []*Upload          // uploads after their call of Linked, the oldest first
+	// mu guards the fields below, and the shared state of each Upload. It is never held during I/O.
+	mu     sync.Mutex
+	all    map[string]*Upload // keyed by file name
+	linked []*Upload          // the uploads on which Linked was called, oldest first
 }
 
-// uploadName returns the name of an upload's file. It depends on the label, so Find can check the label after a
-// restart.
-func uploadName(label, id string) string { return id + "." + digest.FromString(label).Encoded()[:16] }
+// uploadName returns the name of an upload's file. The name includes a hash of the label, so that Find can check the
+// label even after a restart.
+func uploadName(label, id string) string {
+	return id + "." + digest.FromString(label).Encoded()[:labelHashLength]
+}
 
-// isUploadName reports whether uploadName could have returned the name.
+// isUploadName reports whether name has the form that uploadName produces.
 func isUploadName(name string) bool {
-	id, label, _ := strings.Cut(name, ".")
+	id, labelHash, _ := strings.Cut(name, ".")
+
 	parsed, err := uuid.Parse(id)
-	return err == nil && parsed.String() == id && len(label) == 16 && strings.Trim(label, "0123456789abcdef") == ""
+	if err != nil || parsed.String() != id {
+		return false
+	}
+
+	return len(labelHash) == labelHashLength && strings.Trim(labelHash, "0123456789abcdef") == ""
 }
 
-// New begins an upload. The caller chooses the label, and must pass the same one to Find. The bytes are hashed with alg
-// as they arrive, or with sha256 if alg is empty. New returns the errors of Store.Accepts for UploadSpace bytes.
+// New starts an upload. The label ties the upload to a scope of the caller's choice, such as a repository, and must be
+// passed to Find again. The data is hashed with alg as it arrives, or with SHA-256 if alg is empty.
+//
+// New returns disk.ErrNoSpace if UploadSpace bytes don't fit on the disk, and disk.ErrFaulty if the disk refuses
+// writes.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 	if err := us.s.Accepts(UploadSpace); err != nil {
 		return nil, err
 	}
+
 	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
-		name: uploadName(label, uuid.NewString()), label: label, hashes: hashers{alg: newHasher(alg)},
-		algorithm: alg, lastUsed: time.Now(),
+		name:      uploadName(label, uuid.NewString()),
+		label:     label,
+		hashes:    hashers{alg: newHasher(alg)},
+		algorithm: alg,
+		lastUsed:  time.Now(),
 	}
-	if err := createFile(us.s.path("uploads", u.name)); err != nil { // so load finds it after a restart
+
+	// Create the file now, so that even an empty upload survives a restart.
+	if err := createFile(us.s.path("uploads", u.name)); err != nil {
 		return nil, fmt.Errorf("begin an upload: %w", disk.Wrap(err))
 	}
+
 	us.add(u)
 	return u, nil
 }
 
-// load finds the uploads of an earlier process.
+// load registers the uploads that were in progress before a restart, and removes hash states whose upload is gone.
 func (us *Uploads) load() error {
-	entries, err := os.ReadDir(us.s.path("uploads"))
-	for _, e := range entries {
-		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && isUploadName(e.Name()) {
-			used := info.ModTime()
-			if used.After(time.Now()) { // the clock was wrong
-				used = time.Now()
-			}
-			us.add(&Upload{name: e.Name(), size: info.Size(), hashes: hashers{}, lastUsed: used})
+	entries, listErr := os.ReadDir(us.s.path("uploads"))
+
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err != nil || !info.Mode().IsRegular() || !isUploadName(entry.Name()) {
+			continue
+		}
+
+		// A wrong clock may have left a modification time in the future, which would delay the upload's expiry.
+		lastUsed := info.ModTime()
+		if lastUsed.After(time.Now()) {
+			lastUsed = time.Now()
+		}
+
+		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed})
+	}
+
+	for _, entry := range entries {
+		name, hasSuffix := strings.CutSuffix(entry.Name(), hashStateSuffix)
+		isHashState := hasSuffix && isUploadName(name) && !entry.IsDir()
+		if isHashState && us.all[name] == nil {
+			_ = os.Remove(us.s.path("uploads", entry.Name()))
 		}
 	}
-	for _, e := range entries {
-		name, ok := strings.CutSuffix(e.Name(), hashStateSuffix)
-		if ok && isUploadName(name) && us.all[name] == nil && !e.IsDir() {
-			_ = os.Remove(us.s.path("uploads", e.Name()))
-		}
-	}
-	return err
+
+	return listErr
 }
 
+// add finishes initializing an upload, and registers it.
 func (us *Uploads) add(u *Upload) {
-	u.s, u.mu, u.writer, u.ended = us.s, &us.mu, make(chan struct{}, 1), make(chan struct{})
+	u.s = us.s
+	u.mu = &us.mu
+	u.writer = make(chan struct{}, 1)
+	u.ended = make(chan struct{})
+
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	us.all[u.name] = u
 }
 
-// Find returns an upload with that label that is open or was committed within committedTTL. It returns ErrUploadUnknown
-// if there is none.
+// Find returns the upload with the given ID, provided that it was created with the same label. A committed upload can
+// still be found for about ten minutes. Find returns ErrUploadUnknown if there is no such upload.
 func (us *Uploads) Find(label, id string) (*Upload, error) {
 	name := uploadName(label, id)
+
 	us.mu.Lock()
 	defer us.mu.Unlock()
-	if u, ok := us.all[name]; ok {
-		u.label = label
-		return u, nil
+
+	u, ok := us.all[name]
+	if !ok {
+		return nil, ErrUploadUnknown
 	}
-	return nil, ErrUploadUnknown
+
+	u.label = label
+	return u, nil
 }
 
-// Bytes returns how many bytes were received for open uploads with a label that ok returns true for. It leaves out
-// uploads that Space.Ensure may remove: most clients never continue them.
-func (us *Uploads) Bytes(ok func(label string) bool) (sum int64) {
+// Bytes returns the total size of the uploads in progress for whose label match returns true. It leaves out uploads
+// that have been idle for more than ten minutes: clients rarely resume those, and they are removed if the disk fills
+// up.
+func (us *Uploads) Bytes(match func(label string) bool) int64 {
 	now := time.Now()
+
+	var total int64
 	for u := range us.each {
-		if u.idle(now) <= idleTTLWhenFull && ok(u.label) {
-			sum += u.size
+		if u.idle(now) <= idleTTLWhenFull && match(u.label) {
+			total += u.size
 		}
 	}
-	return sum
+
+	return total
 }
 
-// Open counts the uploads that are neither committed nor cancelled.
+// Open returns the number of uploads that are neither committed nor canceled.
 func (us *Uploads) Open() int {
-	n := 0
+	count := 0
 	for u := range us.each {
 		if u.isOpen() {
-			n++
+			count++
 		}
 	}
-	return n
+
+	return count
 }
 
-// each iterates over the uploads, and holds mu meanwhile.
+// each iterates over the uploads while holding us.mu.
 func (us *Uploads) each(yield func(*Upload) bool) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
-	maps.Values(us.all)(yield)
-}
 
-// unlinkedDigests returns the digests passed to Commit for which Linked wasn't called yet. Perhaps no repository has these
-// blobs yet.
-func (us *Uploads) unlinkedDigests() map[digest.Digest]bool {
-	out := make(map[digest.Digest]bool)
-	for u := range us.each {
-		if u.digest != "" && !u.linked {
-			out[u.digest] = true
+	for _, u := range us.all {
+		if !yield(u) {
+			return
 		}
 	}
-	return out
 }
 
-// expire removes uploads that have been idle for longer than after, and committed ones after committedTTL.
-func (us *Uploads) expire(after time.Duration) {
+// unlinkedDigests returns the digests of the uploads that are between Commit and Linked. Garbage collection must spare
+// these blobs, even if no repository references them yet.
+func (us *Uploads) unlinkedDigests() map[digest.Digest]bool {
+	digests := make(map[digest.Digest]bool)
+	for u := range us.each {
+		if u.digest != "" && !u.linked {
+			digests[u.digest] = true
+		}
+	}
+
+	return digests
+}
+
+// expire removes the uploads that have been idle for longer than ttl, and forgets committed ones after committedTTL.
+func (us *Uploads) expire(ttl time.Duration) {
 	now := time.Now()
 	for _, u := range slices.Collect(us.each) {
 		u.removeIf(func() bool {
+			if u.isLocked() {
+				return false
+			}
+
 			idle := now.Sub(u.lastUsed)
-			return len(u.writer) == 0 && (idle > after || u.digest != "" && idle > committedTTL)
+			committed := u.digest != ""
+			return idle > ttl || (committed && idle > committedTTL)
 		})
 	}
 }
 
-// forget removes a committed upload from memory, unless Commit was called again after Linked. The caller holds mu.
+// forget removes a committed upload from memory, unless Commit was called again after Linked. The caller must hold
+// us.mu.
 func (us *Uploads) forget(u *Upload) {
 	if u.linked {
 		u.gone = true
@@ -179,31 +239,32 @@ func (us *Uploads) forget(u *Upload) {
 	}
 }
 
-// hashers has the hashes of an upload's bytes so far. If a client needs another algorithm, the bytes are read again
-// once to compute the hash. For a restart, see resumeHash.
+// hashers holds the running hashes of an upload, by algorithm. If a client commits the upload with another algorithm
+// than it started with, the file is read once more to compute that hash.
 type hashers map[digest.Algorithm]*hasher
 
-// Upload is a blob that a client is sending. Its bytes survive a restart. Append and Commit are for one request at a
-// time, the writer (see Lock). The other methods are safe for concurrent use.
+// Upload is a blob that a client is sending. Its data survives a restart. Only the request that holds the upload's Lock
+// may call Append and Commit. The other methods are safe for concurrent use.
 type Upload struct {
 	s      *Store
-	name   string        // of its file
-	writer chan struct{} // full between Lock and Unlock
-	ended  chan struct{} // see Ended
+	name   string        // the name of the upload's file
+	writer chan struct{} // holds a token between Lock and Unlock
+	ended  chan struct{} // closed when the upload is committed, removed or rewritten
 
-	// Only the writer uses these fields.
+	// Only the request that holds the Lock uses these fields.
 	hashes        hashers
-	lastBodyStart int64 // start of the last body that was appended without an offset
+	lastBodyStart int64 // where the last request body that came without an explicit offset begins in the file
 
-	// Only the writer changes size, algorithm and digest, so it can read them without mu.
-	mu        *sync.Mutex // of Uploads
+	// mu points to Uploads.mu, and guards the fields below. Only the request that holds the Lock changes size, algorithm
+	// and digest, so that request can read them without mu.
+	mu        *sync.Mutex
 	size      int64
-	algorithm digest.Algorithm // of the first hash
-	became    digest.Digest    // see end
-	digest    digest.Digest    // set by Commit
-	linked    bool             // Linked was called after the last Commit
-	gone      bool
-	label     string // empty after a restart, until Find
+	algorithm digest.Algorithm // the algorithm that the data is hashed with as it arrives
+	became    digest.Digest    // the digest that State reports once the blob is stored
+	digest    digest.Digest    // set by Commit just before the blob is stored
+	linked    bool             // whether Linked was called after the last Commit
+	gone      bool             // whether the upload has been removed
+	label     string           // empty after a restart, until Find sets it again
 	lastUsed  time.Time
 }
 
@@ -214,10 +275,11 @@ func (u *Upload) open() (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, ErrUploadUnknown
 	}
+
 	return f, disk.Wrap(err)
 }
 
-// ID returns the upload's ID on this node.
+// ID returns the UUID by which Uploads.Find finds the upload on this node.
 func (u *Upload) ID() string { return strings.TrimSuffix(u.name, filepath.Ext(u.name)) }
 
 // Size returns the number of bytes received.
@@ -227,141 +289,200 @@ func (u *Upload) Size() int64 {
 	return u.size
 }
 
-// Idle returns the time since a request last wrote to the upload. It is -1 during a write, and the longest Duration
-// after the upload's end.
+// Idle returns the time since a request last wrote to the upload. It returns -1 while a request is writing, and the
+// maximum Duration once the upload is committed or removed.
 func (u *Upload) Idle(now time.Time) time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.idle(now)
 }
 
+// idle is Idle for callers that hold u.mu.
 func (u *Upload) idle(now time.Time) time.Duration {
-	switch {
-	case len(u.writer) > 0 && !u.gone && !u.linked: // a Commit may still fail
+	// An upload counts as busy during its Commit too, because a failed Commit reopens it.
+	busy := u.isLocked() && !u.gone && !u.linked
+	if busy {
 		return -1
-	case !u.isOpen():
+	}
+	if !u.isOpen() {
 		return math.MaxInt64
 	}
+
 	return max(0, now.Sub(u.lastUsed))
 }
 
 func (u *Upload) isOpen() bool { return !u.gone && u.digest == "" }
 
-// Lock makes the caller the writer until Unlock. It returns ErrUploadBusy if another writer takes longer than wait.
-func (u *Upload) Lock(ctx context.Context, wait time.Duration) error {
+func (u *Upload) isLocked() bool { return len(u.writer) > 0 }
+
+// Lock gives the caller exclusive write access until Unlock. If another request holds the lock, Lock waits for it, and
+// returns ErrUploadBusy after the timeout, or the error of ctx if that ends first.
+func (u *Upload) Lock(ctx context.Context, timeout time.Duration) error {
+	// Take a free lock even if ctx has ended, because the client may have sent its whole request before disconnecting.
 	select {
-	case u.writer <- struct{}{}: // also after the end of ctx: the request may have arrived in full
+	case u.writer <- struct{}{}:
 		return nil
 	default:
 	}
+
 	select {
 	case u.writer <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-time.After(wait):
+	case <-time.After(timeout):
 		return ErrUploadBusy
 	}
 }
 
-// Unlock lets the next request write.
+// Unlock releases the lock that Lock acquired, so that the next request can write.
 func (u *Upload) Unlock() { <-u.writer }
 
-// Append adds the bytes of r at the end of the upload, and returns their number. It returns ErrOffset if at is neither
-// -1 nor the upload's size, or if the upload was committed. It returns ErrUploadUnknown if the upload was removed,
-// ErrLost if the disk lost its bytes, and the errors of Store.Accepts. If r fails, the bytes read before stay in the
-// upload.
-func (u *Upload) Append(at int64, r io.Reader) (int64, error) {
-	if u.digest != "" || at >= 0 && at != u.size {
+// Append adds the content of r to the end of the upload, and returns the number of bytes added. If reading r fails, the
+// bytes read until then stay in the upload. offset must be the upload's current size, or -1 to skip that check.
+//
+// Append returns ErrOffset if the offset is wrong or the upload is committed, ErrUploadUnknown if the upload was
+// removed, ErrLost if the disk lost its data, disk.ErrNoSpace if the disk is full, and disk.ErrFaulty if the disk
+// refuses writes.
+func (u *Upload) Append(offset int64, r io.Reader) (int64, error) {
+	committed := u.digest != ""
+	wrongOffset := offset >= 0 && offset != u.size
+	if committed || wrongOffset {
 		return 0, ErrOffset
 	}
+
 	if err := u.resumeHash(digest.SHA256); err != nil {
 		return 0, err
 	}
+
 	f, err := u.open()
 	if err != nil {
 		return 0, err
 	}
+
 	buf := u.s.Uploads.buffers.Get().(*[bufferSize]byte)
 	defer u.s.Uploads.buffers.Put(buf)
-	file, began := appender{s: u.s, f: f}, u.size
-	for err == nil {
-		// After aligned writes the kernel caches the file in large pages, which it writes and sends faster.
-		p, n := buf[u.size%bufferSize:], 0
-		if n, err = r.Read(p); n > 0 { // requests without bytes don't keep an upload from expiring
-			err = cmp.Or(u.write(&file, p[:n]), err)
-		}
+
+	file := appender{s: u.s, f: f}
+	start := u.size
+	err = u.copyFrom(r, &file, buf)
+	if offset < 0 && u.size > start {
+		u.lastBodyStart = start
 	}
-	if at < 0 && u.size > began {
-		u.lastBodyStart = began
+
+	// Lost data takes precedence over other errors, because the upload can't be resumed after it.
+	if lostErr := file.wait(); lostErr != nil {
+		err = lostErr
 	}
-	if err == io.EOF {
-		err = nil
-	}
-	if err = cmp.Or(file.wait(), err); errors.Is(err, ErrLost) {
+	if errors.Is(err, ErrLost) {
 		_ = u.Cancel()
 	}
-	return u.size - began, errors.Join(err, disk.Wrap(f.Close()))
+
+	return u.size - start, errors.Join(err, disk.Wrap(f.Close()))
 }
 
-// write appends to the upload's file, and updates size and hash.
+// copyFrom writes the content of r to the upload's file.
+func (u *Upload) copyFrom(r io.Reader, file *appender, buf *[bufferSize]byte) error {
+	for {
+		// Aligned writes let the kernel cache the file in large pages, which it writes and sends faster.
+		chunk := buf[u.size%bufferSize:]
+		n, readErr := r.Read(chunk)
+
+		// Skip empty writes, so that requests without data don't keep an upload from expiring.
+		if n > 0 {
+			if err := u.write(file, chunk[:n]); err != nil {
+				return err
+			}
+		}
+
+		if readErr == io.EOF {
+			return nil
+		}
+		if readErr != nil {
+			return readErr
+		}
+	}
+}
+
+// write appends p to the upload's file. It updates the size and the hashes even if only a part of p was written.
 func (u *Upload) write(file *appender, p []byte) error {
 	n, err := file.write(p, u.size, UploadSpace)
 	for _, h := range u.hashes {
-		_, _ = h.Write(p[:n]) // never fails
+		_, _ = h.Write(p[:n]) // Writing to a hash never fails.
 	}
+
 	u.mu.Lock()
-	u.size, u.lastUsed = u.size+int64(n), time.Now()
+	u.size += int64(n)
+	u.lastUsed = time.Now()
 	gone := u.gone
 	u.mu.Unlock()
+
 	if gone {
 		return ErrUploadUnknown
 	}
+
 	if grown := u.s.Uploads.Grown; grown != nil {
 		grown(u, u.size)
 	}
-	if every := hashStateInterval * u.s.largeSize; err == nil && u.size%every < int64(n) {
+	if err != nil {
+		return err
+	}
+
+	interval := hashStateInterval * u.s.largeSize
+	crossedCheckpoint := u.size%interval < int64(n)
+	if crossedCheckpoint {
 		return u.saveHash(file)
 	}
-	return err
+
+	return nil
 }
 
-// Linked tells the store that the blob's link is in the log, or was refused. Between Commit and Linked, but not
-// longer than committedTTL, Aside.Hide keeps the blob's file although no repository has the blob.
+// Linked tells the store that the attempt to link the committed blob to a repository is over: the link is in the Raft
+// log, or was refused. Between Commit and Linked, for about ten minutes at most, garbage collection spares the blob
+// even though no repository references it.
 func (u *Upload) Linked() {
 	us := u.s.Uploads
 	us.mu.Lock()
 	defer us.mu.Unlock()
+
 	u.linked = true
-	if us.linked = append(us.linked, u); len(us.linked) > maxCommitted {
+	us.linked = append(us.linked, u)
+
+	if len(us.linked) > maxCommitted {
 		us.forget(us.linked[0])
 		us.linked = us.linked[1:]
 	}
 }
 
-// Cancel ends the upload and removes its bytes. A request that is writing to it gets an ErrUploadUnknown. Cancel itself
-// returns ErrUploadUnknown if the upload was already committed or removed.
+// Cancel ends the upload and deletes its data. A request that is writing to the upload fails with ErrUploadUnknown.
+// Cancel itself returns ErrUploadUnknown if the upload was already committed or removed.
 func (u *Upload) Cancel() error {
 	if !u.removeIf(u.isOpen) {
 		return ErrUploadUnknown
 	}
+
 	return nil
 }
 
-// removeIf removes the upload and its file if pick returns true, and returns that result. It holds mu while it calls
-// pick.
-func (u *Upload) removeIf(pick func() bool) bool {
+// removeIf removes the upload and its file if condition returns true, and reports whether it did so. It calls condition
+// while holding u.mu.
+func (u *Upload) removeIf(condition func() bool) bool {
 	u.mu.Lock()
-	picked, hasFile := pick(), u.isOpen()
-	if picked {
-		u.gone = true
-		u.end("")
-		delete(u.s.Uploads.all, u.name)
+	if !condition() {
+		u.mu.Unlock()
+		return false
 	}
+
+	hasFile := u.isOpen()
+	u.gone = true
+	u.end("")
+	delete(u.s.Uploads.all, u.name)
 	u.mu.Unlock()
-	if picked && hasFile {
+
+	if hasFile {
 		_ = os.Remove(u.path())
 		_ = os.Remove(u.path() + hashStateSuffix)
 	}
-	return picked
+
+	return true
 }
