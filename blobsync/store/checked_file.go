@@ -14,26 +14,28 @@ import (
 )
 
 const (
-	// pieceSize is how many bytes of a blob share one checksum.
+	// pieceSize is the size in bytes of the pieces that a blob is checked in. Each piece has its own checksum.
 	pieceSize = 1 << 20
-	// smallSize is the size of the largest blob that is checked at each read. For so few bytes, a checksum costs less
-	// than asking the kernel whether they are in the page cache.
+
+	// smallSize is the size in bytes up to which a blob is checked on every read. For so little data, computing a
+	// checksum costs less than asking the kernel whether the data is still in the page cache.
 	smallSize = 64 << 10
-	// pieceTrustTime is how long a reader trusts a piece without asking the kernel again whether the piece is in the page
-	// cache.
+
+	// pieceTrustTime is how long a reader trusts a piece before it asks the kernel again whether the piece is still in
+	// the page cache.
 	pieceTrustTime = time.Second
 )
 
-// hasher hashes content, and computes a checksum (CRC-32C) of each piece.
+// hasher computes the digest of its input, and a CRC-32C checksum of each piece.
 type hasher struct {
 	digest.Digester
-	length int64
+	length int64 // the number of bytes written
 	sums   []uint32
 }
 
 func newHasher(alg digest.Algorithm) *hasher { return &hasher{Digester: alg.Digester()} }
 
-// hashAll hashes the bytes of r. After an error, the hasher has the bytes that were read before.
+// hashAll hashes the content of r. If reading fails, the returned hasher covers the bytes read until then.
 func hashAll(alg digest.Algorithm, r io.Reader) (*hasher, error) {
 	h := newHasher(alg)
 	_, err := io.Copy(h, r)
@@ -41,28 +43,35 @@ func hashAll(alg digest.Algorithm, r io.Reader) (*hasher, error) {
 }
 
 func (h *hasher) Write(p []byte) (int, error) {
-	for rest := p; len(rest) > 0; {
-		at := h.length % pieceSize
-		if at == 0 {
+	rest := p
+	for len(rest) > 0 {
+		offsetInPiece := h.length % pieceSize
+		if offsetInPiece == 0 {
 			h.sums = append(h.sums, 0)
 		}
-		n := min(int64(len(rest)), pieceSize-at)
-		last := &h.sums[len(h.sums)-1]
-		*last = crc32.Update(*last, crc32.MakeTable(crc32.Castagnoli), rest[:n])
+
+		n := min(int64(len(rest)), pieceSize-offsetInPiece)
+		last := len(h.sums) - 1
+		h.sums[last] = crc32.Update(h.sums[last], crc32.MakeTable(crc32.Castagnoli), rest[:n])
+
 		h.length += n
 		rest = rest[n:]
 	}
+
 	return h.Hash().Write(p)
 }
 
-// pieceChecksums holds the checksums of a verified file.
+// pieceChecksums holds the checksums of a verified file. All readers of the file share it.
 type pieceChecksums struct {
 	version fileVersion
 	sums    []uint32
-	// suspect marks the pieces to check before their next use: the page cache has dropped a part of the file since the
-	// last check, and the disk may return damaged bytes.
+
+	// suspect marks the pieces that must be checked before their next use. Once the page cache has dropped a part of the
+	// file, pieces may be loaded from the disk again, and the disk may return damaged data.
 	suspect []atomic.Bool
-	stored  bool // the sums come from checksums/, and this process hasn't hashed the file
+
+	// stored is true if the checksums were loaded from checksums/, so that this process hasn't hashed the file itself.
+	stored bool
 }
 
 func newPieceChecksums(version fileVersion, sums []uint32) *pieceChecksums {
@@ -75,71 +84,91 @@ func (c *pieceChecksums) suspectAll() {
 	}
 }
 
-// File is a blob's file, open for reading. It returns only bytes that were checked after they came from the disk. It is
-// not safe for concurrent use.
+// File is a blob that is open for reading. It returns only data that has been checked since it was last loaded from the
+// disk. A File is not safe for concurrent use.
 type File struct {
 	s         *verifier
 	d         digest.Digest
-	file      *os.File
+	file      *os.File // nil if the content is in small
 	checksums *pieceChecksums
-	small     []byte // all of a blob of at most smallSize; file is nil then
+	small     []byte // the whole content of a blob of at most smallSize bytes
 
-	pos          int64     // where the next read from file begins
-	piece        int64     // the last checked piece
-	trustedUntil time.Time // when to check it again
+	pos          int64     // the offset at which the next read from file begins
+	piece        int64     // the index of the piece that was checked last
+	trustedUntil time.Time // when that piece must be checked again
 }
 
-// Size is the blob's size.
+// Size returns the blob's size in bytes.
 func (f *File) Size() int64 { return f.checksums.version.Size }
 
-// Close closes the file.
+// Close closes the underlying file if there is one, and returns the error of os.File.Close.
 func (f *File) Close() error {
 	if f.small != nil {
 		return nil
 	}
+
 	return f.file.Close()
 }
 
-// readSmall reads and checks a small blob that was verified before. It returns nil if the blob is larger or must be
-// verified again. It uses system calls, since creating an os.File costs more than the read.
+// readSmall is the fast path for opening a small blob that was verified before: it reads the whole blob, and compares
+// its checksum. It returns nil if the blob is too large or must be verified again.
 func (s *verifier) readSmall(d digest.Digest) *File {
-	known, ok := s.verified.Get(d)
-	if !ok || known.version.Size > smallSize || known.version.Size == 0 {
+	checksums, ok := s.verified.Get(d)
+	if !ok {
 		return nil
 	}
+
+	size := checksums.version.Size
+	if size == 0 || size > smallSize {
+		return nil
+	}
+
+	// Use raw system calls, because creating an os.File would cost more than the read itself.
 	fd, err := syscall.Open(s.blobPath(d), syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return nil
 	}
-	data := make([]byte, known.version.Size)
+
+	data := make([]byte, size)
 	n, err := syscall.Read(fd, data)
 	_ = syscall.Close(fd)
-	if err != nil || n != len(data) || crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) != known.sums[0] {
+
+	complete := err == nil && n == len(data)
+	if !complete || crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) != checksums.sums[0] {
 		s.verified.Remove(d)
 		return nil
 	}
-	return &File{checksums: known, small: data}
+
+	return &File{checksums: checksums, small: data}
 }
 
-// Part returns a reader of 1 to n bytes starting at offset at, and their number. The reader must be read to its end
-// before the next call. Part moves a damaged file to quarantine and returns a *DamagedError.
-func (f *File) Part(at, n int64) (io.Reader, int64, error) {
-	n = min(n, pieceSize-at%pieceSize, f.Size()-at)
+// Part returns a reader for between 1 and n bytes starting at offset, and the number of bytes that it will yield. The
+// caller must drain the reader before calling Part again.
+//
+// Part returns io.EOF at the end of the blob. If the file is damaged, it quarantines the file and returns a
+// *DamagedError.
+func (f *File) Part(offset, n int64) (io.Reader, int64, error) {
+	leftInPiece := pieceSize - offset%pieceSize
+	n = min(n, leftInPiece, f.Size()-offset)
 	if n <= 0 {
 		return nil, 0, io.EOF
 	}
+
 	if f.small != nil {
-		return bytes.NewReader(f.small[at : at+n]), n, nil
+		return bytes.NewReader(f.small[offset : offset+n]), n, nil
 	}
-	if err := f.verifyPiece(at / pieceSize); err != nil {
+
+	if err := f.verifyPiece(offset / pieceSize); err != nil {
 		return nil, 0, err
 	}
-	if at != f.pos {
-		if _, err := f.file.Seek(at, io.SeekStart); err != nil {
+
+	if offset != f.pos {
+		if _, err := f.file.Seek(offset, io.SeekStart); err != nil {
 			return nil, 0, err
 		}
 	}
-	f.pos = at + n
+	f.pos = offset + n
+
 	return io.LimitReader(f.file, n), n, nil
 }
 
@@ -149,29 +178,41 @@ func (f *File) verifyPiece(piece int64) error {
 	if piece == f.piece && now.Before(f.trustedUntil) {
 		return nil
 	}
-	at := piece * pieceSize
-	cached := f.s.inPageCache(f.file, at, min(pieceSize, f.Size()-at))
+
+	offset := piece * pieceSize
+	cached := f.s.inPageCache(f.file, offset, min(pieceSize, f.Size()-offset))
 	if !cached {
-		f.checksums.suspectAll() // reading this piece may load others into the page cache, unchecked
+		// When this piece is read, readahead may load other pieces into the page cache without a check.
+		f.checksums.suspectAll()
 	}
+
 	if !cached || f.checksums.suspect[piece].Load() {
 		if err := f.check(piece); err != nil {
 			return err
 		}
 		f.checksums.suspect[piece].Store(false)
 	}
-	f.piece, f.trustedUntil = piece, now.Add(pieceTrustTime)
+
+	f.piece = piece
+	f.trustedUntil = now.Add(pieceTrustTime)
+
 	return nil
 }
 
-// check reads a piece and compares its checksum.
+// check reads a piece and compares its checksum. On a mismatch, it returns a *DamagedError, and hashes the whole file
+// to decide whether the file must be quarantined.
 func (f *File) check(piece int64) error {
+	offset := piece * pieceSize
+	size := min(pieceSize, f.Size()-offset)
+
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	size := min(pieceSize, f.Size()-piece*pieceSize)
-	n, err := io.CopyBuffer(sum, io.NewSectionReader(f.file, piece*pieceSize, size), make([]byte, bufferSize))
-	if err == nil && n == size && sum.Sum32() == f.checksums.sums[piece] {
+	n, err := io.CopyBuffer(sum, io.NewSectionReader(f.file, offset, size), make([]byte, bufferSize))
+
+	intact := err == nil && n == size && sum.Sum32() == f.checksums.sums[piece]
+	if intact {
 		return nil
 	}
+
 	f.s.verified.Remove(f.d)
 	return errors.Join(&DamagedError{Digest: f.d}, f.s.verify(f.d))
 }

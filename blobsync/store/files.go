@@ -20,116 +20,142 @@ import (
 	"pier/internal/disk"
 )
 
+// folders lists the directories of a store. The package comment describes them.
 var folders = []string{
 	"uploads", "fetches", "followed", "unsynced", "quarantine", "aside", "removed", "checksums", "cached",
 	"blobs/sha512", "blobs/sha256",
 }
 
-// files names, lists, counts and moves the files of a store. It doesn't read them.
+// files is the lowest layer of the store. It names, lists, counts and moves blob files, but doesn't read their content.
 type files struct {
-	cfg      Config
-	fsync    func(*os.File) error
-	verified *lru.Cache[digest.Digest, *pieceChecksums] // a file that is moved has to be verified again
-	cache    *Cache
-	blobs    atomic.Int64
-	bytes    atomic.Int64
+	cfg   Config
+	fsync func(*os.File) error
+	cache *Cache
 
-	// Quarantined is called after a blob has gone to quarantine, whoever found the damage. It may be nil, and must be set
-	// before the store is used concurrently.
+	// verified has the checksums of recently verified files. A file that is moved loses its entry.
+	verified *lru.Cache[digest.Digest, *pieceChecksums]
+
+	blobs atomic.Int64 // the number of files in blobs/
+	bytes atomic.Int64 // the total size of the files in blobs/
+
+	// Quarantined, if not nil, is called whenever a blob has been moved to quarantine. It must be set before the store
+	// is used concurrently.
 	Quarantined func(digest.Digest)
 
-	largeSize int64 // see defaultLargeSize
+	// largeSize is the size in bytes from which a blob's checksums are stored on disk. Only tests change it.
+	largeSize int64
 }
 
 func (s *files) makeFolders() error {
-	for _, f := range folders {
-		if err := os.MkdirAll(s.path(f), 0o700); err != nil {
+	for _, folder := range folders {
+		if err := os.MkdirAll(s.path(folder), 0o700); err != nil {
 			return fmt.Errorf("make the folder for blobs: %w", err)
 		}
 	}
+
 	return nil
 }
 
-// checkAccess returns an error if this process may not write to one of the folders with blobs, for example after root
-// has copied files there.
+// checkAccess returns an error if this process lacks permission to use one of the directories below blobs/, for example
+// after root has copied files there.
 func (s *files) checkAccess() error {
 	for _, algorithm := range []string{"sha256", "sha512"} {
 		entries, err := os.ReadDir(s.path("blobs", algorithm))
 		if err != nil {
 			return err
 		}
-		for _, e := range entries {
-			if path := s.path("blobs", algorithm, e.Name()); e.IsDir() && len(e.Name()) == 2 {
-				if err := unix.Access(path, unix.R_OK|unix.W_OK|unix.X_OK); errors.Is(err, fs.ErrPermission) {
-					return &fs.PathError{Op: "access", Path: path, Err: err}
-				}
+
+		for _, entry := range entries {
+			holdsBlobs := entry.IsDir() && len(entry.Name()) == 2
+			if !holdsBlobs {
+				continue
+			}
+
+			path := s.path("blobs", algorithm, entry.Name())
+			err := unix.Access(path, unix.R_OK|unix.W_OK|unix.X_OK)
+			if errors.Is(err, fs.ErrPermission) {
+				return &fs.PathError{Op: "access", Path: path, Err: err}
 			}
 		}
 	}
+
 	return nil
 }
 
-// Names returns the names of the files and folders that a store has in its directory.
+// Names returns the names of the files and directories that a store creates directly in its directory. A name may
+// appear more than once.
 func Names() []string {
 	names := []string{scrubFile}
-	for _, f := range folders {
-		name, _, _ := strings.Cut(f, "/")
+	for _, folder := range folders {
+		name, _, _ := strings.Cut(folder, "/")
 		names = append(names, name)
 	}
+
 	return names
 }
 
-// HasBlobs reports whether the store in dir has a blob.
+// HasBlobs reports whether the store in dir contains at least one blob, without opening or changing the store. It
+// returns false if the directory can't be read.
 func HasBlobs(dir string) bool {
-	errFound := errors.New("found")
 	s := files{cfg: Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)}}
-	return errors.Is(s.Walk(context.Background(), func(digest.Digest, int64) error { return errFound }), errFound)
+
+	stopAtFirst := func(digest.Digest, int64) error { return fs.SkipAll }
+	err := s.Walk(context.Background(), stopAtFirst)
+
+	return errors.Is(err, fs.SkipAll)
 }
 
 func (s *files) path(parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir}, parts...)...)
 }
 
-// pathIn returns the path of a blob's file in a folder without subfolders.
+// pathIn returns the path of a blob's file in one of the flat directories, such as fetches/ or aside/.
 func (s *files) pathIn(folder string, d digest.Digest) string {
 	return s.path(folder, string(d.Algorithm())+"-"+d.Encoded())
 }
 
-// list returns the blobs in a folder without subfolders, by the paths of their files. It leaves out other files.
+// list maps the path of each file in a flat directory to the digest in its name. It ignores files that the store didn't
+// create. After an error, it still returns the entries that it could read.
 func (s *files) list(folder string) (map[string]digest.Digest, error) {
-	blobs := make(map[string]digest.Digest)
 	entries, err := os.ReadDir(s.path(folder))
-	for _, e := range entries {
-		if d, ok := blobOf(folder, e); ok {
-			blobs[s.path(folder, e.Name())] = d
+
+	blobs := make(map[string]digest.Digest)
+	for _, entry := range entries {
+		if d, ok := blobOf(folder, entry); ok {
+			blobs[s.path(folder, entry.Name())] = d
 		}
 	}
+
 	return blobs, err
 }
 
-// blobOf returns the digest in the name of a file in a folder without subfolders. It returns false unless pathIn or
-// movedPath could have made that name in that folder.
-func blobOf(folder string, e fs.DirEntry) (digest.Digest, bool) {
-	name := e.Name()
-	if folder == "removed" || folder == "quarantine" {
-		moved, rest, _ := strings.Cut(name, "-")
-		if len(moved) != timestampLength || strings.Trim(moved, "0123456789") != "" {
+// blobOf parses the digest from the name of a file in a flat directory. It returns false unless the name has the form
+// that the store uses in that directory.
+func blobOf(folder string, entry fs.DirEntry) (digest.Digest, bool) {
+	name := entry.Name()
+
+	hasTimestamp := folder == "removed" || folder == "quarantine"
+	if hasTimestamp {
+		prefix, rest, _ := strings.Cut(name, "-")
+		if len(prefix) != timestampLength || strings.Trim(prefix, "0123456789") != "" {
 			return "", false
 		}
 		name = rest
 	}
+
 	algorithm, hex, _ := strings.Cut(name, "-")
 	d := digest.NewDigestFromEncoded(digest.Algorithm(algorithm), hex)
-	return d, !e.IsDir() && d.Validate() == nil
+
+	return d, !entry.IsDir() && d.Validate() == nil
 }
 
-// openPath is os.OpenFile with four fewer system calls: without O_NONBLOCK, package os sets and clears that flag to try
-// its poller. The flag has no effect on files and folders.
+// openPath is like os.OpenFile, but saves four system calls by passing O_NONBLOCK. Package os would otherwise set and
+// clear that flag while trying to add the file to its poller. The flag has no effect on regular files and directories.
 func openPath(path string, flag int) (*os.File, error) {
 	return os.OpenFile(path, flag|syscall.O_NONBLOCK, 0o600)
 }
 
-// createFile makes an empty file, and leaves an existing one as it is.
+// createFile creates an empty file. It leaves an existing file unchanged.
 func createFile(path string) error {
 	f, err := openPath(path, os.O_CREATE|os.O_WRONLY)
 	if err != nil {
@@ -140,22 +166,24 @@ func createFile(path string) error {
 
 func (s *files) blobPath(d digest.Digest) string { return Path(s.cfg.Dir, d) }
 
-// Path returns where a store in dir keeps a blob.
+// Path returns the path of a blob's file in the store in dir. The digest must be valid.
 func Path(dir string, d digest.Digest) string {
 	hex := d.Encoded()
 	return dir + "/blobs/" + string(d.Algorithm()) + "/" + hex[:2] + "/" + hex
 }
 
-// valid reports whether a digest is safe as a file name. It looks for a known digest first, since Validate is slow.
+// valid reports whether a digest is well-formed, and therefore safe to use as a file name. Validate is slow, so it is
+// skipped for the digests of verified blobs.
 func (s *files) valid(d digest.Digest) bool {
 	return s.verified.Contains(d) || d.Validate() == nil
 }
 
-// Stat returns a blob's size, or ErrUnknown if the blob isn't on this disk.
+// Stat returns a blob's size in bytes, or ErrUnknown if the blob isn't on this disk.
 func (s *files) Stat(d digest.Digest) (int64, error) {
 	if !s.valid(d) {
 		return 0, ErrUnknown
 	}
+
 	info, err := os.Stat(s.blobPath(d))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, ErrUnknown
@@ -163,6 +191,7 @@ func (s *files) Stat(d digest.Digest) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("stat %s: %w", d, err)
 	}
+
 	return info.Size(), nil
 }
 
@@ -171,44 +200,53 @@ func (s *files) isMissing(d digest.Digest) bool {
 	return errors.Is(err, ErrUnknown)
 }
 
-// moveOut moves a blob to removed/ or to quarantine, and makes the move durable.
+// moveOut moves a blob to removed/ or quarantine/, and makes the move durable.
 func (s *files) moveOut(d digest.Digest, folder string) error {
 	size, err := s.Stat(d)
 	if err != nil {
 		return err
 	}
+
 	if err := s.move(d, size, s.movedPath(folder, d)); err != nil {
 		return err
 	}
+
 	if folder == "quarantine" && s.Quarantined != nil {
 		s.Quarantined(d)
 	}
-	return errors.Join(s.syncPath(s.path(folder)), s.syncPath(filepath.Dir(s.blobPath(d))))
+
+	oldDir := filepath.Dir(s.blobPath(d))
+	return errors.Join(s.syncPath(s.path(folder)), s.syncPath(oldDir))
 }
 
-// move moves a blob's file out of blobs/.
-func (s *files) move(d digest.Digest, size int64, to string) error {
-	if err := os.Rename(s.blobPath(d), to); err != nil {
+// move renames a blob's file to a path outside blobs/, and drops the blob's checksums and cache marker.
+func (s *files) move(d digest.Digest, size int64, target string) error {
+	if err := os.Rename(s.blobPath(d), target); err != nil {
 		return err
 	}
+
 	if size >= s.largeSize {
 		_ = os.Remove(s.pathIn("checksums", d))
 	}
 	s.verified.Remove(d)
 	s.cache.forget(d)
 	s.count(-1, -size)
+
 	return nil
 }
 
-// movedPath returns a path for a blob in removed/ or in quarantine. A file keeps its modification time, so the name
-// begins with the time of the move, and the oldest come first.
+// movedPath returns a new path for a blob in removed/ or quarantine/. A rename doesn't update a file's modification
+// time, so the name begins with the time of the move. That also makes the oldest files sort first.
 func (s *files) movedPath(folder string, d digest.Digest) string {
 	return s.path(folder, fmt.Sprintf("%s-%s-%s", timestamp(time.Now()), d.Algorithm(), d.Encoded()))
 }
 
-func timestamp(t time.Time) string { return fmt.Sprintf("%0*d", timestampLength, t.UnixNano()) }
+func timestamp(t time.Time) string {
+	return fmt.Sprintf("%0*d", timestampLength, t.UnixNano())
+}
 
-// Walk calls fn for every blob until fn returns an error.
+// Walk calls fn with the digest and the size in bytes of every blob. It stops at the first error from fn, from ctx or
+// from reading a directory, and returns that error.
 func (s *files) Walk(ctx context.Context, fn func(d digest.Digest, size int64) error) error {
 	for folder := range Folders {
 		if err := s.WalkFolder(ctx, folder, fn); err != nil {
@@ -218,44 +256,68 @@ func (s *files) Walk(ctx context.Context, fn func(d digest.Digest, size int64) e
 	return nil
 }
 
-// Folders is the number of folders that blobs of an algorithm are in.
+// Folders is the number of directories that the blobs of each algorithm are spread over, by the first byte of their
+// digests.
 const Folders = 256
 
-// WalkFolder calls fn for the blobs of all algorithms in the folders with this number, until fn returns an error.
+// WalkFolder is like Walk, and fails in the same cases, but visits only the blobs whose digest begins with the byte
+// folder, from 0 to Folders-1.
 func (s *files) WalkFolder(ctx context.Context, folder int, fn func(d digest.Digest, size int64) error) error {
 	for _, algorithm := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
-		files, err := os.ReadDir(s.path("blobs", string(algorithm), fmt.Sprintf("%02x", folder)))
+		entries, err := os.ReadDir(s.path("blobs", string(algorithm), fmt.Sprintf("%02x", folder)))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		for _, e := range files {
-			d := digest.NewDigestFromEncoded(algorithm, e.Name())
-			switch info, err := e.Info(); {
-			case ctx.Err() != nil:
-				return ctx.Err()
-			case errors.Is(err, fs.ErrNotExist) || e.IsDir() || d.Validate() != nil: // removed meanwhile, or not a blob
-			case err != nil:
-				s.cfg.Logger.Error("can't stat a blob's file; the disk may be failing", "digest", d, "err", err)
-			default:
-				if err := fn(d, info.Size()); err != nil {
-					return err
-				}
+
+		for _, entry := range entries {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+
+			d, size, ok := s.statEntry(algorithm, entry)
+			if !ok {
+				continue
+			}
+
+			if err := fn(d, size); err != nil {
+				return err
 			}
 		}
 	}
+
 	return ctx.Err()
 }
 
-// Count returns the number of blobs and their bytes.
+// statEntry returns the digest and the size of a directory entry below blobs/. It returns false if the entry isn't a
+// blob, has been removed since it was listed, or can't be read.
+func (s *files) statEntry(algorithm digest.Algorithm, entry fs.DirEntry) (digest.Digest, int64, bool) {
+	d := digest.NewDigestFromEncoded(algorithm, entry.Name())
+	if entry.IsDir() || d.Validate() != nil {
+		return "", 0, false
+	}
+
+	info, err := entry.Info()
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			s.cfg.Logger.Error("can't stat a blob's file; the disk may be failing", "digest", d, "err", err)
+		}
+		return "", 0, false
+	}
+
+	return d, info.Size(), true
+}
+
+// Count returns the number of blobs and their total size in bytes, including cached blobs.
 func (s *files) Count() (blobs, bytes int64) { return s.blobs.Load(), s.bytes.Load() }
 
+// count adjusts the totals that Count returns.
 func (s *files) count(blobs, bytes int64) {
 	s.blobs.Add(blobs)
 	s.bytes.Add(bytes)
 }
 
-// syncPath makes a file's bytes durable, or the names in a folder. After an ErrLost they count as lost, even if another
-// fsync succeeds: the kernel may have dropped them.
+// syncPath fsyncs a file or a directory, and returns ErrLost if the fsync fails. The data must then be treated as lost
+// even if a later fsync succeeds, because the kernel may have dropped the dirty pages.
 func (s *files) syncPath(path string) error { return s.syncBytes(path, 0) }
 
 // syncBytes is like syncPath, but counts n unwritten bytes against the disk's write budget.
@@ -265,8 +327,11 @@ func (s *files) syncBytes(path string, n int64) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	if err := s.cfg.Disk.Do(n, func() error { return s.fsync(f) }); err != nil {
+
+	err = s.cfg.Disk.Do(n, func() error { return s.fsync(f) })
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrLost, disk.Wrap(err))
 	}
+
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 	_ "crypto/sha512"
 )
 
-// Errors of the store.
+// These are the errors of the store that callers can test for with errors.Is.
 var (
 	ErrUnknown        = errors.New("no such blob on this disk")
 	ErrUploadUnknown  = errors.New("no such upload")
@@ -29,19 +29,26 @@ var (
 	ErrLost           = errors.New("the disk lost the bytes; send them again")
 )
 
-// Config holds the settings. Only Dir is required.
+// Config configures a Store. Only Dir is required.
 type Config struct {
 	Dir string
-	// Space decides whether blobs fit on the disk. Open sets its Reclaim. Without a Space, there is no reserve.
+
+	// Space decides whether new data fits on the disk. Open sets its Reclaim and Cached hooks. If Space is nil, no free
+	// space is held in reserve.
 	Space *disk.Space
-	// Disk paces the writes, and says whether the disk takes them. Its owner makes it call Probe.
-	Disk      *disk.Disk
-	UploadTTL time.Duration // default 24 hours
-	Logger    *slog.Logger
+
+	// Disk throttles large writes, and tracks whether the disk accepts writes. The caller should have it run Store.Probe
+	// as its health check.
+	Disk *disk.Disk
+
+	// UploadTTL is how long an upload may be idle before it is removed. The default is 24 hours.
+	UploadTTL time.Duration
+
+	Logger *slog.Logger
 }
 
-// Store is the blobs on one disk. Its fields are the files that aren't blobs yet, or not any more. It is safe for
-// concurrent use.
+// Store holds the blobs on one disk. Its methods work on complete blobs, while fields such as Uploads and Quarantine
+// manage the files that aren't blobs yet, or are no longer blobs. It is safe for concurrent use.
 type Store struct {
 	*syncer
 	Uploads    *Uploads
@@ -55,76 +62,116 @@ type Store struct {
 	Disk       *disk.Disk
 }
 
-// Open makes the folders and counts the blobs.
+// Open opens or creates the store in cfg.Dir, and recovers from a crash if there was one. It fails if the store's
+// directories can't be created, fsynced or read. Call Run to start the background work.
 func Open(cfg Config) (*Store, error) {
-	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
-	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
-	verified, err := lru.New[digest.Digest, *pieceChecksums](maxVerified)
+	s, err := newStore(cfg)
 	if err != nil {
 		return nil, err
 	}
-	names := &files{cfg: cfg, verified: verified, fsync: disk.Sync, largeSize: defaultLargeSize}
-	checks := &verifier{files: names, inPageCache: inPageCache, dropPageCache: dropPageCache}
-	s := &Store{
-		syncer: &syncer{verifier: checks, unsynced: make(map[digest.Digest]*unsyncedFile)},
-		Space:  cmp.Or(cfg.Space, disk.NewSpace(cfg.Dir, disk.Reserve{}, cfg.Logger)),
-		Disk:   cfg.Disk,
-	}
-	s.Cache = &Cache{s: names}
-	names.cache, s.Space.Reclaim, s.Space.Cached = s.Cache, s.reclaim, s.Cache.bytes.Load
-	s.Partials, s.Aside, s.Quarantine, s.Removed = &Partials{s: s}, Aside{s}, Quarantine{s.syncer}, Removed{names}
-	s.Tailed = &Tailed{s: s}
-	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
-	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
+
 	if err := s.makeFolders(); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.syncPath(s.path("blobs")), s.syncPath(s.cfg.Dir)); err != nil {
 		return nil, fmt.Errorf("make the folder for blobs durable: %w", err)
 	}
-	var counting errgroup.Group
-	counting.SetLimit(8) // after a reboot, this waits for the disk and not for the processor
-	for folder := range Folders {
-		counting.Go(func() error {
-			return s.WalkFolder(context.Background(), folder, func(_ digest.Digest, size int64) error {
-				s.count(1, size)
-				return nil
-			})
-		})
-	}
-	if err := counting.Wait(); err != nil {
+
+	if err := s.countBlobs(); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.Cache.load(), s.loadUnsynced()); err != nil {
 		return nil, err
 	}
-	// A process that was killed may have left blobs in aside/.
-	if _, err := s.Aside.Settle(func(digest.Digest) bool { return true }); err != nil {
+
+	// A process that was killed during garbage collection may have left blobs in aside/.
+	keepAll := func(digest.Digest) bool { return true }
+	if _, err := s.Aside.Settle(keepAll); err != nil {
 		return nil, err
 	}
+
 	s.Tailed.removeOld()
 	s.removeUnusedChecksums()
+
 	return s, s.Uploads.load()
 }
 
-// Run syncs new blobs, and removes idle uploads and old files in removed/, until ctx ends.
+// newStore fills in the defaults of cfg, and connects the parts of a store.
+func newStore(cfg Config) (*Store, error) {
+	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
+
+	verified, err := lru.New[digest.Digest, *pieceChecksums](maxVerified)
+	if err != nil {
+		return nil, err
+	}
+
+	base := &files{cfg: cfg, verified: verified, fsync: disk.Sync, largeSize: defaultLargeSize}
+	base.cache = &Cache{s: base}
+
+	s := &Store{
+		syncer: &syncer{
+			verifier: &verifier{files: base, inPageCache: inPageCache, dropPageCache: dropPageCache},
+			unsynced: make(map[digest.Digest]*unsyncedFile),
+		},
+		Removed: Removed{s: base},
+		Cache:   base.cache,
+		Space:   cmp.Or(cfg.Space, disk.NewSpace(cfg.Dir, disk.Reserve{}, cfg.Logger)),
+		Disk:    cfg.Disk,
+	}
+
+	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
+	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
+	s.Partials = &Partials{s: s}
+	s.Tailed = &Tailed{s: s}
+	s.Aside = Aside{s: s}
+	s.Quarantine = Quarantine{s: s.syncer}
+
+	s.Space.Reclaim = s.reclaim
+	s.Space.Cached = s.Cache.bytes.Load
+
+	return s, nil
+}
+
+// countBlobs initializes the totals that Count returns. It reads several directories concurrently, because after a
+// reboot the work is limited by disk latency rather than by the CPU.
+func (s *Store) countBlobs() error {
+	countOne := func(_ digest.Digest, size int64) error {
+		s.count(1, size)
+		return nil
+	}
+
+	var group errgroup.Group
+	group.SetLimit(8)
+	for folder := range Folders {
+		group.Go(func() error { return s.WalkFolder(context.Background(), folder, countOne) })
+	}
+
+	return group.Wait()
+}
+
+// Run does the store's background work until ctx ends: it fsyncs new blobs, removes idle uploads, and deletes old files
+// in removed/. It always returns nil.
 func (s *Store) Run(ctx context.Context) error {
-	for syncs, minutes := time.Tick(syncInterval), time.Tick(time.Minute); ; {
+	syncTicks := time.Tick(syncInterval)
+	cleanupTicks := time.Tick(time.Minute)
+
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-syncs:
+		case <-syncTicks:
 			s.syncAll()
-		case <-minutes:
+		case <-cleanupTicks:
 			s.Uploads.expire(s.cfg.UploadTTL)
 			s.Removed.expire()
 		}
 	}
 }
 
-// Accepts returns nil if n more bytes can be written. It returns disk.ErrNoSpace if they don't fit, and a
-// *disk.FaultError if the disk refuses writes.
+// Accepts returns nil if n more bytes can be written. To make space for them, it may delete expendable files, such as
+// cached blobs. It returns disk.ErrNoSpace if they still don't fit, and a *disk.FaultError if the disk refuses writes.
 func (s *Store) Accepts(n int64) error {
 	if err := s.Space.Ensure(n); err != nil {
 		return err
@@ -132,57 +179,75 @@ func (s *Store) Accepts(n int64) error {
 	return s.Disk.Fault()
 }
 
-// Fits reports whether n more bytes would fit. Unlike Accepts, it deletes only files in removed/.
+// Fits reports whether n more bytes would fit on the disk. Unlike Accepts, it makes space only by deleting files in
+// removed/. If the free space can't be measured, Fits returns true, and leaves it to the write to report the problem.
 func (s *Store) Fits(n int64) bool {
 	fits := func() bool {
 		usage, err := s.Space.Usage()
-		return err != nil || usage.Fits(n) // a write reports the error
+		return err != nil || usage.Fits(n)
 	}
+
 	if !fits() {
-		_ = s.Removed.trim(func(string) bool { return !fits() }) // Purge reports files that stay
+		// Files that can't be deleted are reported by Removed.Purge.
+		_ = s.Removed.trim(func(string) bool { return !fits() })
 	}
+
 	return fits()
 }
 
-// Probe does what storing a blob does: it writes a file, syncs it, and renames it into each folder. It makes folders
-// again that were removed.
+// Probe tests whether the disk can store blobs: it writes a file, fsyncs it, and renames it into each of the store's
+// directories. It recreates missing directories, and returns the error of the first step that fails.
 func (s *Store) Probe() error {
 	if err := s.makeFolders(); err != nil {
 		return err
 	}
+
 	var paths []string
-	for _, f := range folders {
-		paths = append(paths, s.path(f))
+	for _, folder := range folders {
+		paths = append(paths, s.path(folder))
 	}
 	if err := disk.ProbeFolders(paths...); err != nil {
 		return err
 	}
+
 	return s.checkAccess()
 }
 
 // Release moves a blob to removed/. It returns ErrUnknown if the blob isn't on this disk.
 func (s *Store) Release(d digest.Digest) error { return s.moveOut(d, "removed") }
 
-// ReleaseAll moves every blob to removed/.
+// ReleaseAll moves every blob to removed/. It stops with an error if ctx ends or a file can't be moved.
 func (s *Store) ReleaseAll(ctx context.Context) error {
-	err := s.Walk(ctx, func(d digest.Digest, size int64) error { return s.move(d, size, s.movedPath("removed", d)) })
+	err := s.Walk(ctx, func(d digest.Digest, size int64) error {
+		return s.move(d, size, s.movedPath("removed", d))
+	})
+
 	return errors.Join(err, s.syncPath(s.path("removed")))
 }
 
+// timestampLength is the number of digits in the timestamp that begins each file name in removed/ and quarantine/.
 const timestampLength = 20
 
-// reclaimBatch is how many bytes reclaim frees beyond what is needed, since listing a large folder is slow.
+// reclaimBatch is how many bytes reclaim frees in removed/ beyond what is needed. Listing a large directory is slow, so
+// it shouldn't be repeated for every write.
 const reclaimBatch = 1 << 30
 
-// reclaim makes space on a full disk. It first deletes files in removed/, the oldest first, then cached blobs, then
-// followed files, and then uploads that have been idle for idleTTLWhenFull.
+// reclaim frees space for a write on a full disk. It deletes, in this order and only as far as necessary, the files in
+// removed/, cached blobs, copies of other nodes' uploads, and uploads that have been idle for idleTTLWhenFull.
+//
+// lacks(n) reports whether the disk lacks the space for the write plus n more bytes.
 func (s *Store) reclaim(lacks func(n int64) bool) {
-	_ = s.Removed.trim(func(string) bool { return lacks(reclaimBatch) }) // Purge reports files that stay
-	// A write that wouldn't fit anyway doesn't empty the cache, unless the cache is in the reserve.
-	if !lacks(-s.Cache.bytes.Load()) || s.Space.Check(0) != nil {
+	// Files that can't be deleted are reported by Removed.Purge.
+	_ = s.Removed.trim(func(string) bool { return lacks(reclaimBatch) })
+
+	// Don't empty the cache for a write that wouldn't fit anyway, unless the disk is already using its reserved space.
+	fitsWithoutCache := !lacks(-s.Cache.bytes.Load())
+	if fitsWithoutCache || s.Space.Check(0) != nil {
 		s.Cache.evict(lacks)
 	}
+
 	s.Tailed.reclaim(lacks)
+
 	if lacks(0) {
 		s.Uploads.expire(idleTTLWhenFull)
 	}

@@ -12,111 +12,137 @@ import (
 )
 
 const (
-	// openTries is how often Open verifies a file that keeps changing.
+	// openTries is how many times Open verifies a file that keeps changing before it gives up.
 	openTries = 5
-	// maxVerified is how many blobs have their checksums in memory, about 300 bytes per blob. Any other blob is
+
+	// maxVerified limits how many blobs have their checksums in memory, at about 300 bytes per blob. Any other blob is
 	// verified again before it is read.
 	maxVerified = 200_000
 )
 
-// verifier opens the files of blobs, checks them, and moves damaged ones to quarantine.
+// verifier opens blob files, verifies them, and quarantines those that are damaged.
 type verifier struct {
 	*files
-	hashing       singleflight.Group // calls of verify, by digest
-	inPageCache   func(f *os.File, at, n int64) bool
+	hashing singleflight.Group // merges concurrent verifications of the same digest
+
+	// These fields hold the functions of the same names, so that tests can replace them.
+	inPageCache   func(f *os.File, offset, n int64) bool
 	dropPageCache func(*os.File)
 }
 
-// Has reports whether a blob of that size is on this disk. If the file has another size, Has verifies it, and moves a
-// damaged file to quarantine.
+// Has reports whether a blob of size bytes is on this disk, even if it is only cached or not yet durable. If the file
+// has another size, Has verifies it, and quarantines it if it is damaged.
 func (s *verifier) Has(d digest.Digest, size int64) bool {
-	got, err := s.Stat(d)
-	if err == nil && got != size {
-		_ = s.quarantineIfDamaged(d)
+	actualSize, err := s.Stat(d)
+	if err != nil {
+		return false
 	}
-	return err == nil && got == size
+
+	if actualSize != size {
+		_ = s.quarantineIfDamaged(d)
+		return false
+	}
+
+	return true
 }
 
-// Open opens a blob's file, and verifies it first unless its checksums are known. It moves a damaged file to quarantine
-// and returns a *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
+// Open opens a blob for reading, and verifies it first unless its checksums are already known. It returns ErrUnknown if
+// the blob isn't on this disk. If the file is damaged, Open quarantines it and returns a *DamagedError.
 func (s *verifier) Open(d digest.Digest) (*File, error) {
 	if !s.valid(d) {
 		return nil, ErrUnknown
 	}
+
 	for range openTries {
 		if f := s.readSmall(d); f != nil {
 			return f, nil
 		}
+
 		f, err := s.openFile(d)
 		if err != nil {
 			return nil, err
 		}
-		if known := s.checksumsOf(d, f); known != nil {
-			return &File{s: s, d: d, file: f, checksums: known}, nil
+
+		if checksums := s.checksumsOf(d, f); checksums != nil {
+			return &File{s: s, d: d, file: f, checksums: checksums}, nil
 		}
+
+		// Verifying the file records its checksums, which the next iteration finds.
 		if err := errors.Join(f.Close(), s.verify(d)); err != nil {
 			return nil, err
 		}
 	}
+
 	return nil, fmt.Errorf("open %s: its file keeps changing", d)
 }
 
-// checksumsOf returns the checksums of an open file, or nil if this version of the file wasn't verified.
+// checksumsOf returns the checksums of an open file, or nil if this version of the file hasn't been verified.
 func (s *verifier) checksumsOf(d digest.Digest, f *os.File) *pieceChecksums {
-	now, err := versionOf(f.Stat())
+	version, err := versionOf(f.Stat())
 	if err != nil {
 		return nil
 	}
-	if known, ok := s.verified.Get(d); ok && known.version == now {
+
+	if known, ok := s.verified.Get(d); ok && known.version == version {
 		return known
 	}
-	sums := s.loadChecksums(d, now)
+
+	sums := s.loadChecksums(d, version)
 	if sums == nil {
 		return nil
 	}
-	known := newPieceChecksums(now, sums)
-	known.stored = true
-	known.suspectAll()
-	s.verified.Add(d, known)
-	return known
+
+	checksums := newPieceChecksums(version, sums)
+	checksums.stored = true
+	checksums.suspectAll()
+	s.verified.Add(d, checksums)
+
+	return checksums
 }
 
-// remember keeps the checksums of a file that was just hashed.
+// remember records the checksums of a file that was just hashed.
 func (s *verifier) remember(d digest.Digest, version fileVersion, sums []uint32) {
-	known := newPieceChecksums(version, sums)
-	if version.Size >= s.largeSize { // a part may have left the page cache since it was hashed, and have come back
-		known.suspectAll()
+	checksums := newPieceChecksums(version, sums)
+
+	// Parts of a large file may have left the page cache since they were hashed, and been loaded from the disk again.
+	if version.Size >= s.largeSize {
+		checksums.suspectAll()
 	}
-	s.verified.Add(d, known)
+
+	s.verified.Add(d, checksums)
 	s.saveChecksums(d, version, sums)
 }
 
-// fileVersion changes when a file is written or replaced.
+// fileVersion is the metadata that changes when a file is modified or replaced.
 type fileVersion struct {
 	Inode uint64
 	Size  int64
-	Mtime int64
+	Mtime int64 // in Unix nanoseconds
 }
 
+// versionOf converts the results of a Stat call to a fileVersion.
 func versionOf(info fs.FileInfo, err error) (fileVersion, error) {
 	if err != nil {
 		return fileVersion{}, err
 	}
+
 	version := fileVersion{Size: info.Size(), Mtime: info.ModTime().UnixNano()}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		version.Inode = uint64(sys.Ino)
 	}
+
 	return version, nil
 }
 
-// DamagedError reports a blob's file with damaged content. The store moves such a file to quarantine.
+// DamagedError reports that a stored or downloaded blob doesn't match its digest, or that the disk can't read it. The
+// store quarantines the file of a damaged blob.
 type DamagedError struct{ Digest digest.Digest }
 
 func (e *DamagedError) Error() string {
 	return fmt.Sprintf("the copy of %s on this disk is damaged", e.Digest)
 }
 
-// openFile opens a blob's file. A file that the disk can't read counts as damaged.
+// openFile opens a blob's file without verifying it. An I/O error from the disk counts as damage.
 func (s *verifier) openFile(d digest.Digest) (*os.File, error) {
 	f, err := openPath(s.blobPath(d), os.O_RDONLY)
 	switch {
@@ -128,74 +154,110 @@ func (s *verifier) openFile(d digest.Digest) (*os.File, error) {
 	case err != nil:
 		return nil, fmt.Errorf("open %s: %w", d, err)
 	}
+
 	return f, nil
 }
 
-// moveToQuarantine moves a damaged file to quarantine, and returns a *DamagedError, so that the caller fetches a new copy. If
-// the move fails, it returns another error, since no copy can be stored. The file stays in quarantine until Reread or
-// Discard.
+// moveToQuarantine quarantines a damaged file, and returns a *DamagedError, which tells the caller to fetch the blob
+// again. If the move fails, it returns a different error, because a new replica couldn't be stored anyway. The file
+// stays in quarantine until Quarantine.Reread or Quarantine.Discard moves it.
 func (s *verifier) moveToQuarantine(d digest.Digest) error {
 	if err := s.moveOut(d, "quarantine"); err != nil {
 		return fmt.Errorf("can't move a damaged file to quarantine: %w", err)
 	}
+
 	return &DamagedError{Digest: d}
 }
 
-// verify hashes a blob's file. Concurrent calls share the result.
+// verify runs hashFile. Concurrent calls for the same blob share one run and its result.
 func (s *verifier) verify(d digest.Digest) error {
 	_, err, _ := s.hashing.Do(string(d), func() (any, error) {
-		f, err := s.openFile(d)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = f.Close() }()
-		before, err := versionOf(f.Stat())
-		if err != nil {
-			return nil, err
-		}
-		h, err := hashAll(d.Algorithm(), f)
-		if err != nil && !errors.Is(err, syscall.EIO) {
-			return nil, fmt.Errorf("read %s: %w", d, err)
-		}
-		if now, err := versionOf(f.Stat()); err == nil && now != before {
-			return nil, nil // the file was removed meanwhile, and another one may have its name: the caller looks again
-		}
-		if err != nil || h.Digest() != d {
-			s.cfg.Logger.Error("a blob's file is damaged; moving it to quarantine", "digest", d)
-			return nil, s.moveToQuarantine(d)
-		}
-		s.remember(d, before, h.sums)
-		return nil, nil
+		return nil, s.hashFile(d)
 	})
+
 	return err
 }
 
-// quarantineIfDamaged moves a blob's file to quarantine if it is damaged. It returns an error if the damaged file stays.
-func (s *verifier) quarantineIfDamaged(d digest.Digest) error {
-	f, err := s.Open(d)
-	if err == nil {
-		if err = f.Close(); f.checksums.stored { // Open hasn't read the file
-			err = s.verify(d)
-		}
+// hashFile hashes a blob's file. It records the checksums of an intact file, and quarantines a damaged one.
+func (s *verifier) hashFile(d digest.Digest) error {
+	f, err := s.openFile(d)
+	if err != nil {
+		return err
 	}
-	if _, moved := errors.AsType[*DamagedError](err); moved || errors.Is(err, ErrUnknown) {
+	defer func() { _ = f.Close() }()
+
+	before, err := versionOf(f.Stat())
+	if err != nil {
+		return err
+	}
+
+	h, err := hashAll(d.Algorithm(), f)
+	unreadable := errors.Is(err, syscall.EIO)
+	if err != nil && !unreadable {
+		return fmt.Errorf("read %s: %w", d, err)
+	}
+
+	// If the file was deleted and truncated while it was being read, an intact file may have taken its name. Draw no
+	// conclusion, and let the caller look again.
+	after, err := versionOf(f.Stat())
+	if err == nil && after != before {
 		return nil
 	}
+
+	if unreadable || h.Digest() != d {
+		s.cfg.Logger.Error("a blob's file is damaged; moving it to quarantine", "digest", d)
+		return s.moveToQuarantine(d)
+	}
+
+	s.remember(d, before, h.sums)
+	return nil
+}
+
+// quarantineIfDamaged verifies a blob's file, unless this process has already done so, and quarantines the file if it
+// is damaged. It returns an error only if a damaged file may still be in blobs/.
+func (s *verifier) quarantineIfDamaged(d digest.Digest) error {
+	err := s.ensureVerified(d)
+
+	_, quarantined := errors.AsType[*DamagedError](err)
+	if quarantined || errors.Is(err, ErrUnknown) {
+		return nil
+	}
+
 	return err
 }
 
-// Scrub reads a blob's file from the disk and verifies it. It moves a damaged file to quarantine and returns a
-// *DamagedError. It returns ErrUnknown if the blob isn't on this disk.
+// ensureVerified makes sure that this process has hashed the current version of a blob's file.
+func (s *verifier) ensureVerified(d digest.Digest) error {
+	f, err := s.Open(d)
+	if err != nil {
+		return err
+	}
+	closeErr := f.Close()
+
+	// Open doesn't read a file for which it finds stored checksums.
+	if f.checksums.stored {
+		return s.verify(d)
+	}
+
+	return closeErr
+}
+
+// Scrub verifies a blob by reading it from the disk rather than from the page cache. It returns ErrUnknown if the blob
+// isn't on this disk. If the file is damaged, Scrub quarantines it and returns a *DamagedError.
 func (s *verifier) Scrub(d digest.Digest) error {
 	f, err := s.openFile(d)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	s.dropPageCache(f) // else verify would read from memory
+
+	s.dropPageCache(f)
 	defer s.dropPageCache(f)
+
+	// A scrub visits every blob, and must not push the checksums of frequently read blobs out of memory.
 	if !s.verified.Contains(d) {
-		defer s.verified.Remove(d) // keep the memory for checksums of blobs that clients read
+		defer s.verified.Remove(d)
 	}
+
 	return s.verify(d)
 }
