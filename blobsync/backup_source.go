@@ -14,31 +14,37 @@ import (
 	"pier/internal/model"
 )
 
-// Source has blobs outside the cluster, such as a backup. A node reads it when no reachable node has a blob.
+// Source provides blobs from outside the cluster, usually from a backup. A node falls back to it when no reachable node
+// has a blob.
 type Source interface {
-	// ReadBlob writes a blob to w. The caller checks the digest. ReadBlob returns fs.ErrNotExist if the source lacks
-	// the blob. It may return a *DamagedError if the blob is damaged there. Any other error means that the source can't
-	// be read.
+	// ReadBlob writes a blob to w, and leaves it to the caller to verify the digest. It returns fs.ErrNotExist if the
+	// source lacks the blob, and may return a *DamagedError if the blob is damaged there. Any other error means that
+	// the source can't be read.
 	ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) error
 }
 
 const (
-	// sourceID stands for the source among the nodes to download from. No node has such an ID.
+	// sourceID represents the Source in a list of suppliers. No real node has this ID.
 	sourceID model.NodeID = "blob-source"
-	// distrustTime is how long the source isn't asked again for a blob that is damaged there.
+
+	// distrustTime is how long a node stops asking the Source for a blob that turned out to be damaged there.
 	distrustTime = time.Hour
-	// sourceTimeout bounds how long Reachable waits for a blob from the source.
+
+	// sourceTimeout limits how long Sync.Reachable waits for a blob from the Source.
 	sourceTimeout = 3 * time.Second
 )
 
-// receiveFromSource downloads the rest of a blob from the source.
+// receiveFromSource downloads the rest of a blob from Config.Source.
 func (f *fetcher) receiveFromSource(ctx context.Context, d *download) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	w := &sourceWriter{ctx: ctx, fetches: f, download: d, skip: d.partial.Size()}
-	w.idle = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
-	defer w.idle.Stop()
+
+	idle := time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
+	defer idle.Stop()
+
+	w := &sourceWriter{ctx: ctx, fetches: f, download: d, skip: d.partial.Size(), idle: idle}
 	err := f.cfg.Source.ReadBlob(ctx, d.blob.Digest, w)
+
 	size := d.partial.Size()
 	switch {
 	case size == d.blob.Size:
@@ -49,30 +55,37 @@ func (f *fetcher) receiveFromSource(ctx context.Context, d *download) error {
 		f.distrustSource(d.blob)
 		return fmt.Errorf("the blob is damaged after %d of %d bytes", size, d.blob.Size)
 	}
-	f.sourceFailed.Do(func() { f.cfg.Logger.Warn("can't read the blob source", "digest", d.blob.Digest, "err", err) })
+
+	f.sourceFailed.Do(func() {
+		f.cfg.Logger.Warn("can't read the blob source", "digest", d.blob.Digest, "err", err)
+	})
+
 	return errors.Join(err, context.Cause(ctx))
 }
 
-// sourceWriter adds what the source sends to a download. Its idle timeout counts only the time spent waiting for the
-// source.
+// sourceWriter appends the data that a Source sends to a download. Its idle timeout counts only the time spent waiting
+// for the Source.
 type sourceWriter struct {
-	ctx      context.Context // of the read
+	ctx      context.Context
 	fetches  *fetcher
 	download *download
-	skip     int64 // bytes at the beginning that the download has already
+	skip     int64 // how many leading bytes to discard, because the download already has them
 	idle     *time.Timer
 }
 
 func (w *sourceWriter) Write(p []byte) (int, error) {
 	w.idle.Stop()
 	defer w.idle.Reset(idleTimeout)
-	known := min(w.skip, int64(len(p)))
-	w.skip -= known
-	for part := range slices.Chunk(p[known:], copyBuffer) {
-		if err := w.fetches.add(w.ctx, w.download, part); err != nil {
+
+	skipped := min(w.skip, int64(len(p)))
+	w.skip -= skipped
+
+	for chunk := range slices.Chunk(p[skipped:], copyBuffer) {
+		if err := w.fetches.add(w.ctx, w.download, chunk); err != nil {
 			return 0, err
 		}
 	}
+
 	return len(p), nil
 }
 
@@ -81,22 +94,34 @@ func (f *fetcher) distrustSource(b model.Blob) {
 	f.distrusted.Store(b.Digest, time.Now().Add(distrustTime))
 }
 
-// usesSource reports whether there is a source, and its copy of the blob isn't known to be damaged.
+// usesSource reports whether a Source is configured, and the blob hasn't recently been found to be damaged there.
 func (f *fetcher) usesSource(d digest.Digest) bool {
+	if f.cfg.Source == nil {
+		return false
+	}
+
 	until, damaged := f.distrusted.Load(d)
-	return f.cfg.Source != nil && (!damaged || time.Now().After(until.(time.Time)))
+	return !damaged || time.Now().After(until.(time.Time))
 }
 
-// unavailable returns those of the blobs that neither this disk nor the source has. It leaves out blobs that were set
-// aside, since they may be put back. If the source can't be read, it assumes that the source has the blob.
+// unavailable returns the digests of the blobs that are certainly neither on this disk nor in the Source. If the Source
+// can't be read, it assumes that the Source has the blob.
 func (f *fetcher) unavailable(ctx context.Context, blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool {
-		return !f.store.Has(b.Digest, b.Size) && !f.store.Aside.Has(b.Digest) && (!f.usesSource(b.Digest) ||
-			errors.Is(f.cfg.Source.ReadBlob(ctx, b.Digest, refusingWriter{}), fs.ErrNotExist))
+		// A blob that garbage collection has set aside may still be restored.
+		if f.store.Has(b.Digest, b.Size) || f.store.Aside.Has(b.Digest) {
+			return false
+		}
+		if !f.usesSource(b.Digest) {
+			return true
+		}
+
+		err := f.cfg.Source.ReadBlob(ctx, b.Digest, refusingWriter{})
+		return errors.Is(err, fs.ErrNotExist)
 	})
 }
 
-// refusingWriter ends ReadBlob at the first byte, which shows that the source has the blob.
+// refusingWriter fails every write. It lets a caller find out whether a Source has a blob without reading all of it.
 type refusingWriter struct{}
 
 func (refusingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }

@@ -18,79 +18,104 @@ import (
 	"pier/internal/model"
 )
 
-// cluster is this node's view of the cluster: which nodes there are, which blobs they should hold, and which they have.
-// All parts of Sync share it.
+// cluster is this node's view of the cluster: which nodes there are, which blobs they should hold, and which blobs they
+// actually have. All parts of Sync share it.
 type cluster struct {
-	cfg   Config
-	store *store.Store
-	index Index
-	peers Peers
-	full  fullNodes
-	// leaving is true when this node is about to leave the cluster: neither pushes nor other nodes may rely on its copies.
-	leaving   atomic.Bool
+	cfg       Config
+	store     *store.Store
+	index     Index
+	peers     Peers
+	full      fullNodes
 	upstreams atomic.Pointer[Upstreams]
+
+	// leaving is true while this node is about to leave the cluster. Neither pushes nor other nodes may then rely on its
+	// replicas.
+	leaving atomic.Bool
 }
 
-// layout returns the placement on the current nodes. It has no nodes if the state can't be read.
+// layout returns the placement of blobs on the current nodes. The layout is empty if the replicated state can't be
+// read.
 func (c *cluster) layout() *placement.Layout { return c.layoutOf(c.peers.Nodes()) }
 
 func (c *cluster) layoutOf(nodes []model.Node) *placement.Layout {
 	return placement.New(nodes, c.cfg.Replication())
 }
 
-// keepsFile reports whether a blob is on this disk, and not only in the cache.
+// keepsFile reports whether a blob is on this disk and safe from cache eviction.
 func (c *cluster) keepsFile(b model.Blob) bool {
 	return c.store.Keeps(b.Digest, b.Size)
 }
 
-// without returns the nodes that aren't among the excluded ones.
+// without returns a copy of nodes from which the excluded nodes are removed.
 func without(nodes, excluded []model.NodeID) []model.NodeID {
 	return slices.DeleteFunc(slices.Clone(nodes), func(id model.NodeID) bool { return slices.Contains(excluded, id) })
 }
 
-// eachPage calls fn for all blobs of the state, a page at a time.
+// filterBlobs returns a new slice with the blobs for which keep returns true.
+func filterBlobs(blobs []model.Blob, keep func(model.Blob) bool) []model.Blob {
+	return slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return !keep(b) })
+}
+
+// signal wakes the goroutine that receives from a buffered channel. It does nothing if a signal is already pending.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
+// eachPage calls fn with all blobs in the replicated state, one page at a time. It stops at the first error.
 func (c *cluster) eachPage(ctx context.Context, fn func([]model.Blob) error) error {
 	var last digest.Digest
 	for ctx.Err() == nil {
 		page, more, err := c.index.Blobs(last, pageSize)
-		if err == nil && len(page) > 0 {
-			err = fn(page)
-			last = page[len(page)-1].Digest
-		}
-		if err != nil || !more {
+		if err != nil {
 			return err
 		}
+
+		if len(page) > 0 {
+			if err := fn(page); err != nil {
+				return err
+			}
+			last = page[len(page)-1].Digest
+		}
+
+		if !more {
+			return nil
+		}
 	}
+
 	return ctx.Err()
 }
 
-// digestsOf returns the digests of the blobs that ok returns true for.
-func digestsOf(blobs []model.Blob, ok func(model.Blob) bool) []digest.Digest {
-	out := []digest.Digest{}
+// digestsOf returns the digests of the blobs for which match returns true. The result is never nil.
+func digestsOf(blobs []model.Blob, match func(model.Blob) bool) []digest.Digest {
+	digests := []digest.Digest{}
 	for _, b := range blobs {
-		if ok(b) {
-			out = append(out, b.Digest)
+		if match(b) {
+			digests = append(digests, b.Digest)
 		}
 	}
-	return out
+
+	return digests
 }
 
-// askList asks a node a question, such as "has", about a list of blobs. It returns the digests for which the answer is
-// yes.
+// askList posts a list of blobs to one of a node's endpoints, such as "has" or "lacks", and returns the digests of the
+// blobs that the node confirms. Sync.Handler lists the endpoints.
 func (c *cluster) askList(
-	ctx context.Context, id model.NodeID, question string, blobs []model.Blob,
+	ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob,
 ) ([]digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 
-	return askJSON[[]digest.Digest](ctx, c, id, question, blobs)
+	return askJSON[[]digest.Digest](ctx, c, id, endpoint, blobs)
 }
 
 // askJSON posts a request to a node, and decodes its response.
 func askJSON[Response any](
-	ctx context.Context, c *cluster, id model.NodeID, question string, request any,
+	ctx context.Context, c *cluster, id model.NodeID, endpoint string, request any,
 ) (response Response, err error) {
-	resp, err := c.post(ctx, id, question, request)
+	resp, err := c.post(ctx, id, endpoint, request)
 	if err != nil {
 		return response, err
 	}
@@ -100,8 +125,8 @@ func askJSON[Response any](
 	return response, err
 }
 
-// askAll calls ask for all nodes at once, and returns the results of the calls that succeed before ctx ends. It doesn't
-// wait for the others, since a call about this node's own disk can't be canceled.
+// askAll calls ask concurrently for all nodes, and returns the results of the calls that succeed before ctx ends. It
+// doesn't wait for the remaining calls, because one that reads this node's own disk can't be canceled.
 func askAll[T any](ctx context.Context, nodes []model.NodeID, ask func(model.NodeID) (T, error)) map[model.NodeID]T {
 	type reply struct {
 		node   model.NodeID
@@ -132,25 +157,38 @@ func askAll[T any](ctx context.Context, nodes []model.NodeID, ask func(model.Nod
 	return results
 }
 
-// post sends a request, usually a list of blobs, to a node as JSON. An answer other than 200 is an error.
-func (c *cluster) post(ctx context.Context, id model.NodeID, question string, request any) (*http.Response, error) {
-	data, err := json.Marshal(request)
+// post is like sendJSON, but treats any status other than 200 as an error.
+func (c *cluster) post(ctx context.Context, id model.NodeID, endpoint string, request any) (*http.Response, error) {
+	resp, err := c.sendJSON(ctx, id, endpoint, request)
 	if err != nil {
 		return nil, err
 	}
-	url := fmt.Sprintf("http://%s/blobs/%s", id, question)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(data))
-	if err != nil {
-		return nil, err
-	}
-	resp, err := c.peers.Transport().RoundTrip(req)
-	if err == nil && resp.StatusCode != http.StatusOK {
+
+	if resp.StatusCode != http.StatusOK {
 		return nil, errors.Join(errors.New("answered "+resp.Status), resp.Body.Close())
 	}
-	return resp, err
+
+	return resp, nil
 }
 
-// askHave returns those of the blobs that a node has on its disk.
+// sendJSON posts a request as JSON to an endpoint below /blobs/ on another node. The caller must close the response
+// body.
+func (c *cluster) sendJSON(ctx context.Context, id model.NodeID, endpoint string, request any) (*http.Response, error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+
+	url := fmt.Sprintf("http://%s/blobs/%s", id, endpoint)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+
+	return c.peers.Transport().RoundTrip(req)
+}
+
+// askHave returns the digests of the blobs of which a node has a durable replica.
 func (c *cluster) askHave(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.have(blobs), nil
@@ -158,7 +196,7 @@ func (c *cluster) askHave(ctx context.Context, id model.NodeID, blobs []model.Bl
 	return c.askList(ctx, id, "has", blobs)
 }
 
-// askReads returns those of the blobs that a node can read from its disk, also if they are only cached.
+// askReads returns the digests of the blobs that a node can read from its disk, including cached blobs.
 func (c *cluster) askReads(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.readable(blobs), nil
@@ -166,12 +204,12 @@ func (c *cluster) askReads(ctx context.Context, id model.NodeID, blobs []model.B
 	return c.askList(ctx, id, "reads", blobs)
 }
 
-// have returns those of the blobs that are on this disk, and synced.
+// have returns the digests of the blobs of which this node has a durable replica.
 func (c *cluster) have(blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasReplica(b.Digest, b.Size) })
 }
 
-// readable returns those of the blobs that are on this disk, also if they are only cached.
+// readable returns the digests of the blobs that are on this disk, including cached blobs.
 func (c *cluster) readable(blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool { return c.store.Has(b.Digest, b.Size) })
 }

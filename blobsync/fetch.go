@@ -22,53 +22,68 @@ import (
 )
 
 const (
+	// copyBuffer is the size in bytes of the buffers that blobs are copied through.
 	copyBuffer = 256 << 10
-	// failurePenalty is how long downloads try a failed peer only after all other peers.
+
+	// failurePenalty is how long a peer that has failed is tried only after all other peers.
 	failurePenalty = 30 * time.Second
-	// pushSlots bounds the running downloads that pushes have started, separately for small and for large blobs.
+
+	// pushSlots limits the concurrent downloads that waiting pushes have started. Small and large blobs each have this
+	// many slots.
 	pushSlots = 64
-	// downloadLimitForPulls is how many downloads may be under way when a client starts another one. Each takes a file and memory,
-	// and continues when its client has disconnected.
-	downloadLimitForPulls = 256
-	// downloadLimitForPushes is the same limit for pushes. It is higher, so that pulls don't delay pushes. downloadLimitForSmallBlobs, for small
-	// blobs, is higher still, so that they don't wait for large ones.
+
+	// A request may start a download only while the total number of running downloads is below one of these limits. Each
+	// download needs an open file and a buffer, and continues after its client has disconnected. Pushes have a higher
+	// limit, so that pulls can't delay them. Their small blobs have the highest, so that they don't wait for large ones.
+	downloadLimitForPulls      = 256
 	downloadLimitForPushes     = 2 * downloadLimitForPulls
 	downloadLimitForSmallBlobs = 2 * downloadLimitForPushes
-	smallBlob                  = 1 << 20
-	// The download of a largeBlob gets its own connection, unless maxConnections downloads are under way: a peer
-	// accepts only so many handshakes at a time.
+
+	// smallBlob is the size in bytes up to which a blob counts as small.
+	smallBlob = 1 << 20
+
+	// A download of at least largeBlob bytes gets a dedicated connection, unless maxConnections downloads are already
+	// running. The limit exists because a peer accepts only so many handshakes at a time.
 	largeBlob      = 8 << 20
 	maxConnections = 64
-	// speedSampleTime is how long the speed of a peer is measured. If the rest of the blob would take longer than maxRemainingTime at
-	// that speed, this node tries the blob's origin.
+
+	// A download measures its peer's speed for speedSampleTime. If the transfer would take longer than maxRemainingTime
+	// at that speed, it tries the node that the blob was uploaded to instead.
 	speedSampleTime  = 2 * time.Second
 	maxRemainingTime = 5 * time.Second
-	// startPause is how often a request checks whether it may start a download.
+
+	// startPause is how often a waiting request checks whether it may start its download.
 	startPause = 50 * time.Millisecond
 )
 
-// fetcher downloads blobs from other nodes, or from Config.Source if no node has them. All requests for a digest share
-// one download.
+// fetcher downloads blobs from other nodes, or from a backup or an upstream registry if no node has them. All requests
+// for the same digest share one download.
 type fetcher struct {
 	*cluster
-	failed     sync.Map                            // NodeID → time.Time until which downloads try the other peers first
-	limit      *rate.Limiter                       // nil: no limit
-	fetched    func(*placement.Layout, model.Blob) // is called for each new copy
-	received   atomic.Int64                        // bytes from other nodes and the source
-	streams    atomic.Int64                        // ranges that have a connection of their own
-	largeSlots chan struct{}                       // has an element for each download that a push has started
-	smallSlots chan struct{}                       // the same for small blobs
+	tailed  *tailedUploads
+	limit   *rate.Limiter                       // the replication rate limit, or nil if there is none
+	fetched func(*placement.Layout, model.Blob) // called after a blob was stored or taken out of the cache
 
-	tailed *tailedUploads
+	received atomic.Int64 // the total number of bytes downloaded
+	streams  atomic.Int64 // the number of dedicated connections that remoteReaders have open
 
-	distrusted   sync.Map       // digest → time.Time until which the source isn't asked for this damaged blob
-	sourceFailed rate.Sometimes // limits messages about the source
+	// These semaphores limit the downloads of large and of small blobs that pushes start.
+	largeSlots chan struct{}
+	smallSlots chan struct{}
+
+	// failed maps the ID of each peer that has failed to the time until which downloads try the other peers first.
+	failed sync.Map
+	// distrusted maps the digest of each blob that is damaged in Config.Source to the time when it may be read again.
+	distrusted sync.Map
+	// sourceFailed rate-limits the warnings that Config.Source can't be read.
+	sourceFailed rate.Sometimes
 
 	mu        sync.Mutex
-	running   context.Context // ends all downloads; nil: none may begin
+	running   context.Context // the context of all downloads, or nil before start and after stop
 	work      sync.WaitGroup
 	downloads map[digest.Digest]*download
-	// interrupted has the time at which a download from an upstream has failed. The state doesn't know such a blob.
+	// interrupted records when large downloads from an upstream failed. The replicated state doesn't list these blobs,
+	// so their partial files would otherwise be cleaned up before a client can retry.
 	interrupted map[digest.Digest]time.Time
 }
 
@@ -76,7 +91,9 @@ type fetcher struct {
 func (f *fetcher) start(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.running, f.interrupted = ctx, make(map[digest.Digest]time.Time)
+
+	f.running = ctx
+	f.interrupted = make(map[digest.Digest]time.Time)
 }
 
 // stop waits for the downloads to end. The context passed to start must have ended.
@@ -84,129 +101,184 @@ func (f *fetcher) stop() {
 	f.mu.Lock()
 	f.running = nil
 	f.mu.Unlock()
+
 	f.work.Wait()
 }
 
-// download is a download under way and the file it writes, which stays open while it has readers.
+// download is the transfer of one blob to this node. Its file is reference-counted, and stays open until the transfer
+// has ended and the last user has left.
 type download struct {
 	blob    model.Blob
 	partial *store.Partial
 	done    chan struct{}
-	err     error // set before done is closed
+	err     error // the download's result, set before done is closed
 
 	mu    sync.Mutex
 	users int
 	ended bool
 }
 
-// join keeps the file open until leave. It reports false if the file is closed already.
+// join keeps the download's file open until leave is called. It returns false if the file is already closed.
 func (d *download) join() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.ended && d.users == 0 {
 		return false
 	}
+
 	d.users++
 	return true
 }
 
+// leave releases the reference that join acquired.
 func (d *download) leave() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.users--
 	d.closeUnused()
 }
 
+// end publishes the result of the download to the goroutines that wait for it.
+func (d *download) end(err error) {
+	d.err = err
+	close(d.done)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.ended = true
+	d.closeUnused()
+}
+
+// closeUnused closes the file once the download has ended and has no users. The caller must hold d.mu.
 func (d *download) closeUnused() {
 	if d.ended && d.users == 0 {
 		_ = d.partial.Close()
 	}
 }
 
-// wait waits for the end of the download, and leaves it. After each interval in which bytes arrived it calls grown.
-func (d *download) wait(ctx context.Context, interval time.Duration, grown func()) error {
+// remaining returns the number of bytes that have yet to be downloaded.
+func (d *download) remaining() int64 { return d.blob.Size - d.partial.Size() }
+
+// wait waits for the download's result, and then releases the caller's reference. It calls onProgress after each
+// interval in which data arrived.
+func (d *download) wait(ctx context.Context, interval time.Duration, onProgress func()) error {
 	defer d.leave()
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for last := d.partial.Size(); ; {
+
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+
+	lastSize := d.partial.Size()
+	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-d.done:
 			return d.err
-		case <-tick.C:
-			if size := d.partial.Size(); size > last {
-				last = size
-				grown()
-			}
+		case <-ticker.C:
+		}
+
+		if size := d.partial.Size(); size > lastSize {
+			lastSize = size
+			onProgress()
 		}
 	}
 }
 
-// fetch returns nil once the blob is on this disk, and not only in the cache. While bytes arrive, it calls grown
-// several times in each ensureTimeout.
-func (f *fetcher) fetch(ctx context.Context, b model.Blob, grown func()) error {
+// fetch downloads a blob unless it is already on this disk, and protects it from cache eviction. As long as data
+// arrives, it calls onProgress often enough to keep a waiting push from timing out.
+func (f *fetcher) fetch(ctx context.Context, b model.Blob, onProgress func()) error {
 	if !f.store.Has(b.Digest, b.Size) {
 		d, err := f.joinOrStart(b)
 		if err != nil {
 			return err
 		}
-		if err := d.wait(ctx, ensureTimeout/10, grown); err != nil {
+
+		if err := d.wait(ctx, ensureTimeout/10, onProgress); err != nil {
 			return err
 		}
 	}
+
 	if !f.store.Cache.Has(b.Digest) {
 		return nil
 	}
+
 	err := f.store.Cache.Keep(b.Digest)
 	f.fetched(f.layout(), b)
+
 	return err
 }
 
-// fetchForPush fetches the blobs that are missing here, the smallest first, and reports each blob that is on this disk
-// and that a push may count. It reports fullResponse if this disk refuses a blob, and growingResponse while bytes
-// arrive.
+// fetchForPush downloads the blobs of a push that this node lacks, smallest first. It calls report with the digest of
+// each blob once the push may count this node's replica. It also reports growingResponse while data arrives, and
+// fullResponse if the disk refuses a blob. The calls of report never overlap.
 func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(digest.Digest)) {
-	var mu sync.Mutex
-	reportOne := func(answer digest.Digest) {
-		mu.Lock()
-		defer mu.Unlock()
-		report(answer)
-	}
-	var work sync.WaitGroup
-	defer work.Wait()
-	here, missing := f.counted(blobs)
-	for _, d := range here {
+	present, missing := f.counted(blobs)
+	for _, d := range present {
 		report(d)
 	}
-	bySize := func(a, b model.Blob) int { return cmp.Compare(a.Size, b.Size) }
-	for _, b := range slices.SortedFunc(slices.Values(missing), bySize) {
-		limit, urgent := downloadLimitForPushes, f.largeSlots
-		if b.Size <= smallBlob {
-			limit, urgent = downloadLimitForSmallBlobs, f.smallSlots
-		}
-		if f.waitToStart(ctx, b.Digest, limit) != nil { // counts downloads of pushes that gave up, too
+
+	var mu sync.Mutex
+	reportSerially := func(response digest.Digest) {
+		mu.Lock()
+		defer mu.Unlock()
+		report(response)
+	}
+
+	var work sync.WaitGroup
+	defer work.Wait()
+
+	slices.SortFunc(missing, func(a, b model.Blob) int { return cmp.Compare(a.Size, b.Size) })
+	for _, b := range missing {
+		releaseSlot, err := f.acquirePushSlot(ctx, b)
+		if err != nil {
 			return
 		}
-		starts := !f.isRunning(b.Digest) // only new downloads count in urgent
-		if starts {
-			select {
-			case urgent <- struct{}{}:
-			case <-ctx.Done():
+
+		work.Go(func() {
+			err := f.fetch(ctx, b, func() { reportSerially(growingResponse) })
+			releaseSlot()
+
+			if disk.IsRefused(err) {
+				reportSerially(fullResponse)
 				return
 			}
-		}
-		work.Go(func() {
-			err := f.fetch(ctx, b, func() { reportOne(growingResponse) })
-			if starts {
-				<-urgent
-			}
-			if disk.IsRefused(err) {
-				reportOne(fullResponse)
-			} else if err == nil && f.store.HasReplica(b.Digest, b.Size) && f.countsHere(f.layout(), b.Digest) {
-				reportOne(b.Digest)
+
+			stored := err == nil && f.store.HasReplica(b.Digest, b.Size)
+			if stored && f.countsHere(f.layout(), b.Digest) {
+				reportSerially(b.Digest)
 			}
 		})
+	}
+}
+
+// acquirePushSlot waits until a push may download a blob. The caller must call release when it stops waiting for the
+// download.
+func (f *fetcher) acquirePushSlot(ctx context.Context, b model.Blob) (release func(), err error) {
+	limit := downloadLimitForPushes
+	slots := f.largeSlots
+	if b.Size <= smallBlob {
+		limit = downloadLimitForSmallBlobs
+		slots = f.smallSlots
+	}
+
+	// Unlike the slots, this limit also counts downloads that continue after their push has given up.
+	if err := f.waitToStart(ctx, b.Digest, limit); err != nil {
+		return nil, err
+	}
+
+	// Joining a running download needs no slot.
+	if f.isRunning(b.Digest) {
+		return func() {}, nil
+	}
+
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 }
 
@@ -216,7 +288,7 @@ func (f *fetcher) isRunning(d digest.Digest) bool {
 	return f.downloads[d] != nil
 }
 
-// receiving returns the blobs whose downloads are under way and have got bytes.
+// receiving returns the set of blobs whose downloads are running and have received at least one byte.
 func (f *fetcher) receiving() map[digest.Digest]bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -231,216 +303,284 @@ func (f *fetcher) receiving() map[digest.Digest]bool {
 	return blobs
 }
 
-// count returns the number of downloads under way.
+// count returns the number of running downloads.
 func (f *fetcher) count() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.downloads)
 }
 
-// mayStart reports whether this blob is being downloaded already, or fewer than limit downloads are under way.
+// mayStart reports whether a request may download a blob now: either the blob is already being downloaded, or fewer
+// than limit downloads are running.
 func (f *fetcher) mayStart(d digest.Digest, limit int) bool {
 	return f.isRunning(d) || f.count() < limit
 }
 
-// waitToStart returns nil once mayStart returns true.
+// waitToStart waits until mayStart allows the download. It fails only if ctx ends.
 func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) error {
 	return wait.Retry(ctx, startPause, func() bool { return f.mayStart(d, limit) })
 }
 
-// joinOrStart joins the download of a blob, or starts it. The caller must call leave when it has finished reading.
+// joinOrStart returns the running download of a blob, and starts one if there is none. The caller must release the
+// download by calling either its leave or its wait method.
 func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if d := f.downloads[b.Digest]; d != nil && d.join() {
 		return d, nil
 	}
-	if f.running == nil || f.running.Err() != nil {
+
+	ctx := f.running
+	if ctx == nil || ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: this node is starting or stopping", ErrNoHolder)
 	}
-	p, err := f.store.Partials.New(b.Digest, b.Size)
+
+	partial, err := f.store.Partials.New(b.Digest, b.Size)
 	if err != nil {
 		return nil, err
 	}
-	d := &download{blob: b, partial: p, done: make(chan struct{}), users: 1}
+
+	d := &download{blob: b, partial: partial, done: make(chan struct{}), users: 1}
 	f.downloads[b.Digest] = d
-	ctx := f.running
 	f.work.Go(func() { f.run(ctx, d) })
+
 	return d, nil
 }
 
-// run downloads a blob and stores it. If a peer fails, the next peer sends the rest.
+// run downloads a blob, stores it, and publishes the result.
 func (f *fetcher) run(ctx context.Context, d *download) {
+	senders, err := f.receive(ctx, f.layout(), d)
+	if err != nil {
+		// If the disk has lost the data received so far, that is the more important error.
+		if lostErr := d.partial.Flush(); lostErr != nil {
+			err = lostErr
+		}
+		f.fail(ctx, d, senders, err)
+		return
+	}
+
+	// The nodes may have changed during the download.
 	layout := f.layout()
-	from, err := f.receive(ctx, layout, d)
-	if err == nil {
-		layout, err = f.finish(d)
-	} else {
-		err = cmp.Or(d.partial.Flush(), err)
+	if err := f.finish(layout, d); err != nil {
+		f.fail(ctx, d, senders, err)
+		return
 	}
-	if isDamaged(err) && !isUnlinked(d.blob) { // else the peers have only passed on what the upstream sent
-		for _, id := range from {
-			f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
-			f.failed.Store(id, time.Now().Add(failurePenalty))
-		}
-		if d.partial.Found() == 0 && slices.Equal(from, []model.NodeID{sourceID}) { // else a peer may have sent wrong bytes
-			f.distrustSource(d.blob)
-		}
+
+	f.unregister(d, nil)
+	d.end(nil)
+	f.fetched(layout, d.blob)
+}
+
+// fail ends a download with an error. senders are the suppliers that contributed data to it.
+func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID, err error) {
+	fromUpstream := isUnlinked(d.blob)
+
+	// Peers aren't to blame for damage if they have only relayed what an upstream sent.
+	if isDamaged(err) && !fromUpstream {
+		f.penalizeSenders(d, senders)
 	}
-	if err != nil && isUnlinked(d.blob) && d.partial.Size() < largeBlob {
-		d.partial.Discard() // it may be the upstream's error page, which would break the next client's pull
+
+	// A short response may be the upstream's error page. Resuming after it would break the next client's pull.
+	if fromUpstream && d.partial.Size() < largeBlob {
+		d.partial.Discard()
 	}
-	f.mu.Lock()
-	d.partial.End(err) // under the lock, since the next download of this blob continues with the hash that End keeps
-	delete(f.downloads, d.blob.Digest)
-	if delete(f.interrupted, d.blob.Digest); err != nil && isUnlinked(d.blob) && d.partial.Size() >= largeBlob {
-		f.interrupted[d.blob.Digest] = time.Now()
-	}
-	f.mu.Unlock()
-	d.err = err
-	close(d.done)
-	d.mu.Lock()
-	d.ended = true
-	d.closeUnused()
-	d.mu.Unlock()
-	if err == nil {
-		f.fetched(layout, d.blob)
-	} else if ctx.Err() == nil {
+
+	f.unregister(d, err)
+	d.end(err)
+
+	if ctx.Err() == nil {
 		f.cfg.Logger.Debug("can't download a blob", "digest", d.blob.Digest, "err", err)
 	}
 }
 
-// finish stores a complete download, and returns the layout that it went by. If this node shouldn't hold the blob, the
-// blob goes to the cache, unless it comes from an upstream: then this node may be its origin.
-func (f *fetcher) finish(d *download) (*placement.Layout, error) {
-	b, layout := d.blob, f.layout()
-	if isUnlinked(b) || layout.Holds(f.peers.ID(), b.Digest) {
-		return layout, d.partial.Finish()
+// penalizeSenders makes later downloads avoid the suppliers that contributed to a download with the wrong digest.
+func (f *fetcher) penalizeSenders(d *download, senders []model.NodeID) {
+	for _, id := range senders {
+		f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
+		f.markFailed(id)
 	}
-	_ = f.store.Cache.Expect(b.Digest, b.Size) // without the mark it is a surplus copy
-	err := d.partial.Finish()
-	if err != nil {
-		_ = f.store.Cache.Keep(b.Digest) // the next start removes the mark too
+
+	// The backup is known to be damaged only if every byte came from it.
+	allFromSource := d.partial.Found() == 0 && slices.Equal(senders, []model.NodeID{sourceID})
+	if allFromSource {
+		f.distrustSource(d.blob)
 	}
-	return layout, err
 }
 
-// receive downloads all bytes, and returns the peers that sent some.
-func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) (from []model.NodeID, err error) {
+// unregister removes a download that has ended with err from the running downloads, so that a new one can start.
+func (f *fetcher) unregister(d *download, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	// End must run under the lock, because the next download of this blob resumes from the hash that End saves.
+	d.partial.End(err)
+	delete(f.downloads, d.blob.Digest)
+
+	worthResuming := err != nil && isUnlinked(d.blob) && d.partial.Size() >= largeBlob
+	if worthResuming {
+		f.interrupted[d.blob.Digest] = time.Now()
+	} else {
+		delete(f.interrupted, d.blob.Digest)
+	}
+}
+
+// finish verifies and stores a complete download. A blob that this node shouldn't hold is marked as cached. The
+// exception is a new blob from an upstream, which other nodes may be about to replicate from this one.
+func (f *fetcher) finish(layout *placement.Layout, d *download) error {
+	b := d.blob
+	if isUnlinked(b) || layout.Holds(f.peers.ID(), b.Digest) {
+		return d.partial.Finish()
+	}
+
+	// If the marker can't be written, the blob becomes a surplus replica, and is released to the cache later.
+	_ = f.store.Cache.Expect(b.Digest, b.Size)
+
+	if err := d.partial.Finish(); err != nil {
+		// Remove the marker again. If that fails, it is cleaned up at the next startup.
+		_ = f.store.Cache.Keep(b.Digest)
+		return err
+	}
+
+	return nil
+}
+
+// receive completes a download's file, reusing any data that is already on this disk. It returns the suppliers that
+// sent data, even if it fails.
+func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) ([]model.NodeID, error) {
 	f.tailed.continueDownload(ctx, d)
-	if err := d.partial.Resume(ctx); err != nil || d.partial.Size() == d.blob.Size {
+	if err := d.partial.Resume(ctx); err != nil {
 		return nil, err
 	}
-	need := d.blob.Size - d.partial.Size()
-	if !isUnlinked(d.blob) && f.lacksSpace(layout, need) {
+
+	remaining := d.remaining()
+	if remaining == 0 {
+		return nil, nil
+	}
+
+	if !isUnlinked(d.blob) && f.lacksSpace(layout, remaining) {
 		return nil, disk.ErrNoSpace
 	}
-	if err := f.store.Accepts(need); err != nil {
+	if err := f.store.Accepts(remaining); err != nil {
 		return nil, err
 	}
-	var failed []error
-	suppliers, searched := f.suppliers(layout, d.blob), false
-	origin, least := shortcut(suppliers, d)
-	for i := 0; i < len(suppliers); i++ {
-		if !suppliers[i].near && !searched { // the last chance to stay in the zone
-			searched = true
-			if src, found := f.nearSupplier(ctx, layout, d, suppliers[:i]); found {
-				suppliers, least = slices.Insert(suppliers, i, src), 0
-			}
-		}
-		src, before := suppliers[i], d.partial.Size()
-		speed, err := f.receiveFrom(ctx, d, src, least)
-		least = 0
-		if d.partial.Size() > before {
-			from = append(from, src.id)
+
+	return f.trySuppliers(ctx, layout, d)
+}
+
+// trySuppliers asks one supplier after another for the rest of a blob, until the download is complete. It returns the
+// suppliers that sent data, even if it fails.
+func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d *download) ([]model.NodeID, error) {
+	var senders []model.NodeID
+	var failures []error
+
+	plan := newSupplierPlan(f.suppliers(layout, d.blob), d)
+	for len(plan.queue) > 0 {
+		src, minSpeed := f.nextSupplier(ctx, layout, d, plan)
+
+		sizeBefore := d.partial.Size()
+		speed, err := f.receiveFrom(ctx, d, src, minSpeed)
+
+		received := d.partial.Size() - sizeBefore
+		if received > 0 {
+			senders = append(senders, src.id)
 		}
 		if err == nil {
-			return from, nil
+			return senders, nil
 		}
-		if r, referred := errors.AsType[*referral](err); referred && src.refer {
+
+		ref, referred := errors.AsType[*referral](err)
+		switch {
+		case referred && src.refer:
+			// Try the node that src named. If that fails, ask src again, and don't accept another referral.
+			target := supplier{id: ref.to, join: true, near: layout.SameZone(f.peers.ID(), ref.to)}
 			src.refer = false
-			to := supplier{id: r.to, join: true, near: layout.SameZone(f.peers.ID(), r.to)}
-			suppliers = slices.Insert(suppliers, i+1, to, src)
-			continue
-		}
-		if errors.Is(err, errSlow) {
-			if src != origin {
-				suppliers, least = slices.Insert(suppliers, i+1, origin, src), 2*speed
+			plan.tryNext(target, src)
+
+		case errors.Is(err, errSlow):
+			plan.bypassSlow(src, speed)
+
+		case disk.IsRefused(err), errors.Is(err, ErrLost), ctx.Err() != nil:
+			// The problem is on this node, so another supplier wouldn't help.
+			return senders, err
+
+		case src.id == upstreamID && received >= minProgress:
+			// The connection to the upstream broke after making progress, so ask it for the rest.
+			plan.tryNext(src)
+
+		default:
+			lacksBlob := errors.Is(err, errNotHeld) || errors.Is(err, io.EOF)
+			if !lacksBlob && !isUnlinked(d.blob) {
+				f.markFailed(src.id)
 			}
-			continue
+			failures = append(failures, fmt.Errorf("%s: %w", src.id, err))
 		}
-		if disk.IsRefused(err) || errors.Is(err, ErrLost) || ctx.Err() != nil {
-			return from, err
-		}
-		if src.id == upstreamID && d.partial.Size()-before >= minProgress {
-			i-- // the connection broke; ask for the rest
-			continue
-		}
-		if !errors.Is(err, errNotHeld) && !errors.Is(err, io.EOF) && !isUnlinked(d.blob) {
-			f.failed.Store(src.id, time.Now().Add(failurePenalty))
-		}
-		failed = append(failed, fmt.Errorf("%s: %w", src.id, err))
 	}
-	return from, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failed...))
+
+	return senders, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failures...))
 }
 
-// shortcut returns the blob's origin, and the speed in bytes per second below which this node tries it. Each node of a
-// chain downloads from the node before it, so a slow node delays all nodes after it. The speed is 0 if the origin comes
-// first anyway, or if the blob would enter this zone a second time.
-func shortcut(suppliers []supplier, d *download) (origin supplier, least float64) {
-	i := slices.IndexFunc(suppliers, func(s supplier) bool { return s.id == d.blob.Origin && s.join && !s.refer })
-	if i <= 0 || suppliers[0].near && !suppliers[i].near {
-		return supplier{}, 0
-	}
-	return suppliers[i], float64(d.blob.Size-d.partial.Size()) / maxRemainingTime.Seconds()
-}
-
-// receiveFrom downloads the rest of a blob from one peer or from the source. After speedSampleTime, if the speed is below
-// least bytes per second, it returns the speed and errSlow.
-func (f *fetcher) receiveFrom(
-	ctx context.Context, d *download, src supplier, least float64,
-) (speed float64, err error) {
+// receiveFrom downloads the rest of a blob from one supplier. If minSpeed is above zero, it measures the speed once,
+// after speedSampleTime. If the supplier is slower, it stops, and returns the speed with errSlow. Speeds are in bytes
+// per second.
+func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier, minSpeed float64) (float64, error) {
 	if src.id == sourceID {
 		return 0, f.receiveFromSource(ctx, d)
 	}
-	began, first := time.Now(), d.partial.Size()
-	src.dedicated = d.blob.Size-first >= largeBlob && f.count() < maxConnections
-	from, err := f.read(ctx, src, d.blob, first, d.blob.Size)
+
+	startTime := time.Now()
+	startOffset := d.partial.Size()
+	src.dedicated = d.remaining() >= largeBlob && f.count() < maxConnections
+
+	body, err := f.read(ctx, src, d.blob, startOffset, d.blob.Size)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = from.Close() }()
+	defer func() { _ = body.Close() }()
+
 	buf := newBuffer(d.blob.Size)
-	for d.partial.Size() < d.blob.Size {
-		at := d.partial.Size()
-		n, err := from.Read(buf[:min(copyBuffer-at%copyBuffer, d.blob.Size-at)]) // aligned writes are faster
+	measuring := minSpeed > 0
+	for d.remaining() > 0 {
+		n, readErr := body.Read(alignedChunk(buf, d.partial.Size(), d.blob.Size))
 		if err := f.add(ctx, d, buf[:n]); err != nil {
 			return 0, err
 		}
-		if err != nil && d.partial.Size() < d.blob.Size {
-			return 0, err
+		if readErr != nil && d.remaining() > 0 {
+			return 0, readErr
 		}
-		if took := time.Since(began); least > 0 && took > speedSampleTime {
-			if speed := float64(d.partial.Size()-first) / took.Seconds(); speed < least {
+
+		elapsed := time.Since(startTime)
+		if measuring && elapsed > speedSampleTime {
+			speed := float64(d.partial.Size()-startOffset) / elapsed.Seconds()
+			if speed < minSpeed {
 				return speed, errSlow
 			}
-			least = 0
+			measuring = false
 		}
 	}
+
 	return 0, nil
 }
 
-// newBuffer returns a buffer to copy a blob of that size. Most blobs are much smaller than copyBuffer.
+// newBuffer returns a buffer for copying a blob of size bytes. Most blobs need much less than a full copyBuffer.
 func newBuffer(size int64) []byte { return make([]byte, max(1, min(size, copyBuffer))) }
 
-// add appends received bytes to a download, at most copyBuffer of them. It waits if the rate limit requires that.
+// alignedChunk shortens buf so that a read at offset stops at the next multiple of copyBuffer, or at end if that comes
+// first. Aligned writes to a file are faster.
+func alignedChunk(buf []byte, offset, end int64) []byte {
+	return buf[:min(copyBuffer-offset%copyBuffer, end-offset)]
+}
+
+// add appends p to a download, after waiting for the rate limit. p must not be longer than copyBuffer.
 func (f *fetcher) add(ctx context.Context, d *download, p []byte) error {
 	f.received.Add(int64(len(p)))
+
 	if len(p) > 0 && f.limit != nil {
 		if err := f.limit.WaitN(ctx, len(p)); err != nil {
 			return err
 		}
 	}
+
 	_, err := d.partial.Write(p)
 	return err
 }

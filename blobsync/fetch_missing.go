@@ -21,36 +21,42 @@ import (
 const (
 	// workers is the number of concurrent background downloads.
 	workers = 4
-	// workerPause is how long a worker rests after a failure. Without it, many blobs that can't be downloaded would
-	// keep this node and the others busy.
+
+	// workerPause is how long a worker sleeps after a failed download. Without it, a long list of unavailable blobs
+	// would keep this node and its peers busy.
 	workerPause = 50 * time.Millisecond
-	// displacedPause is the time between tries for a blob that another node keeps instead.
+
+	// displacedPause is the retry interval for a blob that another node keeps because this node had no space for it.
 	displacedPause = 15 * time.Minute
 )
 
-// missingBlobs downloads the blobs that this node should hold and lacks.
+// missingBlobs tracks the blobs that this node should hold but lacks, and downloads them in the background.
 type missingBlobs struct {
 	*cluster
 	fetches  *fetcher
-	displace func(context.Context, model.Blob) bool // Sync.displace
-	added    chan struct{}                          // wakes next
-	warnings rate.Sometimes                         // limits warnings about single blobs
+	displace func(context.Context, model.Blob) bool // asks another node to keep a blob in this node's place
+	added    chan struct{}                          // signals that a blob was queued
+	warnings rate.Sometimes                         // rate-limits the warnings about individual blobs
 
 	mu    sync.Mutex
-	noted uint64 // the number of the latest pending blob
+	noted uint64 // the highest pending.number assigned so far
 	all   map[digest.Digest]*pending
-	queue queue // without blobs that are being downloaded or wait for their next try
+	queue queue // the missing blobs that are neither being downloaded nor waiting for a retry
 }
 
-// add notes a blob as missing since a time, unless it is noted already. A displaced blob is tried again, since its
-// substitute may be gone.
+// add records that a blob has been missing since the given time, and queues its download. A blob that is already
+// recorded keeps its original time.
 func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	if p := m.all[b.Digest]; p != nil {
-		if p.displaced && p.retry.Stop() {
-			m.push(p)
+		// Retry a displaced blob now, because the node that kept it in this node's place may be gone.
+		if p.displaced {
+			wasWaiting := p.retry.Stop()
+			if wasWaiting {
+				m.push(p)
+			}
 		}
 		return
 	}
@@ -61,7 +67,7 @@ func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	m.push(p)
 }
 
-// endGrace ends the grace period of the new uploads that are still missing.
+// endGrace makes all missing blobs count as overdue, including recent uploads that were still in their grace period.
 func (m *missingBlobs) endGrace() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -74,7 +80,8 @@ func (m *missingBlobs) endGrace() {
 	}
 }
 
-// retryDisplaced queues as many of the displaced blobs as fit on the disk by now.
+// retryDisplaced queues the blobs that this node left to other nodes for lack of space, as far as they fit on the disk
+// now.
 func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
 	if m.store.Disk.Fault() != nil || m.lacksSpace(layout, 0) {
 		return
@@ -94,19 +101,17 @@ func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
 	}
 }
 
-// push queues a blob. The caller holds mu.
+// push queues a blob for download. The caller must hold m.mu.
 func (m *missingBlobs) push(p *pending) {
 	heap.Push(&m.queue, p)
-	select {
-	case m.added <- struct{}{}:
-	default:
-	}
+	signal(m.added)
 }
 
 // run downloads queued blobs until ctx ends.
 func (m *missingBlobs) run(ctx context.Context) {
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	slots := make(chan struct{}, workers)
 	for {
 		select {
@@ -114,28 +119,30 @@ func (m *missingBlobs) run(ctx context.Context) {
 			return
 		case slots <- struct{}{}:
 		}
+
 		p := m.next(ctx)
 		if p == nil {
 			return
 		}
+
 		work.Go(func() {
 			defer func() { <-slots }()
-			if !m.fetch(ctx, p) {
+
+			resolved := m.fetch(ctx, p)
+			if !resolved {
 				_ = wait.Sleep(ctx, workerPause)
 			}
 		})
 	}
 }
 
-// next waits for the next blob to download. It returns nil when ctx ends.
+// next waits for the next blob to download. It returns nil if ctx ends while the queue is empty.
 func (m *missingBlobs) next(ctx context.Context) *pending {
 	for {
-		m.mu.Lock()
-		if len(m.queue) > 0 {
-			defer m.mu.Unlock()
-			return heap.Pop(&m.queue).(*pending)
+		if p := m.pop(); p != nil {
+			return p
 		}
-		m.mu.Unlock()
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -144,45 +151,95 @@ func (m *missingBlobs) next(ctx context.Context) *pending {
 	}
 }
 
-// fetch downloads one blob, and reports whether it isn't missing any more. After a failure it queues the blob again,
-// each time after a longer pause.
+// pop takes the first blob from the queue, or returns nil if the queue is empty.
+func (m *missingBlobs) pop() *pending {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if len(m.queue) == 0 {
+		return nil
+	}
+
+	return heap.Pop(&m.queue).(*pending)
+}
+
+// fetch makes one attempt to get a missing blob, and reports whether the blob no longer counts as missing. After a
+// failure, it schedules a retry with exponential backoff.
 func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
-	current, err := m.index.Blob(p.blob.Digest)
-	done := errors.Is(err, ErrUnwanted) || err == nil && !m.layout().Holds(m.peers.ID(), current.Digest)
-	if !done && err == nil {
-		if err = m.fetches.fetch(ctx, current, func() {}); err != nil && ctx.Err() == nil && m.reread(p) {
-			err = nil
-		}
+	blob, err := m.index.Blob(p.blob.Digest)
+
+	var resolved bool
+	switch {
+	case err != nil:
+		resolved = errors.Is(err, ErrUnwanted)
+	case !m.layout().Holds(m.peers.ID(), blob.Digest):
+		resolved = true
+	default:
+		err = m.downloadOrRestore(ctx, p, blob)
+	}
+
+	// These steps must run without the lock. Even keepsFile may find damage, and then calls add.
+	var arrived, displaced bool
+	if err == nil {
+		arrived = m.keepsFile(blob)
 	}
 	if errors.Is(err, ErrNoHolder) {
-		done = m.resolveLost(ctx, p, current)
+		resolved = m.resolveLost(ctx, p, blob)
 	}
-	displaced := disk.IsRefused(err) && m.displace(ctx, current)
-	arrived := err == nil && m.keepsFile(current) // not under the lock, since it may find damage and call add
+	if disk.IsRefused(err) {
+		displaced = m.displace(ctx, blob)
+	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	_, absent := m.store.Stat(current.Digest) // damage may have been found a moment ago
-	if done || (arrived && absent == nil) {
+	// Look for the file again under the lock, because it may have been quarantined a moment ago.
+	_, statErr := m.store.Stat(blob.Digest)
+	if resolved || (arrived && statErr == nil) {
 		delete(m.all, p.blob.Digest)
 		return true
 	}
-	if p.displaced = displaced; displaced {
+
+	p.displaced = displaced
+	if displaced {
 		m.retryAfter(p, displacedPause)
 		return true
 	}
+
+	m.backOff(ctx, p, err)
+	return false
+}
+
+// downloadOrRestore downloads a blob. If that fails, it tries to restore the blob from quarantine.
+func (m *missingBlobs) downloadOrRestore(ctx context.Context, p *pending, b model.Blob) error {
+	err := m.fetches.fetch(ctx, b, func() {})
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+
+	if restored := m.reread(p); restored {
+		return nil
+	}
+
+	return err
+}
+
+// backOff schedules the retry of a download that failed with err, and doubles the backoff. The caller must hold m.mu.
+func (m *missingBlobs) backOff(ctx context.Context, p *pending, err error) {
 	m.retryAfter(p, p.backoff)
-	if p.backoff < maxBackoff && 2*p.backoff >= maxBackoff && ctx.Err() == nil { // once, not at every try
+
+	// Warn only once per blob, when its backoff reaches the maximum.
+	reachesMax := p.backoff < maxBackoff && 2*p.backoff >= maxBackoff
+	if reachesMax && ctx.Err() == nil {
 		m.warnings.Do(func() {
 			m.cfg.Logger.Warn("still can't download a blob", "digest", p.blob.Digest, "err", err)
 		})
 	}
+
 	p.backoff = min(2*p.backoff, maxBackoff)
-	return false
 }
 
-// retryAfter queues a blob again after a pause. The caller holds mu.
+// retryAfter puts a blob back in the queue after a pause. The caller must hold m.mu.
 func (m *missingBlobs) retryAfter(p *pending, pause time.Duration) {
 	p.due = time.Now().Add(pause)
 	p.retry = time.AfterFunc(pause, func() {
@@ -192,34 +249,29 @@ func (m *missingBlobs) retryAfter(p *pending, pause time.Duration) {
 	})
 }
 
-// reread puts the blob's damaged file back if the disk now returns the right bytes. Reading a large file takes
-// minutes, so the pause between tries doubles each time, without a limit.
+// reread restores a blob from quarantine if the disk now returns the right data, and reports whether it did so. Reading
+// a large file takes minutes, so the backoff between attempts doubles without a limit.
 func (m *missingBlobs) reread(p *pending) bool {
 	if time.Now().Before(p.nextReread) {
 		return false
 	}
+
 	err := m.store.Quarantine.Reread(p.blob.Digest)
+
 	p.rereadBackoff = max(2*p.rereadBackoff, minBackoff)
 	p.nextReread = time.Now().Add(p.rereadBackoff)
+
 	return err == nil
 }
 
-// resolveLost handles a blob that has been lost (see lostOf) for compareInterval. It fetches the blob from an upstream,
-// or removes it from the state if no image needs it. It reports whether the blob is no longer missing.
+// resolveLost handles a blob that no supplier could send. Once the blob is confirmed as lost, it fetches the blob from
+// an upstream, or else drops it from the replicated state if no image needs it. It reports whether either succeeded.
 func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob) bool {
-	lost, now := len(m.lostOf(ctx, []model.Blob{b})) > 0, time.Now()
-	m.mu.Lock()
-	if !lost {
-		p.lostSince = time.Time{}
-	} else if p.lostSince.IsZero() {
-		p.lostSince = now
-	}
-	drop := lost && now.Sub(p.lostSince) >= compareInterval
-	m.mu.Unlock()
-	if !drop {
+	if !m.confirmLost(ctx, p, b) {
 		return false
 	}
-	if m.refetch(ctx, p, b) {
+
+	if refetched := m.refetch(ctx, p, b); refetched {
 		return true
 	}
 
@@ -227,88 +279,132 @@ func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob
 	if err != nil {
 		m.cfg.Logger.Debug("can't drop a lost blob from the state", "digest", b.Digest, "err", err)
 	}
+
+	// Drop also succeeds if only deleted images reference the blob, which then stays in the state.
 	m.mu.Lock()
 	p.onlyInTrash = err == nil
 	m.mu.Unlock()
+
 	if _, err := m.index.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
 		return false
 	}
+
 	m.cfg.Logger.Warn("dropped a blob that no node has and no manifest references", "digest", b.Digest)
 	return true
 }
 
-// lostOf returns those of the blobs for which every node answers that it and its source lack them. A node that doesn't
-// answer may have them.
-func (m *missingBlobs) lostOf(ctx context.Context, blobs []model.Blob) (lost []digest.Digest) {
+// confirmLost asks all nodes about a blob, and reports whether they have all been denying that they have it for at
+// least compareInterval.
+func (m *missingBlobs) confirmLost(ctx context.Context, p *pending, b model.Blob) bool {
+	lost := m.lostOf(ctx, []model.Blob{b})
+	now := time.Now()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if len(lost) == 0 {
+		p.lostSince = time.Time{}
+		return false
+	}
+
+	if p.lostSince.IsZero() {
+		p.lostSince = now
+	}
+
+	return now.Sub(p.lostSince) >= compareInterval
+}
+
+// lostOf returns the digests of the blobs that no node has, either on its disk or in its backup. It returns nil if any
+// node fails to respond, because that node may have the blobs.
+func (m *missingBlobs) lostOf(ctx context.Context, blobs []model.Blob) []digest.Digest {
+	var lost []digest.Digest
 	for _, n := range m.peers.Nodes() {
-		var err error
-		if lost, err = m.askLacks(ctx, n.ID, blobs); err != nil || len(lost) == 0 {
+		lacking, err := m.askLacks(ctx, n.ID, blobs)
+		if err != nil || len(lacking) == 0 {
 			return nil
 		}
-		blobs = slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return !slices.Contains(lost, b.Digest) })
+
+		// Ask the next node only about the blobs that all nodes so far lack.
+		lost = lacking
+		blobs = filterBlobs(blobs, func(b model.Blob) bool { return slices.Contains(lacking, b.Digest) })
 	}
+
 	return lost
 }
 
+// askLacks returns the digests of the blobs that a node has neither on its disk nor in its backup.
 func (m *missingBlobs) askLacks(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id != m.peers.ID() {
 		return m.askList(ctx, id, "lacks", blobs)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
+
 	return m.fetches.unavailable(ctx, blobs), nil
 }
 
-// lost lists the missing blobs that no node has, except those of deleted images.
+// lost returns the missing blobs that no node has, except those that only deleted images reference.
 func (m *missingBlobs) lost() []digest.Digest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var out []digest.Digest
+
+	var digests []digest.Digest
 	for d, p := range m.all {
 		if !p.lostSince.IsZero() && !p.onlyInTrash {
-			out = append(out, d)
+			digests = append(digests, d)
 		}
 	}
-	return out
+
+	return digests
 }
 
-// count sets the numbers of missing and displaced blobs. Lost blobs of deleted images don't count.
-func (m *missingBlobs) count(s *Stats) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, p := range m.all {
-		if p.displaced {
-			s.Displaced++
-		} else if !p.onlyInTrash {
-			s.Missing, s.MissingBytes = s.Missing+1, s.MissingBytes+p.blob.Size
-			s.OldestMissing = max(s.OldestMissing, time.Since(p.since))
-		}
-	}
-}
-
-// missingList is a list of missing and displaced blobs.
-type missingList struct {
-	arriving []model.Blob // new uploads in their grace period
-	overdue  []model.Blob
-	noted    uint64 // no blob with a pending.number up to this one is arriving, or was noted later
-}
-
-// list returns the blobs with a pending.number above after, or false if there are more than limit. It leaves out the
-// lost blobs of deleted images.
-func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete bool) {
+// count adds the missing and the displaced blobs to stats. It ignores lost blobs that only deleted images reference.
+func (m *missingBlobs) count(stats *Stats) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	list.noted = m.noted
 	for _, p := range m.all {
 		switch {
-		case p.onlyInTrash || p.number <= after:
-		case len(list.arriving)+len(list.overdue) == limit:
+		case p.displaced:
+			stats.Displaced++
+		case !p.onlyInTrash:
+			stats.Missing++
+			stats.MissingBytes += p.blob.Size
+			stats.OldestMissing = max(stats.OldestMissing, time.Since(p.since))
+		}
+	}
+}
+
+// missingList is a snapshot of the blobs that this node should hold but lacks.
+type missingList struct {
+	arriving []model.Blob // recent uploads that are still in their grace period
+	overdue  []model.Blob // all other blobs, including those that this node has no space for
+
+	// noted is the pending.number up to which overdue is complete. Arriving blobs have higher numbers, and so do blobs
+	// that go missing after the snapshot.
+	noted uint64
+}
+
+// list returns the missing blobs whose pending.number is greater than after, except lost blobs that only deleted images
+// reference. If there are more than limit, it returns an empty list and false.
+func (m *missingBlobs) list(after uint64, limit int) (missingList, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	list := missingList{noted: m.noted}
+	for _, p := range m.all {
+		if p.onlyInTrash || p.number <= after {
+			continue
+		}
+		if len(list.arriving)+len(list.overdue) == limit {
 			return missingList{}, false
-		case p.isArriving():
+		}
+
+		if p.isArriving() {
 			list.arriving = append(list.arriving, p.blob)
 			list.noted = min(list.noted, p.number-1)
-		default:
+		} else {
 			list.overdue = append(list.overdue, p.blob)
 		}
 	}
@@ -316,8 +412,8 @@ func (m *missingBlobs) list(after uint64, limit int) (list missingList, complete
 	return list, true
 }
 
-// fetchable counts the overdue blobs that this node can expect to get: it is downloading them, or has not failed to do
-// so more than twice.
+// fetchable counts the overdue blobs that this node can expect to get: their download is receiving data, or has failed
+// at most twice.
 func (m *missingBlobs) fetchable() int {
 	running := m.fetches.receiving()
 

@@ -16,19 +16,21 @@ import (
 	"pier/internal/model"
 )
 
-// minProgress is how much a peer must send within each idle timeout. Without it, single bytes would keep a download
-// alive.
+// minProgress is how many bytes a peer must send within each idle timeout. Without a minimum, a trickle of single bytes
+// would keep a download alive forever.
 const minProgress = 16 << 10
 
-// fillTime is when a download with its own connection stops asking for more TLS records to fill its buffer. Small
-// writes to a file are slow.
+// fillTime is how long a Read on a dedicated connection keeps collecting TLS records to fill its buffer. Returning each
+// record separately would lead to small file writes, which are slow.
 const fillTime = 10 * time.Millisecond
 
-// joinTimeout is how long this node waits for the first byte of a peer that has to download the blob itself. Then this
-// node tries others, since it may be able to reach a copy that the peer can't reach. A peer in this node's zone
-// gets nearJoinTimeout, since it may be waiting for a slow link that this node would use too.
 const (
-	joinTimeout     = 2 * time.Second
+	// joinTimeout is how long this node waits for the first byte from a peer that has to download the blob itself. It
+	// then tries other peers, because it may be able to reach a replica that the first peer can't.
+	joinTimeout = 2 * time.Second
+
+	// nearJoinTimeout replaces joinTimeout for a peer in this node's zone. Such a peer may be waiting on a slow link
+	// between zones, which this node would have to use too.
 	nearJoinTimeout = 8 * time.Second
 )
 
@@ -38,49 +40,61 @@ var (
 	errSlow    = errors.New("the node sends slowly")
 )
 
-// peerReader reads a blob from a peer. Its idle timeout counts only the time spent waiting for the peer, not for this
-// node's disk or rate limit.
+// peerReader reads a blob from a peer or an upstream. Its idle timeout counts only the time spent waiting for the
+// sender, and not the time spent on this node's disk or rate limit.
 type peerReader struct {
-	io.Closer
-	ctx      context.Context // of the request; its cause says why this node gave up
-	cancel   context.CancelCauseFunc
-	from     io.Reader
-	fill     bool // Read tries to fill its buffer
-	timer    *time.Timer
-	idleLeft time.Duration // of the idle timeout
-	progress int           // bytes since the idle timeout began
+	ctx    context.Context // the request's context, whose cause tells which timeout expired
+	cancel context.CancelCauseFunc
+	body   io.ReadCloser
+	fill   bool // whether Read tries to fill its buffer, as it does on a dedicated connection
+
+	timer    *time.Timer   // cancels the request when the idle timeout expires
+	idleLeft time.Duration // how much of the idle timeout remains
+	progress int           // the number of bytes received since the idle timeout was last reset
 }
 
-// read requests the bytes of a blob from an offset to an end.
+// newPeerReader returns a reader whose idle timeout is already running. The caller sends a request with the reader's
+// context, and then either sets body or calls stop.
+func newPeerReader(ctx context.Context, fill bool) *peerReader {
+	ctx, cancel := context.WithCancelCause(ctx)
+
+	return &peerReader{
+		ctx:      ctx,
+		cancel:   cancel,
+		fill:     fill,
+		timer:    time.AfterFunc(idleTimeout, func() { cancel(errIdle) }),
+		idleLeft: idleTimeout,
+	}
+}
+
+// read requests the byte range [offset, end) of a blob from a peer or an upstream. It returns errNotHeld if a peer
+// lacks the blob, and a *referral if the peer names another node to ask.
 func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, end int64) (*peerReader, error) {
 	if src.id == upstreamID {
 		return c.readUpstream(ctx, b, offset)
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	r := &peerReader{ctx: ctx, cancel: cancel, idleLeft: idleTimeout}
-	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
-	query, patience := url.Values{}, joinTimeout
-	if src.join {
-		query = joinQuery(b)
+
+	r := newPeerReader(ctx, src.dedicated)
+
+	// The join timeout doesn't apply to a new blob from an upstream, which may take longer, and which no other node has.
+	if src.join && !isUnlinked(b) {
+		timeout := joinTimeout
+		if src.near {
+			timeout = nearJoinTimeout
+		}
+
+		firstByte := time.AfterFunc(timeout, func() { r.cancel(errNotHeld) })
+		defer firstByte.Stop()
 	}
-	if src.refer {
-		query.Set("reader", string(c.peers.ID()))
-	}
-	if src.near {
-		patience = nearJoinTimeout
-	}
-	if src.join && !isUnlinked(b) { // an upstream may take longer, and no other node has the blob
-		first := time.AfterFunc(patience, func() { cancel(errNotHeld) })
-		defer first.Stop()
-	}
-	url := fmt.Sprintf("http://%s/blobs/%s?%s", src.id, b.Digest, query.Encode())
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+
+	req, err := http.NewRequestWithContext(r.ctx, http.MethodGet, c.blobURL(src, b), nil)
 	if err != nil {
 		r.stop()
 		return nil, err
 	}
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, end-1))
 	req.Close = src.dedicated
+
 	resp, err := c.peers.Transport().RoundTrip(req)
 	r.timer.Stop()
 	if err != nil {
@@ -88,71 +102,112 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		r.stop()
 		return nil, err
 	}
-	r.Closer, r.from, r.fill = resp.Body, resp.Body, src.dedicated
+
+	r.body = resp.Body
 	if err := checkRange(resp, offset); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
+
 	return r, nil
 }
 
-// joinQuery returns the query that asks a peer to download a blob if it lacks it. It describes the blob, since the
-// peer's state may not have it yet.
+// blobURL returns the URL for downloading a blob from a peer. server.serveBlob describes its parameters.
+func (c *cluster) blobURL(src supplier, b model.Blob) string {
+	query := url.Values{}
+	if src.join {
+		query = joinQuery(b)
+	}
+	if src.refer {
+		query.Set("reader", string(c.peers.ID()))
+	}
+
+	return fmt.Sprintf("http://%s/blobs/%s?%s", src.id, b.Digest, query.Encode())
+}
+
+// joinQuery returns the query parameters that ask a peer to download a blob if necessary. They describe the blob in
+// full, because the peer's replicated state may not list it yet.
 func joinQuery(b model.Blob) url.Values {
 	return url.Values{
-		"join": {"1"}, "size": {strconv.FormatInt(b.Size, 10)}, "origin": {string(b.Origin)},
-		"since": {strconv.FormatUint(b.Since, 10)}, "copy": {b.CopyIn},
+		"join":   {"1"},
+		"size":   {strconv.FormatInt(b.Size, 10)},
+		"origin": {string(b.Origin)},
+		"since":  {strconv.FormatUint(b.Since, 10)},
+		"copy":   {b.CopyIn},
 	}
 }
 
-// parseJoinQuery returns the blob that joinQuery has described.
+// parseJoinQuery is the inverse of joinQuery.
 func parseJoinQuery(d digest.Digest, query url.Values) (model.Blob, error) {
-	size, badSize := strconv.ParseUint(query.Get("size"), 10, 62)
-	since, badSince := strconv.ParseUint(query.Get("since"), 10, 64)
-	b := model.Blob{Digest: d, Size: int64(size), Origin: model.NodeID(query.Get("origin")), Since: since}
-	b.CopyIn = query.Get("copy")
-	return b, errors.Join(badSize, badSince)
+	size, sizeErr := strconv.ParseUint(query.Get("size"), 10, 62)
+	since, sinceErr := strconv.ParseUint(query.Get("since"), 10, 64)
+
+	b := model.Blob{
+		Digest: d,
+		Size:   int64(size),
+		Origin: model.NodeID(query.Get("origin")),
+		Since:  since,
+		CopyIn: query.Get("copy"),
+	}
+
+	return b, errors.Join(sizeErr, sinceErr)
 }
 
-// checkRange returns an error unless the response has content that begins at the offset.
+// checkRange returns an error unless the response body is the blob's content starting at offset.
 func checkRange(resp *http.Response, offset int64) error {
-	got, want := resp.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)
-	switch {
-	case resp.StatusCode == http.StatusNotFound:
+	contentRange := resp.Header.Get("Content-Range")
+
+	switch resp.StatusCode {
+	case http.StatusNotFound:
 		return errNotHeld
-	case resp.StatusCode == http.StatusSeeOther:
+	case http.StatusSeeOther:
 		return &referral{to: model.NodeID(resp.Header.Get(referralHeader))}
-	case resp.StatusCode == http.StatusOK && offset == 0,
-		resp.StatusCode == http.StatusPartialContent && strings.HasPrefix(got, want):
-		return nil
+	case http.StatusOK:
+		if offset == 0 {
+			return nil
+		}
+	case http.StatusPartialContent:
+		if strings.HasPrefix(contentRange, fmt.Sprintf("bytes %d-", offset)) {
+			return nil
+		}
 	}
-	return fmt.Errorf("answered %s with Content-Range %q to a request from offset %d", resp.Status, got, offset)
+
+	return fmt.Errorf("answered %s with Content-Range %q to a request from offset %d", resp.Status, contentRange, offset)
 }
 
 func (r *peerReader) Read(p []byte) (int, error) {
 	started := time.Now()
 	r.timer.Reset(r.idleLeft)
-	n, err := r.from.Read(p)
+
+	n, err := r.body.Read(p)
 	for r.fill && err == nil && n < len(p) && time.Since(started) < fillTime {
 		var more int
-		more, err = r.from.Read(p[n:])
+		more, err = r.body.Read(p[n:])
 		n += more
 	}
+
 	r.timer.Stop()
 	r.idleLeft -= time.Since(started)
-	if r.progress += n; r.progress >= minProgress {
-		r.progress, r.idleLeft = 0, idleTimeout
+
+	r.progress += n
+	if r.progress >= minProgress {
+		r.progress = 0
+		r.idleLeft = idleTimeout
 	}
+
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = r.cause(err)
+		return n, r.cause(err)
 	}
+
 	return n, err
 }
 
-// cause returns the reason why this node gave up, or err if it didn't.
+// cause returns errIdle or errNotHeld if one of this reader's timeouts has canceled the request, and err otherwise.
 func (r *peerReader) cause(err error) error {
-	if cause := context.Cause(r.ctx); errors.Is(cause, errIdle) || errors.Is(cause, errNotHeld) {
+	cause := context.Cause(r.ctx)
+	if errors.Is(cause, errIdle) || errors.Is(cause, errNotHeld) {
 		return cause
 	}
+
 	return err
 }
 
@@ -163,5 +218,5 @@ func (r *peerReader) stop() {
 
 func (r *peerReader) Close() error {
 	r.stop()
-	return r.Closer.Close()
+	return r.body.Close()
 }

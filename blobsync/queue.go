@@ -7,29 +7,35 @@ import (
 	"pier/internal/model"
 )
 
-// pending is a missing blob.
+// pending tracks a blob that this node should hold but lacks.
 type pending struct {
-	blob        model.Blob
-	number      uint64 // rises with each blob that is noted as missing
-	since       time.Time
-	backoff     time.Duration // after the next failure
-	due         time.Time     // when to try again; zero: not tried yet
-	lostSince   time.Time     // since when no node has the blob; zero: a node may have it
-	onlyInTrash bool          // it is lost, and only deleted images need it
-	// displaced says that other nodes keep all replicas, since this disk has no room.
-	displaced bool
-	retry     *time.Timer // queues the blob when it is due
+	blob   model.Blob
+	number uint64    // a sequence number, in the order in which blobs were found to be missing
+	since  time.Time // since when the blob counts as missing
 
-	nextReread    time.Time // when to read its file in quarantine again
+	backoff time.Duration // how long to wait after the next failed download
+	due     time.Time     // when to retry the download, or zero before the first attempt
+	retry   *time.Timer   // puts the blob back in the queue when the retry is due
+
+	// lostSince is when all nodes first confirmed that they lack the blob. It is zero while some node may have it.
+	lostSince time.Time
+	// onlyInTrash is true if the blob is lost, but only deleted images reference it.
+	onlyInTrash bool
+	// displaced is true if other nodes keep all the blob's replicas, because this disk has no space for it.
+	displaced bool
+
+	nextReread    time.Time // when to check the blob's quarantined file again
 	rereadBackoff time.Duration
 	nextRefetch   time.Time // when to ask an upstream for the lost blob again
 }
 
-// isArriving reports whether the blob is a new upload that is expected here any moment.
-func (p *pending) isArriving() bool { return !p.displaced && time.Since(p.since) <= model.UploadGrace }
+// isArriving reports whether the blob was uploaded so recently that it is normal for this node not to have it yet.
+func (p *pending) isArriving() bool {
+	return !p.displaced && time.Since(p.since) <= model.UploadGrace
+}
 
-// queue has the blobs to download next. Blobs that weren't tried yet are first, ordered by size. Failed ones follow,
-// ordered by the time of their next try. It implements heap.Interface.
+// queue is a priority queue of blobs to download, and implements heap.Interface. Blobs that haven't been tried yet come
+// first, from the smallest to the largest. Retries follow in the order in which they became due.
 type queue []*pending
 
 func (q queue) Len() int      { return len(q) }

@@ -14,70 +14,101 @@ import (
 	"pier/internal/model"
 )
 
-// Upstreams are the registries that repositories are copied from. A blob with CopyIn is downloaded along the chain as
-// any other, and a node that finds no node before it asks the upstream. So the cluster downloads the blob once.
+// Upstreams gives access to the registries that repositories are mirrored from. A mirrored blob, which has
+// model.Blob.CopyIn set, travels along the replication chain like any other blob. Only a node that can't get it from a
+// node earlier in the chain asks the upstream, so the cluster downloads the blob once.
 type Upstreams interface {
-	// OpenBlob returns the bytes of a blob from an offset on. The caller checks the digest, and closes the reader.
+	// OpenBlob returns the content of a blob, starting at a byte offset. The caller verifies the digest, and closes the
+	// reader.
 	OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error)
-	// MirroredIn returns the mirrored repositories that have a blob, as values for CopyIn.
+
+	// MirroredIn returns the names of the mirrored repositories that contain a blob, for use as model.Blob.CopyIn.
 	MirroredIn(d digest.Digest) ([]string, error)
 }
 
-// upstreamID stands for the upstream among the nodes to download from. No node has such an ID.
+// upstreamID represents the upstream registry in a list of suppliers. No real node has this ID.
 const upstreamID model.NodeID = "the upstream"
 
-// resumeTime is how long a large part of a blob is kept after its download from an upstream has failed.
+// resumeTime is how long the partial file of a large, failed download from an upstream is kept for a retry.
 const resumeTime = time.Hour
 
 // maxRefetchBackoff is the longest time between two attempts to get a lost blob from an upstream.
 const maxRefetchBackoff = time.Hour
 
-// UseUpstreams sets where blobs with CopyIn come from.
+// UseUpstreams sets the registries that the blobs of mirrored repositories are downloaded from. It may be called while
+// Run is running.
 func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 
-// Fetch returns nil once a blob is on this disk. The download goes on if ctx ends. The error is a *DamagedError for
-// wrong bytes, or ErrNoHolder with the errors of all that were asked.
+// Fetch downloads a blob unless it is already on this disk. If ctx ends, Fetch returns, but the download continues.
+//
+// It returns a *DamagedError if the content doesn't match the blob's digest or size, and disk.ErrNoSpace if the blob
+// doesn't fit. If no node or upstream can send the blob, it returns ErrNoHolder, joined with the error of each attempt.
 func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
 	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 		return err
 	}
-	for tries := 1; !s.store.Has(b.Digest, b.Size); tries++ {
-		d, err := s.fetches.joinOrStart(b)
-		if err != nil {
-			return err
-		}
-		resumed := d.partial.Found() > 0 // the wrong bytes may be those of an earlier download
-		if err = d.wait(ctx, ensureTimeout, func() {}); err == nil && d.blob.Size != b.Size {
-			return &DamagedError{Digest: b.Digest} // the download of another repository has shown the real size
-		}
-		if !isDamaged(err) || !resumed || tries > 1 {
-			return err
-		}
+
+	// If a resumed download is damaged, the data from the earlier attempt may be at fault, so try once more.
+	resumed, err := s.fetchOnce(ctx, b)
+	if resumed && isDamaged(err) {
+		_, err = s.fetchOnce(ctx, b)
 	}
-	return nil
+
+	return err
 }
 
-// Usage measures the disk of the blobs. What the running downloads still need doesn't count as free.
+// fetchOnce makes one attempt for Fetch. If the download fails, resumed reports whether it had reused data from an
+// earlier attempt.
+func (s *Sync) fetchOnce(ctx context.Context, b model.Blob) (resumed bool, err error) {
+	if s.store.Has(b.Digest, b.Size) {
+		return false, nil
+	}
+
+	d, err := s.fetches.joinOrStart(b)
+	if err != nil {
+		return false, err
+	}
+
+	resumed = d.partial.Found() > 0
+	if err := d.wait(ctx, ensureTimeout, func() {}); err != nil {
+		return resumed, err
+	}
+
+	// The download may have been started for another repository, and have proven that b states the wrong size.
+	if d.blob.Size != b.Size {
+		return false, &DamagedError{Digest: b.Digest}
+	}
+
+	return false, nil
+}
+
+// Usage measures the disk that holds the blobs, and subtracts the bytes that running downloads still need from its free
+// space. It fails if the file system's statistics can't be read.
 func (s *Sync) Usage() (disk.Usage, error) {
-	var arriving int64
+	var incoming int64
 	s.fetches.mu.Lock()
 	for _, d := range s.fetches.downloads {
-		arriving += d.blob.Size - d.partial.Size()
+		incoming += d.remaining()
 	}
 	s.fetches.mu.Unlock()
+
 	usage, err := s.store.Space.Usage()
-	usage.Free = max(usage.Free-arriving, 0)
+	usage.Free = max(usage.Free-incoming, 0)
+
 	return usage, err
 }
 
-// Layout returns the placement of blobs on the current nodes. It has no nodes if the state can't be read.
+// Layout returns the placement of blobs on the current nodes. The layout is empty if the replicated state can't be
+// read.
 func (s *Sync) Layout() *placement.Layout { return s.layout() }
 
-// Keeps reports whether a blob takes space on this disk that the node can't reclaim by itself.
+// Keeps reports whether a blob is on this disk and not merely cached, so that the node can't reclaim its space by
+// evicting it.
 func (s *Sync) Keeps(b model.Blob) bool { return s.keepsFile(b) }
 
-// EnsureClusterSpace is like EnsureSpace, but accepts that this node's disk is full if the other nodes can take a push
-// without it. Use it for changes that a pull causes: any other node would make them, and replicate them to this one.
+// EnsureClusterSpace is like EnsureSpace, and returns the same errors, but tolerates a full disk on this node if the
+// other nodes can accept a push without it. Use it for state changes that a pull causes. Refusing those would save no
+// space, because any other node would make them and replicate them to this one.
 func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
 	err := s.EnsureSpace(ctx, n)
 	if !errors.Is(err, disk.ErrNoSpace) {
@@ -86,21 +117,26 @@ func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
 
 	layout := s.layout()
 	s.refreshFull(ctx, layout)
-	_, answering := s.full.split(without(layout.Storing(), []model.NodeID{s.peers.ID()}))
-	if !layout.Durable(answering) {
+
+	others := without(layout.Storing(), []model.NodeID{s.peers.ID()})
+	_, writable := s.full.split(others)
+	if !layout.Durable(writable) {
 		return err
 	}
+
 	return nil
 }
 
-// refetch downloads a blob that no node has from an upstream, and reports whether that worked. The upstream may have
-// deleted the blob, so the pause between attempts doubles.
+// refetch downloads a lost blob from an upstream, and reports whether that worked. The upstream may have deleted the
+// blob, so the backoff between attempts doubles.
 func (m *missingBlobs) refetch(ctx context.Context, p *pending, b model.Blob) bool {
 	upstreams := m.upstreams.Load()
 	if upstreams == nil || time.Now().Before(p.nextRefetch) {
 		return false
 	}
-	p.nextRefetch = time.Now().Add(min(time.Since(p.lostSince), maxRefetchBackoff))
+
+	backoff := min(time.Since(p.lostSince), maxRefetchBackoff)
+	p.nextRefetch = time.Now().Add(backoff)
 
 	repositories, err := (*upstreams).MirroredIn(b.Digest)
 	if err != nil {
@@ -109,46 +145,55 @@ func (m *missingBlobs) refetch(ctx context.Context, p *pending, b model.Blob) bo
 
 	for _, name := range repositories {
 		b.CopyIn = name
-		if m.fetches.fetch(ctx, b, func() {}) == nil {
-			m.cfg.Logger.Info("fetched a lost layer from its upstream", "repository", name, "digest", b.Digest)
-			return true
+		if err := m.fetches.fetch(ctx, b, func() {}); err != nil {
+			continue
 		}
+
+		m.cfg.Logger.Info("fetched a lost layer from its upstream", "repository", name, "digest", b.Digest)
+		return true
 	}
+
 	return false
 }
 
-// IsArriving reports whether a blob is being downloaded to this disk, or is there.
+// IsArriving reports whether this node is downloading a blob or already has it.
 func (s *Sync) IsArriving(b model.Blob) bool {
 	return s.fetches.isRunning(b.Digest) || s.store.Has(b.Digest, b.Size)
 }
 
-// isUnlinked reports whether a blob is on its way from an upstream. No node has it, unless it is downloading it too.
+// isUnlinked reports whether a blob comes from an upstream and isn't in the replicated state yet. Other nodes can then
+// supply it only by downloading it themselves.
 func isUnlinked(b model.Blob) bool { return b.CopyIn != "" && b.Since == 0 }
 
-// withUpstream adds the upstream to the nodes that may have a blob. For a new blob, only those count that will download
-// it for this node.
-func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, all []supplier) []supplier {
+// withUpstream appends the upstream to the suppliers of a mirrored blob. If the blob is new to the cluster, it also
+// removes all suppliers except the holders that would download it on this node's behalf.
+func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, suppliers []supplier) []supplier {
 	if isUnlinked(b) {
 		holders := layout.Holders(b.Digest)
-		all = slices.DeleteFunc(all, func(s supplier) bool { return !s.join || !slices.Contains(holders, s.id) })
+		suppliers = slices.DeleteFunc(suppliers, func(s supplier) bool {
+			return !s.join || !slices.Contains(holders, s.id)
+		})
 	}
+
 	if b.CopyIn != "" && f.upstreams.Load() != nil {
-		all = append(all, supplier{id: upstreamID})
+		suppliers = append(suppliers, supplier{id: upstreamID})
 	}
-	return all
+
+	return suppliers
 }
 
-// readUpstream requests the bytes of a blob from an offset on, with the idle timeout of a peer.
+// readUpstream requests a blob from its upstream, starting at offset. Reads have the same idle timeout as for a peer.
 func (c *cluster) readUpstream(ctx context.Context, b model.Blob, offset int64) (*peerReader, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	r := &peerReader{ctx: ctx, cancel: cancel, idleLeft: idleTimeout, fill: true}
-	r.timer = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
-	r.timer.Stop() // OpenBlob has its own timeout
-	body, err := (*c.upstreams.Load()).OpenBlob(ctx, b, offset)
+	r := newPeerReader(ctx, true)
+	r.timer.Stop() // OpenBlob has its own timeout.
+
+	upstreams := *c.upstreams.Load()
+	body, err := upstreams.OpenBlob(r.ctx, b, offset)
 	if err != nil {
 		r.stop()
 		return nil, err
 	}
-	r.Closer, r.from = body, body
+
+	r.body = body
 	return r, nil
 }
