@@ -11,177 +11,231 @@ import (
 	"pier/internal/model"
 )
 
-const (
-	// maxReopens is how often a reader may switch to other content.
-	maxReopens = 5
-)
+// maxReopens is how many times a Reader may reopen its blob to continue from another file, download or peer.
+const maxReopens = 5
 
-// content has the bytes of a blob: a file, a download or a peer. Part returns a reader of 1 to n bytes starting at
-// offset at, and their number. The reader must be read to its end before the next call.
+// content is where a Reader gets a blob's bytes from: a local file, a running download or a peer.
 type content interface {
-	Part(at, n int64) (io.Reader, int64, error)
+	// Part returns a reader for between 1 and n bytes starting at offset, and the number of bytes that it will yield.
+	// The caller must drain the reader before calling Part again.
+	Part(offset, n int64) (io.Reader, int64, error)
 	io.Closer
 }
 
-// errReopen says that the blob has to be opened again, since its download has ended.
+// errReopen tells a Reader to open its blob again, because the download has ended or the file was deleted.
 var errReopen = errors.New("open the blob again")
 
-// Reader reads a blob from this disk, from its download, or from another node. If the file on this disk is damaged it
-// continues elsewhere. Only Close may be called while another method runs. A read returns ErrNoHolder if no reachable
-// node has the rest of the blob.
+// Reader reads a blob from this disk, from a running download, or from another node. If the local file turns out to be
+// damaged, it continues from another node. Only Close may be called concurrently with other methods.
 type Reader struct {
 	s    *Sync
-	ctx  context.Context // of the request that reads
+	ctx  context.Context // the context that was passed to Open
 	blob model.Blob
 
 	mu      sync.Mutex
-	at      int64
+	offset  int64
 	from    content
-	reopens int // how often it may still switch to other content
+	reopens int // how many more times the blob may be reopened
 	closed  bool
 }
 
-// Open opens a blob. If it isn't on this disk, the node downloads it while the client reads. For a range request, or
-// while many downloads are under way, it doesn't download the blob, but reads the bytes from another node that has it.
-// A cache downloads the blob also for a range, see cacheRange. Open returns ErrNoHolder if no node answers.
+// Open opens a blob for a client, wherever in the cluster it is. Set ranges if the client has asked for only a part of
+// the blob. ctx applies to all reads, and the caller must close the Reader. Open returns ErrNoHolder if no reachable
+// node has the blob.
+//
+// If the blob isn't on this disk, the node downloads it while the client reads. For a range request, on a full disk, or
+// while too many downloads are running, the node instead relays the bytes from another node without storing them. A
+// cache node downloads the blob even for a range request.
 func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
 	from, err := s.open(ctx, b, ranges)
 	if err != nil {
 		return nil, err
 	}
+
 	return &Reader{s: s, ctx: ctx, blob: b, from: from, reopens: maxReopens}, nil
 }
 
+// open chooses where to read a blob from.
 func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, error) {
-	f, err := s.store.Open(b.Digest)
+	file, err := s.store.Open(b.Digest)
 	if err == nil {
 		s.store.Cache.Use(b.Digest)
-		return f, nil
+		return file, nil
 	}
-	if !errors.Is(err, store.ErrUnknown) && !isDamaged(err) {
-		s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
-		r := s.remoteReader(ctx, b)
-		if r.nextHolder(nil) != nil {
-			return nil, err
+
+	if errors.Is(err, store.ErrUnknown) || isDamaged(err) {
+		if !ranges && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
+			return s.openDownload(ctx, b)
 		}
-		return r, nil
+		return s.openRelay(ctx, b, ranges)
 	}
-	download := !ranges && s.fetches.mayStart(b.Digest, downloadLimitForPulls)
-	if download {
-		f, err := s.fetches.tail(ctx, b, withheldBytes)
-		if !disk.IsRefused(err) || isUnlinked(b) {
-			return f, err
-		}
+
+	s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
+
+	remote, remoteErr := s.newRemoteReader(ctx, b)
+	if remoteErr != nil {
+		return nil, err
 	}
-	r := s.remoteReader(ctx, b)
-	err = r.nextHolder(nil)
-	if err == nil && ranges && s.layout().IsCache(s.peers.ID()) && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
-		if f, err := s.fetches.tail(ctx, b, withheldBytes); err == nil {
-			return &cacheRange{tailReader: f, remote: r}, nil
-		}
+
+	return remote, nil
+}
+
+// openDownload downloads a blob, and reads it as it arrives. If this disk refuses the blob, it falls back to relaying
+// the blob from another node.
+func (s *Sync) openDownload(ctx context.Context, b model.Blob) (content, error) {
+	tail, err := s.fetches.tail(ctx, b, withheldBytes)
+	if disk.IsRefused(err) && !isUnlinked(b) {
+		return s.newRemoteReader(ctx, b)
 	}
-	if err != nil && !download { // a download also tries nodes that seem to be down, and the source
+
+	return tail, err
+}
+
+// openRelay reads a blob from the disk of another node. If it finds no node that has the blob, it falls back to
+// downloading the whole blob first.
+func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (content, error) {
+	remote, err := s.newRemoteReader(ctx, b)
+	if err != nil {
+		// A download may still succeed, because it also tries the backup, and nodes that seem to be down.
 		if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 			return nil, err
 		}
 		return s.fetches.tail(ctx, b, b.Size)
 	}
-	return r, err
-}
 
-// Send writes the next n bytes to w. It doesn't wrap the readers of a file, so that a TCP connection can use sendfile.
-func (r *Reader) Send(w io.Writer, n int64) (sent int64, err error) {
-	for sent < n && err == nil {
-		var part io.Reader
-		var m, k int64
-		if part, m, err = r.part(n - sent); err != nil {
-			break
-		}
-		k, err = io.Copy(w, part)
-		if sent += k; err == nil && k < m {
-			r.fileRemoved(m - k)
+	shouldCache := ranges && s.layout().IsCache(s.peers.ID())
+	if shouldCache && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
+		if tail, err := s.fetches.tail(ctx, b, withheldBytes); err == nil {
+			return &cacheRange{tail: tail, remote: remote}, nil
 		}
 	}
-	return sent, err
+
+	return remote, nil
 }
 
+// Send writes the next n bytes of the blob to w, and returns how many it wrote. Unlike Read, it lets a TCP connection
+// use sendfile for a local file. It returns io.EOF if the blob ends first, ErrNoHolder if no reachable node has the
+// rest of the blob, or the error of w.
+func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
+	var sent int64
+	for sent < n {
+		part, size, err := r.part(n - sent)
+		if err != nil {
+			return sent, err
+		}
+
+		copied, err := io.Copy(w, part)
+		sent += copied
+		if err != nil {
+			return sent, err
+		}
+
+		if copied < size {
+			r.fileRemoved(size - copied)
+		}
+	}
+
+	return sent, nil
+}
+
+// Read implements io.Reader. It returns ErrNoHolder if no reachable node has the rest of the blob.
 func (r *Reader) Read(p []byte) (int, error) {
-	part, n, err := r.part(int64(len(p)))
+	part, size, err := r.part(int64(len(p)))
 	if err != nil {
 		return 0, err
 	}
-	k, err := io.ReadFull(part, p[:n])
+
+	n, err := io.ReadFull(part, p[:size])
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		r.fileRemoved(n - int64(k))
-		err = nil
+		r.fileRemoved(size - int64(n))
+		return n, nil
 	}
-	return k, err
+
+	return n, err
 }
 
-// fileRemoved makes the reader continue elsewhere after the store has removed the file to free its space.
-// missing is the number of bytes at the end of the last part that were not read.
-func (r *Reader) fileRemoved(missing int64) {
+// fileRemoved handles a part that ended early, which happens when the store deletes and truncates a file to free its
+// space. It rewinds the Reader by the number of unread bytes, and makes the next read reopen the blob.
+func (r *Reader) fileRemoved(unread int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	_ = r.from.Close()
-	r.at, r.from = r.at-missing, removedFile{}
+	r.from = removedFile{}
+	r.offset -= unread
 }
 
+// removedFile takes the place of a deleted file until the Reader has reopened the blob.
 type removedFile struct{}
 
 func (removedFile) Part(int64, int64) (io.Reader, int64, error) { return nil, 0, errReopen }
 func (removedFile) Close() error                                { return nil }
 
+// part returns a reader for up to n bytes at the current offset, and advances the offset past them. It reopens the blob
+// if necessary.
 func (r *Reader) part(n int64) (io.Reader, int64, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.closed && r.at < r.blob.Size {
-		part, m, err := r.from.Part(r.at, n)
+
+	if r.closed || r.offset >= r.blob.Size {
+		return nil, 0, io.EOF
+	}
+
+	for {
+		part, size, err := r.from.Part(r.offset, n)
 		if err == nil {
-			r.at += m
-			return part, m, nil
+			r.offset += size
+			return part, size, nil
 		}
-		if r.reopens == 0 || !errors.Is(err, errReopen) && !isDamaged(err) {
+
+		recoverable := errors.Is(err, errReopen) || isDamaged(err)
+		if !recoverable || r.reopens == 0 {
 			return nil, 0, err
 		}
 		r.reopens--
-		from, err := r.s.open(r.ctx, r.blob, r.at > 0)
+
+		isRange := r.offset > 0
+		from, err := r.s.open(r.ctx, r.blob, isRange)
 		if err != nil {
 			return nil, 0, err
 		}
+
 		_ = r.from.Close()
 		r.from = from
 	}
-	return nil, 0, io.EOF
 }
 
-// Seek sets where the next part begins.
+// Seek implements io.Seeker. It does no I/O, and fails only if the resulting offset is negative.
 func (r *Reader) Seek(offset int64, whence int) (int64, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch whence {
 	case io.SeekCurrent:
-		offset += r.at
+		offset += r.offset
 	case io.SeekEnd:
 		offset += r.blob.Size
 	}
 	if offset < 0 {
 		return 0, errors.New("negative position")
 	}
-	r.at = offset
+
+	r.offset = offset
 	return offset, nil
 }
 
-// Close waits for a read that is under way.
+// Close releases the Reader's file or connection, and returns any error from closing the file. If a concurrent read is
+// waiting for data, Close waits too. Later reads return io.EOF.
 func (r *Reader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.closed = true
 	return r.from.Close()
 }
 
-// Reachable reports whether this node or another one that answers has the blob. If only the source has the blob,
-// Reachable downloads it first, since it may be damaged there.
+// Reachable reports whether this node or another reachable node has a blob. If only Config.Source has the blob, it may
+// be damaged there, so Reachable returns true only if it can download and verify the blob within three seconds.
 func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if s.store.Has(b.Digest, b.Size) || s.findFile(ctx, b, nil) != "" {
 		return true
@@ -189,7 +243,13 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if !s.fetches.usesSource(b.Digest) {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	return s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls) == nil && s.fetches.fetch(ctx, b, func() {}) == nil
+
+	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
+		return false
+	}
+
+	return s.fetches.fetch(ctx, b, func() {}) == nil
 }

@@ -9,97 +9,138 @@ import (
 	"pier/internal/model"
 )
 
-// remoteReader reads a blob from the disk of another node. If a node fails it continues with the next one.
+// remoteReader reads a blob from the disk of another node, without storing it. If that node fails, it continues with
+// another one.
 //
-// A long range is streamed over a connection of its own. On the connection that all requests to that node share, bytes
-// that a slow client leaves unread would block the others. So there each request asks only for what fits into buf.
+// A long range is streamed over a dedicated connection. On the connection that all requests to a node share, data that
+// a slow client leaves unread would block the other requests. So a request on that connection asks only for as much as
+// fits into the buffer.
 type remoteReader struct {
 	fetches *fetcher
-	ctx     context.Context // of the request that reads
+	ctx     context.Context // the context of the client's request
 	blob    model.Blob
-	holder  model.NodeID
-	failed  []model.NodeID
+	holder  model.NodeID   // the node that is currently being read from
+	failed  []model.NodeID // the nodes that this reader has given up on
 	buf     []byte
 
-	stream     *peerReader // nil: none is open
-	at, end    int64       // the offset after the last part, and the end of the stream
-	sequential int64       // bytes that were read without a gap before at
+	stream     *peerReader // the open response from holder, or nil
+	streamEnd  int64       // the offset at which that response ends
+	offset     int64       // the offset of the next byte to read
+	sequential int64       // the number of bytes read since the last seek
 }
 
-func (s *Sync) remoteReader(ctx context.Context, b model.Blob) *remoteReader {
-	return &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: newBuffer(b.Size)}
+// newRemoteReader finds another node that has a blob, and returns ErrNoHolder if there is none.
+func (s *Sync) newRemoteReader(ctx context.Context, b model.Blob) (*remoteReader, error) {
+	r := &remoteReader{fetches: s.fetches, ctx: ctx, blob: b, buf: newBuffer(b.Size)}
+	if err := r.nextHolder(nil); err != nil {
+		return nil, err
+	}
+
+	return r, nil
 }
 
-// nextHolder chooses the next node that has the blob and hasn't failed yet.
-func (r *remoteReader) nextHolder(failed error) error {
+// nextHolder switches to a node that has the blob and hasn't failed yet. If there is none, it returns ErrNoHolder,
+// joined with lastErr.
+func (r *remoteReader) nextHolder(lastErr error) error {
 	if r.holder != "" {
 		r.failed = append(r.failed, r.holder)
 	}
-	if r.holder = r.fetches.findFile(r.ctx, r.blob, r.failed); r.holder == "" {
-		return errors.Join(ErrNoHolder, failed, r.ctx.Err())
+
+	r.holder = r.fetches.findFile(r.ctx, r.blob, r.failed)
+	if r.holder == "" {
+		return errors.Join(ErrNoHolder, lastErr, r.ctx.Err())
 	}
+
 	return nil
 }
 
-func (r *remoteReader) Part(at, n int64) (io.Reader, int64, error) {
-	if at != r.at {
+func (r *remoteReader) Part(offset, n int64) (io.Reader, int64, error) {
+	if offset != r.offset {
 		r.closeStream()
-		r.at, r.sequential = at, 0
+		r.offset = offset
+		r.sequential = 0
 	}
-	for n = min(n, r.blob.Size-at); ; {
-		old := r.stream != nil // the peer ends a stream that a slow client doesn't read
-		m, err := r.read(n)
-		if m > 0 {
-			r.fetches.received.Add(m)
-			r.at, r.sequential = r.at+m, r.sequential+m
-			return bytes.NewReader(r.buf[:m]), m, nil
+
+	n = min(n, r.blob.Size-offset)
+	for {
+		reusedStream := r.stream != nil
+
+		size, err := r.read(n)
+		if size > 0 {
+			r.fetches.received.Add(size)
+			r.offset += size
+			r.sequential += size
+			return bytes.NewReader(r.buf[:size]), size, nil
 		}
-		if old && !errors.Is(err, errIdle) {
+
+		// A healthy peer closes a stream that a slow client has left unread, so ask the same peer again.
+		if reusedStream && !errors.Is(err, errIdle) {
 			continue
 		}
+
 		if err := r.nextHolder(err); err != nil {
 			return nil, 0, err
 		}
 	}
 }
 
-// read reads up to n bytes into buf. A caller that goes on reading in small parts gets ever longer streams.
+// read reads up to n bytes into r.buf, and returns their number.
 func (r *remoteReader) read(n int64) (int64, error) {
-	part := min(n, int64(len(r.buf)))
 	if r.stream == nil {
-		r.end = min(r.at+max(n, r.sequential), r.blob.Size)
-		own := r.end-r.at > int64(len(r.buf)) && r.fetches.takeStream()
-		if !own {
-			r.end = r.at + part
-		}
-		stream, err := r.fetches.read(r.ctx, supplier{id: r.holder, dedicated: own}, r.blob, r.at, r.end)
-		if err != nil {
-			r.fetches.returnStream(own)
+		if err := r.openStream(n); err != nil {
 			return 0, err
 		}
-		r.stream = stream
 	}
-	m, err := io.ReadAtLeast(r.stream, r.buf[:min(part, r.end-r.at)], r.least(part))
-	if err != nil || r.at+int64(m) == r.end {
+
+	// A response on the shared connection must be drained at once. On a dedicated connection, any data will do.
+	wanted := min(n, int64(len(r.buf)))
+	atLeast := int(wanted)
+	if r.stream.fill {
+		atLeast = 1
+	}
+
+	leftInStream := r.streamEnd - r.offset
+	size, err := io.ReadAtLeast(r.stream, r.buf[:min(wanted, leftInStream)], atLeast)
+	if err != nil || int64(size) == leftInStream {
 		r.closeStream()
 	}
-	return int64(m), err
+
+	return int64(size), err
 }
 
-// least returns how many bytes of a part read has to wait for.
-func (r *remoteReader) least(part int64) int {
-	if r.stream.fill {
-		return 1
+// openStream sends a request for a read of n bytes at the current offset. The longer the caller has been reading
+// sequentially, the further the request reads ahead.
+func (r *remoteReader) openStream(n int64) error {
+	bufSize := int64(len(r.buf))
+	length := min(max(n, r.sequential), r.blob.Size-r.offset)
+
+	dedicated := false
+	if length > bufSize {
+		dedicated = r.fetches.takeStream()
 	}
-	return int(part)
+	if !dedicated {
+		length = min(n, bufSize)
+	}
+	r.streamEnd = r.offset + length
+
+	stream, err := r.fetches.read(r.ctx, supplier{id: r.holder, dedicated: dedicated}, r.blob, r.offset, r.streamEnd)
+	if err != nil {
+		r.fetches.returnStream(dedicated)
+		return err
+	}
+
+	r.stream = stream
+	return nil
 }
 
 func (r *remoteReader) closeStream() {
-	if r.stream != nil {
-		_ = r.stream.Close()
-		r.fetches.returnStream(r.stream.fill)
-		r.stream = nil
+	if r.stream == nil {
+		return
 	}
+
+	_ = r.stream.Close()
+	r.fetches.returnStream(r.stream.fill)
+	r.stream = nil
 }
 
 func (r *remoteReader) Close() error {
@@ -107,15 +148,18 @@ func (r *remoteReader) Close() error {
 	return nil
 }
 
-// takeStream reports whether another range may get a connection of its own.
+// takeStream reserves one of the dedicated connections for remote reads. It returns false if all are in use.
 func (f *fetcher) takeStream() bool {
-	if f.streams.Add(1) <= maxConnections {
-		return true
+	inUse := f.streams.Add(1)
+	if inUse > maxConnections {
+		f.streams.Add(-1)
+		return false
 	}
-	f.streams.Add(-1)
-	return false
+
+	return true
 }
 
+// returnStream releases the reservation of a dedicated connection, if one was taken.
 func (f *fetcher) returnStream(taken bool) {
 	if taken {
 		f.streams.Add(-1)

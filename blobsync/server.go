@@ -15,34 +15,45 @@ import (
 	"pier/internal/model"
 )
 
-// maxMessageSize bounds a list of blobs in a request or an answer, in bytes.
+// maxMessageSize limits the size in bytes of a JSON request or response between nodes.
 const maxMessageSize = 16 << 20
 
-// referralHeader names the node that a reader is referred to.
+// referralHeader is the response header that names the node from which a peer should download a blob instead.
 const referralHeader = "Pier-Node"
 
-// Handler serves the requests of other nodes below /blobs/.
+// Handler returns the HTTP handler for the requests that other nodes send below /blobs/. It doesn't authenticate them,
+// so it must be served only to cluster members.
+//
+// These endpoints take a JSON list of blobs, and return the digests of those for which the statement is true:
+//
+//	has    This node has a durable replica.
+//	keeps  This node has a durable replica, and isn't about to give it up.
+//	reads  This node has the file, possibly only in its cache.
+//	sends  This node has the file, or has downloaded a part of it.
+//	lacks  Neither this node nor its backup has the blob.
 func (s *Sync) Handler() http.Handler {
 	h := server{s}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
+
 	mux.HandleFunc("POST /blobs/has", h.serveHas)
+	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
 	mux.HandleFunc("POST /blobs/reads", serveList(s.readable))
 	mux.HandleFunc("POST /blobs/sends", serveList(s.fetches.sendable))
-	mux.HandleFunc("POST /blobs/lacks", func(w http.ResponseWriter, r *http.Request) {
-		serveList(func(list []model.Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), list) })(w, r)
-	})
-	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
+	mux.HandleFunc("POST /blobs/lacks", h.serveLacks)
+
+	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
 	mux.HandleFunc("POST /blobs/inventory", h.serveInventory)
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)
 	h.handleUploads(mux)
+
 	return mux
 }
 
+// server groups the handlers for requests from other nodes.
 type server struct{ *Sync }
 
-// serveList answers a list of blobs with the digests that pick returns for it.
+// serveList returns a handler that reads a JSON list of blobs, and responds with the digests that pick selects from it.
 func serveList(pick func([]model.Blob) []digest.Digest) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if list, ok := readList(w, r); ok {
@@ -51,94 +62,139 @@ func serveList(pick func([]model.Blob) []digest.Digest) http.HandlerFunc {
 	}
 }
 
+// readList decodes the list of blobs in a request. If the list is malformed, it responds with 400 and returns false.
 func readList(w http.ResponseWriter, r *http.Request) ([]model.Blob, bool) {
 	var list []model.Blob
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&list); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return nil, false
 	}
+
 	return list, true
 }
 
-// serveEnsure downloads the listed blobs, and writes a line for each blob once it is on this disk. With
-// arrived=1 it starts no download, and answers only for the blobs that are here or are arriving.
+func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
+	pick := func(blobs []model.Blob) []digest.Digest { return s.fetches.unavailable(r.Context(), blobs) }
+	serveList(pick)(w, r)
+}
+
+// serveEnsure replicates the listed blobs to this node for a push. It streams a line with each blob's digest as soon as
+// the replica is durable. A line may also be growingResponse or fullResponse.
+//
+// With the parameter arrived=1, it starts no downloads, and considers only the blobs that this node already has or is
+// downloading.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
-	list, ok := readList(w, r)
+	blobs, ok := readList(w, r)
 	if !ok {
 		return
 	}
 	if r.URL.Query().Has("arrived") {
-		list = s.arrived(list)
+		blobs = s.arrived(blobs)
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), ensureTimeout)
 	defer cancel()
-	flush := http.NewResponseController(w)
-	here, missing := s.counted(list)
-	for _, d := range here {
+
+	present, missing := s.counted(blobs)
+	for _, d := range present {
 		_, _ = fmt.Fprintln(w, d)
 	}
 	if len(missing) == 0 {
 		return
 	}
-	_ = flush.Flush()
+
+	controller := http.NewResponseController(w)
+	_ = controller.Flush()
+
 	s.fetches.fetchForPush(ctx, missing, func(d digest.Digest) {
 		_, _ = fmt.Fprintln(w, d)
-		_ = flush.Flush()
+		_ = controller.Flush()
 	})
 }
 
-// serveBlob sends a blob from this disk. With join=1 it also sends the bytes of a download while they arrive, and
-// starts that download if this node should hold the blob. If the request names its reader, the answer may be a
-// referral.
+// serveBlob sends a blob to another node.
+//
+// With the parameter join=1, it also relays a blob that is still being downloaded, and starts that download if this
+// node should hold the blob. With the parameter reader, which is the requesting node's ID, it may instead respond with
+// a referral to another node.
 func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	d := digest.Digest(r.PathValue("digest"))
+
 	if reader := model.NodeID(r.URL.Query().Get("reader")); reader != "" {
-		if to := s.referrals.choose(s.layout(), d, s.peers.ID(), reader); to != s.peers.ID() {
-			w.Header().Set(referralHeader, string(to))
+		sender := s.referrals.choose(s.layout(), d, s.peers.ID(), reader)
+		if sender != s.peers.ID() {
+			w.Header().Set(referralHeader, string(sender))
 			w.WriteHeader(http.StatusSeeOther)
 			return
 		}
 	}
-	src := &Reader{s: s.Sync, ctx: r.Context(), blob: model.Blob{Digest: d}}
-	f, err := s.store.Open(d)
-	if err == nil {
-		s.store.Cache.Use(d)
-		src.blob.Size, src.from = f.Size(), f
-	} else if dl := s.joinDownload(r, d); dl != nil {
-		src.blob, src.from = dl.blob, &tailReader{ctx: r.Context(), download: dl, buf: newBuffer(dl.blob.Size)}
-	} else if f, err = s.store.Open(d); err == nil { // the download has just ended
-		src.blob.Size, src.from = f.Size(), f
-	} else {
+
+	from, size, err := s.openForPeer(r, d)
+	if err != nil {
 		http.Error(w, store.ErrUnknown.Error(), http.StatusNotFound)
 		return
 	}
-	defer func() { _ = src.Close() }()
+
+	// This Reader never reopens the blob. If it fails, the requesting node turns to another supplier by itself.
+	body := &Reader{s: s.Sync, ctx: r.Context(), blob: model.Blob{Digest: d, Size: size}, from: from}
+	defer func() { _ = body.Close() }()
+
 	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(&countingWriter{ResponseWriter: w, s: s.Sync, size: src.blob.Size}, r, "", time.Time{}, src)
+	http.ServeContent(&countingWriter{ResponseWriter: w, s: s.Sync, size: size}, r, "", time.Time{}, body)
 }
 
-// joinDownload joins the download of a blob, or starts it if this node should hold the blob. It returns nil if no byte
-// arrives.
+// openForPeer opens a blob's file or its running download, and returns the blob's size in bytes.
+func (s server) openForPeer(r *http.Request, d digest.Digest) (content, int64, error) {
+	if file, err := s.store.Open(d); err == nil {
+		s.store.Cache.Use(d)
+		return file, file.Size(), nil
+	}
+
+	if dl := s.joinDownload(r, d); dl != nil {
+		tail := &tailReader{ctx: r.Context(), download: dl, buf: newBuffer(dl.blob.Size)}
+		return tail, dl.blob.Size, nil
+	}
+
+	// A download may have finished since the first attempt to open the file.
+	file, err := s.store.Open(d)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	return file, file.Size(), nil
+}
+
+// joinDownload joins the download of a blob, or starts it if this node should hold the blob, and waits for the first
+// byte. It returns nil if the request doesn't allow joining, or if there is no download that makes progress.
 func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
 	query := r.URL.Query()
-	if !query.Has("join") || !s.fetches.isRunning(d) && !s.layout().Holds(s.peers.ID(), d) {
+	if !query.Has("join") {
 		return nil
 	}
+	if !s.fetches.isRunning(d) && !s.layout().Holds(s.peers.ID(), d) {
+		return nil
+	}
+
+	// If this node's state doesn't list the blob yet, rely on the description in the request.
 	b, err := s.index.Blob(d)
-	if b.CopyIn = query.Get("copy"); errors.Is(err, ErrUnwanted) {
+	if errors.Is(err, ErrUnwanted) {
 		b, err = parseJoinQuery(d, query)
 	}
 	if err != nil {
 		return nil
 	}
+	b.CopyIn = query.Get("copy")
+
 	dl, err := s.fetches.joinOrStart(b)
 	if err != nil {
 		return nil
 	}
+
 	if _, _, err := dl.partial.WaitFor(r.Context(), 0); err != nil {
 		dl.leave()
 		return nil
 	}
+
 	return dl
 }
 
@@ -146,10 +202,10 @@ func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
 type countingWriter struct {
 	http.ResponseWriter
 	s    *Sync
-	size int64 // of the blob
+	size int64 // the blob's size in bytes, which limits the size of the copy buffer
 }
 
-// ReadFrom copies with a larger buffer than io.Copy.
+// ReadFrom implements io.ReaderFrom, to copy with a larger buffer than io.Copy would use.
 func (w *countingWriter) ReadFrom(src io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, src, newBuffer(w.size))
 }
