@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -19,46 +18,60 @@ import (
 	"pier/internal/wait"
 )
 
+// A large upload is replicated while the client is still sending it. The node that receives the upload, its origin,
+// sends periodic notices to a few other nodes, the tailers, which read the growing file like tail -f. This file has the
+// origin's side, and tail_upload.go has the tailers' side.
+
 const (
 	// defaultLargeLayer is the default of Config.LargeLayer.
 	defaultLargeLayer = 64 << 20
-	// noticeInterval is the time between two notices to a follower, and noticeTimeout the time for its answer.
+
+	// noticeInterval is the time between two notices to a node that tails an upload, and noticeTimeout is how long that
+	// node has to respond.
 	noticeInterval = 2 * time.Second
 	noticeTimeout  = 5 * time.Second
-	// maxUnanswered is how many notices in a row a follower may leave unanswered before it is replaced.
+
+	// maxUnanswered is the number of consecutive failed notices after which a tailing node is replaced.
 	maxUnanswered = 3
-	// abandonedAfter is how long an upload may get no bytes before its followers remove their copies.
+
+	// abandonedAfter is how long an upload may receive no data before the tailing nodes are told to drop their copies.
 	abandonedAfter = 2 * time.Minute
-	// growthPause is how long a node that has sent all bytes of an upload waits for more. Polling keeps followers out
-	// of the upload's writes, and makes the pieces large.
+
+	// growthPause is how often a node checks an upload for new data after it has forwarded all data so far. Polling
+	// keeps replication off the upload's write path, and batches the data into large chunks.
 	growthPause = 50 * time.Millisecond
 )
 
 var errRefused = errors.New("the node can't follow the upload")
 
-// uploadNotice asks a node to follow an upload, or tells it how the upload has ended.
+// uploadNotice asks a node to start or keep tailing an upload, or tells it how the upload has ended.
 type uploadNotice struct {
 	store.UploadState
-	Origin model.NodeID // has the upload
-	From   model.NodeID // sends the bytes: the origin, or the follower before this one
+	Origin model.NodeID // the node that receives the upload from the client
+	From   model.NodeID // the node to read from: the origin, or the previous node in the chain
 }
 
-// announcer asks other nodes to follow the large uploads of this node. No upload waits for it.
+// announcer asks other nodes to tail this node's large uploads. It works in the background, and never delays an upload.
 type announcer struct {
 	*fetcher
-	announced sync.Map // *Upload → nil
+	announced sync.Map // the set of uploads that are being announced, keyed by *Upload
 }
 
-// setUpTailing makes this node announce its large uploads, and follow those of other nodes.
+// setUpTailing makes this node announce its large uploads, and tail those of other nodes.
 func (s *Sync) setUpTailing() {
 	s.cfg.LargeLayer = cmp.Or(s.cfg.LargeLayer, defaultLargeLayer)
-	s.store.Uploads.Grown = (&announcer{fetcher: s.fetches}).grown
+
+	a := &announcer{fetcher: s.fetches}
+	s.store.Uploads.Grown = a.grown
+
 	s.fetches.tailed = &tailedUploads{
-		fetches: s.fetches, dropUnwanted: s.dropUnwantedFetches, all: make(map[string]*tailedUpload),
+		fetches:      s.fetches,
+		dropUnwanted: s.dropUnwantedFetches,
+		all:          make(map[string]*tailedUpload),
 	}
 }
 
-// grown is called after each write to an upload.
+// grown is called after each write to an upload. It starts announcing the upload once it has reached Config.LargeLayer.
 func (a *announcer) grown(u *Upload, size int64) {
 	if size < a.cfg.LargeLayer {
 		return
@@ -66,7 +79,13 @@ func (a *announcer) grown(u *Upload, size int64) {
 	if _, known := a.announced.LoadOrStore(u, nil); known {
 		return
 	}
-	started := u.State().Open && a.spawn(func(ctx context.Context) {
+
+	if !u.State().Open {
+		a.announced.Delete(u)
+		return
+	}
+
+	started := a.spawn(func(ctx context.Context) {
 		defer a.announced.Delete(u)
 		a.announce(ctx, u)
 	})
@@ -75,53 +94,84 @@ func (a *announcer) grown(u *Upload, size int64) {
 	}
 }
 
-// announce sends notices until the upload has ended or is abandoned. When this node stops, it sends no last notice: the
-// followers keep their copies for tailLease, since the client may continue after a restart.
+// announce keeps other nodes tailing an upload until it ends or is abandoned, and then tells them the outcome.
 func (a *announcer) announce(ctx context.Context, u *Upload) {
-	open, cancel := context.WithCancel(ctx)
+	whileOpen, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	a.work.Go(func() {
 		select {
 		case <-u.Ended():
 			cancel()
-		case <-open.Done():
+		case <-whileOpen.Done():
 		}
 	})
-	var chain []model.NodeID
-	failures := make(map[model.NodeID]int)
-	for size, grew := int64(0), time.Now(); open.Err() == nil && time.Since(grew) < abandonedAfter; {
-		state := u.State()
-		chain = a.chooseTailers(state.Name, failures)
-		for i, err := range a.notify(open, chain, state) {
-			if failures[chain[i]]++; err == nil {
-				delete(failures, chain[i])
-			} else if errors.Is(err, errRefused) {
-				failures[chain[i]] = maxUnanswered
-			}
-		}
-		_ = wait.Sleep(open, noticeInterval)
-		if now := u.Size(); now != size {
-			size, grew = now, time.Now()
-		}
+
+	chain := a.notifyWhileGrowing(whileOpen, u)
+
+	// A node that is shutting down sends no final notice. The client may resume the upload after a restart, so the other
+	// nodes should keep their copies until tailLease expires.
+	if ctx.Err() != nil {
+		return
 	}
-	if last := u.State(); ctx.Err() == nil {
-		last.Open = false
-		a.notify(ctx, chain, last)
-	}
+
+	final := u.State()
+	final.Open = false
+	a.notify(ctx, chain, final)
 }
 
-// chooseTailers returns the chain of an upload's followers. A node that has failed or was down stays out, since its
-// replacement has more bytes by now. Such nodes get another chance when no other node is left.
+// notifyWhileGrowing sends periodic notices about an upload until ctx ends or the upload is abandoned. It returns the
+// nodes that it notified last.
+func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.NodeID {
+	var chain []model.NodeID
+	failures := make(map[model.NodeID]int)
+
+	var lastSize int64
+	lastGrowth := time.Now()
+	for ctx.Err() == nil && time.Since(lastGrowth) < abandonedAfter {
+		state := u.State()
+		chain = a.chooseTailers(state.Name, failures)
+
+		errs := a.notify(ctx, chain, state)
+		for i, id := range chain {
+			switch {
+			case errs[i] == nil:
+				delete(failures, id)
+			case errors.Is(errs[i], errRefused):
+				failures[id] = maxUnanswered
+			default:
+				failures[id]++
+			}
+		}
+
+		_ = wait.Sleep(ctx, noticeInterval)
+
+		if size := u.Size(); size != lastSize {
+			lastSize = size
+			lastGrowth = time.Now()
+		}
+	}
+
+	return chain
+}
+
+// chooseTailers returns the chain of nodes that should tail an upload. It reads and updates failures, which counts each
+// node's consecutive failed notices.
 func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []model.NodeID {
+	self := a.peers.ID()
 	nodes := a.peers.Nodes()
-	wanted := len(a.layoutOf(nodes).Tailers(name, a.peers.ID()))
+	wanted := len(a.layoutOf(nodes).Tailers(name, self))
+
+	// A node that has failed or was down stays excluded after it recovers, because its replacement has more data by then.
 	for i, n := range nodes {
 		if !n.Up {
 			failures[n.ID] = maxUnanswered
 		}
 		nodes[i].Up = failures[n.ID] < maxUnanswered
 	}
-	chain := a.layoutOf(nodes).Tailers(name, a.peers.ID())
+	chain := a.layoutOf(nodes).Tailers(name, self)
+
+	// If there are no replacements left, the excluded nodes get another chance in the next round.
 	if len(chain) < wanted {
 		for id := range failures {
 			if !slices.Contains(chain, id) {
@@ -129,98 +179,128 @@ func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []
 			}
 		}
 	}
+
 	return chain
 }
 
-// notify sends a notice to each node of the chain at the same time, and returns their errors.
+// notify sends a notice to all nodes of the chain concurrently, and returns their errors in the chain's order.
 func (a *announcer) notify(ctx context.Context, chain []model.NodeID, state store.UploadState) []error {
-	errs, from := make([]error, len(chain)), a.peers.ID()
-	var sent sync.WaitGroup
+	errs := make([]error, len(chain))
+
+	var requests sync.WaitGroup
+	previous := a.peers.ID()
 	for i, id := range chain {
-		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: from}
-		sent.Go(func() { errs[i] = a.exchange(ctx, id, "follow", notice, new(struct{})) })
-		from = id
+		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: previous}
+		requests.Go(func() { errs[i] = a.exchange(ctx, id, "follow", notice, new(struct{})) })
+		previous = id
 	}
-	sent.Wait()
+	requests.Wait()
+
 	return errs
 }
 
-// exchange posts a question about an upload to a node, and reads the answer. Both are JSON.
-func (c *cluster) exchange(ctx context.Context, id model.NodeID, path string, question, answer any) error {
+// exchange posts a JSON request to an endpoint below /blobs/uploads/ on another node, and decodes the result into
+// response. It returns errRefused for any status other than 200.
+func (c *cluster) exchange(ctx context.Context, id model.NodeID, endpoint string, request, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
 	defer cancel()
-	data, err := json.Marshal(question)
-	if err != nil {
-		return err
-	}
-	url := fmt.Sprintf("http://%s/blobs/uploads/%s", id, path)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(data))
-	if err != nil {
-		return err
-	}
-	resp, err := c.peers.Transport().RoundTrip(req)
+
+	resp, err := c.sendJSON(ctx, id, "uploads/"+endpoint, request)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%w: it answered %s", errRefused, resp.Status)
 	}
-	return json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(answer)
+
+	return json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(response)
 }
 
-// serveExchange answers the questions of exchange.
-func serveExchange[Q, A any](answer func(Q) (A, error)) http.HandlerFunc {
+// serveExchange turns a function into a handler with a JSON request and response. An error from the function becomes
+// 409 Conflict.
+func serveExchange[Request, Response any](handle func(Request) (Response, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		var question Q
-		if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&question); err != nil {
+		var request Request
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&request); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
-		} else if a, err := answer(question); err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-		} else {
-			_ = json.NewEncoder(w).Encode(a)
+			return
 		}
+
+		response, err := handle(request)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+
+		_ = json.NewEncoder(w).Encode(response)
 	}
 }
 
-// handleUploads adds the requests about followed uploads to mux.
+// handleUploads registers the endpoints that nodes use to tail each other's uploads.
 func (s server) handleUploads(mux *http.ServeMux) {
 	mux.HandleFunc("GET /blobs/uploads/{name}", s.serveUpload)
-	mux.HandleFunc("POST /blobs/uploads/follow", serveExchange(func(n uploadNotice) (struct{}, error) {
-		return struct{}{}, s.fetches.tailed.handle(n)
+
+	mux.HandleFunc("POST /blobs/uploads/follow", serveExchange(func(notice uploadNotice) (struct{}, error) {
+		return struct{}{}, s.fetches.tailed.handle(notice)
 	}))
+
 	mux.HandleFunc("POST /blobs/uploads/state", serveExchange(func(name string) (store.UploadState, error) {
 		return s.store.Uploads.State(name), nil
 	}))
 }
 
-// serveUpload sends an upload, or this node's copy of it, from an offset until the upload ends.
+// serveUpload streams an upload in progress, or this node's copy of it, from the requested offset until the upload
+// ends.
 func (s server) serveUpload(w http.ResponseWriter, r *http.Request) {
-	at, err := strconv.ParseInt(r.URL.Query().Get("offset"), 10, 64)
+	offset, err := strconv.ParseInt(r.URL.Query().Get("offset"), 10, 64)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	f, err := s.store.OpenGrowing(r.PathValue("name"))
+
+	file, err := s.store.OpenGrowing(r.PathValue("name"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
-	defer func() { _ = f.Close() }()
+	defer func() { _ = file.Close() }()
+
+	// After an error, the response simply ends, and the other node asks again for the rest.
 	w.Header().Set("Content-Type", "application/octet-stream")
-	to, buf := &countingWriter{ResponseWriter: w, s: s.Sync}, make([]byte, copyBuffer)
-	for err == nil {
-		size, open := f.Size()
-		if at < size {
-			var n int
-			if n, err = f.ReadAt(buf[:min(copyBuffer-at%copyBuffer, size-at)], at); err == nil {
-				_, err = to.Write(buf[:n])
+	_ = s.streamGrowing(r.Context(), w, file, offset)
+}
+
+// streamGrowing writes a file to w, starting at offset, and keeps polling for more data until the file stops growing.
+func (s server) streamGrowing(ctx context.Context, w http.ResponseWriter, file store.GrowingFile, offset int64) error {
+	counted := &countingWriter{ResponseWriter: w, s: s.Sync}
+	buf := make([]byte, copyBuffer)
+
+	for {
+		size, open := file.Size()
+		if offset < size {
+			n, err := file.ReadAt(alignedChunk(buf, offset, size), offset)
+			if err != nil {
+				return err
 			}
-			at += int64(n)
-		} else if !open {
-			return
-		} else if err = http.NewResponseController(w).Flush(); err == nil {
-			err = wait.Sleep(r.Context(), growthPause)
+			if _, err := counted.Write(buf[:n]); err != nil {
+				return err
+			}
+
+			offset += int64(n)
+			continue
+		}
+
+		if !open {
+			return nil
+		}
+
+		if err := http.NewResponseController(w).Flush(); err != nil {
+			return err
+		}
+		if err := wait.Sleep(ctx, growthPause); err != nil {
+			return err
 		}
 	}
 }

@@ -16,29 +16,53 @@ import (
 	"pier/internal/wait"
 )
 
-// Ensure returns once each blob has the checked and fsynced copies that a push needs, see Layout.Durable. It asks the
-// blob's holders, and a substitute for each holder that is down, doesn't answer or has no space. Copies of a large blob
-// on other nodes count too, such as the origin's. All these nodes keep their copies until better nodes have the blob.
-// Ensure repeats requests that fail. If no node receives bytes of the blobs for 30 s, it returns a *ShortError. If all
-// nodes say that they lack a blob, it returns a *LostError. If too few nodes have room, it returns ErrNodesFull.
+// Ensure waits until each blob has enough verified and fsynced replicas for a push to be acknowledged, as defined by
+// placement.Layout.Durable.
+//
+// It asks each blob's holders to fetch the blob, and retries failed requests. For each holder that is down,
+// unresponsive or full, it asks a substitute. Existing replicas of a large blob on other nodes count too, such as on
+// the node that received the upload. All these nodes keep their replicas until higher-ranking nodes have the blob.
+//
+// Ensure returns a *ShortError if ctx ends or replication makes no progress for 30 seconds, a *LostError if no node has
+// one of the blobs, and ErrNodesFull if too few nodes have free space.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
-	durable := func(layout *placement.Layout, _, copies []model.NodeID) bool { return layout.Durable(copies) }
-	return (&replicationRequest{s: s, blobs: blobs, enough: durable, full: make(map[model.NodeID]bool)}).run(ctx)
+	request := &replicationRequest{
+		s:     s,
+		blobs: blobs,
+		full:  make(map[model.NodeID]bool),
+		enough: func(layout *placement.Layout, _, replicas []model.NodeID) bool {
+			return layout.Durable(replicas)
+		},
+	}
+
+	return request.run(ctx)
 }
 
-// displace makes a substitute keep the copy that this node has no room for. It reports whether the blob has all its
-// replicas on other nodes now.
+// displace asks another node to keep a replica that this node has no space for. It reports whether the blob now has all
+// its replicas on other nodes.
 func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
-	if layout := s.layout(); len(layout.Active()) <= layout.Replicas() {
+	layout := s.layout()
+	hasSpareNodes := len(layout.Active()) > layout.Replicas()
+	if !hasSpareNodes {
 		return false
 	}
-	complete := false
-	allTargets := func(layout *placement.Layout, targets, copies []model.NodeID) bool {
-		complete = len(without(copies, []model.NodeID{s.peers.ID()})) >= layout.Replicas()
-		return len(without(targets, copies)) == 0
+
+	self := s.peers.ID()
+	fullyReplicated := false
+	request := &replicationRequest{
+		s:     s,
+		blobs: []model.Blob{b},
+		full:  map[model.NodeID]bool{self: true},
+		enough: func(layout *placement.Layout, targets, replicas []model.NodeID) bool {
+			elsewhere := without(replicas, []model.NodeID{self})
+			fullyReplicated = len(elsewhere) >= layout.Replicas()
+
+			return len(without(targets, replicas)) == 0
+		},
 	}
-	r := &replicationRequest{s: s, blobs: []model.Blob{b}, enough: allTargets, full: map[model.NodeID]bool{s.peers.ID(): true}}
-	if r.run(ctx) != nil || !complete {
+
+	err := request.run(ctx)
+	if err != nil || !fullyReplicated {
 		return false
 	}
 
@@ -46,275 +70,388 @@ func (s *Sync) displace(ctx context.Context, b model.Blob) bool {
 	return true
 }
 
-// replicationRequest asks nodes to copy blobs.
+// replicationRequest asks nodes to fetch blobs, and waits until enough of them have confirmed their replicas.
 type replicationRequest struct {
 	s     *Sync
 	blobs []model.Blob
-	// enough reports whether a blob has enough copies. targets are the best nodes that can take it.
-	enough func(layout *placement.Layout, targets, copies []model.NodeID) bool
-	full   map[model.NodeID]bool // nodes without space for one of the blobs
-	grown  func()                // is called while bytes arrive
+
+	// enough reports whether the confirmed replicas of a blob are sufficient. targets are the highest-ranking nodes that
+	// can store the blob.
+	enough func(layout *placement.Layout, targets, replicas []model.NodeID) bool
+
+	full    map[model.NodeID]bool // the nodes that had no space for one of the blobs
+	timeout *time.Timer           // ends the request, and is reset whenever a node reports progress
 }
 
+// run makes attempts until the blobs have enough replicas, or the request fails or times out.
 func (r *replicationRequest) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timeout := time.AfterFunc(ensureTimeout, cancel)
-	defer timeout.Stop()
-	r.grown = func() { timeout.Reset(ensureTimeout) }
+
+	r.timeout = time.AfterFunc(ensureTimeout, cancel)
+	defer r.timeout.Stop()
+
 	for {
 		err := r.try(ctx)
-		if _, short := errors.AsType[*ShortError](err); !short || ctx.Err() != nil {
+
+		_, tooFewReplicas := errors.AsType[*ShortError](err)
+		if !tooFewReplicas || ctx.Err() != nil {
 			return err
 		}
-		r.s.refreshFull(ctx, r.s.layout()) // a node may have stopped answering
+
+		// Find out whether a node has stopped responding, so that the next attempt can choose a substitute.
+		r.s.refreshFull(ctx, r.s.layout())
 	}
 }
 
-// shortBlob is a blob that has too few copies yet.
+// shortBlob is a blob that doesn't have enough confirmed replicas yet.
 type shortBlob struct {
 	model.Blob
-	targets, asked, replicas []model.NodeID
+	targets  []model.NodeID // the highest-ranking nodes that can store the blob
+	asked    []model.NodeID // the nodes that are asked to fetch the blob, which include the targets
+	replicas []model.NodeID // the nodes that have confirmed a replica
 }
 
-// choose returns the blobs with the nodes to ask. Holders that seem to be down are asked too, since gossip may be
-// wrong. So are full nodes, which may have the blob already.
+// choose decides which nodes to ask for a replica of each blob.
 func (r *replicationRequest) choose(layout *placement.Layout) map[digest.Digest]*shortBlob {
-	nodes := layout.Nodes()
-	up := len(slices.DeleteFunc(slices.Clone(nodes), func(n model.Node) bool { return !n.Up || layout.IsCache(n.ID) }))
-	anyNode := up < layout.Quorum() // too few nodes seem to be up, so this node's view doesn't help
-	usable := func(n model.Node) bool { return (n.Up || anyNode) && !r.full[n.ID] }
+	storageNodesUp := 0
+	for _, n := range layout.Nodes() {
+		if n.Up && !layout.IsCache(n.ID) {
+			storageNodesUp++
+		}
+	}
+
+	// If too few nodes seem to be up for a quorum, the push can succeed only if gossip is wrong.
+	ignoreGossip := storageNodesUp < layout.Quorum()
+	usable := func(n model.Node) bool { return (n.Up || ignoreGossip) && !r.full[n.ID] }
+	full := slices.Collect(maps.Keys(r.full))
+
 	short := make(map[digest.Digest]*shortBlob, len(r.blobs))
 	for _, b := range r.blobs {
 		targets := layout.Targets(b.Digest, usable)
-		asked := slices.Concat(targets, layout.Holders(b.Digest), slices.Collect(maps.Keys(r.full)))
+
+		// Also ask holders that seem to be down, because gossip may be wrong, and full nodes, because they may already
+		// have the blob.
+		asked := slices.Concat(targets, layout.Holders(b.Digest), full)
 		slices.Sort(asked)
+
 		short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
 	}
+
 	return short
 }
 
-// try takes at most a third of ensureTimeout. The next try chooses the nodes again, since one of them may have failed.
-// A try ends early when it finds a full node.
+// replicationAttempt is one attempt of a replicationRequest, with a fixed choice of nodes.
+type replicationAttempt struct {
+	*replicationRequest
+	layout    *placement.Layout
+	short     map[digest.Digest]*shortBlob // the blobs that the attempt is still waiting for
+	responses chan ensureResponse
+	requests  sync.WaitGroup
+	cancel    context.CancelFunc
+}
+
+// try makes one attempt to replicate the blobs. It returns a *ShortError after a third of ensureTimeout, or as soon as
+// a node turns out to be full, so that the next attempt can choose other nodes.
 func (r *replicationRequest) try(ctx context.Context) error {
-	s := r.s
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
-	var asked sync.WaitGroup
-	defer asked.Wait()
+
+	layout := r.s.silentAsDown(r.s.peers.Nodes())
+	attempt := &replicationAttempt{
+		replicationRequest: r,
+		layout:             layout,
+		short:              r.choose(layout),
+		responses:          make(chan ensureResponse, 64),
+		cancel:             cancel,
+	}
+	defer attempt.requests.Wait()
 	defer cancel()
-	layout := s.silentAsDown(s.peers.Nodes())
-	short, answers := r.choose(layout), make(chan ensureResponse, 64)
-	ask := func(question string, nodes func(*shortBlob) []model.NodeID) {
-		for id, list := range byNode(short, nodes) {
-			if id == s.peers.ID() { // an fsync can't be canceled, and a slow one must not delay the push
-				go s.ensureOn(ctx, layout, id, question, list, answers)
-			} else {
-				asked.Go(func() { s.ensureOn(ctx, layout, id, question, list, answers) })
-			}
+
+	attempt.ask(ctx, ensureEndpoint, func(b *shortBlob) []model.NodeID { return b.asked })
+	return attempt.wait(ctx)
+}
+
+// ask starts requests for the blobs that still lack replicas, to the nodes that nodesOf returns for each blob.
+func (a *replicationAttempt) ask(ctx context.Context, endpoint string, nodesOf func(*shortBlob) []model.NodeID) {
+	for id, blobs := range byNode(a.short, nodesOf) {
+		ensure := func() { a.s.ensureOn(ctx, a.layout, id, endpoint, blobs, a.responses) }
+
+		if id == a.s.peers.ID() {
+			// Nothing waits for this goroutine: a local fsync can't be canceled, and a slow one must not delay the push.
+			go ensure()
+		} else {
+			a.requests.Go(ensure)
 		}
 	}
-	ask(ensureEndpoint, func(b *shortBlob) []model.NodeID { return b.asked })
-	late, lost := time.After(lostCheckDelay), make(chan []digest.Digest, 1)
-	for len(short) > 0 {
+}
+
+// wait collects the nodes' responses until every blob has enough replicas, or the attempt fails.
+func (a *replicationAttempt) wait(ctx context.Context) error {
+	takingLong := time.After(lostCheckDelay)
+	lost := make(chan []digest.Digest, 1)
+
+	for len(a.short) > 0 {
 		select {
-		case <-late:
-			ask(arrivedEndpoint, func(b *shortBlob) []model.NodeID { return b.bystanders(layout) })
-			left := slices.DeleteFunc(slices.Clone(r.blobs), func(b model.Blob) bool { return short[b.Digest] == nil })
-			asked.Go(func() { lost <- s.missing.lostOf(ctx, left) })
+		case response := <-a.responses:
+			a.record(response)
+
+		case <-takingLong:
+			// Look for replicas on the nodes that weren't asked, and check that the blobs still exist at all.
+			a.ask(ctx, arrivedEndpoint, func(b *shortBlob) []model.NodeID { return b.bystanders(a.layout) })
+
+			remaining := filterBlobs(a.blobs, func(b model.Blob) bool { return a.short[b.Digest] != nil })
+			a.requests.Go(func() { lost <- a.s.missing.lostOf(ctx, remaining) })
+
 		case digests := <-lost:
 			if len(digests) > 0 {
 				return &LostError{Digests: digests}
 			}
-		case a := <-answers:
-			switch b := short[a.digest]; {
-			case a.digest == growingResponse:
-				r.grown()
-			case a.digest == fullResponse && !r.full[a.node]:
-				r.full[a.node] = true
-				cancel()
-			case b != nil:
-				if b.replicas = append(b.replicas, a.node); r.enough(layout, b.targets, b.replicas) {
-					delete(short, a.digest)
-				}
-			}
+
 		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) && r.blockedByFullDisks(layout, short) {
+			timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
+			if timedOut && a.blockedByFullDisks() {
 				return ErrNodesFull
 			}
-			return &ShortError{Digests: slices.Collect(maps.Keys(short)), Need: layout.Quorum()}
+			return &ShortError{Digests: slices.Collect(maps.Keys(a.short)), Need: a.layout.Quorum()}
 		}
 	}
+
 	return nil
 }
 
-// blockedByFullDisks reports whether full disks keep a blob from ever getting enough copies.
-func (r *replicationRequest) blockedByFullDisks(layout *placement.Layout, short map[digest.Digest]*shortBlob) bool {
-	roomy := without(layout.Storing(), slices.Collect(maps.Keys(r.full)))
-	for _, b := range short {
-		if len(r.full) > 0 && !layout.Durable(slices.Concat(roomy, b.replicas)) {
+// record updates the attempt with one response from a node.
+func (a *replicationAttempt) record(response ensureResponse) {
+	switch response.digest {
+	case growingResponse:
+		a.timeout.Reset(ensureTimeout)
+
+	case fullResponse:
+		// End the attempt, so that the next one chooses a substitute for the node.
+		if !a.full[response.node] {
+			a.full[response.node] = true
+			a.cancel()
+		}
+
+	default:
+		b := a.short[response.digest]
+		if b == nil {
+			return
+		}
+
+		b.replicas = append(b.replicas, response.node)
+		if a.enough(a.layout, b.targets, b.replicas) {
+			delete(a.short, response.digest)
+		}
+	}
+}
+
+// blockedByFullDisks reports whether a blob would have too few replicas even if every node with free space stored it.
+func (a *replicationAttempt) blockedByFullDisks() bool {
+	if len(a.full) == 0 {
+		return false
+	}
+
+	notFull := without(a.layout.Storing(), slices.Collect(maps.Keys(a.full)))
+	for _, b := range a.short {
+		if !a.layout.Durable(slices.Concat(notFull, b.replicas)) {
 			return true
 		}
 	}
+
 	return false
 }
 
-// bystanders returns the nodes that weren't asked to copy a large blob. Its origin and the followers of its upload may
-// be among them.
+// bystanders returns the running nodes that weren't asked to fetch a large blob. They may have the blob anyway, because
+// they received or tailed its upload. For a smaller blob, it returns nil.
 func (b *shortBlob) bystanders(layout *placement.Layout) []model.NodeID {
 	if b.Size < largeBlob {
 		return nil
 	}
-	return slices.DeleteFunc(without(layout.Active(), b.asked), func(id model.NodeID) bool { return !layout.Node(id).Up })
+
+	notAsked := without(layout.Active(), b.asked)
+	return slices.DeleteFunc(notAsked, func(id model.NodeID) bool { return !layout.Node(id).Up })
 }
 
-// byNode returns for each node the blobs that it is to be asked for.
-func byNode(short map[digest.Digest]*shortBlob, nodes func(*shortBlob) []model.NodeID) map[model.NodeID][]model.Blob {
+// byNode groups blobs by the nodes that nodesOf returns for them, so that each node needs only one request.
+func byNode(short map[digest.Digest]*shortBlob, nodesOf func(*shortBlob) []model.NodeID) map[model.NodeID][]model.Blob {
 	lists := make(map[model.NodeID][]model.Blob)
 	for _, b := range short {
-		for _, id := range nodes(b) {
+		for _, id := range nodesOf(b) {
 			lists[id] = append(lists[id], b.Blob)
 		}
 	}
+
 	return lists
 }
 
-// The questions of a push: ensureEndpoint makes a node download the blobs, and arrivedEndpoint doesn't.
 const (
-	ensureEndpoint  = "ensure"
+	// ensureEndpoint makes a node download the listed blobs, and confirm each replica.
+	ensureEndpoint = "ensure"
+	// arrivedEndpoint makes a node confirm only the blobs that it already has or is already downloading.
 	arrivedEndpoint = "ensure?arrived=1"
 )
 
-// lostCheckDelay is how long a push waits for copies before it asks whether any node has its blobs.
+// lostCheckDelay is how long a push waits for replicas before it checks whether any node has its blobs at all.
 const lostCheckDelay = time.Second
 
-// growingResponse says, in place of a digest, that a node is receiving bytes of a missing blob.
+// growingResponse is the line that a node sends in place of a digest to tell a waiting push that a download is making
+// progress.
 const growingResponse = "growing"
 
-// ensureResponse says that a node has a copy of a blob. With fullResponse in place of a digest, it says that the node has
-// no space for one of the blobs.
+// ensureResponse is one line of a node's response to a waiting push.
 type ensureResponse struct {
 	node   model.NodeID
-	digest digest.Digest
+	digest digest.Digest // the blob whose replica the node confirms, or else growingResponse or fullResponse
 }
 
-// ensureOn reports each blob of the list once, when the node has it. It retries until ctx ends.
+// ensureOn asks one node, which may be this one, for replicas of the blobs, and forwards what it reports to responses.
+// It retries until the node has confirmed all blobs or ctx ends. It modifies the blobs slice.
 func (s *Sync) ensureOn(
-	ctx context.Context, layout *placement.Layout, id model.NodeID, question string, list []model.Blob,
-	answers chan<- ensureResponse,
+	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
+	responses chan<- ensureResponse,
 ) {
-	left := make(map[digest.Digest]bool, len(list))
-	for _, b := range list {
-		left[b.Digest] = true
+	unconfirmed := make(map[digest.Digest]bool, len(blobs))
+	for _, b := range blobs {
+		unconfirmed[b.Digest] = true
 	}
+
+	// Forward each digest only once, so that the node's replica can't be counted twice.
 	report := func(d digest.Digest) {
-		if !left[d] && d != fullResponse && d != growingResponse {
-			return // reported before, and a node has only one copy
+		isStatus := d == fullResponse || d == growingResponse
+		if !isStatus && !unconfirmed[d] {
+			return
 		}
-		delete(left, d)
+		delete(unconfirmed, d)
+
 		select {
-		case answers <- ensureResponse{id, d}:
+		case responses <- ensureResponse{node: id, digest: d}:
 		case <-ctx.Done():
 		}
 	}
+
 	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
-		if id == s.peers.ID() && question == arrivedEndpoint {
-			s.fetches.fetchForPush(ctx, s.arrived(list), report)
-		} else if id == s.peers.ID() {
-			s.fetches.fetchForPush(ctx, list, report)
-		} else if err := s.ensureOnPeer(ctx, layout, id, question, list, report); err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
+		switch {
+		case id != s.peers.ID():
+			err := s.ensureOnPeer(ctx, layout, id, endpoint, blobs, report)
+			if err != nil && ctx.Err() == nil {
+				s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
+			}
+		case endpoint == arrivedEndpoint:
+			s.fetches.fetchForPush(ctx, s.arrived(blobs), report)
+		default:
+			s.fetches.fetchForPush(ctx, blobs, report)
 		}
-		list = slices.DeleteFunc(list, func(b model.Blob) bool { return !left[b.Digest] })
-		return len(list) == 0
+
+		blobs = slices.DeleteFunc(blobs, func(b model.Blob) bool { return !unconfirmed[b.Digest] })
+		return len(blobs) == 0
 	})
 }
 
-// confirmation is a node's answer that it has a blob. It is cached for confirmationTTL, since images share layers and
-// each push would ask for them again. It is ignored while the node is down. It is also ignored after the node has
-// restarted or the blob was uploaded again, since the node's copy may be gone by then. A node that shouldn't hold the
-// blob may delete its copy at any time, so its answer isn't cached.
+// confirmation is the cache key for a node's statement that it has a replica of a blob. These statements are cached
+// because images share layers, and every push would otherwise ask about the same layers again.
+//
+// The key changes when the node restarts or the blob is uploaded again, since the replica may be gone by then.
 type confirmation struct {
 	node   model.NodeID
-	epoch  uint64 // of the node
+	epoch  uint64 // the node's model.Node.Epoch, which increases with each restart
 	digest digest.Digest
-	since  uint64 // of the blob's last upload
+	since  uint64 // the log index of the blob's last upload
 }
 
+func newConfirmation(n model.Node, b model.Blob) confirmation {
+	return confirmation{node: n.ID, epoch: n.Epoch, digest: b.Digest, since: b.Since}
+}
+
+// These constants limit the age and the number of cached confirmations.
 const (
 	confirmationTTL  = time.Minute
 	maxConfirmations = 10_000
 )
 
+// ensureOnPeer sends one request for replicas to another node, and calls report with each line of the response. If the
+// node is up, blobs that it has confirmed recently are reported without asking it again.
 func (s *Sync) ensureOnPeer(
-	ctx context.Context, layout *placement.Layout, id model.NodeID, question string, list []model.Blob,
+	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
 	report func(digest.Digest),
 ) error {
 	node := layout.Node(id)
-	unknown := make(map[digest.Digest]model.Blob)
-	for _, b := range list {
-		at, known := s.confirmed.Get(confirmation{id, node.Epoch, b.Digest, b.Since})
-		if known && node.Up && time.Since(at) < confirmationTTL {
+
+	unconfirmed := make(map[digest.Digest]model.Blob)
+	for _, b := range blobs {
+		confirmedAt, cached := s.confirmed.Get(newConfirmation(node, b))
+		if cached && node.Up && time.Since(confirmedAt) < confirmationTTL {
 			report(b.Digest)
 		} else {
-			unknown[b.Digest] = b
+			unconfirmed[b.Digest] = b
 		}
 	}
-	if len(unknown) == 0 {
+	if len(unconfirmed) == 0 {
 		return nil
 	}
-	resp, err := s.post(ctx, id, question, slices.Collect(maps.Values(unknown)))
+
+	resp, err := s.post(ctx, id, endpoint, slices.Collect(maps.Values(unconfirmed)))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		d := digest.Digest(lines.Text())
-		if b, asked := unknown[d]; asked && layout.Holds(id, d) {
-			s.confirmed.Add(confirmation{id, node.Epoch, d, b.Since}, time.Now())
+
+		// Cache only the confirmations of holders. Any other node may release its replica at any time.
+		if b, asked := unconfirmed[d]; asked && layout.Holds(id, d) {
+			s.confirmed.Add(newConfirmation(node, b), time.Now())
 		}
+
 		report(d)
 	}
+
 	return lines.Err()
 }
 
-// arrived returns those of the blobs that are on this disk, or are being downloaded.
+// arrived returns the blobs that this node already has or is downloading.
 func (s *Sync) arrived(blobs []model.Blob) []model.Blob {
-	return slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool { return !s.IsArriving(b) })
+	return filterBlobs(blobs, s.IsArriving)
 }
 
-// countsHere reports whether a push may count this node's copy. The copies of a leaving node never count. Those of a
-// draining node count only if too few other nodes can take the blob. Get the layout after storing the file: an older
-// one may not show that this node has begun to drain, and the drain could miss the file.
+// countsHere reports whether a push may count this node's replica of a blob. The replicas of a leaving node never
+// count. Those of a draining node count only if too few other nodes can store the blob.
+//
+// The caller must get the layout after the file was stored. An older layout may not show that this node has begun to
+// drain, and the drain could then miss the file.
 func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	self := c.peers.ID()
 	if !layout.Node(self).Draining || layout.Holds(self, d) {
 		return !c.leaving.Load()
 	}
 
-	// This node must judge the other nodes as the push does, or the push would wait for it in vain.
+	// Choose the targets in the same way as the node that handles the push, or that node would wait for this one in vain.
 	c.refreshFull(context.Background(), layout)
-	roomy, _ := c.full.split(layout.Storing())
+	notFull, _ := c.full.split(layout.Storing())
 	targets := c.silentAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
-		return n.Up && slices.Contains(roomy, n.ID)
+		return n.Up && slices.Contains(notFull, n.ID)
 	})
 
 	return slices.Contains(targets, self) && !c.leaving.Load()
 }
 
-// counted lists the blobs on this disk that a push may count, and the others.
-func (c *cluster) counted(blobs []model.Blob) (here []digest.Digest, others []model.Blob) {
-	held := make([]bool, len(blobs))
+// counted splits blobs into those of which this node has a replica that a push may count, and all others.
+func (c *cluster) counted(blobs []model.Blob) (present []digest.Digest, others []model.Blob) {
+	hasReplica := make([]bool, len(blobs))
 	for i, b := range blobs {
-		held[i] = c.store.HasReplica(b.Digest, b.Size)
+		hasReplica[i] = c.store.HasReplica(b.Digest, b.Size)
 	}
+
+	// countsHere needs a layout that was read after the files were checked.
 	layout := c.layout()
 	for i, b := range blobs {
-		if held[i] && c.countsHere(layout, b.Digest) {
-			here = append(here, b.Digest)
+		if hasReplica[i] && c.countsHere(layout, b.Digest) {
+			present = append(present, b.Digest)
 		} else {
 			others = append(others, b)
 		}
 	}
-	return here, others
+
+	return present, others
 }

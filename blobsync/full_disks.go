@@ -18,136 +18,190 @@ import (
 )
 
 const (
-	// fullInterval is how often this node asks the others whether their disks are full.
+	// fullInterval is the shortest time between two polls of the other nodes' disks, and fullTimeout is how long a poll
+	// waits for their responses.
 	fullInterval = 5 * time.Second
 	fullTimeout  = time.Second
+
+	// fullResponse is the text with which a node reports that its disk is full or refuses writes.
 	fullResponse = "full"
 )
 
-// errFewNodes says that a push can't get enough copies.
+// errFewNodes reports that a push can't get enough replicas.
 var errFewNodes = errors.New("too few nodes can be reached and can write to their disks")
 
-// fullNodes caches the other nodes' answers about their disks. A disk that refuses writes counts as full.
+// fullNodes caches what the other nodes have reported about their disks. A disk that refuses writes counts as full.
 type fullNodes struct {
-	asked atomic.Int64 // in Unix nanoseconds
-	all   sync.Map     // NodeID → whether the disk is full; false: the node didn't answer
+	// asked is the time of the last poll, in Unix nanoseconds.
+	asked atomic.Int64
+	// all maps a node's ID to true if its disk is full, and to false if the node didn't respond. A node that has
+	// reported free space has no entry.
+	all sync.Map
 }
 
-// split returns those of the nodes that aren't known to be full, and those of them that have answered.
-func (f *fullNodes) split(nodes []model.NodeID) (roomy, answering []model.NodeID) {
+// split returns the nodes that aren't known to be full, and the subset of them that isn't known to be unresponsive
+// either.
+func (f *fullNodes) split(nodes []model.NodeID) (notFull, writable []model.NodeID) {
 	for _, id := range nodes {
-		if isFull, ok := f.all.Load(id); !ok {
-			roomy, answering = append(roomy, id), append(answering, id)
-		} else if !isFull.(bool) {
-			roomy = append(roomy, id)
+		isFull, hasProblem := f.all.Load(id)
+		switch {
+		case !hasProblem:
+			notFull = append(notFull, id)
+			writable = append(writable, id)
+		case !isFull.(bool):
+			notFull = append(notFull, id)
 		}
 	}
-	return roomy, answering
+
+	return notFull, writable
 }
 
-// silentAsDown returns the layout of the nodes, with Up cleared in those that didn't answer. Gossip reports a node as
-// alive even if it answers only by UDP, or has never been heard of. If the other nodes couldn't take a push,
-// silentAsDown clears nothing, since this node may be the slow one.
+// isSilent reports whether a node failed to respond to the last poll.
+func (f *fullNodes) isSilent(id model.NodeID) bool {
+	isFull, hasProblem := f.all.Load(id)
+	return hasProblem && !isFull.(bool)
+}
+
+// silentAsDown returns a layout in which the nodes that didn't respond to the last poll are marked as down. Gossip
+// alone isn't enough: it reports a node as alive even if the node responds only over UDP, or has never been heard from.
 func (c *cluster) silentAsDown(nodes []model.Node) *placement.Layout {
 	marked := slices.Clone(nodes)
 
 	var up []model.NodeID
 	for i, n := range marked {
-		if isFull, ok := c.full.all.Load(n.ID); ok && !isFull.(bool) {
+		if c.full.isSilent(n.ID) {
 			marked[i].Up = false
 		} else if n.Up {
 			up = append(up, n.ID)
 		}
 	}
 
-	if layout := c.layoutOf(marked); layout.Durable(up) {
-		return layout
+	// If too few nodes would remain for a push, ignore the poll, because this node may be the slow one.
+	layout := c.layoutOf(marked)
+	if !layout.Durable(up) {
+		return c.layoutOf(nodes)
 	}
 
-	return c.layoutOf(nodes)
+	return layout
 }
 
-// Fault returns an error if one of this node's disks refuses writes (disk.ErrFaulty) or hangs (disk.ErrHangs). It
-// doesn't wait.
+// Fault returns disk.ErrFaulty if one of this node's disks refuses writes, disk.ErrHangs if one hangs, and nil
+// otherwise. It uses the results of the last probes, and never blocks.
 func (s *Sync) Fault() error {
-	blobs, state := s.store.Disk, s.cfg.StateDisk
-	return cmp.Or(blobs.Fault(), state.Fault(), blobs.Hang(), state.Hang())
+	// Ask both disks even if the first has failed, because asking also schedules a disk's next probe.
+	blobDisk := s.store.Disk
+	stateDisk := s.cfg.StateDisk
+
+	return cmp.Or(blobDisk.Fault(), stateDisk.Fault(), blobDisk.Hang(), stateDisk.Hang())
 }
 
-// CheckDisks returns an error unless this node's disks can take a push: disk.ErrNoSpace, or an error of Fault. It may
-// wait a moment for new probes.
+// CheckDisks returns nil if this node's disks can accept a push, and otherwise disk.ErrNoSpace, disk.ErrFaulty or
+// disk.ErrHangs. If a disk hasn't been probed recently, it waits briefly for a new probe.
 func (s *Sync) CheckDisks(ctx context.Context) error {
-	for _, d := range slices.Compact([]*disk.Disk{s.store.Disk, s.cfg.StateDisk}) {
+	disks := slices.Compact([]*disk.Disk{s.store.Disk, s.cfg.StateDisk})
+	for _, d := range disks {
 		if err := d.Check(ctx); err != nil {
 			return err
 		}
 	}
+
 	return s.checkDisks()
 }
 
-// checkDisks is CheckDisks with the results of the last probes.
+// checkDisks is like CheckDisks, but doesn't wait for new probes.
 func (s *Sync) checkDisks() error {
-	return cmp.Or(s.store.Space.Ensure(store.UploadSpace), s.cfg.StateSpace.Ensure(0), s.Fault())
+	// All checks run even if the first fails, because they also reclaim space and schedule probes.
+	blobSpace := s.store.Space.Ensure(store.UploadSpace)
+	stateSpace := s.cfg.StateSpace.Ensure(0)
+
+	return cmp.Or(blobSpace, stateSpace, s.Fault())
 }
 
-// EnsureSpace returns disk.ErrNoSpace if n more bytes of the state don't fit on this node's disk, disk.ErrFaulty if
-// that disk refuses writes, and ErrNodesFull or a *FewHoldersError if the nodes can't take the copies that a push waits
-// for. It asks the other nodes at most once in fullInterval. A node with a full disk must refuse manifests too: it
-// needs the rest of its disk for deletions.
+// EnsureSpace checks that the cluster has space for a push that adds n bytes to the replicated state. A node with a
+// full disk must refuse even a manifest, because it needs its remaining space to record deletions.
+//
+// It returns disk.ErrNoSpace if the bytes don't fit on this node's disk, and disk.ErrFaulty if that disk refuses
+// writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the other
+// nodes at most once every five seconds.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
-	if err := cmp.Or(s.cfg.StateSpace.Ensure(n), s.cfg.StateDisk.Fault()); err != nil {
-		return err
+	// Fault is called on a full disk too, because it schedules the disk's next probe.
+	spaceErr := s.cfg.StateSpace.Ensure(n)
+	faultErr := s.cfg.StateDisk.Fault()
+	if spaceErr != nil {
+		return spaceErr
 	}
+	if faultErr != nil {
+		return faultErr
+	}
+
 	layout := s.layout()
 	if layout.RefusesPushes() {
 		return &FewHoldersError{Nodes: layout.WithCapacity(), Replicas: max(1, layout.Settings().Replicas)}
 	}
+
 	s.refreshFull(ctx, layout)
 	storing := layout.Storing()
-	if roomy, _ := s.full.split(storing); len(roomy) < len(storing) && !layout.Durable(roomy) {
+	notFull, _ := s.full.split(storing)
+
+	anyFull := len(notFull) < len(storing)
+	if anyFull && !layout.Durable(notFull) {
 		return ErrNodesFull
 	}
+
 	return nil
 }
 
-// blockedByFullDisks reports whether this node should leave n bytes of a blob to a substitute. Where there are substitutes, a
-// small disk fills up long before the cluster does. Its node must still take pushes, so it keeps a hundredth of the
-// disk free beyond the reserve.
+// lacksSpace reports whether this node should let another node store n bytes of blobs in its place.
+//
+// In a cluster with more storage nodes than replicas, a small disk fills up long before the cluster does. Its node must
+// still accept pushes, so it stops taking blobs while it has UploadMargin left.
 func (c *cluster) lacksSpace(layout *placement.Layout, n int64) bool {
-	if layout.Settings().Replicas == 0 || len(layout.Storing()) <= layout.Replicas() {
+	hasSpareNodes := layout.Settings().Replicas != 0 && len(layout.Storing()) > layout.Replicas()
+	if !hasSpareNodes {
 		return false
 	}
-	usage, _ := c.store.Space.Usage() // zero if the disk can't be measured
+
+	usage, _ := c.store.Space.Usage() // The usage is zero if the disk can't be measured.
 	return !c.store.Fits(n + UploadMargin(usage))
 }
 
-// UploadMargin returns how many bytes must be free above a disk's reserve for its node to take new blobs in any
-// cluster.
+// UploadMargin returns the free space in bytes, beyond the disk's reserve, below which a node may stop taking new
+// blobs. It is the space to start one upload, plus 1% of the disk.
 func UploadMargin(usage disk.Usage) int64 { return store.UploadSpace + usage.Size/100 }
 
-// LacksRoom reports whether this node leaves new blobs to other nodes, although its disk may take small writes.
+// LacksRoom reports whether this node is so low on free space that it leaves new blobs to other nodes. Its disk may
+// still accept small writes.
 func (c *cluster) LacksRoom() bool {
 	return c.cfg.Replication().Replicas > 0 && c.lacksSpace(c.layout(), 0)
 }
 
-// refreshFull asks the other nodes whether their disks are full, unless it has done so within fullInterval.
+// refreshFull asks the other nodes whether their disks are full, unless that was done within the last fullInterval.
 func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
-	last, now := c.full.asked.Load(), time.Now()
-	if now.Sub(time.Unix(0, last)).Abs() > fullInterval && c.full.asked.CompareAndSwap(last, now.UnixNano()) {
-		// Later requests use the answers too, so the questions continue if this client disconnects.
-		c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
-			if err == nil && !isFull {
-				c.full.all.Delete(id)
-			} else {
-				c.full.all.Store(id, isFull)
-			}
-		})
+	lastPoll := c.full.asked.Load()
+	now := time.Now()
+	if now.Sub(time.Unix(0, lastPoll)).Abs() <= fullInterval {
+		return
 	}
+
+	// Among concurrent callers, only one polls.
+	if !c.full.asked.CompareAndSwap(lastPoll, now.UnixNano()) {
+		return
+	}
+
+	// Later requests use the results too, so the poll must continue even if this client disconnects.
+	c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
+		if err == nil && !isFull {
+			c.full.all.Delete(id)
+		} else {
+			c.full.all.Store(id, isFull)
+		}
+	})
 }
 
-// CheckPush returns an error if a push would fail now, such as disk.ErrNoSpace or ErrNodesFull. Unlike EnsureSpace, it
-// also counts nodes that can't be reached. Such nodes don't make a push fail at once, since they may recover while it
-// waits for copies.
+// CheckPush predicts whether a push would fail now, and returns the reason, such as disk.ErrNoSpace or ErrNodesFull.
+//
+// Unlike EnsureSpace, it also fails if too many nodes are unreachable. A real push isn't refused for that reason,
+// because the nodes may recover while it waits for replicas.
 func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.checkDisks(); err != nil {
 		return err
@@ -155,63 +209,78 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.EnsureSpace(ctx, 0); err != nil {
 		return err
 	}
+
 	layout := s.layout()
-	if _, answering := s.full.split(layout.Storing()); !layout.Durable(answering) {
+	_, writable := s.full.split(layout.Storing())
+	if !layout.Durable(writable) {
 		return errFewNodes
 	}
+
 	return nil
 }
 
-// askSpace asks the other nodes whether their disks are full, and calls fn for each of them, possibly concurrently.
+// askSpace asks the given nodes, except this one, whether their disks are full. It calls report concurrently with each
+// node's result, and returns after the last call.
 func (c *cluster) askSpace(
-	ctx context.Context, nodes []model.NodeID, fn func(id model.NodeID, isFull bool, err error),
+	ctx context.Context, nodes []model.NodeID, report func(id model.NodeID, isFull bool, err error),
 ) {
 	ctx, cancel := context.WithTimeout(ctx, fullTimeout)
 	defer cancel()
-	var asked sync.WaitGroup
+
+	var requests sync.WaitGroup
 	for _, id := range without(nodes, []model.NodeID{c.peers.ID()}) {
-		asked.Go(func() {
-			resp, err := c.post(ctx, id, "space", nil)
-			if err != nil {
-				fn(id, false, err)
-				return
-			}
-			defer func() { _ = resp.Body.Close() }()
-			answer, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullResponse))))
-			fn(id, string(answer) == fullResponse, err)
+		requests.Go(func() {
+			isFull, err := c.askIsFull(ctx, id)
+			report(id, isFull, err)
 		})
 	}
-	asked.Wait()
+
+	requests.Wait()
 }
 
-// OtherUploadNode returns the first other node that reports room for an upload, or "" if there is none.
+func (c *cluster) askIsFull(ctx context.Context, id model.NodeID) (bool, error) {
+	resp, err := c.post(ctx, id, "space", nil)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	body, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullResponse))))
+	return string(body) == fullResponse, err
+}
+
+// OtherUploadNode finds another storage node that has free space for an upload. It returns the first such node to
+// respond, or "" if none responds within a second.
 func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	found := make(chan model.NodeID, 1)
+
+	var first sync.Once
+	var found model.NodeID
 	s.askSpace(ctx, s.layout().Storing(), func(id model.NodeID, isFull bool, err error) {
-		if err == nil && !isFull {
-			select {
-			case found <- id:
-				cancel() // don't wait for nodes that are down
-			default:
-			}
+		if err != nil || isFull {
+			return
 		}
+
+		first.Do(func() { found = id })
+		cancel() // Don't wait for the remaining nodes, which may be down.
 	})
-	select {
-	case id := <-found:
-		return id
-	default:
-		return ""
-	}
+
+	return found
 }
 
-// serveSpace answers fullResponse if a disk of this node is full or refuses writes. If a disk hangs, it answers 503. The
-// asking node then treats this node as unreachable and not as full, so its pushes wait instead of failing.
+// serveSpace responds with fullResponse if one of this node's disks is full or refuses writes, and with an empty body
+// if the node can store blobs.
 func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
-	if err := s.checkDisks(); errors.Is(err, disk.ErrHangs) {
+	err := s.checkDisks()
+
+	// A node whose disk hangs should count as unreachable rather than full, so that pushes wait instead of failing.
+	if errors.Is(err, disk.ErrHangs) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else if err != nil || s.LacksRoom() {
+		return
+	}
+
+	if err != nil || s.LacksRoom() {
 		_, _ = io.WriteString(w, fullResponse)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -17,242 +18,365 @@ import (
 )
 
 const (
-	// tailLease is how long a follower keeps its copy without a notice from the origin.
+	// tailLease is how long a node keeps its copy of another node's upload after the last notice about that upload.
 	tailLease = time.Minute
-	// maxTailed is how many uploads a node follows at a time. Each takes a connection and a buffer.
+
+	// maxTailed limits how many uploads a node tails at a time. Each needs a connection and a buffer.
 	maxTailed = 32
 )
 
-// tailedUploads copies large uploads to other nodes while they arrive. When such an upload becomes a blob, the blob's
-// download continues with the copy.
+// tailedUploads copies large uploads from other nodes while clients are still sending them. When such an upload is
+// committed, this node's download of the blob starts from the copy, and has to fetch only the rest.
 type tailedUploads struct {
 	fetches *fetcher
-	// dropUnwanted removes unfinished downloads that this node doesn't need.
-	dropUnwanted               func()
-	open, bytes, kept, dropped atomic.Int64 // see FollowStats
+
+	// dropUnwanted removes the unfinished downloads that this node doesn't need.
+	dropUnwanted func()
+
+	// These counters back the fields of the same names in the result of stats.
+	open, bytes, kept, dropped atomic.Int64
 
 	mu  sync.Mutex
-	all map[string]*tailedUpload // by name
+	all map[string]*tailedUpload // keyed by the upload's name
 }
 
-// FollowStats are numbers about the uploads to other nodes that this node has followed since it started.
+// FollowStats has statistics, since this node started, about the large uploads that it has copied from other nodes
+// while they were still in progress.
 type FollowStats struct {
-	Open  int64 // uploads that it follows now
-	Bytes int64 // received before their commit; FetchedBytes includes them
-	// Kept counts the copies that a download has continued, and Dropped those that were removed.
-	Kept, Dropped int64
+	Open    int64 // the number of uploads that are being copied now
+	Bytes   int64 // the bytes received in this way, which Stats.FetchedBytes also includes
+	Kept    int64 // the number of copies that became the beginning of a blob's download
+	Dropped int64 // the number of copies that were deleted unused
 }
 
-// tailedUpload is an upload that this node follows.
+// tailedUpload is an upload on another node that this node is copying.
 type tailedUpload struct {
 	file    *store.TailedFile
-	lease   *time.Timer
-	end     context.CancelFunc // removes the copy
-	stop    context.CancelFunc // ends the copying, and keeps the copy
+	lease   *time.Timer        // calls end when the notices stop coming
+	end     context.CancelFunc // stops copying, and deletes the copy
+	stop    context.CancelFunc // stops copying, but keeps the copy
 	stopped chan struct{}      // closed after the last write to file
-	using   sync.Mutex         // held while a download looks at file, and while file is closed
+	using   sync.Mutex         // keeps file from being closed while a download adopts it
 
 	// tailedUploads.mu guards these fields.
-	notice    uploadNotice
-	reconnect context.CancelFunc // ends the request to notice.From
-	failed    bool               // this disk has refused or removed the copy
+	notice    uploadNotice       // the latest notice from the upload's origin
+	reconnect context.CancelFunc // cancels the current request, so that a new one is sent to notice.From
+	failed    bool               // whether the store has refused a write or deleted the copy
 }
 
-func (fs *tailedUploads) stats() FollowStats {
-	return FollowStats{Open: fs.open.Load(), Bytes: fs.bytes.Load(), Kept: fs.kept.Load(), Dropped: fs.dropped.Load()}
-}
-
-// handle acts on a notice from an upload's origin. It returns an error if this node can't follow the upload.
-func (fs *tailedUploads) handle(n uploadNotice) error {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	u := fs.all[n.Name]
-	switch {
-	case u == nil && n.Open:
-		return fs.start(n)
-	case u == nil || u.notice.Digest != "": // notices may overtake each other
-	case !n.Open && (n.Digest == "" || u.failed):
-		u.end()
-	case u.failed:
-		u.lease.Reset(tailLease) // so that the next notice doesn't start another copy
-		return errRefused
-	case n.Open:
-		if n.From != u.notice.From {
-			u.reconnect()
-		}
-		u.notice = n
-		u.lease.Reset(tailLease)
-	default:
-		u.notice = n
-		u.stop()
+func (t *tailedUploads) stats() FollowStats {
+	return FollowStats{
+		Open:    t.open.Load(),
+		Bytes:   t.bytes.Load(),
+		Kept:    t.kept.Load(),
+		Dropped: t.dropped.Load(),
 	}
+}
+
+// handle acts on a notice from an upload's origin. It returns an error if this node can't tail the upload.
+func (t *tailedUploads) handle(notice uploadNotice) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	u := t.all[notice.Name]
+	if u == nil {
+		if notice.Open {
+			return t.start(notice)
+		}
+		return nil
+	}
+
+	// Notices may arrive out of order, so ignore any that come after the notice of the commit.
+	if u.notice.Digest != "" {
+		return nil
+	}
+
+	if notice.Open {
+		return u.renew(notice)
+	}
+
+	committed := notice.Digest != ""
+	if !committed || u.failed {
+		u.end()
+		return nil
+	}
+
+	u.notice = notice
+	u.stop()
+
 	return nil
 }
 
-// start begins to follow an upload. The caller holds mu.
-func (fs *tailedUploads) start(n uploadNotice) error {
-	if len(fs.all) >= maxTailed || fs.fetches.leaving.Load() || fs.fetches.LacksRoom() {
+// renew acts on a notice that the upload is still in progress. The caller must hold tailedUploads.mu.
+func (u *tailedUpload) renew(notice uploadNotice) error {
+	// Renew the lease even after a failure. If the upload were forgotten, the next notice would start another copy.
+	u.lease.Reset(tailLease)
+	if u.failed {
 		return errRefused
 	}
-	file, err := fs.fetches.store.Tailed.New(n.UploadState)
+
+	if notice.From != u.notice.From {
+		u.reconnect()
+	}
+	u.notice = notice
+
+	return nil
+}
+
+// start begins to tail an upload. The caller must hold t.mu.
+func (t *tailedUploads) start(notice uploadNotice) error {
+	if len(t.all) >= maxTailed || t.fetches.leaving.Load() || t.fetches.LacksRoom() {
+		return errRefused
+	}
+
+	file, err := t.fetches.store.Tailed.New(notice.UploadState)
 	if err != nil {
 		return err
 	}
-	kept, end := context.WithCancel(context.Background())
-	copying, stop := context.WithCancel(kept)
+
+	lifetime, end := context.WithCancel(context.Background())
+	copying, stop := context.WithCancel(lifetime)
 	u := &tailedUpload{
-		file: file, lease: time.AfterFunc(tailLease, end), end: end, stop: stop, stopped: make(chan struct{}),
-		notice: n, reconnect: func() {},
+		file:      file,
+		lease:     time.AfterFunc(tailLease, end),
+		end:       end,
+		stop:      stop,
+		stopped:   make(chan struct{}),
+		notice:    notice,
+		reconnect: func() {},
 	}
-	started := fs.fetches.spawn(func(ctx context.Context) {
-		defer context.AfterFunc(ctx, end)()
-		if b, committed := fs.copy(copying, u); committed {
-			fs.finish(ctx, b)
+
+	started := t.fetches.spawn(func(ctx context.Context) {
+		unregister := context.AfterFunc(ctx, end)
+		defer unregister()
+
+		blob, committed := t.copy(copying, u)
+		if committed {
+			t.finish(ctx, blob)
 		} else {
-			<-kept.Done()
+			<-lifetime.Done()
 		}
-		fs.remove(u)
+
+		t.remove(u)
 	})
 	if !started {
 		end()
 		u.lease.Stop()
 		return errors.Join(errRefused, file.Close())
 	}
-	fs.all[n.Name] = u
-	fs.open.Add(1)
+
+	t.all[notice.Name] = u
+	t.open.Add(1)
+
 	return nil
 }
 
-// copy receives an upload's bytes until ctx ends or this disk refuses them. It returns the blob if the origin has
-// reported the commit.
-func (fs *tailedUploads) copy(ctx context.Context, u *tailedUpload) (b model.Blob, committed bool) {
+// copy receives an upload's data, reconnecting as needed, until ctx ends or this disk refuses a write. If the origin
+// has reported by then that the upload is committed, copy returns the resulting blob.
+func (t *tailedUploads) copy(ctx context.Context, u *tailedUpload) (blob model.Blob, committed bool) {
 	defer close(u.stopped)
-	var err error
+
+	failed := false
 	buf := make([]byte, copyBuffer)
-	for err == nil && ctx.Err() == nil {
-		if err = fs.receive(ctx, u, buf); err == nil {
-			_ = wait.Sleep(ctx, minBackoff)
+	for ctx.Err() == nil {
+		if err := t.receive(ctx, u, buf); err != nil {
+			t.fetches.cfg.Logger.Warn("can't copy a large upload while it arrives; its push may take longer", "err", err)
+			u.file.Remove()
+			failed = true
+			break
 		}
+
+		_ = wait.Sleep(ctx, minBackoff)
 	}
-	if err != nil {
-		fs.fetches.cfg.Logger.Warn("can't copy a large upload while it arrives; its push may take longer", "err", err)
-		u.file.Remove()
-	}
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	u.failed = err != nil
-	return model.Blob{Digest: u.notice.Digest, Size: u.notice.Size, Origin: u.notice.Origin}, u.notice.Digest != ""
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	u.failed = failed
+	blob = model.Blob{Digest: u.notice.Digest, Size: u.notice.Size, Origin: u.notice.Origin}
+
+	return blob, blob.Digest != ""
 }
 
-// receive appends the bytes that one request brings. It returns only the errors of this disk.
-func (fs *tailedUploads) receive(ctx context.Context, u *tailedUpload, buf []byte) error {
-	f := fs.fetches
-	request, cancel := context.WithCancel(ctx)
+// receive sends one request for the rest of an upload, and appends the response to the copy. It returns only local
+// errors. If the network or the other node fails, it returns nil, so that the caller retries.
+func (t *tailedUploads) receive(ctx context.Context, u *tailedUpload, buf []byte) error {
+	requestCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	fs.mu.Lock()
+
+	t.mu.Lock()
 	url := fmt.Sprintf("http://%s/blobs/uploads/%s?offset=%d", u.notice.From, u.notice.Name, u.file.Size())
 	u.reconnect = cancel
-	fs.mu.Unlock()
+	t.mu.Unlock()
+
 	idle := time.AfterFunc(idleTimeout, cancel)
 	defer idle.Stop()
-	req, err := http.NewRequestWithContext(request, http.MethodGet, url, nil)
+
+	req, err := http.NewRequestWithContext(requestCtx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	req.Close = true // the request gets its own connection
-	resp, err := f.peers.Transport().RoundTrip(req)
+	req.Close = true // This gives the request a dedicated connection.
+
+	resp, err := t.fetches.peers.Transport().RoundTrip(req)
 	if err != nil {
 		return nil
 	}
 	defer func() { _ = resp.Body.Close() }()
-	for more := resp.StatusCode == http.StatusOK; more; {
+
+	if resp.StatusCode != http.StatusOK {
+		return nil
+	}
+
+	return t.appendBody(ctx, u.file, resp.Body, idle, buf)
+}
+
+// appendBody appends body to file until reading fails or ctx ends, and returns only write errors. The idle timer runs
+// only while appendBody waits for data.
+func (t *tailedUploads) appendBody(
+	ctx context.Context, file *store.TailedFile, body io.Reader, idle *time.Timer, buf []byte,
+) error {
+	limit := t.fetches.limit
+
+	for {
+		// Read only up to the next multiple of the buffer size, because aligned writes are faster.
+		chunk := buf[file.Size()%copyBuffer:]
+
 		idle.Reset(idleTimeout)
-		n, err := resp.Body.Read(buf[u.file.Size()%copyBuffer:]) // aligned writes are faster
+		n, readErr := body.Read(chunk)
 		idle.Stop()
-		f.received.Add(int64(n))
-		fs.bytes.Add(int64(n))
-		more = err == nil && (f.limit == nil || f.limit.WaitN(ctx, n) == nil)
-		if _, err := u.file.Write(buf[u.file.Size()%copyBuffer:][:n]); err != nil {
+
+		t.fetches.received.Add(int64(n))
+		t.bytes.Add(int64(n))
+
+		more := readErr == nil
+		if more && limit != nil {
+			more = limit.WaitN(ctx, n) == nil
+		}
+
+		if _, err := file.Write(chunk[:n]); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// finish downloads the rest of a committed upload, also if this node needn't hold the blob: a push counts the copy.
-func (fs *tailedUploads) finish(ctx context.Context, b model.Blob) {
-	if err := fs.fetches.fetch(ctx, b, func() {}); err != nil && ctx.Err() == nil {
-		fs.dropUnwanted()
+		if !more {
+			return nil
+		}
 	}
 }
 
-// remove removes the copy, unless a download has adopted it.
-func (fs *tailedUploads) remove(u *tailedUpload) {
+// finish downloads the rest of a committed upload. It does so even if this node isn't one of the blob's holders,
+// because the push can count the replica toward its quorum.
+func (t *tailedUploads) finish(ctx context.Context, b model.Blob) {
+	err := t.fetches.fetch(ctx, b, func() {})
+	if err != nil && ctx.Err() == nil {
+		t.dropUnwanted()
+	}
+}
+
+// remove forgets a tailed upload, and deletes its copy unless a download has taken the file over.
+func (t *tailedUploads) remove(u *tailedUpload) {
 	u.end()
 	u.lease.Stop()
+
 	u.using.Lock()
 	if u.file.Adopted() {
-		fs.kept.Add(1)
+		t.kept.Add(1)
 	} else {
-		fs.dropped.Add(1)
+		t.dropped.Add(1)
 	}
 	_ = u.file.Close()
 	u.using.Unlock()
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	delete(fs.all, u.notice.Name)
-	fs.open.Add(-1)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	delete(t.all, u.notice.Name)
+	t.open.Add(-1)
 }
 
-// continueDownload gives a new download the copy of the blob's upload, if this node has followed it. Then it gets the
-// rest from the origin, since other nodes may have only just begun. After a failure, the caller tries other nodes.
-func (fs *tailedUploads) continueDownload(ctx context.Context, d *download) {
-	for _, u := range fs.candidates(ctx, d.blob) {
-		u.stop()
-		<-u.stopped
-		u.using.Lock()
-		adopted := d.partial.Adopt(u.file)
-		u.using.Unlock()
-		if u.end(); adopted && d.partial.Resume(ctx) == nil && d.partial.Size() < d.blob.Size {
-			_, _ = fs.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin}, 0)
+// continueDownload gives a new download a head start if this node has tailed the blob's upload. It hands the copy over
+// to the download, and tries to fetch the rest. If that fails, the caller continues with the usual suppliers.
+func (t *tailedUploads) continueDownload(ctx context.Context, d *download) {
+	for _, u := range t.candidates(ctx, d.blob) {
+		if adopted := u.handOver(d); !adopted {
+			continue
+		}
+		if err := d.partial.Resume(ctx); err != nil {
+			continue
+		}
+
+		// Ask the origin, because the other nodes may have only just started their downloads.
+		if d.remaining() > 0 {
+			_, _ = t.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin}, 0)
 		}
 	}
 }
 
-// candidates returns the followed uploads that have become the blob. The blob's link, or a push, may reach this node
-// before the notice of the commit. So candidates asks the origin about its uploads that still seem to be open.
-func (fs *tailedUploads) candidates(ctx context.Context, b model.Blob) (out []*tailedUpload) {
-	if b.Size < fs.fetches.cfg.LargeLayer {
+// handOver stops tailing the upload, offers its copy to a download, and reports whether the download took it.
+func (u *tailedUpload) handOver(d *download) bool {
+	u.stop()
+	<-u.stopped
+
+	u.using.Lock()
+	adopted := d.partial.Adopt(u.file)
+	u.using.Unlock()
+
+	u.end()
+	return adopted
+}
+
+// candidates returns the tailed uploads that have become the blob b.
+func (t *tailedUploads) candidates(ctx context.Context, b model.Blob) []*tailedUpload {
+	if b.Size < t.fetches.cfg.LargeLayer {
 		return nil
 	}
-	fs.mu.Lock()
-	all := slices.Collect(maps.Values(fs.all))
-	fs.mu.Unlock()
-	var unanswered error
-	for _, u := range all {
-		fs.mu.Lock()
-		n := u.notice
-		fs.mu.Unlock()
-		matches := n.Digest == b.Digest || u.file.Matches(b.Digest) // the origin may be dead
-		if !matches && n.Digest == "" && n.Origin == b.Origin && unanswered == nil {
-			unanswered = fs.fetches.exchange(ctx, n.Origin, "state", n.Name, &n.UploadState)
-			matches = n.Digest == b.Digest
+
+	t.mu.Lock()
+	uploads := slices.Collect(maps.Values(t.all))
+	t.mu.Unlock()
+
+	var matches []*tailedUpload
+	originResponds := true
+	for _, u := range uploads {
+		t.mu.Lock()
+		notice := u.notice
+		t.mu.Unlock()
+
+		// The file's own hash identifies a complete copy even if the origin has died.
+		if notice.Digest == b.Digest || u.file.Matches(b.Digest) {
+			matches = append(matches, u)
+			continue
 		}
-		if matches {
-			out = append(out, u)
+
+		// This node may hear of the blob from the Raft log or from a push before the notice of the commit arrives. So
+		// ask the blob's origin about each of its uploads that still seems to be in progress.
+		mayMatch := notice.Digest == "" && notice.Origin == b.Origin
+		if !mayMatch || !originResponds {
+			continue
+		}
+
+		var state store.UploadState
+		if err := t.fetches.exchange(ctx, notice.Origin, "state", notice.Name, &state); err != nil {
+			originResponds = false
+		}
+		if state.Digest == b.Digest {
+			matches = append(matches, u)
 		}
 	}
-	return out
+
+	return matches
 }
 
-// spawn runs fn until this node stops. It reports false if the node isn't running.
+// spawn runs fn in a goroutine that Sync.Run waits for, with a context that ends when the node stops. It returns false,
+// without calling fn, if the node isn't running.
 func (f *fetcher) spawn(fn func(context.Context)) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	ctx := f.running
 	if ctx == nil || ctx.Err() != nil {
 		return false
 	}
+
 	f.work.Go(func() { fn(ctx) })
 	return true
 }

@@ -201,12 +201,12 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 }
 
 // reconnectAll breaks the connections, and returns when they are closed.
-func (fs *tailedUploads) reconnectAll() {
-	fs.mu.Lock()
-	for _, u := range fs.all {
+func (t *tailedUploads) reconnectAll() {
+	t.mu.Lock()
+	for _, u := range t.all {
 		u.reconnect()
 	}
-	fs.mu.Unlock()
+	t.mu.Unlock()
 	time.Sleep(growthPause)
 }
 
