@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// censusTimeout bounds a whole census.
+	// censusTimeout limits how long Sync.Census waits for the nodes.
 	censusTimeout = 3 * time.Second
 	// settleTime is how long a node waits for the latest uploads to arrive before it reports them as missing, so that
-	// ordinary pushes don't show in the status. settlePause is how often it looks.
+	// ordinary pushes don't show in the status. settlePause is the polling interval during that wait.
 	settleTime  = time.Second
 	settlePause = 10 * time.Millisecond
 )
@@ -33,20 +33,23 @@ var errUnconfirmed = errors.New("this node is still checking which blobs it lack
 // inventoryRequest asks a node about the blobs that it should hold but lacks.
 type inventoryRequest struct {
 	Placement string         `json:"placement"` // the Fingerprint of the caller's layout
-	Index     uint64         `json:"index"`     // uploads after this index of the state don't matter
+	Index     uint64         `json:"index"`     // the log index after which uploads are ignored
 	Nodes     []model.NodeID `json:"nodes"`     // the nodes whose replicas count
 }
 
-// inventory is a node's confirmation that it has all its blobs up to an index of the state, except for some. Groups say
-// where the replicas of those are.
+// inventory is a node's confirmation that it has all the blobs that it should hold, up to the log index Index. Groups
+// describes the exceptions: it says where the replicas of the node's missing blobs are.
 type inventory struct {
 	Index  uint64            `json:"index"`
 	Groups []placement.Group `json:"groups"`
 }
 
-// Census finds out where the blobs differ from a layout, within three seconds. backlogs has an entry for each node that
-// answers; the replicas on other nodes don't count. The work grows with the number of missing replicas, and not with
-// the number of blobs, because each node already knows which blobs it lacks.
+// Census finds out, within three seconds, where the actual replicas differ from a layout. backlogs must have an entry
+// for each reachable node, because replicas on other nodes aren't counted. A node that can't report in time is listed
+// as unconfirmed.
+//
+// The work grows with the number of missing replicas rather than with the number of blobs, because each node already
+// knows which blobs it lacks.
 func (s *Sync) Census(
 	ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog,
 ) placement.Census {
@@ -81,14 +84,14 @@ func (s *Sync) Census(
 	return census
 }
 
-// groupsOf returns the groups of the blobs that a node lacks.
+// groupsOf finds out where the replicas of the blobs that a node lacks are.
 func (s *Sync) groupsOf(ctx context.Context, id model.NodeID, request inventoryRequest) ([]placement.Group, error) {
 	own, err := s.askInventory(ctx, id, request)
 	if err != nil || own.Index >= request.Index {
 		return own.Groups, err
 	}
 
-	// The node hasn't heard of the latest uploads yet.
+	// The node hasn't heard of the latest uploads yet, so this node looks up their replicas itself.
 	uploads, _, complete := s.index.Uploads(own.Index)
 	if !complete {
 		return nil, errUnconfirmed
@@ -124,7 +127,8 @@ func (s *Sync) legacyGroups(
 		return nil, nil
 	}
 
-	// Displaced blobs may stay displaced for good, and only a survey of all blobs can tell which they are.
+	// Blobs that the node had no space for may stay on other nodes for good. It doesn't report which blobs they are, so
+	// only a survey of all blobs can find them.
 	var groups []placement.Group
 	if backlog.Displaced > 0 {
 		result := s.surveyor.latest(request, true)
@@ -203,8 +207,9 @@ func (s *Sync) takeInventory(ctx context.Context, request inventoryRequest) (inv
 	return inventory{Index: done.index, Groups: slices.Concat(surveyed, late, recent)}, err
 }
 
-// CheckCaughtUp returns an error that says what is left until this node has the blobs that it should hold. New uploads
-// don't count, and neither do blobs that the node keeps failing to fetch, for example because another node is down.
+// CheckCaughtUp returns nil if this node has the blobs that it should hold, and otherwise an error that describes what
+// remains to be done. It ignores new uploads, and blobs that the node keeps failing to fetch, for example because
+// another node is down.
 func (s *Sync) CheckCaughtUp() error {
 	done := s.comparer.progress()
 	layout := s.layout()

@@ -11,48 +11,56 @@ import (
 	"pier/internal/model"
 )
 
-// compareAllIntervals is the number of intervals after which all blobs are compared again, even if nothing seems to
-// have changed.
+// compareAllIntervals is how often, in multiples of compareInterval, a node checks its disk for all blobs even if
+// nothing seems to have changed.
 const compareAllIntervals = 60
 
-// errPlacementChanged ends a comparison of all blobs that has to start over.
+// errPlacementChanged aborts a comparison of all blobs when the placement changes, so that it can start over.
 var errPlacementChanged = errors.New("the placement has changed")
 
-// comparison says how far this node has compared its disk with the state. Up to that point, the node has every blob
-// that it should hold, unless missingBlobs lists it.
+// comparison records how far this node has compared its disk with the replicated state. Up to that point, every blob
+// that the node should hold is either on its disk or listed in missingBlobs.
 type comparison struct {
-	placement string    // the Fingerprint of the layout; empty until all blobs have been compared under it
-	since     time.Time // when all blobs had first been compared under this placement
-	index     uint64    // the uploads up to this index of the state have been compared
-	epoch     uint64    // the start of this node, see model.Node.Epoch, before which no upload has a grace period any more
+	// placement is the fingerprint of the layout under which all blobs were compared, or empty until that is done.
+	placement string
+	// since is when the first complete comparison under this placement ended.
+	since time.Time
+	// index is the log index up to which new uploads have been compared.
+	index uint64
+	// epoch is this node's model.Node.Epoch at the last change of the nodes. Missing blobs that were uploaded before that
+	// change count as overdue.
+	epoch uint64
 }
 
-// comparer compares the blobs in the state with those on this disk. Usually it reads only new uploads from the state.
-// It reads all blobs after a change of the nodes or the settings, and every compareAllIntervals.
+// comparer compares the blobs in the replicated state with those on this disk, to find missing and surplus replicas. It
+// usually looks only at new uploads. It looks at all blobs after the nodes or the settings have changed, and once an
+// hour.
 type comparer struct {
 	*Sync
 
-	// These fields belong to run.
+	// Only the goroutine that executes run uses these fields.
 	nodes    []model.Node
 	settings model.Replication
 	current  *placement.Layout
-	skipped  bool // some blobs may not have been compared
+	skipped  bool // whether blobs may have been missed, so that all must be compared again
 
 	mu   sync.Mutex
 	done comparison
 }
 
+// run compares the disk with the replicated state whenever the state changes, until ctx ends.
 func (c *comparer) run(ctx context.Context) {
 	tick := time.NewTicker(compareInterval)
 	defer tick.Stop()
 
-	for ticks := 0; ; {
+	ticks := 0
+	for {
 		changed := c.index.Changed()
 		nodesChanged := c.readLayout()
 		c.compareUploads()
 
 		if nodesChanged {
-			// Uploads from before a restart or a removal are no longer just on their way.
+			// After a node has restarted or been removed, earlier uploads can no longer be assumed to be on their way.
 			c.missing.endGrace()
 			c.update(func(done *comparison) { done.epoch = c.current.Node(c.peers.ID()).Epoch })
 		}
@@ -87,7 +95,7 @@ func (c *comparer) readLayout() bool {
 
 	if c.current.Fingerprint() != c.progress().placement {
 		c.update(func(done *comparison) { done.placement = "" })
-		c.confirmed.Purge() // former holders may release their replicas now
+		c.confirmed.Purge() // Former holders may now release the replicas that they have confirmed.
 	}
 
 	return true
@@ -109,7 +117,7 @@ func (c *comparer) compareUploads() {
 	})
 }
 
-// compareAll compares every blob of the state.
+// compareAll checks this disk for every blob in the replicated state.
 func (c *comparer) compareAll(ctx context.Context) {
 	c.skipped = false
 	c.dropUnwantedFetches()
@@ -119,7 +127,9 @@ func (c *comparer) compareAll(ctx context.Context) {
 			return errPlacementChanged
 		}
 
-		c.compareUploads() // in a large registry, new uploads must not wait for the last page
+		// A full comparison takes long in a large registry, and new uploads must not wait for it.
+		c.compareUploads()
+
 		for _, b := range page {
 			c.compareOne(c.current, b, overdue())
 		}
@@ -152,8 +162,8 @@ func (c *comparer) update(change func(*comparison)) {
 	change(&c.done)
 }
 
-// compareOne notes a blob as missing since the given time if this node should hold it and has no replica. It notes the
-// blob as surplus if this node has a replica but shouldn't hold it.
+// compareOne records a blob as missing since the given time if this node should hold it but has no replica. It records
+// the blob as surplus if this node has a replica but shouldn't hold it.
 func (s *Sync) compareOne(layout *placement.Layout, b model.Blob, since time.Time) {
 	self := s.peers.ID()
 	wanted := layout.Holds(self, b.Digest)
@@ -169,6 +179,6 @@ func (s *Sync) compareOne(layout *placement.Layout, b model.Blob, since time.Tim
 	}
 }
 
-// overdue returns a time since which a blob counts as missing if it isn't a new upload. The time lies before the grace
-// period, so that the status of every version shows the blob at once.
+// overdue returns the "missing since" time for a blob that isn't a new upload. The time is backdated beyond the grace
+// period for uploads, so that the cluster's status reports the blob at once, even on nodes that run an older version.
 func overdue() time.Time { return time.Now().Add(-2 * model.UploadGrace) }

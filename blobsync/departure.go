@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -11,15 +10,16 @@ import (
 	"pier/internal/model"
 )
 
-// SetLeaving makes pushes and other nodes ignore this node's copies while leaving is true.
+// SetLeaving sets whether this node is about to leave the cluster. While it is, neither pushes nor other nodes count
+// its replicas.
 func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 
-// Stranded finds the blobs that a departing node has, and that have too few replicas on the remaining nodes. Unlike a
-// Census, it asks the nodes about every blob, so it takes long in a large registry.
+// Stranded counts the blobs that a departing node has, and that have too few replicas on the remaining nodes. Unlike
+// Census, it asks the nodes about every blob, so it is slow in a large registry. It fails if ctx ends or the replicated
+// state can't be read.
 //
-// A remaining node that doesn't answer counts as having no blobs. A departing node that doesn't answer counts as having
-// all blobs that an image needs, which leaves out those of a push that its failure has interrupted. The errors are
-// those of ctx and of reading the state.
+// A remaining node that doesn't respond is assumed to have no blobs. A departing node that doesn't respond is assumed
+// to have every blob that an image references. This excludes the blobs of any push that the node's failure interrupted.
 func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error) {
 	check := departureCheck{Sync: s, Departure: departure}
 
@@ -29,21 +29,30 @@ func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (pla
 		for _, b := range blobs {
 			stranded.Add(b)
 		}
-		return cmp.Or(err, ctx.Err())
+		if err != nil {
+			return err
+		}
+
+		return ctx.Err()
 	})
 
 	stranded.Unverified = check.unverified
 	return stranded, err
 }
 
-// departureCheck is the state of one call of Stranded.
+// departureCheck holds the state of one call of Stranded.
 type departureCheck struct {
 	*Sync
 	placement.Departure
-	silent     []model.NodeID // aren't asked again, since asking a dead machine takes seconds
+
+	// silent lists the nodes that didn't respond. They aren't asked again, because a request to a dead machine takes
+	// seconds to fail.
+	silent []model.NodeID
+	// unverified counts the blobs whose last remaining replica failed verification.
 	unverified int
 }
 
+// strandedAmong returns the blobs of one page that the departure would leave with too few replicas.
 func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) ([]model.Blob, error) {
 	// A node that leaves for good relies only on replicas that their nodes promise to keep. For a stop, even a cached
 	// file on the departing node matters, because it may be the last one that serves pulls.
@@ -55,7 +64,7 @@ func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) (
 	departing := c.locate(ctx, askDeparting, c.Departing, page)
 	allAnswer := len(without(c.Departing, c.silent)) == len(c.Departing)
 	if allAnswer {
-		page = slices.DeleteFunc(slices.Clone(page), func(b model.Blob) bool { return len(departing[b.Digest]) == 0 })
+		page = filterBlobs(page, func(b model.Blob) bool { return len(departing[b.Digest]) > 0 })
 	}
 
 	remaining := c.locate(ctx, askRemaining, c.Remaining, page)
@@ -66,10 +75,11 @@ func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) (
 	}
 
 	layout := c.layout()
-	short := slices.DeleteFunc(slices.Clone(page), func(b model.Blob) bool {
-		// As long as all holders of a blob have it, the other nodes may release their replicas at any time.
+	short := filterBlobs(page, func(b model.Blob) bool {
+		// If all holders of a blob are departing and have it, the remaining replicas are surplus. They can't be relied
+		// on, because their nodes may release them at any time.
 		onlySurplusRemains := len(without(layout.Holders(b.Digest), departing[b.Digest])) == 0
-		return c.isEnough(remaining[b.Digest]) && !onlySurplusRemains
+		return onlySurplusRemains || !c.isEnough(remaining[b.Digest])
 	})
 	if allAnswer || len(short) == 0 {
 		return short, nil
@@ -87,7 +97,8 @@ func (c *departureCheck) isEnough(replicas []model.NodeID) bool {
 	return len(replicas) > 0
 }
 
-// locate returns for each blob the nodes that say yes, and remembers the nodes that don't answer.
+// locate returns the nodes that confirm each blob. It remembers the nodes that don't respond, and skips them from then
+// on.
 func (c *departureCheck) locate(
 	ctx context.Context, ask listQuery, nodes []model.NodeID, blobs []model.Blob,
 ) map[digest.Digest][]model.NodeID {

@@ -13,16 +13,25 @@ import (
 	"pier/internal/model"
 )
 
-// stateTimeout bounds how long a collection waits for the latest state.
-const stateTimeout = 30 * time.Second
+const (
+	// stateTimeout limits how long garbage collection waits for this node to have the latest replicated state.
+	stateTimeout = 30 * time.Second
 
-// collector removes the files of blobs that no repository has any more.
+	// diskCheckInterval is how often the collector checks whether a full disk calls for an early garbage collection.
+	diskCheckInterval = time.Minute
+
+	// diskRecheckDelay replaces diskCheckInterval after a garbage collection has freed space, because a client that
+	// keeps uploading and deleting can fill the disk again quickly.
+	diskRecheckDelay = 5 * time.Second
+)
+
+// collector is the garbage collector for this node's disk. It removes the files of blobs that no repository references.
 type collector struct {
 	*cluster
-	lock chan struct{} // full during a collection
+	lock chan struct{} // holds a token while a garbage collection runs
 
 	mu     sync.Mutex
-	pinned []digest.Digest // one element for each call of Pin that is in effect
+	pinned []digest.Digest // has one element for each call of Pin that is still in effect
 }
 
 // Pin protects a blob's file from garbage collection until unpin is called, which must happen exactly once. Use it
@@ -36,6 +45,7 @@ func (s *Sync) Pin(d digest.Digest) (unpin func()) {
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+
 		i := slices.Index(c.pinned, d)
 		c.pinned = slices.Delete(c.pinned, i, i+1)
 	}
@@ -47,43 +57,57 @@ func (c *collector) isPinned(d digest.Digest) bool {
 	return slices.Contains(c.pinned, d)
 }
 
-// run collects every collectInterval until ctx ends, and sixty times as often while the disk is full. If a collection
-// frees space, run checks the disk again even sooner, because a client that uploads and deletes can fill it quickly.
+// run collects garbage every collectInterval, and more often while the disk is full, until ctx ends.
 func (c *collector) run(ctx context.Context) {
-	short := collectInterval / 60
-	next, last := time.NewTimer(short), time.Now()
-	defer next.Stop()
+	timer := time.NewTimer(diskCheckInterval)
+	defer timer.Stop()
+
+	lastCollection := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-next.C:
+		case <-timer.C:
 		}
-		next.Reset(short)
+		timer.Reset(diskCheckInterval)
+
 		usage, err := c.store.Space.Usage()
-		if time.Since(last) < collectInterval && err == nil && usage.Fits(store.UploadSpace) {
-			latest, cancel := context.WithTimeout(ctx, stateTimeout)
-			if c.index.Current(latest) == nil {
-				_ = c.discardDamaged(latest) // the next collection tries again
-			}
-			cancel()
+		hasSpace := err == nil && usage.Fits(store.UploadSpace)
+		if hasSpace && time.Since(lastCollection) < collectInterval {
+			c.cleanQuarantine(ctx)
 			continue
 		}
-		last = time.Now()
+
+		lastCollection = time.Now()
 		freed, err := c.collect(ctx)
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("can't remove the files of deleted images now", "err", err)
 		}
+
 		if freed > 0 {
-			next.Reset(short / 12)
+			timer.Reset(diskRecheckDelay)
 		}
 	}
 }
 
-// collect moves the files of blobs that no repository has to removed/, and returns their size in bytes. This node may
-// not know the latest uploads yet. Therefore it first sets the files aside, then waits for the latest state, and puts
-// back the blobs that this state has. A push can't lose a copy that it has counted: it counts only blobs that are
-// already in the state, and never counts files that are set aside. Without a majority, collect removes nothing.
+// cleanQuarantine discards unneeded damaged files between garbage collections. It ignores errors, because the next
+// garbage collection tries again and reports them.
+func (c *collector) cleanQuarantine(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+
+	if err := c.index.Current(ctx); err != nil {
+		return
+	}
+
+	_ = c.discardDamaged(ctx)
+}
+
+// collect moves the files of unreferenced blobs to removed/, and returns their total size in bytes.
+//
+// This node's state may not include the latest uploads yet. So collect first hides the files, then waits for the latest
+// state, and finally restores the blobs that this state references. A push can't lose a replica that it has counted,
+// because it counts only blobs that are already in the state, and never counts hidden files.
 func (c *collector) collect(ctx context.Context) (int64, error) {
 	select {
 	case c.lock <- struct{}{}:
@@ -91,50 +115,70 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	unwanted := func(d digest.Digest) bool {
-		if c.isPinned(d) { // checked first, because a blob is unpinned after it was linked
-			return false
-		}
-		_, err := c.index.Blob(d)
-		return errors.Is(err, ErrUnwanted)
-	}
-	err := c.store.Aside.Hide(ctx, unwanted)
-	latest, cancel := context.WithTimeout(ctx, stateTimeout)
+
+	// Even if Hide fails, it may have hidden some files, which must be settled.
+	hideErr := c.store.Aside.Hide(ctx, c.isGarbage)
+
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	failed := c.index.Current(latest)
-	freed, settled := c.store.Aside.Settle(func(d digest.Digest) bool { return failed != nil || !unwanted(d) })
-	if failed == nil {
-		failed = c.discardDamaged(latest)
+
+	// Without the latest state, as when the cluster has no majority, all files are restored.
+	if stateErr := c.index.Current(ctx); stateErr != nil {
+		_, settleErr := c.store.Aside.Settle(func(digest.Digest) bool { return true })
+		return 0, errors.Join(hideErr, stateErr, settleErr)
 	}
-	return freed, errors.Join(err, failed, settled)
+
+	freed, settleErr := c.store.Aside.Settle(func(d digest.Digest) bool { return !c.isGarbage(d) })
+	discardErr := c.discardDamaged(ctx)
+
+	return freed, errors.Join(hideErr, discardErr, settleErr)
 }
 
-// discardDamaged moves damaged files to removed/ unless needsDamaged keeps them, since a new copy may need their
-// space. The caller has waited for the latest state.
+// isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.
+func (c *collector) isGarbage(d digest.Digest) bool {
+	// Check the pin first. Otherwise, a blob that is linked and then unpinned between the two checks would look unused.
+	if c.isPinned(d) {
+		return false
+	}
+
+	_, err := c.index.Blob(d)
+	return errors.Is(err, ErrUnwanted)
+}
+
+// discardDamaged moves the quarantined files that are no longer needed to removed/, because a new replica may need
+// their space. The caller must have waited for the latest state.
 func (c *collector) discardDamaged(ctx context.Context) error {
 	return c.store.Quarantine.Discard(func(d digest.Digest) bool { return c.needsDamaged(ctx, d) })
 }
 
-// needsDamaged reports whether a blob's damaged file has to stay: a repository has the blob, and no other copy was
-// found. The disk may return the right bytes later, see missingBlobs.reread.
+// needsDamaged reports whether a blob's quarantined file must be kept, because a repository references the blob and no
+// other replica can be found. The disk may still return the right data later; see missingBlobs.reread.
 func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	b, err := c.index.Blob(d)
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
+	if c.store.HasReplica(d, b.Size) {
+		return false
+	}
+
 	layout := c.layout()
 	others := slices.DeleteFunc(layout.Storing(), func(id model.NodeID) bool {
 		return id == c.peers.ID() || !layout.Node(id).Up
 	})
-	return !c.store.HasReplica(d, b.Size) && c.search(ctx, "has", b, others) == ""
+
+	return c.search(ctx, "has", b, others) == ""
 }
 
-// Collect removes the files of all blobs that no repository has now, and empties removed/. It returns the size of these
-// files in bytes. It returns the error of Index.Current if this node can't get the latest state.
+// Collect runs garbage collection on this node now, and permanently deletes all removed files. It returns the total
+// size in bytes of the unreferenced blobs that it found. It fails with the error of Index.Current if this node can't
+// get the latest state, and also if a file can't be moved or deleted.
 func (s *Sync) Collect(ctx context.Context) (int64, error) {
-	if err := s.index.Current(ctx); err != nil { // else this node might not know the latest deletions yet
+	// Catch up first, so that the garbage collection includes the latest deletions.
+	if err := s.index.Current(ctx); err != nil {
 		return 0, err
 	}
+
 	freed, err := s.collector.collect(ctx)
 	return freed, errors.Join(err, s.store.Removed.Purge())
 }

@@ -12,12 +12,12 @@ import (
 	"pier/internal/model"
 )
 
-// minVerifyRate is how many bytes a second a node must read for a verification not to time out.
+// minVerifyRate is the slowest disk speed, in bytes per second, that the timeout for verifying replicas allows for.
 const minVerifyRate = 1 << 20
 
-// dropDamagedLastReplicas makes the nodes verify each blob for which replicas lists only one node. It deletes the
-// entries of the blobs that don't pass. A node that finds damage fetches the blob again, which is still possible
-// because the caller then keeps the other replicas.
+// dropDamagedLastReplicas finds the blobs for which replicas lists only one node, and asks that node to verify them. It
+// deletes the entries of the blobs that don't pass, so that the caller keeps the replica that it was about to give up.
+// The node with the damaged file can then fetch the blob again.
 func (c *cluster) dropDamagedLastReplicas(
 	ctx context.Context, blobs []model.Blob, replicas map[digest.Digest][]model.NodeID,
 ) {
@@ -39,8 +39,8 @@ func (c *cluster) dropDamagedLastReplicas(
 	}
 }
 
-// askIntact returns those of the blobs that a node has just read from its disk without finding damage. A node with
-// version 0.1.0 ignores the parameter verify, and only says which blobs it has.
+// askIntact asks a node to verify its replicas of the blobs, and returns the digests of the intact ones. A node that
+// runs version 0.1.0 ignores the verify parameter, and only reports which blobs it has.
 func (c *cluster) askIntact(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.intact(ctx, blobs), nil
@@ -68,7 +68,8 @@ func (c *cluster) intact(ctx context.Context, blobs []model.Blob) []digest.Diges
 	})
 }
 
-// serveHas answers which of the listed blobs this node has replicas of. With verify=1, it reads them first.
+// serveHas responds with the digests of the listed blobs of which this node has a replica. With the parameter verify=1,
+// it first verifies each replica.
 func (s server) serveHas(w http.ResponseWriter, r *http.Request) {
 	pick := s.have
 	if r.URL.Query().Has("verify") {

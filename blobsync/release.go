@@ -17,19 +17,21 @@ import (
 	"pier/internal/wait"
 )
 
-// The pause between two tries to release a blob doubles from minReleaseBackoff to maxReleaseBackoff.
+// The backoff between attempts to release a surplus replica doubles from minReleaseBackoff up to maxReleaseBackoff.
 const (
 	minReleaseBackoff = time.Second
 	maxReleaseBackoff = 5 * time.Minute
 )
 
-// surplusBlobs are the copies on this disk that only other nodes should hold. Such a copy is released to the cache when
-// the blob has all its replicas on nodes that come earlier in its order: on its holders, or on their substitutes.
+// surplusBlobs tracks the replicas on this disk of blobs that only other nodes should hold. It releases such a replica,
+// by marking it as cached, once the blob has all its replicas on nodes that rank higher for it. Those are the blob's
+// holders or their substitutes.
 type surplusBlobs struct {
 	*cluster
-	added chan struct{} // wakes run
-	// releasing has the digests that this node is about to release. Other nodes can't rely on these copies. Otherwise two
-	// nodes could each release a blob because the other one has it.
+	added chan struct{} // signals to run that a blob was added
+
+	// releasing is the set of digests that this node is about to release. It stops confirming these replicas to other
+	// nodes. Otherwise, two nodes could each release a blob because the other one has it.
 	releasing sync.Map
 
 	mu    sync.Mutex
@@ -38,19 +40,17 @@ type surplusBlobs struct {
 
 type surplusBlob struct {
 	model.Blob
-	due     time.Time
+	due     time.Time // when to make the next attempt to release the replica
 	backoff time.Duration
 }
 
-// add notes a copy as surplus, and schedules a try to release it.
+// add records a replica as surplus, and schedules an attempt to release it.
 func (s *surplusBlobs) add(b model.Blob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.blobs[b.Digest] = &surplusBlob{Blob: b, backoff: minReleaseBackoff}
-	select {
-	case s.added <- struct{}{}:
-	default:
-	}
+	signal(s.added)
 }
 
 func (s *surplusBlobs) remove(d digest.Digest) {
@@ -65,147 +65,191 @@ func (s *surplusBlobs) count() int64 {
 	return int64(len(s.blobs))
 }
 
-// run releases copies until ctx ends.
+// run releases surplus replicas until ctx ends.
 func (s *surplusBlobs) run(ctx context.Context) {
-	for wait.Sleep(ctx, minReleaseBackoff) == nil {
+	for {
+		if err := wait.Sleep(ctx, minReleaseBackoff); err != nil {
+			return
+		}
+
 		due, next := s.takeDue()
 		for page := range slices.Chunk(due, pageSize) {
 			s.release(ctx, page)
 		}
+
 		select {
 		case <-ctx.Done():
+			return
 		case <-s.added:
 		case <-time.After(time.Until(next)):
 		}
 	}
 }
 
-// takeDue returns the blobs to try now, and the time of the next try.
+// takeDue returns the blobs that are due for a release attempt, and schedules their retries in case it fails. It also
+// returns the time at which the next blob will be due.
 func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	next = now.Add(maxReleaseBackoff)
 	for _, b := range s.blobs {
 		if !b.due.After(now) {
 			due = append(due, b.Blob)
-			b.due, b.backoff = now.Add(b.backoff), min(2*b.backoff, maxReleaseBackoff)
+			b.due = now.Add(b.backoff)
+			b.backoff = min(2*b.backoff, maxReleaseBackoff)
 		}
+
 		if b.due.Before(next) {
 			next = b.due
 		}
 	}
+
 	return due, next
 }
 
-// release moves the copies that aren't needed to the cache. It asks twice, so that other nodes can rely on the needed
-// copies all the time. The first time, a node that would be left with the last replica verifies it.
+// release marks this node's replicas of the blobs as cached, as far as the cluster no longer needs them.
+//
+// It asks the other nodes twice. The first round finds the candidates, while other nodes can still rely on all of this
+// node's replicas. This node then stops confirming the candidates, and the second round makes the final decision.
 func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
-	unneeded := s.unneeded(ctx, blobs, true)
-	for _, b := range unneeded {
+	candidates := s.unneeded(ctx, blobs, true)
+	for _, b := range candidates {
 		s.releasing.Store(b.Digest, true)
 	}
 	defer s.releasing.Clear()
-	for _, b := range s.unneeded(ctx, unneeded, false) {
+
+	confirmed := s.unneeded(ctx, candidates, false)
+	for _, b := range confirmed {
 		if err := s.store.Cache.Add(b.Digest, b.Size); err != nil {
 			s.cfg.Logger.Warn("can't move a blob to the cache", "digest", b.Digest, "err", err)
 			continue
 		}
 		s.remove(b.Digest)
-		if s.layout().Holds(s.peers.ID(), b.Digest) { // the nodes have changed meanwhile
-			_ = s.store.Cache.Keep(b.Digest) // the next comparison tries again
+
+		// Undo the release if this node has become a holder in the meantime. If that fails, the next comparison of the
+		// disk with the state finds the replica missing.
+		if s.layout().Holds(s.peers.ID(), b.Digest) {
+			_ = s.store.Cache.Keep(b.Digest)
 		}
 	}
 }
 
-// unneeded returns the blobs that have all their replicas on better nodes than this one. It asks the holders first, and
-// the other nodes only about the rest.
+// unneeded returns the blobs that have all their replicas on nodes that rank higher than this one. If verify is true, a
+// node that would be left with a blob's only replica must first verify it.
 func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob, verify bool) []model.Blob {
-	self, layout := s.peers.ID(), s.layout()
-	if n := layout.Node(self); n.ID == "" || n.Draining && !layout.IsCache(self) {
-		return nil // the state can't be read, or this node will soon hold the blobs again
+	self := s.peers.ID()
+	layout := s.layout()
+
+	// A draining storage node keeps its replicas, because it will hold them again after its restart.
+	node := layout.Node(self)
+	stateUnreadable := node.ID == ""
+	willHoldAgain := node.Draining && !layout.IsCache(self)
+	if stateUnreadable || willHoldAgain {
+		return nil
 	}
-	blobs = slices.DeleteFunc(slices.Clone(blobs), func(b model.Blob) bool {
-		_, err := s.index.Blob(b.Digest)
-		gone := errors.Is(err, ErrUnwanted) || layout.Holds(self, b.Digest) || !s.keepsFile(b)
-		if gone {
-			s.remove(b.Digest)
-		}
-		return gone
-	})
-	copies := make(map[digest.Digest][]model.NodeID, len(blobs))
-	needed := func(b model.Blob) bool { return isNeeded(layout, self, b.Digest, copies[b.Digest]) }
-	for _, holders := range []bool{true, false} {
-		questions := make(map[model.NodeID][]model.Blob)
-		for _, b := range blobs {
-			asked := layout.Holders(b.Digest)
-			if !holders && needed(b) {
-				asked = without(layout.Active(), append(asked, self))
-			} else if !holders {
-				continue
-			}
-			for _, id := range asked {
-				questions[id] = append(questions[id], b)
-			}
-		}
-		s.collectKeeps(ctx, layout, questions, copies)
-	}
+
+	blobs = s.pruneStale(layout, blobs)
+	replicas := make(map[digest.Digest][]model.NodeID, len(blobs))
+	needed := func(b model.Blob) bool { return isNeeded(layout, self, b.Digest, replicas[b.Digest]) }
+
+	// Ask the holders first, and the other nodes only about the blobs for which that wasn't enough.
+	holders := func(b model.Blob) []model.NodeID { return layout.Holders(b.Digest) }
+	s.collectKeeps(ctx, layout, blobs, holders, replicas)
+
+	others := func(b model.Blob) []model.NodeID { return without(layout.Active(), append(holders(b), self)) }
+	s.collectKeeps(ctx, layout, filterBlobs(blobs, needed), others, replicas)
 
 	if verify && layout.Replicas() == 1 {
 		blobs = slices.DeleteFunc(blobs, needed)
-		for _, b := range blobs { // all other nodes that have the blob will release it too
-			copies[b.Digest] = layout.Targets(b.Digest, func(n model.Node) bool {
-				return slices.Contains(copies[b.Digest], n.ID)
-			})
+
+		// Only the highest-ranking replica will remain, because the other nodes will release theirs too.
+		for _, b := range blobs {
+			hasReplica := func(n model.Node) bool { return slices.Contains(replicas[b.Digest], n.ID) }
+			replicas[b.Digest] = layout.Targets(b.Digest, hasReplica)
 		}
-		s.dropDamagedLastReplicas(ctx, blobs, copies)
+		s.dropDamagedLastReplicas(ctx, blobs, replicas)
 	}
 
 	return slices.DeleteFunc(blobs, needed)
 }
 
-// isNeeded reports whether a node is a target of a blob when only it and the others have the blob.
+// pruneStale stops tracking the blobs of which this node no longer has a surplus replica, and returns the other blobs.
+func (s *surplusBlobs) pruneStale(layout *placement.Layout, blobs []model.Blob) []model.Blob {
+	var surplus []model.Blob
+	for _, b := range blobs {
+		_, err := s.index.Blob(b.Digest)
+		deleted := errors.Is(err, ErrUnwanted)
+
+		if deleted || layout.Holds(s.peers.ID(), b.Digest) || !s.keepsFile(b) {
+			s.remove(b.Digest)
+		} else {
+			surplus = append(surplus, b)
+		}
+	}
+
+	return surplus
+}
+
+// isNeeded reports whether the node self must keep its replica of a blob, given the other nodes that have one. It must
+// if the blob has too few replicas, or if self is among the highest-ranking of these nodes.
 func isNeeded(layout *placement.Layout, self model.NodeID, d digest.Digest, others []model.NodeID) bool {
-	targets := layout.Targets(d, func(n model.Node) bool { return n.ID == self || slices.Contains(others, n.ID) })
+	hasReplica := func(n model.Node) bool { return n.ID == self || slices.Contains(others, n.ID) }
+	targets := layout.Targets(d, hasReplica)
+
 	return len(targets) < layout.Replicas() || slices.Contains(targets, self)
 }
 
-// collectKeeps asks each node that is up about its blobs, and adds the node to the copies of those that it keeps.
+// collectKeeps asks the nodes that nodesOf returns for each blob whether they keep a replica of it, and adds those that
+// do to replicas. It skips nodes that are down.
 func (s *surplusBlobs) collectKeeps(
-	ctx context.Context, layout *placement.Layout,
-	questions map[model.NodeID][]model.Blob, copies map[digest.Digest][]model.NodeID,
+	ctx context.Context, layout *placement.Layout, blobs []model.Blob, nodesOf func(model.Blob) []model.NodeID,
+	replicas map[digest.Digest][]model.NodeID,
 ) {
-	for id, blobs := range questions {
+	requests := make(map[model.NodeID][]model.Blob)
+	for _, b := range blobs {
+		for _, id := range nodesOf(b) {
+			requests[id] = append(requests[id], b)
+		}
+	}
+
+	for id, list := range requests {
 		if !layout.Node(id).Up {
 			continue
 		}
-		kept, err := s.askKeeps(ctx, id, blobs)
+
+		kept, err := s.askKeeps(ctx, id, list)
 		if err != nil {
 			s.cfg.Logger.Debug("can't ask a node which blobs it keeps", "peer", id, "err", err)
 		}
+
 		for _, d := range kept {
-			copies[d] = append(copies[d], id)
+			replicas[d] = append(replicas[d], id)
 		}
 	}
 }
 
-// askKeeps returns those of the blobs that a node has and won't release without asking again. A node with another value
-// of --replicas keeps nothing: the two nodes disagree on how many copies there should be.
+// askKeeps returns the digests of the blobs that a node has, and won't release without first checking with the other
+// nodes. It fails if the two nodes disagree on the number of replicas, since their decisions could then conflict.
 func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replication().Replicas), blobs)
 }
 
+// serveKeeps handles the request that askKeeps sends.
 func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
-	replicas := s.cfg.Replication().Replicas
-	if asked := r.URL.Query().Get("replicas"); asked != strconv.Itoa(replicas) {
-		http.Error(w, fmt.Sprintf("this node keeps %d replicas, not %s", replicas, asked), http.StatusConflict)
+	ours := s.cfg.Replication().Replicas
+	theirs := r.URL.Query().Get("replicas")
+	if theirs != strconv.Itoa(ours) {
+		http.Error(w, fmt.Sprintf("this node keeps %d replicas, not %s", ours, theirs), http.StatusConflict)
 		return
 	}
 
-	serveList(func(blobs []model.Blob) []digest.Digest { return digestsOf(blobs, s.keeps) })(w, r)
+	pick := func(blobs []model.Blob) []digest.Digest { return digestsOf(blobs, s.keeps) }
+	serveList(pick)(w, r)
 }
 
-// keeps reports whether other nodes may rely on this node's copy of a blob.
+// keeps reports whether other nodes may rely on this node's replica of a blob.
 func (s *surplusBlobs) keeps(b model.Blob) bool {
 	_, releasing := s.releasing.Load(b.Digest)
 	return !releasing && !s.leaving.Load() && s.store.HasReplica(b.Digest, b.Size)

@@ -14,130 +14,165 @@ import (
 )
 
 const (
-	// scrubInterval is how often each blob is read.
+	// scrubInterval is how often the background scrub verifies each blob.
 	scrubInterval = 30 * 24 * time.Hour
-	// scrubRate is how many bytes a second a scrub reads, to leave disk bandwidth for clients.
+
+	// scrubRate limits how many bytes per second a scrub reads, to leave disk bandwidth for clients.
 	scrubRate = 50 << 20
 )
 
-// scrubber reads all files again and again, to find damage while other nodes have good copies.
+// scrubber periodically verifies every blob on this disk, to find damage while other nodes still have intact replicas.
+// The background scrub is spread over scrubInterval. A scrub that an operator requests reads all blobs in one go.
 type scrubber struct {
 	s         *Sync
-	requested chan struct{}
-	folder    atomic.Int64 // next folder to read
-	files     atomic.Int64 // read since this node started
-	damaged   atomic.Int64
-	checked   atomic.Pointer[time.Time] // when the last complete pass without pauses ended
-	failed    bool                      // something couldn't be checked or repaired in this pass
+	requested chan struct{} // signals that an operator has requested a scrub
+
+	folder  atomic.Int64              // the number of the next directory to read
+	files   atomic.Int64              // the number of files read since this node started
+	damaged atomic.Int64              // the number of faults found since this node started
+	checked atomic.Pointer[time.Time] // when the last requested scrub without failures ended
+	failed  bool                      // whether the current scrub has failed to check or repair something
 }
 
-// run reads one folder after the other, so that all are read within the interval. It chooses the first folder by the
-// clock, so that a restarted node continues about where it was. It first finishes a pass that Scrub has started.
+// run scrubs until ctx ends. It begins by finishing a requested scrub that a restart has interrupted.
 func (c *scrubber) run(ctx context.Context) {
-	every := scrubInterval / store.Folders
-	c.folder.Store(time.Now().UnixNano() / int64(every) % store.Folders)
+	// Derive the first directory from the clock, so that a restarted node continues about where it left off.
+	const folderInterval = scrubInterval / store.Folders
+	c.folder.Store(time.Now().UnixNano() / int64(folderInterval) % store.Folders)
+
 	saved := c.s.store.ScrubProgress()
-	if c.checked.Store(&saved.Checked); saved.Running {
+	c.checked.Store(&saved.Checked)
+	if saved.Running {
 		c.finishPass(ctx, saved)
 	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
+
+	ticker := time.NewTicker(folderInterval)
+	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-ticker.C:
 			c.scrubNextFolder(ctx)
 		case <-c.requested:
 			c.finishPass(ctx, store.ScrubProgress{Running: true, Checked: *c.checked.Load()})
-			tick.Reset(every) // drops a pending tick, which would begin the next pass at once
+
+			// Discard any pending tick, which would start the next background scrub at once.
+			ticker.Reset(folderInterval)
 		}
 	}
 }
 
-// finishPass reads the remaining folders without pauses, and stores its progress for the next start.
-func (c *scrubber) finishPass(ctx context.Context, p store.ScrubProgress) {
+// finishPass runs a requested scrub from the given progress to the end, without pauses between directories. It saves
+// its progress, so that it can resume after a restart.
+func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress) {
 	save := func() {
-		if err := c.s.store.SaveScrubProgress(p); err != nil {
+		if err := c.s.store.SaveScrubProgress(progress); err != nil {
 			c.s.cfg.Logger.Warn("can't store the progress of the scrub; a restart would end it", "err", err)
 		}
 	}
 	defer save()
-	c.failed = p.Failed
-	c.folder.Store(int64(p.Next))
-	saving := rate.Sometimes{Interval: time.Minute}
-	for ; p.Next < store.Folders; p.Next++ {
-		saving.Do(save)
-		if c.scrubNextFolder(ctx); ctx.Err() != nil {
+
+	c.failed = progress.Failed
+	c.folder.Store(int64(progress.Next))
+
+	everyMinute := rate.Sometimes{Interval: time.Minute}
+	for progress.Next < store.Folders {
+		everyMinute.Do(save)
+
+		c.scrubNextFolder(ctx)
+		if ctx.Err() != nil {
 			return
 		}
-		p.Failed = c.failed
+
+		progress.Failed = c.failed
+		progress.Next++
 	}
-	if p.Running = false; !p.Failed {
-		p.Checked = time.Now()
-		c.checked.Store(&p.Checked)
+
+	progress.Running = false
+	if !progress.Failed {
+		progress.Checked = time.Now()
+		c.checked.Store(&progress.Checked)
 	}
 }
 
+// scrubNextFolder verifies the blobs in the next directory. Before the first directory, it also checks the manifests.
 func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	folder := int(c.folder.Load() % store.Folders)
 	if folder == 0 {
-		damaged, err := c.s.cfg.CheckState(ctx)
-		c.damaged.Add(damaged)
-		if err != nil && ctx.Err() == nil {
-			c.failed = true
-			c.s.cfg.Logger.Error("can't check or repair all manifests", "err", err)
-		}
+		c.scrubState(ctx)
 	}
+
 	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, size int64) error {
-		err := c.s.store.Scrub(d)
-		if errors.Is(err, store.ErrUnknown) {
-			return nil
-		}
-		c.files.Add(1)
-		if isDamaged(err) {
-			c.damaged.Add(1)
-			err = nil
-		}
-		if err != nil {
-			c.failed = true
-			c.s.cfg.Logger.Error("can't check a blob's file", "digest", d, "err", err)
-			return nil
-		}
-		_ = wait.Sleep(ctx, time.Duration(float64(size)/scrubRate*float64(time.Second)))
-		return err
+		c.scrubBlob(ctx, d, size)
+		return nil
 	})
 	if err != nil && ctx.Err() == nil {
 		c.failed = true
 		c.s.cfg.Logger.Error("can't check all files of a folder for damage", "err", err)
 	}
+
 	c.folder.Store(int64(folder) + 1)
 }
 
-// Scrub says how far the scrub is, and how many files it has read and found damaged since this node started.
-type Scrub struct {
-	Done           float64 // finished fraction of this pass, 0 to 1
-	Files, Damaged int64
-	Checked        time.Time // when the last complete pass that Scrub(true) started ended; zero before
+// scrubState checks and repairs this node's copy of the replicated state.
+func (c *scrubber) scrubState(ctx context.Context) {
+	faults, err := c.s.cfg.CheckState(ctx)
+	c.damaged.Add(faults)
+
+	if err != nil && ctx.Err() == nil {
+		c.failed = true
+		c.s.cfg.Logger.Error("can't check or repair all manifests", "err", err)
+	}
 }
 
-// Scrub returns how far the scrub is. If now is true, it first starts a pass that doesn't pause between folders.
-func (s *Sync) Scrub(now bool) Scrub {
-	out := Scrub{
-		Done: float64(s.scrubber.folder.Load()) / store.Folders, Files: s.scrubber.files.Load(),
+// scrubBlob verifies one blob, and then sleeps long enough to stay below scrubRate.
+func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest, size int64) {
+	err := c.s.store.Scrub(d)
+	if errors.Is(err, store.ErrUnknown) {
+		return
+	}
+	c.files.Add(1)
+
+	if isDamaged(err) {
+		c.damaged.Add(1)
+	} else if err != nil {
+		c.failed = true
+		c.s.cfg.Logger.Error("can't check a blob's file", "digest", d, "err", err)
+		return
+	}
+
+	seconds := float64(size) / scrubRate
+	_ = wait.Sleep(ctx, time.Duration(seconds*float64(time.Second)))
+}
+
+// Scrub is the status of the scrub, which verifies all blobs and manifests on a node.
+type Scrub struct {
+	Done    float64   // the finished fraction of the current scrub, from 0 to 1
+	Files   int64     // the number of files read since this node started
+	Damaged int64     // the number of faults found since this node started
+	Checked time.Time // when the last requested scrub without failures ended, or zero if there was none
+}
+
+// Scrub returns the status of this node's scrub. If start is true, it also requests a complete scrub, which runs in the
+// background right away instead of being spread over 30 days.
+func (s *Sync) Scrub(start bool) Scrub {
+	status := Scrub{
+		Done:    float64(s.scrubber.folder.Load()) / store.Folders,
+		Files:   s.scrubber.files.Load(),
 		Damaged: s.scrubber.damaged.Load(),
 	}
 	if checked := s.scrubber.checked.Load(); checked != nil {
-		out.Checked = *checked
+		status.Checked = *checked
 	}
-	if now {
-		out.Done = 0
-		select {
-		case s.scrubber.requested <- struct{}{}:
-		default: // a pass is about to begin
-		}
+
+	if start {
+		status.Done = 0
+		signal(s.scrubber.requested)
 	}
-	return out
+
+	return status
 }
 
 func isDamaged(err error) bool {
@@ -145,10 +180,15 @@ func isDamaged(err error) bool {
 	return damaged
 }
 
-// refetchDamaged notes a blob as missing after its file has gone to quarantine, if this node should hold it.
+// refetchDamaged is called after a blob's file was quarantined. It queues a new download if this node should hold the
+// blob.
 func (s *Sync) refetchDamaged(d digest.Digest) {
 	b, err := s.index.Blob(d)
-	if err == nil && s.layout().Holds(s.peers.ID(), d) {
+	if err != nil {
+		return
+	}
+
+	if s.layout().Holds(s.peers.ID(), d) {
 		s.missing.add(b, overdue())
 	}
 }

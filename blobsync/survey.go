@@ -17,26 +17,33 @@ import (
 	"pier/internal/wait"
 )
 
+// In a survey, a node asks the other nodes where the replicas of the blobs that it lacks are. Sync.Census combines the
+// surveys of all nodes for the cluster's status.
+
 const (
 	// maxInstantSurvey is how many missing blobs a node looks up while a census waits. It surveys a larger backlog in the
 	// background.
 	maxInstantSurvey = 500
-	// surveyAfter is after how many displaced blobs a node surveys them although nobody has asked, so that ordinary pushes
-	// don't leave too many for the next census.
+
+	// surveyAfter is how many blobs a full node leaves to other nodes before it starts a background survey by itself.
+	// Otherwise, ordinary pushes would pile up more blobs than the next census can look up.
 	surveyAfter = maxInstantSurvey / 5
-	// After a survey in the background, a node rests for surveyPauseFactor times as long as the survey took, and at least for
+
+	// After a background survey, a node pauses for surveyPauseFactor times as long as the survey took, and at least for
 	// minSurveyPause.
 	surveyPauseFactor = 20
 	minSurveyPause    = 2 * time.Second
-	// maxSurveyPause is the time after which a large backlog is surveyed again although nobody has asked.
+
+	// maxSurveyPause is how long a node waits before it repeats a background survey without being asked to.
 	maxSurveyPause = 15 * time.Minute
 )
 
-// listQuery asks a node about some blobs, and returns those for which the answer is yes.
+// listQuery asks a node about some blobs, and returns the digests of those that the node confirms. cluster.askHave is
+// an example.
 type listQuery func(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error)
 
-// locate asks nodes about blobs. For each blob, it returns the nodes that said yes, in the given order. It also returns
-// the nodes that didn't answer.
+// locate sends a query about blobs to all the given nodes. For each blob, it returns the nodes that confirmed it, in
+// the given order. It also returns the nodes that didn't respond.
 func locate(
 	ctx context.Context, ask listQuery, nodes []model.NodeID, blobs []model.Blob,
 ) (replicas map[digest.Digest][]model.NodeID, silent []model.NodeID) {
@@ -44,7 +51,8 @@ func locate(
 		return nil, nil
 	}
 
-	blobs = slices.Clone(blobs) // a late call may still read them
+	// A slow query may still read the slice after locate has returned and the caller has modified it.
+	blobs = slices.Clone(blobs)
 	results := askAll(ctx, nodes, func(id model.NodeID) ([]digest.Digest, error) { return ask(ctx, id, blobs) })
 
 	replicas = make(map[digest.Digest][]model.NodeID, len(blobs))
@@ -54,8 +62,9 @@ func locate(
 			silent = append(silent, id)
 		}
 
+		// A blob that was uploaded twice may be listed twice.
 		for _, d := range digests {
-			if !slices.Contains(replicas[d], id) { // a blob that was uploaded twice may be listed twice
+			if !slices.Contains(replicas[d], id) {
 				replicas[d] = append(replicas[d], id)
 			}
 		}
@@ -64,7 +73,8 @@ func locate(
 	return replicas, silent
 }
 
-// survey asks nodes which of the blobs they have, and returns the distinct groups. It fails if a node doesn't answer.
+// survey asks nodes which of the blobs they have, and returns one group for each distinct set of nodes that have a
+// blob. arriving says that the blobs are recent uploads. survey fails if any node doesn't respond.
 func (c *cluster) survey(
 	ctx context.Context, nodes []model.NodeID, blobs []model.Blob, arriving bool,
 ) ([]placement.Group, error) {
@@ -73,8 +83,8 @@ func (c *cluster) survey(
 		return nil, fmt.Errorf("the nodes %v didn't say which blobs they have", silent)
 	}
 
-	// A blob of an unfinished or interrupted push may have any number of replicas, since nothing was promised about it.
-	// Telling it from the blob of an image is expensive, so only blobs with suspiciously few replicas are looked up.
+	// A blob from an unfinished push may have any number of replicas, because the push was never acknowledged. Finding out
+	// whether an image references a blob is expensive, so that is done only for blobs with suspiciously few replicas.
 	expected := 1
 	if arriving {
 		expected = c.layout().Replicas()
@@ -109,7 +119,7 @@ func (c *cluster) survey(
 	return groups.list(), nil
 }
 
-// groupSet holds each group once.
+// groupSet is a set of groups, keyed by their printed form.
 type groupSet map[string]placement.Group
 
 func (s groupSet) add(groups ...placement.Group) {
@@ -120,26 +130,27 @@ func (s groupSet) add(groups ...placement.Group) {
 
 func (s groupSet) list() []placement.Group { return slices.Collect(maps.Values(s)) }
 
-// surveyor surveys in the background when there are too many blobs for a census to wait for, as during the repair of a
-// large registry. While the placement stays the same, blobs only gain replicas or move to better nodes, so a census can
-// use the last result.
+// surveyor looks up the replicas of missing blobs in the background when there are too many for a census to wait for,
+// as during the repair of a large registry. A census can safely use the last result: while the placement stays the
+// same, blobs only gain replicas or move to higher-ranking nodes.
 type surveyor struct {
 	*Sync
-	wanted    chan struct{} // wakes run
-	wantsFull atomic.Bool   // the next survey is to cover all blobs, see Sync.legacyGroups
-	displaced atomic.Int64  // calls of noteDisplaced
+	wanted    chan struct{} // signals to run that a survey is wanted
+	wantsFull atomic.Bool   // whether the next survey must cover all blobs, as Sync.legacyGroups needs
+	displaced atomic.Int64  // how many times this node has left a blob to another node for lack of space
 	last      atomic.Pointer[surveyResult]
 }
 
-// surveyResult is the result of a survey in the background.
+// surveyResult is the result of a background survey.
 type surveyResult struct {
-	comparison                // the placement under which it was made
+	comparison                // the comparer's progress when the survey began
 	nodes      []model.NodeID // the nodes that were asked
-	noted      uint64         // it covers the missing blobs up to this pending.number
-	full       bool           // it covers all other blobs too
+	noted      uint64         // the pending.number up to which the survey covers the missing blobs
+	full       bool           // whether the survey covers all blobs, and not only the missing ones
 	groups     []placement.Group
 }
 
+// run makes a background survey whenever one is wanted, and after each maxSurveyPause, until ctx ends.
 func (s *surveyor) run(ctx context.Context) {
 	for {
 		select {
@@ -150,7 +161,8 @@ func (s *surveyor) run(ctx context.Context) {
 		}
 
 		began := time.Now()
-		result, err := s.surveyBacklog(ctx, s.wantsFull.Swap(false))
+		full := s.wantsFull.Swap(false)
+		result, err := s.surveyBacklog(ctx, full)
 		s.last.Store(result)
 
 		pause := max(minSurveyPause, surveyPauseFactor*time.Since(began))
@@ -187,13 +199,13 @@ func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult,
 	}
 
 	if full {
-		// The uploads so far get time to arrive, and later ones are left out.
+		// Give recent uploads time to be replicated, and ignore those that are made after the survey began.
 		if err := wait.Sleep(ctx, settleTime); err != nil {
 			return nil, err
 		}
 
 		err := s.eachPage(ctx, func(page []model.Blob) error {
-			earlier := slices.DeleteFunc(slices.Clone(page), func(b model.Blob) bool { return b.Since > done.index })
+			earlier := filterBlobs(page, func(b model.Blob) bool { return b.Since <= done.index })
 			return surveyPage(earlier)
 		})
 		if err != nil {
@@ -204,7 +216,8 @@ func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult,
 	return &surveyResult{comparison: done, nodes: nodes, noted: lacking.noted, full: full, groups: groups.list()}, nil
 }
 
-// answering returns the nodes that answer a question now. Gossip may take a dead node for alive.
+// answering returns the nodes that respond to a request right now. Gossip isn't enough, because it may still report a
+// dead node as alive.
 func (s *surveyor) answering(ctx context.Context) []model.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
 	defer cancel()
@@ -218,22 +231,19 @@ func (s *surveyor) answering(ctx context.Context) []model.NodeID {
 	return slices.Sorted(maps.Keys(answers))
 }
 
-func (s *surveyor) wake() {
-	select {
-	case s.wanted <- struct{}{}:
-	default:
-	}
-}
+func (s *surveyor) wake() { signal(s.wanted) }
 
-// noteDisplaced is called for each blob that this node has left to a substitute.
+// noteDisplaced counts a blob that this node has left to another node for lack of space, and starts a survey after
+// every surveyAfter such blobs.
 func (s *surveyor) noteDisplaced() {
-	if s.displaced.Add(1)%surveyAfter == 0 {
+	count := s.displaced.Add(1)
+	if count%surveyAfter == 0 {
 		s.wake()
 	}
 }
 
-// latest asks for a new survey, and returns the last one. It returns nil if there is none that fits the request, or
-// if full is true and the last survey didn't cover all blobs.
+// latest requests a new background survey, and returns the result of the previous one. It returns nil if that result is
+// outdated for the request, or if full is true and the survey didn't cover all blobs.
 func (s *surveyor) latest(request inventoryRequest, full bool) *surveyResult {
 	if full {
 		s.wantsFull.Store(true)
@@ -246,11 +256,13 @@ func (s *surveyor) latest(request inventoryRequest, full bool) *surveyResult {
 		return nil
 	}
 
-	if len(without(request.Nodes, result.nodes)) > 0 { // a node has come back since
+	// The survey doesn't cover the replicas on nodes that have come back since it was made.
+	returned := without(request.Nodes, result.nodes)
+	if len(returned) > 0 {
 		return nil
 	}
 
-	// The same placement may have come back after a different one, under which blobs have moved.
+	// Equal fingerprints aren't enough: the placement may have changed and changed back, and blobs may have moved.
 	if result.placement != request.Placement || !result.since.Equal(s.comparer.progress().since) {
 		return nil
 	}
@@ -258,8 +270,8 @@ func (s *surveyor) latest(request inventoryRequest, full bool) *surveyResult {
 	return result
 }
 
-// unsurveyed returns the missing blobs that a census has to look up, and the groups of all other missing blobs. It
-// returns errUnconfirmed if there are too many to look up.
+// unsurveyed returns the missing blobs that a census still has to look up, and the last background survey's result for
+// all other missing blobs. It returns errUnconfirmed if there are too many blobs to look up.
 func (s *surveyor) unsurveyed(request inventoryRequest) (missingList, []placement.Group, error) {
 	if all, complete := s.missing.list(0, maxInstantSurvey); complete {
 		return all, nil, nil

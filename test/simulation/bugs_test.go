@@ -25,7 +25,7 @@ var bugs = []bug{
 		{"fsm/blobs.go", "if blob.Links > 0 {", "if false {"},
 	}},
 	{"replica-is-released-without-asking", []edit{
-		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, copies[b.Digest])", "return false"},
+		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, replicas[b.Digest])", "return false"},
 	}},
 	{"tag-is-read-without-read-index", []edit{
 		{"images/manifests.go", "m.log.Wait(ctx, who, LatestUnlessCutOff)", "error(nil), error(nil)"},
