@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,8 +58,6 @@ type announcer struct {
 
 // setUpTailing makes this node announce its large uploads, and tail those of other nodes.
 func (s *Sync) setUpTailing() {
-	s.cfg.LargeLayer = cmp.Or(s.cfg.LargeLayer, defaultLargeLayer)
-
 	a := &announcer{fetcher: s.fetches}
 	s.store.Uploads.Grown = a.grown
 

@@ -23,13 +23,13 @@ import (
 	"pier/internal/model"
 )
 
-// Types of the store that package images needs.
+// These aliases let callers use the store's types without importing package store.
 type (
 	Upload       = store.Upload
 	DamagedError = store.DamagedError
 )
 
-// Errors of the store and of the cluster's blobs.
+// These are the errors that callers can test for with errors.Is. Some of them are re-exported from package store.
 var (
 	ErrUploadUnknown  = store.ErrUploadUnknown
 	ErrUploadBusy     = store.ErrUploadBusy
@@ -41,10 +41,11 @@ var (
 	ErrNoHolder       = errors.New("no reachable node has this blob")
 )
 
-// ShortError lists blobs that have too few copies yet. Copying continues.
+// ShortError reports that blobs didn't get enough replicas in time for a push. Replication continues in the background,
+// so a retry may succeed.
 type ShortError struct {
 	Digests []digest.Digest
-	Need    int // copies that each blob needs
+	Need    int // the number of replicas that each blob needs
 }
 
 func (e *ShortError) Error() string {
@@ -52,8 +53,12 @@ func (e *ShortError) Error() string {
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
 
-// FewHoldersError says that too many of the nodes are cache nodes, see placement.Layout.RefusesPushes.
-type FewHoldersError struct{ Nodes, Replicas int }
+// FewHoldersError reports that the cluster refuses pushes because too many of its nodes are cache nodes. See
+// placement.Layout.RefusesPushes for the rule.
+type FewHoldersError struct {
+	Nodes    int // the number of nodes that aren't cache nodes
+	Replicas int // the number of such nodes that the cluster needs
+}
 
 func (e *FewHoldersError) Error() string {
 	if e.Nodes == 0 {
@@ -63,65 +68,101 @@ func (e *FewHoldersError) Error() string {
 		"or lower --replicas", english.Plural(e.Nodes, "node", ""), e.Replicas)
 }
 
-// LostError lists blobs that all nodes say they lack, for example after a power cut. A client must upload them again.
+// LostError reports blobs that no node has, for example after a power failure during a push. The client must upload
+// them again.
 type LostError struct{ Digests []digest.Digest }
 
 func (e *LostError) Error() string {
 	return fmt.Sprintf("no node has the bytes of %s", english.Plural(len(e.Digests), "blob", ""))
 }
 
-// Index is what blobsync needs from the replicated state.
+// Index is the part of the replicated state that this package needs.
 type Index interface {
-	// Blob returns a blob, or ErrUnwanted if no repository has it.
+	// Blob returns the record of a blob, or ErrUnwanted if no repository references it.
 	Blob(d digest.Digest) (model.Blob, error)
-	// Blobs lists at most n blobs that follow the digest after, and reports whether there are more.
+
+	// Blobs returns up to n blobs in digest order, starting after the given digest, and reports whether there are more.
 	Blobs(after digest.Digest, n int) ([]model.Blob, bool, error)
-	// Needed returns those of the blobs that an image needs, also a deleted one that can be restored.
+
+	// Needed filters blobs down to those that an image references. Deleted images count while they can be restored.
 	Needed(blobs []digest.Digest) ([]digest.Digest, error)
-	// Uploads lists the blobs that were uploaded after one index of the state, up to the index last. complete is false
-	// if blobs may be missing from the list.
+
+	// Uploads returns the blobs that were uploaded after the given log index, and the last index that the list covers.
+	// complete is false if the list may have gaps.
 	Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool)
-	// Changed returns a channel that is closed after the next change of the state.
+
+	// Changed returns a channel that is closed when the state next changes.
 	Changed() <-chan struct{}
-	// Current waits until this node has the latest state.
+
+	// Current waits until this node has caught up with the cluster's latest state.
 	Current(ctx context.Context) error
-	// Drop unlinks a lost blob from repositories where no manifest references it, unless it was uploaded again. It returns
-	// an error if a manifest references the blob. Deleted manifests don't count.
+
+	// Drop unlinks a lost blob from the repositories in which no manifest references it, unless it was uploaded again. It
+	// returns an error if a manifest that isn't deleted references the blob.
 	Drop(ctx context.Context, b model.Blob) error
 }
 
-// Peers lists the cluster's nodes and reaches them. In a URL for Transport the host is a node's ID.
+// Peers lists the cluster's nodes, and provides connections to them.
 type Peers interface {
 	// ID returns this node's ID.
 	ID() model.NodeID
-	// Nodes lists the nodes, this one included. The list is empty if the state can't be read. The caller may change it.
+
+	// Nodes returns all nodes, including this one, in a slice that the caller may modify. The slice is empty if the
+	// replicated state can't be read.
 	Nodes() []model.Node
-	// Transport sends requests to the Handler of other nodes.
+
+	// Transport returns a transport that delivers requests to Sync.Handler on other nodes. The host in a request's URL is
+	// the ID of the target node.
 	Transport() http.RoundTripper
 }
 
-// Config holds the settings. Zero values mean the defaults.
+// Config configures a Sync. All fields are optional.
 type Config struct {
-	// Replication returns the cluster's current settings, which may change whenever the Index does.
+	// Replication returns the cluster's current replication settings, which may change whenever the Index does.
 	Replication func() model.Replication
-	Rate        int64  // bytes per second that this node downloads; 0: no limit
-	Source      Source // nil: none
-	// LargeLayer is the size from which other nodes copy an upload while it arrives. The default is 64 MiB.
+
+	// Rate limits this node's downloads, in bytes per second. Zero means no limit.
+	Rate int64
+
+	// Source is a backup to fall back to when no reachable node has a blob.
+	Source Source
+
+	// LargeLayer is the size in bytes from which an upload is replicated while it is still in progress. The default is
+	// 64 MiB.
 	LargeLayer int64
-	// CheckState is called once in each pass of the scrub. It repairs the state. It returns how many faults it found, and
-	// an error if some may remain.
+
+	// CheckState checks and repairs this node's copy of the replicated state, and is called once per scrub. It returns
+	// the number of faults that it found, and an error if any may remain.
 	CheckState func(context.Context) (int64, error)
-	// StateDisk and StateSpace are the disk of the log and the state, which a push needs too. By default they are those
-	// of the store.
+
+	// StateDisk and StateSpace describe the disk that holds the Raft log and the replicated state, to which a push also
+	// writes. They default to the store's disk.
 	StateDisk  *disk.Disk
 	StateSpace *disk.Space
-	Logger     *slog.Logger
+
+	Logger *slog.Logger
 }
 
-// Sync copies blobs between this disk and the other nodes. It is safe for concurrent use. It has many methods because
-// it is this package's whole API; most of them delegate to its fields.
+func (cfg Config) withDefaults(st *store.Store) Config {
+	if cfg.Replication == nil {
+		cfg.Replication = func() model.Replication { return model.Replication{} }
+	}
+	if cfg.CheckState == nil {
+		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
+	}
+
+	cfg.LargeLayer = cmp.Or(cfg.LargeLayer, defaultLargeLayer)
+	cfg.StateDisk = cmp.Or(cfg.StateDisk, st.Disk)
+	cfg.StateSpace = cmp.Or(cfg.StateSpace, st.Space)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+
+	return cfg
+}
+
+// Sync replicates blobs between this node's disk and the other nodes. It is the entry point to the package, and most of
+// its methods delegate to one of its parts. It is safe for concurrent use.
 type Sync struct {
-	// Uploads are the uploads of this node.
+	// Uploads manages the uploads that clients send to this node.
 	Uploads *store.Uploads
 
 	*cluster
@@ -133,163 +174,254 @@ type Sync struct {
 	collector *collector
 	scrubber  *scrubber
 	referrals referrals
-	confirmed *lru.Cache[confirmation, time.Time]
-	served    atomic.Int64 // bytes to other nodes
+
+	confirmed *lru.Cache[confirmation, time.Time] // when other nodes last confirmed their replicas
+	served    atomic.Int64                        // the total number of bytes sent to other nodes
 }
 
 const (
-	// ensureTimeout is how long a push waits for copies while no bytes of its blobs arrive.
+	// ensureTimeout is how long a push waits for replicas while replication makes no progress.
 	ensureTimeout = 30 * time.Second
-	// idleTimeout is how long another node or the source may send nothing.
+
+	// idleTimeout is how long a request waits for data from another node, a backup or an upstream.
 	idleTimeout = 20 * time.Second
-	// compareInterval is the time between comparisons of the state's blobs with those on this disk.
+
+	// compareInterval is how often a node checks for missing blobs when the replicated state doesn't change.
 	compareInterval = time.Minute
-	// collectInterval is the time between removals of the files of deleted blobs.
+
+	// collectInterval is how often garbage collection removes the files of deleted blobs.
 	collectInterval = time.Hour
 
-	pageSize   = 1000
-	minBackoff = 250 * time.Millisecond
-	maxBackoff = 30 * time.Second
-	// maxEnsureBackoff replaces maxBackoff while a push waits for copies.
+	// pageSize is how many blobs are read from the state, or listed in a request to another node, in one batch.
+	pageSize = 1000
+
+	// The backoff between retries doubles from minBackoff up to maxBackoff, or up to maxEnsureBackoff while a push is
+	// waiting.
+	minBackoff       = 250 * time.Millisecond
+	maxBackoff       = 30 * time.Second
 	maxEnsureBackoff = 4 * time.Second
+
+	// maxBurst is the most bytes by which downloads may briefly get ahead of Config.Rate.
+	maxBurst = 4 << 20
 )
 
-// New returns a Sync that does nothing until Run.
+// New returns a Sync for the blobs in st, and installs the store's Quarantined and Uploads.Grown hooks. Replication
+// doesn't start until Run is called. New fails if cfg.Rate is negative.
 func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	if cfg.Rate < 0 {
 		return nil, errors.New("the replication rate can't be negative")
 	}
-	if cfg.Replication == nil {
-		cfg.Replication = func() model.Replication { return model.Replication{} }
-	}
-	if cfg.CheckState == nil {
-		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
-	}
-	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.StateDisk, cfg.StateSpace = cmp.Or(cfg.StateDisk, st.Disk), cmp.Or(cfg.StateSpace, st.Space)
-	c := &cluster{cfg: cfg, store: st, index: index, peers: peers}
+
 	confirmed, err := lru.New[confirmation, time.Time](maxConfirmations)
 	if err != nil {
 		return nil, err
 	}
+
 	trees, err := lru.New[digest.Digest, *readerTree](maxReferrals)
 	if err != nil {
 		return nil, err
 	}
+
+	c := &cluster{cfg: cfg.withDefaults(st), store: st, index: index, peers: peers}
 	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
+
 	s.fetches = &fetcher{
-		cluster: c, fetched: s.afterDownload, largeSlots: make(chan struct{}, pushSlots),
-		smallSlots: make(chan struct{}, pushSlots),
-		downloads:  make(map[digest.Digest]*download), sourceFailed: rate.Sometimes{Interval: time.Minute},
-	}
-	if cfg.Rate > 0 {
-		s.fetches.limit = rate.NewLimiter(rate.Limit(cfg.Rate), max(int(min(cfg.Rate, 4<<20)), copyBuffer))
+		cluster:      c,
+		limit:        newRateLimit(cfg.Rate),
+		fetched:      s.afterDownload,
+		largeSlots:   make(chan struct{}, pushSlots),
+		smallSlots:   make(chan struct{}, pushSlots),
+		sourceFailed: rate.Sometimes{Interval: time.Minute},
+		downloads:    make(map[digest.Digest]*download),
 	}
 	s.missing = &missingBlobs{
-		cluster: c, fetches: s.fetches, displace: s.displace, added: make(chan struct{}, 1),
-		all: make(map[digest.Digest]*pending), warnings: rate.Sometimes{First: 10, Interval: time.Minute},
+		cluster:  c,
+		fetches:  s.fetches,
+		displace: s.displace,
+		added:    make(chan struct{}, 1),
+		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
+		all:      make(map[digest.Digest]*pending),
 	}
-	s.surplus = &surplusBlobs{cluster: c, added: make(chan struct{}, 1), blobs: make(map[digest.Digest]*surplusBlob)}
+	s.surplus = &surplusBlobs{
+		cluster: c,
+		added:   make(chan struct{}, 1),
+		blobs:   make(map[digest.Digest]*surplusBlob),
+	}
+
 	s.collector = &collector{cluster: c, lock: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, requested: make(chan struct{}, 1)}
 	s.comparer = &comparer{Sync: s}
 	s.surveyor = &surveyor{Sync: s, wanted: make(chan struct{}, 1)}
+
 	st.Quarantined = s.refetchDamaged
 	s.setUpTailing()
+
 	return s, nil
 }
 
-// Run follows the state and downloads missing blobs until ctx ends. It may be called once, and leaves no goroutine.
+// newRateLimit returns the limiter for downloads, or nil if bytesPerSecond is zero.
+func newRateLimit(bytesPerSecond int64) *rate.Limiter {
+	if bytesPerSecond == 0 {
+		return nil
+	}
+
+	// The limiter rejects requests that exceed its burst, so the burst must cover a full buffer.
+	burst := max(min(bytesPerSecond, maxBurst), copyBuffer)
+	return rate.NewLimiter(rate.Limit(bytesPerSecond), int(burst))
+}
+
+// Run does the background work until ctx ends: it downloads missing blobs, releases surplus replicas, collects garbage
+// and scrubs the disk. It waits for its goroutines to end, and always returns nil. It must be called only once.
 func (s *Sync) Run(ctx context.Context) error {
 	s.fetches.start(ctx)
 	defer s.fetches.stop()
+
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	work.Go(func() { s.missing.run(ctx) })
 	work.Go(func() { s.surplus.run(ctx) })
 	work.Go(func() { s.collector.run(ctx) })
 	work.Go(func() { s.scrubber.run(ctx) })
 	work.Go(func() { s.surveyor.run(ctx) })
 	s.comparer.run(ctx)
+
 	return nil
 }
 
-// afterDownload notes a new copy as surplus if only other nodes should hold it.
+// afterDownload records a new replica as surplus if this node isn't one of the blob's holders.
 func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
 	if !layout.Holds(s.peers.ID(), b.Digest) {
 		s.compareOne(layout, b, overdue())
 	}
 }
 
-// withoutLiveness clears Up and Votes in all nodes, since they have no influence on which nodes should hold a blob.
+// withoutLiveness clears the Up and Votes fields of the nodes in place. They don't affect which nodes should hold a
+// blob.
 func withoutLiveness(nodes []model.Node) []model.Node {
 	for i := range nodes {
-		nodes[i].Up, nodes[i].Votes = false, false
+		nodes[i].Up = false
+		nodes[i].Votes = false
 	}
+
 	return nodes
 }
 
-// dropUnwantedFetches removes unfinished downloads of blobs that no repository has any more. It also removes those of
-// blobs that this node has or shouldn't hold, unless they are still running.
+// dropUnwantedFetches removes the files of unfinished downloads that this node has no reason to complete.
 func (s *Sync) dropUnwantedFetches() {
+	// A node that is away or draining will soon hold its blobs again, so it should keep their partial files.
 	nodes := s.peers.Nodes()
 	for i := range nodes {
-		nodes[i].Away, nodes[i].Draining = false, false // this node will soon hold its blobs again
+		nodes[i].Away = false
+		nodes[i].Draining = false
 	}
+
 	layout := s.layoutOf(nodes)
+	stateUnreadable := len(nodes) == 0
+
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
-	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, at time.Time) bool { return time.Since(at) > resumeTime })
+
+	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, failedAt time.Time) bool {
+		return time.Since(failedAt) > resumeTime
+	})
+
 	err := s.store.Partials.Remove(func(d digest.Digest) bool {
-		_, err := s.index.Blob(d)
-		_, absent := s.store.Stat(d)
-		placed := len(nodes) == 0 || layout.Holds(s.peers.ID(), d)
-		running := s.fetches.downloads[d]
-		_, interrupted := s.fetches.interrupted[d]
-		return interrupted || running != nil && running.blob.Since == 0 || // its link may follow
-			!errors.Is(err, ErrUnwanted) && (running != nil || placed && absent != nil)
+		mayHold := stateUnreadable || layout.Holds(s.peers.ID(), d)
+		return s.fetches.needsPartial(d, mayHold)
 	})
 	if err != nil {
 		s.cfg.Logger.Warn("can't remove unfinished downloads", "err", err)
 	}
 }
 
-// Lost lists the blobs that this node should hold and no node has.
-func (s *Sync) Lost() []digest.Digest { return s.missing.lost() }
+// needsPartial reports whether the file of an unfinished download is worth keeping. mayHold says whether this node may
+// be one of the blob's holders. The caller must hold f.mu.
+func (f *fetcher) needsPartial(d digest.Digest, mayHold bool) bool {
+	if _, interrupted := f.interrupted[d]; interrupted {
+		return true
+	}
 
-// Stats are numbers for metrics and status.
-type Stats struct {
-	// Blobs and Bytes count the blobs on this disk, and Missing those that this node should hold and lacks. Wanted is
-	// Blobs plus Missing. FetchedBytes and ServedBytes count the bytes from and to other nodes since this node started.
-	Blobs, Bytes, Wanted, Missing, FetchedBytes, ServedBytes int64
-	// MissingBytes is the size of the missing blobs. Surplus counts the blobs that wait here until their holders have
-	// them. Displaced counts the blobs that other nodes keep because this node has no room; they aren't Missing.
-	// CacheBytes is the size of the cached blobs, which Blobs and Bytes leave out.
-	MissingBytes, Surplus, Displaced, CacheBytes int64
-	// OldestMissing is how long the oldest missing blob has been missing.
-	OldestMissing time.Duration
-	// DiskFree is in bytes, and includes CacheBytes. Damaged counts the faults that the scrub has found since this node
-	// started.
-	DiskFree, UploadsOpen, Damaged int64
-	// WriteBudget is the limit of the disk's budget, in bytes.
-	WriteBudget int64
-	Followed    FollowStats
+	// A download may begin before its blob is added to the replicated state.
+	running := f.downloads[d]
+	if running != nil && running.blob.Since == 0 {
+		return true
+	}
+
+	if _, err := f.index.Blob(d); errors.Is(err, ErrUnwanted) {
+		return false
+	}
+	if running != nil {
+		return true
+	}
+
+	_, err := f.store.Stat(d)
+	alreadyStored := err == nil
+
+	return mayHold && !alreadyStored
 }
 
-// Stats returns the current numbers.
+// Lost returns the blobs that this node should hold but that no node has, in no particular order. It omits blobs that
+// only deleted images reference.
+func (s *Sync) Lost() []digest.Digest { return s.missing.lost() }
+
+// Stats has one node's blob statistics, for the metrics and the cluster's status. All sizes are in bytes.
+type Stats struct {
+	// Blobs and Bytes are the number and the total size of the replicas on this disk. They exclude cached blobs, whose
+	// total size is CacheBytes.
+	Blobs, Bytes, CacheBytes int64
+
+	// Missing and MissingBytes are the number and the total size of the blobs that this node should hold but lacks.
+	Missing, MissingBytes int64
+	// OldestMissing is the longest time for which any of the missing blobs has been missing.
+	OldestMissing time.Duration
+	// Wanted is the sum of Blobs and Missing.
+	Wanted int64
+
+	// Surplus counts the replicas that this node keeps only until the nodes that should hold them have them.
+	Surplus int64
+	// Displaced counts the blobs that other nodes keep because this node has no space. They don't count as Missing.
+	Displaced int64
+
+	// FetchedBytes is how much this node has downloaded since it started, and ServedBytes is how much it has sent to
+	// other nodes.
+	FetchedBytes, ServedBytes int64
+
+	// DiskFree is the free space on the disk, including the space that evicting the cache would free.
+	DiskFree int64
+	// WriteBudget is the current limit on the data that may be waiting to be written to the disk.
+	WriteBudget int64
+	// Damaged counts the faults that scrubs have found since this node started.
+	Damaged int64
+
+	// UploadsOpen counts the uploads that are in progress on this node.
+	UploadsOpen int64
+	// Followed describes the uploads that this node has copied while they were in progress on other nodes.
+	Followed FollowStats
+}
+
+// Stats returns this node's current statistics. It doesn't contact other nodes.
 func (s *Sync) Stats() Stats {
-	out := Stats{
-		FetchedBytes: s.fetches.received.Load(), ServedBytes: s.served.Load(),
-		UploadsOpen: int64(s.store.Uploads.Open()), Damaged: s.scrubber.damaged.Load(),
-	}
-	out.Followed = s.fetches.tailed.stats()
 	blobs, bytes := s.store.Count()
-	cached, cacheBytes := s.store.Cache.Count()
-	out.Blobs, out.Bytes, out.CacheBytes = max(blobs-cached, 0), max(bytes-cacheBytes, 0), cacheBytes
-	usage, _ := s.store.Space.Usage() // zero if the disk can't be measured
-	out.DiskFree, out.WriteBudget = usage.Free, s.store.Disk.Load().Limit
-	out.Surplus = s.surplus.count()
-	s.missing.count(&out)
-	out.Wanted = out.Blobs + out.Missing
-	return out
+	cachedBlobs, cachedBytes := s.store.Cache.Count()
+	usage, _ := s.store.Space.Usage() // The usage is zero if the disk can't be measured.
+
+	stats := Stats{
+		Blobs:        max(blobs-cachedBlobs, 0),
+		Bytes:        max(bytes-cachedBytes, 0),
+		CacheBytes:   cachedBytes,
+		Surplus:      s.surplus.count(),
+		FetchedBytes: s.fetches.received.Load(),
+		ServedBytes:  s.served.Load(),
+		DiskFree:     usage.Free,
+		WriteBudget:  s.store.Disk.Load().Limit,
+		Damaged:      s.scrubber.damaged.Load(),
+		UploadsOpen:  int64(s.store.Uploads.Open()),
+		Followed:     s.fetches.tailed.stats(),
+	}
+
+	s.missing.count(&stats)
+	stats.Wanted = stats.Blobs + stats.Missing
+
+	return stats
 }
