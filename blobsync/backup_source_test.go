@@ -78,7 +78,8 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 	})
 }
 
-// Clients can ask for any number of blobs that only the source has, and hang up. Beyond downloadLimitForPulls downloads they wait.
+// Clients can ask for any number of blobs that only the source has, and hang up. Beyond downloadLimitForPulls downloads
+// they wait.
 func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -29,131 +28,167 @@ import (
 	"pier/test/kit/wait"
 )
 
-// testCluster is a cluster with one list of wanted blobs. Unlike with package harness, a test decides
-// which nodes each node believes to be up, and can make a node send wrong, slow or incomplete answers.
+// testCluster is a cluster without Raft: it implements Index itself, with one list of blobs that all nodes share.
+// Unlike package harness, it lets a test decide which nodes seem to be up, and make a node send wrong, slow or
+// truncated data.
 type testCluster struct {
-	t            testing.TB
-	net          *faultnet.View
-	transport    *http.Transport
-	mu           sync.Mutex
-	blobs        []model.Blob
-	links        uint64 // how many blobs were ever linked
-	placedTries  int    // how many blobs placedOn has tried
-	changed      chan struct{}
-	fullListings atomic.Int64 // how often the whole list was read
-	nodes        []*testNode
-	bps          int // bytes per second that a node can send; 0: no limit
+	t         testing.TB
+	net       *faultnet.View
+	transport *http.Transport
+	bps       int // how many bytes per second each node can send, or 0 for no limit
 
-	needed  []digest.Digest // blobs that images need
-	catchUp func() error    // is called by Current
+	needed  []digest.Digest // the blobs that Needed reports as referenced by an image
+	catchUp func() error    // if set, provides the result of Current
+
+	placedTries  int          // how many payloads placedOn has tried
+	fullListings atomic.Int64 // how many times a node has started to list all blobs
+
+	mu      sync.Mutex
+	nodes   []*testNode
+	blobs   []model.Blob
+	links   uint64 // the number of calls of link, which serves as the log index
+	changed chan struct{}
 }
 
+// testNode is a node of a testCluster, with a real store and HTTP server. It implements Peers.
 type testNode struct {
 	*Sync
-	id         model.NodeID
-	zone       string
-	cache      bool // it has no capacity, and doesn't vote
-	dir        string
-	cluster    *testCluster
-	store      *store.Store
-	address    string
-	sent       *rate.Limiter
-	down       atomic.Bool
-	silent     atomic.Bool  // it answers, but the others believe that it is down
-	corrupts   atomic.Bool  // it sends wrong bytes
-	breaks     atomic.Int64 // if above zero, its answers end after this many bytes
-	drips      atomic.Bool  // it sends byte by byte
-	gets       atomic.Int64 // requests for blobs that it answered
-	nodesCalls atomic.Int64 // calls of Nodes
+	id      model.NodeID
+	zone    string
+	cache   bool // whether the node is a non-voting cache node
+	dir     string
+	reserve int64 // how many bytes of the disk must stay free
+	cluster *testCluster
+	store   *store.Store
+	address string
+	sent    *rate.Limiter
 
-	reserve int64                                       // of its disk
-	view    atomic.Pointer[map[model.NodeID]model.Node] // its own view of the others
-	answer  atomic.Pointer[answerFunc]
+	// Tests set these fields to inject faults.
+	down     atomic.Bool  // The node is unreachable, and the other nodes know it.
+	silent   atomic.Bool  // The node responds, but the other nodes believe that it is down.
+	corrupts atomic.Bool  // The node sends wrong data.
+	breaks   atomic.Int64 // If this is above zero, the node aborts transfers that exceed this many bytes.
+	drips    atomic.Bool  // The node sends one byte at a time.
+	answer   atomic.Pointer[answerFunc]
+
+	// view overrides Away, Draining and Epoch in this node's list of the cluster's nodes.
+	view atomic.Pointer[map[model.NodeID]model.Node]
+
+	gets       atomic.Int64 // the number of GET requests that the node has served
+	nodesCalls atomic.Int64
 }
 
-// answerFunc answers a request in a node's place if it returns true.
+// answerFunc intercepts a request to a node. It returns true if it has handled the request in the node's place.
 type answerFunc func(w http.ResponseWriter, r *http.Request) bool
 
 func (x *testNode) answerWith(f answerFunc) { x.answer.Store(&f) }
 
+// newTestCluster starts n nodes without zones. Each can send bps bytes per second, or any amount if bps is 0.
 func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 	t.Helper()
 	return newZones(t, cfg, bps, make([]string, n)...)
 }
 
-// newZones starts a node in each of the zones. A node in a zone that begins with "cache" is a cache.
+// newZones starts one node for each zone in the list, with the IDs n1, n2 and so on. A node whose zone begins with
+// "cache" is a cache node.
 func newZones(t testing.TB, cfg Config, bps int, zones ...string) *testCluster {
 	t.Helper()
+
 	g := &testCluster{t: t, net: faultnet.New().Of("nodes"), changed: make(chan struct{}), bps: bps}
 	g.transport = g.net.Transport()
 	t.Cleanup(g.transport.CloseIdleConnections)
+
 	for i, zone := range zones {
 		id := model.NodeID(fmt.Sprintf("n%d", i+1))
 		g.nodes = append(g.nodes, &testNode{id: id, zone: zone, cache: strings.HasPrefix(zone, "cache"), cluster: g})
 	}
+
 	for _, x := range g.nodes {
 		x.build(cfg)
 	}
 	for _, x := range g.nodes {
 		x.run()
 	}
+
 	return g
 }
 
+// build creates the node's store and Sync, and starts its HTTP server.
 func (x *testNode) build(cfg Config) {
 	t := x.cluster.t
-	var err error
 	x.dir = t.TempDir()
 	space := disk.NewSpace(x.dir, disk.Reserve{Bytes: x.reserve}, nil)
-	if x.store, err = store.Open(store.Config{Dir: x.dir, Space: space}); err != nil {
-		t.Fatal(err)
-	}
-	if x.Sync, err = New(cfg, x.store, x.cluster, x); err != nil {
-		t.Fatal(err)
-	}
-	if x.cluster.bps > 0 {
-		x.sent = rate.NewLimiter(rate.Limit(x.cluster.bps), 1<<20)
-	}
-	x.serve(func(w http.ResponseWriter, r *http.Request) {
-		if f := x.answer.Load(); f != nil && (*f)(w, r) {
-			return
-		}
-		if r.Method == http.MethodGet {
-			x.gets.Add(1)
-		}
-		link := &wire{ResponseWriter: w, node: x, blob: r.Method == http.MethodGet, gone: r.Context().Done()}
-		x.Handler().ServeHTTP(link, r)
-	})
-}
 
-// serve answers other nodes until the test ends. Then it waits for the handlers.
-func (x *testNode) serve(handler http.HandlerFunc) {
-	t := x.cluster.t
-	lis, err := x.cluster.net.Listen("127.0.0.1:0")
+	var err error
+	x.store, err = store.Open(store.Config{Dir: x.dir, Space: space})
 	if err != nil {
 		t.Fatal(err)
 	}
-	x.address = lis.Addr().String()
+
+	x.Sync, err = New(cfg, x.store, x.cluster, x)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if x.cluster.bps > 0 {
+		x.sent = rate.NewLimiter(rate.Limit(x.cluster.bps), 1<<20)
+	}
+
+	x.serve(x.handleWithFaults)
+}
+
+// handleWithFaults serves a request from another node, with the faults that the test has set up.
+func (x *testNode) handleWithFaults(w http.ResponseWriter, r *http.Request) {
+	if intercept := x.answer.Load(); intercept != nil {
+		if handled := (*intercept)(w, r); handled {
+			return
+		}
+	}
+
+	isDownload := r.Method == http.MethodGet
+	if isDownload {
+		x.gets.Add(1)
+	}
+
+	x.Handler().ServeHTTP(&wire{ResponseWriter: w, node: x, blob: isDownload, gone: r.Context().Done()}, r)
+}
+
+// serve starts an HTTP server for the other nodes. The test's cleanup stops it, and waits for its handlers.
+func (x *testNode) serve(handler http.HandlerFunc) {
+	t := x.cluster.t
+
+	listener, err := x.cluster.net.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	x.address = listener.Addr().String()
+
 	var conns sync.WaitGroup
-	server := &http.Server{Handler: handler, ConnState: func(_ net.Conn, state http.ConnState) {
-		if state == http.StateNew {
+	trackConns := func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
 			conns.Add(1)
-		} else if state == http.StateClosed {
+		case http.StateClosed:
 			conns.Done()
 		}
-	}}
-	conns.Go(func() { _ = server.Serve(lis) })
+	}
+
+	server := &http.Server{Handler: handler, ConnState: trackConns}
+	conns.Go(func() { _ = server.Serve(listener) })
+
 	t.Cleanup(func() {
 		_ = server.Close()
 		conns.Wait()
 	})
 }
 
+// run runs the node's background work until the test ends. It returns once the node can start downloads.
 func (x *testNode) run() {
 	t := x.cluster.t
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- x.Run(ctx) }()
+
 	wait.Until(t, 30*time.Second, "downloads may begin", func() error {
 		x.fetches.mu.Lock()
 		defer x.fetches.mu.Unlock()
@@ -162,6 +197,7 @@ func (x *testNode) run() {
 		}
 		return nil
 	})
+
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -170,41 +206,50 @@ func (x *testNode) run() {
 	})
 }
 
-// wire is a node's connection to the others. It can be slow, break, or send wrong bytes.
+// wire is a response writer that injects a node's faults: it can slow down, abort or corrupt a blob transfer.
 type wire struct {
 	http.ResponseWriter
-	node *testNode
-	blob bool
-	gone <-chan struct{}
-	n    int64
+	node    *testNode
+	blob    bool            // whether the response is a blob, as faults affect no other responses
+	gone    <-chan struct{} // closed when the requesting node disconnects
+	written int64
 }
 
 func (w *wire) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w *wire) Write(p []byte) (int, error) {
+	if !w.blob {
+		return w.ResponseWriter.Write(p)
+	}
+
 	x := w.node
-	if w.blob {
-		if x.corrupts.Load() {
-			p = bytes.Repeat([]byte{'!'}, len(p))
-		}
-		for x.drips.Load() && len(p) > 1 {
-			select {
-			case <-w.gone:
-				panic(http.ErrAbortHandler)
-			case <-time.After(10 * time.Millisecond):
-			}
-			_, _ = w.ResponseWriter.Write(p[:1])
-			_ = http.NewResponseController(w.ResponseWriter).Flush()
-			p = p[1:]
-		}
-		if n := x.breaks.Load(); n > 0 && w.n+int64(len(p)) > n {
+	if x.corrupts.Load() {
+		p = bytes.Repeat([]byte{'!'}, len(p))
+	}
+
+	for x.drips.Load() && len(p) > 1 {
+		select {
+		case <-w.gone:
 			panic(http.ErrAbortHandler)
+		case <-time.After(10 * time.Millisecond):
 		}
-		for rest := len(p); x.sent != nil && rest > 0; rest -= 1 << 20 {
-			_ = x.sent.WaitN(context.Background(), min(rest, 1<<20))
+
+		_, _ = w.ResponseWriter.Write(p[:1])
+		_ = http.NewResponseController(w.ResponseWriter).Flush()
+		p = p[1:]
+	}
+
+	w.written += int64(len(p))
+	if limit := x.breaks.Load(); limit > 0 && w.written > limit {
+		panic(http.ErrAbortHandler)
+	}
+
+	if x.sent != nil {
+		for chunk := range slices.Chunk(p, 1<<20) {
+			_ = x.sent.WaitN(context.Background(), len(chunk))
 		}
 	}
-	w.n += int64(len(p))
+
 	return w.ResponseWriter.Write(p)
 }
 
@@ -223,34 +268,47 @@ func (g *testCluster) join(x *testNode) {
 func (x *testNode) ID() model.NodeID { return x.id }
 
 func (x *testNode) Nodes() []model.Node {
-	var out []model.Node
-	for _, y := range x.cluster.members() {
-		n := model.Node{ID: y.id, Zone: y.zone, Capacity: 1, Votes: true, Up: !y.down.Load() && !y.silent.Load()}
-		if y.cache {
-			n.Capacity, n.NonVoter, n.Votes = 0, true, false
+	var nodes []model.Node
+	for _, member := range x.cluster.members() {
+		up := !member.down.Load() && !member.silent.Load()
+		n := model.Node{ID: member.id, Zone: member.zone, Capacity: 1, Votes: true, Up: up}
+
+		if member.cache {
+			n.Capacity = 0
+			n.NonVoter = true
+			n.Votes = false
 		}
-		if marks := x.view.Load(); marks != nil {
-			n.Away, n.Draining, n.Epoch = (*marks)[y.id].Away, (*marks)[y.id].Draining, (*marks)[y.id].Epoch
+
+		if view := x.view.Load(); view != nil {
+			seen := (*view)[member.id]
+			n.Away = seen.Away
+			n.Draining = seen.Draining
+			n.Epoch = seen.Epoch
 		}
-		out = append(out, n)
+
+		nodes = append(nodes, n)
 	}
+
 	x.nodesCalls.Add(1)
-	return out
+	return nodes
 }
 
 func (x *testNode) Transport() http.RoundTripper { return x }
 
 func (x *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
-	for _, y := range x.cluster.members() {
-		if string(y.id) == r.URL.Host {
-			if y.down.Load() {
-				return nil, errors.New("no route")
-			}
-			out := r.Clone(r.Context())
-			out.URL.Host = y.address
-			return x.cluster.transport.RoundTrip(out)
+	for _, member := range x.cluster.members() {
+		if string(member.id) != r.URL.Host {
+			continue
 		}
+		if member.down.Load() {
+			return nil, errors.New("no route")
+		}
+
+		routed := r.Clone(r.Context())
+		routed.URL.Host = member.address
+		return x.cluster.transport.RoundTrip(routed)
 	}
+
 	return nil, errors.New("no such node")
 }
 
@@ -311,7 +369,7 @@ func (g *testCluster) Drop(_ context.Context, b model.Blob) error {
 	return nil
 }
 
-// push writes a blob to a node's disk and links it.
+// push uploads a blob to this node, and adds it to the cluster's state. It doesn't wait for replication.
 func (x *testNode) push(data []byte) model.Blob {
 	t := x.cluster.t
 	u, err := x.Uploads.New("r", "")
@@ -321,21 +379,27 @@ func (x *testNode) push(data []byte) model.Blob {
 	if _, err := u.Append(-1, bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
+
 	d := digest.FromBytes(data)
 	if err := u.Commit(d); err != nil {
 		t.Fatal(err)
 	}
+
 	return x.cluster.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: x.id})
 }
 
+// link adds a blob to the cluster's state, notifies the nodes, and returns the blob with its log index set.
 func (g *testCluster) link(b model.Blob) model.Blob {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.links++
 	b.Since = g.links
 	g.blobs = append(g.blobs, b)
+
 	close(g.changed)
 	g.changed = make(chan struct{})
+
 	return b
 }
 
@@ -345,25 +409,34 @@ func (x *testNode) holds(b model.Blob) bool {
 	return err == nil && !x.store.Cache.Has(b.Digest)
 }
 
-// damage changes a blob's file without changing its size and times.
+// damage corrupts a blob's file without changing its size or modification time.
 func (x *testNode) damage(b model.Blob) {
 	t := x.cluster.t
-	path := filepath.Join(x.dir, "blobs", b.Digest.Algorithm().String(), b.Digest.Encoded()[:2], b.Digest.Encoded())
+	path := store.Path(x.dir, b.Digest)
+
 	info, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY, 0) // not truncated, or the node could notice the size meanwhile
+
+	// Overwrite the file in place. If it were truncated first, the node could notice the wrong size.
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = f.Write(payload(int(b.Size), "hurt"))
-	if err := errors.Join(err, f.Close(), os.Chtimes(path, time.Time{}, info.ModTime())); err != nil {
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := os.Chtimes(path, time.Time{}, info.ModTime()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// arrives waits until the node has the blob. That must not need a timeout or the next comparison.
+// arrives waits until the node has a blob. Its deadline is short enough to fail the test if the blob arrives only after
+// an idle timeout or the next periodic comparison.
 func (x *testNode) arrives(b model.Blob) {
 	x.cluster.t.Helper()
 	x.arrivesWithin(idleTimeout/2, b)
@@ -374,7 +447,7 @@ func (x *testNode) arrivesWithin(limit time.Duration, b model.Blob) {
 	t.Helper()
 	wait.Until(t, limit, string(x.id)+" gets "+b.Digest.String(), func() error {
 		if !x.holds(b) {
-			return errors.New("it lacks the blob")
+			return errors.New("the node lacks the blob")
 		}
 		return nil
 	})
@@ -397,24 +470,28 @@ func named(ids ...model.NodeID) []model.Node {
 	return nodes
 }
 
-// place returns the holders of a digest in their order.
+// place returns the holders of a digest, the highest-ranking first.
 func place(d digest.Digest, nodes []model.Node, replicas int) []model.NodeID {
 	return placement.New(nodes, placement.Settings{Replicas: replicas}).Holders(d)
 }
 
-// placedOn returns the bytes of a blob that begins its order with these nodes.
+// placedOn returns the content of a new blob for which the given nodes rank highest, in the given order.
 func (g *testCluster) placedOn(size int, first ...model.NodeID) []byte {
 	data := payload(size, "placed")
-	for nodes := g.nodes[0].Nodes(); ; {
+	nodes := g.nodes[0].Nodes()
+
+	for {
 		g.placedTries++
 		copy(data, fmt.Sprint(g.placedTries, " "))
-		if slices.Equal(place(digest.FromBytes(data), nodes, len(first)), first) {
+
+		holders := place(digest.FromBytes(data), nodes, len(first))
+		if slices.Equal(holders, first) {
 			return data
 		}
 	}
 }
 
-// chain returns the order in which the nodes copy a blob if all hold it.
+// chain returns the order in which the nodes replicate a blob if they are all its holders.
 func chain(b model.Blob, nodes []model.Node) []model.NodeID {
 	layout := placement.New(nodes, placement.Settings{})
 
@@ -427,12 +504,13 @@ func chain(b model.Blob, nodes []model.Node) []model.NodeID {
 	return order
 }
 
+// payload returns n bytes that consist of repetitions of mark.
 func payload(n int, mark string) []byte {
 	data := bytes.Repeat([]byte(mark), n/len(mark)+1)[:n]
 	return slices.Clone(data)
 }
 
-// replication returns settings for a Config that never change.
+// replication returns a Config.Replication function with fixed settings.
 func replication(replicas, writeQuorum int) func() model.Replication {
 	return func() model.Replication { return model.Replication{Replicas: replicas, WriteQuorum: writeQuorum} }
 }

@@ -78,8 +78,8 @@ func hang(w http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 }
 
-// Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond downloadLimitForPulls of them,
-// a client gets its layer without a download.
+// Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond
+// downloadLimitForPulls of them, a client gets its layer without a download.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
