@@ -41,7 +41,7 @@ const (
 	growthPause = 50 * time.Millisecond
 )
 
-var errRefused = errors.New("the node can't follow the upload")
+var errRefused = errors.New("the node can't replicate the upload while it is in progress")
 
 // uploadNotice asks a node to start or keep tailing an upload, or tells it how the upload has ended.
 type uploadNotice struct {
@@ -209,7 +209,7 @@ func (c *cluster) exchange(ctx context.Context, id model.NodeID, endpoint string
 	defer func() { _ = resp.Body.Close() }()
 
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%w: it answered %s", errRefused, resp.Status)
+		return fmt.Errorf("%w: node %s responded with %s", errRefused, id, resp.Status)
 	}
 
 	return json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(response)

@@ -53,7 +53,7 @@ func (f *fetcher) receiveFromSource(ctx context.Context, d *download) error {
 		return errNotHeld
 	case err == nil || isDamaged(err):
 		f.distrustSource(d.blob)
-		return fmt.Errorf("the blob is damaged after %d of %d bytes", size, d.blob.Size)
+		return fmt.Errorf("the blob is damaged in the blob source: read only %d of %d bytes", size, d.blob.Size)
 	}
 
 	f.sourceFailed.Do(func() {

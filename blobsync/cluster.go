@@ -165,7 +165,7 @@ func (c *cluster) post(ctx context.Context, id model.NodeID, endpoint string, re
 	}
 
 	if resp.StatusCode != http.StatusOK {
-		return nil, errors.Join(errors.New("answered "+resp.Status), resp.Body.Close())
+		return nil, errors.Join(fmt.Errorf("node %s responded with %s", id, resp.Status), resp.Body.Close())
 	}
 
 	return resp, nil

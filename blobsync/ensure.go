@@ -334,7 +334,7 @@ func (s *Sync) ensureOn(
 		case id != s.peers.ID():
 			err := s.ensureOnPeer(ctx, layout, id, endpoint, blobs, report)
 			if err != nil && ctx.Err() == nil {
-				s.cfg.Logger.Debug("can't ask a node to copy the blobs of a push", "peer", id, "err", err)
+				s.cfg.Logger.Debug("can't ask a node to replicate the blobs of a push", "peer", id, "err", err)
 			}
 		case endpoint == arrivedEndpoint:
 			s.fetches.fetchForPush(ctx, s.arrived(blobs), report)

@@ -397,7 +397,7 @@ func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID,
 // penalizeSenders makes later downloads avoid the suppliers that contributed to a download with the wrong digest.
 func (f *fetcher) penalizeSenders(d *download, senders []model.NodeID) {
 	for _, id := range senders {
-		f.cfg.Logger.Warn("received wrong bytes for a blob", "digest", d.blob.Digest, "peer", id)
+		f.cfg.Logger.Warn("a downloaded blob doesn't match its digest", "digest", d.blob.Digest, "peer", id)
 		f.markFailed(id)
 	}
 

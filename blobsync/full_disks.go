@@ -28,7 +28,7 @@ const (
 )
 
 // errFewNodes reports that a push can't get enough replicas.
-var errFewNodes = errors.New("too few nodes can be reached and can write to their disks")
+var errFewNodes = errors.New("too few nodes are reachable and able to store blobs")
 
 // fullNodes caches what the other nodes have reported about their disks. A disk that refuses writes counts as full.
 type fullNodes struct {

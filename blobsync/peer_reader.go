@@ -35,9 +35,9 @@ const (
 )
 
 var (
-	errIdle    = errors.New("the node sent too little for too long")
+	errIdle    = errors.New("the download stalled: too little data arrived within the idle timeout")
 	errNotHeld = errors.New("the node does not have the blob")
-	errSlow    = errors.New("the node sends slowly")
+	errSlow    = errors.New("the node is sending the blob too slowly")
 )
 
 // peerReader reads a blob from a peer or an upstream. Its idle timeout counts only the time spent waiting for the
@@ -171,7 +171,8 @@ func checkRange(resp *http.Response, offset int64) error {
 		}
 	}
 
-	return fmt.Errorf("answered %s with Content-Range %q to a request from offset %d", resp.Status, contentRange, offset)
+	return fmt.Errorf("unexpected response to a request for the blob from offset %d: %s with Content-Range %q",
+		offset, resp.Status, contentRange)
 }
 
 func (r *peerReader) Read(p []byte) (int, error) {

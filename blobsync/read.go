@@ -23,7 +23,7 @@ type content interface {
 }
 
 // errReopen tells a Reader to open its blob again, because the download has ended or the file was deleted.
-var errReopen = errors.New("open the blob again")
+var errReopen = errors.New("the blob's file or download is no longer available; the blob must be reopened")
 
 // Reader reads a blob from this disk, from a running download, or from another node. If the local file turns out to be
 // damaged, it continues from another node. Only Close may be called concurrently with other methods.
@@ -217,7 +217,7 @@ func (r *Reader) Seek(offset int64, whence int) (int64, error) {
 		offset += r.blob.Size
 	}
 	if offset < 0 {
-		return 0, errors.New("negative position")
+		return 0, errors.New("can't seek to a negative offset in a blob")
 	}
 
 	r.offset = offset

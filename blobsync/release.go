@@ -241,7 +241,8 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 	ours := s.cfg.Replication().Replicas
 	theirs := r.URL.Query().Get("replicas")
 	if theirs != strconv.Itoa(ours) {
-		http.Error(w, fmt.Sprintf("this node keeps %d replicas, not %s", ours, theirs), http.StatusConflict)
+		message := fmt.Sprintf("the replicas setting is %d on this node, but %s on the requesting node", ours, theirs)
+		http.Error(w, message, http.StatusConflict)
 		return
 	}
 

@@ -69,7 +69,7 @@ func (c *scrubber) run(ctx context.Context) {
 func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress) {
 	save := func() {
 		if err := c.s.store.SaveScrubProgress(progress); err != nil {
-			c.s.cfg.Logger.Warn("can't store the progress of the scrub; a restart would end it", "err", err)
+			c.s.cfg.Logger.Warn("can't save the scrub's progress; the scrub may not resume after a restart", "err", err)
 		}
 	}
 	defer save()
@@ -110,7 +110,7 @@ func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	})
 	if err != nil && ctx.Err() == nil {
 		c.failed = true
-		c.s.cfg.Logger.Error("can't check all files of a folder for damage", "err", err)
+		c.s.cfg.Logger.Error("can't check all blobs in a directory for damage", "err", err)
 	}
 
 	c.folder.Store(int64(folder) + 1)

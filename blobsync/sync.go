@@ -49,7 +49,7 @@ type ShortError struct {
 }
 
 func (e *ShortError) Error() string {
-	return fmt.Sprintf("there are fewer than %d copies of %s; copying continues, try again",
+	return fmt.Sprintf("there are fewer than %d replicas of %s so far; replication continues, so try again",
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
 
@@ -73,7 +73,7 @@ func (e *FewHoldersError) Error() string {
 type LostError struct{ Digests []digest.Digest }
 
 func (e *LostError) Error() string {
-	return fmt.Sprintf("no node has the bytes of %s", english.Plural(len(e.Digests), "blob", ""))
+	return fmt.Sprintf("%s can't be found on any node; push the image again", english.Plural(len(e.Digests), "blob", ""))
 }
 
 // Index is the part of the replicated state that this package needs.

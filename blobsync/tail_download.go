@@ -58,7 +58,7 @@ func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
 	switch {
 	case failed && offset > 0:
 		// The bytes sent so far may be wrong, so the response must not be completed from elsewhere.
-		return nil, 0, fmt.Errorf("%w: the bytes sent so far were not verified (%v)", ErrNoHolder, err)
+		return nil, 0, fmt.Errorf("%w: the download failed before its data was verified (%v)", ErrNoHolder, err)
 	case failed:
 		return nil, 0, errReopen
 	case err != nil:

@@ -180,7 +180,7 @@ func (t *tailedUploads) copy(ctx context.Context, u *tailedUpload) (blob model.B
 	buf := make([]byte, copyBuffer)
 	for ctx.Err() == nil {
 		if err := t.receive(ctx, u, buf); err != nil {
-			t.fetches.cfg.Logger.Warn("can't copy a large upload while it arrives; its push may take longer", "err", err)
+			t.fetches.cfg.Logger.Warn("can't replicate an upload in progress; the push may take longer", "err", err)
 			u.file.Remove()
 			failed = true
 			break

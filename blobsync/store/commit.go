@@ -177,11 +177,11 @@ func (u *Upload) check(d digest.Digest) (*hasher, error) {
 
 	repeated, err := u.keepRepeatedBody(f, d)
 	if err != nil {
-		return nil, fmt.Errorf("look for a repeated body: %w", disk.Wrap(err))
+		return nil, fmt.Errorf("check whether the client sent the whole blob again: %w", disk.Wrap(err))
 	}
 	if repeated {
 		return u.check(d)
 	}
 
-	return nil, fmt.Errorf("%w: the digest of the %d bytes is %s", ErrDigestMismatch, u.size, h.Digest())
+	return nil, fmt.Errorf("%w: the digest of the %d uploaded bytes is %s", ErrDigestMismatch, u.size, h.Digest())
 }

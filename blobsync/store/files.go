@@ -49,7 +49,7 @@ type files struct {
 func (s *files) makeFolders() error {
 	for _, folder := range folders {
 		if err := os.MkdirAll(s.path(folder), 0o700); err != nil {
-			return fmt.Errorf("make the folder for blobs: %w", err)
+			return fmt.Errorf("create the blob directory: %w", err)
 		}
 	}
 

@@ -185,7 +185,8 @@ func (p *Partial) Finish() error {
 	}
 
 	if p.Size() != p.blobSize {
-		return fmt.Errorf("%s ended after %d of %d bytes: %w", p.d, p.Size(), p.blobSize, io.ErrUnexpectedEOF)
+		return fmt.Errorf("the download of %s ended after %d of %d bytes: %w",
+			p.d, p.Size(), p.blobSize, io.ErrUnexpectedEOF)
 	}
 	if p.hash.Digest() != p.d {
 		p.Discard()

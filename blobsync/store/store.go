@@ -24,9 +24,9 @@ var (
 	ErrUnknown        = errors.New("no such blob on this disk")
 	ErrUploadUnknown  = errors.New("no such upload")
 	ErrUploadBusy     = errors.New("another request is writing to this upload")
-	ErrOffset         = errors.New("the chunk doesn't begin at the upload's end")
+	ErrOffset         = errors.New("the chunk's offset doesn't match the number of bytes uploaded so far")
 	ErrDigestMismatch = errors.New("the content does not match the digest")
-	ErrLost           = errors.New("the disk lost the bytes; send them again")
+	ErrLost           = errors.New("the disk failed to store the data; upload the blob again")
 )
 
 // Config configures a Store. Only Dir is required.
@@ -74,7 +74,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	if err := errors.Join(s.syncPath(s.path("blobs")), s.syncPath(s.cfg.Dir)); err != nil {
-		return nil, fmt.Errorf("make the folder for blobs durable: %w", err)
+		return nil, fmt.Errorf("fsync the blob directory: %w", err)
 	}
 
 	if err := s.countBlobs(); err != nil {

@@ -137,7 +137,7 @@ func (t *Tailed) New(upload UploadState) (*TailedFile, error) {
 
 	file, err := disk.Create(t.s.path("followed", upload.Name))
 	if err != nil {
-		return nil, fmt.Errorf("follow an upload: %w", disk.Wrap(err))
+		return nil, fmt.Errorf("create a local copy of another node's upload: %w", disk.Wrap(err))
 	}
 
 	f := &TailedFile{

@@ -73,7 +73,7 @@ func (s *verifier) Open(d digest.Digest) (*File, error) {
 		}
 	}
 
-	return nil, fmt.Errorf("open %s: its file keeps changing", d)
+	return nil, fmt.Errorf("open %s: the blob's file keeps changing while it is being verified", d)
 }
 
 // checksumsOf returns the checksums of an open file, or nil if this version of the file hasn't been verified.
