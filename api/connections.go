@@ -91,7 +91,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 }
 
 // admit waits for a place for c, until the listener is closed.
-func (l *limitedListener) admit(c *connection) (*limits.Lease, error) {
+func (l *limitedListener) admit(c *connection) (*limits.Permit, error) {
 	for wait := time.Duration(0); ; wait = time.Second {
 		ctx, cancel := context.WithTimeout(l.ctx, wait)
 		place, err := l.limits.open.Acquire(ctx, c.source, 1, c)
@@ -114,14 +114,14 @@ type connection struct {
 	listener  *limitedListener
 	source    string
 	bounded   *limits.BoundedConn // the layer between this one and TLS, or nil
-	place     *limits.Lease
+	place     *limits.Permit
 	wait      atomic.Pointer[clientWait] // nil while a request is served
 	received  atomic.Int64
 	written   atomic.Int64
-	begun     atomic.Bool                  // the client has sent a part of its next request
-	parsed    atomic.Bool                  // the current request's header is complete
-	deadlines atomic.Int64                 // see SetReadDeadline
-	header    atomic.Pointer[limits.Lease] // see fewBytes
+	begun     atomic.Bool                   // the client has sent a part of its next request
+	parsed    atomic.Bool                   // the current request's header is complete
+	deadlines atomic.Int64                  // see SetReadDeadline
+	header    atomic.Pointer[limits.Permit] // see fewBytes
 }
 
 // clientWait is a connection's wait for its client.

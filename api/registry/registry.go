@@ -164,6 +164,6 @@ func getRoot(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Session)
 }
 
 // reserveMemory reserves n bytes of memory for a request, until the lease is released.
-func (g *base) reserveMemory(ctx context.Context, s *access.Session, n int64) (*limits.Lease, error) {
+func (g *base) reserveMemory(ctx context.Context, s *access.Session, n int64) (*limits.Permit, error) {
 	return g.memory.Acquire(ctx, s.Request.Source, n, s.Request)
 }

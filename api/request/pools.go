@@ -97,7 +97,7 @@ func (x *Info) watchDelivery() (stop func()) {
 
 // Hold reserves the memory of a whole request or answer until the lease is released. If size is small, it reserves
 // nothing and returns a nil lease. It returns limits.ErrBusy or limits.ErrFlood if the node has no memory to spare.
-func (x *Info) Hold(size int) (*limits.Lease, error) {
+func (x *Info) Hold(size int) (*limits.Permit, error) {
 	if x.pools == nil || size <= pieceSize {
 		return nil, nil
 	}

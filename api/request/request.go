@@ -28,7 +28,7 @@ type Info struct {
 	body     *progressReader
 	operator bool
 	pools    *Pools // nil if the request has no limits
-	place    *limits.Lease
+	place    *limits.Permit
 
 	ID      string
 	Route   string // the endpoint's name in metrics, never a path

@@ -50,8 +50,8 @@ type Pool struct {
 	mu      sync.Mutex
 	used    int64
 	callers map[string]*caller
-	leases  []*Lease
-	waiting []*Lease  // the oldest first
+	permits []*Permit
+	waiting []*Permit // the oldest first
 	granted time.Time // when the last lease was granted
 	ended   int64
 	refused int64
@@ -75,13 +75,13 @@ func (p *Pool) Usage() Usage {
 type caller struct {
 	name    string
 	held    int64
-	leases  int // number of its leases
+	permits int // number of its leases
 	waiting int
 	served  int // how many requests were granted
 }
 
-// Lease is the part of a pool that a holder has. A nil Lease is valid and holds nothing.
-type Lease struct {
+// Permit is the part of a pool that a holder has. A nil Lease is valid and holds nothing.
+type Permit struct {
 	pool   *Pool
 	caller *caller
 	holder Holder
@@ -92,7 +92,7 @@ type Lease struct {
 
 // Acquire takes n units for a caller and waits for them if necessary. If n is more than one caller may hold, the lease
 // has as much as a caller may hold. The error is ErrFlood, ErrBusy or that of ctx.
-func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Lease, error) {
+func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Permit, error) {
 	p.mu.Lock()
 	c := p.callers[name]
 	if c == nil {
@@ -102,7 +102,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Le
 		c = &caller{name: name}
 		p.callers[name] = c
 	}
-	l := &Lease{pool: p, caller: c, holder: h, n: min(n, p.share()), at: -1}
+	l := &Permit{pool: p, caller: c, holder: h, n: min(n, p.share()), at: -1}
 	if len(p.waiting) == 0 && p.fits(l) {
 		p.grant(l)
 		p.mu.Unlock()
@@ -120,7 +120,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Le
 	return l, nil
 }
 
-func (l *Lease) await(ctx context.Context) error {
+func (l *Permit) await(ctx context.Context) error {
 	every := cmp.Or(l.pool.Patience, l.pool.Wait) / 5
 	timeout, look := time.NewTimer(l.pool.Wait), time.NewTicker(max(every, 10*time.Millisecond))
 	defer timeout.Stop()
@@ -144,7 +144,7 @@ func (l *Lease) await(ctx context.Context) error {
 }
 
 // giveUp returns err, or the pool's decision if it was made at the same moment.
-func (l *Lease) giveUp(err error) error {
+func (l *Permit) giveUp(err error) error {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
 	if !slices.Contains(l.pool.waiting, l) {
@@ -155,16 +155,16 @@ func (l *Lease) giveUp(err error) error {
 }
 
 // before reports whether l is served before other: the caller that would hold least has priority.
-func (l *Lease) before(other *Lease) bool {
+func (l *Permit) before(other *Permit) bool {
 	a, b := l.caller, other.caller
 	return cmp.Or(cmp.Compare(a.held+l.n, b.held+other.n), cmp.Compare(a.served, b.served)) < 0
 }
 
 // Release gives the units back.
-func (l *Lease) Release() { l.Shrink(0) }
+func (l *Permit) Release() { l.Shrink(0) }
 
 // Shrink gives back all but n units.
-func (l *Lease) Shrink(n int64) {
+func (l *Permit) Shrink(n int64) {
 	if l == nil {
 		return
 	}
@@ -185,7 +185,7 @@ func (l *Lease) Shrink(n int64) {
 
 func (p *Pool) share() int64 { return cmp.Or(p.Share, (p.Size+1)/2) }
 
-func (p *Pool) fits(l *Lease) bool { return p.used+l.n <= p.Size && l.caller.held+l.n <= p.share() }
+func (p *Pool) fits(l *Permit) bool { return p.used+l.n <= p.Size && l.caller.held+l.n <= p.share() }
 
 // serve grants the waiting leases that fit, and ends idle holders to make room for the others.
 func (p *Pool) serve() {
@@ -212,10 +212,10 @@ func (p *Pool) serve() {
 }
 
 // idlest returns the lease to end so that next fits, or nil. A lease that its holder no longer needs comes first.
-func (p *Pool) idlest(next *Lease) (found *Lease) {
+func (p *Pool) idlest(next *Permit) (found *Permit) {
 	now, longest := time.Now(), time.Duration(0)
 	ownOnly := next.caller.held+next.n > p.share() // the units of other callers wouldn't help
-	for _, l := range p.leases {
+	for _, l := range p.permits {
 		if l.holder == nil || ownOnly && l.caller != next.caller {
 			continue
 		}
@@ -254,7 +254,7 @@ func (p *Pool) shorten(keep int) {
 }
 
 // decide ends the waiting of a lease. err is nil if the lease was granted.
-func (p *Pool) decide(l *Lease, err error) {
+func (p *Pool) decide(l *Permit, err error) {
 	i := slices.Index(p.waiting, l)
 	p.waiting = slices.Delete(p.waiting, i, i+1)
 	l.caller.waiting--
@@ -265,29 +265,29 @@ func (p *Pool) decide(l *Lease, err error) {
 	l.turn <- err
 }
 
-func (p *Pool) grant(l *Lease) {
+func (p *Pool) grant(l *Permit) {
 	p.granted = time.Now()
 	p.used += l.n
 	l.caller.held += l.n
-	l.caller.leases++
+	l.caller.permits++
 	l.caller.served++
-	l.at = len(p.leases)
-	p.leases = append(p.leases, l)
+	l.at = len(p.permits)
+	p.permits = append(p.permits, l)
 }
 
-func (p *Pool) free(l *Lease) {
+func (p *Pool) free(l *Permit) {
 	p.used -= l.n
 	l.caller.held -= l.n
-	l.caller.leases--
-	last := p.leases[len(p.leases)-1]
-	p.leases[l.at], last.at = last, l.at
-	p.leases[len(p.leases)-1] = nil
-	p.leases, l.at = p.leases[:len(p.leases)-1], -1
+	l.caller.permits--
+	last := p.permits[len(p.permits)-1]
+	p.permits[l.at], last.at = last, l.at
+	p.permits[len(p.permits)-1] = nil
+	p.permits, l.at = p.permits[:len(p.permits)-1], -1
 	p.forget(l.caller)
 }
 
 func (p *Pool) forget(c *caller) {
-	if c.leases == 0 && c.waiting == 0 {
+	if c.permits == 0 && c.waiting == 0 {
 		delete(p.callers, c.name)
 	}
 }
@@ -306,3 +306,6 @@ func (c Conn) Idle(now time.Time) time.Duration { return now.Sub(c.since) }
 
 // End closes the connection.
 func (c Conn) End() { _ = c.Close() }
+
+// Lease is the former name of Permit.
+type Lease = Permit

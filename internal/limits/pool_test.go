@@ -25,7 +25,7 @@ func (h *holder) End()                         { h.ended = true }
 
 func busy() *holder { return &holder{idle: -1} }
 
-func acquire(t *testing.T, p *Pool, name string, n int64, h Holder) *Lease {
+func acquire(t *testing.T, p *Pool, name string, n int64, h Holder) *Permit {
 	t.Helper()
 	l, err := p.Acquire(t.Context(), name, n, h)
 	if err != nil {
@@ -56,7 +56,7 @@ func (p *Pool) check(t *testing.T, used int64, callers int) {
 func TestReleaseLeavesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
-		var leases []*Lease
+		var leases []*Permit
 		for i := range 10 {
 			leases = append(leases, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
 		}
@@ -67,10 +67,10 @@ func TestReleaseLeavesNothing(t *testing.T) {
 		for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
 			leases[i].Release()
 		}
-		(*Lease)(nil).Release()
+		(*Permit)(nil).Release()
 		acquire(t, p, "nothing", 0, busy()).Release()
-		if p.check(t, 0, 0); len(p.leases) != 0 {
-			t.Errorf("%d leases are left", len(p.leases))
+		if p.check(t, 0, 0); len(p.permits) != 0 {
+			t.Errorf("%d leases are left", len(p.permits))
 		}
 	})
 }
@@ -94,7 +94,7 @@ func TestEmptyLeaseKeepsTheShare(t *testing.T) {
 func TestSmallestCallerIsServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 4, Queue: 10, Wait: time.Minute}
-		greedy := []*Lease{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
+		greedy := []*Permit{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
 		second := acquire(t, p, "second", 1, busy())
 		acquire(t, p, "third", 1, busy())
 		served := make(chan string, 3)
@@ -259,7 +259,7 @@ func (stuck) End()                               {}
 func TestSmallRequestIsServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 8, Queue: 10, Wait: time.Minute}
-		full := []*Lease{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
+		full := []*Permit{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
 		served := make(chan int64, 3)
 		for i, n := range []int64{4, 4, 1} {
 			go func() {
