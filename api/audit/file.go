@@ -38,7 +38,7 @@ func (f *file) close() {
 // end waits until the file is shortened, if that is under way, and closes it.
 func (f *file) end() {
 	if f.done != nil {
-		_ = f.replace()
+		_ = f.finishCompaction()
 	}
 	f.close()
 }

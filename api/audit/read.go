@@ -125,7 +125,7 @@ func (f *file) find(q query) ([]client.AuditLine, error) {
 // errEnough ends a scan early. find returns it with the lines if a page of a followed log is full.
 var errEnough = errors.New("enough lines")
 
-func shortened(list string) string {
+func truncateList(list string) string {
 	if len(list) <= shortList {
 		return list
 	}
@@ -153,7 +153,7 @@ func (f *file) findFrom(from int64, q query) (found []client.AuditLine, complete
 			return nil
 		}
 		if !q.follow && q.limit > defaultLimit {
-			l.Target, l.Reference = shortened(l.Target), shortened(l.Reference)
+			l.Target, l.Reference = truncateList(l.Target), truncateList(l.Reference)
 		}
 		found = append(found, l)
 		if size += len(line); q.follow && (len(found) == q.limit || size > followBytes) {

@@ -42,7 +42,7 @@ func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 	if err != nil {
 		return err
 	}
-	if done, err := describe(w, r, rt, s, typeBytes, b.Digest); done || err != nil {
+	if done, err := describeContent(w, r, rt, s, typeBytes, b.Digest); done || err != nil {
 		return err
 	}
 	w.Header().Set("Location", rt.link(nil)) // Ollama expects a redirect, and reads this header also after a 200

@@ -17,9 +17,9 @@ const (
 	cacheNever   = "no-cache"
 )
 
-// describe sets the headers of content that has a digest, and checks If-Match and If-None-Match. If done is true, it
+// describeContent sets the headers of content that has a digest, and checks If-Match and If-None-Match. If done is true, it
 // has answered 304.
-func describe(
+func describeContent(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, mediaType string, d digest.Digest,
 ) (done bool, err error) {
 	h := w.Header()
@@ -35,11 +35,11 @@ func describe(
 	default:
 		h.Set("Cache-Control", cachePublic)
 	}
-	if match := r.Header.Get("If-Match"); match != "" && !matches(match, d) {
+	if match := r.Header.Get("If-Match"); match != "" && !matchesETag(match, d) {
 		return false, apierr.New(412, apierr.PreconditionFailed,
 			"the content has the digest %s, which If-Match doesn't list", d)
 	}
-	if none := r.Header.Get("If-None-Match"); none != "" && matches(none, d) {
+	if none := r.Header.Get("If-None-Match"); none != "" && matchesETag(none, d) {
 		w.WriteHeader(http.StatusNotModified)
 		return true, nil
 	}
@@ -48,9 +48,9 @@ func describe(
 
 func etag(d digest.Digest) string { return `"` + d.String() + `"` }
 
-// matches reports whether a list of entity tags, as in If-Match, contains d. It ignores W/: equal digests are equal
+// matchesETag reports whether a list of entity tags, as in If-Match, contains d. It ignores W/: equal digests are equal
 // bytes.
-func matches(header string, d digest.Digest) bool {
+func matchesETag(header string, d digest.Digest) bool {
 	for part := range strings.SplitSeq(header, ",") {
 		part = strings.TrimPrefix(strings.TrimSpace(part), "W/")
 		if part == "*" || part == etag(d) {

@@ -38,8 +38,8 @@ func (g *base) endpoints() map[kind]map[string]endpoint {
 		},
 		kindUploads: {"POST": {access.Push, upload.post}},
 		kindUpload: {
-			"GET": {access.Push, upload.find(upload.get)}, "PATCH": {access.Push, upload.find(upload.patch)},
-			"PUT": {access.Push, upload.find(upload.put)}, "DELETE": {access.Push, upload.find(deleteUpload)},
+			"GET": {access.Push, upload.withUpload(upload.get)}, "PATCH": {access.Push, upload.withUpload(upload.patch)},
+			"PUT": {access.Push, upload.withUpload(upload.put)}, "DELETE": {access.Push, upload.withUpload(deleteUpload)},
 		},
 	}
 }

@@ -21,8 +21,8 @@ const (
 	annotationEvent = "org.opencontainers.distribution.tag.event"
 )
 
-// maxMoves limits the entries on a page of a tag's history.
-const maxMoves = 1000
+// maxHistoryPage limits the entries on a page of a tag's history.
+const maxHistoryPage = 1000
 
 // historyQuery selects moves of a tag.
 type historyQuery struct {
@@ -32,7 +32,7 @@ type historyQuery struct {
 }
 
 func parseHistoryQuery(query url.Values) (historyQuery, error) {
-	p, err := parsePage(query, maxMoves)
+	p, err := parsePage(query, maxHistoryPage)
 	q := historyQuery{n: p.n, digest: digest.Digest(query.Get("digest"))}
 	if err == nil && q.digest != "" {
 		q.digest, err = fsm.ParseDigest(string(q.digest))

@@ -21,10 +21,10 @@ import (
 const (
 	// maxTags is how many tags one push by digest may set.
 	maxTags = images.MaxTags
-	// listMemory is the memory for the parsed references of the largest manifests, in bytes.
-	listMemory = fsm.MaxManifest
-	// manifestTime bounds the time to receive a manifest, since memory is reserved for it meanwhile.
-	manifestTime = time.Minute
+	// maxReferenceMemory is the memory for the parsed references of the largest manifests, in bytes.
+	maxReferenceMemory = fsm.MaxManifest
+	// manifestTimeout bounds the time to receive a manifest, since memory is reserved for it meanwhile.
+	manifestTimeout = time.Minute
 )
 
 // manifests answers requests for manifests.
@@ -48,7 +48,7 @@ func (g *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 	h := w.Header()
 	h.Set("Content-Security-Policy", "sandbox") // its media type may be HTML
-	if done, err := describe(w, r, rt, s, found.MediaType, found.Digest); done || err != nil {
+	if done, err := describeContent(w, r, rt, s, found.MediaType, found.Digest); done || err != nil {
 		return err
 	}
 	if r.Method == http.MethodHead {
@@ -91,13 +91,13 @@ func (g *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 		size = r.ContentLength
 	}
 	// While a push waits for copies, the manifest's parsed references take many times its size.
-	needed := func(size int64) int64 { return size + min(32*size, listMemory) }
+	needed := func(size int64) int64 { return size + min(32*size, maxReferenceMemory) }
 	memory, err := g.reserveMemory(r.Context(), s, needed(size))
 	if err != nil {
 		return err
 	}
 	defer memory.Release()
-	s.Request.LimitBody(manifestTime)
+	s.Request.LimitBody(manifestTimeout)
 	push, err := readPush(r, rt, s)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func readPush(r *http.Request, rt route, s *access.Session) (push images.Push, e
 			if current == "" {
 				return match == ""
 			}
-			return (match == "" || matches(match, current)) && !matches(none, current)
+			return (match == "" || matchesETag(match, current)) && !matchesETag(none, current)
 		}
 	}
 	if pushed := r.Header.Get(model.HeaderPushed); pushed != "" {
@@ -142,12 +142,12 @@ func readPush(r *http.Request, rt route, s *access.Session) (push images.Push, e
 	}
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
 	push.MediaType = strings.TrimSpace(mediaType)
-	push.Body, err = readBounded(r)
+	push.Body, err = readManifestBody(r)
 	return push, err
 }
 
-// readBounded reads a body of at most the size of a manifest.
-func readBounded(r *http.Request) ([]byte, error) {
+// readManifestBody reads a body of at most the size of a manifest.
+func readManifestBody(r *http.Request) ([]byte, error) {
 	if r.ContentLength >= 0 {
 		body := make([]byte, r.ContentLength)
 		if _, err := io.ReadFull(r.Body, body); err != nil && r.ContentLength > 0 {

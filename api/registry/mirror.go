@@ -41,7 +41,7 @@ func (g *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 			return rt, apierr.New(405, apierr.Unsupported, "a mirror only serves pulls; send this to %s itself", ns)
 		}
 	}
-	rt.asked, rt.repo = rt.repo, repo
+	rt.requested, rt.repo = rt.repo, repo
 	return rt, nil
 }
 
@@ -57,7 +57,7 @@ func (g *Registry) isOwnHost(r *http.Request, host string) bool {
 // link returns the URL of the route for the client: with the name that it asked for, and with ns. Such a URL means the
 // same on each port, and behind a proxy that adds the path of a mirror.
 func (rt route) link(query url.Values) string {
-	rt.repo = cmp.Or(rt.asked, rt.repo)
+	rt.repo = cmp.Or(rt.requested, rt.repo)
 	if query == nil && rt.ns != "" {
 		query = url.Values{"ns": {rt.ns}}
 	}

@@ -7,7 +7,7 @@ import (
 
 // The leader, which answers for a node that lags, knows only the resolved name.
 func TestRelayedLinksGetTheClientsName(t *testing.T) {
-	rt := route{kind: kindTags, repo: "docker.io/library/alpine", asked: "library/alpine", ns: "docker.io"}
+	rt := route{kind: kindTags, repo: "docker.io/library/alpine", requested: "library/alpine", ns: "docker.io"}
 	h := http.Header{
 		"Link":     {`</v2/docker.io/library/alpine/tags/list?last=1&ns=docker.io>; rel="next"`},
 		"Location": {"/v2/docker.io/library/alpine/tags/list"},

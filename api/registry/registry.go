@@ -71,7 +71,7 @@ func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	x.Object = request.Object{
 		Action: x.Route, Repository: string(rt.repo), Reference: string(rt.tag), Digest: string(rt.digest),
 	}
-	e, err := g.find(w, r, rt)
+	e, err := g.findEndpoint(w, r, rt)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (g *Registry) dispatch(w http.ResponseWriter, r *http.Request, rt route, s 
 	return err
 }
 
-func (g *Registry) find(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {
+func (g *Registry) findEndpoint(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {
 	methods := g.table[rt.kind]
 	e, ok := methods[r.Method]
 	if !ok {
@@ -139,7 +139,7 @@ func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	e, err := g.find(w, r, rt)
+	e, err := g.findEndpoint(w, r, rt)
 	if err != nil {
 		return err
 	}

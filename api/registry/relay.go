@@ -24,14 +24,14 @@ import (
 )
 
 const (
-	relayConnect = 5 * time.Second // for a connection to the owner, the node that has the upload
-	relayAnswer  = 5 * time.Minute // for the answer to a whole body: a commit syncs, and may read the blob again
-	relayPause   = 100 * time.Millisecond
-	relayRetry   = 10 * time.Second // for retries while permissions keep changing
-	relayWait    = 10 * time.Second // until the upload of an unreachable node counts as lost
-	lingerTime   = time.Second      // for a client to read an answer while it still sends its body
-	lingerBytes  = 4 << 20
-	maxKept      = 64 << 10 // of a body that is kept until the owner answers
+	relayConnectTimeout  = 5 * time.Second // for a connection to the owner, the node that has the upload
+	relayResponseTimeout = 5 * time.Minute // for the answer to a whole body: a commit syncs, and may read the blob again
+	relayRetryPause      = 100 * time.Millisecond
+	relayAccessTimeout   = 10 * time.Second // for retries while permissions keep changing
+	relayOwnerTimeout    = 10 * time.Second // until the upload of an unreachable node counts as lost
+	lingerTime           = time.Second      // for a client to read an answer while it still sends its body
+	lingerBytes          = 4 << 20
+	maxBufferedBlob      = 64 << 10 // of a body that is kept until the owner answers
 )
 
 // hopHeaders belong to one connection and are not relayed.
@@ -52,7 +52,7 @@ func (g *Registry) isElsewhere(rt route) bool { return rt.kind == kindUpload && 
 // relayUpload relays a request for an upload. If the node that has the upload dies, and the request has the whole blob,
 // this node stores the blob: an image's config often arrives in one request, and many clients would not send it again.
 func (g *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if r.Method != http.MethodPut || r.ContentLength <= 0 || r.ContentLength > maxKept {
+	if r.Method != http.MethodPut || r.ContentLength <= 0 || r.ContentLength > maxBufferedBlob {
 		return g.relay(w, r, rt, s)
 	}
 	body, err := io.ReadAll(r.Body)
@@ -82,13 +82,13 @@ func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 		return blobsync.ErrUploadUnknown
 	}
 	began := time.Now()
-	deadline := began.Add(relayWait)
+	deadline := began.Add(relayOwnerTimeout)
 	for {
 		sent, err := g.relayOnce(w, r, rt, s)
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut && time.Since(began) < relayRetry {
+		if errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut && time.Since(began) < relayAccessTimeout {
 			if err := s.Wait(r.Context(), images.Latest); err != nil {
 				return err
 			}
@@ -106,7 +106,7 @@ func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 				"peer", rt.owner, "request", s.Request.ID, "err", err)
 			return errOwnerLost
 		}
-		if err := wait.Sleep(r.Context(), relayPause); err != nil {
+		if err := wait.Sleep(r.Context(), relayRetryPause); err != nil {
 			return err
 		}
 	}
@@ -141,7 +141,7 @@ func (g *base) relayOnce(
 ) (sent bool, err error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
-	connect := relayConnect
+	connect := relayConnectTimeout
 	if !g.node.Alive(rt.owner) {
 		connect = time.Second
 	}
@@ -149,12 +149,12 @@ func (g *base) relayOnce(
 	defer watch.Stop()
 	moved := func(ended bool) {
 		if ended {
-			watch.Reset(relayAnswer)
+			watch.Reset(relayResponseTimeout)
 		} else {
 			watch.Reset(2 * request.BodyIdle) // the client's own deadline is half of that
 		}
 	}
-	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, moved: moved, reading: make(chan struct{}, 1)}
+	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, onProgress: moved, reading: make(chan struct{}, 1)}
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { moved(!body.expected) },
 	})
@@ -163,12 +163,12 @@ func (g *base) relayOnce(
 	var answer []byte
 	if err == nil { // the answer is short, and is read first since the owner may die before its end
 		defer func() { _ = resp.Body.Close() }() // after body.stop, since it waits for a read of the request's body
-		watch.Reset(relayAnswer)
+		watch.Reset(relayResponseTimeout)
 		answer, err = io.ReadAll(resp.Body)
 	}
 	if err != nil {
 		body.stop(w)
-		if broken := body.broken(); broken != nil {
+		if broken := body.readError(); broken != nil {
 			return true, broken
 		}
 		return body.started.Load(), fmt.Errorf("%w: %w", errOwnerSilent, err)
@@ -178,7 +178,7 @@ func (g *base) relayOnce(
 		return true, fsm.ErrAccessChanged
 	}
 	g.addUploadURL(resp.Header, r)
-	return true, g.copyAnswer(w, resp, answer, body)
+	return true, g.copyResponse(w, resp, answer, body)
 }
 
 // relayRequest returns the request to the owner.
@@ -205,9 +205,9 @@ func (g *base) relayRequest(
 	return out
 }
 
-// copyAnswer sends the owner's answer to the client. If the client has not sent its whole body yet, it gets a short
+// copyResponse sends the owner's answer to the client. If the client has not sent its whole body yet, it gets a short
 // time to read the answer, and then the connection is closed.
-func (g *base) copyAnswer(w http.ResponseWriter, resp *http.Response, answer []byte, body *relayBody) error {
+func (g *base) copyResponse(w http.ResponseWriter, resp *http.Response, answer []byte, body *relayBody) error {
 	early := body.expected && !body.ended.Load()
 	control := http.NewResponseController(w)
 	for name, values := range resp.Header {
@@ -236,12 +236,12 @@ func (g *base) copyAnswer(w http.ResponseWriter, resp *http.Response, answer []b
 // relayBody is a client's body on its way to the owner. The transport may still read the body after RoundTrip has
 // returned. stop ends that, so that nothing uses the request after its handler has returned.
 type relayBody struct {
-	src      io.Reader
-	expected bool             // the request has a body at all
-	moved    func(ended bool) // called after each read
-	started  atomic.Bool
-	ended    atomic.Bool
-	stopped  atomic.Bool
+	src        io.Reader
+	expected   bool             // the request has a body at all
+	onProgress func(ended bool) // called after each read
+	started    atomic.Bool
+	ended      atomic.Bool
+	stopped    atomic.Bool
 
 	reading chan struct{} // full while a read is under way; waiting for a mutex would stop the fake clock of tests
 	err     error         // why the client's body could not be read
@@ -261,7 +261,7 @@ func (b *relayBody) Read(p []byte) (int, error) {
 	case err != nil && !b.stopped.Load():
 		b.err = err
 	}
-	b.moved(b.ended.Load())
+	b.onProgress(b.ended.Load())
 	return n, err
 }
 
@@ -283,8 +283,8 @@ func (b *relayBody) stop(w http.ResponseWriter) {
 	<-b.reading
 }
 
-// broken returns why the client's body could not be read, or nil. It must be called after stop.
-func (b *relayBody) broken() error {
+// readError returns why the client's body could not be read, or nil. It must be called after stop.
+func (b *relayBody) readError() error {
 	b.reading <- struct{}{}
 	defer func() { <-b.reading }()
 	return b.err

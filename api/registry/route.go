@@ -39,8 +39,8 @@ type route struct {
 	upload string        // kindUpload: the upload's ID at that node
 
 	// See resolveName.
-	asked fsm.Repo // the name in the request
-	ns    string   // the registry that the client uses this one as a mirror of
+	requested fsm.Repo // the name in the request
+	ns        string   // the registry that the client uses this one as a mirror of
 }
 
 // Prefix is the path below which the registry answers.

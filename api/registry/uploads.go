@@ -72,8 +72,8 @@ func digestParameter(r *http.Request, name string) (digest.Digest, error) {
 // uploadHandler answers a request for an upload that exists.
 type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up images.Upload) error
 
-// find makes a handler that calls serve with the route's upload, if the upload belongs to the route's repository.
-func (g *uploads) find(serve uploadHandler) handler {
+// withUpload makes a handler that calls serve with the route's upload, if the upload belongs to the route's repository.
+func (g *uploads) withUpload(serve uploadHandler) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 		up, err := g.images.Blobs.FindUpload(rt.repo, rt.upload)
 		if err != nil {

@@ -8,8 +8,8 @@ import (
 	"pier/internal/limits"
 )
 
-// checkEvery is how often a transfer asks how much its client has received.
-const checkEvery = 5 * time.Second
+// deliveryCheckInterval is how often a transfer asks how much its client has received.
+const deliveryCheckInterval = 5 * time.Second
 
 // Pools limits the requests of clients. A request has a place in Requests or in Transfers, never in both. So transfers,
 // which may take hours, don't delay other requests.
@@ -27,11 +27,11 @@ func (x *Info) Enter(ctx context.Context, pools *Pools) error {
 }
 
 // Leave gives up the request's place.
-func (x *Info) Leave() { x.place.Release() }
+func (x *Info) Leave() { x.permit.Release() }
 
 func (x *Info) move(ctx context.Context, to *limits.Pool) (err error) {
-	x.place.Release()
-	x.place, err = to.Acquire(ctx, x.Source, 1, x)
+	x.permit.Release()
+	x.permit, err = to.Acquire(ctx, x.Source, 1, x)
 	return err
 }
 
@@ -75,7 +75,7 @@ func (x *Info) watchDelivery() (stop func()) {
 	var counted int64
 	mu.Lock()
 	defer mu.Unlock()
-	timer = time.AfterFunc(checkEvery, func() {
+	timer = time.AfterFunc(deliveryCheckInterval, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		if timer == nil {
@@ -85,7 +85,7 @@ func (x *Info) watchDelivery() (stop func()) {
 			counted = n
 			x.restart(x.idle)
 		}
-		timer.Reset(checkEvery)
+		timer.Reset(deliveryCheckInterval)
 	})
 	return func() {
 		mu.Lock()

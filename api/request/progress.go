@@ -22,18 +22,18 @@ const (
 	pieceSize = 64 << 10
 	// minProgress is how many bytes of a body a client must send within an idle time.
 	minProgress = 1 << 10
-	// briefTime is the idle time of an answer until SetIdle is called. It applies to early answers, such as refusals.
-	briefTime = 2 * time.Second
+	// briefTimeout is the idle time of an answer until SetIdle is called. It applies to early answers, such as refusals.
+	briefTimeout = 2 * time.Second
 )
 
 // progress measures how long a request waits for its client. It is a limits.Holder.
 type progress struct {
-	control *http.ResponseController
-	began   atomic.Int64 // start of the current read or write in Unix nanoseconds; 0 if there is none
-	waited  atomic.Int64 // nanoseconds that earlier reads and writes of the current piece took
-	moved   atomic.Int64 // bytes of the current piece that they transferred
-	answers atomic.Bool  // the answer has begun
-	ended   atomic.Int64 // after End: until when the request may still answer, in Unix nanoseconds
+	control       *http.ResponseController
+	began         atomic.Int64 // start of the current read or write in Unix nanoseconds; 0 if there is none
+	waited        atomic.Int64 // nanoseconds that earlier reads and writes of the current piece took
+	transferred   atomic.Int64 // bytes of the current piece that they transferred
+	responding    atomic.Bool  // the answer has begun
+	finalDeadline atomic.Int64 // after End: until when the request may still answer, in Unix nanoseconds
 	// cancel ends the wait of Yield. It is nil if there was none.
 	cancel atomic.Pointer[context.CancelFunc]
 }
@@ -45,8 +45,8 @@ func (p *progress) end(n int64) {
 	if began := p.began.Swap(0); began != 0 { // 0 if a concurrent read or write ended first
 		p.waited.Add(time.Now().UnixNano() - began)
 	}
-	if p.moved.Add(n) >= pieceSize {
-		p.moved.Store(0)
+	if p.transferred.Add(n) >= pieceSize {
+		p.transferred.Store(0)
 		p.waited.Store(0)
 	}
 }
@@ -78,13 +78,13 @@ func (p *progress) Yield(cancel context.CancelFunc) (stop func()) {
 }
 
 // End ends the reads and writes that wait for the client, and the wait of Yield. If no answer has begun, there is still
-// briefTime to send one.
+// briefTimeout to send one.
 func (p *progress) End() {
 	until := time.Now()
-	if !p.answers.Load() {
-		until = until.Add(briefTime)
+	if !p.responding.Load() {
+		until = until.Add(briefTimeout)
 	}
-	p.ended.Store(until.UnixNano())
+	p.finalDeadline.Store(until.UnixNano())
 	if cancel := p.cancel.Load(); cancel != nil {
 		(*cancel)() // a read deadline would also make net/http cancel all later requests on the connection
 	} else {
@@ -96,7 +96,7 @@ func (p *progress) End() {
 // extendRead moves the deadline of the body. After End, reads fail at once.
 func (p *progress) extendRead(until time.Time) {
 	_ = p.control.SetReadDeadline(until)
-	if p.ended.Load() != 0 {
+	if p.finalDeadline.Load() != 0 {
 		_ = p.control.SetReadDeadline(time.Unix(1, 0))
 	}
 }
@@ -104,7 +104,7 @@ func (p *progress) extendRead(until time.Time) {
 // extendWrite moves the deadline of the answer, but not beyond the deadline that End has set.
 func (p *progress) extendWrite(until time.Time) {
 	_ = p.control.SetWriteDeadline(until)
-	if end := p.ended.Load(); end != 0 {
+	if end := p.finalDeadline.Load(); end != 0 {
 		_ = p.control.SetWriteDeadline(time.Unix(0, end))
 	}
 }
@@ -113,13 +113,13 @@ func (p *progress) extendWrite(until time.Time) {
 // that is spent waiting for the client counts. Reads fail with an apierr.BodyError.
 type progressReader struct {
 	*progress
-	src   io.ReadCloser
-	idle  time.Duration
-	left  time.Duration // of the idle time
-	fresh int64         // bytes since left was reset
-	total bool          // idle is the time for the whole rest of the body, see LimitBody
-	count atomic.Int64  // bytes in all
-	err   error
+	src        io.ReadCloser
+	idle       time.Duration
+	left       time.Duration // of the idle time
+	sinceReset int64         // bytes since left was reset
+	wholeBody  bool          // idle is the time for the whole rest of the body, see LimitBody
+	count      atomic.Int64  // bytes in all
+	err        error
 }
 
 // newProgressReader replaces the body of r and starts its clock. It returns nil if r has none.
@@ -147,10 +147,10 @@ func (b *progressReader) Read(p []byte) (int, error) {
 	n, err := b.src.Read(p)
 	b.end(int64(n))
 	b.left -= time.Since(started)
-	b.fresh += int64(n)
+	b.sinceReset += int64(n)
 	b.count.Add(int64(n))
-	if b.fresh >= minProgress && !b.total {
-		b.fresh, b.left = 0, b.idle
+	if b.sinceReset >= minProgress && !b.wholeBody {
+		b.sinceReset, b.left = 0, b.idle
 	}
 	switch {
 	case errors.Is(err, io.EOF):

@@ -28,7 +28,7 @@ type Info struct {
 	body     *progressReader
 	operator bool
 	pools    *Pools // nil if the request has no limits
-	place    *limits.Permit
+	permit   *limits.Permit
 
 	ID      string
 	Route   string // the endpoint's name in metrics, never a path
@@ -66,7 +66,7 @@ func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operato
 	if operator {
 		x.Caller = auth.Operator()
 	}
-	x.ResponseWriter, x.control, x.idle = w, http.NewResponseController(w), briefTime
+	x.ResponseWriter, x.control, x.idle = w, http.NewResponseController(w), briefTimeout
 	x.head = r.Method == http.MethodHead
 	r = r.WithContext(r.Context()) // a copy: the server needs its own Body
 	x.body = newProgressReader(&x.progress, r, bodyIdle)
@@ -90,7 +90,7 @@ func (x *Info) Received() int64 {
 // LimitBody bounds the time for the rest of the body.
 func (x *Info) LimitBody(d time.Duration) {
 	if x.body != nil {
-		x.body.total, x.body.idle, x.body.left = true, d, d
+		x.body.wholeBody, x.body.idle, x.body.left = true, d, d
 	}
 }
 

@@ -34,7 +34,7 @@ func (w *writer) SetIdle(d time.Duration) { w.idle = d }
 
 // Status returns the status of the answer, or 200 if there was none.
 func (w *writer) Status() int {
-	w.implicit()
+	w.setDefaultStatus()
 	return w.status
 }
 
@@ -44,7 +44,7 @@ func (w *writer) Answered() bool { return w.status != 0 }
 // Sent returns how many bytes of the answer's body were sent.
 func (w *writer) Sent() int64 { return w.sent }
 
-func (w *writer) implicit() {
+func (w *writer) setDefaultStatus() {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
@@ -59,7 +59,7 @@ func (w *writer) WriteHeader(status int) {
 
 // Write sends p in pieces, each within the idle time.
 func (w *writer) Write(p []byte) (sent int, err error) {
-	w.implicit()
+	w.setDefaultStatus()
 	for err == nil && len(p) > 0 {
 		w.beginPiece()
 		var n int
@@ -81,7 +81,7 @@ func (w *writer) ReadFrom(src io.Reader) (sent int64, err error) {
 	if _, ok := all.R.(*os.File); !ok {
 		return io.CopyBuffer(struct{ io.Writer }{w}, all, make([]byte, min(pieceSize, max(all.N, 1))))
 	}
-	w.implicit()
+	w.setDefaultStatus()
 	for more := true; more && err == nil && all.N > 0; {
 		size := cmp.Or(w.piece, firstPiece)
 		piece := &io.LimitedReader{R: all.R, N: min(all.N, size)}
@@ -103,7 +103,7 @@ func (w *writer) ReadFrom(src io.Reader) (sent int64, err error) {
 func (w *writer) beginPiece() time.Time {
 	now := time.Now()
 	w.begin(now)
-	w.answers.Store(true)
+	w.responding.Store(true)
 	w.extendWrite(now.Add(w.idle))
 	return now
 }

@@ -17,14 +17,14 @@ const (
 	// HangTime is how long a write may take before its disk counts as hanging.
 	HangTime = 10 * time.Second
 
-	probeEvery = 30 * time.Second
+	probeInterval = 30 * time.Second
 	// probeAge is the age at which Fault and Check ask for a new probe.
 	probeAge = 2 * time.Second
 	// probeWait is how long Check waits for that probe.
 	probeWait = 500 * time.Millisecond
-	// probeRoom is more than a probe needs. If it fails for lack of space although this much is free, a quota is the
+	// probeSpace is more than a probe needs. If it fails for lack of space although this much is free, a quota is the
 	// cause.
-	probeRoom = 1 << 20
+	probeSpace = 1 << 20
 	// recoveryTime is how long probes must succeed after Fail before the disk counts as working again.
 	recoveryTime = time.Minute
 )
@@ -70,7 +70,7 @@ func (d *Disk) AddProbe(dir string, mark Mark, space *Space, probe func() error)
 			}
 			return probe()
 		})
-		if err != nil && !(IsFull(err) && space.Check(probeRoom) != nil) {
+		if err != nil && !(IsFull(err) && space.Check(probeSpace) != nil) {
 			return &FaultError{Dir: dir, Err: err}
 		}
 		return nil
@@ -145,7 +145,7 @@ func (d *Disk) Check(ctx context.Context) error {
 
 // Run probes the disk until ctx ends: regularly, and when Fault or Check ask for it. It returns nil.
 func (d *Disk) Run(ctx context.Context) error {
-	tick := time.NewTicker(probeEvery)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 	for working := time.Now(); len(d.probes) > 0; {
 		if d.probe() != nil || d.Failure() == nil {

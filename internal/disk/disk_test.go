@@ -52,7 +52,7 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 			}
 		}
 		fault.Store(nil)
-		time.Sleep(probeEvery + time.Second)
+		time.Sleep(probeInterval + time.Second)
 		if err := d.Fault(); err != nil {
 			t.Errorf("the disk works again, and no regular probe has noticed: %v", err)
 		}

@@ -91,8 +91,8 @@ type Usage struct {
 // Fits reports whether n more bytes leave the reserve free.
 func (u Usage) Fits(n int64) bool { return u.Free-n >= u.Reserve }
 
-// minFiles is how many inodes must be free. On a small disk, 5% of all inodes are enough.
-const minFiles = 1000
+// minFreeInodes is how many inodes must be free. On a small disk, 5% of all inodes are enough.
+const minFreeInodes = 1000
 
 // Usage measures the disk. The cache counts as free.
 func (s *Space) Usage() (Usage, error) {
@@ -116,7 +116,7 @@ func (s *Space) measure() (Usage, error) {
 	if s.MinReserve != nil {
 		u.Reserve = max(u.Reserve, s.MinReserve())
 	}
-	if stats.FreeInodes < min(minFiles, stats.Inodes/20) {
+	if stats.FreeInodes < min(minFreeInodes, stats.Inodes/20) {
 		u.Free = 0
 		u.OutOfInodes = true
 	}

@@ -14,10 +14,10 @@ import (
 // still start, vote, lead and delete images.
 
 const (
-	spareFile  = "spare"
-	spareSize  = 64 << 20 // at most a sixteenth of the disk
-	spareCheck = 5 * time.Second
-	roomPause  = time.Second
+	spareFile          = "spare"
+	spareSize          = 64 << 20 // at most a sixteenth of the disk
+	spareCheckInterval = 5 * time.Second
+	fullDiskPause      = time.Second
 )
 
 func (u Usage) spareSize() int64 { return min(spareSize, u.Size/16) }
@@ -49,7 +49,7 @@ func (s *Space) MakeRoom(wait bool) bool {
 	select {
 	case <-s.ended:
 		return false
-	case <-time.After(roomPause):
+	case <-time.After(fullDiskPause):
 		return true
 	}
 }
@@ -66,7 +66,7 @@ func (s *Space) Run(ctx context.Context) error {
 		failed = err != nil
 	}
 	check()
-	wait.Every(ctx, spareCheck, check)
+	wait.Every(ctx, spareCheckInterval, check)
 	return nil
 }
 

@@ -29,8 +29,8 @@ const (
 	Metadata
 )
 
-// connectTime bounds a connection attempt, and a TLS handshake.
-const connectTime = 30 * time.Second
+// connectTimeout bounds a connection attempt, and a TLS handshake.
+const connectTimeout = 30 * time.Second
 
 // NetworkOf returns the kind of network that an address is in.
 func NetworkOf(addr netip.Addr) Network {
@@ -104,7 +104,7 @@ func NewTransport(inside Network, ca string, dial DialFunc) *http.Transport {
 			if dial != nil {
 				return dial(ctx, network, address)
 			}
-			dialer := net.Dialer{Timeout: connectTime}
+			dialer := net.Dialer{Timeout: connectTimeout}
 			host, _, _ := net.SplitHostPort(address)
 			if _, isProxy := proxies.Load(host); !isProxy {
 				dialer.Control = func(_, address string, _ syscall.RawConn) error {
@@ -114,7 +114,7 @@ func NewTransport(inside Network, ca string, dial DialFunc) *http.Transport {
 			}
 			return dialer.DialContext(ctx, network, address)
 		},
-		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: connectTime, DisableCompression: true,
+		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: connectTimeout, DisableCompression: true,
 		MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: 64 << 10,
 	}
 }

@@ -47,14 +47,14 @@ type Pool struct {
 	Queue    int           // how many requests may wait
 	Wait     time.Duration // how long a request may wait
 
-	mu      sync.Mutex
-	used    int64
-	callers map[string]*caller
-	permits []*Permit
-	waiting []*Permit // the oldest first
-	granted time.Time // when the last lease was granted
-	ended   int64
-	refused int64
+	mu        sync.Mutex
+	used      int64
+	callers   map[string]*caller
+	permits   []*Permit
+	waiting   []*Permit // the oldest first
+	lastGrant time.Time // when the last lease was granted
+	ended     int64
+	refused   int64
 }
 
 // Usage describes a Pool, for metrics.
@@ -82,12 +82,12 @@ type caller struct {
 
 // Permit is the part of a pool that a holder has. A nil Lease is valid and holds nothing.
 type Permit struct {
-	pool   *Pool
-	caller *caller
-	holder Holder
-	n      int64
-	at     int        // index in pool.leases, or -1
-	turn   chan error // gets the decision on a lease that waits
+	pool     *Pool
+	caller   *caller
+	holder   Holder
+	units    int64
+	index    int        // index in pool.leases, or -1
+	decision chan error // gets the decision on a lease that waits
 }
 
 // Acquire takes n units for a caller and waits for them if necessary. If n is more than one caller may hold, the lease
@@ -102,17 +102,17 @@ func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Pe
 		c = &caller{name: name}
 		p.callers[name] = c
 	}
-	l := &Permit{pool: p, caller: c, holder: h, n: min(n, p.share()), at: -1}
+	l := &Permit{pool: p, caller: c, holder: h, units: min(n, p.share()), index: -1}
 	if len(p.waiting) == 0 && p.fits(l) {
 		p.grant(l)
 		p.mu.Unlock()
 		return l, nil
 	}
-	l.turn = make(chan error, 1)
+	l.decision = make(chan error, 1)
 	c.waiting++
 	p.waiting = append(p.waiting, l)
 	p.serve()
-	p.shorten(p.Queue)
+	p.trimQueue(p.Queue)
 	p.mu.Unlock()
 	if err := l.await(ctx); err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (l *Permit) await(ctx context.Context) error {
 	defer look.Stop()
 	for {
 		select {
-		case err := <-l.turn:
+		case err := <-l.decision:
 			return err
 		case <-ctx.Done():
 			return l.giveUp(ctx.Err())
@@ -148,7 +148,7 @@ func (l *Permit) giveUp(err error) error {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
 	if !slices.Contains(l.pool.waiting, l) {
-		return <-l.turn
+		return <-l.decision
 	}
 	l.pool.decide(l, err)
 	return err
@@ -157,7 +157,7 @@ func (l *Permit) giveUp(err error) error {
 // before reports whether l is served before other: the caller that would hold least has priority.
 func (l *Permit) before(other *Permit) bool {
 	a, b := l.caller, other.caller
-	return cmp.Or(cmp.Compare(a.held+l.n, b.held+other.n), cmp.Compare(a.served, b.served)) < 0
+	return cmp.Or(cmp.Compare(a.held+l.units, b.held+other.units), cmp.Compare(a.served, b.served)) < 0
 }
 
 // Release gives the units back.
@@ -170,22 +170,24 @@ func (l *Permit) Shrink(n int64) {
 	}
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
-	if l.at < 0 || n > 0 && n >= l.n {
+	if l.index < 0 || n > 0 && n >= l.units {
 		return
 	}
 	if n == 0 {
 		l.pool.free(l)
 	} else {
-		l.pool.used -= l.n - n
-		l.caller.held -= l.n - n
-		l.n = n
+		l.pool.used -= l.units - n
+		l.caller.held -= l.units - n
+		l.units = n
 	}
 	l.pool.serve()
 }
 
 func (p *Pool) share() int64 { return cmp.Or(p.Share, (p.Size+1)/2) }
 
-func (p *Pool) fits(l *Permit) bool { return p.used+l.n <= p.Size && l.caller.held+l.n <= p.share() }
+func (p *Pool) fits(l *Permit) bool {
+	return p.used+l.units <= p.Size && l.caller.held+l.units <= p.share()
+}
 
 // serve grants the waiting leases that fit, and ends idle holders to make room for the others.
 func (p *Pool) serve() {
@@ -214,7 +216,7 @@ func (p *Pool) serve() {
 // idlest returns the lease to end so that next fits, or nil. A lease that its holder no longer needs comes first.
 func (p *Pool) idlest(next *Permit) (found *Permit) {
 	now, longest := time.Now(), time.Duration(0)
-	ownOnly := next.caller.held+next.n > p.share() // the units of other callers wouldn't help
+	ownOnly := next.caller.held+next.units > p.share() // the units of other callers wouldn't help
 	for _, l := range p.permits {
 		if l.holder == nil || ownOnly && l.caller != next.caller {
 			continue
@@ -234,13 +236,13 @@ func (p *Pool) idlest(next *Permit) (found *Permit) {
 func (p *Pool) Shed(keep int, stuck time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.granted) >= stuck {
-		p.shorten(keep)
+	if time.Since(p.lastGrant) >= stuck {
+		p.trimQueue(keep)
 	}
 }
 
-// shorten refuses one request if more than keep are waiting: the newest of the caller with the most waiting requests.
-func (p *Pool) shorten(keep int) {
+// trimQueue refuses one request if more than keep are waiting: the newest of the caller with the most waiting requests.
+func (p *Pool) trimQueue(keep int) {
 	if len(p.waiting) <= keep {
 		return
 	}
@@ -262,27 +264,27 @@ func (p *Pool) decide(l *Permit, err error) {
 		p.refused++
 	}
 	p.forget(l.caller)
-	l.turn <- err
+	l.decision <- err
 }
 
 func (p *Pool) grant(l *Permit) {
-	p.granted = time.Now()
-	p.used += l.n
-	l.caller.held += l.n
+	p.lastGrant = time.Now()
+	p.used += l.units
+	l.caller.held += l.units
 	l.caller.permits++
 	l.caller.served++
-	l.at = len(p.permits)
+	l.index = len(p.permits)
 	p.permits = append(p.permits, l)
 }
 
 func (p *Pool) free(l *Permit) {
-	p.used -= l.n
-	l.caller.held -= l.n
+	p.used -= l.units
+	l.caller.held -= l.units
 	l.caller.permits--
 	last := p.permits[len(p.permits)-1]
-	p.permits[l.at], last.at = last, l.at
+	p.permits[l.index], last.index = last, l.index
 	p.permits[len(p.permits)-1] = nil
-	p.permits, l.at = p.permits[:len(p.permits)-1], -1
+	p.permits, l.index = p.permits[:len(p.permits)-1], -1
 	p.forget(l.caller)
 }
 

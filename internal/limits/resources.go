@@ -17,9 +17,9 @@ const (
 	minConnections = 16
 	// connectionMemory is about what a download over TLS takes, with the garbage collector's margin.
 	connectionMemory = 128 << 10
-	// maxKeptFiles is how many file descriptors are kept from clients, or a quarter of all if that is less. They are
+	// maxReservedFiles is how many file descriptors are kept from clients, or a quarter of all if that is less. They are
 	// for the cluster port, copies between nodes, the state and the logs.
-	maxKeptFiles = 2048
+	maxReservedFiles = 2048
 )
 
 // Resources is what a process may use. A field that is 0 limits nothing.
@@ -46,7 +46,7 @@ func OpenFiles() int64 {
 // Connections returns how many connections of clients a node keeps. Each of them may also have a blob's file open.
 func (r Resources) Connections() int64 {
 	files := cmp.Or(r.Files, math.MaxInt32)
-	files -= min(files/4, maxKeptFiles)
+	files -= min(files/4, maxReservedFiles)
 	return max(minConnections, min(files/2, r.Part(connectionMemory, maxConnections)))
 }
 

@@ -25,16 +25,16 @@ const (
 	statusClientGone = 499 // only for logs and metrics
 	maxDetails       = 100 // digests in an answer
 
-	soon  = 3 * time.Second
-	later = 5 * time.Second
-	long  = 30 * time.Second
+	retrySoon      = 3 * time.Second
+	retryLater     = 5 * time.Second
+	retryMuchLater = 30 * time.Second
 )
 
 // ErrClientGone ends a request whose client closed the connection.
 var ErrClientGone error = New(statusClientGone, Unknown, "the client closed the connection")
 
-// answers has the answer to each error of the packages that the API uses.
-var answers = []struct {
+// responses has the answer to each error of the packages that the API uses.
+var responses = []struct {
 	err     error
 	status  int
 	code    string
@@ -58,7 +58,7 @@ var answers = []struct {
 		"the repository has this image with another media type; delete it before you push it with this one"},
 	{fsm.ErrManifestTooBig, 413, ManifestInvalid, 0, "the manifest is larger than 4 MiB; move data into blobs"},
 	{fsm.ErrBlobUnknown, 404, BlobUnknown, 0, "no such blob in this repository; push it or mount it"},
-	{fsm.ErrBlobReplaced, 503, Unavailable, soon, "a blob was deleted and uploaded again during the push; try again"},
+	{fsm.ErrBlobReplaced, 503, Unavailable, retrySoon, "a blob was deleted and uploaded again during the push; try again"},
 	{fsm.ErrConditionFailed, 412, PreconditionFailed, 0,
 		"the tag doesn't match If-Match or If-None-Match; read it again"},
 	{fsm.ErrSizeMismatch, 400, SizeInvalid, 0,
@@ -74,7 +74,7 @@ var answers = []struct {
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
 	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
 	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
-	{fsm.ErrNotCopy, 503, Unavailable, soon, "the upstream of this repository has just changed; try again"},
+	{fsm.ErrNotCopy, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
 		"the repository has reached its quota; delete images and let an administrator run `pier gc --now`, or " +
@@ -97,48 +97,48 @@ var answers = []struct {
 	{fsm.ErrDocumentChanged, 409, Conflict, 0, "another request has just changed this; check it and try again"},
 	{fsm.ErrDocumentTooBig, 413, Unsupported, 0, "the settings are larger than 256 KiB"},
 
-	{fsm.ErrAccessChanged, 503, Unavailable, soon, "permissions changed during this request; try again"},
-	{fsm.ErrHalted, 503, Unavailable, long,
+	{fsm.ErrAccessChanged, 503, Unavailable, retrySoon, "permissions changed during this request; try again"},
+	{fsm.ErrHalted, 503, Unavailable, retryMuchLater,
 		"this node stopped applying changes; see its log, and use another node"},
-	{fsm.ErrStale, 503, Unavailable, soon, "the change took too long and was dropped; try again"},
+	{fsm.ErrStale, 503, Unavailable, retrySoon, "the change took too long and was dropped; try again"},
 	{cluster.ErrNotMember, 503, Unavailable, 0, cluster.ErrNotMember.Error()},
 	// Docker and Podman show an error's text only for a 4xx, and all clients that repeat a request after a 503 also do so
 	// after a 408.
-	{images.ErrNoMajority, 408, Unavailable, later, images.ErrNoMajority.Error()},
-	{model.ErrUnavailable, 503, Unavailable, soon, "the cluster can't answer now; try again"},
+	{images.ErrNoMajority, 408, Unavailable, retryLater, images.ErrNoMajority.Error()},
+	{model.ErrUnavailable, 503, Unavailable, retrySoon, "the cluster can't answer now; try again"},
 
 	{blobsync.ErrUploadUnknown, 404, UploadUnknown, 0,
 		"no such upload: it was finished or cancelled, it expired, or its node is gone; start the blob again " +
 			"with a POST"},
-	{blobsync.ErrUploadBusy, 503, Unavailable, soon,
+	{blobsync.ErrUploadBusy, 503, Unavailable, retrySoon,
 		"another request is writing to this upload; wait, then get its range"},
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,
 		"the received bytes don't match this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
 	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
-	{blobsync.ErrNodesFull, 408, Unavailable, long,
+	{blobsync.ErrNodesFull, 408, Unavailable, retryMuchLater,
 		"too many of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
-	{disk.ErrNoInodes, 408, Unavailable, long,
+	{disk.ErrNoInodes, 408, Unavailable, retryMuchLater,
 		"the disk of this node is full: it has run out of inodes; delete files or push to another node"},
-	{disk.ErrNoSpace, 408, Unavailable, long,
+	{disk.ErrNoSpace, 408, Unavailable, retryMuchLater,
 		"the disk of this node is full; free space or push to another node"},
-	{blobsync.ErrLost, 503, Unavailable, soon,
+	{blobsync.ErrLost, 503, Unavailable, retrySoon,
 		"the disk of this node lost the upload; start it again, preferably at another node"},
-	{disk.ErrFaulty, 408, Unavailable, long,
+	{disk.ErrFaulty, 408, Unavailable, retryMuchLater,
 		"the disk of this node refuses writes; push to another node, and run `pier doctor` to see the cause"},
-	{blobsync.ErrNoHolder, 503, Unavailable, soon, "no node that has this blob can be reached; try again later"},
+	{blobsync.ErrNoHolder, 503, Unavailable, retrySoon, "no node that has this blob can be reached; try again later"},
 
-	{limits.ErrFlood, 429, TooManyRequests, later,
+	{limits.ErrFlood, 429, TooManyRequests, retryLater,
 		"too many requests from this address are waiting; try again later or use another node"},
-	{limits.ErrBusy, 503, Unavailable, later, "this node is busy; try again or use another node"},
-	{syscall.EIO, 503, Unavailable, long, "the disk of this node failed; see its log, and use another node"},
-	{syscall.EROFS, 503, Unavailable, long,
+	{limits.ErrBusy, 503, Unavailable, retryLater, "this node is busy; try again or use another node"},
+	{syscall.EIO, 503, Unavailable, retryMuchLater, "the disk of this node failed; see its log, and use another node"},
+	{syscall.EROFS, 503, Unavailable, retryMuchLater,
 		"the disk of this node became read-only; see its log, and use another node"},
-	{syscall.EMFILE, 503, Unavailable, soon,
+	{syscall.EMFILE, 503, Unavailable, retrySoon,
 		"this node has too many open files and connections; try again or use another node"},
-	{context.DeadlineExceeded, 503, Unavailable, soon, "the answer took too long; try again"},
+	{context.DeadlineExceeded, 503, Unavailable, retrySoon, "the answer took too long; try again"},
 	// A client that disconnects also cancels the context, but request.Info.Fail turns that into ErrClientGone.
-	{context.Canceled, 503, Unavailable, soon, "this node is stopping; try again or use another node"},
+	{context.Canceled, 503, Unavailable, retrySoon, "this node is stopping; try again or use another node"},
 }
 
 // From returns the answer to an error. An unknown error gets a 500 without details.
@@ -153,7 +153,7 @@ func From(err error) *Error {
 	if e := fromTyped(err); e != nil {
 		return e
 	}
-	for _, a := range answers {
+	for _, a := range responses {
 		if errors.Is(err, a.err) {
 			return &Error{Status: a.status, Code: a.code, Message: a.message, RetryAfter: a.retry}
 		}
@@ -188,7 +188,7 @@ func fromTyped(err error) *Error {
 	case errors.As(err, &wrongSize):
 		return New(400, SizeInvalid, "%v", wrongSize)
 	case errors.As(err, &damaged):
-		return &Error{Status: 503, Code: Unavailable, RetryAfter: soon,
+		return &Error{Status: 503, Code: Unavailable, RetryAfter: retrySoon,
 			Message: "this node's copy of the manifest is damaged, and no other node sent one; push the image again"}
 	case errors.As(err, &body):
 		return fromBody(body)
@@ -204,10 +204,10 @@ func fromTyped(err error) *Error {
 	case errors.As(err, &fewHolders): // 408 like a full disk, so that clients show the text
 		return New(408, Unavailable, "%v", fewHolders)
 	case errors.As(err, &short):
-		return &Error{Status: 503, Code: Unavailable, RetryAfter: soon, Detail: digestDetail("digests", short.Digests),
+		return &Error{Status: 503, Code: Unavailable, RetryAfter: retrySoon, Detail: digestDetail("digests", short.Digests),
 			Message: "too few nodes have copies of all blobs yet; copying continues, push the manifest again"}
 	case errors.As(err, &unavailable):
-		retry := max(cmp.Or(unavailable.RetryAfter, soon), time.Second)
+		retry := max(cmp.Or(unavailable.RetryAfter, retrySoon), time.Second)
 		return &Error{Status: 503, Code: Unavailable, RetryAfter: retry, Message: unavailable.Error()}
 	}
 	return nil

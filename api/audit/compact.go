@@ -13,19 +13,19 @@ import (
 // necessary, since copying takes seconds and new lines must not wait for it.
 func (f *file) makeRoom(n int64) error {
 	if f.done == nil && f.size+n > f.max/8*7 {
-		if err := f.shorten(); err != nil {
+		if err := f.startCompaction(); err != nil {
 			return err
 		}
 	}
 	if len(f.done) > 0 || f.done != nil && f.size+n > f.max {
-		return f.replace()
+		return f.finishCompaction()
 	}
 	return nil
 }
 
-// shorten begins to copy the newest lines of each kind to a new file. Meanwhile, new lines still go to the old file.
+// startCompaction begins to copy the newest lines of each kind to a new file. Meanwhile, new lines still go to the old file.
 // The copy may use the disk's reserved space, since it soon replaces the old file.
-func (f *file) shorten() error {
+func (f *file) startCompaction() error {
 	next, err := disk.Create(f.path + disk.TempSuffix)
 	if err != nil {
 		return err
@@ -36,8 +36,8 @@ func (f *file) shorten() error {
 	return nil
 }
 
-// replace waits for the copy, appends the lines that were written meanwhile, and renames it over the old file.
-func (f *file) replace() error {
+// finishCompaction waits for the copy, appends the lines that were written meanwhile, and renames it over the old file.
+func (f *file) finishCompaction() error {
 	err := <-f.done
 	f.done = nil
 	if err == nil {
