@@ -16,8 +16,9 @@ import (
 	"pier/fsm"
 )
 
-// maxRanges is how many ranges of a blob a request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
-// blob if there are more than 200. Podman asks for up to 1,024, and retries with half as many after status 400.
+// maxRanges is how many ranges of a blob one request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
+// blob if there are more than 200. Refusing such a request is better: Podman asks for up to 1,024 ranges, and retries
+// with half as many after status 400.
 const maxRanges = 200
 
 const (
@@ -26,134 +27,180 @@ const (
 	headerSubject = "OCI-Subject"
 )
 
-// blobs answers requests for blobs.
+// blobs holds the handlers for /v2/NAME/blobs/DIGEST.
 type blobs struct{ *base }
 
-// writeBlobHeader sends the header of a whole blob.
+// writeBlobHeader sends the status and the headers of a response that covers a whole blob.
 func writeBlobHeader(w http.ResponseWriter, size int64) {
 	w.Header().Set("Accept-Ranges", "bytes")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 	w.WriteHeader(http.StatusOK)
 }
 
-// get sends a blob or ranges of it.
-func (g *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	b, open, err := g.findBlob(r, rt, s)
+// get sends a blob, or the requested ranges of it. For a HEAD request, it sends only the headers.
+func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	blob, open, err := h.findBlob(r, rt, s)
 	if err != nil {
 		return err
 	}
-	if done, err := describeContent(w, r, rt, s, typeBytes, b.Digest); done || err != nil {
+
+	notModified, err := describeContent(w, r, rt, s, typeBytes, blob.Digest)
+	if notModified || err != nil {
 		return err
 	}
-	w.Header().Set("Location", rt.link(nil)) // Ollama expects a redirect, and reads this header also after a 200
+
+	// Ollama expects a redirect, and reads the Location header even if the status is 200.
+	w.Header().Set("Location", rt.link(nil))
+
 	if r.Method == http.MethodHead {
-		writeBlobHeader(w, b.Size)
+		writeBlobHeader(w, blob.Size)
 		return nil
 	}
-	if b.Size == 0 || !strings.HasPrefix(r.Header.Get("Range"), "bytes=") {
-		r.Header.Del("Range") // HTTP ignores such a range, but http.ServeContent refuses it
-	}
-	if strings.Count(r.Header.Get("Range"), ",") >= maxRanges {
-		return apierr.New(400, apierr.RangeInvalid, "at most %d ranges are allowed; ask for fewer, larger ones", maxRanges)
-	}
-	done, err := s.Request.BeginTransfer(r.Context(), b.Size)
+
+	wantsRanges, err := checkRanges(r, blob.Size)
 	if err != nil {
 		return err
 	}
-	defer done()
-	ranges := r.Header.Get("Range") != ""
-	src, stored, err := open(r.Context(), b, ranges)
+
+	endTransfer, err := s.Request.BeginTransfer(r.Context(), blob.Size)
+	if err != nil {
+		return err
+	}
+	defer endTransfer()
+
+	src, awaitStored, err := open(r.Context(), blob, wantsRanges)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = src.Close() }()
-	if ranges {
-		err = sendRanges(w, r, src, b.Size)
-	} else {
-		writeBlobHeader(w, b.Size)
-		err = sendBlob(w, src, b.Size, stored)
+
+	if wantsRanges {
+		return wrapSendError(sendRanges(w, r, src, blob.Size))
 	}
+
+	writeBlobHeader(w, blob.Size)
+	return wrapSendError(sendBlob(w, src, blob.Size, awaitStored))
+}
+
+// checkRanges reports whether a request asks for byte ranges of a blob, and fails if it asks for too many.
+func checkRanges(r *http.Request, size int64) (wantsRanges bool, err error) {
+	ranges := r.Header.Get("Range")
+	if size == 0 || !strings.HasPrefix(ranges, "bytes=") {
+		// HTTP ignores ranges of empty content and ranges in unknown units, but http.ServeContent would refuse them.
+		r.Header.Del("Range")
+		return false, nil
+	}
+
+	if strings.Count(ranges, ",") >= maxRanges {
+		return false, apierr.New(400, apierr.RangeInvalid,
+			"at most %d ranges are allowed; ask for fewer, larger ones", maxRanges)
+	}
+
+	return true, nil
+}
+
+// wrapSendError adds context to an error from sending a blob, and returns nil for nil. A failed network write means
+// that the client has disconnected, whereas failed reads and dials concern the server that the blob comes from.
+func wrapSendError(err error) error {
 	if err == nil {
 		return nil
 	}
-	if network, ok := errors.AsType[*net.OpError](err); ok && network.Op != "read" && network.Op != "dial" {
+
+	netErr, ok := errors.AsType[*net.OpError](err)
+	if ok && netErr.Op != "read" && netErr.Op != "dial" {
 		return fmt.Errorf("%w: %w", apierr.ErrClientGone, err)
 	}
+
 	return fmt.Errorf("send a blob: %w", err)
 }
 
-// sendBlob sends a whole blob. It calls stored before the last byte or after a failure, unless stored is nil.
-func sendBlob(w io.Writer, src *blobsync.Reader, size int64, stored func()) error {
-	if stored != nil && size > 0 {
+// sendBlob sends a whole blob. Unless awaitStored is nil, sendBlob calls it before sending the last byte, or after an
+// earlier failure. See blobOpener for the reason.
+func sendBlob(w io.Writer, src *blobsync.Reader, size int64, awaitStored func()) error {
+	remaining := size
+	if awaitStored != nil && size > 0 {
 		_, err := src.Send(w, size-1)
-		if stored(); err != nil {
+		awaitStored()
+		if err != nil {
 			return err
 		}
-		size = 1
+		remaining = 1
 	}
-	_, err := src.Send(w, size)
+
+	_, err := src.Send(w, remaining)
 	return err
 }
 
-// sendRanges answers with the ranges that the request asks for.
+// sendRanges sends the parts of a blob that the request's Range header asks for.
 func sendRanges(w http.ResponseWriter, r *http.Request, src *blobsync.Reader, size int64) error {
-	r.Header.Del("If-Match") // describe has checked it, and http.ServeContent refuses W/
+	// describeContent has already checked If-Match, and http.ServeContent would refuse weak entity tags in it.
+	r.Header.Del("If-Match")
+
 	out := &rangeWriter{ResponseWriter: w}
 	http.ServeContent(out, r, "", time.Time{}, src)
 	if out.refused {
 		w.Header().Set("Content-Range", fmt.Sprintf("bytes */%d", size))
 		return apierr.New(416, apierr.RangeInvalid, "the range is outside this content, which has %d bytes", size)
 	}
+
 	return out.err
 }
 
-// rangeWriter is the ResponseWriter for http.ServeContent, which ignores errors and writes refusals as plain text.
+// rangeWriter adapts http.ServeContent to this API. ServeContent ignores copy errors and refuses invalid ranges in
+// plain text, so rangeWriter records both cases and leaves the error response to its caller.
 type rangeWriter struct {
 	http.ResponseWriter
-	refused bool
-	err     error
+	refused bool  // ServeContent tried to send an error status
+	err     error // the error from copying the content
 }
 
-func (b *rangeWriter) WriteHeader(status int) {
-	if b.refused = status >= http.StatusBadRequest; !b.refused {
-		b.ResponseWriter.WriteHeader(status)
+// WriteHeader passes on the status unless it is an error status.
+func (w *rangeWriter) WriteHeader(status int) {
+	w.refused = status >= http.StatusBadRequest
+	if !w.refused {
+		w.ResponseWriter.WriteHeader(status)
 	}
 }
 
-// Write drops the text that http.ServeContent writes when it refuses a range.
-func (b *rangeWriter) Write(p []byte) (int, error) { return len(p), nil }
+// Write drops the text that http.ServeContent writes when it refuses a range. Content goes through ReadFrom.
+func (w *rangeWriter) Write(p []byte) (int, error) { return len(p), nil }
 
-// ReadFrom sends the content. src is a limited reader of the blob, or of a pipe if there are several ranges.
-func (b *rangeWriter) ReadFrom(src io.Reader) (sent int64, err error) {
-	all := src.(*io.LimitedReader)
-	if blob, ok := all.R.(*blobsync.Reader); ok {
-		sent, b.err = blob.Send(b.ResponseWriter, all.N)
+// ReadFrom sends the content. src is an io.LimitedReader around the blob, or around a pipe if the client has asked for
+// several ranges.
+func (w *rangeWriter) ReadFrom(src io.Reader) (sent int64, err error) {
+	limited := src.(*io.LimitedReader)
+	if blob, ok := limited.R.(*blobsync.Reader); ok {
+		sent, w.err = blob.Send(w.ResponseWriter, limited.N)
 	} else {
-		sent, b.err = io.Copy(b.ResponseWriter, src)
+		sent, w.err = io.Copy(w.ResponseWriter, src)
 	}
-	return sent, b.err
+
+	return sent, w.err
 }
 
-// delete removes the blob from the repository.
-func (g *blobs) delete(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	err := g.images.Blobs.Delete(r.Context(), s.Who(), rt.repo, rt.digest)
+// delete removes a blob from the repository, unless a manifest still references it.
+func (h *blobs) delete(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	err := h.images.Blobs.Delete(r.Context(), s.Who(), rt.repo, rt.digest)
 	if _, referenced := errors.AsType[*fsm.ReferencedError](err); referenced {
+		// This error becomes status 405, for which HTTP requires an Allow header.
 		w.Header().Set("Allow", "GET, HEAD")
 	}
 	if err != nil {
 		return err
 	}
+
 	return accepted(w)
 }
 
-// accepted answers 202 without a body.
+// accepted responds with status 202 and no body.
 func accepted(w http.ResponseWriter) error {
 	w.Header().Set("Content-Length", "0")
 	w.WriteHeader(http.StatusAccepted)
 	return nil
 }
 
-// parseOffset parses digits. If the number is too large, it returns the maximum.
+// parseOffset parses a non-negative decimal number. It caps the result at 2^62-1, so that callers can add to it without
+// an overflow.
 func parseOffset(s string) (int64, bool) {
 	n, err := strconv.ParseUint(s, 10, 62)
 	return int64(n), err == nil || errors.Is(err, strconv.ErrRange)

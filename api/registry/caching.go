@@ -10,46 +10,60 @@ import (
 	"pier/api/apierr"
 )
 
-// Values of Cache-Control. Content under a digest never changes.
+// These are the values of the Cache-Control header. Content that is addressed by digest never changes, so clients and
+// proxies may cache it for a year.
 const (
 	cachePublic  = "public, max-age=31536000, immutable"
 	cachePrivate = "private, max-age=31536000, immutable"
 	cacheNever   = "no-cache"
 )
 
-// describeContent sets the headers of content that has a digest, and checks If-Match and If-None-Match. If done is true, it
-// has answered 304.
+// describeContent sets the response headers for a blob or a manifest, and evaluates If-Match and If-None-Match. If
+// notModified is true, it has already responded with status 304, and the caller must not send the content.
 func describeContent(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, mediaType string, d digest.Digest,
-) (done bool, err error) {
-	h := w.Header()
-	h.Set("Content-Type", mediaType)
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set(headerDigest, d.String())
-	h.Set("ETag", etag(d))
-	switch {
-	case rt.tag != "":
-		h.Set("Cache-Control", cacheNever)
-	case r.Header.Get("Authorization") != "" || s.Caller().Name != "" || s.IsRelayed():
-		h.Set("Cache-Control", cachePrivate)
-	default:
-		h.Set("Cache-Control", cachePublic)
-	}
-	if match := r.Header.Get("If-Match"); match != "" && !matchesETag(match, d) {
+) (notModified bool, err error) {
+	header := w.Header()
+	header.Set("Content-Type", mediaType)
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set(headerDigest, d.String())
+	header.Set("ETag", etag(d))
+	header.Set("Cache-Control", cacheControl(r, rt, s))
+
+	ifMatch := r.Header.Get("If-Match")
+	if ifMatch != "" && !matchesETag(ifMatch, d) {
 		return false, apierr.New(412, apierr.PreconditionFailed,
 			"the content has the digest %s, which If-Match doesn't list", d)
 	}
-	if none := r.Header.Get("If-None-Match"); none != "" && matchesETag(none, d) {
+
+	ifNoneMatch := r.Header.Get("If-None-Match")
+	if ifNoneMatch != "" && matchesETag(ifNoneMatch, d) {
 		w.WriteHeader(http.StatusNotModified)
 		return true, nil
 	}
+
 	return false, nil
+}
+
+// cacheControl returns the Cache-Control header for a blob or a manifest. A tag can move at any time, and shared caches
+// may store only what an anonymous client was allowed to pull.
+func cacheControl(r *http.Request, rt route, s *access.Session) string {
+	if rt.tag != "" {
+		return cacheNever
+	}
+
+	mayBeAuthenticated := r.Header.Get("Authorization") != "" || s.Caller().Name != "" || s.IsRelayed()
+	if mayBeAuthenticated {
+		return cachePrivate
+	}
+
+	return cachePublic
 }
 
 func etag(d digest.Digest) string { return `"` + d.String() + `"` }
 
-// matchesETag reports whether a list of entity tags, as in If-Match, contains d. It ignores W/: equal digests are equal
-// bytes.
+// matchesETag reports whether a list of entity tags, as in an If-Match header, matches the digest. It treats weak tags
+// (W/) like strong ones, because equal digests mean equal bytes.
 func matchesETag(header string, d digest.Digest) bool {
 	for part := range strings.SplitSeq(header, ",") {
 		part = strings.TrimPrefix(strings.TrimSpace(part), "W/")

@@ -7,26 +7,30 @@ import (
 	"pier/fsm"
 )
 
+// catalog is the response body of /v2/_catalog.
 type catalog struct {
 	Repositories []fsm.Repo `json:"repositories"`
 }
 
-// getCatalog lists the repositories that the caller may pull, in byte order. If more follow, next is the last name of
-// the page.
-func (g *base) getCatalog(
+// getCatalog lists the repositories that the caller may pull, in byte order. If more repositories follow, next is the
+// last name on this page.
+func (h *base) getCatalog(
 	_ http.ResponseWriter, r *http.Request, _ route, s *access.Session, p page,
-) (answer any, next string, err error) {
-	out := catalog{[]fsm.Repo{}}
+) (response any, next string, err error) {
+	repos := []fsm.Repo{}
 	if p.n == 0 {
-		return out, "", nil
+		return catalog{Repositories: repos}, "", nil
 	}
+
 	err = s.EachRepository(r.Context(), "", p.after, func(repo fsm.Repo) (bool, error) {
-		if len(out.Repositories) == p.n {
-			next = string(out.Repositories[p.n-1])
+		if len(repos) == p.n {
+			next = string(repos[p.n-1])
 			return false, nil
 		}
-		out.Repositories = append(out.Repositories, repo)
+
+		repos = append(repos, repo)
 		return true, nil
 	})
-	return out, next, err
+
+	return catalog{Repositories: repos}, next, err
 }

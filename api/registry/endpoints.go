@@ -7,39 +7,51 @@ import (
 	"pier/fsm"
 )
 
-// endpoint answers one method of one kind of route, for callers that have the required rights.
+// endpoint pairs the handler for one HTTP method of a route with the permission that callers need.
 type endpoint struct {
 	needs access.Need
 	serve handler
 }
 
+// handler serves an authorized request. rt is the parsed path, and s is the caller's session. To fail, a handler
+// returns an error and leaves it to the middleware to write the error response.
 type handler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error
 
-// endpoints returns the methods of each kind of route, with the rights that they require.
-func (g *base) endpoints() map[kind]map[string]endpoint {
-	blob := &blobs{g}
-	repos := g.pages("application/json", maxPage, g.getCatalog)
-	tags := g.pages("application/json", maxPage, g.getTags)
-	referrers := g.pages(fsm.TypeOCIIndex, maxReferrers, g.getReferrers)
-	manifest := &manifests{g}
-	upload := &uploads{g}
+// endpoints returns the routing table, which is indexed by the kind of route and then by the HTTP method.
+func (h *base) endpoints() map[kind]map[string]endpoint {
+	repos := h.pages("application/json", maxPage, h.getCatalog)
+	tags := h.pages("application/json", maxPage, h.getTags)
+	referrers := h.pages(fsm.TypeOCIIndex, maxReferrers, h.getReferrers)
+
+	blob := &blobs{h}
+	manifest := &manifests{h}
+	upload := &uploads{h}
+
 	return map[kind]map[string]endpoint{
 		kindRoot:      {"GET": {access.Login, getRoot}, "HEAD": {access.Login, getRoot}},
 		kindCatalog:   {"GET": {access.Catalog, repos}, "HEAD": {access.Catalog, repos}},
 		kindTags:      {"GET": {access.Pull, tags}, "HEAD": {access.Pull, tags}},
 		kindReferrers: {"GET": {access.Pull, referrers}, "HEAD": {access.Pull, referrers}},
-		kindHistory:   {"GET": {access.Push, g.getHistory}, "HEAD": {access.Push, g.getHistory}},
+		kindHistory:   {"GET": {access.Push, h.getHistory}, "HEAD": {access.Push, h.getHistory}},
 		kindManifest: {
-			"GET": {access.Pull, manifest.get}, "HEAD": {access.Pull, manifest.get},
-			"PUT": {access.Push, manifest.put}, "DELETE": {access.Delete, manifest.delete},
+			"GET":    {access.Pull, manifest.get},
+			"HEAD":   {access.Pull, manifest.get},
+			"PUT":    {access.Push, manifest.put},
+			"DELETE": {access.Delete, manifest.delete},
 		},
 		kindBlob: {
-			"GET": {access.Pull, blob.get}, "HEAD": {access.Pull, blob.get}, "DELETE": {access.Delete, blob.delete},
+			"GET":    {access.Pull, blob.get},
+			"HEAD":   {access.Pull, blob.get},
+			"DELETE": {access.Delete, blob.delete},
 		},
-		kindUploads: {"POST": {access.Push, upload.post}},
+		kindUploads: {
+			"POST": {access.Push, upload.post},
+		},
 		kindUpload: {
-			"GET": {access.Push, upload.withUpload(upload.get)}, "PATCH": {access.Push, upload.withUpload(upload.patch)},
-			"PUT": {access.Push, upload.withUpload(upload.put)}, "DELETE": {access.Push, upload.withUpload(deleteUpload)},
+			"GET":    {access.Push, upload.withUpload(upload.get)},
+			"PATCH":  {access.Push, upload.withUpload(upload.patch)},
+			"PUT":    {access.Push, upload.withUpload(upload.put)},
+			"DELETE": {access.Push, upload.withUpload(deleteUpload)},
 		},
 	}
 }

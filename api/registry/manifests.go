@@ -21,165 +21,218 @@ import (
 const (
 	// maxTags is how many tags one push by digest may set.
 	maxTags = images.MaxTags
-	// maxReferenceMemory is the memory for the parsed references of the largest manifests, in bytes.
+	// maxReferenceMemory is the most memory, in bytes, that a push reserves for the parsed references of a manifest.
 	maxReferenceMemory = fsm.MaxManifest
-	// manifestTimeout bounds the time to receive a manifest, since memory is reserved for it meanwhile.
+	// manifestTimeout is how long a client may take to send a manifest. The limit is needed because memory stays reserved
+	// for the manifest in the meantime.
 	manifestTimeout = time.Minute
 )
 
-// manifests answers requests for manifests.
+// manifests holds the handlers for /v2/NAME/manifests/REFERENCE.
 type manifests struct{ *base }
 
 func (rt route) reference() images.Reference {
 	return images.Reference{Repo: rt.repo, Tag: rt.tag, Digest: rt.digest}
 }
 
-// get sends a manifest with the bytes that were pushed, or for a HEAD only its headers.
-func (g *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	found, err := g.resolve(w, r, rt, s)
+// get sends a manifest exactly as it was pushed. For a HEAD request, it sends only the headers.
+func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	found, err := h.resolve(w, r, rt, s)
 	if err != nil {
 		return err
 	}
+
 	if found.Stale != nil {
 		warnStale(w, found.Stale)
 	}
 	if found.Unsigned != nil {
 		s.Request.Warn("only callers that may push can pull this: " + found.Unsigned.Error())
 	}
-	h := w.Header()
-	h.Set("Content-Security-Policy", "sandbox") // its media type may be HTML
-	if done, err := describeContent(w, r, rt, s, found.MediaType, found.Digest); done || err != nil {
+
+	// Whoever pushes a manifest chooses its media type, so a browser might render it as HTML.
+	header := w.Header()
+	header.Set("Content-Security-Policy", "sandbox")
+
+	notModified, err := describeContent(w, r, rt, s, found.MediaType, found.Digest)
+	if notModified || err != nil {
 		return err
 	}
+
 	if r.Method == http.MethodHead {
-		h.Set("Content-Length", strconv.FormatInt(found.Size, 10))
+		header.Set("Content-Length", strconv.FormatInt(found.Size, 10))
 		w.WriteHeader(http.StatusOK)
 		return nil
 	}
-	memory, err := g.reserveMemory(r.Context(), s, found.Size)
+
+	memory, err := h.reserveMemory(r.Context(), s, found.Size)
 	if err != nil {
 		return err
 	}
 	defer memory.Release()
-	body, err := g.images.Manifests.Read(r.Context(), s.Who(), rt.repo, found.Digest)
+
+	body, err := h.images.Manifests.Read(r.Context(), s.Who(), rt.repo, found.Digest)
 	if err != nil {
 		return err
 	}
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+
+	header.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(http.StatusOK)
 	_, err = w.Write(body)
 	return err
 }
 
-// ManifestFetcher returns a function for images.Config.FetchManifest. ServePeer answers it on the other node.
+// ManifestFetcher returns a function for images.Config.FetchManifest, which downloads a manifest from another node in
+// order to repair a damaged one. The function fails if that node is unreachable or can't supply the manifest. The other
+// node serves the request with ServePeer.
 func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error) {
 	return func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error) {
-		return self.Get(ctx, from, "/relay"+route{kind: kindManifest, repo: repo, digest: d}.path(), fsm.MaxManifest)
+		manifest := route{kind: kindManifest, repo: repo, digest: d}
+		return self.Get(ctx, from, "/relay"+manifest.path(), fsm.MaxManifest)
 	}
 }
 
-// put stores a manifest.
-func (g *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if err := g.images.Manifests.CheckMajority(s.Who()); err != nil {
+// put stores a manifest and sets its tags. This is the last request of a push.
+func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	if err := h.images.Manifests.CheckMajority(s.Who()); err != nil {
 		return err
 	}
-	size := int64(fsm.MaxManifest)
-	if r.ContentLength > size {
+
+	size := r.ContentLength
+	if size > fsm.MaxManifest {
 		return fsm.ErrManifestTooBig
 	}
-	if r.ContentLength >= 0 {
-		size = r.ContentLength
+	if size < 0 {
+		// The client hasn't declared a length, so assume the maximum until the body has been read.
+		size = fsm.MaxManifest
 	}
-	// While a push waits for copies, the manifest's parsed references take many times its size.
-	needed := func(size int64) int64 { return size + min(32*size, maxReferenceMemory) }
-	memory, err := g.reserveMemory(r.Context(), s, needed(size))
+
+	memory, err := h.reserveMemory(r.Context(), s, pushMemory(size))
 	if err != nil {
 		return err
 	}
 	defer memory.Release()
+
 	s.Request.LimitBody(manifestTimeout)
 	push, err := readPush(r, rt, s)
 	if err != nil {
 		return err
 	}
-	memory.Shrink(needed(int64(len(push.Body))))
-	answer, err := g.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
+	memory.Shrink(pushMemory(int64(len(push.Body))))
+
+	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
 	if err != nil {
 		return err
 	}
-	h := w.Header()
-	h.Set("ETag", etag(answer.Digest))
-	if answer.Subject != "" {
-		h.Set(headerSubject, answer.Subject.String())
+
+	header := w.Header()
+	header.Set("ETag", etag(result.Digest))
+	if result.Subject != "" {
+		header.Set(headerSubject, result.Subject.String())
 	}
-	for _, t := range push.Tags {
-		h.Add("OCI-Tag", string(t))
+	for _, tag := range push.Tags {
+		header.Add("OCI-Tag", string(tag))
 	}
-	return created(w, route{kind: kindManifest, repo: rt.repo, digest: answer.Digest})
+
+	return created(w, route{kind: kindManifest, repo: rt.repo, digest: result.Digest})
 }
 
-// readPush reads the manifest of a request, with its tags and conditions.
-func readPush(r *http.Request, rt route, s *access.Session) (push images.Push, err error) {
-	if rt.tag == "" {
-		if push.Tags, err = tagParameters(r.URL.Query()); err != nil {
-			return push, err
-		}
-		s.Request.Object.Reference = strings.Join(r.URL.Query()["tag"], " ") // for the audit log
-	}
-	if match, none := r.Header.Get("If-Match"), r.Header.Get("If-None-Match"); match != "" || none != "" {
-		push.If = func(current digest.Digest) bool {
-			if current == "" {
-				return match == ""
-			}
-			return (match == "" || matchesETag(match, current)) && !matchesETag(none, current)
-		}
-	}
-	if pushed := r.Header.Get(model.HeaderPushed); pushed != "" {
-		if push.Pushed, err = time.Parse(time.RFC3339, pushed); err != nil {
-			return push, apierr.New(400, apierr.ManifestInvalid, "invalid %s: want a time such as 2026-12-18T09:30:00Z",
-				model.HeaderPushed)
-		}
-	}
+// pushMemory estimates how many bytes of memory the push of a manifest of the given size needs. The parsed references
+// can take many times the manifest's size, and stay in memory while the push waits for its blobs to be replicated.
+func pushMemory(size int64) int64 {
+	return size + min(32*size, maxReferenceMemory)
+}
+
+// readPush reads a manifest from the request body, and collects the tags and preconditions that come with it.
+func readPush(r *http.Request, rt route, s *access.Session) (images.Push, error) {
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	push.MediaType = strings.TrimSpace(mediaType)
+	push := images.Push{MediaType: strings.TrimSpace(mediaType), If: precondition(r.Header)}
+
+	var err error
+	if rt.tag == "" {
+		query := r.URL.Query()
+		push.Tags, err = tagParameters(query)
+		if err != nil {
+			return images.Push{}, err
+		}
+
+		// The path has no tag, so the audit log records the tags from the query.
+		s.Request.Object.Reference = strings.Join(query["tag"], " ")
+	}
+
+	if pushed := r.Header.Get(model.HeaderPushed); pushed != "" {
+		push.Pushed, err = time.Parse(time.RFC3339, pushed)
+		if err != nil {
+			return images.Push{}, apierr.New(400, apierr.ManifestInvalid,
+				"invalid %s: want a time such as 2026-12-18T09:30:00Z", model.HeaderPushed)
+		}
+	}
+
 	push.Body, err = readManifestBody(r)
 	return push, err
 }
 
-// readManifestBody reads a body of at most the size of a manifest.
+// precondition turns the If-Match and If-None-Match headers of a push into a test of the tag's current digest, which is
+// empty if the tag doesn't exist. It returns nil if the push is unconditional.
+func precondition(header http.Header) func(current digest.Digest) bool {
+	ifMatch := header.Get("If-Match")
+	ifNoneMatch := header.Get("If-None-Match")
+	if ifMatch == "" && ifNoneMatch == "" {
+		return nil
+	}
+
+	return func(current digest.Digest) bool {
+		if current == "" {
+			return ifMatch == ""
+		}
+
+		expected := ifMatch == "" || matchesETag(ifMatch, current)
+		return expected && !matchesETag(ifNoneMatch, current)
+	}
+}
+
+// readManifestBody reads the whole request body. The caller must have checked the Content-Length. A body of unknown
+// length fails with fsm.ErrManifestTooBig once it exceeds the limit for manifests.
 func readManifestBody(r *http.Request) ([]byte, error) {
 	if r.ContentLength >= 0 {
 		body := make([]byte, r.ContentLength)
-		if _, err := io.ReadFull(r.Body, body); err != nil && r.ContentLength > 0 {
+		if _, err := io.ReadFull(r.Body, body); err != nil {
 			return nil, &apierr.BodyError{Err: err}
 		}
 		return body, nil
 	}
+
 	body, err := io.ReadAll(io.LimitReader(r.Body, fsm.MaxManifest+1))
-	if err == nil && len(body) > fsm.MaxManifest {
-		err = fsm.ErrManifestTooBig
+	if err != nil {
+		return nil, err
 	}
-	return body, err
+	if len(body) > fsm.MaxManifest {
+		return nil, fsm.ErrManifestTooBig
+	}
+
+	return body, nil
 }
 
+// tagParameters parses the "tag" query parameters, with which a push by digest can set several tags at once.
 func tagParameters(query url.Values) ([]fsm.Tag, error) {
-	var out []fsm.Tag
-	for _, s := range query["tag"] {
-		t, err := fsm.ParseTag(s)
+	var tags []fsm.Tag
+	for _, text := range query["tag"] {
+		tag, err := fsm.ParseTag(text)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, t)
+		tags = append(tags, tag)
 	}
-	if len(out) > maxTags {
+
+	if len(tags) > maxTags {
 		return nil, apierr.New(414, apierr.TagInvalid, "at most %d tags can be set at once", maxTags)
 	}
-	return out, nil
+
+	return tags, nil
 }
 
 // delete moves a tag, or a manifest with all its tags, to the trash.
-func (g *manifests) delete(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if err := g.images.Manifests.Delete(r.Context(), s.Who(), rt.reference()); err != nil {
+func (h *manifests) delete(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	if err := h.images.Manifests.Delete(r.Context(), s.Who(), rt.reference()); err != nil {
 		return err
 	}
 	return accepted(w)

@@ -11,34 +11,42 @@ import (
 	"pier/images"
 )
 
-// mount links a blob that another repository has. It returns false if the client must upload the blob, and doesn't
-// reveal whether it exists.
-func (g *uploads) mount(
-	w http.ResponseWriter, r *http.Request, rt route, s *access.Session,
-) (mounted bool, err error) {
+// mount attempts a cross-repository mount, which adds a blob from another repository without an upload. If it returns
+// false and no error, the client has to upload the blob. A missing permission looks the same as a missing blob, so the
+// response doesn't reveal what other repositories contain.
+func (h *uploads) mount(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (mounted bool, err error) {
 	d, err := digestParameter(r, "mount")
-	from, ok := mountSource(r)
-	if err != nil || !ok {
+	if err != nil {
 		return false, nil
 	}
-	allowed, err := s.ForMount(from)
-	if allowed == nil {
+
+	from, ok := mountSource(r)
+	if !ok {
+		return false, nil
+	}
+
+	mountSession, err := s.ForMount(from)
+	if mountSession == nil {
 		return false, err
 	}
-	err = g.images.Blobs.Mount(r.Context(), allowed.Who(), rt.repo, from, d)
+
+	err = h.images.Blobs.Mount(r.Context(), mountSession.Who(), rt.repo, from, d)
 	switch {
-	case err == nil:
-		return true, created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
-	case errors.Is(err, access.ErrLogin): // Wait returns nil if only the right to pull the source was revoked
+	case errors.Is(err, access.ErrLogin):
+		// A permission has just been revoked. If the caller has only lost access to the source repository, Wait returns
+		// nil, and the client falls back to an upload.
 		return false, s.Wait(r.Context(), images.Latest)
 	case errors.Is(err, fsm.ErrBlobUnknown):
 		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("mount %s: %w", d, err)
 	}
-	return false, fmt.Errorf("mount %s: %w", d, err)
+
+	return true, created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
 }
 
-// mountSource returns the repository that a request wants to mount from, or an empty one for any. It returns false if
-// the request mounts nothing, or from an invalid name.
+// mountSource returns the repository that a request wants to mount a blob from. An empty name means any repository. The
+// second result is false if the request isn't a mount, or if the name is invalid.
 func mountSource(r *http.Request) (fsm.Repo, bool) {
 	query := r.URL.Query()
 	if !query.Has("mount") {
@@ -47,6 +55,7 @@ func mountSource(r *http.Request) (fsm.Repo, bool) {
 	if query.Get("from") == "" {
 		return "", true
 	}
+
 	from, err := fsm.ParseRepo(request.Unescape(query.Get("from")))
 	return from, err == nil
 }

@@ -15,79 +15,101 @@ import (
 const (
 	// maxPage is the maximum number of entries on a page. It is large because many clients read only the first page.
 	maxPage = 10000
-	// maxListing is how many bytes of memory a page reserves until it is complete.
+	// maxListing is how many bytes of memory a request reserves for a page while the page's real size is still unknown.
 	maxListing = 4 << 20
 )
 
-// page is the part of a listing that a request asks for.
+// page describes the part of a listing that a request asks for.
 type page struct {
-	after  string
-	n      int
-	remote remoteList
+	after  string     // the last entry of the previous page
+	n      int        // the page size
+	remote remoteList // the upstream's entries, if the repository is mirrored
 }
 
-// parsePage parses the parameters n and last. It reduces n to limit.
+// parsePage parses the query parameters "n" and "last". limit is both the default and the maximum page size.
 func parsePage(query url.Values, limit int) (page, error) {
 	p := page{after: query.Get("last"), n: limit}
 	if query.Get("n") == "" {
 		return p, nil
 	}
+
 	n, ok := parseOffset(query.Get("n"))
 	if !ok {
 		return page{}, apierr.New(400, apierr.PageInvalid, "invalid n: want a whole number, 0 or more")
 	}
+
 	p.n = int(min(n, int64(limit)))
 	return p, nil
 }
 
-// collector returns a page of a listing. If more entries follow, next is the last one of the page.
+// collector returns one page of a listing, as a value to encode in JSON. If more entries follow, next is the last entry
+// on this page; otherwise it is empty.
 type collector func(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, p page,
-) (answer any, next string, err error)
+) (response any, next string, err error)
 
-// pages returns the handler of a listing, with at most limit entries on a page. It answers from the latest state.
-func (g *base) pages(mediaType string, limit int, collect collector) handler {
+// pages returns the handler for a paginated listing with at most limit entries per page. The handler brings the local
+// state up to date before it calls collect.
+func (h *base) pages(mediaType string, limit int, collect collector) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 		p, err := parsePage(r.URL.Query(), limit)
-		if err == nil {
-			err = waitOrWarn(w, r, rt, s)
-		}
 		if err != nil {
 			return err
 		}
-		if p.remote = g.listRemote(r, rt, s); p.remote.err != nil {
+
+		if err := waitOrWarn(w, r, rt, s); err != nil {
+			return err
+		}
+
+		p.remote = h.listRemote(r, rt, s)
+		if p.remote.err != nil {
 			warnUnconfirmed(w, p.remote.err.Error())
 		}
-		memory, err := g.reserveMemory(r.Context(), s, maxListing)
+
+		memory, err := h.reserveMemory(r.Context(), s, maxListing)
 		if err != nil {
 			return err
 		}
 		defer memory.Release()
-		// A long page takes as much CPU time as parsing a large manifest, so both share a limit.
-		turn, err := g.images.Parsing.Acquire(r.Context(), s.Request.Source, fsm.MaxManifest, nil)
+
+		// Building a long page takes as much CPU time as parsing a large manifest, so both share one limit.
+		cpu, err := h.images.Parsing.Acquire(r.Context(), s.Request.Source, fsm.MaxManifest, nil)
 		if err != nil {
 			return err
 		}
-		defer turn.Release()
-		answer, next, err := collect(w, r, rt, s, p)
+		defer cpu.Release()
+
+		response, next, err := collect(w, r, rt, s, p)
 		if p.remote.err != nil && images.IsUnknown(err) {
+			// Nothing is cached, but the repository may well exist upstream, so report the upstream's failure.
 			w.Header().Del("Warning")
 			return p.remote.err
-		} else if err != nil {
+		}
+		if err != nil {
 			return orStale(w, s, err)
 		}
+
 		if next != "" {
-			query := r.URL.Query()
-			query.Set("last", next)
-			query.Set("n", strconv.Itoa(p.n))
-			w.Header().Set("Link", "<"+rt.link(query)+`>; rel="next"`)
+			linkNextPage(w, r, rt, p.n, "last", next)
 		}
-		body, err := request.EncodeJSON(answer)
+
+		body, err := request.EncodeJSON(response)
 		if err != nil {
 			return err
 		}
-		turn.Release() // the client may take long to read the page
+
+		// The client may be slow to read the page, so first give back the resources that sending doesn't need.
+		cpu.Release()
 		memory.Shrink(int64(len(body)))
 		return request.WriteBody(w, mediaType, body)
 	}
+}
+
+// linkNextPage sets the Link header that leads to the next page. The link repeats the request's query, with the page
+// size and with the cursor in the named parameter.
+func linkNextPage(w http.ResponseWriter, r *http.Request, rt route, pageSize int, parameter, cursor string) {
+	query := r.URL.Query()
+	query.Set("n", strconv.Itoa(pageSize))
+	query.Set(parameter, cursor)
+	w.Header().Set("Link", "<"+rt.link(query)+`>; rel="next"`)
 }

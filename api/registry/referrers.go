@@ -16,77 +16,114 @@ import (
 )
 
 const (
-	maxReferrers      = 1000    // descriptors on a page
-	maxReferrersBytes = 3 << 20 // of a page; clients accept an index of 4 MiB
+	// maxReferrers is the maximum number of descriptors on one page.
+	maxReferrers = 1000
+	// maxReferrersBytes limits the size of a page, since annotations can be large and clients accept an index of at most
+	// 4 MiB. Only a page with a single descriptor may exceed the limit.
+	maxReferrersBytes = 3 << 20
 )
 
+// referrerIndex is the response body of the referrers API: an OCI image index whose descriptors are already encoded.
 type referrerIndex struct {
 	SchemaVersion int               `json:"schemaVersion"`
 	MediaType     string            `json:"mediaType"`
 	Manifests     []json.RawMessage `json:"manifests"`
 }
 
-// getReferrers lists the manifests whose subject is a digest, as an image index that may be empty.
-func (g *base) getReferrers(
+// getReferrers lists the manifests whose subject is the route's digest. If there are none, the index is empty.
+func (h *base) getReferrers(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, p page,
-) (answer any, next string, err error) {
+) (response any, next string, err error) {
 	w.Header().Set("Cache-Control", cacheNever)
+
 	artifactType := r.URL.Query().Get("artifactType")
 	if artifactType != "" {
 		w.Header().Set("OCI-Filters-Applied", "artifactType")
 	}
-	found, next, err := g.collectReferrers(rt, artifactType, p)
-	if g.images.Manifests.Repair(r.Context(), s.Who(), err) {
-		found, next, err = g.collectReferrers(rt, artifactType, p)
+
+	found, next, err := h.collectReferrers(rt, artifactType, p)
+	if h.images.Manifests.Repair(r.Context(), s.Who(), err) {
+		// A manifest was damaged on this node, and has now been fetched from another node.
+		found, next, err = h.collectReferrers(rt, artifactType, p)
 	}
+
 	return referrerIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: found}, next, err
 }
 
-// collectReferrers returns a page: at most p.n descriptors and at most maxReferrersBytes, since annotations can be
-// large. A single descriptor may exceed that size. If more follow, next is the last digest of the page.
-func (g *base) collectReferrers(
+// collectReferrers merges the local referrers with those of the upstream, and returns one page of them, ordered by
+// digest. If more referrers follow, next is the last digest on this page.
+func (h *base) collectReferrers(
 	rt route, artifactType string, p page,
 ) (list []json.RawMessage, next string, err error) {
-	list = []json.RawMessage{}
 	if p.n == 0 {
-		return list, "", nil
+		return []json.RawMessage{}, "", nil
 	}
-	size, last := 0, ""
-	var failed error
-	add := func(d fsm.Descriptor) bool {
-		if string(d.Digest) == last { // the upstream has it too
-			return true
-		}
-		entry, err := request.EncodeJSON(d)
-		if err != nil {
-			failed = fmt.Errorf("encode a referrer: %w", err)
-			return false
-		}
-		if size += len(entry); len(list) == p.n || size > maxReferrersBytes && len(list) > 0 {
-			next = last
-			return false
-		}
-		list, last = append(list, entry), d.Digest.String()
-		return true
-	}
+
 	remote := slices.DeleteFunc(slices.Clone(p.remote.referrers), func(d fsm.Descriptor) bool {
-		return string(d.Digest) <= p.after || artifactType != "" && d.ArtifactType != artifactType
+		onEarlierPage := string(d.Digest) <= p.after
+		otherType := artifactType != "" && d.ArtifactType != artifactType
+		return onEarlierPage || otherType
 	})
 	slices.SortFunc(remote, func(a, b fsm.Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
-	addRemote := func(before digest.Digest) bool {
-		for ; len(remote) > 0 && (before == "" || remote[0].Digest < before); remote = remote[1:] {
-			if !add(remote[0]) {
-				return false
-			}
-		}
+
+	result := referrerPage{limit: p.n, remote: remote, entries: []json.RawMessage{}}
+	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
+	err = h.state.Referrers(rt.repo, rt.digest, query, func(local fsm.Descriptor) bool {
+		return result.addRemoteBefore(local.Digest) && result.add(local)
+	})
+	if result.next == "" {
+		result.addRemoteBefore("")
+	}
+
+	return result.entries, result.next, errors.Join(err, result.err)
+}
+
+// referrerPage builds one page of referrers from descriptors that are added in digest order.
+type referrerPage struct {
+	limit  int              // the maximum number of entries
+	remote []fsm.Descriptor // the upstream's referrers that haven't been added yet, sorted by digest
+
+	entries []json.RawMessage
+	size    int    // the encoded size of the entries, in bytes
+	last    string // the digest of the last entry
+	next    string // the cursor for the next page; empty until a descriptor doesn't fit
+	err     error
+}
+
+// add appends a descriptor. It returns false if the page is full or the descriptor can't be encoded.
+func (p *referrerPage) add(d fsm.Descriptor) bool {
+	if string(d.Digest) == p.last {
+		// The referrer exists both here and at the upstream, and is listed only once.
 		return true
 	}
-	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
-	err = g.state.Referrers(rt.repo, rt.digest, query, func(d fsm.Descriptor) bool {
-		return addRemote(d.Digest) && add(d)
-	})
-	if next == "" {
-		addRemote("")
+
+	entry, err := request.EncodeJSON(d)
+	if err != nil {
+		p.err = fmt.Errorf("encode a referrer: %w", err)
+		return false
 	}
-	return list, next, errors.Join(err, failed)
+
+	p.size += len(entry)
+	tooLarge := p.size > maxReferrersBytes && len(p.entries) > 0
+	if len(p.entries) == p.limit || tooLarge {
+		p.next = p.last
+		return false
+	}
+
+	p.entries = append(p.entries, entry)
+	p.last = d.Digest.String()
+	return true
+}
+
+// addRemoteBefore appends the upstream's referrers whose digests sort before end, or all that remain if end is empty.
+// It returns false as soon as one of them can't be added.
+func (p *referrerPage) addRemoteBefore(end digest.Digest) bool {
+	for len(p.remote) > 0 && (end == "" || p.remote[0].Digest < end) {
+		if !p.add(p.remote[0]) {
+			return false
+		}
+		p.remote = p.remote[1:]
+	}
+
+	return true
 }

@@ -19,151 +19,207 @@ import (
 )
 
 const (
-	maxMemory  = 128 << 20 // bytes of manifests and listings, or an eighth of the memory
-	maxWaiting = 4096      // requests that wait for memory
+	// maxMemory is how many bytes all manifests and listings in flight may use together. They also never get more than an
+	// eighth of the process's memory.
+	maxMemory = 128 << 20
+	// maxWaiting is how many requests may wait for memory at the same time.
+	maxWaiting = 4096
 )
 
-// base has what the handlers share.
+// base holds the dependencies that all handlers share.
 type base struct {
 	node   access.Node
-	state  *fsm.State // only for lists
+	state  *fsm.State // is read directly only for listings and for the cluster's members
 	images *images.Images
 	mirror *mirror.Mirror
 	access *access.Control
-	memory limits.Pool // for manifests and lists
+	memory limits.Pool // limits the bytes that manifests and listings hold in memory
 }
 
-// Registry answers /v2.
+// Registry serves the /v2 API to clients and to other nodes. It is safe for concurrent use.
 type Registry struct {
 	*base
 	table map[kind]map[string]endpoint
 }
 
-// New returns a Registry.
+// New returns the Registry of a node. It derives the memory limit for manifests and listings from resources.
 func New(
-	node access.Node, state *fsm.State, all *images.Images, m *mirror.Mirror, ac *access.Control, r limits.Resources,
+	node access.Node, state *fsm.State, imgs *images.Images, m *mirror.Mirror, control *access.Control,
+	resources limits.Resources,
 ) *Registry {
-	b := &base{
-		node: node, state: state, images: all, mirror: m, access: ac,
+	shared := &base{
+		node:   node,
+		state:  state,
+		images: imgs,
+		mirror: m,
+		access: control,
 		memory: limits.Pool{
-			Size: r.Part(8, maxMemory), Patience: request.Patience, Queue: maxWaiting, Wait: limits.QueueWait,
+			Size:     resources.Part(8, maxMemory),
+			Patience: request.Patience,
+			Queue:    maxWaiting,
+			Wait:     limits.QueueWait,
 		},
 	}
-	return &Registry{base: b, table: b.endpoints()}
+
+	return &Registry{base: shared, table: shared.endpoints()}
 }
 
-// Serve answers a client. If it returns an error, the caller must send the answer, see apierr.From.
-func (g *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
-	x := request.Of(w)
-	x.Route = "invalid"
-	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0") // old clients look for it
+// Serve routes, authorizes and serves a client's request. w must be a *request.Info.
+//
+// Serve doesn't write error responses. It returns the error, and the caller must send it, as request.Handle does. The
+// error is ErrNoEndpoint for an unknown path and ErrMethod for an unsupported method; apierr.From knows all the others.
+func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	info.Route = "invalid"
+
+	// Old clients recognize a registry by this header.
+	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
+
 	rt, err := parseRoute(r.URL.EscapedPath())
 	if errors.Is(err, fsm.ErrTagInvalid) && r.Method != http.MethodPut {
-		return fsm.ErrManifestUnknown // no manifest has an invalid tag
+		// An invalid tag can't exist, so anything but a push gets "not found".
+		return fsm.ErrManifestUnknown
 	}
 	if err != nil {
 		return err
 	}
-	x.Route = string(rt.kind)
-	if rt, err = g.resolveName(w, r, rt); err != nil {
-		return err
-	}
-	x.Object = request.Object{
-		Action: x.Route, Repository: string(rt.repo), Reference: string(rt.tag), Digest: string(rt.digest),
-	}
-	e, err := g.findEndpoint(w, r, rt)
+	info.Route = string(rt.kind)
+
+	rt, err = h.resolveName(w, r, rt)
 	if err != nil {
 		return err
 	}
-	p := access.Permission{Need: e.needs, Repo: rt.repo, Namespace: rt.ns}
+
+	info.Object = request.Object{
+		Action:     info.Route,
+		Repository: string(rt.repo),
+		Reference:  string(rt.tag),
+		Digest:     string(rt.digest),
+	}
+
+	target, err := h.findEndpoint(w, r, rt)
+	if err != nil {
+		return err
+	}
+
+	permission := access.Permission{Need: target.needs, Repo: rt.repo, Namespace: rt.ns}
 	if rt.kind == kindUploads {
-		p.MountFrom, _ = mountSource(r)
+		permission.MountFrom, _ = mountSource(r)
 	}
-	s, err := g.access.Authorize(x, r, p)
-	if err == nil {
-		err = g.dispatch(w, r, rt, s, e)
+
+	session, err := h.access.Authorize(info, r, permission)
+	if err != nil {
+		return h.access.Challenge(r, err, permission)
 	}
-	return g.access.Challenge(r, err, p)
+
+	// The permission can be revoked while the handler runs, so its error may need an authentication challenge too.
+	err = h.dispatch(w, r, rt, session, target)
+	return h.access.Challenge(r, err, permission)
 }
 
-// dispatch answers an authorized request, or relays it to the node that has its upload.
-func (g *Registry) dispatch(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, e endpoint) error {
-	if e.needs == access.Push && (r.Method == http.MethodPost || r.Method == http.MethodPut) {
-		if err := g.mirror.CheckPush(r.Context(), rt.repo); err != nil {
+// dispatch serves an authorized request on the right node. That is this node, unless another node owns the request's
+// upload, or this node lags so far behind that the leader has to serve a pull.
+func (h *Registry) dispatch(
+	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, target endpoint,
+) error {
+	addsContent := target.needs == access.Push && (r.Method == http.MethodPost || r.Method == http.MethodPut)
+	if addsContent {
+		if err := h.mirror.CheckPush(r.Context(), rt.repo); err != nil {
 			w.Header().Set("Allow", "GET, HEAD")
 			return err
 		}
 	}
+
 	if rt.kind == kindUpload || rt.kind == kindUploads {
-		done, err := s.Request.BeginTransfer(r.Context(), r.ContentLength)
+		endTransfer, err := s.Request.BeginTransfer(r.Context(), r.ContentLength)
 		if err != nil {
 			return err
 		}
-		defer done()
+		defer endTransfer()
 	}
-	if g.isElsewhere(rt) {
-		return g.relayUpload(w, r, rt, s)
+
+	if h.isElsewhere(rt) {
+		return h.relayUpload(w, r, rt, s)
 	}
-	err := e.serve(w, r, rt, s)
-	if errors.Is(err, images.ErrBehind) && e.needs == access.Pull {
-		return g.relayPull(w, r, rt, s, err)
+
+	err := target.serve(w, r, rt, s)
+	if errors.Is(err, images.ErrBehind) && target.needs == access.Pull {
+		return h.relayPull(w, r, rt, s, err)
 	}
+
 	return err
 }
 
-func (g *Registry) findEndpoint(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {
-	methods := g.table[rt.kind]
-	e, ok := methods[r.Method]
+// findEndpoint looks up a request in the routing table. If the route doesn't support the method, findEndpoint sets the
+// Allow header and returns ErrMethod.
+func (h *Registry) findEndpoint(w http.ResponseWriter, r *http.Request, rt route) (endpoint, error) {
+	methods := h.table[rt.kind]
+	found, ok := methods[r.Method]
 	if !ok {
-		w.Header().Set("Allow", strings.Join(slices.Sorted(maps.Keys(methods)), ", "))
-		return e, ErrMethod
+		allowed := slices.Sorted(maps.Keys(methods))
+		w.Header().Set("Allow", strings.Join(allowed, ", "))
+		return endpoint{}, ErrMethod
 	}
-	return e, nil
+
+	return found, nil
 }
 
-// ErrMethod refuses a method that an endpoint doesn't have. The Allow header must be set.
+// ErrMethod means that an endpoint doesn't support the request's HTTP method. A handler that returns it must also set
+// the Allow header.
 var ErrMethod error = apierr.New(405, apierr.Unsupported,
 	"this endpoint doesn't support the method; the Allow header lists those that it does")
 
-// ServePeer answers a request that another node authorized and relays. It never relays the request again. It returns
-// fsm.ErrAccessChanged if the permissions have changed since, and blobsync.ErrUploadUnknown for an upload of another
-// node.
-func (g *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
-	x := request.Of(w)
-	x.SetIdle(request.BodyIdle)
+// ServePeer serves a request that another node has authorized and relayed to this one. It never relays the request
+// further. It returns fsm.ErrAccessChanged if permissions have changed since the other node checked them, and
+// blobsync.ErrUploadUnknown if this node doesn't own the upload. As with Serve, the caller must send the error
+// response.
+func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	info.SetIdle(request.BodyIdle)
+
 	rt, err := parseRoute(r.URL.EscapedPath())
 	if err != nil {
 		return err
 	}
-	s, err := g.access.FromPeer(x, r)
+
+	session, err := h.access.FromPeer(info, r)
 	if err != nil {
 		return err
 	}
-	e, err := g.findEndpoint(w, r, rt)
+
+	target, err := h.findEndpoint(w, r, rt)
 	if err != nil {
 		return err
 	}
-	if g.isElsewhere(rt) {
+
+	if h.isElsewhere(rt) {
 		return blobsync.ErrUploadUnknown
 	}
-	if e.needs == access.Pull {
-		err = s.AuthorizeRelayedPull(r, rt.repo)
+
+	if target.needs == access.Pull {
+		if err := session.AuthorizeRelayedPull(r, rt.repo); err != nil {
+			return flagAccessChange(w, err)
+		}
 	}
-	if err == nil {
-		err = e.serve(w, r, rt, s)
-	}
+
+	return flagAccessChange(w, target.serve(w, r, rt, session))
+}
+
+// flagAccessChange returns err. If err is fsm.ErrAccessChanged, it also sets a header by which the relaying node
+// recognizes that its view of the permissions was outdated.
+func flagAccessChange(w http.ResponseWriter, err error) error {
 	if errors.Is(err, fsm.ErrAccessChanged) {
 		w.Header().Set(access.HeaderVersion, "changed")
 	}
 	return err
 }
 
-// getRoot tells clients that this is a registry.
+// getRoot serves /v2/, which clients request to check that they are talking to a registry.
 func getRoot(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Session) error {
 	return request.WriteJSON(w, struct{}{})
 }
 
-// reserveMemory reserves n bytes of memory for a request, until the lease is released.
-func (g *base) reserveMemory(ctx context.Context, s *access.Session, n int64) (*limits.Permit, error) {
-	return g.memory.Acquire(ctx, s.Request.Source, n, s.Request)
+// reserveMemory reserves n bytes of memory for a request, waiting if necessary. The caller must release the permit.
+func (h *base) reserveMemory(ctx context.Context, s *access.Session, n int64) (*limits.Permit, error) {
+	return h.memory.Acquire(ctx, s.Request.Source, n, s.Request)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -23,236 +24,330 @@ import (
 	"pier/internal/wait"
 )
 
+// An upload is stored on one node, its owner, but a load balancer may send the upload's requests to any node. The code
+// in this file relays those requests to the owner.
+
 const (
-	relayConnectTimeout  = 5 * time.Second // for a connection to the owner, the node that has the upload
-	relayResponseTimeout = 5 * time.Minute // for the answer to a whole body: a commit syncs, and may read the blob again
-	relayRetryPause      = 100 * time.Millisecond
-	relayAccessTimeout   = 10 * time.Second // for retries while permissions keep changing
-	relayOwnerTimeout    = 10 * time.Second // until the upload of an unreachable node counts as lost
-	lingerTime           = time.Second      // for a client to read an answer while it still sends its body
-	lingerBytes          = 4 << 20
-	maxBufferedBlob      = 64 << 10 // of a body that is kept until the owner answers
+	// relayConnectTimeout bounds one attempt to connect to the owner of an upload.
+	relayConnectTimeout = 5 * time.Second
+	// relayResponseTimeout is how long the owner may take to respond once it has the whole body. It is long because
+	// committing an upload syncs the file, and may have to read it again.
+	relayResponseTimeout = 5 * time.Minute
+	// relayRetryPause is the pause between two attempts to reach the owner.
+	relayRetryPause = 100 * time.Millisecond
+	// relayAccessTimeout is how long a relayed request is retried while permissions keep changing.
+	relayAccessTimeout = 10 * time.Second
+	// relayOwnerTimeout is how long the owner may be unreachable before its upload counts as lost.
+	relayOwnerTimeout = 10 * time.Second
+
+	// If the owner responds while the client is still sending, the connection stays open for a moment, so that the client
+	// can read the response. lingerTime bounds the wait for a pending read of the request body, and lingerBytes is how
+	// much more of the body is read and discarded.
+	lingerTime  = time.Second
+	lingerBytes = 4 << 20
+
+	// maxBufferedBlob is the size of the largest request body that stays in memory until the owner has responded.
+	maxBufferedBlob = 64 << 10
 )
 
-// hopHeaders belong to one connection and are not relayed.
+// hopHeaders are the hop-by-hop headers, which apply to a single connection and must not be relayed.
 var hopHeaders = []string{
 	"Connection", "Keep-Alive", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade", "Expect",
 }
 
+func removeHopHeaders(header http.Header) {
+	for _, name := range hopHeaders {
+		header.Del(name)
+	}
+}
+
+// errOwnerSilent means that one attempt to relay a request got no complete response from the upload's owner.
 var errOwnerSilent = errors.New("the upload's node does not answer")
 
-// errOwnerLost is the answer if the upload's node can't be reached. go-containerregistry starts the blob again after
-// BLOB_UPLOAD_INVALID, but not after BLOB_UPLOAD_UNKNOWN.
+// errOwnerLost tells the client that the upload's owner can't be reached. Its code is BLOB_UPLOAD_INVALID, because
+// go-containerregistry restarts the upload after that code, but not after BLOB_UPLOAD_UNKNOWN.
 var errOwnerLost = fmt.Errorf("%w: %w", blobsync.ErrUploadUnknown, apierr.New(404, apierr.UploadInvalid,
 	"the node that has this upload can't be reached; start the blob again with a POST"))
 
-// isElsewhere reports whether a request is about an upload that another node has.
-func (g *Registry) isElsewhere(rt route) bool { return rt.kind == kindUpload && rt.owner != g.node.ID }
+// isElsewhere reports whether the route refers to an upload that another node owns.
+func (h *Registry) isElsewhere(rt route) bool {
+	return rt.kind == kindUpload && rt.owner != h.node.ID
+}
 
-// relayUpload relays a request for an upload. If the node that has the upload dies, and the request has the whole blob,
-// this node stores the blob: an image's config often arrives in one request, and many clients would not send it again.
-func (g *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if r.Method != http.MethodPut || r.ContentLength <= 0 || r.ContentLength > maxBufferedBlob {
-		return g.relay(w, r, rt, s)
+// relayUpload relays a request to the owner of its upload.
+//
+// If the owner is gone and the request contains the whole of a small blob, this node stores the blob instead. An
+// image's config often arrives in a single request, and many clients wouldn't send it a second time.
+func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	mayBeSmallBlob := r.Method == http.MethodPut && r.ContentLength > 0 && r.ContentLength <= maxBufferedBlob
+	if !mayBeSmallBlob {
+		return h.relay(w, r, rt, s)
 	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return fmt.Errorf("receive a small blob: %w", err)
 	}
+
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	unknown := g.relay(w, r, rt, s)
-	if !errors.Is(unknown, blobsync.ErrUploadUnknown) {
-		return unknown
+	relayErr := h.relay(w, r, rt, s)
+	if !errors.Is(relayErr, blobsync.ErrUploadUnknown) {
+		return relayErr
 	}
-	r = r.Clone(r.Context())
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	r.URL.RawQuery = url.Values{"digest": {r.URL.Query().Get("digest")}}.Encode()
-	err = g.table[kindUploads][http.MethodPost].serve(w, r, route{kind: kindUploads, repo: rt.repo}, s)
-	if errors.Is(err, blobsync.ErrDigestMismatch) { // the other node had the blob's beginning
-		return unknown
+
+	// The upload is lost, so treat the request as a new, single-request upload to this node.
+	local := r.Clone(r.Context())
+	local.Body = io.NopCloser(bytes.NewReader(body))
+	local.URL.RawQuery = url.Values{"digest": {r.URL.Query().Get("digest")}}.Encode()
+
+	post := h.table[kindUploads][http.MethodPost]
+	err = post.serve(w, local, route{kind: kindUploads, repo: rt.repo}, s)
+	if errors.Is(err, blobsync.ErrDigestMismatch) {
+		// The body was only the last chunk, and the earlier chunks were lost with the owner.
+		return relayErr
 	}
+
 	return err
 }
 
-// relay sends a request to the node that has the upload, and its answer back. Uploads survive a restart, so an
-// unreachable node gets a short time to return if nothing of the body was sent. After that the upload counts as
-// unknown, and clients start the blob again.
-func (g *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if !g.isMember(r.Context(), s, rt.owner) {
+// relay sends a request to the owner of its upload, and copies the response to the client.
+//
+// Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
+// body has been consumed. After that it returns errOwnerLost, which makes the client restart the upload.
+func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+	ctx := r.Context()
+	if !h.isMember(ctx, s, rt.owner) {
 		return blobsync.ErrUploadUnknown
 	}
-	began := time.Now()
-	deadline := began.Add(relayOwnerTimeout)
+
+	start := time.Now()
 	for {
-		sent, err := g.relayOnce(w, r, rt, s)
+		bodyConsumed, err := h.relayOnce(w, r, rt, s)
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut && time.Since(began) < relayAccessTimeout {
-			if err := s.Wait(r.Context(), images.Latest); err != nil {
+
+		commitRefused := errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut
+		if commitRefused && time.Since(start) < relayAccessTimeout {
+			// Check the caller against the new permissions, and repeat only the commit. The owner already has the body.
+			if err := s.Wait(ctx, images.Latest); err != nil {
 				return err
 			}
-			r = withoutBody(r) // the upload already has the body
+			r = withoutBody(r)
 			continue
 		}
+
+		// Of the remaining failures, only an unreachable owner is worth another attempt.
 		if !errors.Is(err, errOwnerSilent) {
-			return err // the owner isn't the cause, so another try won't help
+			return err
 		}
-		if r.Context().Err() != nil {
-			return r.Context().Err()
+		if ctx.Err() != nil {
+			return ctx.Err()
 		}
-		if sent || time.Now().After(deadline) {
-			g.node.Logger.Warn("can't reach the node that has an upload",
+
+		if bodyConsumed || time.Since(start) > relayOwnerTimeout {
+			h.node.Logger.Warn("can't reach the node that has an upload",
 				"peer", rt.owner, "request", s.Request.ID, "err", err)
 			return errOwnerLost
 		}
-		if err := wait.Sleep(r.Context(), relayRetryPause); err != nil {
+
+		if err := wait.Sleep(ctx, relayRetryPause); err != nil {
 			return err
 		}
 	}
 }
 
-// withoutBody returns a final PUT for a second try, after the upload has received its body.
+// withoutBody returns a copy of a request without its body and without the headers that describe the body.
 func withoutBody(r *http.Request) *http.Request {
 	r = r.Clone(r.Context())
-	r.Body, r.ContentLength = http.NoBody, 0
+	r.Body = http.NoBody
+	r.ContentLength = 0
 	for _, name := range []string{"Content-Length", "Content-Range", "Content-Type"} {
 		r.Header.Del(name)
 	}
+
 	return r
 }
 
-// isMember reports whether the state has the node.
-func (g *base) isMember(ctx context.Context, s *access.Session, id model.NodeID) bool {
-	known := func() bool {
-		nodes, err := g.state.Nodes()
+// isMember reports whether a node belongs to the cluster.
+func (h *base) isMember(ctx context.Context, s *access.Session, id model.NodeID) bool {
+	inLocalState := func() bool {
+		nodes, err := h.state.Nodes()
 		if err != nil {
-			g.node.Logger.Warn("can't read the nodes", "err", err)
+			h.node.Logger.Warn("can't read the nodes", "err", err)
 		}
 		return slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == id })
 	}
-	return known() || s.Wait(ctx, images.Latest) == nil && known()
+
+	if inLocalState() {
+		return true
+	}
+
+	// The node may have joined so recently that the local state doesn't show it yet.
+	if err := s.Wait(ctx, images.Latest); err != nil {
+		return false
+	}
+
+	return inLocalState()
 }
 
-// relayOnce relays a request once. If sent is true, part of the body was consumed, so the request can't be relayed
-// again. If the client disconnects after its whole body was sent, the owner still finishes the request.
-func (g *base) relayOnce(
+// relayOnce makes one attempt to relay a request. If bodyConsumed is true, part of the body may have been read, so the
+// request can't be sent again as it is.
+func (h *base) relayOnce(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session,
-) (sent bool, err error) {
+) (bodyConsumed bool, err error) {
+	// The owner should finish the request even if the client disconnects after sending its whole body.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
-	connect := relayConnectTimeout
-	if !g.node.Alive(rt.owner) {
-		connect = time.Second
+
+	connectTimeout := relayConnectTimeout
+	if !h.node.Alive(rt.owner) {
+		connectTimeout = time.Second
 	}
-	watch := time.AfterFunc(connect, cancel)
-	defer watch.Stop()
-	moved := func(ended bool) {
-		if ended {
-			watch.Reset(relayResponseTimeout)
-		} else {
-			watch.Reset(2 * request.BodyIdle) // the client's own deadline is half of that
+
+	// The watchdog cancels the attempt when it stops making progress.
+	watchdog := time.AfterFunc(connectTimeout, cancel)
+	defer watchdog.Stop()
+
+	onProgress := func(bodyEnded bool) {
+		if bodyEnded {
+			watchdog.Reset(relayResponseTimeout)
+			return
 		}
+
+		// Allow twice the client's idle timeout, so that a stalled client isn't mistaken for a stalled owner.
+		watchdog.Reset(2 * request.BodyIdle)
 	}
-	body := &relayBody{src: r.Body, expected: r.ContentLength != 0, onProgress: moved, reading: make(chan struct{}, 1)}
+
+	body := &relayBody{
+		src:        r.Body,
+		expected:   r.ContentLength != 0,
+		onProgress: onProgress,
+		reading:    make(chan struct{}, 1),
+	}
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) { moved(!body.expected) },
+		GotConn: func(httptrace.GotConnInfo) { onProgress(!body.expected) },
 	})
 
-	resp, err := g.node.Relay.RoundTrip(g.relayRequest(ctx, r, rt, s, body))
-	var answer []byte
-	if err == nil { // the answer is short, and is read first since the owner may die before its end
-		defer func() { _ = resp.Body.Close() }() // after body.stop, since it waits for a read of the request's body
-		watch.Reset(relayResponseTimeout)
-		answer, err = io.ReadAll(resp.Body)
-	}
+	resp, err := h.node.Relay.RoundTrip(h.relayRequest(ctx, r, rt, s, body))
 	if err != nil {
-		body.stop(w)
-		if broken := body.readError(); broken != nil {
-			return true, broken
-		}
-		return body.started.Load(), fmt.Errorf("%w: %w", errOwnerSilent, err)
+		return abortRelay(w, body, err)
 	}
+
+	// Closing the response waits for any pending read of the request body, so it must happen after body.stop.
+	defer func() { _ = resp.Body.Close() }()
+
+	// The response is short. Read all of it before passing it on, because the owner may die in the middle.
+	watchdog.Reset(relayResponseTimeout)
+	content, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return abortRelay(w, body, err)
+	}
+
 	if resp.Header.Get(access.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
 	}
-	g.addUploadURL(resp.Header, r)
-	return true, g.copyResponse(w, resp, answer, body)
+
+	h.addUploadURL(resp.Header, r)
+	return true, h.copyResponse(w, resp, content, body)
 }
 
-// relayRequest returns the request to the owner.
-func (g *base) relayRequest(
+// abortRelay ends a failed attempt of relayOnce, and works out which side is to blame. It returns the read error if
+// the client's body broke off, and errOwnerSilent otherwise.
+func abortRelay(w http.ResponseWriter, body *relayBody, cause error) (bodyConsumed bool, err error) {
+	body.stop(w)
+	if err := body.readError(); err != nil {
+		return true, err
+	}
+
+	return body.started.Load(), fmt.Errorf("%w: %w", errOwnerSilent, cause)
+}
+
+// relayRequest builds the request that is sent to rt.owner on the client's behalf.
+func (h *base) relayRequest(
 	ctx context.Context, r *http.Request, rt route, s *access.Session, body *relayBody,
 ) *http.Request {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{Scheme: "http", Host: string(rt.owner), Path: "/relay" + rt.path(), RawQuery: r.URL.RawQuery}
-	out.Host, out.RequestURI = "", ""
-	out.Close = false // all relayed requests share the connection
+	out.Host = ""
+	out.RequestURI = ""
+
+	// All relayed requests share one connection, which must stay open even if the client closes its own.
+	out.Close = false
+
 	out.Header.Set(request.HeaderID, s.Request.ID)
-	for _, name := range hopHeaders {
-		out.Header.Del(name)
-	}
+	removeHopHeaders(out.Header)
 	s.Relay(out.Header)
+
 	if r.ContentLength == 0 {
 		out.Body = http.NoBody
 		return out
 	}
-	// With this header, the body is sent only when the owner reads it. Otherwise a body that waits would fill the
+
+	// With this header, the body isn't sent until the owner starts to read it. Otherwise an unread body would fill the
 	// buffer that all relayed requests share.
 	out.Header.Set("Expect", "100-continue")
 	out.Body = body
 	return out
 }
 
-// copyResponse sends the owner's answer to the client. If the client has not sent its whole body yet, it gets a short
-// time to read the answer, and then the connection is closed.
-func (g *base) copyResponse(w http.ResponseWriter, resp *http.Response, answer []byte, body *relayBody) error {
-	early := body.expected && !body.ended.Load()
+// copyResponse sends the owner's response to the client. A client that is still sending its body gets a short time to
+// read the response, and then its connection is closed.
+func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content []byte, body *relayBody) error {
+	stillSending := body.expected && !body.ended.Load()
 	control := http.NewResponseController(w)
-	for name, values := range resp.Header {
-		w.Header()[name] = values
-	}
-	for _, name := range hopHeaders {
-		w.Header().Del(name)
-	}
-	if early {
-		_ = control.EnableFullDuplex() // else HTTP/1 would read the rest first
+
+	maps.Copy(w.Header(), resp.Header)
+	removeHopHeaders(w.Header())
+
+	if stillSending {
+		// Without full duplex, the HTTP/1 server would read the rest of the request body before it responds.
+		_ = control.EnableFullDuplex()
 		w.Header().Set("Connection", "close")
 	}
+
 	w.WriteHeader(resp.StatusCode)
-	_, err := w.Write(answer)
-	if early {
+	_, err := w.Write(content)
+
+	if stillSending {
 		_ = control.Flush()
 		body.stop(w)
 		_, _ = io.CopyN(io.Discard, body.src, lingerBytes)
 	}
+
 	if err != nil {
 		return fmt.Errorf("relay the answer of an upload's node: %w", err)
 	}
 	return nil
 }
 
-// relayBody is a client's body on its way to the owner. The transport may still read the body after RoundTrip has
-// returned. stop ends that, so that nothing uses the request after its handler has returned.
+// relayBody wraps a client's request body while it is being relayed. An HTTP transport may go on reading a body after
+// RoundTrip has returned, but nothing may use a request after its handler has returned. The stop method cuts the
+// transport off.
 type relayBody struct {
 	src        io.Reader
-	expected   bool             // the request has a body at all
-	onProgress func(ended bool) // called after each read
-	started    atomic.Bool
-	ended      atomic.Bool
-	stopped    atomic.Bool
+	expected   bool             // the request has a body
+	onProgress func(ended bool) // is called after each read
+	started    atomic.Bool      // the transport has begun to read src
+	ended      atomic.Bool      // src has returned io.EOF
+	stopped    atomic.Bool      // the transport may no longer read src
 
-	reading chan struct{} // full while a read is under way; waiting for a mutex would stop the fake clock of tests
-	err     error         // why the client's body could not be read
+	// reading is a lock that is held during each read, and that guards err. It is a channel because waiting for a mutex
+	// would stop the fake clock of testing/synctest.
+	reading chan struct{}
+	err     error // why the client's body couldn't be read
 }
 
+// Read reads from the client's body. It returns io.ErrClosedPipe after stop or Close.
 func (b *relayBody) Read(p []byte) (int, error) {
 	b.reading <- struct{}{}
 	defer func() { <-b.reading }()
+
 	if b.stopped.Load() {
 		return 0, io.ErrClosedPipe
 	}
+
 	b.started.Store(true)
 	n, err := b.src.Read(p)
 	switch {
@@ -261,19 +356,22 @@ func (b *relayBody) Read(p []byte) (int, error) {
 	case err != nil && !b.stopped.Load():
 		b.err = err
 	}
+
 	b.onProgress(b.ended.Load())
 	return n, err
 }
 
-// Close leaves the client's body open: the server owns it, and another try may need it.
+// Close prevents further reads. It leaves the client's body open, because the HTTP server owns it and another attempt
+// may still need it.
 func (b *relayBody) Close() error {
 	b.stopped.Store(true)
 	return nil
 }
 
-// stop prevents further reads, and waits at most lingerTime for the current one.
+// stop prevents further reads, and waits up to lingerTime for a read that is in progress.
 func (b *relayBody) stop(w http.ResponseWriter) {
 	b.stopped.Store(true)
+
 	select {
 	case b.reading <- struct{}{}:
 	default:
@@ -283,9 +381,10 @@ func (b *relayBody) stop(w http.ResponseWriter) {
 	<-b.reading
 }
 
-// readError returns why the client's body could not be read, or nil. It must be called after stop.
+// readError returns the error from reading the client's body, if there was one. Call stop first.
 func (b *relayBody) readError() error {
 	b.reading <- struct{}{}
 	defer func() { <-b.reading }()
+
 	return b.err
 }

@@ -2,7 +2,6 @@ package registry
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,51 +12,66 @@ import (
 	"pier/images"
 )
 
-// relayPull lets the leader answer a pull that this node can't answer, since it lags behind. It returns behind if the
-// leader doesn't answer, or if its newer permissions refuse the caller.
-func (g *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, behind error) error {
-	cause, ok := errors.AsType[*images.BehindError](behind)
-	if !ok || cause.Leader == "" || r.ContentLength != 0 {
-		return behind
+// relayPull has the leader serve a pull that failed here with errBehind, because this node's state lags behind. It
+// returns errBehind if the leader doesn't respond, or if the leader's newer permissions refuse the caller.
+func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, errBehind error) error {
+	behind, ok := errors.AsType[*images.BehindError](errBehind)
+	if !ok || behind.Leader == "" || r.ContentLength != 0 {
+		return errBehind
 	}
-	rt.owner = cause.Leader
-	// A slow client must not fill the connection that all relayed requests share. So a blob gets its own connection, and
-	// other answers are read at once.
-	req := g.relayRequest(r.Context(), r, rt, s, nil)
-	if req.Close = rt.kind == kindBlob && r.Method == http.MethodGet; req.Close {
-		done, err := s.Request.BeginTransfer(r.Context(), -1)
+
+	rt.owner = behind.Leader
+	req := h.relayRequest(r.Context(), r, rt, s, nil)
+
+	// A slow client must not block the connection that all relayed requests share. A blob therefore gets a connection of
+	// its own, and every other response is buffered in memory.
+	isBlobDownload := rt.kind == kindBlob && r.Method == http.MethodGet
+	if isBlobDownload {
+		req.Close = true
+
+		endTransfer, err := s.Request.BeginTransfer(r.Context(), -1)
 		if err != nil {
 			return err
 		}
-		defer done()
+		defer endTransfer()
 	}
-	resp, err := g.node.Relay.RoundTrip(req)
+
+	resp, err := h.node.Relay.RoundTrip(req)
 	if err != nil {
-		return behind
+		return errBehind
 	}
 	defer func() { _ = resp.Body.Close() }()
-	if resp.Header.Get(access.HeaderVersion) != "" {
-		return behind
+
+	accessChanged := resp.Header.Get(access.HeaderVersion) != ""
+	if accessChanged {
+		return errBehind
 	}
-	body := io.Reader(resp.Body)
-	if !req.Close && r.Method == http.MethodGet {
-		memory, err := g.reserveMemory(r.Context(), s, cmp.Or(max(resp.ContentLength, 0), maxListing))
+
+	var body io.Reader = resp.Body
+	if !isBlobDownload && r.Method == http.MethodGet {
+		size := resp.ContentLength
+		if size <= 0 {
+			size = maxListing
+		}
+
+		memory, err := h.reserveMemory(r.Context(), s, size)
 		if err != nil {
 			return err
 		}
 		defer memory.Release()
-		answer, err := io.ReadAll(body)
+
+		content, err := io.ReadAll(resp.Body)
 		if err != nil {
-			return behind
+			return errBehind
 		}
-		body = bytes.NewReader(answer)
+		body = bytes.NewReader(content)
 	}
-	for _, name := range hopHeaders {
-		resp.Header.Del(name)
-	}
+
+	removeHopHeaders(resp.Header)
 	rt.relink(resp.Header)
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
+
 	if _, err := io.Copy(w, body); err != nil {
 		return fmt.Errorf("relay the leader's answer: %w", err)
 	}

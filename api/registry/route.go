@@ -14,7 +14,7 @@ import (
 	"pier/internal/model"
 )
 
-// kind is an endpoint of /v2, by its name in metrics and logs.
+// kind identifies the type of resource that a /v2 path refers to. Its value names the route in metrics and logs.
 type kind string
 
 const (
@@ -29,70 +29,82 @@ const (
 	kindUpload    kind = "upload"
 )
 
-// route is a parsed path of /v2. Only the fields of its kind are set.
+// route is a parsed /v2 path. Only the fields that apply to its kind are set.
 type route struct {
 	kind   kind
 	repo   fsm.Repo
-	tag    fsm.Tag       // kindHistory; kindManifest, unless by digest
-	digest digest.Digest // kindBlob, kindReferrers, kindManifest by digest
-	owner  model.NodeID  // kindUpload: the node that has the upload
-	upload string        // kindUpload: the upload's ID at that node
+	tag    fsm.Tag       // set for a tag's history, and for a manifest that is addressed by tag
+	digest digest.Digest // set for a blob, for referrers, and for a manifest that is addressed by digest
+	owner  model.NodeID  // the node that stores the upload, to which the request may have to be relayed
+	upload string        // the upload's ID on its owner
 
-	// See resolveName.
-	requested fsm.Repo // the name in the request
-	ns        string   // the registry that the client uses this one as a mirror of
+	// resolveName sets these fields when it maps the requested name to a local repository.
+	requested fsm.Repo // the repository name as the client sent it
+	ns        string   // the upstream's host, if the client uses Pier as a mirror
 }
 
-// Prefix is the path below which the registry answers.
+// Prefix is the URL path under which the registry API is served.
 const Prefix = "/v2"
 
 const (
-	maxPath  = 2048 // more than the longest valid path, escaped
+	// maxPath limits the length of an escaped path, in bytes. Every valid path is shorter.
+	maxPath = 2048
+
+	// maxOwner and maxID limit the lengths of the two parts of an upload's name, OWNER.ID.
 	maxOwner = 64
 	maxID    = 128
 )
 
-// parseRoute parses the escaped path of a request, from the right, since repository names contain slashes. No valid
-// path needs escaping, but clients escape slashes and colons, even twice. Repeated and trailing slashes don't count.
+// parseRoute parses the escaped path of a request. No valid path needs escaping, but some clients escape slashes and
+// colons anyway, sometimes twice. Repeated and trailing slashes are ignored.
 func parseRoute(escaped string) (route, error) {
 	if len(escaped) > maxPath {
 		return route{}, fmt.Errorf("%w: the path has %d bytes", fsm.ErrNameInvalid, len(escaped))
 	}
-	rest, ok := strings.CutPrefix(request.Unescape(escaped), Prefix)
-	if !ok || rest != "" && rest[0] != '/' {
+
+	rest, hasPrefix := strings.CutPrefix(request.Unescape(escaped), Prefix)
+	belowPrefix := hasPrefix && (rest == "" || rest[0] == '/')
+	if !belowPrefix {
 		return route{}, ErrNoEndpoint
 	}
+
 	for strings.Contains(rest, "//") {
 		rest = strings.ReplaceAll(rest, "//", "/")
 	}
 	rest = strings.TrimSuffix(rest, "/")
-	if rest == "" {
+
+	switch rest {
+	case "":
 		return route{kind: kindRoot}, nil
-	}
-	if rest == "/_catalog" {
+	case "/_catalog":
 		return route{kind: kindCatalog}, nil
+	default:
+		return parseNamed(rest[1:])
 	}
-	return parseNamed(rest[1:])
 }
 
-// ErrNoEndpoint refuses an unknown path.
+// ErrNoEndpoint means that no endpoint exists at the request's path. The client gets status 404.
 var ErrNoEndpoint error = apierr.New(404, apierr.Unsupported,
 	"no such endpoint; the registry's API is below /v2/, as in the OCI distribution spec")
 
-// parseNamed parses what follows /v2/, which begins with a repository.
+// parseNamed parses the part of a path after /v2/, which begins with a repository name. It works from the right,
+// because repository names can contain slashes.
 func parseNamed(path string) (route, error) {
-	head, ref := cutLast(path)
 	if name, ok := strings.CutSuffix(path, "/blobs/uploads"); ok {
 		return named(kindUploads, name)
 	}
 	if name, ok := strings.CutSuffix(path, "/tags/list"); ok {
 		return named(kindTags, name)
 	}
+
+	// All other paths end with an upload's name, a digest or a tag.
+	head, ref := cutLast(path)
 	if name, ok := strings.CutSuffix(head, "/blobs/uploads"); ok {
 		return parseUpload(name, ref)
 	}
-	name, word := cutLast(head)
-	switch word {
+
+	name, resource := cutLast(head)
+	switch resource {
 	case "blobs":
 		return parseDigested(kindBlob, name, ref)
 	case "referrers":
@@ -104,40 +116,48 @@ func parseNamed(path string) (route, error) {
 			return parseTagged(kindHistory, name, ref)
 		}
 	}
+
 	if _, err := fsm.ParseRepo(path); err != nil {
 		return route{}, err
 	}
 	return route{}, ErrNoEndpoint
 }
 
-// cutLast splits at the last slash.
+// cutLast splits s at its last slash. If s has no slash, head is empty.
 func cutLast(s string) (head, last string) {
 	i := strings.LastIndexByte(s, '/')
 	return s[:max(i, 0)], s[i+1:]
 }
 
+// named validates a repository name, and returns a route of the given kind for it.
 func named(k kind, name string) (route, error) {
 	repo, err := fsm.ParseRepo(name)
 	return route{kind: k, repo: repo}, err
 }
 
+// parseDigested returns the route for a path that ends with a digest.
 func parseDigested(k kind, name, ref string) (route, error) {
 	rt, err := named(k, name)
-	if err == nil {
-		rt.digest, err = fsm.ParseDigest(ref)
+	if err != nil {
+		return rt, err
 	}
+
+	rt.digest, err = fsm.ParseDigest(ref)
 	return rt, err
 }
 
+// parseTagged returns the route for a path that ends with a tag.
 func parseTagged(k kind, name, ref string) (route, error) {
 	rt, err := named(k, name)
-	if err == nil {
-		rt.tag, err = fsm.ParseTag(ref)
+	if err != nil {
+		return rt, err
 	}
+
+	rt.tag, err = fsm.ParseTag(ref)
 	return rt, err
 }
 
-// parseReference parses a tag or a digest, which has a colon.
+// parseReference returns the route for a manifest. ref is a digest if it contains a colon, and a tag otherwise.
 func parseReference(name, ref string) (route, error) {
 	if strings.Contains(ref, ":") {
 		return parseDigested(kindManifest, name, ref)
@@ -145,23 +165,28 @@ func parseReference(name, ref string) (route, error) {
 	return parseTagged(kindManifest, name, ref)
 }
 
-// parseUpload parses OWNER.ID. An invalid ID is an unknown upload: the client can only start again.
+// parseUpload returns the route for an upload, whose name has the form OWNER.ID. A malformed name is reported as an
+// unknown upload, because all that the client can do in either case is to start again.
 func parseUpload(name, ref string) (route, error) {
 	rt, err := named(kindUpload, name)
 	if err != nil {
 		return route{}, err
 	}
+
 	owner, id, ok := strings.Cut(ref, ".")
 	if !ok || !request.IsToken(owner, maxOwner) || !request.IsToken(id, maxID) {
 		return rt, blobsync.ErrUploadUnknown
 	}
-	rt.owner, rt.upload = model.NodeID(owner), id
+
+	rt.owner = model.NodeID(owner)
+	rt.upload = id
 	return rt, nil
 }
 
 // path returns the canonical path of the route.
 func (rt route) path() string {
 	repo := Prefix + "/" + string(rt.repo)
+
 	switch rt.kind {
 	case kindCatalog:
 		return Prefix + "/_catalog"

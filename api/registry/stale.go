@@ -8,31 +8,38 @@ import (
 	"pier/images"
 )
 
-// waitOrWarn waits for the latest state. Without a quorum it marks the answer as possibly outdated.
+// waitOrWarn waits until the local state is up to date. If the node can't reach a quorum, the request continues with
+// the state that the node has, and the response gets a Warning header.
 func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	fresh := images.LatestUnlessCutOff
-	if rt.kind == kindCatalog { // it has no tags, and isn't relayed
-		fresh = images.LatestOrStale
+	freshness := images.LatestUnlessCutOff
+	if rt.kind == kindCatalog {
+		// The catalog contains no tags and is never relayed to the leader, so even a lagging node serves it itself.
+		freshness = images.LatestOrStale
 	}
-	if err := s.Wait(r.Context(), fresh); err != nil || s.Stale == nil {
+
+	if err := s.Wait(r.Context(), freshness); err != nil {
 		return err
 	}
-	warnStale(w, s.Stale)
+
+	if s.Stale != nil {
+		warnStale(w, s.Stale)
+	}
 	return nil
 }
 
-// warnStale marks an answer as possibly outdated.
+// warnStale adds a Warning header that tells the client why the response may be outdated.
 func warnStale(w http.ResponseWriter, reason error) {
 	w.Header().Set("Warning",
 		`299 - "answered from this node's own state, which may be old: `+apierr.OneLine(reason.Error())+`"`)
 }
 
-// orStale replaces a "not found" error by s.Stale if the local state may be outdated. It returns other errors as they
-// are.
+// orStale returns err, unless it is a "not found" error from a state that may be outdated. The content might exist
+// after all, so orStale then returns the reason why the state couldn't be updated.
 func orStale(w http.ResponseWriter, s *access.Session, err error) error {
 	if s.Stale == nil || !images.IsUnknown(err) {
 		return err
 	}
+
 	w.Header().Del("Warning")
 	return s.Stale
 }

@@ -10,35 +10,59 @@ import (
 	"pier/images"
 )
 
+// tagList is the response body of /v2/NAME/tags/list.
 type tagList struct {
 	Name fsm.Repo  `json:"name"`
 	Tags []fsm.Tag `json:"tags"`
 }
 
-// getTags lists a repository's tags in byte order. A copy also has those of its upstream.
-func (g *base) getTags(
+// getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
+func (h *base) getTags(
 	_ http.ResponseWriter, _ *http.Request, rt route, s *access.Session, p page,
-) (answer any, next string, err error) {
-	all := []fsm.Tag{} // one more than the page has, if there are more
-	for after, more := p.after, true; more && len(all) <= p.n; {
-		var tags []fsm.Tag
-		if tags, more, err = g.state.Tags(rt.repo, after, p.n+1); err != nil && !(p.remote.known && images.IsUnknown(err)) {
-			return nil, "", err
-		}
-		for _, t := range tags {
-			if after = string(t); !s.HidesTag(rt.repo, t) {
-				all = append(all, t)
-			}
-		}
+) (response any, next string, err error) {
+	tags, err := h.localTags(rt.repo, s, p)
+	if err != nil {
+		return nil, "", err
 	}
+
 	if remote := p.remote.tags; len(remote) > 0 {
 		first := sort.Search(len(remote), func(i int) bool { return string(remote[i]) > p.after })
-		all = append(all, remote[first:min(first+p.n+1, len(remote))]...)
-		slices.Sort(all)
-		all = slices.Compact(all)
+		end := min(first+p.n+1, len(remote))
+
+		tags = append(tags, remote[first:end]...)
+		slices.Sort(tags)
+		tags = slices.Compact(tags)
 	}
-	if len(all) > p.n && p.n > 0 {
-		next = string(all[p.n-1])
+
+	if len(tags) > p.n && p.n > 0 {
+		next = string(tags[p.n-1])
 	}
-	return tagList{Name: rt.repo, Tags: all[:min(len(all), p.n)]}, next, nil
+
+	return tagList{Name: rt.repo, Tags: tags[:min(len(tags), p.n)]}, next, nil
+}
+
+// localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page
+// follows, it returns more than p.n tags.
+func (h *base) localTags(repo fsm.Repo, s *access.Session, p page) ([]fsm.Tag, error) {
+	visible := []fsm.Tag{}
+	after := p.after
+
+	for {
+		batch, more, err := h.state.Tags(repo, after, p.n+1)
+		existsOnlyUpstream := p.remote.known && images.IsUnknown(err)
+		if err != nil && !existsOnlyUpstream {
+			return nil, err
+		}
+
+		for _, tag := range batch {
+			after = string(tag)
+			if !s.HidesTag(repo, tag) {
+				visible = append(visible, tag)
+			}
+		}
+
+		if !more || len(visible) > p.n {
+			return visible, nil
+		}
+	}
 }

@@ -19,63 +19,77 @@ import (
 	"pier/images"
 )
 
-// uploads answers requests for uploads.
+// uploads holds the handlers for the paths under /v2/NAME/blobs/uploads/.
 type uploads struct{ *base }
 
-// post mounts a blob that the cluster has, takes a whole blob at once, or starts an upload. If this disk is full,
-// hangs or refuses writes, another node takes the request.
-func (g *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+// post begins the push of a blob. Depending on the query, it mounts a blob that the cluster already has, receives a
+// whole blob, or starts an upload session.
+func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 	query := r.URL.Query()
 	if query.Has("mount") {
-		if mounted, err := g.mount(w, r, rt, s); mounted || err != nil {
+		mounted, err := h.mount(w, r, rt, s)
+		if mounted || err != nil {
 			return err
 		}
 	}
-	err := g.start(w, r, rt, s, query)
-	if full, ok := errors.AsType[*images.ElsewhereError](err); ok {
-		r, rt.owner = r.Clone(r.Context()), full.Other
-		query.Del("mount")
-		r.URL.RawQuery = query.Encode()
-		return g.relay(w, r, rt, s)
+
+	err := h.start(w, r, rt, s, query)
+	elsewhere, ok := errors.AsType[*images.ElsewhereError](err)
+	if !ok {
+		return err
 	}
-	return err
+
+	// This node's disk is full, hangs or refuses writes, so another node becomes the owner of the upload.
+	rt.owner = elsewhere.Other
+	query.Del("mount")
+	relayed := r.Clone(r.Context())
+	relayed.URL.RawQuery = query.Encode()
+	return h.relay(w, relayed, rt, s)
 }
 
-// start starts an upload on this node. If the request has a digest, its body is the whole blob.
-func (g *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, query url.Values) error {
+// start opens an upload session on this node. If the query has a digest, the request body is the whole blob, and start
+// stores it right away instead.
+func (h *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, query url.Values) error {
 	algorithm := digest.Algorithm(query.Get("digest-algorithm"))
 	if algorithm != "" && algorithm != digest.SHA256 && algorithm != digest.SHA512 {
 		return apierr.New(400, apierr.DigestInvalid, "unknown digest-algorithm; use sha256 or sha512")
 	}
+
 	if query.Get("digest") == "" {
-		up, err := g.images.Blobs.StartUpload(r.Context(), s.Who(), rt.repo, algorithm)
+		up, err := h.images.Blobs.StartUpload(r.Context(), s.Who(), rt.repo, algorithm)
 		if err != nil {
 			return err
 		}
-		g.describe(w, r, rt.repo, up)
+
+		h.describe(w, r, rt.repo, up)
 		return accepted(w)
 	}
+
 	d, err := digestParameter(r, "digest")
-	if err == nil {
-		err = g.images.Blobs.Put(r.Context(), s.Who(), rt.repo, d, r.Body)
-	}
 	if err != nil {
 		return err
 	}
+
+	if err := h.images.Blobs.Put(r.Context(), s.Who(), rt.repo, d, r.Body); err != nil {
+		return err
+	}
+
 	return created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
 }
 
+// digestParameter parses the named query parameter as a digest.
 func digestParameter(r *http.Request, name string) (digest.Digest, error) {
 	return fsm.ParseDigest(request.Unescape(r.URL.Query().Get(name)))
 }
 
-// uploadHandler answers a request for an upload that exists.
+// uploadHandler serves a request for an existing upload session.
 type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up images.Upload) error
 
-// withUpload makes a handler that calls serve with the route's upload, if the upload belongs to the route's repository.
-func (g *uploads) withUpload(serve uploadHandler) handler {
+// withUpload returns a handler that looks up the route's upload and passes it to serve. The lookup fails if the upload
+// was started for a different repository.
+func (h *uploads) withUpload(serve uploadHandler) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-		up, err := g.images.Blobs.FindUpload(rt.repo, rt.upload)
+		up, err := h.images.Blobs.FindUpload(rt.repo, rt.upload)
 		if err != nil {
 			return err
 		}
@@ -83,30 +97,35 @@ func (g *uploads) withUpload(serve uploadHandler) handler {
 	}
 }
 
-// describe sets the upload's location and range. The range of an empty upload is 0-0, as in other registries.
-func (g *uploads) describe(w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload) {
-	rt := route{kind: kindUpload, repo: repo, owner: g.node.ID, upload: up.ID()}
-	h := w.Header()
-	h.Set("Location", rt.path())
-	h.Set("Range", "0-"+strconv.FormatInt(max(up.Size()-1, 0), 10))
-	h.Set("Docker-Upload-UUID", string(rt.owner)+"."+rt.upload)
-	g.addUploadURL(h, r)
+// describe sets the headers that tell the client the upload's URL and which bytes have arrived. As in other registries,
+// the range of an empty upload is 0-0.
+func (h *uploads) describe(w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload) {
+	rt := route{kind: kindUpload, repo: repo, owner: h.node.ID, upload: up.ID()}
+	lastByte := max(up.Size()-1, 0)
+
+	header := w.Header()
+	header.Set("Location", rt.path())
+	header.Set("Range", "0-"+strconv.FormatInt(lastByte, 10))
+	header.Set("Docker-Upload-UUID", string(rt.owner)+"."+rt.upload)
+	h.addUploadURL(header, r)
 }
 
-// addUploadURL repeats the Location of an upload as a whole URL, which Ollama needs. Location itself stays a path, so
-// that other clients work behind any proxy.
-func (g *base) addUploadURL(h http.Header, r *http.Request) {
-	if h.Get("Docker-Upload-UUID") != "" {
-		h.Set("Docker-Upload-Location", g.access.ClaimedOrigin(r)+h.Get("Location"))
+// addUploadURL repeats an upload's Location as an absolute URL in a second header, which Ollama needs. Location itself
+// stays relative, so that other clients work behind any proxy.
+func (h *base) addUploadURL(header http.Header, r *http.Request) {
+	if header.Get("Docker-Upload-UUID") != "" {
+		header.Set("Docker-Upload-Location", h.access.ClaimedOrigin(r)+header.Get("Location"))
 	}
 }
 
-func (g *uploads) get(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up images.Upload) error {
-	g.describe(w, r, rt.repo, up)
+// get reports how much of an upload has arrived, so that the client can resume it.
+func (h *uploads) get(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up images.Upload) error {
+	h.describe(w, r, rt.repo, up)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
+// deleteUpload cancels an upload and discards its data.
 func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Session, up images.Upload) error {
 	if err := up.Cancel(); err != nil {
 		return fmt.Errorf("cancel an upload: %w", err)
@@ -115,111 +134,136 @@ func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *access.Ses
 	return nil
 }
 
-// patch appends a chunk.
-func (g *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up images.Upload) error {
+// patch appends the request body to an upload.
+func (h *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *access.Session, up images.Upload) error {
 	chunk, err := readChunk(r)
-	if err == nil {
-		err = up.Append(r.Context(), chunk)
-	}
 	if err != nil {
-		return g.explainOffset(w, r, rt.repo, up, err)
+		return err
 	}
-	g.describe(w, r, rt.repo, up)
+
+	if err := up.Append(r.Context(), chunk); err != nil {
+		return h.explainOffset(w, r, rt.repo, up, err)
+	}
+
+	h.describe(w, r, rt.repo, up)
 	return accepted(w)
 }
 
-// put finishes an upload. Its body is the last chunk, and may be empty.
-func (g *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up images.Upload) error {
+// put commits an upload. The request body is the last chunk, and may be empty.
+func (h *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, up images.Upload) error {
 	d, err := digestParameter(r, "digest")
 	if err != nil {
 		return err
 	}
-	last, err := readChunk(r)
-	if err == nil {
-		err = up.Commit(r.Context(), s.Who(), d, last)
-	}
+
+	lastChunk, err := readChunk(r)
 	if err != nil {
-		return g.explainOffset(w, r, rt.repo, up, err)
+		return err
 	}
+
+	if err := up.Commit(r.Context(), s.Who(), d, lastChunk); err != nil {
+		return h.explainOffset(w, r, rt.repo, up, err)
+	}
+
 	return created(w, route{kind: kindBlob, repo: rt.repo, digest: d})
 }
 
-// created answers 201 for the blob or the manifest at a route.
+// created responds with status 201, and with the location and digest of the blob or manifest that was stored.
 func created(w http.ResponseWriter, rt route) error {
-	h := w.Header()
-	h.Set("Location", rt.path())
-	h.Set(headerDigest, rt.digest.String())
-	h.Set("Content-Length", "0")
+	header := w.Header()
+	header.Set("Location", rt.path())
+	header.Set(headerDigest, rt.digest.String())
+	header.Set("Content-Length", "0")
 	w.WriteHeader(http.StatusCreated)
 	return nil
 }
 
-// parseChunk returns where a request's body begins in the upload, and its length. Both are -1 without Content-Range.
-// The header has the distribution spec's form (START-END) or HTTP's (bytes START-END/SIZE).
-func parseChunk(r *http.Request) (at, length int64, err error) {
+// parseChunk parses the Content-Range header, and returns the chunk's offset in the upload and its length. Both are -1
+// if the request has no range. It accepts the distribution spec's form (START-END) and HTTP's (bytes START-END/SIZE).
+func parseChunk(r *http.Request) (offset, length int64, err error) {
 	header := r.Header.Get("Content-Range")
-	if header == "" || r.ContentLength == 0 && strings.HasSuffix(header, "--1") { // an empty blob ends before it begins
+
+	// Clients that compute END as the size minus 1 send "0--1" for an empty blob.
+	isEmptyBlob := r.ContentLength == 0 && strings.HasSuffix(header, "--1")
+	if header == "" || isEmptyBlob {
 		return -1, -1, nil
 	}
-	s := strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(header), "bytes "), "bytes=")
-	s, _, _ = strings.Cut(s, "/")
-	first, last, _ := strings.Cut(s, "-")
-	start, okStart := parseOffset(first)
-	end, okEnd := parseOffset(last)
-	if !okStart || !okEnd || end < start {
+
+	bounds := strings.TrimSpace(header)
+	bounds = strings.TrimPrefix(bounds, "bytes ")
+	bounds = strings.TrimPrefix(bounds, "bytes=")
+	bounds, _, _ = strings.Cut(bounds, "/")
+
+	first, last, _ := strings.Cut(bounds, "-")
+	start, validStart := parseOffset(first)
+	end, validEnd := parseOffset(last)
+	if !validStart || !validEnd || end < start {
 		return 0, 0, apierr.New(400, apierr.UploadInvalid, "invalid Content-Range: want START-END with START <= END")
 	}
+
 	length = end - start + 1
 	if r.ContentLength >= 0 && r.ContentLength != length {
 		return 0, 0, apierr.New(400, apierr.SizeInvalid,
 			"Content-Range has %d bytes, but Content-Length is %d", length, r.ContentLength)
 	}
+
 	return start, length, nil
 }
 
-// readChunk returns the chunk in a request's body, without reading it.
+// readChunk returns a Chunk that streams the request body. For a PUT without a body, it returns the zero Chunk.
 func readChunk(r *http.Request) (images.Chunk, error) {
-	at, length, err := parseChunk(r)
-	switch {
-	case err != nil || r.ContentLength == 0 && r.Method == http.MethodPut:
+	offset, length, err := parseChunk(r)
+	if err != nil {
 		return images.Chunk{}, err
+	}
+
+	switch {
+	case r.ContentLength == 0 && r.Method == http.MethodPut:
+		return images.Chunk{}, nil
 	case length < 0:
 		return images.Chunk{At: images.AtEnd, Content: r.Body}, nil
+	default:
+		return images.Chunk{At: offset, Content: &rangeBody{body: r.Body, length: length}}, nil
 	}
-	return images.Chunk{At: at, Content: &rangeBody{body: r.Body, length: length}}, nil
 }
 
-// rangeBody is a body with a Content-Range. It returns only the bytes of the range, and fails if the body has fewer or
-// more.
+// rangeBody checks a request body against its Content-Range. It never returns more bytes than the range has, and fails
+// if the body turns out to be shorter or longer.
 type rangeBody struct {
-	body         io.Reader
-	length, read int64
+	body   io.Reader
+	length int64 // the number of bytes in the range
+	read   int64 // the number of bytes returned so far
 }
 
 func (b *rangeBody) Read(p []byte) (int, error) {
-	if b.read == b.length {
+	remaining := b.length - b.read
+	if remaining == 0 {
 		extra, err := io.CopyN(io.Discard, b.body, 1)
 		if extra > 0 {
-			err = apierr.New(400, apierr.SizeInvalid,
+			return 0, apierr.New(400, apierr.SizeInvalid,
 				"the body is longer than its Content-Range; the upload has only the bytes of the range")
 		}
 		return 0, err
 	}
-	n, err := b.body.Read(p[:min(int64(len(p)), b.length-b.read)])
-	if b.read += int64(n); err == io.EOF && b.read < b.length {
-		err = apierr.New(400, apierr.SizeInvalid, "Content-Range has %d bytes, but the body had %d", b.length, b.read)
+
+	n, err := b.body.Read(p[:min(int64(len(p)), remaining)])
+	b.read += int64(n)
+	if err == io.EOF && b.read < b.length {
+		return n, apierr.New(400, apierr.SizeInvalid, "Content-Range has %d bytes, but the body had %d", b.length, b.read)
 	}
+
 	return n, err
 }
 
-// explainOffset tells the client where the upload ends, if err says that a chunk begins elsewhere. It returns other
-// errors as they are.
-func (g *uploads) explainOffset(
+// explainOffset handles a chunk that didn't start at the end of its upload: it turns blobsync.ErrOffset into a response
+// that tells the client where to continue. It returns other errors unchanged.
+func (h *uploads) explainOffset(
 	w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload, err error,
 ) error {
 	if !errors.Is(err, blobsync.ErrOffset) {
 		return err
 	}
-	g.describe(w, r, repo, up)
+
+	h.describe(w, r, repo, up)
 	return apierr.New(416, apierr.UploadInvalid, "the upload has %d bytes; the next chunk must start there", up.Size())
 }

@@ -13,70 +13,97 @@ import (
 	"pier/internal/model"
 )
 
-// These functions do what package images does for ordinary repositories, and ask the upstream of a copy.
+// This file hides the difference between ordinary and mirrored repositories from the handlers. Reads of an ordinary
+// repository go to package images. Reads of a mirrored repository go to the pull-through cache in package mirror, which
+// may contact the upstream registry.
 
-func (g *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (images.Resolved, error) {
-	c := g.mirror.Repository(rt.repo)
-	if c == nil {
-		return g.images.Manifests.Resolve(r.Context(), s.Who(), rt.reference())
+// resolve looks up the manifest that the route's tag or digest refers to.
+func (h *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (images.Resolved, error) {
+	mirrored := h.mirror.Repository(rt.repo)
+	if mirrored == nil {
+		return h.images.Manifests.Resolve(r.Context(), s.Who(), rt.reference())
 	}
-	found, err := c.Resolve(r.Context(), s.Who(), rt.reference(), r.Method == http.MethodGet)
-	if err == nil && found.Warning != "" {
+
+	found, err := mirrored.Resolve(r.Context(), s.Who(), rt.reference(), r.Method == http.MethodGet)
+	if err != nil {
+		return images.Resolved{}, err
+	}
+
+	if found.Warning != "" {
 		warnUnconfirmed(w, found.Warning)
 	}
-	return found.Resolved, err
+
+	return found.Resolved, nil
 }
 
-// warnUnconfirmed marks an answer that the upstream has not confirmed.
+// warnUnconfirmed adds a Warning header to a cached response that the upstream registry hasn't confirmed as current.
 func warnUnconfirmed(w http.ResponseWriter, reason string) {
 	reason = strings.NewReplacer(`"`, "'", `\`, "/").Replace(apierr.OneLine(reason))
 	w.Header().Set("Warning", `299 - "answered from the copy here: `+reason+`"`)
 }
 
-// blobOpener opens a blob. The caller calls stored before it sends the last byte, unless stored is nil.
-type blobOpener func(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error)
+// blobOpener opens a blob for reading. ranges is true if the caller will read only parts of it.
+//
+// awaitStored is nil unless the blob comes from an upstream registry. The caller must call it before sending the last
+// byte. It waits briefly until the blob is cached, so that a finished pull can be repeated without the upstream.
+type blobOpener func(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, awaitStored func(), err error)
 
-// findBlob returns a blob and the way to open it. A HEAD asks whether the client can rely on the blob.
-func (g *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blob, blobOpener, error) {
-	if c := g.mirror.Repository(rt.repo); c != nil {
-		b, err := c.Stat(r.Context(), s.Who(), rt.digest)
-		return b, c.Open, err
+// findBlob looks up the route's blob, and returns it together with the function that opens it.
+func (h *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blob, blobOpener, error) {
+	if mirrored := h.mirror.Repository(rt.repo); mirrored != nil {
+		blob, err := mirrored.Stat(r.Context(), s.Who(), rt.digest)
+		return blob, mirrored.Open, err
 	}
-	find := g.images.Blobs.Stat
+
+	find := h.images.Blobs.Stat
 	if r.Method == http.MethodHead {
-		find = g.images.Blobs.Confirm
+		// A pushing client skips the upload after a successful HEAD, so it must be able to rely on the blob.
+		find = h.images.Blobs.Confirm
 	}
-	b, err := find(r.Context(), s.Who(), rt.repo, rt.digest)
-	return b, func(ctx context.Context, b model.Blob, ranges bool) (*blobsync.Reader, func(), error) {
-		r, err := g.images.Blobs.Open(ctx, b, ranges)
-		return r, nil, err
-	}, err
+
+	blob, err := find(r.Context(), s.Who(), rt.repo, rt.digest)
+	return blob, h.openBlob, err
 }
 
-// remoteList is what the upstream of a copy adds to a listing.
+// openBlob is the blobOpener for repositories that aren't mirrored.
+func (h *base) openBlob(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, func(), error) {
+	reader, err := h.images.Blobs.Open(ctx, blob, ranges)
+	return reader, nil, err
+}
+
+// remoteList holds the entries that an upstream registry contributes to a listing of a mirrored repository.
 type remoteList struct {
 	tags      []fsm.Tag
 	referrers []fsm.Descriptor
-	known     bool  // the upstream has the repository
-	err       error // why the upstream's part is missing
+	known     bool  // the repository exists at the upstream
+	err       error // why the upstream's entries couldn't be fetched
 }
 
-// listRemote asks the upstream of a copy for its part of a listing. Without a majority, it lists only what is here.
-func (g *base) listRemote(r *http.Request, rt route, s *access.Session) (list remoteList) {
-	if rt.repo == "" { // the catalog shows only what is here
-		return list
+// listRemote fetches the tags or referrers of a mirrored repository from its upstream. The result is empty for other
+// repositories, and also while this node can't reach a majority of the cluster.
+func (h *base) listRemote(r *http.Request, rt route, s *access.Session) remoteList {
+	if rt.repo == "" {
+		// The request is for the catalog, which lists only the repositories that this cluster stores.
+		return remoteList{}
 	}
-	c := g.mirror.Repository(rt.repo)
-	switch {
-	case c == nil || s.Stale != nil:
-		return list
-	case rt.kind == kindTags:
-		list.tags, list.err = c.Tags(r.Context())
-	case rt.kind == kindReferrers:
-		list.referrers, list.err = c.Referrers(r.Context(), rt.digest)
+
+	mirrored := h.mirror.Repository(rt.repo)
+	if mirrored == nil || s.Stale != nil {
+		return remoteList{}
 	}
-	if list.known = list.err == nil; images.IsUnknown(list.err) {
+
+	var list remoteList
+	switch rt.kind {
+	case kindTags:
+		list.tags, list.err = mirrored.Tags(r.Context())
+	case kindReferrers:
+		list.referrers, list.err = mirrored.Referrers(r.Context(), rt.digest)
+	}
+
+	list.known = list.err == nil
+	if images.IsUnknown(list.err) {
 		list.err = nil
 	}
+
 	return list
 }
