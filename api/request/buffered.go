@@ -5,13 +5,15 @@ import (
 	"net/http"
 )
 
-// SendBuffered calls answer, and sends the body afterwards. So the memory that answer uses, such as a compressor's
-// tables, can be freed while the client reads.
-func SendBuffered(w http.ResponseWriter, answer func(http.ResponseWriter)) {
-	b := bufferedWriter{ResponseWriter: w}
-	answer(&b)
-	if b.body.Len() > 0 {
-		_, _ = w.Write(b.body.Bytes())
+// SendBuffered calls respond with a ResponseWriter that buffers the body, and sends the body once respond has returned.
+// The memory that respond uses, such as a compressor's tables, can then be freed while a slow client is still reading.
+// Write errors are ignored.
+func SendBuffered(w http.ResponseWriter, respond func(http.ResponseWriter)) {
+	buffered := bufferedWriter{ResponseWriter: w}
+	respond(&buffered)
+
+	if buffered.body.Len() > 0 {
+		_, _ = w.Write(buffered.body.Bytes())
 	}
 }
 

@@ -1,7 +1,10 @@
-// Package request tracks one HTTP request: its sender, its fields in the logs, and whether its client makes progress.
+// Package request tracks an HTTP request while it is being served: who sent it, what the logs should say about it, and
+// whether its client is making progress. It makes no decisions about permissions; package access does that.
 //
-// Info is the ResponseWriter that all handlers of the API get. A client may take hours for a blob. But it must send or
-// receive a minimum number of bytes within each period of a configured length, the idle time. A limits.Pool can end the
-// request of a slow client. Transfers of blobs have a pool of their own.
-// This package decides no permissions: package access does.
+// Start reading at Info, which every handler of the API receives as its http.ResponseWriter.
+//
+// Requests have no overall timeout, because a large blob may take hours. Instead, a client must transfer a minimum
+// number of bytes within each idle timeout (progress.go and writer.go). In addition, each request holds a permit from a
+// limits.Pool, which can abort a slow client's request when others are waiting. Blob transfers have a pool of their own
+// (pools.go).
 package request

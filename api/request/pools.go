@@ -8,98 +8,127 @@ import (
 	"pier/internal/limits"
 )
 
-// deliveryCheckInterval is how often a transfer asks how much its client has received.
+// deliveryCheckInterval is how often a download checks how many bytes its client has acknowledged.
 const deliveryCheckInterval = 5 * time.Second
 
-// Pools limits the requests of clients. A request has a place in Requests or in Transfers, never in both. So transfers,
-// which may take hours, don't delay other requests.
+// Pools limits the concurrency and the memory of clients' requests. A request holds a permit from either Requests or
+// Transfers, but never from both, so that transfers, which may take hours, can't delay short requests.
 type Pools struct {
-	Requests  limits.Pool
-	Transfers limits.Pool // downloads and uploads of more than pieceSize bytes
-	Memory    limits.Pool // bytes, see Info.Hold
+	Requests  limits.Pool // counts all requests that aren't transfers
+	Transfers limits.Pool // counts blob downloads and uploads of more than 64 KiB
+	Memory    limits.Pool // counts the bytes that are reserved with Info.Hold
 }
 
-// Enter waits for a place among the requests. Leave must follow. The errors of Enter, UseAccount and BeginTransfer are
-// those of limits.Pool.Acquire. Without Enter, a request has no limits.
-func (x *Info) Enter(ctx context.Context, pools *Pools) error {
-	x.pools = pools
-	return x.move(ctx, &pools.Requests)
+// Enter subjects the request to the limits of pools, and waits for a permit from pools.Requests. The caller must call
+// Leave when the request is finished. A request for which Enter is never called has no limits.
+//
+// Enter returns limits.ErrBusy or limits.ErrFlood if the node is overloaded, or the error of ctx.
+func (info *Info) Enter(ctx context.Context, pools *Pools) error {
+	info.pools = pools
+	return info.move(ctx, &pools.Requests)
 }
 
-// Leave gives up the request's place.
-func (x *Info) Leave() { x.permit.Release() }
+// Leave releases the permit that the request has held since Enter. It does nothing if there is no permit.
+func (info *Info) Leave() { info.permit.Release() }
 
-func (x *Info) move(ctx context.Context, to *limits.Pool) (err error) {
-	x.permit.Release()
-	x.permit, err = to.Acquire(ctx, x.Source, 1, x)
+// move releases the request's permit, and waits for a new one from the given pool.
+func (info *Info) move(ctx context.Context, to *limits.Pool) (err error) {
+	info.permit.Release()
+	info.permit, err = to.Acquire(ctx, info.Source, 1, info)
 	return err
 }
 
-// UseAccount counts the request against the share of a user or robot from now on, not against that of its address.
-func (x *Info) UseAccount(ctx context.Context, name string) error {
-	source := "@" + name // no address begins with @
-	if x.pools == nil || x.Source == source {
+// UseAccount charges the request to the named user or robot from now on, instead of to the client's IP address. It may
+// have to wait for a new permit, and returns limits.ErrBusy, limits.ErrFlood or the error of ctx if it gets none.
+func (info *Info) UseAccount(ctx context.Context, name string) error {
+	// The prefix keeps account names from colliding with IP addresses.
+	source := "@" + name
+	if info.pools == nil || info.Source == source {
 		return nil
 	}
-	x.Source = source
-	return x.move(ctx, &x.pools.Requests)
+
+	info.Source = source
+	return info.move(ctx, &info.pools.Requests)
 }
 
-// BeginTransfer moves a request that sends or receives a blob to the pool of transfers, unless the blob is small. A
-// negative size means that it isn't known. The caller calls done after the blob's last byte, unless there is an error.
-func (x *Info) BeginTransfer(ctx context.Context, size int64) (done func(), err error) {
-	if x.pools == nil || size >= 0 && size <= pieceSize {
+// BeginTransfer moves a request that is about to send or receive a blob into the Transfers pool, unless the blob is
+// small. size is in bytes, and negative if it is unknown. The caller must call done after the blob's last byte.
+//
+// If the request gets no permit, done is nil, and the error is limits.ErrBusy, limits.ErrFlood or that of ctx.
+func (info *Info) BeginTransfer(ctx context.Context, size int64) (done func(), err error) {
+	isSmall := size >= 0 && size <= pieceSize
+	if info.pools == nil || isSmall {
 		return func() {}, nil
 	}
-	if err := x.move(ctx, &x.pools.Transfers); err != nil {
-		x.Header().Set("Connection", "close") // few connections are left for other requests
+
+	if err := info.move(ctx, &info.pools.Transfers); err != nil {
+		// Transfers occupy most of the node's connections, so free this one for other requests.
+		info.Header().Set("Connection", "close")
 		return nil, err
 	}
-	if x.body != nil || x.Delivered == nil {
+
+	isUpload := info.body != nil
+	if isUpload || info.Delivered == nil {
 		return func() {}, nil
 	}
-	stop := x.watchDelivery()
+
+	stopWatching := info.watchDelivery()
 	return func() {
-		if x.Answered() {
-			x.Flush()
+		if info.Answered() {
+			info.Flush()
 		}
-		stop()
+		stopWatching()
 	}, nil
 }
 
-// watchDelivery counts what the client acknowledges as progress, until stop is called. Writes alone would understate
-// it: the kernel buffers a megabyte, and blocks a write until a slow client has received half of that.
-func (x *Info) watchDelivery() (stop func()) {
-	var mu sync.Mutex
-	var timer *time.Timer
-	var counted int64
-	mu.Lock()
-	defer mu.Unlock()
-	timer = time.AfterFunc(deliveryCheckInterval, func() {
+// watchDelivery counts the client's TCP acknowledgments as progress, until stop is called. Completed writes alone would
+// make a slow client look stalled: the kernel buffers a megabyte, and blocks the next write until the client has
+// received half of that.
+func (info *Info) watchDelivery() (stop func()) {
+	var (
+		mu      sync.Mutex
+		timer   *time.Timer // is nil once stop has been called
+		counted int64       // the delivered bytes that have already been counted as progress
+	)
+
+	check := func() {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if timer == nil {
 			return
 		}
-		if n := x.Delivered(); n-counted >= pieceSize {
-			counted = n
-			x.restart(x.idle)
+
+		delivered := info.Delivered()
+		if delivered-counted >= pieceSize {
+			counted = delivered
+			info.restart(info.idle)
 		}
+
 		timer.Reset(deliveryCheckInterval)
-	})
+	}
+
+	mu.Lock()
+	timer = time.AfterFunc(deliveryCheckInterval, check)
+	mu.Unlock()
+
 	return func() {
 		mu.Lock()
 		defer mu.Unlock()
+
 		timer.Stop()
 		timer = nil
 	}
 }
 
-// Hold reserves the memory of a whole request or answer until the lease is released. If size is small, it reserves
-// nothing and returns a nil lease. It returns limits.ErrBusy or limits.ErrFlood if the node has no memory to spare.
-func (x *Info) Hold(size int) (*limits.Permit, error) {
-	if x.pools == nil || size <= pieceSize {
+// Hold reserves size bytes for a request or response body that is kept in memory. The caller must release the permit.
+// Bodies of up to 64 KiB need no reservation and get a nil permit, which is safe to release. Hold returns
+// limits.ErrBusy or limits.ErrFlood if the node has no memory to spare.
+func (info *Info) Hold(size int) (*limits.Permit, error) {
+	if info.pools == nil || size <= pieceSize {
 		return nil, nil
 	}
-	return x.pools.Memory.Acquire(context.Background(), x.Source, int64(size), x) // the pool bounds the wait
+
+	// The pool has its own timeout, so the wait ends even though the context doesn't.
+	return info.pools.Memory.Acquire(context.Background(), info.Source, int64(size), info)
 }

@@ -14,103 +14,134 @@ import (
 	"pier/internal/limits"
 )
 
-// HeaderID has the request's ID, in requests and in answers.
+// HeaderID is the header that carries a request's ID, both in the request and in its response.
 const HeaderID = "X-Request-Id"
 
-// RoutePeer is the Route of requests from other nodes.
+// RoutePeer is the value of Info.Route for requests that come from other nodes.
 const RoutePeer = "relay"
 
+// maxID is the maximum length of a request ID that a client may choose.
 const maxID = 64
 
-// Info is a request and its answer. Handlers get it as their ResponseWriter.
+// Info holds what the node knows about one request and its response. Handlers receive it as their http.ResponseWriter,
+// and get at its fields with Of. The middleware and the handlers fill in the fields as they process the request.
 type Info struct {
 	writer
-	body     *progressReader
-	operator bool
-	pools    *Pools // nil if the request has no limits
-	permit   *limits.Permit
+	body     *progressReader // nil if the request has no body
+	operator bool            // the request came through the control socket
+	pools    *Pools          // nil if the request has no limits
+	permit   *limits.Permit  // comes from pools.Requests or pools.Transfers
 
-	ID      string
-	Route   string // the endpoint's name in metrics, never a path
-	Address string // of the client, without a port
-	Source  string // the client's key in limits: its address, or its account after a login
-	// Delivered returns how many bytes the client has received on its connection. It may be nil.
+	// ID identifies the request in logs, and in the X-Request-Id header.
+	ID string
+	// Route is the endpoint's name in metrics. It is never a path, since that would allow any number of label values.
+	Route string
+	// Address is the client's IP address, without a port.
+	Address string
+	// Source is the key under which limits count the client: its address at first, and its account after authentication.
+	Source string
+	// Delivered returns how many bytes the client has acknowledged on its connection. It may be nil.
 	Delivered func() int64
-	// Caller is for the logs. Only an access.Session says what the caller may do.
+
+	// Caller identifies the client in logs. Don't use it for authorization, which requires an access.Session.
 	Caller auth.Caller
-	// Login says that the client sent credentials. Claimed is the name in them, if that user or robot exists.
-	Login   bool
+	// Login is true if the client sent credentials, whether or not they were valid.
+	Login bool
+	// Claimed is the account name in the client's credentials, provided that such a user or robot exists.
 	Claimed string
-	// Mirror says that the client uses Pier as a mirror of another registry. LoginIgnored says that its login has failed,
-	// and that it was served as if it had sent none.
-	Mirror, LoginIgnored bool
-	Object               Object
-	// Fault is the error behind a 5xx answer, which the client doesn't see.
+	// Mirror is true if the client uses Pier as a mirror of another registry.
+	Mirror bool
+	// LoginIgnored is true if the client of a mirror sent invalid credentials, and was served as an anonymous client.
+	LoginIgnored bool
+
+	// Object tells the audit log what the request reads or changes.
+	Object Object
+	// Fault is the underlying error of a 5xx response. It is logged, but not shown to the client.
 	Fault error
 }
 
-// Object is what a request reads or changes, for the audit log.
+// Object describes what a request reads or changes, for the audit log.
 type Object struct {
-	// Action is the endpoint. If it is empty, the audit log records the request only if it is refused.
-	Action                                string
-	Repository, Reference, Digest, Target string
+	// Action names the endpoint. If it is empty, the audit log records the request only if access was denied.
+	Action string
+
+	Repository string
+	Reference  string
+	Digest     string
+	Target     string
 }
 
-// New starts to track a request. If the client sends too little for bodyIdle, reading the body fails. operator means
-// that the request came through the node's control socket. The returned request replaces r.
+// New starts tracking a request. Pass both results to the handlers in place of w and r.
+//
+// Reading the returned request's body fails if the client sends less than 1 KiB within bodyIdle. operator is true if
+// the request came through the node's control socket.
 func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operator bool) (*Info, *http.Request) {
-	x := &Info{ID: r.Header.Get(HeaderID), Route: "other", operator: operator}
-	if !IsToken(x.ID, maxID) {
-		x.ID = rand.Text()
+	info := &Info{ID: r.Header.Get(HeaderID), Route: "other", operator: operator}
+	if !IsToken(info.ID, maxID) {
+		info.ID = rand.Text()
 	}
 	if operator {
-		x.Caller = auth.Operator()
+		info.Caller = auth.Operator()
 	}
-	x.ResponseWriter, x.control, x.idle = w, http.NewResponseController(w), briefTimeout
-	x.head = r.Method == http.MethodHead
-	r = r.WithContext(r.Context()) // a copy: the server needs its own Body
-	x.body = newProgressReader(&x.progress, r, bodyIdle)
-	return x, r
+
+	info.ResponseWriter = w
+	info.control = http.NewResponseController(w)
+	info.idle = briefTimeout
+	info.head = r.Method == http.MethodHead
+
+	// Replace the body in a shallow copy of the request, because the HTTP server still needs the original body.
+	r = r.WithContext(r.Context())
+	info.body = newProgressReader(&info.progress, r, bodyIdle)
+
+	return info, r
 }
 
 // Of returns the Info behind a handler's ResponseWriter. It panics if the handler runs outside the API's middleware.
 func Of(w http.ResponseWriter) *Info { return w.(*Info) }
 
 // Operator reports whether the request came through the node's control socket.
-func (x *Info) Operator() bool { return x.operator }
+func (info *Info) Operator() bool { return info.operator }
 
-// Received returns how many bytes of the body were read.
-func (x *Info) Received() int64 {
-	if x.body == nil {
+// Received returns how many bytes of the request body have been read so far.
+func (info *Info) Received() int64 {
+	if info.body == nil {
 		return 0
 	}
-	return x.body.count.Load()
+	return info.body.count.Load()
 }
 
-// LimitBody bounds the time for the rest of the body.
-func (x *Info) LimitBody(d time.Duration) {
-	if x.body != nil {
-		x.body.wholeBody, x.body.idle, x.body.left = true, d, d
+// LimitBody requires the rest of the request body to arrive within timeout, even if the client keeps making progress.
+func (info *Info) LimitBody(timeout time.Duration) {
+	if info.body == nil {
+		return
 	}
+
+	info.body.wholeBody = true
+	info.body.idle = timeout
+	info.body.left = timeout
 }
 
-// Fail answers with an error. If an answer has begun, it closes the connection, since there is no other way to tell the
-// client.
-func (x *Info) Fail(r *http.Request, err error) {
-	answer := apierr.From(err)
-	if answer.Status >= 500 && r.Context().Err() != nil {
-		answer = apierr.From(apierr.ErrClientGone)
+// Fail sends the error response that apierr.From chooses for err. If the response has already begun, the only way to
+// signal a failure is to close the connection, so Fail then panics with http.ErrAbortHandler.
+func (info *Info) Fail(r *http.Request, err error) {
+	response := apierr.From(err)
+
+	// A disconnecting client makes handlers fail in many ways, and none of them should count as a server error.
+	if response.Status >= 500 && r.Context().Err() != nil {
+		response = apierr.From(apierr.ErrClientGone)
 	}
-	if answer.Status >= 500 {
-		x.Fault = err
+	if response.Status >= 500 {
+		info.Fault = err
 	}
-	if x.status != 0 {
+
+	if info.Answered() {
 		panic(http.ErrAbortHandler)
 	}
-	answer.Write(x)
+	response.Write(info)
 }
 
-// Handle returns a handler that calls serve. If serve returns an error, the handler answers with it.
+// Handle turns a function that returns an error into an http.Handler, which sends that error to the client with
+// Info.Fail. The handler must run inside the API's middleware.
 func Handle(serve func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := serve(w, r); err != nil {
@@ -119,8 +150,8 @@ func Handle(serve func(w http.ResponseWriter, r *http.Request) error) http.Handl
 	})
 }
 
-// KnownMethod returns the request's method, or "other" for an unusual one, so that clients can't add any number of
-// values to metrics and logs.
+// KnownMethod returns the request's HTTP method, or "other" for a method that the API doesn't use. This keeps clients
+// from creating any number of label values in metrics and logs.
 func KnownMethod(r *http.Request) string {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete:
@@ -129,10 +160,11 @@ func KnownMethod(r *http.Request) string {
 	return "other"
 }
 
-// MaxValues is how many values a header or a form may have. Each takes memory while the request waits.
+// MaxValues is how many header values, or how many form values, one request may have. Each value takes up memory while
+// the request waits to be served.
 const MaxValues = 100
 
-// CountValues counts the values of a header or a form.
+// CountValues returns the total number of values in an http.Header or url.Values.
 func CountValues(fields map[string][]string) (n int) {
 	for _, values := range fields {
 		n += len(values)
@@ -140,55 +172,67 @@ func CountValues(fields map[string][]string) (n int) {
 	return n
 }
 
-// IsToken reports whether s has 1 to limit letters, digits, - and _.
+// IsToken reports whether s consists of 1 to limit ASCII letters, digits, hyphens and underscores.
 func IsToken(s string, limit int) bool {
 	if s == "" || len(s) > limit {
 		return false
 	}
+
 	for _, c := range []byte(s) {
-		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_') {
+		isLetter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+		isDigit := '0' <= c && c <= '9'
+		if !isLetter && !isDigit && c != '-' && c != '_' {
 			return false
 		}
 	}
+
 	return true
 }
 
-// EncodeJSON returns JSON with < and & as they are. Escaped, an annotation could take six times its size.
+// EncodeJSON is like json.Marshal, and returns the same errors, but it doesn't escape <, > and &. Those escapes could
+// make a client's text, such as an annotation, six times as large.
 func EncodeJSON(v any) ([]byte, error) {
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	err := enc.Encode(v)
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+	var buf bytes.Buffer
+	encoder := json.NewEncoder(&buf)
+	encoder.SetEscapeHTML(false)
+
+	err := encoder.Encode(v)
+	return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), err
 }
 
-// WriteJSON answers 200 with v. For a large answer it may return the errors of Info.Hold, before it has written
-// anything.
+// WriteJSON responds with status 200 and v as JSON. If the node has no memory to spare for a large response, it returns
+// limits.ErrBusy or limits.ErrFlood without writing anything. It also fails if v can't be encoded or sent.
 func WriteJSON(w http.ResponseWriter, v any) error {
 	body, err := EncodeJSON(v)
 	if err != nil {
 		return fmt.Errorf("encode the answer: %w", err)
 	}
-	if x, ok := w.(*Info); ok {
-		memory, err := x.Hold(cap(body))
+
+	if info, ok := w.(*Info); ok {
+		memory, err := info.Hold(cap(body))
 		if err != nil {
 			return err
 		}
 		defer memory.Release()
 	}
+
 	return WriteBody(w, "application/json", body)
 }
 
-// WriteBody answers 200 with body.
+// WriteBody responds with status 200 and a body of the given media type. It fails if the client disconnects or reads
+// too slowly.
 func WriteBody(w http.ResponseWriter, mediaType string, body []byte) error {
-	h := w.Header()
-	h.Set("Content-Type", mediaType)
-	h.Set("Content-Length", strconv.Itoa(len(body)))
-	h.Set("X-Content-Type-Options", "nosniff")
+	header := w.Header()
+	header.Set("Content-Type", mediaType)
+	header.Set("Content-Length", strconv.Itoa(len(body)))
+	header.Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(http.StatusOK)
+
 	_, err := w.Write(body)
 	return err
 }
 
-// Warn adds a Warning header to the answer. The pier command prints its text.
-func (x *Info) Warn(text string) { x.Header().Add("Warning", "299 - "+strconv.QuoteToASCII(text)) }
+// Warn adds a Warning header to the response. The pier command shows the text to its user.
+func (info *Info) Warn(text string) {
+	info.Header().Add("Warning", "299 - "+strconv.QuoteToASCII(text))
+}

@@ -4,13 +4,15 @@ import "context"
 
 type stoppingKey struct{}
 
-// WithStopping returns the base context of a server that closes a channel when it begins to stop.
+// WithStopping returns a context for http.Server.BaseContext, from which handlers can get the channel with Stopping.
+// The server must close the channel when it begins to shut down.
 func WithStopping(stopping <-chan struct{}) context.Context {
 	return context.WithValue(context.Background(), stoppingKey{}, stopping)
 }
 
-// Stopping returns the channel that is closed when a request's server begins to stop, or nil. The server waits for its
-// requests, so one without an end of its own must end then.
+// Stopping returns a channel that is closed when the request's server begins to shut down, or nil if ctx doesn't come
+// from WithStopping. A shutdown waits for running requests, so a handler that streams indefinitely must watch the
+// channel.
 func Stopping(ctx context.Context) <-chan struct{} {
 	stopping, _ := ctx.Value(stoppingKey{}).(<-chan struct{})
 	return stopping

@@ -2,8 +2,8 @@ package request
 
 import "net/url"
 
-// Unescape decodes the percent signs in a name that can't have any, also if a client has escaped it twice. It leaves
-// invalid escapes as they are.
+// Unescape undoes up to two rounds of percent-encoding, because some clients escape names twice. Use it only for values
+// that can't contain a literal percent sign. A string with an invalid escape is returned unchanged.
 func Unescape(s string) string {
 	for range 2 {
 		if plain, err := url.PathUnescape(s); err == nil {

@@ -9,39 +9,42 @@ import (
 	"time"
 )
 
+// A file is sent in pieces whose size adapts to the client's speed, starting at firstPiece bytes. If the client
+// receives a piece within fastTime, the next piece is four times as large, up to maxPiece. Otherwise the size drops to
+// pieceSize.
 const (
-	// A file is sent in pieces, beginning with firstPiece. If the client receives a piece within fastTime, the next one is
-	// four times as large, up to maxPiece. Otherwise the next one has pieceSize.
 	firstPiece = 256 << 10
 	maxPiece   = 1 << 20
 	fastTime   = 100 * time.Millisecond
 )
 
-// writer is a ResponseWriter that requires the client to read each piece within the idle time. It keeps the
-// connection's features: sendfile through ReadFrom, Flush, and the rest through Unwrap.
+// writer is an http.ResponseWriter that sends the response in pieces, and requires the client to read each piece within
+// the idle timeout. The features of the wrapped writer remain available: sendfile through ReadFrom, flushing through
+// Flush, and all others through Unwrap.
 type writer struct {
 	http.ResponseWriter
 	progress
-	idle   time.Duration
-	head   bool // the request is a HEAD: net/http drops the body
-	status int
-	sent   int64
-	piece  int64 // size of the next piece of a file; 0 before the first
+	idle   time.Duration // the idle timeout
+	head   bool          // the method is HEAD, so net/http discards the body
+	status int           // the status code, or 0 until the response has begun
+	sent   int64         // the number of body bytes sent
+	piece  int64         // the size of the next piece of a file; 0 means firstPiece
 }
 
-// SetIdle sets how long the client may take for each piece of the answer.
+// SetIdle sets the idle timeout of the response, which is how long the client may take to receive each piece of it.
 func (w *writer) SetIdle(d time.Duration) { w.idle = d }
 
-// Status returns the status of the answer, or 200 if there was none.
+// Status returns the response's status code. Call it only after the handler has returned: if nothing has been written,
+// it settles on 200, as net/http does.
 func (w *writer) Status() int {
 	w.setDefaultStatus()
 	return w.status
 }
 
-// Answered reports whether an answer has begun.
+// Answered reports whether the response has begun, after which its status can no longer change.
 func (w *writer) Answered() bool { return w.status != 0 }
 
-// Sent returns how many bytes of the answer's body were sent.
+// Sent returns how many bytes of the response body have been sent.
 func (w *writer) Sent() int64 { return w.sent }
 
 func (w *writer) setDefaultStatus() {
@@ -50,6 +53,7 @@ func (w *writer) setDefaultStatus() {
 	}
 }
 
+// WriteHeader sends the status code, and records the first one that isn't informational (1xx).
 func (w *writer) WriteHeader(status int) {
 	if w.status == 0 && status >= 200 {
 		w.status = status
@@ -57,49 +61,78 @@ func (w *writer) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Write sends p in pieces, each within the idle time.
-func (w *writer) Write(p []byte) (sent int, err error) {
+// Write sends p in pieces. It fails if the client doesn't accept a piece within the idle timeout.
+func (w *writer) Write(p []byte) (int, error) {
 	w.setDefaultStatus()
-	for err == nil && len(p) > 0 {
+
+	sent := 0
+	for sent < len(p) {
+		piece := p[sent:min(sent+pieceSize, len(p))]
+
 		w.beginPiece()
-		var n int
-		n, err = w.ResponseWriter.Write(p[:min(len(p), pieceSize)])
+		n, err := w.ResponseWriter.Write(piece)
 		w.endPiece(int64(n))
-		sent, p = sent+n, p[n:]
+
+		sent += n
+		if err != nil {
+			return sent, err
+		}
 	}
-	return sent, err
+
+	return sent, nil
 }
 
-// ReadFrom passes a file to the connection in pieces, as Write does. The connection sends them without copying them
-// through this process, and a fast client gets larger pieces. Any other source is read between the pieces, so that the
-// time for reading it doesn't count as the client's.
-func (w *writer) ReadFrom(src io.Reader) (sent int64, err error) {
-	all, ok := src.(*io.LimitedReader)
+// ReadFrom sends the contents of src in pieces, using sendfile if src is a file. It fails if src does, or if the client
+// doesn't accept a piece within the idle timeout.
+func (w *writer) ReadFrom(src io.Reader) (int64, error) {
+	limited, ok := src.(*io.LimitedReader)
 	if !ok {
-		all = &io.LimitedReader{R: src, N: math.MaxInt64}
+		limited = &io.LimitedReader{R: src, N: math.MaxInt64}
 	}
-	if _, ok := all.R.(*os.File); !ok {
-		return io.CopyBuffer(struct{ io.Writer }{w}, all, make([]byte, min(pieceSize, max(all.N, 1))))
+
+	if _, isFile := limited.R.(*os.File); isFile {
+		return w.sendFile(limited)
 	}
+
+	// Other sources go through Write, so that the time spent reading them isn't blamed on the client. The struct hides
+	// this method from io.CopyBuffer, which would otherwise call it again.
+	buf := make([]byte, min(pieceSize, max(limited.N, 1)))
+	return io.CopyBuffer(struct{ io.Writer }{w}, limited, buf)
+}
+
+// sendFile hands a file to the connection piece by piece, so that the kernel can send it without copying it through
+// this process. A fast client gets larger pieces.
+func (w *writer) sendFile(file *io.LimitedReader) (int64, error) {
 	w.setDefaultStatus()
-	for more := true; more && err == nil && all.N > 0; {
+
+	var sent int64
+	for file.N > 0 {
 		size := cmp.Or(w.piece, firstPiece)
-		piece := &io.LimitedReader{R: all.R, N: min(all.N, size)}
-		began := w.beginPiece()
-		var n int64
-		n, err = io.Copy(w.ResponseWriter, piece)
+		piece := &io.LimitedReader{R: file.R, N: min(file.N, size)}
+
+		start := w.beginPiece()
+		n, err := io.Copy(w.ResponseWriter, piece)
 		w.endPiece(n)
-		if time.Since(began) >= fastTime {
+
+		if time.Since(start) >= fastTime {
 			w.piece = pieceSize
 		} else if n == size {
 			w.piece = min(4*size, maxPiece)
 		}
-		sent, all.N, more = sent+n, all.N-n, piece.N == 0
+
+		sent += n
+		file.N -= n
+
+		endOfFile := piece.N != 0
+		if err != nil || endOfFile {
+			return sent, err
+		}
 	}
-	return sent, err
+
+	return sent, nil
 }
 
-// beginPiece gives the client the idle time for the next piece, and returns its start.
+// beginPiece starts the idle timeout for the next piece of the response, and returns the current time.
 func (w *writer) beginPiece() time.Time {
 	now := time.Now()
 	w.begin(now)
@@ -108,6 +141,7 @@ func (w *writer) beginPiece() time.Time {
 	return now
 }
 
+// endPiece records that n bytes of the response were written.
 func (w *writer) endPiece(n int64) {
 	w.end(n)
 	if !w.head {
@@ -115,12 +149,12 @@ func (w *writer) endPiece(n int64) {
 	}
 }
 
-// Flush sends buffered bytes.
+// Flush sends any buffered bytes to the client, subject to the idle timeout.
 func (w *writer) Flush() {
 	w.beginPiece()
 	_ = w.control.Flush()
 	w.endPiece(0)
 }
 
-// Unwrap lets http.ResponseController reach the connection.
+// Unwrap returns the wrapped ResponseWriter, so that an http.ResponseController can reach the connection.
 func (w *writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
