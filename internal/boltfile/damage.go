@@ -15,69 +15,94 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// DamagedError reports a file that is damaged and can't be used any more.
+// DamagedError reports that a file is corrupt and can no longer be used.
 type DamagedError struct {
 	Path   string
 	Reason error
 }
 
+// Error names the file and describes the damage.
 func (e *DamagedError) Error() string { return fmt.Sprintf("%s is damaged (%v)", e.Path, e.Reason) }
 
+// Unwrap returns e.Reason.
 func (e *DamagedError) Unwrap() error { return e.Reason }
 
-// Guard calls use, and returns a *DamagedError if use panics or reads memory beyond the file's end.
+// Guard calls use, which works with the memory-mapped file at path, and returns its error. If use panics, or faults by
+// reading beyond the end of the file, Guard returns a *DamagedError instead of letting the process crash. It protects
+// only the calling goroutine.
 func Guard(path string, use func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	previous := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(previous)
+
 	defer func() {
 		if reason := recover(); reason != nil {
 			err = &DamagedError{Path: path, Reason: fmt.Errorf("%v", reason)}
 		}
 	}()
+
 	return use()
 }
 
-// bbolt v1.5.0 reports only the text of these errors.
+// bbolt v1.5.0 doesn't wrap the causes of these two errors, so they can be recognized only by their text.
 const (
 	resizeError = "file resize error: "
 	syncError   = "file sync error: "
 )
 
-// IsFull reports whether err says that a write failed because the disk is full. A failed fsync doesn't count: its pages
-// may be lost, so trying again wouldn't help.
+// IsFull reports whether err means that a write failed because the disk is full, and can be retried once there is free
+// space. A failed fsync doesn't count, because the kernel may already have dropped the unwritten pages.
 func IsFull(err error) bool {
-	var write *os.PathError
-	if err != nil && strings.Contains(err.Error(), resizeError) {
-		return strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()) ||
-			strings.HasSuffix(err.Error(), syscall.EDQUOT.Error())
-	}
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-	return full && errors.As(err, &write) && write.Op != "sync"
-}
-
-// IsFault reports whether err says that the system has refused to write or sync a file. Check IsFull first.
-func IsFault(err error) bool {
-	if _, damaged := errors.AsType[*DamagedError](err); damaged || err == nil {
+	if err == nil {
 		return false
 	}
-	_, system := errors.AsType[syscall.Errno](err)
-	return system && !errors.Is(err, syscall.ENOMEM) ||
-		strings.Contains(err.Error(), resizeError) || strings.Contains(err.Error(), syncError)
+
+	text := err.Error()
+	if strings.Contains(text, resizeError) {
+		return strings.HasSuffix(text, syscall.ENOSPC.Error()) || strings.HasSuffix(text, syscall.EDQUOT.Error())
+	}
+
+	outOfSpace := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	pathErr, ok := errors.AsType[*os.PathError](err)
+	return outOfSpace && ok && pathErr.Op != "sync"
 }
 
-// Open checks all pages of a file and opens it. It makes the file if it is missing. It returns a *DamagedError if the
-// file is damaged.
-func Open(path string, options *bolt.Options) (db *bolt.DB, err error) {
+// IsFault reports whether err means that the operating system refused to write or sync a file. That includes a full
+// disk, so check IsFull first.
+func IsFault(err error) bool {
+	if err == nil {
+		return false
+	}
+	if _, damaged := errors.AsType[*DamagedError](err); damaged {
+		return false
+	}
+
+	_, isErrno := errors.AsType[syscall.Errno](err)
+	if isErrno && !errors.Is(err, syscall.ENOMEM) {
+		return true
+	}
+
+	text := err.Error()
+	return strings.Contains(text, resizeError) || strings.Contains(text, syncError)
+}
+
+// Open checks a database file with Check and then opens it, creating it if necessary. It returns a *DamagedError if the
+// file is corrupt, and otherwise the errors of bolt.Open.
+func Open(path string, options *bolt.Options) (*bolt.DB, error) {
 	if err := Check(path, options); err != nil {
 		return nil, err
 	}
-	err = Guard(path, func() error {
+
+	var db *bolt.DB
+	err := Guard(path, func() (err error) {
 		db, err = bolt.Open(path, 0o600, options)
 		return err
 	})
 	return db, err
 }
 
-// Check returns a *DamagedError if bbolt would fail at a page of the file. A missing or empty file passes.
+// Check reads a database file from the disk, and returns a *DamagedError if any of its pages would make bbolt fail. A
+// missing or empty file passes. If a writer keeps the file locked for options.Timeout, Check returns bbolt's
+// ErrTimeout.
 func Check(path string, options *bolt.Options) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -87,32 +112,28 @@ func Check(path string, options *bolt.Options) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	if err := DropPageCache(f); err != nil {
 		return fmt.Errorf("read %s from the disk: %w", path, err)
 	}
+
 	info, err := f.Stat()
-	if err != nil || info.Size() == 0 {
+	if err != nil {
 		return err
 	}
+	if info.Size() == 0 {
+		return nil
+	}
+
 	return Guard(path, func() error {
 		data, err := syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_SHARED)
 		if err != nil {
 			return fmt.Errorf("map %s: %w", path, err)
 		}
 		defer func() { _ = syscall.Munmap(data) }()
+
 		return View(path, options.Timeout, func(tx *bolt.Tx) error {
-			if tx.Size() > info.Size() {
-				short := fmt.Errorf("it has only %d of %d bytes", info.Size(), tx.Size())
-				return &DamagedError{Path: path, Reason: short}
-			}
-			readAhead(data[:tx.Size()])
-			size := uint64(tx.DB().Info().PageSize)
-			w := walk{data: data, pageSize: size, seen: make([]bool, uint64(tx.Size())/size)}
-			_, err := w.page(uint64(tx.Cursor().Bucket().Root()), nil, nil)
-			if err == nil {
-				err = w.freePages(uint64(tx.ID()))
-			}
-			if err != nil {
+			if err := checkPages(tx, data); err != nil {
 				return &DamagedError{Path: path, Reason: err}
 			}
 			return nil
@@ -120,133 +141,232 @@ func Check(path string, options *bolt.Options) error {
 	})
 }
 
-// The layout of a page, in the byte order of the machine: a header, an element for each key, and the keys and values.
+// checkPages checks the B+tree and the freelist that a transaction sees. data is the whole memory-mapped file.
+func checkPages(tx *bolt.Tx, data []byte) error {
+	if tx.Size() > int64(len(data)) {
+		return fmt.Errorf("it has only %d of %d bytes", len(data), tx.Size())
+	}
+	readAhead(data[:tx.Size()])
+
+	pageSize := uint64(tx.DB().Info().PageSize)
+	w := walk{data: data, pageSize: pageSize, seen: make([]bool, uint64(tx.Size())/pageSize)}
+
+	root := uint64(tx.Cursor().Bucket().Root())
+	if _, err := w.checkTree(root, nil, nil); err != nil {
+		return err
+	}
+
+	return w.checkFreelist(uint64(tx.ID()))
+}
+
+// These constants describe bbolt's file format. A page consists of a header, one element for each key, and then the
+// keys and values themselves. Numbers are in the machine's byte order. The fields and their sizes in bytes are:
+//
+//	header:         page ID (8), flags (2), element count (2), overflow page count (4)
+//	branch element: key position (4), key size (4), child page ID (8)
+//	leaf element:   flags (4), key position (4), key size (4), value size (4)
+//
+// A key's position is relative to its element, and a value directly follows its key.
 const (
-	headerSize  = 16 // id (8), flags (2), count (2), overflow pages (4)
-	elementSize = 16 // branch: position (4), key size (4), page (8); leaf: flags, position, and both sizes (4 each)
-	branchFlag  = 1
-	leafFlag    = 2
-	freeFlag    = 16
-	bucketFlag  = 1
+	headerSize  = 16
+	elementSize = 16
+
+	// The flags in a page header give the type of the page.
+	branchFlag = 1
+	leafFlag   = 2
+	freeFlag   = 16
+
+	// bucketFlag marks a leaf element whose value is a nested bucket. Such a value begins with a header of
+	// bucketHeaderSize bytes, whose first field is the ID of the bucket's root page.
+	bucketFlag       = 1
+	bucketHeaderSize = 16
+
+	// These are the offsets of the freelist's page ID and of the transaction ID in a meta page.
+	metaFreelist    = 48
+	metaTransaction = 64
 )
 
-// walk visits all pages that can be reached from a root.
+// rawPage decodes the bytes of a page. If a corrupt field points outside the page, the methods panic, and Guard turns
+// that into a *DamagedError.
+type rawPage []byte
+
+func (p rawPage) id() uint64       { return binary.NativeEndian.Uint64(p) }
+func (p rawPage) flags() uint16    { return binary.NativeEndian.Uint16(p[8:]) }
+func (p rawPage) count() int       { return int(binary.NativeEndian.Uint16(p[10:])) }
+func (p rawPage) overflow() uint64 { return uint64(binary.NativeEndian.Uint32(p[12:])) }
+
+func elementOffset(i int) uint64 { return uint64(headerSize + i*elementSize) }
+
+// field returns the nth 4-byte field of element i.
+func (p rawPage) field(i int, n uint64) uint64 {
+	return uint64(binary.NativeEndian.Uint32(p[elementOffset(i)+4*n:]))
+}
+
+// key returns the key of element i of a branch or leaf page.
+func (p rawPage) key(i int) []byte {
+	var positionField uint64
+	if p.flags() == leafFlag {
+		positionField = 1
+	}
+
+	start := elementOffset(i) + p.field(i, positionField)
+	return p[start : start+p.field(i, positionField+1)]
+}
+
+// child returns the ID of the page that element i of a branch page points to.
+func (p rawPage) child(i int) uint64 {
+	return binary.NativeEndian.Uint64(p[elementOffset(i)+8:])
+}
+
+// value returns the value of element i of a leaf page.
+func (p rawPage) value(i int) (value []byte, isBucket bool) {
+	start := elementOffset(i) + p.field(i, 1) + p.field(i, 2)
+	return p[start : start+p.field(i, 3)], p.field(i, 0)&bucketFlag != 0
+}
+
+// walk holds the state of one pass over all reachable pages of a file.
 type walk struct {
 	data     []byte
 	pageSize uint64
-	seen     []bool
+	seen     []bool // records by page ID which pages have been visited
 }
 
-// page checks a page and all pages below it, and returns the last key. Keys must be in order, with min <= key < end.
-func (w *walk) page(id uint64, min, end []byte) (last []byte, err error) {
-	page, err := w.take(id, branchFlag, leafFlag)
+// checkTree checks a page and all pages below it, and returns their last key. The keys must be sorted, with
+// low <= key < high. A nil bound doesn't restrict them.
+func (w *walk) checkTree(id uint64, low, high []byte) (last []byte, err error) {
+	page, err := w.visit(id, branchFlag, leafFlag)
 	if err != nil {
 		return nil, err
 	}
-	return w.elements(id, page, min, end)
+
+	return w.checkElements(id, page, low, high)
 }
 
-// take returns a page with its overflow pages. It fails if the page's flag isn't in kinds, or it was visited before.
-func (w *walk) take(id uint64, kinds ...uint16) ([]byte, error) {
-	if id >= uint64(len(w.seen)) {
+// visit returns a page together with its overflow pages, and marks them as seen. It fails if the page has none of the
+// expected types, or if it was seen before.
+func (w *walk) visit(id uint64, expectedTypes ...uint16) (rawPage, error) {
+	pageCount := uint64(len(w.seen))
+	if id >= pageCount {
 		return nil, fmt.Errorf("page %d is beyond the last one", id)
 	}
-	page, order := w.data[id*w.pageSize:], binary.NativeEndian
-	pages := uint64(order.Uint32(page[12:])) + 1
-	if order.Uint64(page) != id || !slices.Contains(kinds, order.Uint16(page[8:])) || id+pages > uint64(len(w.seen)) {
+
+	page := rawPage(w.data[id*w.pageSize:])
+	span := page.overflow() + 1
+	if page.id() != id || !slices.Contains(expectedTypes, page.flags()) || id+span > pageCount {
 		return nil, fmt.Errorf("page %d has a damaged header", id)
 	}
-	for i := id; i < id+pages; i++ {
-		if err := w.mark(i); err != nil {
+
+	for i := range span {
+		if err := w.mark(id + i); err != nil {
 			return nil, err
 		}
 	}
-	return page[: pages*w.pageSize : pages*w.pageSize], nil // reading beyond these pages panics, which Guard catches
+
+	// Limit the capacity too, so that reading past these pages causes a panic for Guard to catch.
+	size := span * w.pageSize
+	return page[:size:size], nil
 }
 
+// mark records a reference to a page. In an intact file, no page is referenced twice.
 func (w *walk) mark(id uint64) error {
 	if id >= uint64(len(w.seen)) || w.seen[id] {
 		return fmt.Errorf("page %d is used twice, or beyond the last one", id)
 	}
+
 	w.seen[id] = true
 	return nil
 }
 
-// elements checks the keys and values of a page. The page of a small bucket is inside a value of another page; id is
-// then the number of that other page.
-func (w *walk) elements(id uint64, page, min, end []byte) (last []byte, err error) {
-	order := binary.NativeEndian
-	leaf, count := order.Uint16(page[8:]) == leafFlag, int(order.Uint16(page[10:]))
-	number := func(i, field int) uint64 { return uint64(order.Uint32(page[headerSize+i*elementSize+4*field:])) }
-	position := 0 // the field that has a key's position; the next field has its size
-	if leaf {
-		position = 1
-	}
-	key := func(i int) []byte {
-		at := uint64(headerSize+i*elementSize) + number(i, position)
-		return page[at : at+number(i, position+1)]
-	}
-	last = min
-	for i := range count {
-		k := key(i)
-		c := bytes.Compare(last, k)
-		if last != nil && (c > 0 || c == 0 && i > 0) || end != nil && bytes.Compare(k, end) >= 0 {
+// checkElements does the work of checkTree for a page that has already been located. id is used only in error messages.
+func (w *walk) checkElements(id uint64, page rawPage, low, high []byte) (last []byte, err error) {
+	last = low
+	for i := range page.count() {
+		key := page.key(i)
+
+		// Keys must increase strictly, except that the first key may equal the lower bound.
+		order := bytes.Compare(key, last)
+		tooLow := last != nil && (order < 0 || (order == 0 && i > 0))
+		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		if tooLow || tooHigh {
 			return nil, fmt.Errorf("the keys of page %d are out of order", id)
 		}
-		if !leaf {
-			next := end
-			if i+1 < count {
-				next = key(i + 1)
-			}
-			if last, err = w.page(order.Uint64(page[headerSize+i*elementSize+8:]), k, next); err != nil {
+
+		if page.flags() == leafFlag {
+			if err := w.checkValue(id, page, i); err != nil {
 				return nil, err
 			}
+			last = key
 			continue
 		}
-		last = k
-		at := uint64(headerSize+i*elementSize) + number(i, 1) + number(i, 2)
-		value := page[at : at+number(i, 3)]
-		if number(i, 0)&bucketFlag == 0 {
-			continue
+
+		nextKey := high
+		if i+1 < page.count() {
+			nextKey = page.key(i + 1)
 		}
-		if root := order.Uint64(value); root != 0 {
-			_, err = w.page(root, nil, nil)
-		} else if small := value[headerSize:]; order.Uint16(small[8:]) == leafFlag {
-			_, err = w.elements(id, small[:len(small):len(small)], nil, nil)
-		} else {
-			err = fmt.Errorf("page %d has a damaged bucket", id)
-		}
+
+		last, err = w.checkTree(page.child(i), key, nextKey)
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	return last, nil
 }
 
-// freePages checks that no page is both free and in use. It reads the list of free pages that the transaction has
-// stored, if there is one.
-func (w *walk) freePages(transaction uint64) error {
-	order := binary.NativeEndian
-	meta := w.data[:w.pageSize] // bbolt writes the first two pages in turn: free list at 48, transaction at 64
-	if order.Uint64(meta[64:]) != transaction {
-		meta = w.data[w.pageSize:]
-	}
-	id := order.Uint64(meta[48:])
-	if id == math.MaxUint64 {
+// checkValue checks that the value of a leaf's element i lies within the page, and descends into it if it is a bucket.
+func (w *walk) checkValue(id uint64, leaf rawPage, i int) error {
+	value, isBucket := leaf.value(i)
+	if !isBucket {
 		return nil
 	}
-	page, err := w.take(id, freeFlag)
+
+	if root := binary.NativeEndian.Uint64(value); root != 0 {
+		_, err := w.checkTree(root, nil, nil)
+		return err
+	}
+
+	// A small bucket has no pages of its own. Its only leaf is stored inline, after the bucket's header.
+	inline := rawPage(slices.Clip(value[bucketHeaderSize:]))
+	if inline.flags() != leafFlag {
+		return fmt.Errorf("page %d has a damaged bucket", id)
+	}
+
+	_, err := w.checkElements(id, inline, nil, nil)
+	return err
+}
+
+// checkFreelist checks that no page is both free and in use. It must run after checkTree has marked the pages in use.
+func (w *walk) checkFreelist(transaction uint64) error {
+	// bbolt alternates between the two meta pages at the start of the file.
+	meta := w.data[:w.pageSize]
+	if binary.NativeEndian.Uint64(meta[metaTransaction:]) != transaction {
+		meta = w.data[w.pageSize:]
+	}
+
+	id := binary.NativeEndian.Uint64(meta[metaFreelist:])
+	if id == math.MaxUint64 {
+		// The transaction didn't store a freelist.
+		return nil
+	}
+
+	page, err := w.visit(id, freeFlag)
 	if err != nil {
 		return err
 	}
-	count, list := uint64(order.Uint16(page[10:])), page[headerSize:]
-	if count == math.MaxUint16 { // the count didn't fit, so it is the first element
-		count, list = order.Uint64(list), list[8:]
+
+	count := uint64(page.count())
+	freeIDs := page[headerSize:]
+	if count == math.MaxUint16 {
+		// The real count didn't fit into the header, so it is stored as the list's first element.
+		count = binary.NativeEndian.Uint64(freeIDs)
+		freeIDs = freeIDs[8:]
 	}
+
 	for i := range count {
-		if err := w.mark(order.Uint64(list[8*i:])); err != nil {
+		if err := w.mark(binary.NativeEndian.Uint64(freeIDs[8*i:])); err != nil {
 			return fmt.Errorf("the list of free pages: %w", err)
 		}
 	}
+
 	return nil
 }

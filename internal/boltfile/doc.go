@@ -1,7 +1,7 @@
-// Package boltfile opens bbolt files and finds damage in them. Open checks a file before it is used. View reads a file
-// in one transaction, and holds its lock only for that time.
+// Package boltfile opens bbolt database files safely. Start with Open, which checks a file for corruption before bbolt
+// gets to use it. View reads a file in a single transaction, and holds the file's lock only for that long.
 //
-// bbolt v1.5.0 trusts the pages of its file. A damaged page ends the process with a panic, even in a goroutine that
-// bbolt starts while it opens the file, where no caller can recover. The checks can be removed when bolt.Open and its
-// transactions return errors for damaged pages.
+// The checks are needed because bbolt v1.5.0 trusts the pages of its file, and panics on a corrupt one. That can happen
+// in a goroutine that bbolt starts while opening the file, where no caller can recover from the panic. The checks can
+// be removed once bolt.Open and transactions return errors for corrupt pages.
 package boltfile

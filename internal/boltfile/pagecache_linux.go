@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DropPageCache syncs a file, and makes the next reads come from the disk. After a failed write, Linux may keep pages
-// in memory that the disk lacks.
+// DropPageCache syncs a file and evicts it from the page cache, so that the next reads come from the disk. This matters
+// after a failed write, when Linux may go on serving pages that never reached the disk. It returns the error of fsync
+// or fadvise.
 func DropPageCache(f *os.File) error {
 	if err := f.Sync(); err != nil {
 		return err
@@ -15,7 +16,8 @@ func DropPageCache(f *os.File) error {
 	return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
 
-// SyncData makes a file's bytes durable. Unlike File.Sync, it doesn't wait for the modification time.
+// SyncData makes a file's contents durable with fdatasync. Unlike File.Sync, it doesn't wait for the modification time
+// to be written. Any error is an *os.PathError.
 func SyncData(f *os.File) error {
 	if err := unix.Fdatasync(int(f.Fd())); err != nil {
 		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
@@ -23,6 +25,6 @@ func SyncData(f *os.File) error {
 	return nil
 }
 
-// readAhead reads a mapped file from its beginning to its end, which is faster than in the order of its tree. It does
-// nothing before Linux 5.14. An unreadable page fails again when it is used.
+// readAhead loads a memory-mapped file sequentially, which is faster than faulting its pages in as the tree is walked.
+// It does nothing before Linux 5.14. Errors can be ignored, because an unreadable page fails again when it is used.
 func readAhead(mapped []byte) { _ = unix.Madvise(mapped, unix.MADV_POPULATE_READ) }

@@ -4,10 +4,11 @@ package boltfile
 
 import "os"
 
-// DropPageCache only syncs a file, since this system has no call that drops its pages.
+// DropPageCache syncs a file, and returns the error of File.Sync. Only on Linux does it also evict the file from the
+// page cache.
 func DropPageCache(f *os.File) error { return f.Sync() }
 
-// SyncData makes a file's bytes durable.
+// SyncData makes a file's contents durable, and returns the error of File.Sync.
 func SyncData(f *os.File) error { return f.Sync() }
 
 func readAhead([]byte) {}

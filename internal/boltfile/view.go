@@ -10,15 +10,18 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// View opens a file for reading, calls fn in a transaction, and closes the file. It waits for a writer's lock until the
-// timeout, or forever if that is 0. It returns a *DamagedError if bbolt can't open the file for another reason.
+// View opens a database file read-only, calls fn in a transaction, closes the file, and returns the error of fn.
+//
+// If a writer has locked the file, View waits for up to timeout and then returns bbolt's ErrTimeout. A timeout of 0
+// means no limit. Any other failure to open the file is reported as a *DamagedError.
 func View(path string, timeout time.Duration, fn func(*bolt.Tx) error) (err error) {
-	var f *os.File
+	var file *os.File
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
-		Timeout: timeout, ReadOnly: true,
+		Timeout:  timeout,
+		ReadOnly: true,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
-			f, err = os.OpenFile(name, flag, mode)
-			return f, err
+			file, err = os.OpenFile(name, flag, mode)
+			return file, err
 		},
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -27,8 +30,13 @@ func View(path string, timeout time.Duration, fn func(*bolt.Tx) error) (err erro
 	if err != nil {
 		return &DamagedError{Path: path, Reason: err}
 	}
-	// bbolt v1.5.0 closes a read-only file without unlocking it. A child process that is just starting has a copy of the
-	// file, and would keep the lock.
-	defer func() { err = errors.Join(err, syscall.Flock(int(f.Fd()), syscall.LOCK_UN), db.Close()) }()
+
+	// bbolt v1.5.0 closes a read-only file without unlocking it. A child process that has been forked but hasn't called
+	// exec yet shares the file descriptor, and would keep the lock alive.
+	defer func() {
+		unlockErr := syscall.Flock(int(file.Fd()), syscall.LOCK_UN)
+		err = errors.Join(err, unlockErr, db.Close())
+	}()
+
 	return db.View(fn)
 }
