@@ -7,23 +7,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeOut waits until the disk has taken a file's bytes up to end. Unlike fsync, it waits neither for the file
-// system's journal nor for a flush of the disk's cache.
+// writeOut flushes a file up to the offset end, and waits until the disk has accepted the data. Unlike fsync, it waits
+// neither for the file system's journal nor for the disk's own cache, so it doesn't make the data durable.
 func writeOut(f *os.File, end int64) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return err
 	}
-	if closed := raw.Control(func(fd uintptr) {
-		err = unix.SyncFileRange(int(fd), 0, end, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
-	}); closed != nil {
-		return closed
+
+	var syncErr error
+	err = raw.Control(func(fd uintptr) {
+		syncErr = unix.SyncFileRange(int(fd), 0, end, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+	})
+	if err != nil {
+		return err
 	}
+
 	switch {
-	case err == nil:
+	case syncErr == nil:
 		return nil
-	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EINVAL), errors.Is(err, unix.EPERM): // a sandbox lacks the call
+	case errors.Is(syncErr, unix.ENOSYS), errors.Is(syncErr, unix.EINVAL), errors.Is(syncErr, unix.EPERM):
+		// Some sandboxes don't support sync_file_range.
 		return f.Sync()
+	default:
+		return &os.PathError{Op: "sync", Path: f.Name(), Err: syncErr}
 	}
-	return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
 }

@@ -4,5 +4,5 @@ package disk
 
 import "os"
 
-// writeOut waits until the disk has taken a file's bytes.
+// writeOut syncs the whole file, because only Linux can flush a part of it.
 func writeOut(f *os.File, _ int64) error { return f.Sync() }

@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,178 +13,219 @@ import (
 )
 
 const (
-	// HangTime is how long a write may take before its disk counts as hanging.
+	// HangTime is how long a write may take before its disk is considered to hang.
 	HangTime = 10 * time.Second
 
+	// probeInterval is the time between two scheduled probes.
 	probeInterval = 30 * time.Second
-	// probeAge is the age at which Fault and Check ask for a new probe.
+	// probeAge is how old the last probe may be before Fault and Check request a new one.
 	probeAge = 2 * time.Second
-	// probeWait is how long Check waits for that probe.
+	// probeWait is how long Check waits for the probe that it has requested.
 	probeWait = 500 * time.Millisecond
-	// probeSpace is more than a probe needs. If it fails for lack of space although this much is free, a quota is the
-	// cause.
+	// probeSpace is more bytes than any probe writes. If a probe runs out of space although this much is free, the cause
+	// must be a disk quota.
 	probeSpace = 1 << 20
-	// recoveryTime is how long probes must succeed after Fail before the disk counts as working again.
+	// recoveryTime is how long probes must keep succeeding after Fail before the disk is considered to work again.
 	recoveryTime = time.Minute
 )
 
-// ErrHangs says that a write has been waiting for the disk for HangTime.
+// ErrHangs means that a write has been waiting for the disk for HangTime or longer.
 var ErrHangs = errors.New("the disk hangs")
 
-// Disk is the disk under one of a node's directories: its write budget, and whether it takes writes. It is safe for
-// concurrent use.
+// Disk represents the disk that holds one of a node's directories. It has the disk's write budget, and monitors the
+// disk's health with small test writes, called probes. It is safe for concurrent use.
 type Disk struct {
 	Budget
-	// Recovered is called when the disk works again after Fail. It may be nil. Set it before Run.
+	// Recovered, if it isn't nil, is called when the disk works again after Fail. Set it before calling Run.
 	Recovered func()
 
 	probes []func() error
 	dir    string
 	logger *slog.Logger
-	wake   chan struct{}
+	wake   chan struct{} // asks Run for an unscheduled probe
 
 	mu      sync.Mutex
-	failure error         // see Fail
-	fault   error         // of the last probe
+	failure error         // the error that Fail has recorded; it is never cleared
+	fault   error         // the result of the last probe
 	probed  time.Time     // when the last probe ended
-	next    chan struct{} // closed when the next probe has ended
+	next    chan struct{} // is closed when the next probe ends
 }
 
-// New returns the Disk that dir is on. The logger may be nil.
+// New returns the Disk that holds dir. logger may be nil. To monitor the disk, call AddProbe and then Run.
 func New(dir string, logger *slog.Logger) *Disk {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
+
 	return &Disk{dir: dir, logger: logger, wake: make(chan struct{}, 1), next: make(chan struct{})}
 }
 
-// AddProbe adds a function that writes to a directory as a push would, see ProbeFolders. It isn't called if the
-// directory has lost its mark: the disk may have been unmounted. The probe may fail if space says that the disk is
-// full, which is no fault. Call AddProbe before the Disk is in use.
+// AddProbe registers a function that tests dir by writing to it as a push would; see ProbeFolders. It must be called
+// before the Disk is in use.
+//
+// If dir has lost its mark, the disk may have been unmounted, so the Disk reports a fault without calling probe. A
+// probe that runs out of space is not a fault as long as space confirms that the disk is full.
 func (d *Disk) AddProbe(dir string, mark Mark, space *Space, probe func() error) {
-	d.probes = append(d.probes, func() error {
-		err := d.Do(0, func() error {
-			if _, err := os.Lstat(filepath.Join(dir, string(mark))); err != nil {
-				return err
-			}
-			return probe()
-		})
-		if err != nil && !(IsFull(err) && space.Check(probeSpace) != nil) {
-			return &FaultError{Dir: dir, Err: err}
+	probeIfMarked := func() error {
+		if _, err := os.Lstat(filepath.Join(dir, string(mark))); err != nil {
+			return err
 		}
-		return nil
+		return probe()
+	}
+
+	d.probes = append(d.probes, func() error {
+		err := d.Do(0, probeIfMarked)
+		merelyFull := IsFull(err) && space.Check(probeSpace) != nil
+		if err == nil || merelyFull {
+			return nil
+		}
+
+		return &FaultError{Dir: dir, Err: err}
 	})
 }
 
-// Fail records that the disk has refused a write to the Raft log or to the state. The contents of these files are then
-// unknown, so the process must not write to them again. Only the first call counts.
+// Fail records that the disk has refused a write to the Raft log or to the state file. The contents of those files are
+// unknown from then on, so the process must not write to them again. Only the first call has an effect.
 func (d *Disk) Fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.failure == nil {
-		d.failure = &FaultError{Dir: d.dir, Err: err}
-		d.logger.Error("the disk refuses writes, so this node only serves pulls; "+Remedy(err), "dir", d.dir, "err", err)
+
+	if d.failure != nil {
+		return
 	}
+
+	d.failure = &FaultError{Dir: d.dir, Err: err}
+	d.logger.Error("the disk refuses writes, so this node only serves pulls; "+Remedy(err), "dir", d.dir, "err", err)
 }
 
-// Failure returns the error of Fail as a *FaultError, or nil.
+// Failure returns a *FaultError that wraps the error passed to Fail, or nil if Fail hasn't been called.
 func (d *Disk) Failure() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	return d.failure
 }
 
-// Fault returns a *FaultError if the last probe has failed, or after Fail. It doesn't wait, but asks for a new probe if
-// the last one is old.
+// Fault returns a *FaultError if the last probe failed or Fail has been called, and nil otherwise. If the last probe is
+// more than two seconds old, Fault requests a new one, but doesn't wait for it.
 func (d *Disk) Fault() error {
 	_, err := d.result()
 	return err
 }
 
-// result also returns a channel that closes after the new probe, or nil if it didn't ask for one.
-func (d *Disk) result() (next <-chan struct{}, err error) {
+// result implements Fault. If it requests a new probe, it also returns a channel that is closed when that probe ends.
+func (d *Disk) result() (probeDone <-chan struct{}, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if len(d.probes) > 0 && time.Since(d.probed) >= probeAge {
-		next = d.next
+		probeDone = d.next
 		select {
 		case d.wake <- struct{}{}:
 		default:
 		}
 	}
+
 	if d.fault != nil {
-		return next, d.fault
+		return probeDone, d.fault
 	}
-	return next, d.failure
+	return probeDone, d.failure
 }
 
-// Hang returns an error that matches ErrHangs if a write has been running for HangTime.
+// Hang returns an error that matches ErrHangs if a write has been running for HangTime or longer, and nil otherwise.
 func (d *Disk) Hang() error {
-	if waiting := d.Load().Waiting; waiting >= HangTime {
-		return fmt.Errorf("%w: a write to %s has been waiting for %s", ErrHangs, d.dir, waiting.Round(time.Second))
+	waiting := d.Load().Waiting
+	if waiting < HangTime {
+		return nil
 	}
-	return nil
+
+	return fmt.Errorf("%w: a write to %s has been waiting for %s", ErrHangs, d.dir, waiting.Round(time.Second))
 }
 
-// Check returns the error of Fault or of Hang. It waits a moment for a new probe if the last one is old.
+// Check returns nil if the disk is healthy, a *FaultError if it refuses writes, and ErrHangs if a write is stuck. If
+// the last probe is outdated, Check first waits up to half a second for a new one, unless the disk is known to be slow.
 func (d *Disk) Check(ctx context.Context) error {
-	if next, _ := d.result(); next != nil && !d.Load().Slow {
+	probeDone, _ := d.result()
+	if probeDone != nil && !d.Load().Slow {
 		ctx, cancel := context.WithTimeout(ctx, probeWait)
 		defer cancel()
+
 		select {
-		case <-next:
+		case <-probeDone:
 		case <-ctx.Done():
 		}
 	}
+
 	if err := d.Fault(); err != nil {
 		return err
 	}
 	return d.Hang()
 }
 
-// Run probes the disk until ctx ends: regularly, and when Fault or Check ask for it. It returns nil.
+// Run probes the disk every 30 seconds, and whenever Fault or Check requests it. It returns when ctx is canceled or
+// after it has called Recovered, or immediately if there are no probes. The error is always nil.
 func (d *Disk) Run(ctx context.Context) error {
-	tick := time.NewTicker(probeInterval)
-	defer tick.Stop()
-	for working := time.Now(); len(d.probes) > 0; {
-		if d.probe() != nil || d.Failure() == nil {
-			working = time.Now()
-		} else if time.Since(working) > recoveryTime && d.Recovered != nil {
+	if len(d.probes) == 0 {
+		return nil
+	}
+
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
+
+	recoveringSince := time.Now()
+	for {
+		err := d.probe()
+		recovering := err == nil && d.Failure() != nil
+		if !recovering {
+			recoveringSince = time.Now()
+		} else if time.Since(recoveringSince) > recoveryTime && d.Recovered != nil {
 			d.logger.Warn("the disk takes writes again; restarting the node", "dir", d.dir)
 			d.Recovered()
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-ticker.C:
 		case <-d.wake:
 		}
 	}
-	return nil
 }
 
+// probe runs all probes, and records and returns the first error.
 func (d *Disk) probe() error {
-	var err error
+	var fault error
 	for _, probe := range d.probes {
-		err = cmp.Or(err, probe())
+		err := probe()
+		if fault == nil {
+			fault = err
+		}
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	switch {
-	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
-		err = d.fault // the probe has learned nothing about the disk
-	case err != nil && d.fault == nil:
-		d.logger.Error("can't write to the disk, so this node takes no pushes; "+Remedy(err), "err", err)
-	case err == nil && d.fault != nil:
+	case errors.Is(fault, syscall.EMFILE), errors.Is(fault, syscall.ENFILE), errors.Is(fault, syscall.ENOMEM):
+		// Running out of file descriptors or memory says nothing about the disk, so keep the previous result.
+		fault = d.fault
+	case fault != nil && d.fault == nil:
+		d.logger.Error("can't write to the disk, so this node takes no pushes; "+Remedy(fault), "err", fault)
+	case fault == nil && d.fault != nil:
 		d.logger.Info("the disk takes writes again", "dir", d.dir)
 	}
-	d.fault, d.probed = err, time.Now()
+
+	d.fault = fault
+	d.probed = time.Now()
 	close(d.next)
 	d.next = make(chan struct{})
+
+	// This result also satisfies any request for a probe that arrived in the meantime.
 	select {
-	case <-d.wake: // this probe answers the requests that came while it ran
+	case <-d.wake:
 	default:
 	}
-	return err
+
+	return fault
 }

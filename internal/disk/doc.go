@@ -1,7 +1,13 @@
-// Package disk has the file operations that several parts of Pier need: it marks the directories that Pier owns,
-// replaces and removes files safely, decides whether there is room on a disk (Space), keeps its queue short (Budget),
-// proves that it takes writes (Disk), and locks files against other processes (Lock and Unlock).
+// Package disk provides the file operations that several parts of Pier share. The parts are largely independent, so
+// start with the one that you need:
+//   - WriteFile, Rename and Free replace and remove files in a way that is safe against crashes.
+//   - Claim marks a directory as belonging to Pier.
+//   - Space decides whether a disk has enough free space for a write.
+//   - Budget throttles large writes, so that the Raft log doesn't wait behind them.
+//   - Disk checks regularly that a disk still accepts writes.
+//   - Lock and Unlock protect a file from other processes.
 //
-// Pier removes only files that it wrote. It claims a directory before it writes there, and even then it removes only
-// names that it could have made. It never truncates a file that has another name, such as a copy made with `cp -al`.
+// Pier removes only files that it wrote. It claims a directory before writing to it, and even there it removes only
+// files whose names it could have chosen. It never truncates a file that has another hard link, such as a snapshot made
+// with `cp -al`.
 package disk

@@ -11,15 +11,16 @@ import (
 	"syscall"
 )
 
-// ErrFaulty says that the disk refuses writes for another reason than lack of space.
+// ErrFaulty means that the disk refuses writes for a reason other than a lack of space.
 var ErrFaulty = errors.New("the disk refuses writes")
 
-// FaultError says why a directory takes no writes. It matches ErrFaulty.
+// FaultError reports why a directory can't be written to. It matches ErrFaulty.
 type FaultError struct {
 	Dir string
 	Err error
 }
 
+// Error names the directory and the cause. For a permission error, it also names the user that Pier runs as.
 func (e *FaultError) Error() string {
 	return fmt.Sprintf("can't write to %s: %v", e.Dir, NameUser(e.Err))
 }
@@ -30,8 +31,8 @@ func (e *FaultError) Unwrap() []error { return []error{ErrFaulty, e.Err} }
 // faults are the errors with which a file system refuses a write although it has space.
 var faults = []error{syscall.EROFS, syscall.EIO, syscall.EXDEV, syscall.ESTALE, syscall.ENOTCONN, fs.ErrPermission}
 
-// Wrap adds ErrNoSpace to the error of a write if the disk is full, and ErrFaulty if the disk refuses writes. It
-// returns other errors as they are.
+// Wrap classifies the error from a write. The result also matches ErrNoSpace if the disk is full, or ErrFaulty if the
+// disk refuses writes for another reason. Wrap returns nil and all other errors unchanged.
 func Wrap(err error) error {
 	switch {
 	case err == nil || IsRefused(err):
@@ -44,10 +45,10 @@ func Wrap(err error) error {
 	return err
 }
 
-// IsRefused reports whether err matches ErrNoSpace or ErrFaulty. Another node may then take the write.
+// IsRefused reports whether err matches ErrNoSpace or ErrFaulty, in which case the write may succeed on another node.
 func IsRefused(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrFaulty) }
 
-// Remedy returns what an operator can do about an error of Disk.Check.
+// Remedy returns advice for the operator on how to fix an error from Disk.Check.
 func Remedy(err error) string {
 	switch {
 	case errors.Is(err, ErrHangs):
@@ -64,16 +65,23 @@ func Remedy(err error) string {
 	return "see the system's log for errors of the disk, and check that it is mounted"
 }
 
-// NameUser adds the user of this process to an error about a file's permissions. It returns other errors as they are.
+// NameUser extends a file permission error with the name of the user that this process runs as. It returns nil and all
+// other errors unchanged.
 func NameUser(err error) error {
-	_, path := errors.AsType[*fs.PathError](err)
-	_, link := errors.AsType[*os.LinkError](err)
-	if _, named := errors.AsType[userError](err); named || !path && !link || !errors.Is(err, fs.ErrPermission) {
+	if _, alreadyNamed := errors.AsType[userError](err); alreadyNamed {
 		return err
 	}
-	return userError{err}
+
+	_, isPathError := errors.AsType[*fs.PathError](err)
+	_, isLinkError := errors.AsType[*os.LinkError](err)
+	if (isPathError || isLinkError) && errors.Is(err, fs.ErrPermission) {
+		return userError{err}
+	}
+
+	return err
 }
 
+// userError appends the name of the process's user to an error message.
 type userError struct{ error }
 
 func (e userError) Unwrap() error { return e.error }

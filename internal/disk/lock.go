@@ -9,7 +9,8 @@ import (
 // ErrLocked reports that a file is already locked.
 var ErrLocked = errors.New("the file is locked")
 
-// Lock locks f exclusively, or returns ErrLocked at once. The lock ends with Unlock or with the process.
+// Lock takes an exclusive advisory lock on f without waiting, and returns ErrLocked if the file is already locked. The
+// lock is held until Unlock is called or the process exits.
 func Lock(f *os.File) error {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -18,6 +19,8 @@ func Lock(f *os.File) error {
 	return err
 }
 
-// Unlock ends the lock of f, and leaves f open. Closing f isn't enough: a child process has copies of all open files
-// until it has started its program, and the lock lasts as long as any copy.
+// Unlock releases the lock on f and leaves f open. It returns the error of flock.
+//
+// Closing f isn't enough to release the lock. Between fork and exec, a child process shares all file descriptors, and
+// the lock is held as long as any of them is open.
 func Unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }

@@ -10,64 +10,98 @@ import (
 	"time"
 )
 
-// KeepOwner prepares a command of root for a directory of another user, such as that of the service. The function that
-// it returns gives that user the files that root has made there meanwhile, and must be called once. If the directory
-// doesn't exist, KeepOwner makes it for the owner of its parent. For other users, and in a directory of root, it does
-// nothing.
+// KeepOwner lets a command that runs as root work in another user's directory, such as the service's data directory,
+// without leaving files behind that the user can't open. Call it before the work, and call finish exactly once
+// afterwards. finish hands the files that root has created to the directory's owner, and returns an error if that
+// fails.
 //
-// The user must not gain other files of root. So the directory stays open, in case its path is made to lead elsewhere,
-// and files that are old or have a second name are left alone.
+// If dir doesn't exist, KeepOwner creates it for the owner of the parent directory. It does nothing if the process
+// doesn't run as root, or if root owns the directory.
+//
+// The user must not be able to gain any other file of root's this way. KeepOwner therefore keeps the directory open, in
+// case its path is redirected, and finish skips files that are old or have a second hard link.
 func KeepOwner(dir string) (finish func() error) {
-	if parent, owner := openForOwner(filepath.Dir(filepath.Clean(dir))); parent != nil {
-		if name := filepath.Base(dir); parent.Mkdir(name, 0o700) == nil {
-			_ = parent.Lchown(name, int(owner.Uid), int(owner.Gid)) // else it is a directory of root
-		}
-		_ = parent.Close()
-	}
+	createForParentOwner(dir)
+
 	root, owner := openForOwner(dir)
 	if root == nil {
 		return func() error { return nil }
 	}
-	old, began := make(map[uint64]bool), time.Now().Add(-time.Hour)  // a file server has its own clock
-	_ = walkRootFiles(root, func(_ string, info fs.FileInfo) error { // finish reports errors
-		old[uint64(statOf(info).Ino)] = true
+
+	// The margin of an hour allows for a file server whose clock differs from this machine's.
+	cutoff := time.Now().Add(-time.Hour)
+
+	// Errors can be ignored here, because finish walks the same tree and reports them.
+	existingInodes := make(map[uint64]bool)
+	_ = walkRootFiles(root, func(_ string, info fs.FileInfo) error {
+		existingInodes[uint64(statOf(info).Ino)] = true
 		return nil
 	})
+
+	handOver := func(name string, info fs.FileInfo) error {
+		stat := statOf(info)
+		isOld := existingInodes[uint64(stat.Ino)] || info.ModTime().Before(cutoff)
+		isHardLinked := stat.Nlink > 1 && !info.IsDir()
+		if isOld || isHardLinked {
+			return nil
+		}
+
+		return root.Lchown(name, int(owner.Uid), int(owner.Gid))
+	}
+
 	return func() error {
 		defer func() { _ = root.Close() }()
-		err := walkRootFiles(root, func(name string, info fs.FileInfo) error {
-			if st := statOf(info); old[uint64(st.Ino)] || info.ModTime().Before(began) || st.Nlink > 1 && !info.IsDir() {
-				return nil
-			}
-			return root.Lchown(name, int(owner.Uid), int(owner.Gid))
-		})
-		if err != nil {
+
+		if err := walkRootFiles(root, handOver); err != nil {
 			return fmt.Errorf("give the new files in %s to its owner: %w", dir, err)
 		}
 		return nil
 	}
 }
 
-// openForOwner opens a directory if this process runs as root and the directory belongs to another user.
+// createForParentOwner creates dir with the same owner as its parent. It does nothing if dir exists, if the process
+// doesn't run as root, or if root owns the parent.
+func createForParentOwner(dir string) {
+	parent, owner := openForOwner(filepath.Dir(filepath.Clean(dir)))
+	if parent == nil {
+		return
+	}
+	defer func() { _ = parent.Close() }()
+
+	name := filepath.Base(dir)
+	if err := parent.Mkdir(name, 0o700); err != nil {
+		return
+	}
+
+	// If the owner can't be changed, the directory simply remains root's.
+	_ = parent.Lchown(name, int(owner.Uid), int(owner.Gid))
+}
+
+// openForOwner opens a directory and looks up its owner, provided that this process runs as root and the directory
+// belongs to another user. Otherwise both results are nil.
 func openForOwner(dir string) (*os.Root, *syscall.Stat_t) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}
+
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, nil
 	}
+
 	info, err := root.Stat(".")
 	if err != nil || statOf(info).Uid == 0 {
 		_ = root.Close()
 		return nil, nil
 	}
+
 	return root, statOf(info)
 }
 
 func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
 
-// Owner returns the ID of the user that owns a file, or -1 if there is no such file. It doesn't follow a link.
+// Owner returns the user ID of a file's owner, or -1 if the file is missing or inaccessible. It doesn't follow a
+// symbolic link.
 func Owner(path string) int {
 	info, err := os.Lstat(path)
 	if err != nil {
@@ -76,19 +110,29 @@ func Owner(path string) int {
 	return int(statOf(info).Uid)
 }
 
-// walkRootFiles calls fn for the files and folders in a directory that belong to root.
-func walkRootFiles(root *os.Root, fn func(name string, info fs.FileInfo) error) error {
-	return fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
-		var info fs.FileInfo
-		if err == nil {
-			info, err = e.Info()
+// walkRootFiles calls fn for each file and directory in a tree that the root user owns. It skips files that are removed
+// during the walk.
+func walkRootFiles(tree *os.Root, fn func(name string, info fs.FileInfo) error) error {
+	return fs.WalkDir(tree.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return ignoreNotExist(err)
 		}
-		if err == nil && statOf(info).Uid == 0 {
-			err = fn(name, info)
+
+		info, err := entry.Info()
+		if err != nil {
+			return ignoreNotExist(err)
 		}
-		if errors.Is(err, fs.ErrNotExist) { // it was removed meanwhile
+		if statOf(info).Uid != 0 {
 			return nil
 		}
-		return err
+
+		return ignoreNotExist(fn(name, info))
 	})
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

@@ -10,42 +10,51 @@ import (
 	"pier/internal/wait"
 )
 
-// The spare file has no content, and only takes disk space. It is deleted when the disk is full, so that the node can
-// still start, vote, lead and delete images.
+// The spare file is a ballast file, whose only purpose is to occupy disk space. When the disk fills up, deleting the
+// file frees enough space for the node to start, vote, act as the leader and delete images.
 
 const (
-	spareFile          = "spare"
-	spareSize          = 64 << 20 // at most a sixteenth of the disk
+	spareFile = "spare"
+	// spareSize is the size of the spare file in bytes. On a small disk, the file takes only a sixteenth of the disk.
+	spareSize = 64 << 20
+	// spareCheckInterval is how often Run tries to recreate a missing spare file.
 	spareCheckInterval = 5 * time.Second
-	fullDiskPause      = time.Second
+	// fullDiskPause is how long MakeRoom delays a retry when it has nothing left to delete.
+	fullDiskPause = time.Second
 )
 
 func (u Usage) spareSize() int64 { return min(spareSize, u.Size/16) }
 
-// MakeRoomToStart deletes the spare file if a node that starts with this usage may need its space.
-func (s *Space) MakeRoomToStart(u Usage) {
-	if u.Free < u.spareSize() {
+// MakeRoomToStart frees space with MakeRoom if usage shows that the disk may be too full for the node to start.
+func (s *Space) MakeRoomToStart(usage Usage) {
+	if usage.Free < usage.spareSize() {
 		s.MakeRoom(false)
 	}
 }
 
-// MakeRoom deletes cached files, or else the spare file, after a write found the disk full. It reports whether to
-// repeat the write. If these files are gone and wait is false, it returns false. If wait is true, it pauses and then
-// returns true, since clients may delete images meanwhile. Once Run has returned, it returns false.
-func (s *Space) MakeRoom(wait bool) bool {
+// MakeRoom frees space after a write has failed on a full disk, and reports whether the caller should retry the write.
+// It deletes cached files if it can, and otherwise the spare file.
+//
+// If nothing is left to delete, MakeRoom returns false, unless keepTrying is set. In that case it pauses for a second
+// and returns true, because space may be freed in the meantime. It gives up once Run has returned.
+func (s *Space) MakeRoom(keepTrying bool) bool {
 	if s.Cached != nil {
 		before := s.Cached()
-		if _ = s.Ensure(0); s.Cached() < before {
+		_ = s.Ensure(0)
+		if s.Cached() < before {
 			return true
 		}
 	}
-	if os.Remove(filepath.Join(s.dir, spareFile)) == nil {
+
+	if err := os.Remove(filepath.Join(s.dir, spareFile)); err == nil {
 		s.logger.Warn("the disk is full: deleted the spare file to make room; delete images, or enlarge the disk")
 		return true
 	}
-	if !wait {
+
+	if !keepTrying {
 		return false
 	}
+
 	select {
 	case <-s.ended:
 		return false
@@ -54,52 +63,66 @@ func (s *Space) MakeRoom(wait bool) bool {
 	}
 }
 
-// Run makes the spare file whenever there is enough space, until ctx ends. It may be called once, and returns nil.
+// Run maintains the spare file until ctx is canceled, creating it whenever it is missing and the disk has enough free
+// space. Run may be called only once. It logs failures and always returns nil.
 func (s *Space) Run(ctx context.Context) error {
 	defer close(s.ended)
-	failed := false
+
+	alreadyWarned := false
 	check := func() {
 		err := s.makeSpare()
-		if err != nil && !failed {
+		if err != nil && !alreadyWarned {
 			s.logger.Warn("there is no spare file for a full disk", "err", err)
 		}
-		failed = err != nil
+		alreadyWarned = err != nil
 	}
+
 	check()
 	wait.Every(ctx, spareCheckInterval, check)
 	return nil
 }
 
+// makeSpare creates the spare file, unless the file exists or would cut into the reserve.
 func (s *Space) makeSpare() error {
 	path := filepath.Join(s.dir, spareFile)
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	u, err := s.measure()
-	if err != nil || !u.Fits(u.spareSize()) {
+
+	usage, err := s.measure()
+	if err != nil {
 		return err
 	}
+	if !usage.Fits(usage.spareSize()) {
+		return nil
+	}
+
 	f, err := Create(path + TempSuffix)
 	if err != nil {
 		return err
 	}
-	err = errors.Join(allocateBlocks(f, u.spareSize()), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
+
+	if err := errors.Join(allocateBlocks(f, usage.spareSize()), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
 	}
-	if err != nil {
-		err = errors.Join(err, os.Remove(f.Name()))
+
+	if err := os.Rename(f.Name(), path); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return err
+
+	return nil
 }
 
-// writeZeros fills an empty file on a file system that can't allocate blocks otherwise.
+// writeZeros fills an empty file with at least size zero bytes. It is the fallback for systems without fallocate.
 func writeZeros(f *os.File, size int64) error {
 	w := new(Budget).Writer(f, 0)
-	for chunk := make([]byte, 1<<20); size > 0; size -= int64(len(chunk)) {
-		if _, err := w.Write(chunk); err != nil {
+	zeros := make([]byte, 1<<20)
+
+	for written := int64(0); written < size; written += int64(len(zeros)) {
+		if _, err := w.Write(zeros); err != nil {
 			return errors.Join(err, w.Wait())
 		}
 	}
+
 	return w.Wait()
 }

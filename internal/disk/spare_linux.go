@@ -6,10 +6,12 @@ import (
 	"syscall"
 )
 
-// allocateBlocks allocates disk blocks for an empty file.
+// allocateBlocks makes an empty file occupy size bytes of disk space.
 func allocateBlocks(f *os.File, size int64) error {
-	if err := syscall.Fallocate(int(f.Fd()), 0, 0, size); !errors.Is(err, errors.ErrUnsupported) {
-		return err
+	err := syscall.Fallocate(int(f.Fd()), 0, 0, size)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return writeZeros(f, size)
 	}
-	return writeZeros(f, size)
+
+	return err
 }

@@ -4,5 +4,5 @@ package disk
 
 import "os"
 
-// allocateBlocks allocates disk blocks for an empty file.
+// allocateBlocks makes an empty file occupy size bytes of disk space.
 func allocateBlocks(f *os.File, size int64) error { return writeZeros(f, size) }
