@@ -1,3 +1,4 @@
-// Package egress makes the HTTP connections to servers that an administrator names, such as upstreams and the receivers
-// of webhooks. It keeps those servers from leading a node to inside addresses.
+// Package egress makes outgoing HTTP connections to servers that an administrator has configured, such as upstream
+// registries and webhook receivers. It protects against server-side request forgery (SSRF): such a server can't use
+// redirects or DNS to steer a node to an internal address. Start reading at NewTransport.
 package egress

@@ -17,27 +17,29 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 )
 
-// Network says how far inside an address is.
+// Network classifies IP addresses by how internal they are. A higher value is more internal, and so more sensitive.
 type Network int
 
-// The kinds of networks, from outside to inside.
+// These are the classes of addresses, from the least to the most internal.
 const (
 	Public Network = iota
 	Private
 	Loopback
-	// Metadata has the link-local addresses and the services of cloud providers that hand out credentials.
+	// Metadata covers link-local addresses and the metadata services of cloud providers, which hand out credentials.
 	Metadata
 )
 
-// connectTimeout bounds a connection attempt, and a TLS handshake.
+// connectTimeout is the time allowed for establishing a TCP connection, and again for the TLS handshake.
 const connectTimeout = 30 * time.Second
 
-// NetworkOf returns the kind of network that an address is in.
+// NetworkOf classifies an IP address. An IPv4-mapped or NAT64 address counts as the IPv4 address that it contains.
 func NetworkOf(addr netip.Addr) Network {
 	addr = addr.Unmap().WithZone("")
-	if nat64 := netip.MustParsePrefix("64:ff9b::/96"); nat64.Contains(addr) {
+	nat64 := netip.MustParsePrefix("64:ff9b::/96")
+	if nat64.Contains(addr) {
 		addr = netip.AddrFrom4([4]byte(addr.AsSlice()[12:]))
 	}
+
 	contains := func(p netip.Prefix) bool { return p.Contains(addr) }
 	switch {
 	case addr.IsLoopback():
@@ -50,20 +52,27 @@ func NetworkOf(addr netip.Addr) Network {
 	return Public
 }
 
-// LookUp returns the innermost network of a host's addresses.
+// LookUp resolves a host name or IP address, and returns the most internal Network among its addresses. If the DNS
+// lookup fails, it returns Public and the resolver's error.
 func LookUp(ctx context.Context, host string) (Network, error) {
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return NetworkOf(addr), nil
 	}
+
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	inside := Public
-	for _, addr := range addrs {
-		inside = max(inside, NetworkOf(addr))
+	if err != nil {
+		return Public, err
 	}
-	return inside, err
+
+	innermost := Public
+	for _, addr := range addrs {
+		innermost = max(innermost, NetworkOf(addr))
+	}
+
+	return innermost, nil
 }
 
-// admit returns an error if an address is further inside than n.
+// admit returns an error if an address is more internal than n.
 func (n Network) admit(addr netip.Addr) error {
 	if NetworkOf(addr) > n {
 		return fmt.Errorf("it leads to the inside address %s, which Pier refuses", addr)
@@ -71,50 +80,91 @@ func (n Network) admit(addr netip.Addr) error {
 	return nil
 }
 
-// DialFunc connects to an address.
+// DialFunc opens a network connection, like net.Dialer.DialContext.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// NewTransport returns a transport that trusts ca (PEM, may be empty) and the system's CAs, uses the proxy of the
-// environment, and refuses addresses that are further inside than the given network. It checks the address of each
-// connection, so a name can't change its meaning after the check. dial is nil for the machine's network.
-func NewTransport(inside Network, ca string, dial DialFunc) *http.Transport {
-	var roots *x509.CertPool // nil reads the system's CAs only when a connection needs them
-	if ca != "" {
-		if roots, _ = x509.SystemCertPool(); roots == nil {
-			roots = x509.NewCertPool()
-		}
-		roots.AppendCertsFromPEM([]byte(ca))
+// NewTransport returns an HTTP transport that refuses to connect to addresses that are more internal than allowed. It
+// checks the resolved address of every connection, so DNS rebinding can't bypass the check.
+//
+// The transport uses the proxy that the environment specifies. It trusts the system's CAs and the PEM certificates in
+// ca, which may be empty. dial is normally nil; tests can set it to replace the network, and with it the check of
+// connections.
+func NewTransport(allowed Network, ca string, dial DialFunc) *http.Transport {
+	g := &guard{allowed: allowed}
+	if dial == nil {
+		dial = g.dial
 	}
-	var proxies sync.Map // host names, which the operator has chosen
+
 	return &http.Transport{
-		Proxy: func(r *http.Request) (*url.URL, error) {
-			if addr, err := netip.ParseAddr(r.URL.Hostname()); err == nil && inside.admit(addr) != nil {
-				return nil, inside.admit(addr)
-			}
-			proxy, err := http.ProxyFromEnvironment(r)
-			if _, isProxy := proxies.Load(r.URL.Hostname()); isProxy && proxy == nil {
-				return nil, fmt.Errorf("it leads to the proxy %s itself, which Pier refuses", r.URL.Hostname())
-			}
-			if proxy != nil {
-				proxies.Store(proxy.Hostname(), true)
-			}
-			return proxy, err
-		},
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			if dial != nil {
-				return dial(ctx, network, address)
-			}
-			dialer := net.Dialer{Timeout: connectTimeout}
-			host, _, _ := net.SplitHostPort(address)
-			if _, isProxy := proxies.Load(host); !isProxy {
-				dialer.Control = func(_, address string, _ syscall.RawConn) error {
-					to, _ := netip.ParseAddrPort(address)
-					return inside.admit(to.Addr())
-				}
-			}
-			return dialer.DialContext(ctx, network, address)
-		},
-		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: connectTimeout, DisableCompression: true,
-		MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: 64 << 10,
+		Proxy:                  g.proxy,
+		DialContext:            dial,
+		TLSClientConfig:        &tls.Config{RootCAs: rootCAs(ca)},
+		TLSHandshakeTimeout:    connectTimeout,
+		DisableCompression:     true,
+		MaxIdleConnsPerHost:    32,
+		IdleConnTimeout:        time.Minute,
+		MaxResponseHeaderBytes: 64 << 10,
 	}
+}
+
+// rootCAs returns the system's CAs plus the PEM certificates in ca. If ca is empty, it returns nil, so that crypto/tls
+// loads the system's CAs only when a connection needs them.
+func rootCAs(ca string) *x509.CertPool {
+	if ca == "" {
+		return nil
+	}
+
+	roots, _ := x509.SystemCertPool()
+	if roots == nil {
+		roots = x509.NewCertPool()
+	}
+
+	roots.AppendCertsFromPEM([]byte(ca))
+	return roots
+}
+
+// guard checks the destinations of one transport.
+type guard struct {
+	allowed Network
+	// proxies is the set of the host names of the proxies in use. The operator has chosen them, so they may be internal.
+	proxies sync.Map
+}
+
+// proxy returns the proxy for a request, or nil for a direct connection. It also checks IP addresses in URLs, because
+// dial never sees the destination of a proxied request.
+func (g *guard) proxy(r *http.Request) (*url.URL, error) {
+	host := r.URL.Hostname()
+	if addr, err := netip.ParseAddr(host); err == nil {
+		if err := g.allowed.admit(addr); err != nil {
+			return nil, err
+		}
+	}
+
+	proxy, err := http.ProxyFromEnvironment(r)
+	if proxy != nil {
+		g.proxies.Store(proxy.Hostname(), true)
+		return proxy, err
+	}
+
+	// dial doesn't check connections to a proxy's host, so direct requests to that host must be stopped here.
+	if _, isProxy := g.proxies.Load(host); isProxy {
+		return nil, fmt.Errorf("it leads to the proxy %s itself, which Pier refuses", host)
+	}
+
+	return nil, err
+}
+
+// dial opens a connection. Unless the host is a proxy, it checks each resolved IP address just before connecting to it.
+func (g *guard) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: connectTimeout}
+
+	host, _, _ := net.SplitHostPort(address)
+	if _, isProxy := g.proxies.Load(host); !isProxy {
+		dialer.Control = func(_, resolved string, _ syscall.RawConn) error {
+			destination, _ := netip.ParseAddrPort(resolved)
+			return g.allowed.admit(destination.Addr())
+		}
+	}
+
+	return dialer.DialContext(ctx, network, address)
 }
