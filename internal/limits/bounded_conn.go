@@ -6,52 +6,58 @@ import (
 	"sync/atomic"
 )
 
-// ErrHandshake means that the other side sent too much before the next Allow.
+// ErrHandshake means that the peer of a BoundedConn has sent more bytes than it was allowed to.
 var ErrHandshake = errors.New("the TLS handshake is too long")
 
-// UnusedBytes is how many bytes a client may send over TLS while the HTTP server makes no progress with them. It is
-// more than an HTTP header and a TLS record together.
+// UnusedBytes is how many bytes a client may send on a TLS connection without the HTTP server making any progress. It
+// is larger than an HTTP header plus one TLS record, so a well-behaved client never reaches it.
 const UnusedBytes = 64 << 10
 
-// BoundedConn is a connection below TLS. Until the next Allow, the other side can send only a limited number of bytes.
-// Without that, Go 1.26 accepts handshake messages of 256 KiB from anyone, at any time. It keeps them, and parses
-// certificates before they can be checked, which takes up to eighty times as much memory.
+// BoundedConn wraps the connection underneath TLS, and limits how many bytes the peer can send until the next call of
+// Allow.
+//
+// Without this limit, crypto/tls in Go 1.26 accepts handshake messages of 256 KiB from anyone, at any time. It buffers
+// them and parses their certificates before it can verify them, which takes up to eighty times as much memory as the
+// message.
 type BoundedConn struct {
 	net.Conn
-	left   atomic.Int64
-	broken atomic.Bool // a write has failed
+	left   atomic.Int64 // how many more bytes may be read
+	broken atomic.Bool  // a write has failed
 }
 
-// NewBoundedConn limits what c reads to a number of bytes.
+// NewBoundedConn wraps c, and allows its peer to send limit bytes to begin with.
 func NewBoundedConn(c net.Conn, limit int64) *BoundedConn {
 	b := &BoundedConn{Conn: c}
 	b.Allow(limit)
 	return b
 }
 
-// Allow sets how many more bytes the other side can send.
+// Allow lets the peer send n bytes from now on, replacing the previous allowance. It is safe for concurrent use.
 func (c *BoundedConn) Allow(n int64) { c.left.Store(n) }
 
-// NetConn returns the connection without the limit.
+// NetConn returns the underlying connection, to which the limit doesn't apply.
 func (c *BoundedConn) NetConn() net.Conn { return c.Conn }
 
-// Read returns ErrHandshake once the other side has sent all the bytes that it may send.
+// Read reads from the connection. It returns ErrHandshake once the peer has used up its allowance.
 func (c *BoundedConn) Read(p []byte) (int, error) {
 	left := c.left.Load()
 	if left <= 0 {
 		return 0, ErrHandshake
 	}
+
 	n, err := c.Conn.Read(p[:min(int64(len(p)), left)])
 	c.left.Add(-int64(n))
 	return n, err
 }
 
-// Write returns net.ErrClosed at once after a write has failed. TLS can't continue then, but its Close sends an alert,
-// and would wait five more seconds for a client that doesn't read.
+// Write writes to the connection. After one write has failed, all later writes return net.ErrClosed immediately. TLS
+// can't recover from a failed write anyway, but tls.Conn.Close would still try to send an alert, and would wait five
+// more seconds for a client that isn't reading.
 func (c *BoundedConn) Write(p []byte) (int, error) {
 	if c.broken.Load() {
 		return 0, net.ErrClosed
 	}
+
 	n, err := c.Conn.Write(p)
 	if err != nil {
 		c.broken.Store(true)
@@ -59,8 +65,11 @@ func (c *BoundedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// BoundedListener returns a listener that makes each connection a BoundedConn.
-func BoundedListener(l net.Listener, limit int64) net.Listener { return boundedListener{l, limit} }
+// BoundedListener returns a listener that wraps each connection in a BoundedConn with an initial allowance of limit
+// bytes.
+func BoundedListener(l net.Listener, limit int64) net.Listener {
+	return boundedListener{Listener: l, limit: limit}
+}
 
 type boundedListener struct {
 	net.Listener

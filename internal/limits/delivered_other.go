@@ -4,5 +4,6 @@ package limits
 
 import "net"
 
-// Delivered returns 0: only Linux is asked how many bytes the other side has acknowledged.
+// Delivered always returns 0 on this system. On Linux, it returns how many bytes the connection's peer has
+// acknowledged.
 func Delivered(net.Conn) int64 { return 0 }

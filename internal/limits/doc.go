@@ -1,8 +1,13 @@
-// Package limits shares bounded resources among callers, so that no caller can use up what the others need. The users
-// of a Pool decide what it counts (requests, bytes, connections, uploads) and what a caller is. Resources says how much
-// the process has.
+// Package limits shares a node's resources fairly among its clients, so that no client can starve the others.
 //
-// Invariants: all callers together hold at most the size of a pool, and one caller at most its share; the caller that
-// would hold least is served first; a holder is ended only if a request needs its place, and only after it has been
-// idle for the pool's patience. The package imports nothing of Pier.
+// Start reading at Pool, a weighted semaphore with a fair queue. The code that uses a Pool decides what its units are
+// (requests, bytes, connections or uploads) and how callers are identified. Resources reports the memory and the file
+// descriptors of the process, from which the sizes of the pools are derived.
+//
+// A Pool keeps these invariants:
+//   - All callers together hold at most Size units, and no caller holds more than Share.
+//   - Among the waiting callers, the one that would end up holding the fewest units is served first.
+//   - A holder is evicted only if a waiting request needs its units, and only after it has been idle for Patience.
+//
+// This package imports no other package of Pier.
 package limits

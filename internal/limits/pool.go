@@ -13,300 +13,404 @@ import (
 )
 
 var (
-	// ErrFlood refuses a caller that has more requests waiting than any other while the queue is full.
+	// ErrFlood means that a request was dropped from a full queue, because its caller had the most requests waiting.
 	ErrFlood = errors.New("too many requests of this client are waiting")
-	// ErrBusy says that nothing became free in time.
+	// ErrBusy means that a request timed out while it was waiting for a permit.
 	ErrBusy = errors.New("the node is busy with other requests")
 )
 
-// QueueWait is how long a request waits in a pool until it is served or gets memory.
+// QueueWait is the usual value of Pool.Wait: how long a request may wait for its turn, or for memory.
 const QueueWait = 30 * time.Second
 
-// HalfOfCores is the size of a pool for work that keeps a core busy. GOMAXPROCS may be above the number of cores.
-func HalfOfCores() int { return max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) }
+// HalfOfCores returns half of the usable CPU cores, but at least 1. It is the size for a pool of CPU-bound work.
+func HalfOfCores() int {
+	// GOMAXPROCS may have been set higher than the number of cores.
+	cores := min(runtime.GOMAXPROCS(0), runtime.NumCPU())
+	return max(1, cores/2)
+}
 
-// Holder is what holds a part of a pool: a request, a connection, an upload. A nil Holder is never ended.
+// Holder is the request, connection or upload that holds a permit. A Pool uses this interface to evict idle holders
+// when other requests need their units.
 type Holder interface {
-	// Idle returns how long the holder has been waiting for its client, or for something else that may take minutes. It
-	// is negative while the holder works or waits only briefly, and Ended once it no longer needs its part.
+	// Idle returns how long the holder has been waiting for its client, or for something else that may take minutes. The
+	// result is negative while the holder is working or waiting only briefly, and Ended if it no longer needs its permit.
 	Idle(now time.Time) time.Duration
-	// End makes the holder stop soon. It is called with the pool locked, so it must neither block nor use the pool.
+	// End tells the holder that it has been evicted and must stop soon. It is called with the pool locked, so it must
+	// neither block nor use the pool.
 	End()
 }
 
-// Ended is what Idle returns for a holder that has finished.
+// Ended is the value that Holder.Idle returns once the holder has finished. Such a holder is always evicted first.
 const Ended time.Duration = math.MaxInt64
 
-// Pool shares Size units of a resource among callers. A request that doesn't fit waits, and the caller that holds least
-// is served first. One rule makes room for it: of the holders that have been idle for Patience, the pool ends the
-// idlest one of the caller that holds most. A Pool is safe for concurrent use.
+// Pool is a weighted semaphore that shares Size units of a resource fairly among named callers. A request that doesn't
+// fit has to wait, and the caller that would hold the fewest units is served first.
+//
+// To make space for a waiting request, the pool evicts holders that have been idle for at least Patience. Among those,
+// it picks the caller that holds the most units, and evicts that caller's longest-idle holder.
+//
+// Set the exported fields before the first use. A Pool is safe for concurrent use.
 type Pool struct {
-	Size     int64
+	Size     int64         // how many units all callers together may hold
 	Share    int64         // how many units one caller may hold; 0 means half of Size
-	Patience time.Duration // how long a holder may be idle before it can be ended
+	Patience time.Duration // how long a holder may be idle before it can be evicted
 	Queue    int           // how many requests may wait
 	Wait     time.Duration // how long a request may wait
 
 	mu        sync.Mutex
-	used      int64
+	used      int64 // the units of all granted permits
 	callers   map[string]*caller
-	permits   []*Permit
-	waiting   []*Permit // the oldest first
-	lastGrant time.Time // when the last lease was granted
-	ended     int64
-	refused   int64
+	permits   []*Permit // the granted permits, in no particular order
+	waiting   []*Permit // the permits that have been requested but not granted yet, oldest first
+	lastGrant time.Time
+	ended     int64 // how many holders have been evicted
+	refused   int64 // how many requests have failed with ErrFlood or ErrBusy
 }
 
-// Usage describes a Pool, for metrics.
+// Usage is a snapshot of a Pool's statistics, for metrics.
 type Usage struct {
-	Size, Used, Waiting int64
-	// Ended counts the holders that made room for others. Refused counts the requests that got ErrFlood or ErrBusy.
-	Ended, Refused int64
+	Size    int64 // the pool's capacity, in units
+	Used    int64 // how many units are held now
+	Waiting int64 // how many requests are waiting now
+	Ended   int64 // how many holders have been evicted so far
+	Refused int64 // how many requests have failed with ErrFlood or ErrBusy so far
 }
 
-// Usage returns the current figures.
+// Usage returns the pool's current statistics.
 func (p *Pool) Usage() Usage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return Usage{Size: p.Size, Used: p.used, Waiting: int64(len(p.waiting)), Ended: p.ended, Refused: p.refused}
+
+	return Usage{
+		Size:    p.Size,
+		Used:    p.used,
+		Waiting: int64(len(p.waiting)),
+		Ended:   p.ended,
+		Refused: p.refused,
+	}
 }
 
-// caller is a user of the pool that holds units or waits for some.
+// caller is the pool's record of one client. It exists only while that client holds or waits for permits.
 type caller struct {
 	name    string
-	held    int64
-	permits int // number of its leases
-	waiting int
-	served  int // how many requests were granted
+	held    int64 // how many units the caller holds
+	permits int   // how many permits the caller holds
+	waiting int   // how many of the caller's requests are waiting
+	served  int   // how many of the caller's requests have been granted
 }
 
-// Permit is the part of a pool that a holder has. A nil Lease is valid and holds nothing.
+// Permit represents units that were acquired from a Pool. A nil *Permit is valid, and holds nothing.
 type Permit struct {
 	pool     *Pool
 	caller   *caller
 	holder   Holder
 	units    int64
-	index    int        // index in pool.leases, or -1
-	decision chan error // gets the decision on a lease that waits
+	index    int        // the position in pool.permits, or -1 while the permit isn't held
+	decision chan error // tells a waiting Acquire that the permit was granted (nil) or refused
 }
 
-// Acquire takes n units for a caller and waits for them if necessary. If n is more than one caller may hold, the lease
-// has as much as a caller may hold. The error is ErrFlood, ErrBusy or that of ctx.
-func (p *Pool) Acquire(ctx context.Context, name string, n int64, h Holder) (*Permit, error) {
+// Acquire takes n units for the named caller, waiting for them if necessary. The caller must release the permit. If n
+// is more than a caller's share, it is reduced to that share. If holder is nil, the permit is never evicted.
+//
+// Acquire returns ErrFlood if the request was dropped from a full queue, ErrBusy if it has waited for p.Wait, or the
+// error of ctx.
+func (p *Pool) Acquire(ctx context.Context, name string, n int64, holder Holder) (*Permit, error) {
 	p.mu.Lock()
-	c := p.callers[name]
-	if c == nil {
-		if p.callers == nil {
-			p.callers = make(map[string]*caller)
-		}
-		c = &caller{name: name}
-		p.callers[name] = c
+	permit := &Permit{
+		pool:   p,
+		caller: p.callerNamed(name),
+		holder: holder,
+		units:  min(n, p.share()),
+		index:  -1,
 	}
-	l := &Permit{pool: p, caller: c, holder: h, units: min(n, p.share()), index: -1}
-	if len(p.waiting) == 0 && p.fits(l) {
-		p.grant(l)
+
+	if len(p.waiting) == 0 && p.fits(permit) {
+		p.grant(permit)
 		p.mu.Unlock()
-		return l, nil
+		return permit, nil
 	}
-	l.decision = make(chan error, 1)
-	c.waiting++
-	p.waiting = append(p.waiting, l)
+
+	permit.decision = make(chan error, 1)
+	permit.caller.waiting++
+	p.waiting = append(p.waiting, permit)
 	p.serve()
 	p.trimQueue(p.Queue)
 	p.mu.Unlock()
-	if err := l.await(ctx); err != nil {
+
+	if err := p.await(ctx, permit); err != nil {
 		return nil, err
 	}
-	return l, nil
+	return permit, nil
 }
 
-func (l *Permit) await(ctx context.Context) error {
-	every := cmp.Or(l.pool.Patience, l.pool.Wait) / 5
-	timeout, look := time.NewTimer(l.pool.Wait), time.NewTicker(max(every, 10*time.Millisecond))
+// callerNamed returns the record of a caller, and creates it if necessary. p.mu must be held.
+func (p *Pool) callerNamed(name string) *caller {
+	if c := p.callers[name]; c != nil {
+		return c
+	}
+
+	if p.callers == nil {
+		p.callers = make(map[string]*caller)
+	}
+
+	c := &caller{name: name}
+	p.callers[name] = c
+	return c
+}
+
+// await blocks until a queued permit is granted or refused, the wait times out, or ctx is canceled.
+func (p *Pool) await(ctx context.Context, permit *Permit) error {
+	timeout := time.NewTimer(p.Wait)
 	defer timeout.Stop()
-	defer look.Stop()
+
+	pollInterval := max(cmp.Or(p.Patience, p.Wait)/5, 10*time.Millisecond)
+	poll := time.NewTicker(pollInterval)
+	defer poll.Stop()
+
 	for {
 		select {
-		case err := <-l.decision:
+		case err := <-permit.decision:
 			return err
 		case <-ctx.Done():
-			return l.giveUp(ctx.Err())
+			return p.giveUp(permit, ctx.Err())
 		case <-timeout.C:
-			return l.giveUp(ErrBusy)
-		case <-look.C: // meanwhile a holder may have been idle for long enough
-			l.pool.mu.Lock()
-			if len(l.pool.waiting) > 0 && l.pool.waiting[0] == l { // only the oldest waiting request does this, for all
-				l.pool.serve()
+			return p.giveUp(permit, ErrBusy)
+		case <-poll.C:
+			// By now, a holder may have been idle for long enough to be evicted. The oldest waiting request checks this on
+			// behalf of the whole queue.
+			p.mu.Lock()
+			if len(p.waiting) > 0 && p.waiting[0] == permit {
+				p.serve()
 			}
-			l.pool.mu.Unlock()
+			p.mu.Unlock()
 		}
 	}
 }
 
-// giveUp returns err, or the pool's decision if it was made at the same moment.
-func (l *Permit) giveUp(err error) error {
-	l.pool.mu.Lock()
-	defer l.pool.mu.Unlock()
-	if !slices.Contains(l.pool.waiting, l) {
-		return <-l.decision
+// giveUp withdraws a permit from the queue and returns err. If the pool has just granted or refused the permit, giveUp
+// returns that decision instead.
+func (p *Pool) giveUp(permit *Permit, err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if !slices.Contains(p.waiting, permit) {
+		return <-permit.decision
 	}
-	l.pool.decide(l, err)
+
+	p.decide(permit, err)
 	return err
 }
 
-// before reports whether l is served before other: the caller that would hold least has priority.
-func (l *Permit) before(other *Permit) bool {
-	a, b := l.caller, other.caller
-	return cmp.Or(cmp.Compare(a.held+l.units, b.held+other.units), cmp.Compare(a.served, b.served)) < 0
+// before reports whether p should be granted before other. The caller that would hold fewer units goes first, and a tie
+// goes to the caller that has been served less often.
+func (p *Permit) before(other *Permit) bool {
+	wouldHold := p.caller.held + p.units
+	otherWouldHold := other.caller.held + other.units
+	if wouldHold != otherWouldHold {
+		return wouldHold < otherWouldHold
+	}
+
+	return p.caller.served < other.caller.served
 }
 
-// Release gives the units back.
-func (l *Permit) Release() { l.Shrink(0) }
+// Release returns the permit's units to the pool. It does nothing if the permit is nil, already released or evicted.
+func (p *Permit) Release() { p.Shrink(0) }
 
-// Shrink gives back all but n units.
-func (l *Permit) Shrink(n int64) {
-	if l == nil {
+// Shrink reduces the permit to n units, and returns the rest to the pool. It never enlarges the permit. Shrink(0) is
+// the same as Release.
+func (p *Permit) Shrink(n int64) {
+	if p == nil {
 		return
 	}
-	l.pool.mu.Lock()
-	defer l.pool.mu.Unlock()
-	if l.index < 0 || n > 0 && n >= l.units {
+
+	p.pool.mu.Lock()
+	defer p.pool.mu.Unlock()
+
+	released := p.index < 0
+	smallEnough := n > 0 && n >= p.units
+	if released || smallEnough {
 		return
 	}
+
 	if n == 0 {
-		l.pool.free(l)
+		p.pool.free(p)
 	} else {
-		l.pool.used -= l.units - n
-		l.caller.held -= l.units - n
-		l.units = n
+		surplus := p.units - n
+		p.pool.used -= surplus
+		p.caller.held -= surplus
+		p.units = n
 	}
-	l.pool.serve()
+
+	p.pool.serve()
 }
 
+// share returns how many units one caller may hold.
 func (p *Pool) share() int64 { return cmp.Or(p.Share, (p.Size+1)/2) }
 
-func (p *Pool) fits(l *Permit) bool {
-	return p.used+l.units <= p.Size && l.caller.held+l.units <= p.share()
+// fits reports whether a permit can be granted without exceeding the pool's size or its caller's share.
+func (p *Pool) fits(permit *Permit) bool {
+	return p.used+permit.units <= p.Size && permit.caller.held+permit.units <= p.share()
 }
 
-// serve grants the waiting leases that fit, and ends idle holders to make room for the others.
+// serve grants waiting permits in order of priority, and evicts idle holders if that is necessary. It stops when the
+// next permit doesn't fit and no holder can be evicted. p.mu must be held.
 func (p *Pool) serve() {
 	for len(p.waiting) > 0 {
 		next := p.waiting[0]
-		for _, l := range p.waiting {
-			if l.before(next) {
-				next = l
+		for _, permit := range p.waiting {
+			if permit.before(next) {
+				next = permit
 			}
 		}
+
 		if p.fits(next) {
 			p.grant(next)
 			p.decide(next, nil)
 			continue
 		}
-		idle := p.idlest(next)
-		if idle == nil {
+
+		victim := p.chooseVictim(next)
+		if victim == nil {
 			return
 		}
-		idle.holder.End()
+
+		victim.holder.End()
 		p.ended++
-		p.free(idle)
+		p.free(victim)
 	}
 }
 
-// idlest returns the lease to end so that next fits, or nil. A lease that its holder no longer needs comes first.
-func (p *Pool) idlest(next *Permit) (found *Permit) {
-	now, longest := time.Now(), time.Duration(0)
-	ownOnly := next.caller.held+next.units > p.share() // the units of other callers wouldn't help
-	for _, l := range p.permits {
-		if l.holder == nil || ownOnly && l.caller != next.caller {
+// chooseVictim returns the permit to evict in favor of next, or nil if no holder has been idle for long enough. It
+// prefers a holder that has finished, then the caller with the most units, and then the holder that has been idle the
+// longest.
+func (p *Pool) chooseVictim(next *Permit) *Permit {
+	now := time.Now()
+
+	// If the waiting caller has reached its own share, evicting other callers wouldn't help it.
+	sameCallerOnly := next.caller.held+next.units > p.share()
+
+	var victim *Permit
+	var victimIdle time.Duration
+	for _, permit := range p.permits {
+		wouldHelp := !sameCallerOnly || permit.caller == next.caller
+		if permit.holder == nil || !wouldHelp {
 			continue
 		}
-		switch idle := l.holder.Idle(now); {
-		case idle == Ended:
-			return l
-		case idle < p.Patience:
-		case found == nil || cmp.Or(cmp.Compare(l.caller.held, found.caller.held), cmp.Compare(idle, longest)) > 0:
-			found, longest = l, idle
+
+		idle := permit.holder.Idle(now)
+		if idle == Ended {
+			return permit
+		}
+		if idle < p.Patience {
+			continue
+		}
+
+		isBetterVictim := victim == nil ||
+			permit.caller.held > victim.caller.held ||
+			(permit.caller.held == victim.caller.held && idle > victimIdle)
+		if isBetterVictim {
+			victim = permit
+			victimIdle = idle
 		}
 	}
-	return found
+
+	return victim
 }
 
-// Shed refuses one request with ErrFlood if more than keep are waiting, and none has been served for the given time.
+// Shed drops one request from a queue that has stopped moving; that request's Acquire returns ErrFlood. Shed does
+// nothing unless more than keep requests are waiting and no permit has been granted for the duration stuck.
 func (p *Pool) Shed(keep int, stuck time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if time.Since(p.lastGrant) >= stuck {
 		p.trimQueue(keep)
 	}
 }
 
-// trimQueue refuses one request if more than keep are waiting: the newest of the caller with the most waiting requests.
+// trimQueue refuses one request if more than keep are waiting. It picks the newest request of the caller that has the
+// most requests in the queue. p.mu must be held.
 func (p *Pool) trimQueue(keep int) {
 	if len(p.waiting) <= keep {
 		return
 	}
-	last := p.waiting[0]
-	for _, l := range p.waiting {
-		if l.caller.waiting >= last.caller.waiting {
-			last = l
+
+	dropped := p.waiting[0]
+	for _, permit := range p.waiting {
+		if permit.caller.waiting >= dropped.caller.waiting {
+			dropped = permit
 		}
 	}
-	p.decide(last, ErrFlood)
+
+	p.decide(dropped, ErrFlood)
 }
 
-// decide ends the waiting of a lease. err is nil if the lease was granted.
-func (p *Pool) decide(l *Permit, err error) {
-	i := slices.Index(p.waiting, l)
+// decide removes a permit from the queue, and wakes up its Acquire call with err, which is nil if the permit was
+// granted.
+func (p *Pool) decide(permit *Permit, err error) {
+	i := slices.Index(p.waiting, permit)
 	p.waiting = slices.Delete(p.waiting, i, i+1)
-	l.caller.waiting--
+	permit.caller.waiting--
+
 	if errors.Is(err, ErrFlood) || errors.Is(err, ErrBusy) {
 		p.refused++
 	}
-	p.forget(l.caller)
-	l.decision <- err
+
+	p.forget(permit.caller)
+	permit.decision <- err
 }
 
-func (p *Pool) grant(l *Permit) {
+// grant charges a permit's units to the pool and to its caller.
+func (p *Pool) grant(permit *Permit) {
 	p.lastGrant = time.Now()
-	p.used += l.units
-	l.caller.held += l.units
-	l.caller.permits++
-	l.caller.served++
-	l.index = len(p.permits)
-	p.permits = append(p.permits, l)
+	p.used += permit.units
+
+	permit.caller.held += permit.units
+	permit.caller.permits++
+	permit.caller.served++
+
+	permit.index = len(p.permits)
+	p.permits = append(p.permits, permit)
 }
 
-func (p *Pool) free(l *Permit) {
-	p.used -= l.units
-	l.caller.held -= l.units
-	l.caller.permits--
-	last := p.permits[len(p.permits)-1]
-	p.permits[l.index], last.index = last, l.index
-	p.permits[len(p.permits)-1] = nil
-	p.permits, l.index = p.permits[:len(p.permits)-1], -1
-	p.forget(l.caller)
+// free takes back the units of a granted permit.
+func (p *Pool) free(permit *Permit) {
+	p.used -= permit.units
+	permit.caller.held -= permit.units
+	permit.caller.permits--
+
+	// Remove the permit from the list in constant time, by moving the last permit into its position.
+	lastIndex := len(p.permits) - 1
+	last := p.permits[lastIndex]
+	last.index = permit.index
+	p.permits[last.index] = last
+	p.permits[lastIndex] = nil
+	p.permits = p.permits[:lastIndex]
+	permit.index = -1
+
+	p.forget(permit.caller)
 }
 
+// forget deletes a caller's record if the caller neither holds nor waits for any permit.
 func (p *Pool) forget(c *caller) {
 	if c.permits == 0 && c.waiting == 0 {
 		delete(p.callers, c.name)
 	}
 }
 
-// Conn is the Holder for a connection that has sent no request yet. It counts as idle from the beginning.
+// Conn is the Holder for a connection that hasn't sent a request yet. Such a connection counts as idle from the start.
 type Conn struct {
 	net.Conn
 	since time.Time
 }
 
-// NewConn makes the Holder for c.
+// NewConn returns a Holder for c, whose idle time starts now.
 func NewConn(c net.Conn) Conn { return Conn{Conn: c, since: time.Now()} }
 
-// Idle returns the connection's age.
+// Idle implements Holder. It returns the time that has passed since NewConn.
 func (c Conn) Idle(now time.Time) time.Duration { return now.Sub(c.since) }
 
-// End closes the connection.
+// End implements Holder by closing the connection.
 func (c Conn) End() { _ = c.Close() }
 
 // Lease is the former name of Permit.

@@ -13,74 +13,109 @@ import (
 )
 
 const (
+	// The limit for client connections depends on the process's resources, but always stays between these two bounds.
 	maxConnections = 16384
 	minConnections = 16
-	// connectionMemory is about what a download over TLS takes, with the garbage collector's margin.
+
+	// connectionMemory is roughly how many bytes one download over TLS uses, including headroom for Go's garbage
+	// collector.
 	connectionMemory = 128 << 10
-	// maxReservedFiles is how many file descriptors are kept from clients, or a quarter of all if that is less. They are
-	// for the cluster port, copies between nodes, the state and the logs.
+	// A quarter of the file descriptors, but at most maxReservedFiles, are not available to clients. They are reserved for
+	// the cluster port, replication, the state file and the logs.
 	maxReservedFiles = 2048
 )
 
-// Resources is what a process may use. A field that is 0 limits nothing.
+// Resources describes what a process may use. A field that is 0 means no limit.
 type Resources struct {
-	Memory int64 // bytes
-	Files  int64 // file descriptors
+	Memory int64 // the memory, in bytes
+	Files  int64 // the number of file descriptors
 }
 
-// Available returns the resources of this process. Its memory is the least of the machine's memory, the limits of its
-// control groups, and GOMEMLIMIT.
+// Available returns the resources of this process. Memory is the smallest of the machine's physical memory, the limits
+// of the process's cgroups, and GOMEMLIMIT.
 func Available() Resources {
-	return Resources{Memory: min(memoryOf(os.DirFS("/")), debug.SetMemoryLimit(-1)), Files: OpenFiles()}
+	// With a negative argument, SetMemoryLimit only reads the limit.
+	goMemoryLimit := debug.SetMemoryLimit(-1)
+	return Resources{Memory: min(memoryOf(os.DirFS("/")), goMemoryLimit), Files: OpenFiles()}
 }
 
-// OpenFiles returns how many file descriptors this process may have. Go has raised the soft limit to the hard one.
+// OpenFiles returns how many file descriptors this process may open, or math.MaxInt32 if the limit is unknown. It reads
+// the soft limit, which Go raises to the hard limit at startup.
 func OpenFiles() int64 {
 	var limit syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return math.MaxInt32
 	}
+
 	return int64(min(limit.Cur, math.MaxInt32))
 }
 
-// Connections returns how many connections of clients a node keeps. Each of them may also have a blob's file open.
+// Connections returns how many client connections a node with these resources can keep open at once.
 func (r Resources) Connections() int64 {
 	files := cmp.Or(r.Files, math.MaxInt32)
 	files -= min(files/4, maxReservedFiles)
-	return max(minConnections, min(files/2, r.Part(connectionMemory, maxConnections)))
+
+	// A connection may need two file descriptors: one for its socket, and one for a blob.
+	limitByFiles := files / 2
+	limitByMemory := r.Part(connectionMemory, maxConnections)
+	return max(minConnections, min(limitByFiles, limitByMemory))
 }
 
-// Part returns the memory divided by n, but at most limit and at least 1.
+// Part returns r.Memory divided by n, but at most limit and at least 1. It scales the size of a pool to the available
+// memory.
 func (r Resources) Part(n, limit int64) int64 {
-	return max(1, min(cmp.Or(r.Memory, math.MaxInt64)/n, limit))
+	memory := cmp.Or(r.Memory, math.MaxInt64)
+	return max(1, min(memory/n, limit))
 }
 
-// memoryOf reads the memory of a process from the files of Linux. Without them it returns the size of an int's range.
+// memoryOf returns how many bytes of memory this process can use, according to Linux's /proc and /sys files below root.
+// If those files don't exist, it returns math.MaxInt.
 func memoryOf(root fs.FS) int64 {
-	least := int64(math.MaxInt)
+	// Which files exist depends on the system and on the cgroup version, so a missing file is treated as empty.
 	read := func(name string) string {
-		text, _ := fs.ReadFile(root, name) // most of these files don't exist
+		text, _ := fs.ReadFile(root, name)
 		return string(text)
 	}
-	lower := func(number string, unit int64) {
-		if n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64); err == nil && n > 0 {
-			least = min(least, n*unit)
+
+	memory := int64(math.MaxInt)
+	limitTo := func(number string, unit int64) {
+		n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64)
+		if err == nil && n > 0 {
+			memory = min(memory, n*unit)
 		}
 	}
+
 	_, total, _ := strings.Cut(read("proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
-	lower(total, 1<<10)
-	for line := range strings.Lines(read("proc/self/cgroup")) {
-		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
-		controllers, group, _ := strings.Cut(line, ":")
+	limitTo(total, 1<<10)
+
+	for _, dir := range memoryCgroups(read("proc/self/cgroup")) {
+		for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
+			limitTo(read(path.Join(dir, name)), 1)
+		}
+	}
+
+	return memory
+}
+
+// memoryCgroups parses the contents of /proc/self/cgroup. It returns the directories of all cgroups that can limit the
+// process's memory, which are its own cgroups and their ancestors.
+func memoryCgroups(membership string) []string {
+	var dirs []string
+	for line := range strings.Lines(membership) {
+		// A line has the form ID:CONTROLLERS:PATH. With cgroup v2, the list of controllers is empty.
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controllers, group, _ := strings.Cut(rest, ":")
 		if controllers != "" && controllers != "memory" {
 			continue
 		}
-		for group, last := path.Join("/", group), ""; group != last; group, last = path.Dir(group), group {
-			for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
-				lower(read(path.Join("sys/fs/cgroup", controllers, group, name)), 1)
-			}
+
+		mount := path.Join("sys/fs/cgroup", controllers)
+		for dir := path.Join("/", group); dir != "/"; dir = path.Dir(dir) {
+			dirs = append(dirs, path.Join(mount, dir))
 		}
+		dirs = append(dirs, mount)
 	}
-	return least
+
+	return dirs
 }
