@@ -1,4 +1,6 @@
-// Package logqueue keeps a process from waiting for the reader of its log.
+// Package logqueue buffers log output in memory, so that a slow or stuck log consumer can't block the process. Start
+// reading at Queue, the package's only type.
 //
-// Invariants: Write never blocks and never fails; lines keep their order; each line is written or counted as lost.
+// Writing to a Queue never blocks and never fails. Lines keep their order, and every line is either written or counted
+// as lost.
 package logqueue

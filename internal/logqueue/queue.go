@@ -8,23 +8,27 @@ import (
 	"sync/atomic"
 )
 
-// maxBytes is how much of the log may wait, in addition to the part that is being written: about 10,000 lines.
+// maxBytes is the capacity of the queue, which is enough for about 10,000 lines. It doesn't include the batch that is
+// currently being written.
 const maxBytes = 2 << 20
 
-// Queue is a writer whose lines wait in memory until Run writes them. It is safe for concurrent use.
+// Queue is an io.Writer that keeps log lines in memory until Run passes them on. It is safe for concurrent use.
 type Queue struct {
 	to   io.Writer
-	wake chan struct{}
+	wake chan struct{} // tells Run that there are new lines
 	lost atomic.Int64
 
 	mu      sync.Mutex
 	waiting []byte
 }
 
-// New returns a queue for the writer.
-func New(to io.Writer) *Queue { return &Queue{to: to, wake: make(chan struct{}, 1)} }
+// New returns a Queue that forwards its lines to the given writer. Nothing is forwarded until Run is called.
+func New(to io.Writer) *Queue {
+	return &Queue{to: to, wake: make(chan struct{}, 1)}
+}
 
-// Write queues whole lines, or drops them if the queue is full.
+// Write queues p, which must consist of whole lines. If the queue is full, it drops the lines and counts them as lost.
+// It never blocks, and always returns len(p) and a nil error.
 func (q *Queue) Write(p []byte) (int, error) {
 	q.mu.Lock()
 	if len(q.waiting)+len(p) <= maxBytes {
@@ -33,50 +37,79 @@ func (q *Queue) Write(p []byte) (int, error) {
 		q.lose(p)
 	}
 	q.mu.Unlock()
+
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
+
 	return len(p), nil
 }
 
-func (q *Queue) lose(p []byte) { q.lost.Add(int64(bytes.Count(p, []byte("\n")))) }
+// lose counts the lines in p as lost.
+func (q *Queue) lose(p []byte) {
+	lines := bytes.Count(p, []byte("\n"))
+	q.lost.Add(int64(lines))
+}
 
-// Lost returns how many lines were dropped or couldn't be written.
+// Lost returns how many lines have been lost so far, because the queue was full or the underlying writer failed.
 func (q *Queue) Lost() int64 { return q.lost.Load() }
 
-// Run writes lines until ctx has ended and the queue is empty. It doesn't return while a write hangs. When a write
-// succeeds after a loss, Run calls resumed with the number of lines that were lost. resumed may write to the queue.
+// Run forwards lines until ctx is canceled and the queue is empty. It can't return while the underlying writer is
+// blocked.
+//
+// When logging works again after lines were lost, Run calls resumed with the number of those lines. resumed may itself
+// write to the queue.
 func (q *Queue) Run(ctx context.Context, resumed func(lost int64)) {
 	var batch []byte
 	var reported int64
+
 	for {
-		ended := ctx.Err() != nil
-		q.mu.Lock()
-		batch, q.waiting = q.waiting, batch[:0]
-		q.mu.Unlock()
-		switch {
-		case len(batch) > 0:
-			if n, err := q.to.Write(batch); err != nil {
-				q.lose(batch[min(max(n, 0), len(batch)):])
-			} else if lost := q.Lost(); lost > reported && q.hasRoom() {
-				resumed(lost - reported)
-				reported = lost
+		// Check ctx before taking the batch, so that all lines from before the cancellation are still written.
+		canceled := ctx.Err() != nil
+		batch = q.takeWaiting(batch)
+
+		if len(batch) == 0 {
+			if canceled {
+				return
 			}
-		case ended:
-			return
-		default:
+
 			select {
 			case <-q.wake:
 			case <-ctx.Done():
 			}
+			continue
+		}
+
+		n, err := q.to.Write(batch)
+		if err != nil {
+			written := min(max(n, 0), len(batch))
+			q.lose(batch[written:])
+			continue
+		}
+
+		lost := q.Lost()
+		if lost > reported && q.hasRoom() {
+			resumed(lost - reported)
+			reported = lost
 		}
 	}
 }
 
-// hasRoom reports whether the reader has caught up.
+// takeWaiting empties the queue and returns its lines. The queue reuses the memory of spare for the lines that follow.
+func (q *Queue) takeWaiting(spare []byte) []byte {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	lines := q.waiting
+	q.waiting = spare[:0]
+	return lines
+}
+
+// hasRoom reports whether the queue is less than half full, which shows that the log's consumer has caught up.
 func (q *Queue) hasRoom() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	return len(q.waiting) < maxBytes/2
 }
