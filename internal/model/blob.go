@@ -2,12 +2,13 @@ package model
 
 import "github.com/opencontainers/go-digest"
 
-// Blob is a blob that at least one repository has. Nodes send it to each other as JSON.
+// Blob describes a blob that belongs to at least one repository. Nodes exchange these descriptions as JSON.
 type Blob struct {
 	Digest digest.Digest `json:"digest"`
-	Size   int64         `json:"size"`   // in bytes
-	Origin NodeID        `json:"origin"` // the node that received the last upload
-	Since  uint64        `json:"since"`  // log index of the last upload
-	// CopyIn names a repository with an upstream that has the blob too. Since is 0 if the blob isn't in the state yet.
+	Size   int64         `json:"size"`   // the size in bytes
+	Origin NodeID        `json:"origin"` // the node that received the blob's most recent upload
+	Since  uint64        `json:"since"`  // the Raft log index of that upload; 0 if the blob isn't in the state yet
+
+	// CopyIn, if it isn't empty, names a mirrored repository from whose upstream the blob can also be downloaded.
 	CopyIn string `json:"-"`
 }

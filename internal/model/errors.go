@@ -7,20 +7,23 @@ import (
 	"time"
 )
 
-// MajorityRemedy is the advice for a cluster without a majority.
+// MajorityRemedy tells the operator what to do when a majority of the cluster's nodes is unavailable.
 const MajorityRemedy = "start the nodes that are down; if half of the nodes or more are lost for good, " +
-	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), and `pier cluster rejoin` on the others"
+	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), " +
+	"and `pier cluster rejoin` on the others"
 
-// ErrUnavailable matches every UnavailableError.
+// ErrUnavailable means that the cluster can't serve a request at the moment. Every *UnavailableError matches it.
 var ErrUnavailable = errors.New("not available at the moment")
 
-// UnavailableError says why the cluster can't answer now. A command that ends with it may have been applied.
+// UnavailableError explains why the cluster can't serve a request at the moment. A Raft command that fails with this
+// error may nevertheless have been applied.
 type UnavailableError struct {
-	Reason     string
-	RetryAfter time.Duration // zero means a few seconds
-	Err        error         // the cause; may be nil
+	Reason     string        // the message for the user
+	RetryAfter time.Duration // how long the client should wait before it retries; 0 means a few seconds
+	Err        error         // the underlying cause, which may be nil
 }
 
+// Error returns e.Reason, or a generic message if there is no reason.
 func (e *UnavailableError) Error() string { return cmp.Or(e.Reason, ErrUnavailable.Error()) }
 
 // Unwrap returns ErrUnavailable and the cause.
@@ -31,7 +34,8 @@ func (e *UnavailableError) Unwrap() []error {
 	return []error{ErrUnavailable, e.Err}
 }
 
-// NeedsUpgrade returns the error for a change that the named node is too old to apply.
+// NeedsUpgrade returns an *UnavailableError for a change that can't be made until the named node runs a newer version
+// of Pier.
 func NeedsUpgrade(node string) error {
 	const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
 	return &UnavailableError{Reason: fmt.Sprintf(text, node)}

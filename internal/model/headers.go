@@ -1,5 +1,6 @@
 package model
 
-// HeaderPushed is a header of a manifest's PUT. It has the time, as in RFC 3339, at which the tag was pushed to the
-// registry that it comes from. Policies go by that time. See fsm.PutManifest for its limits.
+// HeaderPushed is an optional header in the PUT request for a manifest that is copied from another registry. It holds
+// the time, in RFC 3339 format, at which the tag was originally pushed, so that retention policies see the image's real
+// age. See fsm.PutManifest for the restrictions on that time.
 const HeaderPushed = "Pier-Pushed"

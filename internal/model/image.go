@@ -6,22 +6,23 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Tag is a tag with its image and the time of its last push.
+// Tag describes a tag: the image that it points at, and when it was last pushed.
 type Tag struct {
 	Name   string
 	Digest digest.Digest
 	Pushed time.Time
 }
 
-// ManifestPush is a manifest that a client stores. Pushed and Replaces count only with a Tag.
+// ManifestPush describes a manifest that a client wants to push, and optionally a tag to set for it.
 type ManifestPush struct {
 	MediaType string
 	Digest    digest.Digest
 	Body      []byte
 
+	// Tag is the tag to set. If it is empty, Pushed and Replaces are ignored.
 	Tag string
-	// Pushed is the original time of the tag, or zero for now.
+	// Pushed is when the tag was originally pushed. The zero time means now.
 	Pushed time.Time
-	// Replaces is the image that the tag must have before the push. If it is empty, the tag must not exist.
+	// Replaces is the digest that the tag must point at before the push. If it is empty, the tag must not exist yet.
 	Replaces digest.Digest
 }

@@ -1,11 +1,13 @@
 package model
 
-// Inviter is the login that made an invite. The zero value is the operator of a node.
+// Inviter identifies who created an invite to join the cluster. The zero value stands for a node's local operator.
 type Inviter struct {
 	Name       string
-	Generation uint64   // of the user or robot
-	Groups     []string // that gave the login its rights
-	// Provider is the provider or the trust rule that authenticated the login; empty for the cluster's own accounts.
+	Generation uint64   // the generation of the user's or robot's account when the invite was created
+	Groups     []string // the groups from which the inviter's permissions came
+
+	// Provider names the identity provider or trust rule that authenticated the inviter. It is empty for the cluster's own
+	// accounts.
 	Provider           string
 	ProviderGeneration uint64
 }

@@ -3,27 +3,31 @@ package model
 // NodeID is a node's ID in Raft. A node chooses it at its first start, and again after `pier cluster rejoin`.
 type NodeID string
 
-// Node describes a node of the cluster. The replicated state stores the fields in this order, except for Up and Votes.
+// Node describes a member of the cluster. Don't reorder the fields: the replicated state stores all of them by
+// position, except for Up and Votes.
 type Node struct {
 	ID      NodeID
 	Name    string
-	API     string // host:port for clients
-	Cluster string // host:port for other nodes
+	API     string // the host:port that clients connect to
+	Cluster string // the host:port that other nodes connect to
 	Version string
-	Epoch   uint64 // rises with each start of the node
-	Nonce   string // with Epoch, identifies the last start
-	Level   int    // the newest commands that the node can apply, see fsm.Level
-	// An Away node has been down for a long time, and a Draining node is about to stop. Other nodes hold their blobs
-	// meanwhile.
+	Epoch   uint64 // increases each time the node starts
+	Nonce   string // identifies the node's latest start, together with Epoch
+	Level   int    // the highest level of Raft commands that the node can apply; see fsm.Level
+
+	// Away is true if the node has been down for a long time, and Draining is true if it is about to be stopped. In both
+	// cases, other nodes take over its replicas.
 	Away, Draining bool
-	// Zone names the nodes that fail together. A node without one is a zone of its own.
+	// Zone is the node's failure domain. A node without a zone counts as a zone of its own.
 	Zone string
-	// Capacity is the node's weight in placement, in bytes. A node with capacity 0 is a cache, and holds no blobs.
+	// Capacity is the node's weight in the placement of blobs, in bytes. A node with capacity 0 is a cache node, which
+	// holds no replicas.
 	Capacity int64
-	// NonVoter says that the node must never vote.
+	// NonVoter is true if the node must never become a Raft voter.
 	NonVoter bool
-	// Up says that gossip has not declared the node dead, and Votes that the node is a voter now. Only package cluster
-	// sets them, and they may be outdated.
+
+	// Up is true unless gossip has declared the node dead, and Votes is true if the node is currently a Raft voter. Only
+	// package cluster fills in these two fields, and their values may be outdated.
 	Up    bool `msgpack:"-"`
 	Votes bool `msgpack:"-"`
 }

@@ -33,8 +33,8 @@ type ReplicationOptions struct {
 	WriteQuorum OptionalInt
 }
 
-// CheckNodes returns an error if the given values need more nodes than the cluster has. storing doesn't count cache
-// nodes.
+// CheckNodes returns an error if the options require more nodes than the cluster has. storing is the number of nodes
+// that store replicas, which excludes cache nodes.
 func (o ReplicationOptions) CheckNodes(storing int) error {
 	needed := max(o.Replicas.Value, o.WriteQuorum.Value)
 	if needed <= storing {
@@ -54,7 +54,7 @@ type OptionalInt struct {
 // Given returns an OptionalInt that holds a value.
 func Given(value int) OptionalInt { return OptionalInt{Value: value, Given: true} }
 
-// With returns the settings after the given options have replaced their values.
+// With returns a copy of the settings in which each option that was given replaces the current value.
 func (r Replication) With(options ReplicationOptions) Replication {
 	if options.Replicas.Given {
 		r.Replicas = options.Replicas.Value
@@ -71,7 +71,8 @@ func (r Replication) With(options ReplicationOptions) Replication {
 // blobs are always on their way.
 const UploadGrace = 10 * time.Second
 
-// Backlog counts the blobs that a node should hold but lacks, as every version reports them.
+// Backlog counts the blobs that a node should hold but doesn't have. Nodes of every version of Pier report these
+// numbers.
 type Backlog struct {
 	Missing   int64         // blobs that the node has yet to fetch
 	Displaced int64         // blobs that other nodes keep because the node has no free space
