@@ -1,3 +1,3 @@
-// Package reload keeps a value up to date that can change while a node runs, such as a certificate in a file. A new
-// value that is unusable is reported, and the previous one stays in use.
+// Package reload picks up changes to a value while the node is running, such as a renewed certificate in a file. If the
+// new value is unusable, the error is logged and the previous value stays in use. Start reading at New.
 package reload

@@ -14,56 +14,64 @@ import (
 // interval is the time between two checks for a change.
 const interval = time.Second
 
-// Value holds a value that can change while it is in use. A new value that is unusable doesn't replace it. It
-// is safe for concurrent use.
+// Value holds the most recent usable version of a value that can be reloaded. It is safe for concurrent use.
 type Value[T any] struct {
-	what   string             // for the log
-	load   func() (*T, error) // returns nil if nothing changed
+	what   string             // names the value in log messages
+	load   func() (*T, error) // returns a nil value if nothing has changed
 	logger *slog.Logger
-	busy   sync.Mutex // held during load
+	busy   sync.Mutex // serializes the calls of load
 	latest atomic.Pointer[loaded[T]]
 }
 
-// loaded is the value in use. If a newer value is unusable, fault is the reason.
+// loaded pairs the value that is in use with the error of the latest attempt to reload it.
 type loaded[T any] struct {
 	value *T
 	fault error
 }
 
-// New loads the first value, and returns the error of load if that fails. Later, load returns nil if nothing has
-// changed. what names the value in the log.
+// New calls load to get the initial value, and returns the error of load if that fails. On later calls, load should
+// return nil, nil if nothing has changed. what names the value in log messages, for example "certificate".
 func New[T any](what string, load func() (*T, error), logger *slog.Logger) (*Value[T], error) {
 	v := &Value[T]{what: what, load: load, logger: logger}
 	v.latest.Store(new(loaded[T]))
-	if v.Refresh(); v.Current() == nil {
+
+	v.Refresh()
+	if v.Current() == nil {
 		return nil, v.Fault()
 	}
+
 	return v, nil
 }
 
-// Run checks for a new value until ctx ends.
+// Run calls Refresh every second until ctx is canceled. It always returns nil.
 func (v *Value[T]) Run(ctx context.Context) error {
 	wait.Every(ctx, interval, v.Refresh)
 	return nil
 }
 
-// Refresh checks for a new value now.
+// Refresh reloads the value now. If that fails, the previous value stays in use, and Fault returns the error. An error
+// that persists is logged only once.
 func (v *Value[T]) Refresh() {
 	v.busy.Lock()
 	defer v.busy.Unlock()
+
 	next, err := v.load()
-	current, fault := v.Current(), v.Fault()
-	if err != nil && current != nil && (fault == nil || fault.Error() != err.Error()) {
+	previous := v.latest.Load()
+
+	isReload := previous.value != nil
+	isNewError := err != nil && (previous.fault == nil || previous.fault.Error() != err.Error())
+	if isReload && isNewError {
 		v.logger.Error("the new "+v.what+" is unusable; the previous one stays in use", "err", err)
 	}
-	if next != nil && current != nil {
+	if isReload && next != nil {
 		v.logger.Info("loaded a new " + v.what)
 	}
-	v.latest.Store(&loaded[T]{value: cmp.Or(next, current), fault: err})
+
+	v.latest.Store(&loaded[T]{value: cmp.Or(next, previous.value), fault: err})
 }
 
-// Current returns the value in use.
+// Current returns the most recent value that was loaded successfully. It never blocks.
 func (v *Value[T]) Current() *T { return v.latest.Load().value }
 
-// Fault returns why the newest value isn't in use, or nil.
+// Fault returns the error of the latest attempt to reload the value, or nil if that attempt succeeded.
 func (v *Value[T]) Fault() error { return v.latest.Load().fault }
