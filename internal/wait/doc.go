@@ -1,3 +1,4 @@
-// Package wait pauses and repeats work until a context ends: Sleep for one pause, Retry and Backoff for work that may
-// fail, and Every for regular work. It starts no goroutines.
+// Package wait provides pauses and loops that stop when a context is canceled. Sleep pauses once, Retry and Backoff
+// repeat work until it succeeds, and Every runs work periodically. All of them block the caller, and none starts a
+// goroutine.
 package wait

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// Sleep pauses for d. If ctx ends first, it returns the error of ctx.
+// Sleep pauses for the duration d. If ctx is done before that, Sleep returns early with ctx.Err().
 func Sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -17,26 +18,32 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Retry calls try until it returns true, and pauses between the calls. The first call is made even if ctx has ended.
-// If ctx ends before try returns true, Retry returns the error of ctx.
+// Retry calls try until it returns true, with a fixed pause between the attempts. It returns ctx.Err() if ctx is done
+// before then. The first attempt is always made, even if ctx is already done.
 func Retry(ctx context.Context, pause time.Duration, try func() (done bool)) error {
 	return Backoff(ctx, pause, pause, try)
 }
 
-// Backoff is like Retry, but each pause is twice as long as the one before, from first up to longest.
+// Backoff is like Retry, but with exponential backoff: the pause starts at first, and doubles after each attempt until
+// it reaches longest. It returns ctx.Err() if ctx is done before try returns true.
 func Backoff(ctx context.Context, first, longest time.Duration, try func() (done bool)) error {
-	for pause := first; !try(); pause = min(2*pause, longest) {
+	pause := first
+	for !try() {
 		if err := Sleep(ctx, pause); err != nil {
 			return err
 		}
+		pause = min(2*pause, longest)
 	}
+
 	return nil
 }
 
-// Every calls do after each interval, until ctx ends. It leaves out the calls that a slow call has missed.
+// Every calls do once per interval until ctx is done, starting after the first interval. Calls never overlap. As with a
+// time.Ticker, ticks are dropped if do is too slow to keep up.
 func Every(ctx context.Context, interval time.Duration, do func()) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
