@@ -11,124 +11,165 @@ import (
 )
 
 const (
-	// Step is the time that one Point covers.
+	// Step is the length of the interval that one Point covers.
 	Step = 15 * time.Minute
-	// Points is how many of them make a day.
+	// Points is the number of such intervals in a day.
 	Points = int(24 * time.Hour / Step)
 )
 
-// Point is what a node did from Time on, for one Step. Nodes send it to each other as JSON.
+// Point holds a node's activity during the interval of length Step that starts at Time. Nodes exchange points as JSON.
 type Point struct {
 	Time   time.Time `json:"time"`
-	Pushes int64     `json:"pushes"` // of manifests
-	Pulls  int64     `json:"pulls"`
-	// Size is the disk's size less its reserve, and Free the part of it that is free, in bytes. They are from the last
-	// measurement in the step, or both 0.
+	Pushes int64     `json:"pushes"` // the number of manifests pushed
+	Pulls  int64     `json:"pulls"`  // the number of manifests pulled
+
+	// Size and Free are the disk's total and free bytes, not counting its reserve. They come from the last measurement in
+	// the interval, and are both 0 if there was none.
 	Size int64 `json:"size"`
 	Free int64 `json:"free"`
 }
 
-// Recorder records the points of a node. The zero value is ready, and safe for concurrent use.
+// Recorder keeps the most recent points of one node. The zero value is ready to use, and it is safe for concurrent use.
 type Recorder struct {
 	mu     sync.Mutex
 	points []Point
 }
 
-// Count adds pushes and pulls.
+// Count adds the given numbers of manifest pushes and pulls to the interval that contains now.
 func (r *Recorder) Count(now time.Time, pushes, pulls int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p := r.at(now)
-	p.Pushes, p.Pulls = p.Pushes+pushes, p.Pulls+pulls
+	p.Pushes += pushes
+	p.Pulls += pulls
 }
 
-// Measure records the use of the disk.
-func (r *Recorder) Measure(now time.Time, u disk.Usage) {
+// Measure records the disk usage for the interval that contains now, replacing any earlier measurement in that
+// interval.
+func (r *Recorder) Measure(now time.Time, usage disk.Usage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p := r.at(now)
-	p.Size, p.Free = max(u.Size-u.Reserve, 0), max(u.Free-u.Reserve, 0)
+	p.Size = max(usage.Size-usage.Reserve, 0)
+	p.Free = max(usage.Free-usage.Reserve, 0)
 }
 
-// at returns the point of a time. If the clock has gone back, that is the newest point.
+// at returns the point for the interval that contains now, and adds it if necessary. If the clock has been set back, at
+// returns the newest point instead.
 func (r *Recorder) at(now time.Time) *Point {
-	if start := now.Truncate(Step); len(r.points) == 0 || start.After(r.points[len(r.points)-1].Time) {
-		r.points = append(r.points[max(0, len(r.points)+1-Points):], Point{Time: start})
+	start := now.Truncate(Step)
+	isNewInterval := len(r.points) == 0 || start.After(r.points[len(r.points)-1].Time)
+	if isNewInterval {
+		expired := max(0, len(r.points)+1-Points)
+		r.points = append(r.points[expired:], Point{Time: start})
 	}
+
 	return &r.points[len(r.points)-1]
 }
 
-// Points returns at most a day's points, the oldest first.
+// Points returns a copy of the recorded points, oldest first. There is at most one day's worth of them.
 func (r *Recorder) Points() []Point {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	return slices.Clone(r.points)
 }
 
-// Save writes the points to a file.
+// Save atomically replaces the file at path with the recorded points, as JSON. It fails if the file can't be written.
 func (r *Recorder) Save(path string) error {
-	return disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(r.Points()) })
+	return disk.WriteFile(path, func(f *os.File) error {
+		return json.NewEncoder(f).Encode(r.Points())
+	})
 }
 
-// Load returns a recorder with the points that Save has written. It ignores a missing or damaged file, and points after
-// now, which a wrong clock has dated.
+// Load returns a Recorder with the points that Save wrote to path, or an empty Recorder if the file is missing or
+// corrupt. It drops points that are later than now, since they must have been recorded while the clock was wrong.
 func Load(path string, now time.Time) *Recorder {
-	var points []Point
-	if data, err := os.ReadFile(path); err != nil || json.Unmarshal(data, &points) != nil {
+	data, err := os.ReadFile(path)
+	if err != nil {
 		return new(Recorder)
 	}
-	return &Recorder{points: slices.DeleteFunc(points, func(p Point) bool { return p.Time.After(now) })}
+
+	var points []Point
+	if err := json.Unmarshal(data, &points); err != nil {
+		return new(Recorder)
+	}
+
+	inFuture := func(p Point) bool { return p.Time.After(now) }
+	return &Recorder{points: slices.DeleteFunc(points, inFuture)}
 }
 
-// Day is the last day of a cluster. Its lists have a value for each Step, and end with the current one.
+// Day summarizes the last 24 hours of a whole cluster. Each array has one value per Step, and ends with the current
+// interval.
 type Day struct {
 	Pushes, Pulls [Points]int64
-	DiskUse       [Points]int64 // of the fullest disk, in percent
-	// FullIn is when the first disk will be full if it goes on filling as it did, and FullNode names its node. FullNode
-	// is empty if no disk will be full within a year.
+	DiskUse       [Points]int64 // the usage of the fullest disk, in percent
+
+	// FullIn estimates how long it will take until the first disk is full, and FullNode names that disk's node. FullNode
+	// is empty if no disk will fill up within a year at the current rate.
 	FullIn   time.Duration
 	FullNode string
 }
 
 const (
-	minTrend    = time.Hour // a single push says nothing about the future
+	// minTrend is the shortest period on which a forecast is based, so that a single push isn't mistaken for a trend.
+	minTrend = time.Hour
+	// maxForecast is how far ahead a forecast looks.
 	maxForecast = 365 * 24 * time.Hour
 )
 
-// Merge returns the day that ends now, from the points of the nodes by their names.
+// Merge combines the points of all nodes, keyed by node name, into a summary of the 24 hours up to now.
 func Merge(now time.Time, nodes map[string][]Point) Day {
 	var day Day
 	for name, points := range nodes {
 		var measured []Point
 		for _, p := range points {
-			i := Points - 1 - int(now.Truncate(Step).Sub(p.Time)/Step)
-			if i < 0 || i >= Points {
+			stepsAgo := int(now.Truncate(Step).Sub(p.Time) / Step)
+			if stepsAgo < 0 || stepsAgo >= Points {
 				continue
 			}
+
+			i := Points - 1 - stepsAgo
 			day.Pushes[i] += p.Pushes
 			day.Pulls[i] += p.Pulls
+
 			if p.Size > 0 {
-				day.DiskUse[i] = max(day.DiskUse[i], 100*(p.Size-p.Free)/p.Size)
+				percentUsed := 100 * (p.Size - p.Free) / p.Size
+				day.DiskUse[i] = max(day.DiskUse[i], percentUsed)
 				measured = append(measured, p)
 			}
 		}
-		if in, ok := fullIn(measured); ok && (day.FullNode == "" || in < day.FullIn) {
-			day.FullIn, day.FullNode = in, name
+
+		remaining, fillsUp := fullIn(measured)
+		if fillsUp && (day.FullNode == "" || remaining < day.FullIn) {
+			day.FullIn = remaining
+			day.FullNode = name
 		}
 	}
+
 	return day
 }
 
-// fullIn extends the line from the first point to the last one, until the disk is full.
+// fullIn estimates how long it will take until a disk is full, by extrapolating linearly from its first and last
+// points. It returns false if there is too little data, or if the disk won't fill up within maxForecast.
 func fullIn(points []Point) (time.Duration, bool) {
 	if len(points) == 0 {
 		return 0, false
 	}
+
 	first, last := points[0], points[len(points)-1]
-	span, used := last.Time.Sub(first.Time), first.Free-last.Free
-	if span < minTrend || used <= 0 {
+	period := last.Time.Sub(first.Time)
+	growth := first.Free - last.Free
+	if period < minTrend || growth <= 0 {
 		return 0, false
 	}
-	in := float64(span) * float64(last.Free) / float64(used)
-	return time.Duration(min(in, float64(maxForecast))), in < float64(maxForecast)
+
+	remaining := float64(period) * float64(last.Free) / float64(growth)
+	if remaining >= float64(maxForecast) {
+		return maxForecast, false
+	}
+
+	return time.Duration(remaining), true
 }
