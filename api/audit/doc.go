@@ -1,6 +1,10 @@
-// Package audit records changes and refusals with their callers, as JSON lines in one file per node.
+// Package audit implements the audit log, which records who changed what, which requests were refused, and optionally
+// who pulled what. Each node writes its own file of JSON lines. Start reading at Log.Record for writing, and at
+// Log.Read and Merge for queries.
 //
-// Writing never delays a request: lines that can't be written in time are dropped and counted. The file has a maximum
-// size. Changes, refusals and pulls each keep their newest lines, so that a flood of one kind doesn't displace the
-// others. Lines are numbered, so that a reader that follows the log gets each line once, even if clocks are wrong.
+// The package keeps these invariants:
+//   - Logging never delays a request. Lines that can't be written in time are dropped and counted.
+//   - The file has a maximum size. Compaction keeps the newest changes, refusals and pulls separately, so that a flood
+//     of one kind can't push out the others.
+//   - Lines have sequence numbers, so a client that follows the log gets each line once, even if clocks are wrong.
 package audit

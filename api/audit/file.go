@@ -11,21 +11,22 @@ import (
 	"pier/api/request"
 )
 
+// maxLine is the maximum length of a line, in bytes. Readers skip longer lines as corrupt.
 const maxLine = 64 << 10
 
-// file has the lines in the order of their numbers. One goroutine appends; others may read at the same time.
+// file is the audit log on disk, with its lines in the order of their sequence numbers. Only one goroutine may append
+// to it, but others may read it at the same time.
 type file struct {
 	path  string
-	space func(n int64) error
-	max   int64 // bytes; before the file reaches max, it is shortened to the newest max/4 bytes of each kind of line
-	f     *os.File
+	space func(n int64) error // see Config.Space
+	max   int64               // the maximum size in bytes; the file is compacted before it gets there
+	f     *os.File            // is open for appending, or nil
 	size  int64
 
-	// While the file is shortened, a goroutine copies its newest lines to next, and then sends the result to done. The
-	// field copied is the offset in f at which that copy ends.
-	next   *os.File
-	copied int64
-	done   chan error
+	// These fields describe a compaction, during which a goroutine copies the newest lines to a new file.
+	next   *os.File   // the new file
+	copied int64      // the offset in the old file at which the goroutine stops copying
+	done   chan error // delivers the goroutine's result; nil if no compaction is in progress
 }
 
 func (f *file) close() {
@@ -35,7 +36,7 @@ func (f *file) close() {
 	}
 }
 
-// end waits until the file is shortened, if that is under way, and closes it.
+// end finishes any compaction that is in progress, and closes the file.
 func (f *file) end() {
 	if f.done != nil {
 		_ = f.finishCompaction()
@@ -43,70 +44,97 @@ func (f *file) end() {
 	f.close()
 }
 
-// append writes a line. On a full disk, it writes only changes, such as the deletions that free space, and only until
-// the file has its maximum size.
-func (f *file) append(l client.AuditLine) error {
-	data, err := request.EncodeJSON(l) // without escapes that make a line longer than maxLine
+// append writes one line. When the disk is full, it still writes changes, such as the deletions that free up space, but
+// only until the file has reached its maximum size.
+func (f *file) append(line client.AuditLine) error {
+	// The HTML escapes of json.Marshal could make a line longer than maxLine.
+	data, err := request.EncodeJSON(line)
 	if err != nil {
 		return err
 	}
+
+	length := int64(len(data))
 	isChange := kindOf(data) == change
-	if err := f.space(int64(len(data))); err != nil && !isChange {
+	if err := f.space(length); err != nil && !isChange {
 		return err
 	}
+
 	if f.f == nil {
 		if err := f.open(); err != nil {
 			return err
 		}
 	}
-	if err := f.makeRoom(int64(len(data))); err != nil && (!isChange || f.size+int64(len(data)) > f.max) {
-		return err
+
+	if err := f.makeRoom(length); err != nil {
+		writeAnyway := isChange && f.size+length <= f.max
+		if !writeAnyway {
+			return err
+		}
 	}
+
 	n, err := f.f.Write(append(data, '\n'))
 	f.size += int64(n)
 	if err != nil {
-		f.close() // the next call of open ends the incomplete line
+		// Part of the line may have been written. Reopening the file will terminate that part.
+		f.close()
 	}
+
 	return err
 }
 
-// open continues the file. It ends a last line that a crash or a full disk left incomplete.
+// open opens the file for appending, and creates it if necessary.
 func (f *file) open() error {
 	opened, err := os.OpenFile(f.path, os.O_APPEND|os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
-	size, err := opened.Seek(0, io.SeekEnd)
-	last := []byte{'\n'}
-	if err == nil && size > 0 {
-		_, err = opened.ReadAt(last, size-1)
-	}
-	if err == nil && last[0] != '\n' {
-		_, err = opened.Write([]byte{'\n'})
-		size++
-	}
+
+	size, err := terminateLastLine(opened)
 	if err != nil {
 		return errors.Join(err, opened.Close())
 	}
-	f.f, f.size = opened, size
+
+	f.f = opened
+	f.size = size
 	return nil
 }
 
-// kind is the kind of a line. Each kind has its own share of the file, so that a flood of one kind doesn't displace the
-// others.
+// terminateLastLine appends a newline if a crash or a full disk has left the last line incomplete. It returns the
+// file's new size.
+func terminateLastLine(f *os.File) (int64, error) {
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil || size == 0 {
+		return 0, err
+	}
+
+	last := make([]byte, 1)
+	if _, err := f.ReadAt(last, size-1); err != nil {
+		return 0, err
+	}
+	if last[0] == '\n' {
+		return size, nil
+	}
+
+	_, err = f.WriteString("\n")
+	return size + 1, err
+}
+
+// kind classifies a line as a change, a refusal or a pull. Each kind has its own share of the file, so that a flood of
+// one kind can't push out the others.
 type kind int
 
 const (
 	change kind = iota
 	refusal
 	pull
-	kinds
+	kinds // the number of kinds
 )
 
-// kindNames are the names of the kinds in requests for lines.
+// kindNames holds the name by which client.AuditRequest.Only selects each kind.
 var kindNames = [kinds]string{"changes", "refusals", "pulls"}
 
-// kindOf returns the kind of an encoded line. JSON escapes quotes inside strings, so the text of a value can't match.
+// kindOf classifies an encoded line without parsing it. Text that a client controls can't cause a false match, because
+// JSON escapes the quotes inside strings.
 func kindOf(line []byte) kind {
 	switch {
 	case bytes.Contains(line, []byte(`"status":4`)), bytes.Contains(line, []byte(`"status":5`)):
@@ -117,7 +145,8 @@ func kindOf(line []byte) kind {
 	return change
 }
 
-// scan calls visit for each complete line between two offsets. Visit may append to the line.
+// scan calls visit for each complete line between two byte offsets, and stops at the first error. The line is passed
+// without its newline, and is valid only during the call. visit may append the newline again.
 func (f *file) scan(from, to int64, visit func(line []byte) error) error {
 	r, err := os.Open(f.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -127,22 +156,30 @@ func (f *file) scan(from, to int64, visit func(line []byte) error) error {
 		return err
 	}
 	defer func() { _ = r.Close() }()
+
+	// from may be in the middle of a line, so skip everything up to the first newline. Starting one byte early ensures
+	// that a line that begins exactly at from is kept.
 	start := max(from-1, 0)
+	skipping := from > 0
 	lines := bufio.NewReaderSize(io.NewSectionReader(r, start, to-start), maxLine)
-	for partial := from > 0; ; { // the first bytes may be the end of an earlier line
+
+	for {
 		line, err := lines.ReadSlice('\n')
 		switch {
-		case errors.Is(err, bufio.ErrBufferFull): // damaged: no line is that long
-			partial = true
-			continue
-		case errors.Is(err, io.EOF): // an incomplete line is still being written
+		case errors.Is(err, bufio.ErrBufferFull):
+			// No valid line is this long, so this part of the file is corrupt.
+			skipping = true
+		case errors.Is(err, io.EOF):
+			// Any bytes after the last newline belong to a line that is still being written.
 			return nil
-		case err == nil && !partial:
-			err = visit(line[:len(line)-1])
-		}
-		if err != nil {
+		case err != nil:
 			return err
+		case skipping:
+			skipping = false
+		default:
+			if err := visit(line[:len(line)-1]); err != nil {
+				return err
+			}
 		}
-		partial = false
 	}
 }

@@ -20,127 +20,183 @@ import (
 )
 
 const (
-	fileName  = "audit.log"
+	fileName = "audit.log"
+	// queueSize is how many lines may be waiting to be written.
 	queueSize = 4096
 
-	refusalRate  = 10 // lines a second for the refusals of one caller; callers without a known name share one limit
+	// The log records refusalRate refusals per second for each caller, with bursts of up to refusalBurst. All callers
+	// without a known name share one limit.
+	refusalRate  = 10
 	refusalBurst = 1000
-	maxCallers   = 1000 // callers with a limiter
+	// maxCallers is how many callers' rate limiters are kept in memory.
+	maxCallers = 1000
 )
 
 // Config configures a Log.
 type Config struct {
-	Dir    string
-	ID     string              // of this node
-	Name   string              // of this node, for the lines
-	Pulls  bool                // record pulls too
-	Space  func(n int64) error // returns an error if the disk has no space for n bytes
-	Max    int64               // bytes of the file
+	Dir    string              // the directory that holds the log file
+	ID     string              // this node's ID
+	Name   string              // this node's name, which appears in each line
+	Pulls  bool                // whether to record pulls as well
+	Space  func(n int64) error // returns an error if the disk has no space for n more bytes
+	Max    int64               // the maximum size of the file, in bytes
 	Logger *slog.Logger
 }
 
-// Log is the audit log of this node.
+// Log is the audit log of one node. It is safe for concurrent use.
 type Log struct {
 	cfg     Config
 	file    *file
-	lines   chan client.AuditLine
+	lines   chan client.AuditLine // the queue of lines for Run to write
 	dropped atomic.Uint64
-	last    atomic.Uint64  // number of the last line; only Run changes it
-	faults  rate.Sometimes // limits messages to the logger
+	last    atomic.Uint64  // the sequence number of the last written line; only Run advances it
+	faults  rate.Sometimes // limits how often write errors are logged
 
 	mu       sync.Mutex
-	refusals map[string]*rate.Limiter // by the caller: see allowRefusal
+	refusals map[string]*rate.Limiter // one rate limiter per caller; see allowRefusal
 	rate     rate.Limit
 	burst    int
 }
 
-// Open returns the audit log of a node, which Run writes.
+// Open returns a node's audit log, which continues the sequence numbers of the existing file. If that file can't be
+// read, Open logs the error and carries on. Nothing is written until Run is called.
 func Open(cfg Config) *Log {
 	l := &Log{
-		cfg: cfg, lines: make(chan client.AuditLine, queueSize), faults: rate.Sometimes{Interval: time.Minute},
+		cfg:      cfg,
 		file:     &file{path: filepath.Join(cfg.Dir, fileName), space: cfg.Space, max: cfg.Max},
-		refusals: make(map[string]*rate.Limiter), rate: refusalRate, burst: refusalBurst,
+		lines:    make(chan client.AuditLine, queueSize),
+		faults:   rate.Sometimes{Interval: time.Minute},
+		refusals: make(map[string]*rate.Limiter),
+		rate:     refusalRate,
+		burst:    refusalBurst,
 	}
+
 	newest, err := l.file.find(query{limit: 1, until: math.MaxUint64})
 	if err != nil {
 		cfg.Logger.Error("can't read the audit log", "err", err)
 	}
-	for _, line := range newest {
-		l.last.Store(line.Seq)
+	if len(newest) > 0 {
+		l.last.Store(newest[0].Seq)
 	}
+
 	return l
 }
 
-// Dropped returns how many lines were not written.
+// Dropped returns how many lines have been dropped since Open, because of a full queue, a rate limit or a write error.
 func (l *Log) Dropped() uint64 { return l.dropped.Load() }
 
-// Record writes a finished request if it is a change, a copy of the state or a refusal. If Config.Pulls is set, it also
-// writes pulls.
-func (l *Log) Record(x *request.Info, r *http.Request) {
-	if x.Route == request.RoutePeer {
-		return // the relaying node records the request
-	}
-	if x.LoginIgnored && x.Claimed != "" { // the answer doesn't show that the login has failed
-		l.record(x, r, http.StatusUnauthorized)
-	}
-	l.record(x, r, x.Status())
-}
-
-func (l *Log) record(x *request.Info, r *http.Request, status int) {
-	o := x.Object
-	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-	refused := status == http.StatusForbidden || status == http.StatusUnauthorized && x.Login
-	// An incomplete upload changes nothing yet. Clients could send any number of empty chunks, and fill the disk with
-	// lines.
-	incomplete := strings.HasPrefix(o.Action, "upload") && status < http.StatusBadRequest && status != http.StatusCreated
-	changes := o.Action != "" && !reads && !incomplete && status != http.StatusMethodNotAllowed
-	pulls := l.cfg.Pulls && reads && (o.Action == "manifest" || o.Action == "blob")
-	copies := o.Action == client.Prefix+client.PathState // the state has the hashes of all passwords
-	if !refused && !changes && !pulls && !copies {
+// Record logs a finished request if it tried to change something, downloaded the cluster's state, or was denied access.
+// If Config.Pulls is set, it logs pulls too. Record only queues the line, and never waits for the disk.
+func (l *Log) Record(info *request.Info, r *http.Request) {
+	// A relayed request is recorded by the node that received it from the client.
+	if info.Route == request.RoutePeer {
 		return
 	}
-	if status >= http.StatusBadRequest && !l.allowRefusal(cmp.Or(x.Caller.Name, x.Claimed+"?")) {
+
+	// If a client with invalid credentials was served anonymously, the status hides the failed login, so log that
+	// separately.
+	if info.LoginIgnored && info.Claimed != "" {
+		l.record(info, r, http.StatusUnauthorized)
+	}
+
+	l.record(info, r, info.Status())
+}
+
+// record queues a line with the given status, if the request is of a kind that belongs in the log.
+func (l *Log) record(info *request.Info, r *http.Request, status int) {
+	action := info.Object.Action
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+
+	isDenied := status == http.StatusForbidden || (status == http.StatusUnauthorized && info.Login)
+	isChange := !isRead && countsAsChange(action, status)
+	isLoggedPull := l.cfg.Pulls && isRead && (action == "manifest" || action == "blob")
+
+	// Downloading the state is sensitive, because the state contains all password hashes.
+	isStateDownload := action == client.Prefix+client.PathState
+
+	if !isDenied && !isChange && !isLoggedPull && !isStateDownload {
+		return
+	}
+
+	failed := status >= http.StatusBadRequest
+	if failed && !l.allowRefusal(cmp.Or(info.Caller.Name, info.Claimed+"?")) {
 		l.dropped.Add(1)
 		return
 	}
-	line := client.AuditLine{
-		Time: time.Now().UTC(), Node: l.cfg.Name, Address: x.Address, Request: x.ID,
-		Principal: x.Caller.Name, Kind: string(x.Caller.Kind), Provider: x.Caller.Provider,
-		Action: request.KnownMethod(r) + " " + cmp.Or(o.Action, x.Route), Status: status,
-		Repository: o.Repository, Reference: o.Reference, Digest: o.Digest, Target: o.Target,
+
+	l.add(l.newLine(info, r, status), isChange && !failed)
+}
+
+// countsAsChange reports whether a request other than GET or HEAD has changed something, or has tried to.
+func countsAsChange(action string, status int) bool {
+	if action == "" || status == http.StatusMethodNotAllowed {
+		return false
 	}
-	if d, err := digest.Parse(x.Header().Get("Docker-Content-Digest")); err == nil {
+
+	// An upload changes nothing until it is committed. If each chunk were logged, a client could flood the log with empty
+	// chunks.
+	isUpload := strings.HasPrefix(action, "upload")
+	uploadContinues := isUpload && status < http.StatusBadRequest && status != http.StatusCreated
+	return !uploadContinues
+}
+
+// newLine describes a request. The line gets its sequence number later, when it is written.
+func (l *Log) newLine(info *request.Info, r *http.Request, status int) client.AuditLine {
+	line := client.AuditLine{
+		Time:       time.Now().UTC(),
+		Node:       l.cfg.Name,
+		Address:    info.Address,
+		Request:    info.ID,
+		Principal:  info.Caller.Name,
+		Kind:       string(info.Caller.Kind),
+		Provider:   info.Caller.Provider,
+		Action:     request.KnownMethod(r) + " " + cmp.Or(info.Object.Action, info.Route),
+		Status:     status,
+		Repository: info.Object.Repository,
+		Reference:  info.Object.Reference,
+		Digest:     info.Object.Digest,
+		Target:     info.Object.Target,
+	}
+
+	if d, err := digest.Parse(info.Header().Get("Docker-Content-Digest")); err == nil {
 		line.Digest = d.String()
 	}
 	if line.Principal == "" {
-		line.Claimed = x.Claimed
+		line.Claimed = info.Claimed
 	}
-	l.add(line, changes && status < http.StatusBadRequest)
+
+	return line
 }
 
-// allowRefusal reports whether one more refusal of a caller may be written now, so that no caller displaces the
-// refusals of others. For a failed login as NAME, name is "NAME?".
+// allowRefusal reports whether the named caller's rate limit allows logging one more refusal. The limit keeps one
+// caller from pushing the refusals of others out of the log. Failed logins as NAME are counted separately, under
+// "NAME?".
 func (l *Log) allowRefusal(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	limiter, ok := l.refusals[name]
 	if !ok {
+		// Forgetting all limiters is safe enough: an attacker would need a thousand accounts to reset a limit this way.
 		if len(l.refusals) >= maxCallers {
-			clear(l.refusals) // only a caller with a thousand users could reset its own limit this way
+			clear(l.refusals)
 		}
+
 		limiter = rate.NewLimiter(l.rate, l.burst)
 		l.refusals[name] = limiter
 	}
+
 	return limiter.Allow()
 }
 
-// add queues a line, or drops it if the queue is full. Half of the queue is only for changes, so that a flood of pulls
-// doesn't displace them while the disk is slow.
+// add queues a line, or drops it if the queue is full. Half of the queue is reserved for changes, so that a flood of
+// pulls can't crowd them out while the disk is slow.
 func (l *Log) add(line client.AuditLine, isChange bool) {
 	if !isChange && len(l.lines) >= queueSize/2 {
 		l.dropped.Add(1)
 		return
 	}
+
 	select {
 	case l.lines <- line:
 	default:
@@ -148,9 +204,11 @@ func (l *Log) add(line client.AuditLine, isChange bool) {
 	}
 }
 
-// Run writes lines until ctx ends, and then the rest of the queue.
+// Run writes queued lines to the file until ctx is canceled. It then drains the queue and closes the file. Write errors
+// are logged and counted, so Run always returns nil.
 func (l *Log) Run(ctx context.Context) error {
 	defer l.file.end()
+
 	for {
 		select {
 		case line := <-l.lines:
@@ -164,6 +222,7 @@ func (l *Log) Run(ctx context.Context) error {
 	}
 }
 
+// write gives a line the next sequence number, and appends it to the file.
 func (l *Log) write(line client.AuditLine) {
 	line.Seq = l.last.Load() + 1
 	if err := l.file.append(line); err != nil {
@@ -171,5 +230,6 @@ func (l *Log) write(line client.AuditLine) {
 		l.faults.Do(func() { l.cfg.Logger.Error("can't write the audit log; its lines are dropped", "err", err) })
 		return
 	}
+
 	l.last.Store(line.Seq)
 }

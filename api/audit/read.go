@@ -16,95 +16,137 @@ import (
 )
 
 const (
+	// defaultLimit and maxLimit are the default and the maximum number of lines on a page.
 	defaultLimit = 100
 	maxLimit     = 10_000
-	// A line may list thousands of tags. In answers with more than defaultLimit lines, each list has at most shortList
-	// bytes. A reader that follows the log gets whole lines, and its page ends after followBytes.
-	shortList   = 1 << 10
+
+	// A single line may list thousands of tags. If a query asks for more than defaultLimit lines, each such list is
+	// truncated to shortList bytes.
+	shortList = 1 << 10
+	// A client that follows the log always gets whole lines. Instead, its page ends once it is larger than followBytes.
 	followBytes = 2 << 20
 
-	firstRead = 64 << 10    // bytes at the end of the file that a query reads first
-	clockSkew = time.Minute // by which lines may be out of order in time
+	// firstRead is how many bytes at the end of the file a query examines before it looks further back.
+	firstRead = 64 << 10
+	// clockSkew is how far the timestamps in the file may be out of order.
+	clockSkew = time.Minute
 )
 
-// position has, by node ID, the number of the last line that a reader got from that node. Pages carry it as JSON.
+// position is the cursor of a client that follows the log. It maps each node's ID to the sequence number of the last
+// line that the client has received from that node.
 type position map[string]uint64
 
+// String encodes the position as JSON, for client.AuditPage.Next.
 func (p position) String() string {
 	text, _ := json.Marshal(p)
 	return string(text)
 }
 
-// query selects the newest lines, at most limit. With follow, it selects the oldest lines with a number above after.
+// query is a validated request for lines. It normally selects the newest lines that match its filters. If follow is
+// set, it selects the oldest matching lines that the client hasn't seen yet.
 type query struct {
 	client.AuditRequest
-	limit        int
-	follow       bool
-	after, until uint64
+	limit  int // the maximum number of lines
+	follow bool
+	after  uint64 // with follow, the last sequence number that the client has seen
+	until  uint64 // the highest sequence number to return
 }
 
-func parse(r client.AuditRequest) (q query, known position, err error) {
+// parse validates a request. If the request follows the log, parse also returns its cursor.
+func parse(r client.AuditRequest) (q query, cursor position, err error) {
 	q = query{AuditRequest: r, limit: cmp.Or(r.Limit, defaultLimit), follow: r.After != ""}
 	if q.limit < 1 || q.limit > maxLimit {
 		return q, nil, apierr.New(400, apierr.Invalid, "limit: want 1 to %d", maxLimit)
 	}
+
 	if q.Only != "" && !slices.Contains(kindNames[:], q.Only) {
 		return q, nil, apierr.New(400, apierr.Invalid, "only: want %s", strings.Join(kindNames[:], ", "))
 	}
-	if q.follow && json.Unmarshal([]byte(r.After), &known) != nil {
-		return q, nil, apierr.New(400, apierr.Invalid, `after: want the value of "next" from the previous page`)
+
+	if q.follow {
+		if err := json.Unmarshal([]byte(r.After), &cursor); err != nil {
+			return q, nil, apierr.New(400, apierr.Invalid, `after: want the value of "next" from the previous page`)
+		}
 	}
-	return q, known, nil
+
+	return q, cursor, nil
 }
 
-// Read returns the lines of this node that a request selects. If the request follows the log but has no position for
-// this node, it gets only lines that are written after this call. It returns an *apierr.Error for an invalid request.
+// Read returns the lines of this node's log that match a request, oldest first. If the request follows the log, but its
+// cursor has no entry for this node, following starts at the current end of the log.
+//
+// Read returns an *apierr.Error if the request is invalid, and also fails if the file can't be read.
 func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 	page := client.AuditPage{Lines: []client.AuditLine{}}
-	q, known, err := parse(r)
+	q, cursor, err := parse(r)
 	if err != nil {
 		return page, err
 	}
-	q.until = l.last.Load() // a line that is being written now belongs to the next page
-	next, ok := q.until, false
-	if q.after, ok = known[l.cfg.ID]; !ok {
+
+	// Lines that are written from now on belong to the next page.
+	q.until = l.last.Load()
+
+	lastSeen, ok := cursor[l.cfg.ID]
+	switch {
+	case !ok:
 		q.after = q.until
-	} else if q.after > q.until {
-		q.after = 0 // the log was deleted since
+	case lastSeen > q.until:
+		// The file was deleted after the client's previous page, and the sequence numbers have started over.
+		q.after = 0
+	default:
+		q.after = lastSeen
 	}
-	if !q.follow || q.after < q.until {
+
+	next := q.until
+	nothingNew := q.follow && q.after == q.until
+	if !nothingNew {
 		lines, err := l.file.find(q)
-		if errors.Is(err, errEnough) {
-			next, err = lines[len(lines)-1].Seq, nil
-		}
-		if err != nil {
+		if errors.Is(err, errPageFull) {
+			next = lines[len(lines)-1].Seq
+		} else if err != nil {
 			return page, err
 		}
 		page.Lines = append(page.Lines, lines...)
 	}
+
 	page.Next = position{l.cfg.ID: next}.String()
 	return page, nil
 }
 
-// Merge returns one page with the lines of several nodes, ordered by time. A node that didn't answer keeps its
-// position, so a later page has its lines. Merge returns an *apierr.Error for an invalid request.
+// Merge combines the pages that several nodes have returned for a request into one page, ordered by time. The cursor
+// doesn't advance for a node that didn't respond, so a later page will have that node's lines. Merge returns an
+// *apierr.Error if the request is invalid.
 func Merge(r client.AuditRequest, pages []client.AuditPage) (client.AuditPage, error) {
-	q, known, err := parse(r)
-	all := client.AuditPage{Lines: []client.AuditLine{}}
-	for _, p := range pages {
-		all.Lines = append(all.Lines, p.Lines...)
-		all.Unreachable = append(all.Unreachable, p.Unreachable...)
-		_ = json.Unmarshal([]byte(p.Next), &known) // adds the node's position
+	merged := client.AuditPage{Lines: []client.AuditLine{}}
+	q, cursor, err := parse(r)
+	if err != nil {
+		return merged, err
 	}
-	all.Next = known.String()
-	slices.SortStableFunc(all.Lines, func(x, y client.AuditLine) int { return x.Time.Compare(y.Time) })
+
+	for _, page := range pages {
+		merged.Lines = append(merged.Lines, page.Lines...)
+		merged.Unreachable = append(merged.Unreachable, page.Unreachable...)
+
+		// Decoding into the existing map updates the entry of the page's node, and keeps the other entries.
+		_ = json.Unmarshal([]byte(page.Next), &cursor)
+	}
+	merged.Next = cursor.String()
+
+	slices.SortStableFunc(merged.Lines, func(a, b client.AuditLine) int { return a.Time.Compare(b.Time) })
 	if !q.follow {
-		all.Lines = all.Lines[max(0, len(all.Lines)-q.limit):]
+		merged.Lines = lastLines(merged.Lines, q.limit)
 	}
-	return all, err
+
+	return merged, nil
 }
 
-// find returns the lines that a query selects, oldest first. It reads the end of the file, and more only if it must.
+// lastLines returns the last n lines, or all lines if there are fewer.
+func lastLines(lines []client.AuditLine, n int) []client.AuditLine {
+	return lines[max(0, len(lines)-n):]
+}
+
+// find returns the lines that a query selects, oldest first. It searches the end of the file first, and widens the
+// search only if necessary. If a following client's page fills up, find returns that page together with errPageFull.
 func (f *file) find(q query) ([]client.AuditLine, error) {
 	info, err := os.Stat(f.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -113,8 +155,9 @@ func (f *file) find(q query) ([]client.AuditLine, error) {
 	if err != nil {
 		return nil, err
 	}
-	for n := int64(firstRead); ; n *= 8 {
-		from := max(info.Size()-n, 0)
+
+	for window := int64(firstRead); ; window *= 8 {
+		from := max(info.Size()-window, 0)
 		found, complete, err := f.findFrom(from, q)
 		if err != nil || complete || from == 0 {
 			return found, err
@@ -122,9 +165,13 @@ func (f *file) find(q query) ([]client.AuditLine, error) {
 	}
 }
 
-// errEnough ends a scan early. find returns it with the lines if a page of a followed log is full.
-var errEnough = errors.New("enough lines")
+// These errors stop a scan early when a client follows the log. They never reach the client.
+var (
+	errPageFull       = errors.New("the page of audit lines is full")
+	errStartedTooLate = errors.New("the search started after the first wanted line")
+)
 
+// truncateList cuts a long list of tags down to shortList bytes, and marks the cut with an ellipsis.
 func truncateList(list string) string {
 	if len(list) <= shortList {
 		return list
@@ -132,48 +179,102 @@ func truncateList(list string) string {
 	return strings.ToValidUTF8(list[:shortList], "") + "…"
 }
 
-// findFrom is like find, but reads only the lines after an offset. complete reports that no earlier lines are needed.
+// findFrom is like find, but searches only the lines from a byte offset on. complete is true if earlier lines couldn't
+// change the result.
 func (f *file) findFrom(from int64, q query) (found []client.AuditLine, complete bool, err error) {
-	first, size := true, 0
-	err = f.scan(from, math.MaxInt64, func(line []byte) error {
-		var l client.AuditLine
-		relevant := bytes.Contains(line, []byte(q.Principal)) && bytes.Contains(line, []byte(q.Repository)) &&
-			(q.Only == "" || q.Only == kindNames[kindOf(line)])
-		if !relevant && !first || json.Unmarshal(line, &l) != nil {
-			return nil
-		}
-		if first {
-			first = false
-			complete = q.follow && l.Seq <= q.after+1 || !q.Since.IsZero() && l.Time.Before(q.Since.Add(-clockSkew))
-			if q.follow && !complete && from > 0 {
-				return errEnough
-			}
-		}
-		if !relevant || !q.selects(l) {
-			return nil
-		}
-		if !q.follow && q.limit > defaultLimit {
-			l.Target, l.Reference = truncateList(l.Target), truncateList(l.Reference)
-		}
-		found = append(found, l)
-		if size += len(line); q.follow && (len(found) == q.limit || size > followBytes) {
-			return errEnough
-		}
-		if len(found) >= 2*q.limit {
-			found = slices.Delete(found, 0, len(found)-q.limit)
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) && len(found) == 0 {
-		err = nil
+	s := search{query: q, from: from}
+	err = f.scan(from, math.MaxInt64, s.visit)
+	if errors.Is(err, errStartedTooLate) {
+		return nil, false, nil
 	}
-	found = found[max(0, len(found)-q.limit):]
-	return found, complete || !q.follow && len(found) == q.limit, err
+
+	found = lastLines(s.found, q.limit)
+	hasEnough := !q.follow && len(found) == q.limit
+	return found, s.startedEarlyEnough || hasEnough, err
 }
 
-func (q query) selects(l client.AuditLine) bool {
-	return l.Seq <= q.until && (!q.follow || l.Seq > q.after) && l.Time.After(q.Since) &&
-		(q.Before.IsZero() || l.Time.Before(q.Before)) &&
-		(q.Principal == "" || l.Principal == q.Principal || l.Claimed == q.Principal) &&
-		(q.Repository == "" || l.Repository == q.Repository)
+// search collects the results of a query during one scan of the file.
+type search struct {
+	query
+	from int64 // the byte offset at which the scan starts
+
+	sawFirstLine       bool
+	startedEarlyEnough bool // no line before the offset can match the query
+	found              []client.AuditLine
+	size               int // the encoded size of the matching lines, in bytes
+}
+
+// visit examines one encoded line of the file, and skips it if it is corrupt.
+func (s *search) visit(encoded []byte) error {
+	// The first line is decoded even if it can't match, because it shows how far back the scan has started.
+	mayMatch := s.mayMatch(encoded)
+	if !mayMatch && s.sawFirstLine {
+		return nil
+	}
+
+	var line client.AuditLine
+	if json.Unmarshal(encoded, &line) != nil {
+		return nil
+	}
+
+	if !s.sawFirstLine {
+		s.sawFirstLine = true
+		s.startedEarlyEnough = s.excludesAllBefore(line)
+		if s.follow && !s.startedEarlyEnough && s.from > 0 {
+			return errStartedTooLate
+		}
+	}
+
+	if !mayMatch || !s.selects(line) {
+		return nil
+	}
+	return s.add(line, len(encoded))
+}
+
+// add appends a matching line to the results. It returns errPageFull if that completes the page of a following client.
+func (s *search) add(line client.AuditLine, size int) error {
+	if !s.follow && s.limit > defaultLimit {
+		line.Target = truncateList(line.Target)
+		line.Reference = truncateList(line.Reference)
+	}
+
+	s.found = append(s.found, line)
+	s.size += size
+	if s.follow && (len(s.found) == s.limit || s.size > followBytes) {
+		return errPageFull
+	}
+
+	// Only the newest lines will be returned, so drop older ones from time to time to save memory.
+	if len(s.found) >= 2*s.limit {
+		s.found = slices.Delete(s.found, 0, len(s.found)-s.limit)
+	}
+
+	return nil
+}
+
+// mayMatch applies the filter for the kind of line, and rules out most other mismatches without the cost of decoding
+// the line.
+func (q query) mayMatch(encoded []byte) bool {
+	if !bytes.Contains(encoded, []byte(q.Principal)) || !bytes.Contains(encoded, []byte(q.Repository)) {
+		return false
+	}
+
+	return q.Only == "" || q.Only == kindNames[kindOf(encoded)]
+}
+
+// excludesAllBefore reports whether all lines that precede the given line in the file are too old for the query.
+func (q query) excludesAllBefore(line client.AuditLine) bool {
+	alreadySeen := q.follow && line.Seq <= q.after+1
+	tooOld := !q.Since.IsZero() && line.Time.Before(q.Since.Add(-clockSkew))
+	return alreadySeen || tooOld
+}
+
+// selects reports whether a line passes the query's filters, apart from the filter for its kind.
+func (q query) selects(line client.AuditLine) bool {
+	inSequence := line.Seq <= q.until && (!q.follow || line.Seq > q.after)
+	inPeriod := line.Time.After(q.Since) && (q.Before.IsZero() || line.Time.Before(q.Before))
+	byPrincipal := q.Principal == "" || line.Principal == q.Principal || line.Claimed == q.Principal
+	inRepository := q.Repository == "" || line.Repository == q.Repository
+
+	return inSequence && inPeriod && byPrincipal && inRepository
 }
