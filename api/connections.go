@@ -16,63 +16,96 @@ import (
 	"pier/internal/limits"
 )
 
+// This file limits what clients can consume before a handler runs and between requests: open connections, and memory
+// for request headers. It defends against slow-client attacks such as Slowloris. From the top down, a connection has
+// these layers:
+//
+//	http.Server, tls.Conn, limits.BoundedConn, connection, TCP
+//
+// Without TLS, the HTTP server uses the connection type directly.
+
 const (
-	maxUnread = 256 << 10 // bytes of a body that its handler didn't need
-	maxAhead  = 20 << 10  // bytes that a client may send while it waits for an answer: one TLS record
+	// maxUnread is how many bytes of a request body are drained if the handler leaves them unread.
+	maxUnread = 256 << 10
+	// maxAhead is how many bytes a client may send while it waits for a response. It is enough for one TLS record.
+	maxAhead = 20 << 10
 
-	// An unfinished header takes up to twenty times its size. So a connection that has received more than fewBytes needs
-	// one of maxHeaders places while it receives a header. A TLS handshake needs none. Earlier requests count, since
-	// the buffers above the connection may hold a header that arrived with them.
-	fewBytes     = 4 << 10
+	// While a request header is being parsed, it takes up to twenty times its size in memory. A connection that has
+	// received more than fewBytes therefore needs a permit whenever it receives a header. A normal TLS handshake stays
+	// below this threshold. The bytes of earlier requests count too, because a pipelined header may have been buffered
+	// along with them.
+	fewBytes = 4 << 10
+	// headerMemory is roughly how many bytes of memory the largest header takes while it is being parsed.
 	headerMemory = 512 << 10
-	maxHeaders   = 1024
-
-	// When a pool of connections is full, it closes a connection only after one of these times.
-	answeredPatience = time.Second      // since its last answer
-	silentPatience   = 3 * time.Second  // if its client has sent nothing at all
-	begunPatience    = 10 * time.Second // for its handshake, a header, or the rest of a request after the answer
-	// stallerPatience replaces the last two for an address that has lately let half as many connections stall as the
-	// pool has. Otherwise its further connections would hold up the kernel's queue, where all clients wait in one line.
-	stallerPatience = 200 * time.Millisecond
+	// maxHeaders is the upper bound for the number of header permits.
+	maxHeaders = 1024
 )
 
-// connections limits the connections of a listener.
+// When a pool is full, it closes connections whose clients have kept them waiting for longer than a grace period. The
+// grace period depends on what the connection is waiting for.
+const (
+	// keepAliveGrace applies between a response and the next request.
+	keepAliveGrace = time.Second
+	// silentGrace applies to a new connection whose client hasn't sent anything yet.
+	silentGrace = 3 * time.Second
+	// incompleteGrace applies to an unfinished TLS handshake or header, and to the rest of a request body after the
+	// response.
+	incompleteGrace = 10 * time.Second
+	// stallerGrace replaces silentGrace and incompleteGrace for an address that has recently stalled enough connections to
+	// fill half of the pool. Otherwise that address could clog the kernel's accept queue, which all clients share.
+	stallerGrace = 200 * time.Millisecond
+)
+
+// connections holds the limits for the connections of one or two listeners.
 type connections struct {
-	open    limits.Pool
-	headers limits.Pool // see fewBytes
+	open    limits.Pool // has one permit for each open connection
+	headers limits.Pool // limits how many large headers are parsed at once; see fewBytes
 	stalls  stalls
-	shed    func() // called while a new client waits and no connection is idle
+	shed    func() // tries to free a connection when a new client is waiting and none is idle
 }
 
-// newConnections returns limits under which one address may have all connections: it may be a proxy or a whole site.
-// That address is the first to lose idle connections when others need room.
+// newConnections returns limits for the given numbers of open connections and header permits. A single address may use
+// all the connections, because it may be a proxy or a whole site behind NAT. But it is then the first to lose its idle
+// connections when other clients arrive.
 func newConnections(open, headers int64) *connections {
 	return &connections{
-		// Each of two listeners can have a connection that waits.
-		open: limits.Pool{Size: open, Share: open, Patience: answeredPatience, Queue: 2, Wait: math.MaxInt64},
+		open: limits.Pool{
+			Size:     open,
+			Share:    open,
+			Patience: keepAliveGrace,
+			Queue:    2, // up to two listeners share the pool, and each admits one connection at a time
+			Wait:     math.MaxInt64,
+		},
 		headers: limits.Pool{
-			Size: headers, Share: headers - headers/8, Patience: answeredPatience, Queue: int(open), Wait: headerTimeout,
+			Size:     headers,
+			Share:    headers - headers/8,
+			Patience: keepAliveGrace,
+			Queue:    int(open),
+			Wait:     headerTimeout,
 		},
 		stalls: stalls{limit: open / 2},
 		shed:   func() {},
 	}
 }
 
-// listener applies the limits to l. With TLS, it also limits how much a client can send that doesn't reach HTTP.
+// listener wraps l so that the limits apply to its connections. If withTLS is true, it also limits the bytes that a
+// client can send to the TLS layer without any of them reaching the HTTP server.
 func (s *connections) listener(l net.Listener, withTLS bool) net.Listener {
 	ctx, cancel := context.WithCancel(context.Background())
-	l = &limitedListener{Listener: l, limits: s, ctx: ctx, cancel: cancel}
+	limited := &limitedListener{Listener: l, limits: s, ctx: ctx, cancel: cancel}
+
 	if withTLS {
-		return limits.BoundedListener(l, limits.UnusedBytes)
+		return limits.BoundedListener(limited, limits.UnusedBytes)
 	}
-	return l
+	return limited
 }
 
-// limitedListener accepts a connection when there is room for it. Until then, further clients wait in the kernel.
+// limitedListener hands out a connection only once it has a permit for it. Until then, further clients wait in the
+// kernel's accept queue.
 type limitedListener struct {
 	net.Listener
 	limits *connections
-	ctx    context.Context // ends with Close
+	ctx    context.Context // is canceled when the listener is closed
 	cancel context.CancelFunc
 }
 
@@ -81,25 +114,34 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &connection{Conn: raw, listener: l, source: limits.SourceKey(access.HostOf(raw.RemoteAddr().String()))}
-	if c.place, err = l.admit(c); err != nil {
+
+	address := access.HostOf(raw.RemoteAddr().String())
+	conn := &connection{Conn: raw, listener: l, source: limits.SourceKey(address)}
+
+	conn.permit, err = l.admit(conn)
+	if err != nil {
 		_ = raw.Close()
 		return nil, net.ErrClosed
 	}
-	c.expect(silentPatience)
-	return c, nil
+
+	conn.beginWait(silentGrace)
+	return conn, nil
 }
 
-// admit waits for a place for c, until the listener is closed.
-func (l *limitedListener) admit(c *connection) (*limits.Permit, error) {
-	for wait := time.Duration(0); ; wait = time.Second {
-		ctx, cancel := context.WithTimeout(l.ctx, wait)
-		place, err := l.limits.open.Acquire(ctx, c.source, 1, c)
+// admit waits until there is a permit for a new connection, or the listener is closed. If no permit is available, it
+// tries to shed load right away, and then once per second.
+func (l *limitedListener) admit(conn *connection) (*limits.Permit, error) {
+	var timeout time.Duration
+	for {
+		ctx, cancel := context.WithTimeout(l.ctx, timeout)
+		permit, err := l.limits.open.Acquire(ctx, conn.source, 1, conn)
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) {
-			return place, err
+			return permit, err
 		}
+
 		l.limits.shed()
+		timeout = time.Second
 	}
 }
 
@@ -108,80 +150,96 @@ func (l *limitedListener) Close() error {
 	return l.Listener.Close()
 }
 
-// connection is a connection of a limitedListener, and a limits.Holder.
+// connection is a client connection that a limitedListener has accepted. It implements limits.Holder, so a full pool
+// can close it while it is waiting for its client.
 type connection struct {
 	net.Conn
-	listener  *limitedListener
-	source    string
-	bounded   *limits.BoundedConn // the layer between this one and TLS, or nil
-	place     *limits.Permit
-	wait      atomic.Pointer[clientWait] // nil while a request is served
-	received  atomic.Int64
-	written   atomic.Int64
-	begun     atomic.Bool                   // the client has sent a part of its next request
+	listener *limitedListener
+	source   string              // the client's key in the pools
+	bounded  *limits.BoundedConn // the layer between this connection and TLS; nil without TLS
+	permit   *limits.Permit      // comes from the pool of open connections
+
+	wait      atomic.Pointer[clientWait]    // is nil while a handler is running
+	received  atomic.Int64                  // the total number of bytes read
+	written   atomic.Int64                  // the total number of bytes written with Write
+	begun     atomic.Bool                   // the client has sent part of its next request
 	parsed    atomic.Bool                   // the current request's header is complete
-	deadlines atomic.Int64                  // see SetReadDeadline
-	header    atomic.Pointer[limits.Permit] // see fewBytes
+	deadlines atomic.Int64                  // counts down the calls of SetReadDeadline until the next request
+	header    atomic.Pointer[limits.Permit] // the header permit, if the connection holds one
 }
 
-// clientWait is a connection's wait for its client.
+// clientWait records since when a connection has been waiting for its client, and which grace period applies.
 type clientWait struct {
-	since    time.Time
-	patience time.Duration
+	since time.Time
+	grace time.Duration
 }
 
-// connectionOf returns the connection below the layers of c. It returns nil if the listener has no limits.
+// owesRequest reports whether the client has yet to complete a request, as opposed to merely keeping the connection
+// alive.
+func (w *clientWait) owesRequest() bool { return w.grace != keepAliveGrace }
+
+// connectionOf unwraps c down to its *connection. It returns nil if c doesn't come from a limitedListener.
 func connectionOf(c net.Conn) *connection {
-	if t, ok := c.(*tls.Conn); ok {
-		c = t.NetConn()
+	if tlsConn, ok := c.(*tls.Conn); ok {
+		c = tlsConn.NetConn()
 	}
-	if b, ok := c.(*limits.BoundedConn); ok {
-		c = b.NetConn()
+	if bounded, ok := c.(*limits.BoundedConn); ok {
+		c = bounded.NetConn()
 	}
+
 	conn, _ := c.(*connection)
 	return conn
 }
 
 type connectionKey struct{}
 
-// withConnection is the hook http.Server.ConnContext.
+// withConnection is the http.Server.ConnContext hook. It makes the *connection available to the middleware.
 func withConnection(ctx context.Context, c net.Conn) context.Context {
 	conn := connectionOf(c)
 	if conn == nil {
 		return ctx
 	}
-	if t, ok := c.(*tls.Conn); ok {
-		conn.bounded, _ = t.NetConn().(*limits.BoundedConn)
+
+	if tlsConn, ok := c.(*tls.Conn); ok {
+		conn.bounded, _ = tlsConn.NetConn().(*limits.BoundedConn)
 	}
+
 	return context.WithValue(ctx, connectionKey{}, conn)
 }
 
-// connectionChanged is the hook http.Server.ConnState.
+// connectionChanged is the http.Server.ConnState hook. It starts the grace period for each state of a connection, and
+// releases the connection's permits at the end.
 func connectionChanged(c net.Conn, state http.ConnState) {
 	conn := connectionOf(c)
 	if conn == nil {
 		return
 	}
-	conn.progressed()
+
+	conn.renewAllowance()
+
 	switch state {
-	case http.StateNew:
-	case http.StateActive: // only trackConnection ends the wait, since net/http answers some requests by itself
+	case http.StateActive:
+		// net/http responds to some requests without calling a handler, so the connection still counts as waiting until
+		// trackConnection runs.
 		conn.parsed.Store(true)
-		conn.expect(begunPatience)
+		conn.beginWait(incompleteGrace)
+
 	case http.StateIdle:
 		conn.begun.Store(false)
 		conn.parsed.Store(false)
 		conn.deadlines.Store(2)
-		conn.expect(answeredPatience)
-	default:
-		conn.noteStall(silentPatience) // also if the client closes the connection before the pool does
+		conn.beginWait(keepAliveGrace)
+
+	case http.StateClosed, http.StateHijacked:
+		// A stall counts even if the client closes the connection before the pool does.
+		conn.noteStall(silentGrace)
 		conn.header.Load().Release()
-		conn.place.Release()
+		conn.permit.Release()
 	}
 }
 
-// trackConnection calls next for a request. If next doesn't read the whole body, it reads the rest of a short one, so
-// that the client gets the answer and can use the connection again. Meanwhile the connection waits for its client.
+// trackConnection is middleware that marks a request's connection as busy while next runs, so that the connection pools
+// don't close it.
 func trackConnection(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn, ok := r.Context().Value(connectionKey{}).(*connection)
@@ -189,80 +247,110 @@ func trackConnection(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		conn.parsed.Store(true)
 		conn.wait.Store(nil)
 		conn.header.Swap(nil).Release()
-		var rest *countedBody
-		if conn.bounded != nil && r.ContentLength == 0 {
-			conn.bounded.Allow(maxAhead)
-		} else if conn.bounded != nil {
-			rest = &countedBody{ReadCloser: r.Body, conn: conn, left: r.ContentLength}
-			r.Body = rest
+
+		var body *countedBody
+		if conn.bounded != nil {
+			if r.ContentLength == 0 {
+				conn.bounded.Allow(maxAhead)
+			} else {
+				body = &countedBody{ReadCloser: r.Body, conn: conn, left: r.ContentLength}
+				r.Body = body
+			}
 		}
+
 		next.ServeHTTP(w, r)
-		conn.expect(begunPatience)
-		if rest != nil && rest.left <= maxUnread && r.Header.Get("Expect") == "" {
-			_, _ = io.CopyN(io.Discard, rest, maxUnread)
+		conn.beginWait(incompleteGrace)
+
+		// Drain what the handler has left of a short body, so that the client gets the response and can reuse the connection.
+		shouldDrain := body != nil && body.left <= maxUnread && r.Header.Get("Expect") == ""
+		if shouldDrain {
+			_, _ = io.CopyN(io.Discard, body, maxUnread)
 		}
 	})
 }
 
-// countedBody is a request's body. After each read it allows the client to send more.
+// countedBody wraps a request body on a TLS connection. Each read counts as progress, and allows the client to send
+// more bytes.
 type countedBody struct {
 	io.ReadCloser
 	conn *connection
-	left int64 // below 0 if the length isn't known
+	left int64 // the number of unread bytes; negative if the length is unknown
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p[:min(len(p), limits.UnusedBytes/4)]) // a larger read could exceed UnusedBytes
+	// A larger read could use up the connection's allowance before it is renewed.
+	const maxRead = limits.UnusedBytes / 4
+
+	n, err := b.ReadCloser.Read(p[:min(len(p), maxRead)])
 	b.left -= int64(n)
-	b.conn.progressed()
+	b.conn.renewAllowance()
 	return n, err
 }
 
-// progressed lets the client send more.
-func (c *connection) progressed() {
+// renewAllowance lets a TLS client send another limits.UnusedBytes. It is called whenever the HTTP server has made
+// progress.
+func (c *connection) renewAllowance() {
 	if c.bounded != nil {
 		c.bounded.Allow(limits.UnusedBytes)
 	}
 }
 
-// expect begins a wait for the client.
-func (c *connection) expect(patience time.Duration) { c.wait.Store(&clientWait{time.Now(), patience}) }
+// beginWait records that the connection is now waiting for its client. After the grace period, a full pool may close
+// it.
+func (c *connection) beginWait(grace time.Duration) {
+	c.wait.Store(&clientWait{since: time.Now(), grace: grace})
+}
 
-// Read notices when a request begins, and waits for a place for its header if it needs one.
+// Read reads from the connection. If the bytes belong to a request header, it may have to wait for a header permit
+// before it returns them.
 func (c *connection) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.received.Add(int64(n))
 	if n == 0 || c.parsed.Load() {
 		return n, err
 	}
+
 	if err := c.beginHeader(); err != nil {
-		return 0, &net.OpError{Op: "read", Err: err} // net/http closes the connection without an answer
+		// After this type of error, net/http closes the connection without sending a response.
+		return 0, &net.OpError{Op: "read", Err: err}
 	}
+
 	return n, err
 }
 
-// SetReadDeadline notices a request that begins without a Read, because it arrived together with the last one. net/http
-// sets one deadline for an idle connection, and the second just before it parses the next request.
+// SetReadDeadline sets the deadline, and also detects pipelined requests. Such a request is already buffered, so it
+// begins without a call of Read. However, net/http sets one deadline when a connection becomes idle, and a second one
+// just before it parses the next request.
 func (c *connection) SetReadDeadline(t time.Time) error {
-	if c.deadlines.Add(-1) == 0 && c.beginHeader() != nil {
-		c.End()
+	callsLeft := c.deadlines.Add(-1)
+	if callsLeft == 0 {
+		if err := c.beginHeader(); err != nil {
+			c.End()
+		}
 	}
+
 	return c.Conn.SetReadDeadline(t)
 }
 
-// beginHeader notes that a part of a request has arrived. It waits for a place in the pool of headers if necessary.
+// beginHeader records that part of a request header has arrived, and waits for a header permit if the connection needs
+// one.
 func (c *connection) beginHeader() error {
-	if !c.begun.Swap(true) {
-		c.expect(begunPatience)
+	alreadyBegun := c.begun.Swap(true)
+	if !alreadyBegun {
+		c.beginWait(incompleteGrace)
 	}
-	if c.received.Load() <= fewBytes || c.header.Load() != nil {
+
+	needsPermit := c.received.Load() > fewBytes && c.header.Load() == nil
+	if !needsPermit {
 		return nil
 	}
-	lease, err := c.listener.limits.headers.Acquire(c.listener.ctx, c.source, 1, c)
-	c.header.Store(lease)
+
+	permit, err := c.listener.limits.headers.Acquire(c.listener.ctx, c.source, 1, c)
+	c.header.Store(permit)
 	return err
 }
 
@@ -272,7 +360,7 @@ func (c *connection) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadFrom keeps sendfile.
+// ReadFrom forwards to the TCP connection, so that net/http can still use sendfile through this wrapper.
 func (c *connection) ReadFrom(r io.Reader) (int64, error) {
 	if tcp, ok := c.Conn.(io.ReaderFrom); ok {
 		return tcp.ReadFrom(r)
@@ -280,7 +368,8 @@ func (c *connection) ReadFrom(r io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{c}, r)
 }
 
-// CloseWrite lets net/http end its answer before it closes a connection with unread data.
+// CloseWrite forwards to the TCP connection. net/http uses it to finish a response before it closes a connection that
+// has unread data.
 func (c *connection) CloseWrite() error {
 	if tcp, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return tcp.CloseWrite()
@@ -288,32 +377,44 @@ func (c *connection) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// delivered returns how many bytes the client has acknowledged. If the system doesn't say, those that it has accepted
-// count.
-func (c *connection) delivered() int64 { return cmp.Or(limits.Delivered(c.Conn), c.written.Load()) }
-
-// Idle reaches the pools' patience when that of the connection ends. It is negative while a request is parsed.
-func (c *connection) Idle(now time.Time) time.Duration {
-	w := c.wait.Load()
-	if w == nil {
-		return -1
-	}
-	patience := w.patience
-	if patience != answeredPatience && c.listener.limits.stalls.many(c.source, now) {
-		patience = stallerPatience
-	}
-	return now.Sub(w.since) - patience + answeredPatience
+// delivered returns how many bytes the client has acknowledged. If the operating system doesn't report that, it returns
+// the number of bytes written instead.
+func (c *connection) delivered() int64 {
+	return cmp.Or(limits.Delivered(c.Conn), c.written.Load())
 }
 
-// noteStall ends the wait for the client. It counts as a stall if the client has owed a request for the given time.
-func (c *connection) noteStall(after time.Duration) {
-	if w := c.wait.Swap(nil); w != nil && w.patience != answeredPatience && time.Since(w.since) >= after {
+// Idle implements limits.Holder. It is negative while a handler is running.
+//
+// The pools compare all connections against one threshold, keepAliveGrace. Idle therefore shifts the real waiting time,
+// so that the result reaches that threshold just when the connection's own grace period expires.
+func (c *connection) Idle(now time.Time) time.Duration {
+	wait := c.wait.Load()
+	if wait == nil {
+		return -1
+	}
+
+	grace := wait.grace
+	if wait.owesRequest() && c.listener.limits.stalls.many(c.source, now) {
+		grace = stallerGrace
+	}
+
+	overdue := now.Sub(wait.since) - grace
+	return keepAliveGrace + overdue
+}
+
+// noteStall is called when the connection is closed. It counts a stall against the client's address if the connection
+// had been waiting for at least threshold for the client to complete a request.
+func (c *connection) noteStall(threshold time.Duration) {
+	wait := c.wait.Swap(nil)
+	stalled := wait != nil && wait.owesRequest() && time.Since(wait.since) >= threshold
+	if stalled {
 		c.listener.limits.stalls.note(c.source, time.Now())
 	}
 }
 
-// End closes the connection below TLS, which would wait for the client. The kernel still sends the rest of an answer.
+// End implements limits.Holder. It closes the TCP connection directly, because closing the TLS layer could block on the
+// client. The kernel still delivers what it has buffered of the last response.
 func (c *connection) End() {
-	c.noteStall(stallerPatience)
+	c.noteStall(stallerGrace)
 	_ = c.Close()
 }

@@ -6,51 +6,75 @@ import (
 	"strings"
 
 	"pier/api/access"
-	"pier/api/registry"
 )
 
-// exposedHeaders are the headers of answers that scripts of other origins may read.
+// exposedHeaders lists the response headers that scripts from other origins may read.
 const exposedHeaders = "Accept-Ranges, Content-Range, Docker-Content-Digest, Docker-Distribution-Api-Version, " +
 	"Docker-Upload-UUID, ETag, Link, Location, OCI-Filters-Applied, OCI-Namespace, OCI-Subject, OCI-Tag, Range, " +
 	"Retry-After, Warning, WWW-Authenticate, X-Request-Id"
 
-// allowOrigins lets web pages of other origins use /v2 and the token service (CORS). Pages of a listed origin may do
-// all that their login allows. The origin * allows only requests to which the browser adds no credentials.
+// allowOrigins returns CORS middleware that lets web pages from other origins use /v2 and the token service. A page
+// from a listed origin may do whatever its credentials allow. The origin "*" allows only requests to which the browser
+// adds no credentials.
 func allowOrigins(origins []string) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if path := r.URL.Path; path != access.TokenPath && !strings.HasPrefix(path+"/", registry.Prefix+"/") {
+			if r.URL.Path != access.TokenPath && !isRegistryPath(r.URL.Path) {
 				next.ServeHTTP(w, r)
 				return
 			}
-			h, origin := w.Header(), r.Header.Get("Origin")
-			h.Add("Vary", "Origin")
-			switch {
-			case slices.ContainsFunc(origins, func(o string) bool { return o != "*" && isSameOrigin(o, origin) }):
-				h.Set("Access-Control-Allow-Origin", origin)
-				h.Set("Access-Control-Allow-Credentials", "true")
-				r.Header.Del("Origin") // so that package access doesn't refuse the request as cross-site
-				r.Header.Del("Sec-Fetch-Site")
-			case origin != "" && slices.Contains(origins, "*"):
-				h.Set("Access-Control-Allow-Origin", "*")
-			default:
-				next.ServeHTTP(w, r)
+
+			header := w.Header()
+			allowed := admitOrigin(header, r, origins)
+			if allowed && r.Method == http.MethodOptions {
+				servePreflight(w, r)
 				return
 			}
-			if r.Method != http.MethodOptions {
-				h.Set("Access-Control-Expose-Headers", exposedHeaders)
-				next.ServeHTTP(w, r)
-				return
+
+			if allowed {
+				header.Set("Access-Control-Expose-Headers", exposedHeaders)
 			}
-			h.Set("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, PATCH, DELETE")
-			h.Set("Access-Control-Allow-Headers", strings.Join(r.Header.Values("Access-Control-Request-Headers"), ", "))
-			h.Set("Access-Control-Max-Age", "7200")
-			w.WriteHeader(http.StatusNoContent)
+			next.ServeHTTP(w, r)
 		})
 	}
 }
 
-// isSameOrigin compares a setting with an Origin header, which has no slash and no default port.
+// admitOrigin reports whether the request's origin is allowed, and sets the response headers that tell the browser so.
+func admitOrigin(header http.Header, r *http.Request, origins []string) bool {
+	header.Add("Vary", "Origin")
+
+	origin := r.Header.Get("Origin")
+	isListed := slices.ContainsFunc(origins, func(o string) bool { return o != "*" && isSameOrigin(o, origin) })
+	if isListed {
+		header.Set("Access-Control-Allow-Origin", origin)
+		header.Set("Access-Control-Allow-Credentials", "true")
+
+		// With these headers, package access would reject the request as a cross-site request.
+		r.Header.Del("Origin")
+		r.Header.Del("Sec-Fetch-Site")
+		return true
+	}
+
+	if origin != "" && slices.Contains(origins, "*") {
+		header.Set("Access-Control-Allow-Origin", "*")
+		return true
+	}
+
+	return false
+}
+
+// servePreflight responds to a CORS preflight request from an allowed origin. It allows all headers that the browser
+// asks for.
+func servePreflight(w http.ResponseWriter, r *http.Request) {
+	header := w.Header()
+	header.Set("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, PATCH, DELETE")
+	header.Set("Access-Control-Allow-Headers", strings.Join(r.Header.Values("Access-Control-Request-Headers"), ", "))
+	header.Set("Access-Control-Max-Age", "7200")
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// isSameOrigin reports whether a configured origin matches an Origin header. Unlike the header, the setting may have
+// uppercase letters, a trailing slash or a default port.
 func isSameOrigin(setting, origin string) bool {
 	setting = strings.ToLower(strings.TrimSuffix(setting, "/"))
 	if strings.HasPrefix(setting, "https:") {

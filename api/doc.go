@@ -1,8 +1,11 @@
-// Package api is the HTTP server of a node: it routes requests to the registry, the token service, the admin API and
-// the web UI. For all of them, it adds request IDs, logs, metrics, health checks, and limits that keep one client from
-// starving others.
+// Package api is a node's HTTP server. It routes requests to the registry, the token service, the admin API and the web
+// UI, and provides what they all need: request IDs, logs, metrics, health probes, and limits that keep one client from
+// starving the others. It holds no state of its own apart from counters.
 //
-// Its subpackages do the work: registry answers /v2, admin answers /api/v1, ui serves the web pages, and access
-// authorizes requests to all three. Package request tracks each request, apierr turns errors into answers, and audit
-// logs changes and refusals. The API holds no state of its own except counters.
+// Start reading at API.router in api.go. On its way to a handler, a request passes the connection limits
+// (connections.go), the tracking middleware (middleware.go) and the concurrency limits (request_limit.go).
+//
+// The handlers are in subpackages: registry serves /v2, admin serves /api/v1, and ui serves the web pages. All three
+// use package access for authorization. Package request tracks each request, apierr turns errors into responses, and
+// audit writes the audit log.
 package api

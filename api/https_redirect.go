@@ -9,84 +9,101 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/registry"
-	"pier/api/request"
 )
 
-// HTTPSRedirect answers on the HTTP port of a registry that uses HTTPS. It redirects browsers. Registry clients get an
-// error that names the HTTPS address. No answer asks for a password.
+// HTTPSRedirect is the handler for the plain HTTP port of a registry that uses HTTPS. It redirects browsers, and gives
+// registry clients an error that names the HTTPS address. It never asks for credentials.
 type HTTPSRedirect struct {
-	// PublicURL is the registry's URL. If it is empty, the registry is at the requested host and Port.
-	PublicURL, Port string
-	// Covers reports whether the registry's certificate is valid for a host. Other hosts get no redirect.
+	// PublicURL is the registry's URL. If it is empty, redirects lead to the requested host, on Port.
+	PublicURL string
+	// Port is the registry's HTTPS port.
+	Port string
+	// Covers reports whether the registry's certificate is valid for a host. Requests for other hosts aren't redirected.
 	Covers func(host string) bool
-	// Challenge answers ACME servers below challengePath; it may be nil.
+	// Challenge serves ACME HTTP-01 challenges. It may be nil.
 	Challenge http.Handler
 }
 
 const challengePath = "/.well-known/acme-challenge/"
 
-// ServeHTTP answers one request. It reads no body.
+// ServeHTTP serves /healthz and ACME challenges, and redirects or refuses all other requests. It never reads a request
+// body.
 func (s HTTPSRedirect) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-	address, known := s.httpsAddress(r.Host)
-	switch path := r.URL.Path; {
-	case reads && path == "/healthz":
-		_ = request.WriteJSON(w, map[string]string{"status": "ok"})
-	case reads && s.Challenge != nil && strings.HasPrefix(path, challengePath):
+	path := r.URL.Path
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	address, knownHost := s.httpsAddress(r.Host)
+
+	switch {
+	case isRead && path == "/healthz":
+		_ = healthz(w, r)
+	case isRead && s.Challenge != nil && strings.HasPrefix(path, challengePath):
 		s.Challenge.ServeHTTP(w, r)
-	case !known:
+	case !knownHost:
 		s.refuse(w, "this registry needs HTTPS, and has no certificate for this name; use its own name with https://")
-	case !reads || isRegistry(path):
+	case !isRead || isAPIPath(path):
 		s.refuse(w, "this registry needs HTTPS; use "+address)
 	default:
 		target := url.URL{Path: "/" + strings.TrimPrefix(path, "/"), RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery}
-		w.Header().Set("Cache-Control", "no-store") // the port may change
+
+		// Browsers must not cache the redirect, because the operator may change the HTTPS port.
+		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("Location", address+target.RequestURI())
 		w.WriteHeader(http.StatusPermanentRedirect)
 	}
 }
 
-// isRegistry reports whether a path is for programs, not for browsers.
-func isRegistry(path string) bool {
-	for _, of := range []string{registry.Prefix, access.TokenPath, "/api"} {
-		if path == of || strings.HasPrefix(path, of+"/") {
+// isAPIPath reports whether a path belongs to one of the APIs, rather than to the web UI.
+func isAPIPath(path string) bool {
+	for _, prefix := range []string{registry.Prefix, access.TokenPath, "/api"} {
+		if path == prefix || strings.HasPrefix(path, prefix+"/") {
 			return true
 		}
 	}
+
 	return false
 }
 
-// refuse answers a request that must not be redirected: a client that followed the redirect would later send a password
-// to the HTTP address too. No client sends credentials after status 426, and `docker pull`, crane, oras and regctl show
-// its text. The connection is closed, so that the body isn't read.
+// refuse responds with status 426 (Upgrade Required), and closes the connection so that the request body isn't read.
+//
+// API clients must not be redirected, because they would keep using the HTTP address, and later send their password
+// there. No client sends credentials after status 426, and `docker pull`, crane, oras and regctl all show the message.
 func (s HTTPSRedirect) refuse(w http.ResponseWriter, message string) {
 	w.Header().Set("Upgrade", "TLS/1.2, HTTP/1.1")
 	w.Header().Set("Connection", "close")
 	apierr.New(426, apierr.Unsupported, "%s", message).Write(w)
 }
 
-// httpsAddress returns the registry's HTTPS address for a requested host, or false if the host isn't the registry's.
-func (s HTTPSRedirect) httpsAddress(asked string) (string, bool) {
-	if u, err := url.Parse(s.PublicURL); err == nil && u.Scheme == "https" {
-		return "https://" + u.Host, true
+// httpsAddress returns the registry's base URL for a request with the given Host header. It returns false if the host
+// isn't one of the registry's names.
+func (s HTTPSRedirect) httpsAddress(requested string) (string, bool) {
+	public, err := url.Parse(s.PublicURL)
+	if err == nil && public.Scheme == "https" {
+		return "https://" + public.Host, true
 	}
-	host := access.HostName(asked)
+
+	host := access.HostName(requested)
+	valid := isHostname(host)
 	ip, err := netip.ParseAddr(host)
 	if err == nil {
-		host = ip.WithZone("").String()
+		host = ip.String()
+		valid = ip.Zone() == ""
 	}
-	if err != nil && !isHostname(host) || ip.Zone() != "" || !s.Covers(host) {
+
+	if !valid || !s.Covers(host) {
 		return "", false
 	}
+
 	if ip.Is6() {
 		host = "[" + host + "]"
 	}
-	if s.Port == "443" {
-		return "https://" + host, true
+	if s.Port != "443" {
+		host += ":" + s.Port
 	}
-	return "https://" + host + ":" + s.Port, true
+
+	return "https://" + host, true
 }
 
+// isHostname reports whether host has the length and the characters of a lowercase DNS name.
 func isHostname(host string) bool {
 	return host != "" && len(host) <= 253 && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 }

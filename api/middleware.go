@@ -16,93 +16,154 @@ import (
 	"pier/internal/limits"
 )
 
-// track is the outermost layer. It tracks the request, recovers from panics, and writes logs and metrics.
+// track is the outermost middleware. It creates the request.Info that handlers receive, recovers from their panics, and
+// writes the logs and metrics. operator is true for the control socket.
 func (a *API) track(operator bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		started := time.Now()
-		x, r := request.New(w, r, request.BodyIdle, operator)
-		x.Address = a.access.Address(r)
-		x.Source = limits.SourceKey(x.Address)
-		w.Header().Set(request.HeaderID, x.ID)
+		start := time.Now()
+
+		info, r := request.New(w, r, request.BodyIdle, operator)
+		info.Address = a.access.Address(r)
+		info.Source = limits.SourceKey(info.Address)
+		w.Header().Set(request.HeaderID, info.ID)
 		a.metrics.open.Inc()
+
 		defer func() {
-			v := recover()
-			broken := v == http.ErrAbortHandler || v != nil && x.Answered()
-			if v != nil && v != http.ErrAbortHandler {
-				a.recovered(x, r, v)
+			reason := recover()
+			abort := reason == http.ErrAbortHandler
+			if reason != nil && !abort {
+				// Once the response has begun, closing the connection is the only way to signal the failure.
+				abort = info.Answered()
+				a.recovered(info, r, reason)
 			}
-			a.finished(x, r, time.Since(started))
-			if broken {
-				panic(http.ErrAbortHandler) // the answer has begun, so only a closed connection shows the failure
+
+			a.finished(info, r, time.Since(start))
+			if abort {
+				panic(http.ErrAbortHandler)
 			}
 		}()
+
 		if request.CountValues(r.Header)+len(r.Trailer) > request.MaxValues {
-			clear(r.Header)
-			w.Header().Set("Connection", "close")
-			_ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) // don't wait for the body
-			x.Fail(r, apierr.New(431, apierr.Unsupported,
-				"the request has more than %d header fields", request.MaxValues))
+			refuseLargeHeader(info, r)
 			return
 		}
-		next.ServeHTTP(x, r)
+
+		next.ServeHTTP(info, r)
 	})
+}
+
+// refuseLargeHeader rejects a request that has too many header fields, and frees their memory.
+func refuseLargeHeader(info *request.Info, r *http.Request) {
+	clear(r.Header)
+	info.Header().Set("Connection", "close")
+
+	// A deadline in the past keeps the server from waiting for the request body.
+	_ = http.NewResponseController(info).SetReadDeadline(time.Unix(1, 0))
+
+	info.Fail(r, apierr.New(431, apierr.Unsupported, "the request has more than %d header fields", request.MaxValues))
 }
 
 var errPanicked = errors.New("a handler panicked")
 
-// recovered answers a request whose handler panicked, unless an answer has begun.
-func (a *API) recovered(x *request.Info, r *http.Request, v any) {
-	a.cfg.Logger.Error("a handler panicked", "request", x.ID, "method", request.KnownMethod(r),
-		"path", apierr.OneLine(r.URL.Path), "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
-	if !x.Answered() {
-		apierr.From(errPanicked).Write(x)
+// recovered logs a handler's panic, and responds with status 500 unless the response has already begun.
+func (a *API) recovered(info *request.Info, r *http.Request, reason any) {
+	a.cfg.Logger.Error("a handler panicked", "request", info.ID, "method", request.KnownMethod(r),
+		"path", apierr.OneLine(r.URL.Path), "panic", fmt.Sprint(reason), "stack", string(debug.Stack()))
+
+	if !info.Answered() {
+		apierr.From(errPanicked).Write(info)
 	}
 }
 
-// finished writes logs and metrics.
-func (a *API) finished(x *request.Info, r *http.Request, took time.Duration) {
-	status := x.Status()
-	a.metrics.finished(x, r, took)
-	if x.Fault != nil {
-		a.cfg.Logger.Warn("request failed", "request", x.ID, "method", request.KnownMethod(r),
-			"path", apierr.OneLine(r.URL.Path), "status", status, "err", x.Fault, traceAttr(r))
+// finished records a completed request in the metrics and the logs.
+func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duration) {
+	a.metrics.finished(info, r, elapsed)
+
+	if info.Fault != nil {
+		a.cfg.Logger.Warn("request failed", "request", info.ID, "method", request.KnownMethod(r),
+			"path", apierr.OneLine(r.URL.Path), "status", info.Status(), "err", info.Fault, traceAttr(r))
 	}
-	forwarded := r.Header.Get("X-Forwarded-For") != ""
-	if forwarded && status == http.StatusTooManyRequests && !a.access.IsProxy(r.RemoteAddr) ||
-		(forwarded || access.IsLocal(r)) && status == http.StatusUpgradeRequired {
+
+	if a.suggestsUntrustedProxy(r, info.Status()) {
 		a.hints.Do(func() {
 			a.cfg.Logger.Warn("refused a client of a proxy; add the proxy's address to trusted-proxies, and let it set "+
 				"X-Forwarded-For and X-Forwarded-Proto",
-				"address", access.HostOf(r.RemoteAddr), "status", status, "request", x.ID)
+				"address", access.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
 		})
 	}
-	a.cfg.Audit.Record(x, r)
-	health := x.Route == "healthz" || x.Route == "readyz" || x.Route == "metrics"
-	if a.cfg.AccessLog == nil || health && status == http.StatusOK {
-		return
-	}
-	a.cfg.AccessLog.LogAttrs(r.Context(), slog.LevelInfo, "request",
-		slog.String("request", x.ID), slog.String("method", request.KnownMethod(r)),
-		slog.String("path", apierr.OneLine(r.URL.Path)),
-		slog.Int("status", status), slog.Int64("received", x.Received()), slog.Int64("sent", x.Sent()),
-		slog.Duration("took", took), slog.String("remote", r.RemoteAddr), slog.String("user", x.Caller.Name),
-		slog.String("agent", apierr.OneLine(r.UserAgent())), traceAttr(r))
+
+	a.cfg.Audit.Record(info, r)
+	a.logAccess(info, r, elapsed)
 }
 
-// traceparent matches the header of W3C Trace Context. Its groups are the version, the trace ID, the parent's ID, and
-// the fields of later versions.
+// suggestsUntrustedProxy reports whether a request was probably refused because its reverse proxy isn't set up as a
+// trusted proxy. All clients of such a proxy share one rate limit, and appear not to use HTTPS.
+func (a *API) suggestsUntrustedProxy(r *http.Request, status int) bool {
+	forwarded := r.Header.Get("X-Forwarded-For") != ""
+
+	switch status {
+	case http.StatusTooManyRequests:
+		return forwarded && !a.access.IsProxy(r.RemoteAddr)
+	case http.StatusUpgradeRequired:
+		return forwarded || access.IsLocal(r)
+	default:
+		return false
+	}
+}
+
+// logAccess writes a request to the access log, if there is one. It leaves out successful probes and scrapes.
+func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Duration) {
+	if a.cfg.AccessLog == nil {
+		return
+	}
+
+	isMonitoring := info.Route == "healthz" || info.Route == "readyz" || info.Route == "metrics"
+	if isMonitoring && info.Status() == http.StatusOK {
+		return
+	}
+
+	a.cfg.AccessLog.LogAttrs(r.Context(), slog.LevelInfo, "request",
+		slog.String("request", info.ID),
+		slog.String("method", request.KnownMethod(r)),
+		slog.String("path", apierr.OneLine(r.URL.Path)),
+		slog.Int("status", info.Status()),
+		slog.Int64("received", info.Received()),
+		slog.Int64("sent", info.Sent()),
+		slog.Duration("took", elapsed),
+		slog.String("remote", r.RemoteAddr),
+		slog.String("user", info.Caller.Name),
+		slog.String("agent", apierr.OneLine(r.UserAgent())),
+		traceAttr(r),
+	)
+}
+
+// traceparent matches the traceparent header of W3C Trace Context. It captures the version, the trace ID, the parent
+// ID, and the dash that introduces the extra fields of later versions.
 var traceparent = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
 
-// traceAttr returns the trace ID of a valid traceparent header. Otherwise it returns an attribute that logs leave out.
+// traceAttr returns a log attribute with the request's trace ID. Without a valid traceparent header, it returns the
+// empty attribute, which slog omits.
 func traceAttr(r *http.Request) slog.Attr {
 	values := r.Header["Traceparent"]
 	if len(values) != 1 {
 		return slog.Attr{}
 	}
-	m := traceparent.FindStringSubmatch(values[0])
-	if m == nil || m[1] == "ff" || m[1] == "00" && m[4] != "" ||
-		strings.Trim(m[2], "0") == "" || strings.Trim(m[3], "0") == "" {
+
+	match := traceparent.FindStringSubmatch(values[0])
+	if match == nil {
 		return slog.Attr{}
 	}
-	return slog.String("trace_id", m[2])
+
+	version := match[1]
+	traceID := match[2]
+	parentID := match[3]
+	hasExtraFields := match[4] != ""
+
+	invalidVersion := version == "ff" || (version == "00" && hasExtraFields)
+	hasZeroID := strings.Trim(traceID, "0") == "" || strings.Trim(parentID, "0") == ""
+	if invalidVersion || hasZeroID {
+		return slog.Attr{}
+	}
+
+	return slog.String("trace_id", traceID)
 }

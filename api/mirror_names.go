@@ -10,36 +10,46 @@ import (
 	"pier/images/mirror"
 )
 
-// A client that uses Pier as a mirror names the mirrored registry in one of three ways: with the parameter ns, with a
-// path before /v2, or by connecting to the port for Docker Hub. This file turns the last two into the first.
+// A client that uses Pier as a mirror can name the upstream registry in three ways: with the "ns" query parameter, with
+// a path prefix before /v2, or by connecting to the port that mirrors Docker Hub. This file translates the other two
+// forms into "ns", so that the handlers need to know only that one.
 
-// namespaceFromPath turns /HOST/v2/… into /v2/…?ns=HOST. As in an image's name, a host has a dot or a port.
+// namespaceFromPath is middleware that rewrites /HOST/v2/… to /v2/…?ns=HOST. As in image names, a host is recognized by
+// its dot or its port.
 func namespaceFromPath(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-		if rest = "/" + strings.TrimLeft(rest, "/"); strings.ContainsAny(host, ".:") && isRegistryPath(rest) {
-			r.URL.Path, r.URL.RawPath = rest, ""
+		rest = "/" + strings.TrimLeft(rest, "/")
+
+		if strings.ContainsAny(host, ".:") && isRegistryPath(rest) {
+			setPath(r.URL, rest)
 			setNamespace(r.URL, host)
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }
 
-// HubMirror returns the handler for the port of mirror-listen, where a name without a registry is one of Docker Hub.
-// It has no admin API and no web UI.
+// HubMirror returns the handler for the --mirror-listen port, where requests that don't name an upstream registry refer
+// to Docker Hub. It serves /v2, the token service and the health probes, but neither the admin API nor the web UI.
 func (a *API) HubMirror() http.Handler {
-	all := a.Handler()
-	other := a.track(false, http.HandlerFunc(noEndpoint))
+	handler := a.Handler()
+	notFound := a.track(false, http.HandlerFunc(noEndpoint))
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch path := "/" + strings.TrimLeft(r.URL.Path, "/"); {
-		case !isRegistryPath(path) && path != access.TokenPath && path != "/healthz" && path != "/readyz":
-			other.ServeHTTP(w, r)
+		path := "/" + strings.TrimLeft(r.URL.Path, "/")
+		isServed := isRegistryPath(path) || path == access.TokenPath || path == "/healthz" || path == "/readyz"
+		if !isServed {
+			notFound.ServeHTTP(w, r)
 			return
-		case r.URL.Query().Get("ns") == "":
+		}
+
+		if r.URL.Query().Get("ns") == "" {
 			r = r.Clone(r.Context())
 			setNamespace(r.URL, mirror.DockerHub)
 		}
-		all.ServeHTTP(w, r)
+
+		handler.ServeHTTP(w, r)
 	})
 }
 

@@ -10,22 +10,23 @@ import (
 	"pier/internal/model"
 )
 
-// ErrStarting is what Config.Ready returns until this node has its cluster's state.
+// ErrStarting is the error that Config.Ready returns until this node has received the cluster's state.
 var ErrStarting = errors.New("this node has not joined its cluster yet")
 
-// whenReady answers 503 while this node can't serve clients. For example, it knows no users before it has the cluster's
-// state.
+// whenReady is middleware that responds with status 503 while this node can't serve clients. For example, a node can't
+// authenticate anyone before it has received the cluster's state.
 func (a *API) whenReady(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		if err := a.cfg.Ready(false); err != nil {
 			return &model.UnavailableError{Reason: err.Error(), Err: err}
 		}
+
 		next.ServeHTTP(w, r)
 		return nil
 	})
 }
 
-// healthz answers while the process runs.
+// healthz is the liveness probe. It succeeds as long as the process is running.
 func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
@@ -49,8 +50,8 @@ func (a *API) checkRestart() error {
 	return nil
 }
 
-// readyz answers whether this node can serve pulls, or with ?for=push also pushes. With ?for=restart it answers whether
-// a rollout may stop the next node.
+// readyz is the readiness probe. By default, it succeeds if this node can serve pulls. With ?for=push, the node must be
+// able to accept pushes too. With ?for=restart, it succeeds once a rolling restart may move on to the next node.
 func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	var err error
 	switch purpose := r.URL.Query().Get("for"); purpose {
@@ -61,10 +62,13 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported, "unknown value of for; use push, restart, or none")
 	}
+
 	if err != nil {
-		answer := apierr.From(&model.UnavailableError{Reason: "not ready: " + err.Error()})
-		answer.Write(w) // if readyz returned the error, each probe would be logged
+		// Write the response here, because returning the error would log a warning for every failed probe.
+		response := apierr.From(&model.UnavailableError{Reason: "not ready: " + err.Error()})
+		response.Write(w)
 		return nil
 	}
+
 	return request.WriteJSON(w, map[string]string{"status": "ready"})
 }

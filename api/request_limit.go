@@ -11,54 +11,77 @@ import (
 )
 
 const (
+	// maxRequests caps the default for the number of concurrent requests; see Config.MaxInFlight.
 	maxRequests = 1024
-	// stuckTransfers is how long no transfer must have got a place before those that wait lose their connections.
+	// stuckTransfers is how long the queue of transfers must have stood still before waiting transfers are dropped to free
+	// their connections.
 	stuckTransfers = time.Minute
 
-	// Admin API requests, lists and web pages are kept in memory while clients send or read them. Together they take at
-	// most clientMemory bytes. At most memoryQueue of them may wait for memory, since a waiting answer already uses some.
+	// Admin API requests, listings and web pages stay in memory while clients send or read them. clientMemory is how many
+	// bytes they may use together.
 	clientMemory = 64 << 20
-	memoryQueue  = 8
-	memoryWait   = 10 * time.Second
+	// memoryQueue is how many requests may wait for that memory, and memoryWait is for how long. The queue is short
+	// because a waiting response already occupies memory.
+	memoryQueue = 8
+	memoryWait  = 10 * time.Second
 )
 
-// newPools divides the connections. One account may serve a whole fleet, so it can have all transfers but an eighth.
-// Further transfers wait without a limit, since those that have a place either move or are ended.
-func newPools(r limits.Resources, maxInFlight int) *request.Pools {
-	n := r.Connections()
-	transfers := n * 3 / 4
+// newPools sizes the request pools according to how many connections and how much memory the process can afford.
+func newPools(resources limits.Resources, maxInFlight int) *request.Pools {
+	conns := resources.Connections()
+	transfers := conns * 3 / 4
+
 	return &request.Pools{
 		Requests: limits.Pool{
-			Size: cmp.Or(int64(maxInFlight), min(n/2, maxRequests)), Patience: request.Patience,
-			Queue: int(n / 2), Wait: limits.QueueWait,
+			Size:     cmp.Or(int64(maxInFlight), min(conns/2, maxRequests)),
+			Patience: request.Patience,
+			Queue:    int(conns / 2),
+			Wait:     limits.QueueWait,
 		},
+
+		// A whole fleet of machines may pull with one account, so a single caller can have seven eighths of the transfers.
+		// The queue needs no limits, because each running transfer either makes progress or is evicted.
 		Transfers: limits.Pool{
-			Size: transfers, Share: transfers - transfers/8, Patience: request.TransferPatience,
-			Queue: math.MaxInt, Wait: math.MaxInt64,
+			Size:     transfers,
+			Share:    transfers - transfers/8,
+			Patience: request.TransferPatience,
+			Queue:    math.MaxInt,
+			Wait:     math.MaxInt64,
 		},
+
 		Memory: limits.Pool{
-			Size: r.Part(16, clientMemory), Patience: request.Patience, Queue: memoryQueue, Wait: memoryWait,
+			Size:     resources.Part(16, clientMemory),
+			Patience: request.Patience,
+			Queue:    memoryQueue,
+			Wait:     memoryWait,
 		},
 	}
 }
 
-// shedTransfer frees a connection for a new client, if many transfers wait in a queue that doesn't move.
-func (a *API) shedTransfer() { a.pools.Transfers.Shed(int(a.conns.open.Size/8), stuckTransfers) }
+// shedTransfer frees a connection for a new client by dropping one waiting transfer. It does so only if the queue of
+// transfers is stuck and occupies more than an eighth of all connections.
+func (a *API) shedTransfer() {
+	keep := int(a.conns.open.Size / 8)
+	a.pools.Transfers.Shed(keep, stuckTransfers)
+}
 
-// limitConcurrency bounds how many requests are served at once. Requests through the control socket don't count.
+// limitConcurrency is middleware that limits how many requests are served at once. Requests through the control socket
+// are exempt.
 func (a *API) limitConcurrency(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		x := request.Of(w)
-		if !x.Operator() {
-			if err := x.Enter(r.Context(), a.pools); err != nil {
+		info := request.Of(w)
+		if !info.Operator() {
+			if err := info.Enter(r.Context(), a.pools); err != nil {
 				return err
 			}
-			defer x.Leave()
-			if c, ok := r.Context().Value(connectionKey{}).(*connection); ok {
-				x.Delivered = c.delivered
+			defer info.Leave()
+
+			if conn, ok := r.Context().Value(connectionKey{}).(*connection); ok {
+				info.Delivered = conn.delivered
 			}
 		}
-		x.SetIdle(request.BodyIdle)
+
+		info.SetIdle(request.BodyIdle)
 		next.ServeHTTP(w, r)
 		return nil
 	})

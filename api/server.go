@@ -15,16 +15,22 @@ import (
 const (
 	headerTimeout = 30 * time.Second
 	idleTimeout   = 2 * time.Minute
-	maxHeader     = 24 << 10 // Podman asks for up to 1,024 ranges of a layer at once
+
+	// maxHeader is the maximum size of a request header, in bytes. It has to allow for Podman, which asks for up to 1,024
+	// ranges of a layer in one request.
+	maxHeader = 24 << 10
 )
 
-// Server returns the server for clients, and the listener that it must serve in place of l. When the node has as many
-// connections as its resources allow, the listener closes idle ones, or else accepts new ones later.
+// Server returns the HTTP server for clients, and a wrapper of l that the server must be run on. config is nil for
+// plain HTTP.
+//
+// The wrapper enforces the node's connection limit. At the limit, it closes idle connections, or else makes new clients
+// wait.
 func (a *API) Server(l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
 	return a.server(a.Handler(), l, config)
 }
 
-// HubMirrorServer is like Server, for HubMirror. Both share the limits.
+// HubMirrorServer is like Server, but serves the HubMirror handler. The two servers share one connection limit.
 func (a *API) HubMirrorServer(l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
 	return a.server(a.HubMirror(), l, config)
 }
@@ -35,35 +41,46 @@ func (a *API) server(h http.Handler, l net.Listener, config *tls.Config) (*http.
 	return s, a.conns.listener(l, config != nil)
 }
 
-// Server is like API.Server, for the HTTP port. It keeps few connections, since its answers are short.
-func (s HTTPSRedirect) Server(l net.Listener, r limits.Resources, logger *slog.Logger) (*http.Server, net.Listener) {
-	n := max(r.Connections()/32, 8)
-	return NewServer(s, logger), newConnections(n, n/4).listener(l, false)
+// Server returns the server for the plain HTTP port, and a wrapper of l that the server must be run on. Redirects are
+// quick, so the wrapper allows only a small fraction of the connections that resources would permit.
+func (s HTTPSRedirect) Server(
+	l net.Listener, resources limits.Resources, logger *slog.Logger,
+) (*http.Server, net.Listener) {
+	open := max(resources.Connections()/32, 8)
+	conns := newConnections(open, open/4)
+	return NewServer(s, logger), conns.listener(l, false)
 }
 
-// NewServer returns a server without a limit on connections, as the control socket needs it. A TLS handshake and a
-// header may take 30 s each, a header may have 24 KiB, and a connection may be idle for two minutes. There is no fixed
-// deadline for bodies; package request checks that they make progress.
+// NewServer returns an HTTP/1 server with Pier's timeouts. Unlike API.Server, it doesn't limit the number of
+// connections, which suits the control socket. logger may be nil.
+//
+// The TLS handshake and a request header may take 30 seconds each, a header may have 24 KiB, and a connection may be
+// idle for two minutes. Bodies have no fixed deadline; package request checks that they make progress instead.
 func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
+
+	// HTTP/2 stays disabled, because a single connection could then carry hundreds of requests with large headers.
 	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true) // one HTTP/2 connection could have hundreds of requests with large headers
+	protocols.SetHTTP1(true)
+
 	stopping, stop := context.WithCancel(context.Background())
-	s := &http.Server{
-		BaseContext: func(net.Listener) context.Context { return request.WithStopping(stopping.Done()) },
-		Protocols:   protocols,
-		ConnState:   connectionChanged,
-		ConnContext: withConnection,
-		Handler:     trackConnection(h),
-		// Go's own answer to OPTIONS * would bypass all limits.
+	server := &http.Server{
+		BaseContext:       func(net.Listener) context.Context { return request.WithStopping(stopping.Done()) },
+		Protocols:         protocols,
+		ConnState:         connectionChanged,
+		ConnContext:       withConnection,
+		Handler:           trackConnection(h),
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeader,
+		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+
+		// The built-in handler for "OPTIONS *" would bypass all limits.
 		DisableGeneralOptionsHandler: true,
-		ReadHeaderTimeout:            headerTimeout,
-		IdleTimeout:                  idleTimeout,
-		MaxHeaderBytes:               maxHeader,
-		ErrorLog:                     slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}
-	s.RegisterOnShutdown(stop)
-	return s
+	server.RegisterOnShutdown(stop)
+
+	return server
 }
