@@ -92,12 +92,18 @@ func New(
 		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
 	}
 	a.conns.shed, a.started = a.shedTransfer, time.Now()
-	a.metrics.registry.MustRegister(poolCollector{
-		"connections": &a.conns.open, "headers": &a.conns.headers, "requests": &a.pools.Requests,
-		"transfers": &a.pools.Transfers,
-	})
-	a.metrics.registry.MustRegister(expiryCollector{control}, upstreamCollector{m}, inUseCollector{state},
-		webhookCollector{cfg.Webhooks})
+
+	a.metrics.registry.MustRegister(
+		poolCollector("connections", &a.conns.open),
+		poolCollector("headers", &a.conns.headers),
+		poolCollector("requests", &a.pools.Requests),
+		poolCollector("transfers", &a.pools.Transfers),
+		expiryCollector(control),
+		upstreamCollector(m),
+		inUseCollector(state),
+		webhookCollector(cfg.Webhooks),
+	)
+
 	if !cfg.UI {
 		return a, nil
 	}

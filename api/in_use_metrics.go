@@ -1,33 +1,29 @@
 package api
 
 import (
-	"github.com/prometheus/client_golang/prometheus"
-
 	"pier/fsm"
 	"pier/images"
 )
 
-// inUseCollector describes the lists of images in use. It names none, since the metrics may be public and a list has
-// the name of a robot.
-type inUseCollector struct{ state *fsm.State }
+// inUseCollector summarizes the lists in which clients report the images that they are running. It exports only totals,
+// because each list is named after a robot account and the metrics may be public.
+func inUseCollector(state *fsm.State) collectorFunc {
+	return func(out metricWriter) {
+		lists, err := images.InUseLists(state)
+		if err != nil || len(lists) == 0 {
+			return
+		}
 
-// Describe is part of prometheus.Collector. It describes nothing in advance.
-func (inUseCollector) Describe(chan<- *prometheus.Desc) {}
+		references := 0
+		oldest := lists[0].Reported.Unix()
+		for _, list := range lists {
+			references += len(list.References())
+			oldest = min(oldest, list.Reported.Unix())
+		}
 
-// Collect is part of prometheus.Collector.
-func (c inUseCollector) Collect(ch chan<- prometheus.Metric) {
-	lists, err := images.InUseLists(c.state)
-	if err != nil || len(lists) == 0 {
-		return
+		out.gauge("pier_in_use_lists", float64(len(lists)), "Lists in which clients report the images that they use.")
+		out.gauge("pier_in_use_images", float64(references), "Tags and digests that clients have reported as in use.")
+		out.gauge("pier_in_use_oldest_report_timestamp_seconds", float64(oldest),
+			"Time at which the least recently updated list of images in use was reported.")
 	}
-	references, oldest := 0, lists[0].Reported.Unix()
-	for _, l := range lists {
-		references, oldest = references+len(l.References()), min(oldest, l.Reported.Unix())
-	}
-	add := func(name, help string, value float64) {
-		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, value)
-	}
-	add("pier_in_use_lists", "Lists of images in use.", float64(len(lists)))
-	add("pier_in_use_images", "Tags and digests in those lists.", float64(references))
-	add("pier_in_use_oldest_report_timestamp_seconds", "Time of the oldest list's last report.", float64(oldest))
 }

@@ -5,13 +5,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"pier/api/client"
 )
 
 const (
-	// statusReuse is how long scrapes share a status. Getting one asks all nodes, and the metrics may be public.
+	// statusReuse is how long scrapes share one cluster status. Fetching the status queries every node, so public metrics
+	// could otherwise be used to flood the cluster.
 	statusReuse = 500 * time.Millisecond
 	// statusWait is how long a scrape waits for a new status. After that it uses the previous one, so that a peer that
 	// hangs doesn't make this node look down.
@@ -51,7 +50,8 @@ func (c *statusCollector) refresh(ctx context.Context) {
 	}
 
 	status, err := c.status(ctx)
-	if err != nil || len(status.Nodes) == 0 { // this node isn't a member
+	if err != nil || len(status.Nodes) == 0 {
+		// This node isn't a member of a cluster, so there is no status to export.
 		c.last.Store(nil)
 		return
 	}
@@ -81,31 +81,22 @@ func (c *statusCollector) current() (client.Status, bool) {
 	return last.Status, true
 }
 
-// Describe is part of prometheus.Collector. It describes nothing in advance.
-func (*statusCollector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect is part of prometheus.Collector.
-func (c *statusCollector) Collect(ch chan<- prometheus.Metric) {
-	add := func(name, help string, value int, labels prometheus.Labels) {
-		desc := prometheus.NewDesc(name, help, nil, labels)
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value))
-	}
-	bit := map[bool]int{true: 1}
-
-	// Without a status, the metrics promise nothing, but don't report a failure either.
+func (c *statusCollector) collect(out metricWriter) {
+	// Without a status, report the cluster as not healthy and as tolerating no failure, but don't report an outage.
 	status, known := c.current()
 	if !known {
 		status = client.Status{TakesPushes: true, ReplicasUnknown: true}
 	}
 
-	add("pier_cluster_healthy", "1 if `pier cluster status` calls the cluster healthy.", bit[status.Healthy], nil)
-	add("pier_cluster_replicas_unknown", "1 if some nodes have not confirmed their replicas yet.",
-		bit[status.ReplicasUnknown], nil)
-	add("pier_cluster_under_replicated", "1 if some layers have too few replicas, or have all of them in one zone.",
-		bit[status.UnderReplicated], nil)
+	out.boolean("pier_cluster_healthy", status.Healthy, "1 if `pier cluster status` calls the cluster healthy.")
+	out.boolean("pier_cluster_replicas_unknown", status.ReplicasUnknown,
+		"1 if some nodes have not confirmed their replicas yet.")
+	out.boolean("pier_cluster_under_replicated", status.UnderReplicated,
+		"1 if some layers have too few replicas, or have all of them in one zone.")
+
 	if known {
-		add("pier_cluster_replicas", "Nodes that should hold each layer now.", status.Replicas, nil)
-		add("pier_cluster_write_quorum", "Replicas that a push waits for.", status.WriteQuorum, nil)
+		out.gauge("pier_cluster_replicas", float64(status.Replicas), "Nodes that should hold each layer now.")
+		out.gauge("pier_cluster_write_quorum", float64(status.WriteQuorum), "Replicas that a push waits for.")
 	}
 
 	tolerated := map[string]int{"push": status.CanFail, "pull": status.PullsCanFail}
@@ -117,14 +108,15 @@ func (c *statusCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	for operation, nodes := range tolerated {
-		add("pier_tolerated_node_failures", "Nodes that can fail before the operation stops; -1 if it has stopped.",
-			nodes, prometheus.Labels{"operation": operation})
+		out.with("operation", operation).gauge("pier_tolerated_node_failures", float64(nodes),
+			"Nodes that can fail before the operation stops; -1 if it has stopped.")
 	}
 
 	for _, zone := range status.Zones {
-		for operation, works := range map[string]bool{"push": zone.PushesSurvive, "pull": zone.PullsSurvive} {
-			add("pier_zone_failure_tolerated", "1 if the operation goes on when the zone fails.", bit[works],
-				prometheus.Labels{"operation": operation, "zone": zone.Name})
+		survives := map[string]bool{"push": zone.PushesSurvive, "pull": zone.PullsSurvive}
+		for operation, works := range survives {
+			series := out.with("zone", zone.Name).with("operation", operation)
+			series.boolean("pier_zone_failure_tolerated", works, "1 if the operation keeps working when the zone fails.")
 		}
 	}
 }

@@ -1,32 +1,27 @@
 package api
 
-import (
-	"github.com/prometheus/client_golang/prometheus"
+import "pier/images/webhook"
 
-	"pier/images/webhook"
-)
+// webhookCollector exports the lag of each webhook, and counts the deliveries that this node has attempted while it was
+// the leader.
+func webhookCollector(webhooks *webhook.Webhooks) collectorFunc {
+	return func(out metricWriter) {
+		// The error can be ignored, because other metrics already show when the state is unreadable.
+		statuses, _ := webhooks.Status()
+		attempts := webhooks.Sender.Attempts()
 
-// webhookCollector has the lag of each webhook, and the requests that this node has made while it led.
-type webhookCollector struct{ webhooks *webhook.Webhooks }
+		for _, status := range statuses {
+			hook := out.with("webhook", status.Name)
+			if !status.Paused {
+				hook.gauge("pier_webhook_lag_seconds", status.Lag.Seconds(),
+					"Age of the oldest undelivered event; absent while the webhook is paused.")
+			}
 
-// Describe is part of prometheus.Collector. It describes nothing in advance.
-func (webhookCollector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect is part of prometheus.Collector.
-func (c webhookCollector) Collect(ch chan<- prometheus.Metric) {
-	lag := prometheus.NewDesc("pier_webhook_lag_seconds", "Age of the oldest event that waits, unless paused.",
-		[]string{"webhook"}, nil)
-	deliveries := prometheus.NewDesc("pier_webhook_deliveries_total", "Requests of this node, by their result.",
-		[]string{"webhook", "result"}, nil)
-	all, _ := c.webhooks.Status() // if the state can't be read, other metrics show that
-	attempts := c.webhooks.Sender.Attempts()
-	for _, w := range all {
-		if !w.Paused {
-			ch <- prometheus.MustNewConstMetric(lag, prometheus.GaugeValue, w.Lag.Seconds(), w.Name)
-		}
-		for _, result := range []string{"delivered", "failed", "skipped"} {
-			n := attempts[webhook.Attempt{Webhook: w.Name, Result: result}]
-			ch <- prometheus.MustNewConstMetric(deliveries, prometheus.CounterValue, float64(n), w.Name, result)
+			for _, result := range []string{"delivered", "failed", "skipped"} {
+				count := attempts[webhook.Attempt{Webhook: status.Name, Result: result}]
+				hook.with("result", result).counter("pier_webhook_deliveries_total", float64(count),
+					"Webhook deliveries that this node has attempted, by result.")
+			}
 		}
 	}
 }

@@ -14,7 +14,7 @@ const alertsFile = "../../deploy/monitoring/alerts.yaml"
 
 var (
 	metricName  = regexp.MustCompile(`\bpier_[a-z_]+`)
-	declaration = regexp.MustCompile(`"(pier_[a-z_]+)",\s*(?:Help:\s*)?"([^"]+)"`)
+	declaration = regexp.MustCompile(`"(pier_[a-z_]+)",(?:\s*Help:|[^,\n]+,)\s*"([^"]+)"`)
 	alertName   = regexp.MustCompile(`alert: (\w+)`)
 )
 
