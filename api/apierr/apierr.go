@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The error codes of the distribution spec, and a few that Pier adds.
+// These are the error codes of the OCI distribution spec, and a few that Pier adds.
 const (
 	BlobUnknown         = "BLOB_UNKNOWN"
 	UploadInvalid       = "BLOB_UPLOAD_INVALID"
@@ -34,24 +34,26 @@ const (
 	Unsupported         = "UNSUPPORTED"
 )
 
-// Error is an error with the answer that the client gets.
+// Error is an error that describes the HTTP response to send for it.
 type Error struct {
-	Status     int
-	Code       string
-	Message    string
-	Detail     any
-	RetryAfter time.Duration // sent if above zero
-	Challenge  string        // the WWW-Authenticate header of a 401
+	Status     int           // the HTTP status code
+	Code       string        // an OCI error code, such as BlobUnknown
+	Message    string        // the text that clients show to their users
+	Detail     any           // optional structured data, which is sent as JSON
+	RetryAfter time.Duration // if positive, is sent as the Retry-After header
+	Challenge  string        // the WWW-Authenticate header, for status 401
 }
 
-// New returns an Error with a formatted message.
+// New returns an Error with the given HTTP status and OCI error code. It formats the message as fmt.Sprintf does.
 func New(status int, code, format string, args ...any) *Error {
 	return &Error{Status: status, Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
+// Error returns the status, the code and the message in one string.
 func (e *Error) Error() string { return fmt.Sprintf("%d %s: %s", e.Status, e.Code, e.Message) }
 
-// BodyError is a failure to read a request's body, which is the client's fault.
+// BodyError wraps an error from reading a request body. From blames such an error on the client, and responds with a
+// 4xx status.
 type BodyError struct{ Err error }
 
 func (e *BodyError) Error() string { return "read the request's body: " + e.Err.Error() }
@@ -59,7 +61,7 @@ func (e *BodyError) Error() string { return "read the request's body: " + e.Err.
 // Unwrap returns the cause.
 func (e *BodyError) Unwrap() error { return e.Err }
 
-// Body is the error format of the distribution spec.
+// Body is the JSON body of an error response, as the OCI distribution spec defines it.
 type Body struct {
 	Errors []Entry `json:"errors"`
 }
@@ -71,30 +73,38 @@ type Entry struct {
 	Detail  any    `json:"detail,omitempty"`
 }
 
-// Write sends the answer. It drops headers that describe content, since none follows.
+// Write sends the error as a JSON response. It first removes the headers that a handler may have set for the content
+// that it meant to send.
 func (e *Error) Write(w http.ResponseWriter) {
-	h := w.Header()
+	header := w.Header()
 	for _, name := range []string{"ETag", "Cache-Control", "Accept-Ranges", "Docker-Content-Digest"} {
-		h.Del(name)
+		header.Del(name)
 	}
-	body, _ := json.Marshal(Body{Errors: []Entry{{Code: e.Code, Message: e.Message, Detail: e.Detail}}})
-	h.Set("Content-Type", "application/json")
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+
+	entry := Entry{Code: e.Code, Message: e.Message, Detail: e.Detail}
+	body, _ := json.Marshal(Body{Errors: []Entry{entry}})
+
+	header.Set("Content-Type", "application/json")
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Content-Length", strconv.Itoa(len(body)))
 	if e.Challenge != "" {
-		h.Set("WWW-Authenticate", e.Challenge)
+		header.Set("WWW-Authenticate", e.Challenge)
 	}
 	if e.RetryAfter > 0 {
-		h.Set("Retry-After", strconv.Itoa(int(max((e.RetryAfter+time.Second-1)/time.Second, 1))))
+		secondsRoundedUp := max((e.RetryAfter+time.Second-1)/time.Second, 1)
+		header.Set("Retry-After", strconv.Itoa(int(secondsRoundedUp)))
 	}
+
 	w.WriteHeader(e.Status)
 	_, _ = w.Write(body)
 }
 
-// OneLine returns Printable of the first 200 bytes of s. The result is safe in a log line and in a quoted header.
+// OneLine truncates untrusted text to 200 bytes and sanitizes it with Printable. The result is safe to use in a log
+// line or a quoted header value.
 func OneLine(s string) string { return Printable(s[:min(len(s), 200)]) }
 
-// Printable replaces " by ', and backslashes and all bytes that aren't printable ASCII by spaces.
+// Printable sanitizes untrusted text. It replaces double quotes with single quotes, and replaces backslashes and all
+// bytes that aren't printable ASCII with spaces.
 func Printable(s string) string {
 	out := []byte(s)
 	for i, c := range out {

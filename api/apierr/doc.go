@@ -1,5 +1,7 @@
-// Package apierr turns errors into answers: an HTTP status, an OCI error code and a message that says what to do next.
+// Package apierr turns Go errors into HTTP error responses. Each response has a status, an OCI error code, and a
+// message that tells the user what to do next.
 //
-// The table in responses.go has the errors of the packages that the API uses, such as fsm and blobsync; handlers create
-// other refusals with New. All other errors are answered with 500 and no details: only the log has those.
+// Start reading at From and at the table in responses.go, which covers the errors of the lower packages, such as fsm
+// and blobsync. Handlers create their own errors with New. Every other error becomes status 500, and its details appear
+// only in the log.
 package apierr

@@ -22,18 +22,23 @@ import (
 )
 
 const (
-	statusClientGone = 499 // only for logs and metrics
-	maxDetails       = 100 // digests in an answer
+	// statusClientGone is the unofficial status for a request whose client has disconnected. It appears only in logs and
+	// metrics.
+	statusClientGone = 499
+	// maxDetails is how many digests an error response may list.
+	maxDetails = 100
 
+	// These are the values for the Retry-After header.
 	retrySoon      = 3 * time.Second
 	retryLater     = 5 * time.Second
 	retryMuchLater = 30 * time.Second
 )
 
-// ErrClientGone ends a request whose client closed the connection.
+// ErrClientGone means that the client closed the connection before its request was finished.
 var ErrClientGone error = New(statusClientGone, Unknown, "the client closed the connection")
 
-// responses has the answer to each error of the packages that the API uses.
+// responses maps the sentinel errors of the lower packages to HTTP responses. The first match wins, so an error must be
+// listed before any more general error that it wraps.
 var responses = []struct {
 	err     error
 	status  int
@@ -102,8 +107,8 @@ var responses = []struct {
 		"this node stopped applying changes; see its log, and use another node"},
 	{fsm.ErrStale, 503, Unavailable, retrySoon, "the change took too long and was dropped; try again"},
 	{cluster.ErrNotMember, 503, Unavailable, 0, cluster.ErrNotMember.Error()},
-	// Docker and Podman show an error's text only for a 4xx, and all clients that repeat a request after a 503 also do so
-	// after a 408.
+	// Docker and Podman show the message only for a 4xx status, so this is 408 instead of 503. All clients that retry
+	// after 503 also retry after 408.
 	{images.ErrNoMajority, 408, Unavailable, retryLater, images.ErrNoMajority.Error()},
 	{model.ErrUnavailable, 503, Unavailable, retrySoon, "the cluster can't answer now; try again"},
 
@@ -115,7 +120,7 @@ var responses = []struct {
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,
 		"the received bytes don't match this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
-	// A full disk is 408 and not 503 or 507: Docker and Podman show an error's text only if its status is below 500.
+	// A full disk gets status 408 instead of 503 or 507, because Docker and Podman show the message only for a 4xx status.
 	{blobsync.ErrNodesFull, 408, Unavailable, retryMuchLater,
 		"too many of the nodes' disks are full or refuse writes; `pier doctor` says what to do before you push"},
 	{disk.ErrNoInodes, 408, Unavailable, retryMuchLater,
@@ -141,80 +146,130 @@ var responses = []struct {
 	{context.Canceled, 503, Unavailable, retrySoon, "this node is stopping; try again or use another node"},
 }
 
-// From returns the answer to an error. An unknown error gets a 500 without details.
+// From returns the HTTP response for an error, and never returns nil. If err wraps an *Error, that is the response. An
+// error that From doesn't know becomes status 500 with a generic message, so that no internal details reach the client.
 func From(err error) *Error {
-	var known *Error
-	if errors.As(err, &known) {
-		return known
+	if response, ok := errors.AsType[*Error](err); ok {
+		return response
 	}
+
 	if refused, ok := errors.AsType[*images.RequestError](err); ok {
 		return fromRefusal(refused)
 	}
-	if e := fromTyped(err); e != nil {
-		return e
+
+	if response := fromTyped(err); response != nil {
+		return response
 	}
-	for _, a := range responses {
-		if errors.Is(err, a.err) {
-			return &Error{Status: a.status, Code: a.code, Message: a.message, RetryAfter: a.retry}
+
+	for _, entry := range responses {
+		if errors.Is(err, entry.err) {
+			return &Error{Status: entry.status, Code: entry.code, Message: entry.message, RetryAfter: entry.retry}
 		}
 	}
+
 	return New(500, Unknown, "internal error; the registry's log has the details under this X-Request-Id")
 }
 
-// fromTyped answers the errors that carry details.
+// fromTyped returns the response for the error types that carry details, or nil if err is none of them.
 func fromTyped(err error) *Error {
-	var body *BodyError
-	var manifest *fsm.ManifestError
-	var missing *fsm.MissingError
-	var referenced *fsm.ReferencedError
-	var short *blobsync.ShortError
-	var fewHolders *blobsync.FewHoldersError
-	var unavailable *model.UnavailableError
-	var damaged *fsm.DamagedManifestError
-	var wrongDigest *images.DigestError
-	var wrongSize *fsm.SizeError
-	var isCopy *mirror.ReadOnlyError
-	var setting *model.SettingError
-	var unsigned *images.UnsignedError
-	switch {
-	case errors.As(err, &unsigned):
+	if unsigned, ok := errors.AsType[*images.UnsignedError](err); ok {
 		return New(403, Denied, "%v", unsigned)
-	case errors.As(err, &isCopy):
-		return New(405, Unsupported, "%v", isCopy)
-	case errors.As(err, &setting):
-		return fromSetting(setting)
-	case errors.As(err, &wrongDigest):
-		return New(400, DigestInvalid, "%v", wrongDigest)
-	case errors.As(err, &wrongSize):
-		return New(400, SizeInvalid, "%v", wrongSize)
-	case errors.As(err, &damaged):
-		return &Error{Status: 503, Code: Unavailable, RetryAfter: retrySoon,
-			Message: "this node's copy of the manifest is damaged, and no other node sent one; push the image again"}
-	case errors.As(err, &body):
-		return fromBody(body)
-	case errors.As(err, &manifest):
-		return New(400, ManifestInvalid, "invalid manifest: %s", manifest.Reason)
-	case errors.As(err, &missing):
-		return &Error{Status: 400, Code: ManifestBlobUnknown, Detail: digestDetail("digests", missing.Digests),
-			Message: "the manifest references content that this repository doesn't have; push it first (an index " +
-				"may lack platforms after `pier policy set PATTERN --sparse-indexes`)"}
-	case errors.As(err, &referenced):
-		return &Error{Status: 405, Code: Unsupported, Detail: digestDetail("manifests", referenced.Manifests),
-			Message: "images in this repository contain this blob or manifest; delete those images first"}
-	case errors.As(err, &fewHolders): // 408 like a full disk, so that clients show the text
-		return New(408, Unavailable, "%v", fewHolders)
-	case errors.As(err, &short):
-		return &Error{Status: 503, Code: Unavailable, RetryAfter: retrySoon, Detail: digestDetail("digests", short.Digests),
-			Message: "too few nodes have copies of all blobs yet; copying continues, push the manifest again"}
-	case errors.As(err, &unavailable):
-		retry := max(cmp.Or(unavailable.RetryAfter, retrySoon), time.Second)
-		return &Error{Status: 503, Code: Unavailable, RetryAfter: retry, Message: unavailable.Error()}
 	}
+
+	if mirrored, ok := errors.AsType[*mirror.ReadOnlyError](err); ok {
+		return New(405, Unsupported, "%v", mirrored)
+	}
+
+	if setting, ok := errors.AsType[*model.SettingError](err); ok {
+		return fromSetting(setting)
+	}
+
+	if response := fromContent(err); response != nil {
+		return response
+	}
+
+	return fromCluster(err)
+}
+
+// fromContent returns the response for an error about a blob, a manifest or a request body, or nil for other errors.
+func fromContent(err error) *Error {
+	if wrongDigest, ok := errors.AsType[*images.DigestError](err); ok {
+		return New(400, DigestInvalid, "%v", wrongDigest)
+	}
+
+	if wrongSize, ok := errors.AsType[*fsm.SizeError](err); ok {
+		return New(400, SizeInvalid, "%v", wrongSize)
+	}
+
+	if _, ok := errors.AsType[*fsm.DamagedManifestError](err); ok {
+		return &Error{
+			Status:     503,
+			Code:       Unavailable,
+			Message:    "this node's copy of the manifest is damaged, and no other node sent one; push the image again",
+			RetryAfter: retrySoon,
+		}
+	}
+
+	if body, ok := errors.AsType[*BodyError](err); ok {
+		return fromBody(body)
+	}
+
+	if invalid, ok := errors.AsType[*fsm.ManifestError](err); ok {
+		return New(400, ManifestInvalid, "invalid manifest: %s", invalid.Reason)
+	}
+
+	if missing, ok := errors.AsType[*fsm.MissingError](err); ok {
+		return &Error{
+			Status: 400,
+			Code:   ManifestBlobUnknown,
+			Message: "the manifest references content that this repository doesn't have; push it first (an index " +
+				"may lack platforms after `pier policy set PATTERN --sparse-indexes`)",
+			Detail: digestDetail("digests", missing.Digests),
+		}
+	}
+
+	if referenced, ok := errors.AsType[*fsm.ReferencedError](err); ok {
+		return &Error{
+			Status:  405,
+			Code:    Unsupported,
+			Message: "images in this repository contain this blob or manifest; delete those images first",
+			Detail:  digestDetail("manifests", referenced.Manifests),
+		}
+	}
+
 	return nil
 }
 
+// fromCluster returns the response for an error about replication or the cluster's availability, or nil for other
+// errors.
+func fromCluster(err error) *Error {
+	if fewHolders, ok := errors.AsType[*blobsync.FewHoldersError](err); ok {
+		// As for a full disk, the status is 408 so that Docker and Podman show the message.
+		return New(408, Unavailable, "%v", fewHolders)
+	}
+
+	if short, ok := errors.AsType[*blobsync.ShortError](err); ok {
+		return &Error{
+			Status:     503,
+			Code:       Unavailable,
+			Message:    "too few nodes have copies of all blobs yet; copying continues, push the manifest again",
+			Detail:     digestDetail("digests", short.Digests),
+			RetryAfter: retrySoon,
+		}
+	}
+
+	if unavailable, ok := errors.AsType[*model.UnavailableError](err); ok {
+		retryAfter := max(cmp.Or(unavailable.RetryAfter, retrySoon), time.Second)
+		return &Error{Status: 503, Code: Unavailable, Message: unavailable.Error(), RetryAfter: retryAfter}
+	}
+
+	return nil
+}
+
+// fromBody returns the response for a request whose body couldn't be read to its end.
 func fromBody(e *BodyError) *Error {
 	const kept = "; if the upload has a session, the received bytes are kept: get its range"
+
 	var timeout interface{ Timeout() bool }
 	switch {
 	case errors.Is(e, io.ErrUnexpectedEOF), errors.Is(e, io.EOF):
@@ -225,17 +280,18 @@ func fromBody(e *BodyError) *Error {
 	return New(400, UploadInvalid, "the body could not be read"+kept)
 }
 
+// digestDetail returns an Error.Detail that lists digests under key. A long list is truncated, and "more" then counts
+// the omitted digests.
 func digestDetail(key string, digests []digest.Digest) map[string]any {
-	out := map[string]any{key: digests}
-	if len(digests) > maxDetails {
-		out[key] = digests[:maxDetails]
-		out["more"] = len(digests) - maxDetails
+	if len(digests) <= maxDetails {
+		return map[string]any{key: digests}
 	}
-	return out
+
+	return map[string]any{key: digests[:maxDetails], "more": len(digests) - maxDetails}
 }
 
-// fromSetting answers an invalid setting. The detail names the setting, so that a client can point at its own flag or
-// form field.
+// fromSetting returns the response for an invalid setting. The detail names the setting, so that a client can point at
+// its own flag or form field.
 func fromSetting(err *model.SettingError) *Error {
 	response := New(400, Invalid, "%v", err)
 	if err.Setting != "" {
