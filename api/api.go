@@ -26,6 +26,7 @@ import (
 	"pier/internal/limits"
 )
 
+// maxNodeID is the maximum length of a node's ID, which becomes part of the URLs of uploads.
 const maxNodeID = 64
 
 // Config configures an API.
@@ -33,32 +34,40 @@ type Config struct {
 	access.Node
 	admin.Options
 	Access access.Config
-	// Resources is what the process has. The limits for clients derive from it.
+
+	// Resources describes the memory and the file descriptors of the process. The limits for clients are derived from it.
 	Resources limits.Resources
-	// MaxInFlight is how many requests are served at once, without transfers of blobs. One client gets at most half, and
-	// further requests wait. 0 derives it from Resources.
+	// MaxInFlight is how many requests are served at once, not counting blob transfers. One client can use at most half of
+	// them, and further requests have to wait. If it is 0, it is derived from Resources.
 	MaxInFlight int
-	// Figures returns the metrics of the node's other parts, for /metrics.
+
+	// Figures returns the statistics of the node's other packages, for /metrics.
 	Figures func() Figures
-	// DiskUsage measures the disk of the blobs. Only Run needs it.
+	// DiskUsage measures the disk that stores the blobs. Only Run calls it.
 	DiskUsage func() disk.Usage
-	// HistoryFile keeps the node's last day over a restart. Only Run writes it.
+	// HistoryFile is the path at which Run saves the last day's activity, so that the web UI's charts survive a restart.
 	HistoryFile string
-	// MetricsPublic shows /metrics to everyone, also while access control is on.
+	// MetricsPublic lets everyone read /metrics, even if the registry requires authentication.
 	MetricsPublic bool
-	// CORSOrigins are the origins of web pages that may use /v2, or * for all.
+	// AccessLog receives one line per request. If it is nil, there is no access log.
+	AccessLog *slog.Logger
+
+	// CORSOrigins lists the origins of the web pages that may use /v2. The entry "*" allows all origins.
 	CORSOrigins []string
-	// UI serves the web UI, which shows Version as the version of this node.
-	UI      bool
+	// UI enables the web UI.
+	UI bool
+	// Version is the version of Pier that the web UI shows for this node.
 	Version string
-	// Ready returns an error unless this node can serve pulls. If push is true, it must be able to serve pushes too.
+
+	// Ready returns an error unless this node can serve pulls. If push is true, the node must be able to accept pushes
+	// too.
 	Ready func(push bool) error
-	// CaughtUp returns an error that says what this node is still waiting for after its start, or nil.
-	CaughtUp  func() error
-	AccessLog *slog.Logger // may be nil
+	// CaughtUp returns nil once this node has caught up with the cluster after starting. Until then, the error says what
+	// is still missing.
+	CaughtUp func() error
 }
 
-// API answers HTTP for one node. Nothing runs until a server calls a handler.
+// API provides the HTTP handlers and servers of one node. It is safe for concurrent use.
 type API struct {
 	cfg      Config
 	access   *access.Control
@@ -67,31 +76,41 @@ type API struct {
 	metrics  *metrics
 	pools    *request.Pools
 	conns    *connections
-	hints    rate.Sometimes // limits how often the log suggests trusted-proxies
+	hints    rate.Sometimes // limits how often the log suggests the trusted-proxies setting
 	ui       *ui.UI         // nil without a web UI
 	started  time.Time
 	caughtUp atomic.Bool // Config.CaughtUp has returned nil
 }
 
-// New checks cfg and returns an API.
+// New connects the registry, the admin API and the web UI to the other parts of a node. It starts nothing: use Server
+// to serve clients, and Run for the background work. New fails if the node's ID is invalid, or if the web UI can't be
+// set up.
 func New(
-	cfg Config, state *fsm.State, blobs *blobsync.Sync, all *images.Images, m *mirror.Mirror, cluster admin.Cluster,
+	cfg Config, state *fsm.State, blobs *blobsync.Sync, imgs *images.Images, m *mirror.Mirror, cluster admin.Cluster,
 ) (*API, error) {
 	if !request.IsToken(string(cfg.ID), maxNodeID) {
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
+
 	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
-	control := access.New(cfg.Access, state, all.Log, cfg.Logger)
+	control := access.New(cfg.Access, state, imgs.Log, cfg.Logger)
 	cfg.History = history.Load(cfg.HistoryFile, time.Now())
+
+	// Parsing request headers may use up to a quarter of the memory.
+	headerPermits := cfg.Resources.Part(4*headerMemory, maxHeaders)
+
 	a := &API{
-		cfg: cfg, access: control, hints: rate.Sometimes{Interval: time.Minute},
-		metrics:  newMetrics(cfg, all.Signatures, cluster.Status),
-		registry: registry.New(cfg.Node, state, all, m, control, cfg.Resources),
-		admin:    admin.New(cfg.Node, cfg.Options, state, blobs, all, m, control, cluster),
+		cfg:      cfg,
+		access:   control,
+		metrics:  newMetrics(cfg, imgs.Signatures, cluster.Status),
+		registry: registry.New(cfg.Node, state, imgs, m, control, cfg.Resources),
+		admin:    admin.New(cfg.Node, cfg.Options, state, blobs, imgs, m, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
-		conns:    newConnections(cfg.Resources.Connections(), cfg.Resources.Part(4*headerMemory, maxHeaders)),
+		conns:    newConnections(cfg.Resources.Connections(), headerPermits),
+		hints:    rate.Sometimes{Interval: time.Minute},
+		started:  time.Now(),
 	}
-	a.conns.shed, a.started = a.shedTransfer, time.Now()
+	a.conns.shed = a.shedTransfer
 
 	a.metrics.registry.MustRegister(
 		poolCollector("connections", &a.conns.open),
@@ -107,53 +126,70 @@ func New(
 	if !cfg.UI {
 		return a, nil
 	}
+
+	uiConfig := ui.Config{
+		Node:    cfg.Node,
+		Version: cfg.Version,
+		CA:      cfg.CA,
+		Images:  imgs,
+		Status:  cluster.Status,
+		Ready:   func() error { return a.cfg.Ready(false) },
+	}
+
 	var err error
-	a.ui, err = ui.New(ui.Config{
-		Node: cfg.Node, Version: cfg.Version, CA: cfg.CA, Images: all, Status: cluster.Status,
-		Ready: func() error { return a.cfg.Ready(false) },
-	}, state, control, a.admin)
+	a.ui, err = ui.New(uiConfig, state, control, a.admin)
 	return a, err
 }
 
-// Handler returns the handler for clients.
+// Handler returns the handler for the port that clients connect to. It serves all endpoints, subject to access control
+// and the request limits.
 func (a *API) Handler() http.Handler { return a.router(false) }
 
-// Control returns the handler for the node's control socket. It allows all requests.
+// Control returns the handler for the node's control socket. It treats every client as the node's operator, who has all
+// permissions, so it must never be exposed on the network.
 func (a *API) Control() http.Handler { return a.router(true) }
 
-// Peer returns the handler for requests from other nodes. Paths below /relay/ answer client requests that another node
-// relays, for example for an upload on this node. Other paths answer parts of admin calls. MaxInFlight doesn't limit
-// these requests here, since the other node has counted them.
+// Peer returns the handler for requests from other nodes. Under /relay/, it serves client requests that another node
+// has relayed, for example because this node owns the upload. All other paths serve this node's part of a cluster-wide
+// admin call.
+//
+// Config.MaxInFlight doesn't apply to these requests, because the sending node has already counted them.
 func (a *API) Peer() http.Handler {
+	tracked := func(next http.Handler) http.Handler {
+		return a.track(false, route(request.RoutePeer, next))
+	}
+	relayed := a.whenReady(request.Handle(a.registry.ServePeer))
+
 	mux := http.NewServeMux()
-	relay := a.track(false, route(request.RoutePeer, a.whenReady(request.Handle(a.registry.ServePeer))))
-	mux.Handle("/relay/", http.StripPrefix("/relay", relay))
-	mux.Handle("/", a.track(false, route(request.RoutePeer, request.Handle(a.admin.Peer))))
+	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
+	mux.Handle("/", tracked(request.Handle(a.admin.Peer)))
 	return mux
 }
 
+// router maps all paths to their handlers and middleware. operator is true for the control socket.
 func (a *API) router(operator bool) http.Handler {
 	r := chi.NewRouter()
-	r.Use(func(next http.Handler) http.Handler { return a.track(operator, next) }, normalize, namespaceFromPath)
+
+	track := func(next http.Handler) http.Handler { return a.track(operator, next) }
+	r.Use(track, normalize, namespaceFromPath)
 	if len(a.cfg.CORSOrigins) > 0 {
 		r.Use(allowOrigins(a.cfg.CORSOrigins))
 	}
-	for path, serve := range map[string]http.Handler{
-		"/healthz":       route("healthz", request.Handle(healthz)),
-		"/readyz":        route("readyz", request.Handle(a.readyz)),
-		"/metrics":       route("metrics", a.limitConcurrency(request.Handle(a.getMetrics))),
-		access.TokenPath: route("token", a.whenReady(a.limitConcurrency(request.Handle(a.access.ServeToken)))),
-	} {
-		r.Method(http.MethodGet, path, serve)
-		if path == access.TokenPath {
-			r.Method(http.MethodPost, path, serve)
-		} else {
-			r.Method(http.MethodHead, path, serve)
-		}
+
+	for _, method := range []string{http.MethodGet, http.MethodHead} {
+		r.Method(method, "/healthz", route("healthz", request.Handle(healthz)))
+		r.Method(method, "/readyz", route("readyz", request.Handle(a.readyz)))
+		r.Method(method, "/metrics", route("metrics", a.limitConcurrency(request.Handle(a.getMetrics))))
 	}
+
+	token := route("token", a.whenReady(a.limitConcurrency(request.Handle(a.access.ServeToken))))
+	r.Method(http.MethodGet, access.TokenPath, token)
+	r.Method(http.MethodPost, access.TokenPath, token)
+
 	v2 := a.whenReady(a.limitConcurrency(request.Handle(a.registry.Serve)))
 	r.Handle(registry.Prefix, v2)
 	r.Handle(registry.Prefix+"/*", v2)
+
 	r.Route(client.Prefix, func(r chi.Router) {
 		r.Use(adminRoute, a.limitConcurrency)
 		if !operator {
@@ -161,11 +197,16 @@ func (a *API) router(operator bool) http.Handler {
 		}
 		a.admin.Route(r)
 	})
+
+	// chi copies the first NotFound handler to the admin API's subrouter, so the web UI gets only the unknown paths
+	// outside that API.
 	r.NotFound(noEndpoint)
 	if a.ui != nil && !operator {
-		r.NotFound(a.limitConcurrency(request.Handle(a.servePage)).ServeHTTP)
+		pages := a.limitConcurrency(request.Handle(a.servePage))
+		r.NotFound(pages.ServeHTTP)
 	}
 	r.MethodNotAllowed(methodNotAllowed(r, v2))
+
 	return r
 }
 
@@ -173,7 +214,7 @@ func noEndpoint(w http.ResponseWriter, r *http.Request) {
 	request.Of(w).Fail(r, registry.ErrNoEndpoint)
 }
 
-// servePage answers the paths that no other endpoint has.
+// servePage offers a request that matches no other route to the web UI.
 func (a *API) servePage(w http.ResponseWriter, r *http.Request) error {
 	if !ui.Handles(r) {
 		return registry.ErrNoEndpoint
@@ -181,7 +222,7 @@ func (a *API) servePage(w http.ResponseWriter, r *http.Request) error {
 	return a.ui.Serve(w, r)
 }
 
-// route sets the name of the endpoint in metrics.
+// route is middleware that sets the name under which a request appears in the metrics.
 func route(name string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		request.Of(w).Route = name
@@ -189,35 +230,40 @@ func route(name string, next http.Handler) http.Handler {
 	})
 }
 
-// adminRoute sets the name of the endpoint in metrics, and a default action for the audit log. Each admin call replaces
-// the action by its own path.
+// adminRoute is middleware that labels a request as "admin" in the metrics. It also sets a default action for the audit
+// log, which each admin call replaces with its own path.
 func adminRoute(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		x := request.Of(w)
-		x.Route, x.Object.Action = "admin", client.Prefix+"/*"
+		info := request.Of(w)
+		info.Route = "admin"
+		info.Object.Action = client.Prefix + "/*"
 		next.ServeHTTP(w, r)
 	})
 }
 
-// methodNotAllowed refuses a method that the path of the request doesn't support. The router also sends unknown methods
-// here, even for paths that don't exist.
+// methodNotAllowed returns the handler for requests whose path doesn't support their HTTP method. chi also calls it for
+// every method that it doesn't know, even if the path doesn't exist, so the handler has to choose between status 404
+// and 405.
 func methodNotAllowed(routes chi.Routes, v2 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isRegistryPath(r.URL.Path) {
 			v2.ServeHTTP(w, r)
 			return
 		}
-		var known []string
-		for _, m := range []string{http.MethodGet, http.MethodHead, http.MethodPost} {
-			if routes.Match(chi.NewRouteContext(), m, r.URL.Path) {
-				known = append(known, m)
+
+		var allowed []string
+		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost} {
+			if routes.Match(chi.NewRouteContext(), method, r.URL.Path) {
+				allowed = append(allowed, method)
 			}
 		}
-		err := registry.ErrNoEndpoint
-		if known != nil {
-			w.Header().Set("Allow", strings.Join(known, ", "))
-			err = registry.ErrMethod
+
+		if len(allowed) == 0 {
+			noEndpoint(w, r)
+			return
 		}
-		request.Of(w).Fail(r, err)
+
+		w.Header().Set("Allow", strings.Join(allowed, ", "))
+		request.Of(w).Fail(r, registry.ErrMethod)
 	}
 }

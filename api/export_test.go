@@ -7,19 +7,21 @@ import (
 	"pier/internal/limits"
 )
 
-// This file is for the tests in package api_test. They can't be in package api, since their fixture imports it.
+// This file exposes internals to the tests in package api_test. Those tests can't be in package api, because their
+// fixture imports it.
 
 const (
 	MaxHeader     = maxHeader
 	HeaderTimeout = headerTimeout
 )
 
-// Limit returns a listener with a limit of connections.
+// Limit wraps l so that it keeps at most the given number of connections open.
 func Limit(l net.Listener, connections int64, withTLS bool) net.Listener {
 	return newConnections(connections, maxHeaders).listener(l, withTLS)
 }
 
-// LimitHeaders returns a listener with few places for headers, and their pool.
+// LimitHeaders wraps l so that it has only the given number of header permits, and also returns the pool of those
+// permits.
 func LimitHeaders(l net.Listener, headers int64) (net.Listener, *limits.Pool) {
 	s := newConnections(maxHeaders, headers)
 	return s.listener(l, false), &s.headers
