@@ -86,7 +86,7 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 
 	if a.suggestsUntrustedProxy(r, info.Status()) {
 		a.hints.Do(func() {
-			a.cfg.Logger.Warn("refused a client of a proxy; add the proxy's address to trusted-proxies, and let it set "+
+			a.cfg.Logger.Warn("refused a request from a proxy; add the proxy's address to trusted-proxies, and let it set "+
 				"X-Forwarded-For and X-Forwarded-Proto",
 				"address", access.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
 		})

@@ -60,7 +60,8 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	case "restart":
 		err = a.checkRestart()
 	default:
-		return apierr.New(http.StatusBadRequest, apierr.Unsupported, "unknown value of for; use push, restart, or none")
+		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
+			`the "for" parameter must be push or restart, or be omitted`)
 	}
 
 	if err != nil {

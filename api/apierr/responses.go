@@ -60,21 +60,21 @@ var responses = []struct {
 	{fsm.ErrManifestInvalid, 400, ManifestInvalid, 0,
 		"another version of pier refuses this manifest; run the same version on all nodes"},
 	{fsm.ErrMediaType, 409, ManifestInvalid, 0,
-		"the repository has this image with another media type; delete it before you push it with this one"},
+		"the repository has this image with another media type; delete the image before you push it with this media type"},
 	{fsm.ErrManifestTooBig, 413, ManifestInvalid, 0, "the manifest is larger than 4 MiB; move data into blobs"},
 	{fsm.ErrBlobUnknown, 404, BlobUnknown, 0, "no such blob in this repository; push it or mount it"},
 	{fsm.ErrBlobReplaced, 503, Unavailable, retrySoon, "a blob was deleted and uploaded again during the push; try again"},
 	{fsm.ErrConditionFailed, 412, PreconditionFailed, 0,
-		"the tag doesn't match If-Match or If-None-Match; read it again"},
+		"the tag doesn't match If-Match or If-None-Match; fetch the tag's current digest and try again"},
 	{fsm.ErrSizeMismatch, 400, SizeInvalid, 0,
-		"the registry has a blob with this digest and another size; a disk may be failing, so run `pier scrub --now`"},
+		"the registry has a blob with this digest but a different size; a disk may be failing, so run `pier scrub --now`"},
 	{fsm.ErrTooManyTags, 409, Conflict, 0, "the manifest has more than 10,000 tags; delete tags first"},
 	{fsm.ErrTagExists, 409, Conflict, 0, "the tag points at another image; use another tag, or delete it first"},
 	{fsm.ErrTagImmutable, 403, Denied, 0,
 		"a policy makes this tag immutable; push to another tag (`pier policy explain` shows the policy)"},
 	{fsm.ErrDeletesImmutable, 403, Denied, 0,
-		"this would remove an immutable tag, which needs the right admin on the repository (`pier policy explain` " +
-			"shows the policy)"},
+		"this would remove an immutable tag, which needs the admin permission on the repository " +
+			"(`pier policy explain` shows the policy)"},
 	{images.ErrTagLimit, 413, TagInvalid, 0, images.ErrTagLimit.Error()},
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
 	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
@@ -88,7 +88,7 @@ var responses = []struct {
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},
 	{fsm.ErrPolicyInvalid, 400, Invalid, 0,
-		"not a valid policy; the pattern must be NAME, PREFIX/** or **, and patterns of tags look like v*"},
+		"not a valid policy; the pattern must be NAME, PREFIX/** or **, and tag patterns look like v*"},
 	{fsm.ErrPolicyUnknown, 404, NameUnknown, 0, "no such policy; `pier policy ls` lists the policies"},
 
 	{fsm.ErrPrincipalUnknown, 404, NameUnknown, 0,
@@ -99,7 +99,7 @@ var responses = []struct {
 	{fsm.ErrGrantUnknown, 404, NameUnknown, 0, "no such grant; `pier access ls` lists the grants"},
 	{fsm.ErrDocumentUnknown, 404, NameUnknown, 0, "no such provider or trust rule; the ls command lists them"},
 	{fsm.ErrDocumentExists, 409, Conflict, 0, "the name is already in use"},
-	{fsm.ErrDocumentChanged, 409, Conflict, 0, "another request has just changed this; check it and try again"},
+	{fsm.ErrDocumentChanged, 409, Conflict, 0, "another request has just changed these settings; try again"},
 	{fsm.ErrDocumentTooBig, 413, Unsupported, 0, "the settings are larger than 256 KiB"},
 
 	{fsm.ErrAccessChanged, 503, Unavailable, retrySoon, "permissions changed during this request; try again"},
@@ -110,13 +110,13 @@ var responses = []struct {
 	// Docker and Podman show the message only for a 4xx status, so this is 408 instead of 503. All clients that retry
 	// after 503 also retry after 408.
 	{images.ErrNoMajority, 408, Unavailable, retryLater, images.ErrNoMajority.Error()},
-	{model.ErrUnavailable, 503, Unavailable, retrySoon, "the cluster can't answer now; try again"},
+	{model.ErrUnavailable, 503, Unavailable, retrySoon, "the cluster is temporarily unavailable; try again"},
 
 	{blobsync.ErrUploadUnknown, 404, UploadUnknown, 0,
-		"no such upload: it was finished or cancelled, it expired, or its node is gone; start the blob again " +
+		"no such upload: it was finished or cancelled, it expired, or its node is gone; restart the upload " +
 			"with a POST"},
 	{blobsync.ErrUploadBusy, 503, Unavailable, retrySoon,
-		"another request is writing to this upload; wait, then get its range"},
+		"another request is writing to this upload; wait, then GET the upload to see where to continue"},
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,
 		"the received bytes don't match this digest; the upload is kept, so you can try again with the right " +
 			"digest"},
@@ -141,7 +141,7 @@ var responses = []struct {
 		"the disk of this node became read-only; see its log, and use another node"},
 	{syscall.EMFILE, 503, Unavailable, retrySoon,
 		"this node has too many open files and connections; try again or use another node"},
-	{context.DeadlineExceeded, 503, Unavailable, retrySoon, "the answer took too long; try again"},
+	{context.DeadlineExceeded, 503, Unavailable, retrySoon, "the request timed out; try again"},
 	// A client that disconnects also cancels the context, but request.Info.Fail turns that into ErrClientGone.
 	{context.Canceled, 503, Unavailable, retrySoon, "this node is stopping; try again or use another node"},
 }
@@ -205,7 +205,7 @@ func fromContent(err error) *Error {
 		return &Error{
 			Status:     503,
 			Code:       Unavailable,
-			Message:    "this node's copy of the manifest is damaged, and no other node sent one; push the image again",
+			Message:    "this node's copy of the manifest is damaged, and no other node could supply it; push the image again",
 			RetryAfter: retrySoon,
 		}
 	}
@@ -252,7 +252,7 @@ func fromCluster(err error) *Error {
 		return &Error{
 			Status:     503,
 			Code:       Unavailable,
-			Message:    "too few nodes have copies of all blobs yet; copying continues, push the manifest again",
+			Message:    "too few nodes have copies of the image's blobs yet; replication continues, so push the manifest again",
 			Detail:     digestDetail("digests", short.Digests),
 			RetryAfter: retrySoon,
 		}
@@ -268,7 +268,7 @@ func fromCluster(err error) *Error {
 
 // fromBody returns the response for a request whose body couldn't be read to its end.
 func fromBody(e *BodyError) *Error {
-	const kept = "; if the upload has a session, the received bytes are kept: get its range"
+	const kept = "; in an upload session, the received bytes are kept: GET the upload to see where to resume"
 
 	var timeout interface{ Timeout() bool }
 	switch {

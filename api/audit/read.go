@@ -56,16 +56,17 @@ type query struct {
 func parse(r client.AuditRequest) (q query, cursor position, err error) {
 	q = query{AuditRequest: r, limit: cmp.Or(r.Limit, defaultLimit), follow: r.After != ""}
 	if q.limit < 1 || q.limit > maxLimit {
-		return q, nil, apierr.New(400, apierr.Invalid, "limit: want 1 to %d", maxLimit)
+		return q, nil, apierr.New(400, apierr.Invalid, "invalid limit: want 1 to %d", maxLimit)
 	}
 
 	if q.Only != "" && !slices.Contains(kindNames[:], q.Only) {
-		return q, nil, apierr.New(400, apierr.Invalid, "only: want %s", strings.Join(kindNames[:], ", "))
+		return q, nil, apierr.New(400, apierr.Invalid,
+			`invalid value for "only": want one of %s`, strings.Join(kindNames[:], ", "))
 	}
 
 	if q.follow {
 		if err := json.Unmarshal([]byte(r.After), &cursor); err != nil {
-			return q, nil, apierr.New(400, apierr.Invalid, `after: want the value of "next" from the previous page`)
+			return q, nil, apierr.New(400, apierr.Invalid, `set "after" to the value of "next" from the previous page`)
 		}
 	}
 

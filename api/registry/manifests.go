@@ -46,7 +46,7 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 		warnStale(w, found.Stale)
 	}
 	if found.Unsigned != nil {
-		s.Request.Warn("only callers that may push can pull this: " + found.Unsigned.Error())
+		s.Request.Warn("only callers with the push permission can pull this image: " + found.Unsigned.Error())
 	}
 
 	// Whoever pushes a manifest chooses its media type, so a browser might render it as HTML.

@@ -41,13 +41,14 @@ func (h *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 	unknownHost := ns != "" && !isMirrored && !h.isOwnHost(r, ns)
 	if !ok || unknownHost {
 		return rt, apierr.New(404, apierr.NameUnknown, "this registry does not mirror %s/%s; `pier upstream add %[1]s` "+
-			"makes it do so. If that is its own name, add it to the setting hostnames", apierr.OneLine(ns), rt.repo)
+			"sets that up. If %[1]s is a name of this registry, add it to the hostnames setting",
+			apierr.OneLine(ns), rt.repo)
 	}
 
 	isPull := r.Method == http.MethodGet || r.Method == http.MethodHead
 	if isMirrored && !isPull {
 		w.Header().Set("Allow", "GET, HEAD")
-		return rt, apierr.New(405, apierr.Unsupported, "a mirror only serves pulls; send this to %s itself", ns)
+		return rt, apierr.New(405, apierr.Unsupported, "a mirror only serves pulls; send this request directly to %s", ns)
 	}
 
 	rt.requested = rt.repo

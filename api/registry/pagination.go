@@ -35,7 +35,7 @@ func parsePage(query url.Values, limit int) (page, error) {
 
 	n, ok := parseOffset(query.Get("n"))
 	if !ok {
-		return page{}, apierr.New(400, apierr.PageInvalid, "invalid n: want a whole number, 0 or more")
+		return page{}, apierr.New(400, apierr.PageInvalid, "invalid page size n: want a whole number, 0 or more")
 	}
 
 	p.n = int(min(n, int64(limit)))

@@ -167,7 +167,7 @@ func (h *Registry) findEndpoint(w http.ResponseWriter, r *http.Request, rt route
 // ErrMethod means that an endpoint doesn't support the request's HTTP method. A handler that returns it must also set
 // the Allow header.
 var ErrMethod error = apierr.New(405, apierr.Unsupported,
-	"this endpoint doesn't support the method; the Allow header lists those that it does")
+	"this endpoint doesn't support the method; the Allow header lists the supported methods")
 
 // ServePeer serves a request that another node has authorized and relayed to this one. It never relays the request
 // further. It returns fsm.ErrAccessChanged if permissions have changed since the other node checked them, and

@@ -62,12 +62,12 @@ func removeHopHeaders(header http.Header) {
 }
 
 // errOwnerSilent means that one attempt to relay a request got no complete response from the upload's owner.
-var errOwnerSilent = errors.New("the upload's node does not answer")
+var errOwnerSilent = errors.New("the node that has the upload does not respond")
 
 // errOwnerLost tells the client that the upload's owner can't be reached. Its code is BLOB_UPLOAD_INVALID, because
 // go-containerregistry restarts the upload after that code, but not after BLOB_UPLOAD_UNKNOWN.
 var errOwnerLost = fmt.Errorf("%w: %w", blobsync.ErrUploadUnknown, apierr.New(404, apierr.UploadInvalid,
-	"the node that has this upload can't be reached; start the blob again with a POST"))
+	"the node that has this upload can't be reached; restart the upload with a POST"))
 
 // isElsewhere reports whether the route refers to an upload that another node owns.
 func (h *Registry) isElsewhere(rt route) bool {
@@ -174,7 +174,7 @@ func (h *base) isMember(ctx context.Context, s *access.Session, id model.NodeID)
 	inLocalState := func() bool {
 		nodes, err := h.state.Nodes()
 		if err != nil {
-			h.node.Logger.Warn("can't read the nodes", "err", err)
+			h.node.Logger.Warn("can't read the list of cluster members", "err", err)
 		}
 		return slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == id })
 	}
@@ -317,7 +317,7 @@ func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content 
 	}
 
 	if err != nil {
-		return fmt.Errorf("relay the answer of an upload's node: %w", err)
+		return fmt.Errorf("relay the response from the node that has the upload: %w", err)
 	}
 	return nil
 }

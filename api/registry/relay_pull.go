@@ -73,7 +73,7 @@ func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *ac
 	w.WriteHeader(resp.StatusCode)
 
 	if _, err := io.Copy(w, body); err != nil {
-		return fmt.Errorf("relay the leader's answer: %w", err)
+		return fmt.Errorf("relay the leader's response: %w", err)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func (h *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *acce
 // warnUnconfirmed adds a Warning header to a cached response that the upstream registry hasn't confirmed as current.
 func warnUnconfirmed(w http.ResponseWriter, reason string) {
 	reason = strings.NewReplacer(`"`, "'", `\`, "/").Replace(apierr.OneLine(reason))
-	w.Header().Set("Warning", `299 - "answered from the copy here: `+reason+`"`)
+	w.Header().Set("Warning", `299 - "served from the pull-through cache: `+reason+`"`)
 }
 
 // blobOpener opens a blob for reading. ranges is true if the caller will read only parts of it.

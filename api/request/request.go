@@ -205,7 +205,7 @@ func EncodeJSON(v any) ([]byte, error) {
 func WriteJSON(w http.ResponseWriter, v any) error {
 	body, err := EncodeJSON(v)
 	if err != nil {
-		return fmt.Errorf("encode the answer: %w", err)
+		return fmt.Errorf("encode the response: %w", err)
 	}
 
 	if info, ok := w.(*Info); ok {

@@ -158,10 +158,10 @@ func TestRedirectsToInsideAreRefused(t *testing.T) {
 		bubble.Run(t, target, func(t *testing.T) {
 			s := start(t, 1, nil)
 			s.hub.Fail(upstream.Status(http.StatusTemporaryRedirect, "Location", target))
-			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "inside address")
+			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "internal address")
 			expire()
 			s.hub.Fail(upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", fmt.Sprintf("Bearer realm=%q", target)))
-			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "inside address")
+			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "internal address")
 		})
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"pier/internal/egress"
 )
 
-// A public name can lead to an inside address at any time, so the check is on each real connection.
+// A public name can lead to an internal address at any time, so the check is on each real connection.
 func TestDialerRefusesInsideNames(t *testing.T) {
 	var requests atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
@@ -22,7 +22,7 @@ func TestDialerRefusesInsideNames(t *testing.T) {
 		c := New(Config{URL: url, Network: network, Timeout: LongTimeout}, &Health{})
 		err := c.ping(t.Context())
 		c.CloseIdleConnections()
-		if got := requests.Swap(0); got != want || (want == 0 && !strings.Contains(Describe(err), "inside address")) {
+		if got := requests.Swap(0); got != want || (want == 0 && !strings.Contains(Describe(err), "internal address")) {
 			t.Errorf("network %d: %d requests, %v", network, got, err)
 		}
 	}

@@ -74,7 +74,7 @@ func TestImportFromARegistry(t *testing.T) {
 	// Once the cluster has the layers, the other repositories mount them. So the good image comes last.
 	to.imports(hostile.URL, selecting("", "b*", "e*", "r*", "w*"), "broken:1 500", "endless-layer:1 wrong bytes",
 		"endless-manifest:1 larger than 4 MiB", "endless-pages more than 100000", "endless-tags larger than 8 MiB",
-		"redirect:1 inside address", "wrong:1 wrong bytes")
+		"redirect:1 internal address", "wrong:1 wrong bytes")
 	for _, repo := range []string{"endless-layer", "redirect", "wrong"} {
 		to.lacks(repo, img)
 	}

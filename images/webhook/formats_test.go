@@ -56,7 +56,7 @@ func TestGoldenFormats(t *testing.T) {
 func TestNameMayNotLeadToThisMachine(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
-	for host, want := range map[string]string{"127.0.0.1": "", "localhost": "", "LOCALHOST": "inside address"} {
+	for host, want := range map[string]string{"127.0.0.1": "", "localhost": "", "LOCALHOST": "internal address"} {
 		w := Webhook{URL: strings.Replace(server.URL, "127.0.0.1", host, 1), Secret: "secret"}
 		got := New(Config{}).Test(t.Context(), w, fsm.Event{}).Failure
 		if !strings.Contains(got, want) || want == "" && got != "" {

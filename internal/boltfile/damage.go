@@ -144,7 +144,7 @@ func Check(path string, options *bolt.Options) error {
 // checkPages checks the B+tree and the freelist that a transaction sees. data is the whole memory-mapped file.
 func checkPages(tx *bolt.Tx, data []byte) error {
 	if tx.Size() > int64(len(data)) {
-		return fmt.Errorf("it has only %d of %d bytes", len(data), tx.Size())
+		return fmt.Errorf("the file has only %d of %d bytes", len(data), tx.Size())
 	}
 	readAhead(data[:tx.Size()])
 
@@ -247,7 +247,7 @@ func (w *walk) checkTree(id uint64, low, high []byte) (last []byte, err error) {
 func (w *walk) visit(id uint64, expectedTypes ...uint16) (rawPage, error) {
 	pageCount := uint64(len(w.seen))
 	if id >= pageCount {
-		return nil, fmt.Errorf("page %d is beyond the last one", id)
+		return nil, fmt.Errorf("page %d is beyond the end of the database", id)
 	}
 
 	page := rawPage(w.data[id*w.pageSize:])
@@ -270,7 +270,7 @@ func (w *walk) visit(id uint64, expectedTypes ...uint16) (rawPage, error) {
 // mark records a reference to a page. In an intact file, no page is referenced twice.
 func (w *walk) mark(id uint64) error {
 	if id >= uint64(len(w.seen)) || w.seen[id] {
-		return fmt.Errorf("page %d is used twice, or beyond the last one", id)
+		return fmt.Errorf("page %d is used twice, or is beyond the end of the database", id)
 	}
 
 	w.seen[id] = true
@@ -364,7 +364,7 @@ func (w *walk) checkFreelist(transaction uint64) error {
 
 	for i := range count {
 		if err := w.mark(binary.NativeEndian.Uint64(freeIDs[8*i:])); err != nil {
-			return fmt.Errorf("the list of free pages: %w", err)
+			return fmt.Errorf("check the list of free pages: %w", err)
 		}
 	}
 

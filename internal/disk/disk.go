@@ -179,7 +179,7 @@ func (d *Disk) Run(ctx context.Context) error {
 		if !recovering {
 			recoveringSince = time.Now()
 		} else if time.Since(recoveringSince) > recoveryTime && d.Recovered != nil {
-			d.logger.Warn("the disk takes writes again; restarting the node", "dir", d.dir)
+			d.logger.Warn("the disk accepts writes again; restarting the node", "dir", d.dir)
 			d.Recovered()
 			return nil
 		}
@@ -211,9 +211,9 @@ func (d *Disk) probe() error {
 		// Running out of file descriptors or memory says nothing about the disk, so keep the previous result.
 		fault = d.fault
 	case fault != nil && d.fault == nil:
-		d.logger.Error("can't write to the disk, so this node takes no pushes; "+Remedy(fault), "err", fault)
+		d.logger.Error("can't write to the disk, so this node accepts no pushes; "+Remedy(fault), "err", fault)
 	case fault == nil && d.fault != nil:
-		d.logger.Info("the disk takes writes again", "dir", d.dir)
+		d.logger.Info("the disk accepts writes again", "dir", d.dir)
 	}
 
 	d.fault = fault

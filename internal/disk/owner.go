@@ -53,7 +53,7 @@ func KeepOwner(dir string) (finish func() error) {
 		defer func() { _ = root.Close() }()
 
 		if err := walkRootFiles(root, handOver); err != nil {
-			return fmt.Errorf("give the new files in %s to its owner: %w", dir, err)
+			return fmt.Errorf("change the owner of the new files in %s: %w", dir, err)
 		}
 		return nil
 	}

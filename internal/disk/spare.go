@@ -72,7 +72,7 @@ func (s *Space) Run(ctx context.Context) error {
 	check := func() {
 		err := s.makeSpare()
 		if err != nil && !alreadyWarned {
-			s.logger.Warn("there is no spare file for a full disk", "err", err)
+			s.logger.Warn("can't create the spare file that reserves disk space for emergencies", "err", err)
 		}
 		alreadyWarned = err != nil
 	}

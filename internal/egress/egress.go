@@ -75,7 +75,7 @@ func LookUp(ctx context.Context, host string) (Network, error) {
 // admit returns an error if an address is more internal than n.
 func (n Network) admit(addr netip.Addr) error {
 	if NetworkOf(addr) > n {
-		return fmt.Errorf("it leads to the inside address %s, which Pier refuses", addr)
+		return fmt.Errorf("refusing to connect to the internal address %s", addr)
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (g *guard) proxy(r *http.Request) (*url.URL, error) {
 
 	// dial doesn't check connections to a proxy's host, so direct requests to that host must be stopped here.
 	if _, isProxy := g.proxies.Load(host); isProxy {
-		return nil, fmt.Errorf("it leads to the proxy %s itself, which Pier refuses", host)
+		return nil, fmt.Errorf("refusing a direct request to %s, which is the HTTP proxy's host", host)
 	}
 
 	return nil, err

@@ -14,7 +14,7 @@ import (
 
 var (
 	// ErrFlood means that a request was dropped from a full queue, because its caller had the most requests waiting.
-	ErrFlood = errors.New("too many requests of this client are waiting")
+	ErrFlood = errors.New("too many requests from this client are waiting")
 	// ErrBusy means that a request timed out while it was waiting for a permit.
 	ErrBusy = errors.New("the node is busy with other requests")
 )
