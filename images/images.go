@@ -135,7 +135,7 @@ func (s *shared) CheckMajority(who Caller) error {
 const outage = 10 * time.Second
 
 // waitTurn waits until the caller may make a change, which counts as cost bytes until the lease is released.
-func (s *shared) waitTurn(ctx context.Context, who Caller, cost int64) (*limits.Lease, error) {
+func (s *shared) waitTurn(ctx context.Context, who Caller, cost int64) (*limits.Permit, error) {
 	return s.changes.Acquire(ctx, who.Source, max(cost, changeCost), nil)
 }
 

@@ -205,7 +205,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 			_, _, err := c.Verify(ctx, []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now())
 			return err
 		}
-		var held []*limits.Lease
+		var held []*limits.Permit
 		for i := range c.checks.Size {
 			lease, err := c.checks.Acquire(t.Context(), fmt.Sprint(i), 1, nil)
 			if err != nil {

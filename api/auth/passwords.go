@@ -224,7 +224,7 @@ func (l *Authenticator) attempt(
 }
 
 // enter waits for a free slot in a pool.
-func enter(ctx context.Context, in *limits.Pool, from string) (*limits.Lease, error) {
+func enter(ctx context.Context, in *limits.Pool, from string) (*limits.Permit, error) {
 	lease, err := in.Acquire(ctx, from, 1, nil)
 	if errors.Is(err, limits.ErrFlood) {
 		err = &TooManyLoginsError{RetryAfter: time.Second}

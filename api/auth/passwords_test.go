@@ -60,7 +60,7 @@ func logins(t *testing.T) (*Authenticator, *clock) {
 // fill takes all places of a pool until release is called.
 func fill(t *testing.T, p *limits.Pool) (release func()) {
 	t.Helper()
-	var leases []*limits.Lease
+	var leases []*limits.Permit
 	for i := range p.Size {
 		lease, err := p.Acquire(t.Context(), fmt.Sprint("filler ", i), 1, nil)
 		if err != nil {

@@ -19,13 +19,13 @@ const (
 // admitHandshake reserves a slot for the handshake of raw. If none is free, it closes the oldest connection of the
 // address that has most. It doesn't wait. It must be called in the order in which connections arrive, or old
 // connections could displace a newer one.
-func (p *Port) admitHandshake(raw net.Conn) (*limits.Lease, error) {
+func (p *Port) admitHandshake(raw net.Conn) (*limits.Permit, error) {
 	from, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 	return p.shaking.Acquire(p.running, limits.SourceKey(from), 1, limits.NewConn(raw))
 }
 
 // handshake does the TLS handshake and passes the connection to the listener of its protocol.
-func (p *Port) handshake(raw net.Conn, lease *limits.Lease) {
+func (p *Port) handshake(raw net.Conn, lease *limits.Permit) {
 	ctx, cancel := context.WithTimeout(p.running, handshakeTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })

@@ -412,6 +412,3 @@ func (c Conn) Idle(now time.Time) time.Duration { return now.Sub(c.since) }
 
 // End implements Holder by closing the connection.
 func (c Conn) End() { _ = c.Close() }
-
-// Lease is the former name of Permit.
-type Lease = Permit

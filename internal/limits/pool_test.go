@@ -56,26 +56,26 @@ func (p *Pool) check(t *testing.T, used int64, callers int) {
 func TestReleaseLeavesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
-		var leases []*Permit
+		var permits []*Permit
 		for i := range 10 {
-			leases = append(leases, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
+			permits = append(permits, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
 		}
 		p.check(t, 55, 3)
-		leases[9].Shrink(20)
-		leases[9].Shrink(4)
+		permits[9].Shrink(20)
+		permits[9].Shrink(4)
 		p.check(t, 49, 3)
 		for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
-			leases[i].Release()
+			permits[i].Release()
 		}
 		(*Permit)(nil).Release()
 		acquire(t, p, "nothing", 0, busy()).Release()
 		if p.check(t, 0, 0); len(p.permits) != 0 {
-			t.Errorf("%d leases are left", len(p.permits))
+			t.Errorf("%d permits are left", len(p.permits))
 		}
 	})
 }
 
-// A caller with a lease of nothing, such as the push of an empty body, can't have more than its share.
+// A caller with a permit of nothing, such as the push of an empty body, can't have more than its share.
 func TestEmptyLeaseKeepsTheShare(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
