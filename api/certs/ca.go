@@ -20,15 +20,15 @@ import (
 
 // Some clients refuse certificates that last much longer.
 const (
-	certificateLife  = 90 * 24 * time.Hour
-	certificateRenew = 30 * 24 * time.Hour // before the certificate expires
+	certificateLifetime = 90 * 24 * time.Hour
+	renewBeforeExpiry   = 30 * 24 * time.Hour // before the certificate expires
 )
 
 // The CA's dates are constants because each node must derive the same certificate, byte for byte, from the same
 // secret.
 var (
-	authorityBegins = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
-	authorityEnds   = time.Date(2120, 1, 1, 0, 0, 0, 0, time.UTC)
+	caNotBefore = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+	caNotAfter  = time.Date(2120, 1, 1, 0, 0, 0, 0, time.UTC)
 )
 
 // CA is the cluster's own certificate authority for the certificates that clients see. Its key is P-256, which every
@@ -36,8 +36,8 @@ var (
 type CA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	// crossed are cross-signed certificates for this CA's key. Clients that trust only an earlier CA need them.
-	crossed [][]byte
+	// crossSigned are cross-signed certificates for this CA's key. Clients that trust only an earlier CA need them.
+	crossSigned [][]byte
 }
 
 // NewCA derives the CA from a seed of 32 random bytes. older has the seeds of earlier CAs. They cross-sign this CA
@@ -56,7 +56,7 @@ func NewCA(seed []byte, older ...[]byte) (*CA, error) {
 		if err != nil {
 			return nil, err
 		}
-		a.crossed = append(a.crossed, crossed)
+		a.crossSigned = append(a.crossSigned, crossed)
 	}
 	return a, nil
 }
@@ -93,7 +93,7 @@ func authorityTemplate(key *ecdsa.PublicKey) *x509.Certificate {
 	id := keyID(key)
 	return &x509.Certificate{
 		Subject:   pkix.Name{CommonName: "Pier registry CA " + hex.EncodeToString(id[:4])},
-		NotBefore: authorityBegins, NotAfter: authorityEnds, SubjectKeyId: id[:20],
+		NotBefore: caNotBefore, NotAfter: caNotAfter, SubjectKeyId: id[:20],
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
@@ -149,7 +149,7 @@ func (a *CA) Issue(hosts []string, now time.Time) (*tls.Certificate, error) {
 		return nil, err
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: hosts[0]}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(certificateLife),
+		Subject: pkix.Name{CommonName: hosts[0]}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(certificateLifetime),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, h := range hosts {
@@ -164,6 +164,6 @@ func (a *CA) Issue(hosts []string, now time.Time) (*tls.Certificate, error) {
 		return nil, err
 	}
 	// The CA comes last, where `pier ca install` looks for it.
-	chain := append(append([][]byte{leaf.Raw}, a.crossed...), a.cert.Raw)
+	chain := append(append([][]byte{leaf.Raw}, a.crossSigned...), a.cert.Raw)
 	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, nil
 }

@@ -38,7 +38,7 @@ func FromFiles(cert, key string, now func() time.Time, logger *slog.Logger) (*Ce
 		if err != nil {
 			return nil, fmt.Errorf("the certificate %s with the key %s: %w", cert, key, err)
 		}
-		if err := inTime(pair.Leaf, now()); err != nil && last[0] != "" {
+		if err := checkValidity(pair.Leaf, now()); err != nil && last[0] != "" {
 			return nil, fmt.Errorf("%s: %w", cert, err)
 		}
 		last = next
@@ -47,7 +47,7 @@ func FromFiles(cert, key string, now func() time.Time, logger *slog.Logger) (*Ce
 	return newCertificate(load, now, logger)
 }
 
-func inTime(leaf *x509.Certificate, at time.Time) error {
+func checkValidity(leaf *x509.Certificate, at time.Time) error {
 	switch {
 	case at.Before(leaf.NotBefore):
 		return fmt.Errorf("the certificate is not valid before %s", leaf.NotBefore.UTC().Format(time.RFC3339))
@@ -71,7 +71,7 @@ func FromCA(
 			return nil, err
 		}
 		// After a clock was set back, the certificate may not be valid yet.
-		if a == by && !at.Before(last.Leaf.NotBefore) && at.Before(last.Leaf.NotAfter.Add(-certificateRenew)) &&
+		if a == by && !at.Before(last.Leaf.NotBefore) && at.Before(last.Leaf.NotAfter.Add(-renewBeforeExpiry)) &&
 			covers(last.Leaf, hosts()) {
 			return nil, nil
 		}
@@ -113,7 +113,7 @@ func (c *Certificate) Fault() error {
 	if fault := c.Value.Fault(); fault != nil {
 		return fault
 	}
-	return inTime(c.Current().Leaf, c.now())
+	return checkValidity(c.Current().Leaf, c.now())
 }
 
 // Covers reports whether the certificate is valid for a host name or address.

@@ -103,7 +103,7 @@ func TestCARotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		twin, err := NewCA(seed(3), seed(1), seed(2))
-		if err != nil || !bytes.Equal(bytes.Join(next.crossed, nil), bytes.Join(twin.crossed, nil)) {
+		if err != nil || !bytes.Equal(bytes.Join(next.crossSigned, nil), bytes.Join(twin.crossSigned, nil)) {
 			t.Errorf("two nodes cross-sign differently: %v", err)
 		}
 		if !bytes.Equal(next.PEM(), authority(t, 3).PEM()) {
@@ -163,7 +163,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		if c.Current() != first {
 			t.Error("a good certificate is replaced")
 		}
-		at.pass(certificateLife - certificateRenew + time.Hour)
+		at.pass(certificateLifetime - renewBeforeExpiry + time.Hour)
 		c.Refresh()
 		renewed := c.Current()
 		if renewed == first || !renewed.Leaf.NotAfter.After(first.Leaf.NotAfter) {
@@ -175,7 +175,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 			t.Error("a new name isn't covered")
 		}
 		by = authority(t, 2)
-		at.pass(certificateRenew - certificateLife - time.Hour) // back to today, because the TLS client uses the real time
+		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour) // back to today, because the TLS client uses the real time
 		c.Refresh()
 		if _, err := dial(t, c, by, "b.lan"); err != nil {
 			t.Errorf("after the secret has changed: %v", err)
@@ -187,7 +187,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 func TestCertificateFollowsTheClock(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, wrong := range []time.Duration{
-			-30 * 365 * 24 * time.Hour, -12 * time.Hour, 12 * time.Hour, 2 * certificateLife,
+			-30 * 365 * 24 * time.Hour, -12 * time.Hour, 12 * time.Hour, 2 * certificateLifetime,
 		} {
 			at := &clock{at: time.Now().Add(wrong)}
 			by := authority(t, 1)
@@ -297,7 +297,7 @@ func TestNewPairIsNotGood(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	over, early, strange := issue("over.lan", -2*certificateLife), issue("early.lan", 48*time.Hour),
+	over, early, strange := issue("over.lan", -2*certificateLifetime), issue("early.lan", 48*time.Hour),
 		issue("strange.lan", 0)
 	strange.PrivateKey = early.PrivateKey
 	for name, bad := range map[string]*tls.Certificate{
@@ -319,7 +319,7 @@ func TestNewPairIsNotGood(t *testing.T) {
 	if c.Refresh(); c.Fault() != nil || c.Current().Leaf.VerifyHostname("early.lan") != nil {
 		t.Errorf("a certificate that became valid isn't used: %v", c.Fault())
 	}
-	at.pass(2 * certificateLife)
+	at.pass(2 * certificateLifetime)
 	if c.Refresh(); c.Fault() == nil {
 		t.Error("the certificate in use has expired without a fault")
 	}

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	maxToken   = 16 << 10 // bytes; most ID tokens have 1 to 2 KB
-	maxURL     = 512
-	maxCA      = 64 << 10
-	clockSlack = time.Minute // tolerated for tokens that aren't valid yet
+	maxToken     = 16 << 10 // bytes; most ID tokens have 1 to 2 KB
+	maxURL       = 512
+	maxCA        = 64 << 10
+	maxClockSkew = time.Minute // tolerated for tokens that aren't valid yet
 )
 
 // RejectedError says why an ID token was rejected.
@@ -112,8 +112,8 @@ func (c Claims) isTrue(name string) bool {
 // isFor reports whether the token was issued for the audience.
 func (c Claims) isFor(audience string) bool { return slices.Contains(c.texts("aud"), audience) }
 
-// timely returns an error if the token has expired or isn't valid yet.
-func (c Claims) timely(now time.Time) error {
+// checkValidity returns an error if the token has expired or isn't valid yet.
+func (c Claims) checkValidity(now time.Time) error {
 	if c.Expires.IsZero() || !now.Before(c.Expires) {
 		return rejected("it has expired")
 	}
@@ -121,7 +121,7 @@ func (c Claims) timely(now time.Time) error {
 		if _, set := c.values[name]; !set {
 			continue
 		}
-		if t, ok := c.timeOf(name); !ok || now.Add(clockSlack).Before(t) {
+		if t, ok := c.timeOf(name); !ok || now.Add(maxClockSkew).Before(t) {
 			return rejected("it is not valid yet; are the clocks of its issuer and of this node right?")
 		}
 	}
@@ -153,7 +153,7 @@ func (s *Issuers) Verify(ctx context.Context, i Issuer, token string) (Claims, e
 	if !compact.MatchString(token) {
 		return Claims{}, rejected("it does not have the form HEADER.CONTENT.SIGNATURE")
 	}
-	payload, err := s.of(i).verify(ctx, token)
+	payload, err := s.cacheFor(i).verify(ctx, token)
 	if err != nil {
 		return Claims{}, err
 	}
@@ -161,7 +161,7 @@ func (s *Issuers) Verify(ctx context.Context, i Issuer, token string) (Claims, e
 	if err != nil || c.Issuer != i.URL {
 		return Claims{}, rejected("its issuer is not %s", i.URL)
 	}
-	return c, c.timely(s.now())
+	return c, c.checkValidity(s.now())
 }
 
 // asymmetric lists the accepted algorithms. With a symmetric one, a public key would be taken for a shared secret.

@@ -122,7 +122,7 @@ func TestBadTokens(t *testing.T) {
 				t.Errorf("%s: the refusal is %.400q", name, err)
 			}
 		}
-		time.Sleep(askPause) // another request would be allowed, but the key is known
+		time.Sleep(minRefreshInterval) // another request would be allowed, but the key is known
 		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
 			t.Error(err)
@@ -165,7 +165,7 @@ func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 	return text
 }
 
-// Tokens with unknown key IDs cause at most one request to the issuer per askPause. A new key of the issuer is still
+// Tokens with unknown key IDs cause at most one request to the issuer per minRefreshInterval. A new key of the issuer is still
 // found.
 func TestRotationAndRandomKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -200,7 +200,7 @@ func TestRotationAndRandomKeys(t *testing.T) {
 		if _, err := issuers.Verify(t.Context(), from, fresh); !isRejected(err) {
 			t.Errorf("a new key within the pause: %v", err)
 		}
-		time.Sleep(askPause)
+		time.Sleep(minRefreshInterval)
 		flood()
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 2 {
 			t.Errorf("after the pause the node has asked %d times", n)
@@ -214,7 +214,7 @@ func TestRotationAndRandomKeys(t *testing.T) {
 	})
 }
 
-// A withdrawn key becomes invalid after askAgain, even if no token with an unknown key causes a request.
+// A withdrawn key becomes invalid after keyRefreshAge, even if no token with an unknown key causes a request.
 func TestWithdrawnKey(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -225,7 +225,7 @@ func TestWithdrawnKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		i.Rotate()
-		time.Sleep(askAgain)
+		time.Sleep(keyRefreshAge)
 		if _, err := issuers.Verify(t.Context(), from, stolen); !isRejected(err) {
 			t.Errorf("%v", err)
 		}
@@ -250,23 +250,23 @@ func TestIssuerDown(t *testing.T) {
 			t.Errorf("an issuer that is down was asked %d times in a row", n)
 		}
 		i.Down(false)
-		time.Sleep(askPause)
+		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
 			t.Fatalf("it is back: %v", err)
 		}
 		i.Down(true)
-		for _, d := range []time.Duration{time.Minute, askAgain, keepFor - 2*askAgain} {
+		for _, d := range []time.Duration{time.Minute, keyRefreshAge, maxKeyAge - 2*keyRefreshAge} {
 			time.Sleep(d)
 			if _, err := issuers.Verify(t.Context(), from, text); err != nil {
 				t.Errorf("%s later: %v", d, err)
 			}
 		}
 		stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
-		time.Sleep(askPause)
+		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
 			t.Errorf("an unknown key while the issuer is down: %v", err)
 		}
-		time.Sleep(2 * askAgain)
+		time.Sleep(2 * keyRefreshAge)
 		if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
 			t.Errorf("keys older than a day: %v", err)
 		}
@@ -286,7 +286,7 @@ func TestIssuerHangs(t *testing.T) {
 		}
 		hangs := make(chan struct{})
 		i.Hang(hangs)
-		const tokens = 3 * askWaiting
+		const tokens = 3 * maxRefreshWaiters
 		ctx, cancel := context.WithCancel(t.Context())
 		ends := make(chan error, tokens)
 		for range tokens {
@@ -295,18 +295,18 @@ func TestIssuerHangs(t *testing.T) {
 				ends <- err
 			}()
 		}
-		for range tokens - askWaiting { // tokens beyond the limit are refused at once
+		for range tokens - maxRefreshWaiters { // tokens beyond the limit are refused at once
 			if err := <-ends; !isUnreachable(err) {
 				t.Error(err)
 			}
 		}
 		cancel()
-		for range askWaiting {
+		for range maxRefreshWaiters {
 			if err := <-ends; !errors.Is(err, context.Canceled) {
 				t.Error(err)
 			}
 		}
-		time.Sleep(2 * askAgain)
+		time.Sleep(2 * keyRefreshAge)
 		for range 3 {
 			if _, err := known.Verify(t.Context(), from, text); err != nil {
 				t.Errorf("a key that is known: %v", err)
@@ -328,7 +328,7 @@ func TestStrangeIssuers(t *testing.T) {
 			"another issuer":    {discovery, `{"issuer":"https://issuer.example"}`, "issuer.example"},
 			"no keys":           {keys, `{"keys":[]}`, "none of its keys"},
 			"a shared secret":   {keys, `{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`, "none of its keys"},
-			"endless keys":      {keys, `OWN` + strings.Repeat(" ", 2*maxAnswer) + `}`, "too large"},
+			"endless keys":      {keys, `OWN` + strings.Repeat(" ", 2*maxIssuerResponse) + `}`, "too large"},
 			"keys without TLS":  {discovery, `{"issuer":"ISSUER","jwks_uri":"http://keys.example/"}`, "has no TLS"},
 			"keys in a file":    {discovery, `{"issuer":"ISSUER","jwks_uri":"file:///etc/passwd"}`, "has no TLS"},
 			"keys somewhere":    {keys, "redirect:/elsewhere", "redirects"},

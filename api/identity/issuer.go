@@ -24,18 +24,18 @@ import (
 )
 
 const (
-	askTimeout = 5 * time.Second
-	askPause   = 10 * time.Second // between two requests to an issuer
-	askWaiting = 128              // tokens that may wait for an answer; others are refused
-	askBrief   = time.Second      // how long a token waits for newer keys while the cached ones are still valid
-	askAgain   = time.Hour        // age at which keys are fetched again, which drops those that the issuer withdrew
-	keepFor    = 24 * time.Hour   // keys stay valid this long while the issuer is unreachable
-	maxAnswer  = 1 << 20
-	maxKeys    = 100
+	issuerTimeout      = 5 * time.Second
+	minRefreshInterval = 10 * time.Second // between two requests to an issuer
+	maxRefreshWaiters  = 128              // tokens that may wait for an answer; others are refused
+	staleKeysWait      = time.Second      // how long a token waits for newer keys while the cached ones are still valid
+	keyRefreshAge      = time.Hour        // age at which keys are fetched again, which drops those that the issuer withdrew
+	maxKeyAge          = 24 * time.Hour   // keys stay valid this long while the issuer is unreachable
+	maxIssuerResponse  = 1 << 20
+	maxKeys            = 100
 )
 
-// document is the part of an issuer's discovery document that Pier uses.
-type document struct {
+// discoveryDocument is the part of an issuer's discovery document that Pier uses.
+type discoveryDocument struct {
 	Authorization string                    `json:"authorization_endpoint"`
 	Token         string                    `json:"token_endpoint"`
 	Keys          string                    `json:"jwks_uri"`
@@ -45,20 +45,20 @@ type document struct {
 
 // issuerCache holds an issuer's discovery document and keys. It refreshes them on demand, at a limited rate.
 type issuerCache struct {
-	issuer Issuer
-	now    func() time.Time
-	client *http.Client
-	asking singleflight.Group
+	issuer    Issuer
+	now       func() time.Time
+	client    *http.Client
+	refreshes singleflight.Group
 	// waiting counts requests that wait for the issuer. Their number is limited, so that the node can still serve
 	// others.
 	waiting atomic.Int64
 
-	mu    sync.Mutex
-	doc   document
-	keys  []jose.JSONWebKey
-	got   time.Time // when doc and keys were received; zero means never
-	tried time.Time
-	fault error // error of the last request
+	mu          sync.Mutex
+	doc         discoveryDocument
+	keys        []jose.JSONWebKey
+	fetchedAt   time.Time // when doc and keys were received; zero means never
+	lastAttempt time.Time
+	lastErr     error // error of the last request
 }
 
 // DialFunc opens a connection, like net.Dialer.DialContext.
@@ -71,7 +71,7 @@ func (i Issuer) client(dial DialFunc) *http.Client {
 		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}, DialContext: dial,
 	}
-	return &http.Client{Transport: limitedTransport{issuer: i, next: t}, Timeout: askTimeout,
+	return &http.Client{Transport: limitedTransport{issuer: i, next: t}, Timeout: issuerTimeout,
 		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
 			return fmt.Errorf("it redirects to %s; configure the address that it redirects to", r.URL.Host)
 		}}
@@ -91,23 +91,23 @@ func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp.Body = http.MaxBytesReader(nil, resp.Body, maxAnswer)
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxIssuerResponse)
 	return resp, nil
 }
 
-// ready refreshes the cache if necessary and returns the issuer's signature algorithms.
-func (p *issuerCache) ready(ctx context.Context) ([]jose.SignatureAlgorithm, error) {
+// ensureFresh refreshes the cache if necessary and returns the issuer's signature algorithms.
+func (p *issuerCache) ensureFresh(ctx context.Context) ([]jose.SignatureAlgorithm, error) {
 	p.mu.Lock()
-	age := p.now().Sub(p.got)
+	age := p.now().Sub(p.fetchedAt)
 	p.mu.Unlock()
 	switch {
-	case age >= keepFor:
-		if err := p.ask(ctx); err != nil {
+	case age >= maxKeyAge:
+		if err := p.refresh(ctx); err != nil {
 			return nil, err
 		}
-	case age >= askAgain:
-		brief, cancel := context.WithTimeout(ctx, askBrief)
-		_ = p.ask(brief) // the cached keys are still valid, so ignore an error
+	case age >= keyRefreshAge:
+		brief, cancel := context.WithTimeout(ctx, staleKeysWait)
+		_ = p.refresh(brief) // the cached keys are still valid, so ignore an error
 		cancel()
 	}
 	p.mu.Lock()
@@ -115,21 +115,21 @@ func (p *issuerCache) ready(ctx context.Context) ([]jose.SignatureAlgorithm, err
 	return p.doc.Algorithms, nil
 }
 
-// ask refreshes the cache. Concurrent callers share one request. Within askPause, the last result is reused.
-func (p *issuerCache) ask(ctx context.Context) error {
-	if fault, soon := p.lately(); soon {
+// refresh refreshes the cache. Concurrent callers share one request. Within minRefreshInterval, the last result is reused.
+func (p *issuerCache) refresh(ctx context.Context) error {
+	if fault, soon := p.recentResult(); soon {
 		return fault
 	}
 	defer p.waiting.Add(-1)
-	if p.waiting.Add(1) > askWaiting {
-		return &UnreachableError{Issuer: p.issuer.URL, Err: fmt.Errorf("%d logins already wait for it", askWaiting)}
+	if p.waiting.Add(1) > maxRefreshWaiters {
+		return &UnreachableError{Issuer: p.issuer.URL, Err: fmt.Errorf("%d logins already wait for it", maxRefreshWaiters)}
 	}
-	done := p.asking.DoChan("", func() (any, error) {
-		if fault, soon := p.lately(); soon { // another caller has just asked
+	done := p.refreshes.DoChan("", func() (any, error) {
+		if fault, soon := p.recentResult(); soon { // another caller has just asked
 			return nil, fault
 		}
 		// The request must go on if its first caller goes away, because others wait for it too.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerTimeout)
 		defer cancel()
 		doc, keys, err := p.fetch(oidc.ClientContext(ctx, p.client))
 		if err != nil {
@@ -137,9 +137,9 @@ func (p *issuerCache) ask(ctx context.Context) error {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.tried, p.fault = p.now(), err
+		p.lastAttempt, p.lastErr = p.now(), err
 		if err == nil {
-			p.doc, p.keys, p.got = doc, keys, p.tried
+			p.doc, p.keys, p.fetchedAt = doc, keys, p.lastAttempt
 		}
 		return nil, err
 	})
@@ -151,19 +151,19 @@ func (p *issuerCache) ask(ctx context.Context) error {
 	}
 }
 
-// lately returns the result of the last request. soon reports whether that was less than askPause ago.
-func (p *issuerCache) lately() (fault error, soon bool) {
+// recentResult returns the result of the last request. soon reports whether that was less than minRefreshInterval ago.
+func (p *issuerCache) recentResult() (fault error, soon bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.fault, !p.tried.IsZero() && p.now().Sub(p.tried) < askPause
+	return p.lastErr, !p.lastAttempt.IsZero() && p.now().Sub(p.lastAttempt) < minRefreshInterval
 }
 
-func (p *issuerCache) fetch(ctx context.Context) (document, []jose.JSONWebKey, error) {
+func (p *issuerCache) fetch(ctx context.Context) (discoveryDocument, []jose.JSONWebKey, error) {
 	if p.issuer.Keys != "" {
 		keys, err := parseKeys(strings.NewReader(p.issuer.Keys))
-		return document{Algorithms: asymmetric}, keys, err
+		return discoveryDocument{Algorithms: asymmetric}, keys, err
 	}
-	var doc document
+	var doc discoveryDocument
 	provider, err := oidc.NewProvider(ctx, p.issuer.URL)
 	if err == nil {
 		err = provider.Claims(&doc)
@@ -214,8 +214,8 @@ func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 	return out, nil
 }
 
-// find returns the keys that may have made a signature.
-func (p *issuerCache) find(h jose.Header) []jose.JSONWebKey {
+// candidateKeys returns the keys that may have made a signature.
+func (p *issuerCache) candidateKeys(h jose.Header) []jose.JSONWebKey {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var out []jose.JSONWebKey
@@ -230,7 +230,7 @@ func (p *issuerCache) find(h jose.Header) []jose.JSONWebKey {
 // verify checks a token's signature and returns its payload. It asks the issuer for new keys if it doesn't know the
 // token's key ID, or if the token has none and no known key fits.
 func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) {
-	algorithms, err := p.ready(ctx)
+	algorithms, err := p.ensureFresh(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 	}
 	header := signed.Signatures[0].Header
 	for first := true; ; first = false {
-		candidates := p.find(header)
+		candidates := p.candidateKeys(header)
 		for _, k := range candidates {
 			if payload, err := signed.Verify(&k); err == nil {
 				return payload, nil
@@ -253,7 +253,7 @@ func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 		if !first || len(candidates) > 0 && header.KeyID != "" {
 			return nil, rejected("no key of %s fits its signature", p.issuer.URL)
 		}
-		if err := p.ask(ctx); err != nil {
+		if err := p.refresh(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -262,8 +262,8 @@ func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 // Endpoint returns the issuer's URLs for logins, and how a node sends its client secret there. It returns an
 // *UnreachableError if the issuer gives no usable answer.
 func (s *Issuers) Endpoint(ctx context.Context, i Issuer) (oauth2.Endpoint, error) {
-	p := s.of(i)
-	if _, err := p.ready(ctx); err != nil {
+	p := s.cacheFor(i)
+	if _, err := p.ensureFresh(ctx); err != nil {
 		return oauth2.Endpoint{}, err
 	}
 	p.mu.Lock()
@@ -290,13 +290,13 @@ func (s *Issuers) Redeem(ctx context.Context, i Issuer, clientID, secret string,
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
 	defer cancel()
 	if secret == "" {
 		at.AuthStyle = oauth2.AuthStyleInParams
 	}
 	cfg := oauth2.Config{ClientID: clientID, ClientSecret: secret, RedirectURL: c.Redirect, Endpoint: at}
-	token, err := cfg.Exchange(oidc.ClientContext(ctx, s.of(i).client), c.Code, oauth2.VerifierOption(c.Verifier))
+	token, err := cfg.Exchange(oidc.ClientContext(ctx, s.cacheFor(i).client), c.Code, oauth2.VerifierOption(c.Verifier))
 	var refused *oauth2.RetrieveError
 	switch {
 	case errors.As(err, &refused) && refused.ErrorCode == "invalid_client":
@@ -375,7 +375,7 @@ func (i Issuer) mayReach(address string) bool {
 	return u.Scheme == "https" || u.Scheme == "http" && (local || i.Insecure)
 }
 
-const maxKnown = 256 // cached issuers
+const maxCachedIssuers = 256 // cached issuers
 
 // Issuers verifies ID tokens and caches the keys of their issuers. It is safe for concurrent use.
 type Issuers struct {
@@ -392,13 +392,13 @@ func NewIssuers(now func() time.Time) *Issuers {
 	return &Issuers{now: now, known: make(map[Issuer]*issuerCache)}
 }
 
-// of returns the cache entry of a configured issuer.
-func (s *Issuers) of(i Issuer) *issuerCache {
+// cacheFor returns the cache entry of a configured issuer.
+func (s *Issuers) cacheFor(i Issuer) *issuerCache {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, ok := s.known[i]
 	if !ok {
-		if len(s.known) >= maxKnown {
+		if len(s.known) >= maxCachedIssuers {
 			clear(s.known) // issuers in use are asked again with their next token
 		}
 		p = &issuerCache{issuer: i, now: s.now, client: i.client(s.Dial)}
@@ -407,5 +407,5 @@ func (s *Issuers) of(i Issuer) *issuerCache {
 	return p
 }
 
-// Reach returns an *UnreachableError if the issuer can't be reached. Within askPause, it reuses the last result.
-func (s *Issuers) Reach(ctx context.Context, i Issuer) error { return s.of(i).ask(ctx) }
+// Reach returns an *UnreachableError if the issuer can't be reached. Within minRefreshInterval, it reuses the last result.
+func (s *Issuers) Reach(ctx context.Context, i Issuer) error { return s.cacheFor(i).refresh(ctx) }

@@ -24,11 +24,11 @@ const (
 	defaultFilter = "(uid={user})"
 	defaultName   = "uid"
 
-	ldapTime    = 10 * time.Second // for all servers of a directory together
-	serverTime  = 4 * time.Second  // for one server
-	backoffTime = 5 * time.Second  // how long a directory isn't asked after none of its servers answered
+	ldapLoginTimeout  = 10 * time.Second // for all servers of a directory together
+	ldapServerTimeout = 4 * time.Second  // for one server
+	ldapBackoff       = 5 * time.Second  // how long a directory isn't asked after none of its servers answered
 
-	maxLDAPAnswer   = 8 << 20 // bytes per connection
+	maxLDAPResponse = 8 << 20 // bytes per connection
 	maxLDAPPassword = 1 << 10
 	maxLDAPGroups   = 1000
 )
@@ -97,20 +97,20 @@ func newLDAPProvider(l client.LDAP, dial DialFunc) *ldapProvider {
 
 // loginRequest is a login, or a lookup without a password.
 type loginRequest struct {
-	user     string
-	password string
-	lookUp   bool // without a password
-	note     func(format string, args ...any)
+	user       string
+	password   string
+	lookupOnly bool // without a password
+	note       func(format string, args ...any)
 }
 
-// ask tries the servers in turn, beginning with the one that answered last.
-func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, error) {
+// login tries the servers in turn, beginning with the one that answered last.
+func (d *ldapProvider) login(ctx context.Context, q loginRequest) (auth.Caller, error) {
 	// A bind without a password succeeds as anonymous. Some servers treat a password that begins with NUL as empty.
-	if !q.lookUp && (q.password == "" || len(q.password) > maxLDAPPassword || strings.Contains(q.password, "\x00")) {
+	if !q.lookupOnly && (q.password == "" || len(q.password) > maxLDAPPassword || strings.Contains(q.password, "\x00")) {
 		return auth.Caller{}, &rejectedError{reason: fmt.Sprintf(
 			"the password has %d bytes; 1 to %d bytes without NUL are allowed", len(q.password), maxLDAPPassword)}
 	}
-	loginCtx, cancel := context.WithTimeout(ctx, ldapTime)
+	loginCtx, cancel := context.WithTimeout(ctx, ldapLoginTimeout)
 	defer cancel()
 	d.mu.Lock()
 	first := d.first
@@ -119,7 +119,7 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 	answered := false
 	for i := range d.cfg.URLs {
 		n := (first + i) % len(d.cfg.URLs)
-		p, err := d.askServer(loginCtx, d.cfg.URLs[n], q)
+		p, err := d.loginAtServer(loginCtx, d.cfg.URLs[n], q)
 		if ctx.Err() != nil {
 			return auth.Caller{}, ctx.Err() // the client went away, which says nothing about the servers
 		}
@@ -144,14 +144,14 @@ func (d *ldapProvider) ask(ctx context.Context, q loginRequest) (auth.Caller, er
 	// the time.
 	if !answered {
 		d.mu.Lock()
-		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(backoffTime)
+		d.first, d.backoffEnd = (first+1)%len(d.cfg.URLs), time.Now().Add(ldapBackoff)
 		d.mu.Unlock()
 	}
 	return auth.Caller{}, &unavailableError{errors.Join(faults...)}
 }
 
-// backingOff returns an error during the back-off, so that logins don't wait for dead servers.
-func (d *ldapProvider) backingOff() error {
+// checkBackoff returns an error during the back-off, so that logins don't wait for dead servers.
+func (d *ldapProvider) checkBackoff() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if time.Now().Before(d.backoffEnd) {
@@ -166,7 +166,7 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i, address := range d.cfg.URLs {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, serverTime)
+			ctx, cancel := context.WithTimeout(ctx, ldapServerTimeout)
 			defer cancel()
 			conn, err := d.connect(ctx, address)
 			if err == nil {
@@ -182,8 +182,8 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 	return errors.Join(faults...)
 }
 
-func (d *ldapProvider) askServer(ctx context.Context, address string, q loginRequest) (auth.Caller, error) {
-	ctx, cancel := context.WithTimeout(ctx, serverTime)
+func (d *ldapProvider) loginAtServer(ctx context.Context, address string, q loginRequest) (auth.Caller, error) {
+	ctx, cancel := context.WithTimeout(ctx, ldapServerTimeout)
 	defer cancel()
 	conn, err := d.connect(ctx, address)
 	if err != nil {
@@ -193,7 +193,7 @@ func (d *ldapProvider) askServer(ctx context.Context, address string, q loginReq
 	if err := d.bindService(conn); err != nil {
 		return auth.Caller{}, err
 	}
-	entry, err := d.find(conn, q.user)
+	entry, err := d.findUser(conn, q.user)
 	if err != nil {
 		return auth.Caller{}, asInconclusive(err)
 	}
@@ -202,23 +202,23 @@ func (d *ldapProvider) askServer(ctx context.Context, address string, q loginReq
 	if err != nil {
 		return auth.Caller{}, err
 	}
-	if !q.lookUp {
+	if !q.lookupOnly {
 		if err := conn.Bind(entry.DN, q.password); err != nil {
-			return auth.Caller{}, asInconclusive(bindFault(entry.DN, err))
+			return auth.Caller{}, asInconclusive(classifyBindError(entry.DN, err))
 		}
 		q.note("the password is right")
-		if d.groups.search() { // the user's own account may not be allowed to search
+		if d.groups.needsSearch() { // the user's own account may not be allowed to search
 			if err := d.bindService(conn); err != nil {
 				return auth.Caller{}, err
 			}
 		}
 	}
-	theirs, err := d.groups.of(conn, entry, name)
+	theirs, err := d.groups.groupsOf(conn, entry, name)
 	if err != nil {
 		return auth.Caller{}, asInconclusive(err)
 	}
 	return auth.Caller{
-		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: d.groups.mapped(theirs, q.note),
+		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: d.groups.translateAll(theirs, q.note),
 		ExternalID: entryID(entry),
 	}, nil
 }
@@ -251,7 +251,7 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 	if end, ok := ctx.Deadline(); ok {
 		_ = raw.SetDeadline(end)
 	}
-	bound := &boundedConn{Conn: raw, left: maxLDAPAnswer}
+	bound := &boundedConn{Conn: raw, left: maxLDAPResponse}
 	settings := &tls.Config{RootCAs: d.roots, ServerName: u.Hostname(), MinVersion: tls.VersionTLS12}
 	if u.Scheme == "ldaps" {
 		secured := tls.Client(bound, settings)
@@ -259,9 +259,9 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 			_ = bound.Close()
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
-		return begin(ctx, raw, ldap.NewConn(secured, true)), nil
+		return startConn(ctx, raw, ldap.NewConn(secured, true)), nil
 	}
-	conn := begin(ctx, raw, ldap.NewConn(bound, false))
+	conn := startConn(ctx, raw, ldap.NewConn(bound, false))
 	if d.cfg.Insecure {
 		return conn, nil
 	}
@@ -272,9 +272,9 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 	return conn, nil
 }
 
-// begin starts the library's reader, which ends with ctx. Closing the connection isn't enough: go-ldap v3.4.15 stops
+// startConn starts the library's reader, which ends with ctx. Closing the connection isn't enough: go-ldap v3.4.15 stops
 // reading after the first packet that follows StartTLS and would wait forever for another one.
-func begin(ctx context.Context, raw net.Conn, conn *ldap.Conn) *ldap.Conn {
+func startConn(ctx context.Context, raw net.Conn, conn *ldap.Conn) *ldap.Conn {
 	conn.Start()
 	context.AfterFunc(ctx, func() {
 		_ = raw.Close()
@@ -291,7 +291,7 @@ type boundedConn struct {
 
 func (c *boundedConn) Read(p []byte) (int, error) {
 	if c.left <= 0 {
-		return 0, fmt.Errorf("the answer has more than %d bytes", maxLDAPAnswer)
+		return 0, fmt.Errorf("the answer has more than %d bytes", maxLDAPResponse)
 	}
 	n, err := c.Conn.Read(p[:min(int64(len(p)), c.left)])
 	c.left -= int64(n)
@@ -309,12 +309,12 @@ func (d *ldapProvider) bindService(conn *ldap.Conn) error {
 	return nil
 }
 
-// find returns the only entry with the name.
-func (d *ldapProvider) find(conn *ldap.Conn, user string) (*ldap.Entry, error) {
+// findUser returns the only entry with the name.
+func (d *ldapProvider) findUser(conn *ldap.Conn, user string) (*ldap.Entry, error) {
 	filter := strings.ReplaceAll(d.cfg.Filter, "{user}", ldap.EscapeFilter(user))
 	r := &ldap.SearchRequest{
 		BaseDN: d.cfg.Base, Scope: ldap.ScopeWholeSubtree, Filter: filter, SizeLimit: 2, EnforceSizeLimit: true,
-		TimeLimit:  int(serverTime / time.Second),
+		TimeLimit:  int(ldapServerTimeout / time.Second),
 		Attributes: slices.Concat([]string{d.cfg.NameAttribute}, entryIDs, d.groups.attributes()),
 	}
 	found, err := conn.Search(r)
@@ -343,9 +343,9 @@ func (d *ldapProvider) nameOf(entry *ldap.Entry) (string, error) {
 	return names[0], nil
 }
 
-// bindFault distinguishes a rejected password from a server error. Servers report locked and disabled accounts in
+// classifyBindError distinguishes a rejected password from a server error. Servers report locked and disabled accounts in
 // several ways.
-func bindFault(dn string, err error) error {
+func classifyBindError(dn string, err error) error {
 	if ldap.IsErrorAnyOf(err, ldap.LDAPResultInvalidCredentials, ldap.LDAPResultInappropriateAuthentication,
 		ldap.LDAPResultUnwillingToPerform, ldap.LDAPResultConstraintViolation,
 		ldap.LDAPResultInsufficientAccessRights, ldap.LDAPResultNoSuchObject) {

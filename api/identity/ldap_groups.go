@@ -16,14 +16,14 @@ const defaultGroups = "memberOf"
 
 // groupMap maps the groups of a directory to groups of the registry.
 type groupMap struct {
-	cfg  client.LDAPGroups
-	base *ldap.DN // nil accepts groups anywhere
-	by   []mappedGroup
+	cfg      client.LDAPGroups
+	base     *ldap.DN // nil accepts groups anywhere
+	mappings []mappedGroup
 }
 
 type mappedGroup struct {
 	dn   *ldap.DN
-	here string
+	name string
 }
 
 func newGroupMap(cfg client.LDAPGroups) groupMap {
@@ -34,29 +34,29 @@ func newGroupMap(cfg client.LDAPGroups) groupMap {
 	}
 	for there, here := range cfg.Map {
 		if dn, err := ldap.ParseDN(there); err == nil {
-			m.by = append(m.by, mappedGroup{dn, here})
+			m.mappings = append(m.mappings, mappedGroup{dn, here})
 		}
 	}
 	return m
 }
 
-// any reports whether the directory's groups are used at all.
-func (m groupMap) any() bool { return m.cfg.All || len(m.by) > 0 }
+// enabled reports whether the directory's groups are used at all.
+func (m groupMap) enabled() bool { return m.cfg.All || len(m.mappings) > 0 }
 
-// search reports whether groups are found by a search, and not in the user's own entry.
-func (m groupMap) search() bool { return m.any() && m.cfg.Filter != "" }
+// needsSearch reports whether groups are found by a search, and not in the user's own entry.
+func (m groupMap) needsSearch() bool { return m.enabled() && m.cfg.Filter != "" }
 
 func (m groupMap) attributes() []string {
-	if !m.any() || m.search() {
+	if !m.enabled() || m.needsSearch() {
 		return nil
 	}
 	return []string{m.cfg.Attribute}
 }
 
-// of returns the DNs of the user's groups.
-func (m groupMap) of(conn *ldap.Conn, entry *ldap.Entry, name string) ([]string, error) {
-	if !m.search() {
-		if !m.any() {
+// groupsOf returns the DNs of the user's groups.
+func (m groupMap) groupsOf(conn *ldap.Conn, entry *ldap.Entry, name string) ([]string, error) {
+	if !m.needsSearch() {
+		if !m.enabled() {
 			return nil, nil
 		}
 		return entry.GetEqualFoldAttributeValues(m.cfg.Attribute), nil
@@ -65,7 +65,7 @@ func (m groupMap) of(conn *ldap.Conn, entry *ldap.Entry, name string) ([]string,
 		Replace(m.cfg.Filter)
 	found, err := conn.Search(&ldap.SearchRequest{
 		BaseDN: m.cfg.Base, Scope: ldap.ScopeWholeSubtree, Filter: filter, SizeLimit: maxLDAPGroups, EnforceSizeLimit: true,
-		TimeLimit: int(serverTime.Seconds()), Attributes: []string{"1.1"}, // requests no attributes
+		TimeLimit: int(ldapServerTimeout.Seconds()), Attributes: []string{"1.1"}, // requests no attributes
 	})
 	if err != nil {
 		return nil, fmt.Errorf("search the groups below %s: %w", m.cfg.Base, err)
@@ -77,11 +77,11 @@ func (m groupMap) of(conn *ldap.Conn, entry *ldap.Entry, name string) ([]string,
 	return dns, nil
 }
 
-// mapped returns the registry's groups for these groups of the directory, sorted and without duplicates.
-func (m groupMap) mapped(theirs []string, note func(format string, args ...any)) []string {
+// translateAll returns the registry's groups for these groups of the directory, sorted and without duplicates.
+func (m groupMap) translateAll(theirs []string, note func(format string, args ...any)) []string {
 	var out []string
 	for _, text := range theirs {
-		here := m.here(text)
+		here := m.translate(text)
 		note("group %s: %s", text, cmp.Or(strings.Join(here, ", "), "not mapped, so it is ignored"))
 		out = append(out, here...)
 	}
@@ -89,15 +89,15 @@ func (m groupMap) mapped(theirs []string, note func(format string, args ...any))
 	return slices.Compact(out)
 }
 
-func (m groupMap) here(text string) []string {
+func (m groupMap) translate(text string) []string {
 	dn, err := ldap.ParseDN(text)
 	if err != nil || m.base != nil && !m.base.AncestorOfFold(dn) {
 		return nil
 	}
 	var out []string
-	for _, g := range m.by {
+	for _, g := range m.mappings {
 		if g.dn.EqualFold(dn) {
-			out = append(out, g.here)
+			out = append(out, g.name)
 		}
 	}
 	if len(out) == 0 && m.cfg.All && len(dn.RDNs) > 0 && len(dn.RDNs[0].Attributes) == 1 {

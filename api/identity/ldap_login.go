@@ -14,12 +14,12 @@ import (
 // error is auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
 // answer.
 func (p *Providers) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
-	return p.first(ctx, provider, loginRequest{user: name, password: password})
+	return p.loginAtFirstMatch(ctx, provider, loginRequest{user: name, password: password})
 }
 
 // Find returns the user with this name without checking a password. It returns the same errors as Check.
 func (p *Providers) Find(ctx context.Context, name string) (auth.Caller, error) {
-	return p.first(ctx, "", loginRequest{user: name, lookUp: true})
+	return p.loginAtFirstMatch(ctx, "", loginRequest{user: name, lookupOnly: true})
 }
 
 // Revalidate returns the user with its current groups if the provider still knows it. The error is auth.ErrWrongLogin
@@ -28,23 +28,23 @@ func (p *Providers) Revalidate(ctx context.Context, c auth.Caller) (auth.Caller,
 	if c.Provider == "" {
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
-	today, err := p.first(ctx, c.Provider, loginRequest{user: cmp.Or(c.ExternalName, c.Name), lookUp: true})
+	today, err := p.loginAtFirstMatch(ctx, c.Provider, loginRequest{user: cmp.Or(c.ExternalName, c.Name), lookupOnly: true})
 	if err == nil && today.ExternalID != c.ExternalID { // another user has the name now
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
 	return today, err
 }
 
-func (p *Providers) first(ctx context.Context, provider string, q loginRequest) (auth.Caller, error) {
+func (p *Providers) loginAtFirstMatch(ctx context.Context, provider string, q loginRequest) (auth.Caller, error) {
 	q.note = func(string, ...any) {}
 	for _, l := range p.selected(provider) {
 		if l.ldap == nil {
 			continue
 		}
 		var c auth.Caller
-		err := l.ldap.backingOff()
+		err := l.ldap.checkBackoff()
 		if err == nil {
-			c, err = l.ask(ctx, q)
+			c, err = l.login(ctx, q)
 		}
 		if err == nil {
 			return c, nil
@@ -56,8 +56,8 @@ func (p *Providers) first(ctx context.Context, provider string, q loginRequest) 
 	return auth.Caller{}, auth.ErrWrongLogin
 }
 
-func (l provider) ask(ctx context.Context, q loginRequest) (auth.Caller, error) {
-	c, err := l.ldap.ask(ctx, q)
+func (l provider) login(ctx context.Context, q loginRequest) (auth.Caller, error) {
+	c, err := l.ldap.login(ctx, q)
 	c.Provider, c.ProviderGeneration = l.Name, l.Generation
 	return c, err
 }

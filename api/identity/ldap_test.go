@@ -146,7 +146,7 @@ func TestBrokenServers(t *testing.T) {
 				l.URLs, l.Insecure = []string{lan.server(serve)}, insecure
 				d := newLDAPProvider(l, lan.DialContext)
 				began := time.Now()
-				_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
+				_, err := d.login(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 				if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
 					t.Errorf("%s: %v after %s", name, err, time.Since(began))
 				}
@@ -166,7 +166,7 @@ func TestAnswersAreBounded(t *testing.T) {
 			writeForever(conn, append([]byte{0x04, 0x82, 0x10, 0x00}, make([]byte, 4096)...))
 		})}
 		d := newLDAPProvider(l, lan.DialContext)
-		_, err := d.ask(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
+		_, err := d.login(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 		if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {
 			t.Errorf("%v", err)
 		}
@@ -232,7 +232,7 @@ func TestServersBehindSilentOnes(t *testing.T) {
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
 				t.Fatalf("a server that hangs: %v", err)
 			}
-			time.Sleep(backoffTime)
+			time.Sleep(ldapBackoff)
 		}
 		if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
 			t.Errorf("the last server: %v", err)
@@ -373,10 +373,10 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 // The lower case of some Unicode letters is an ASCII letter. They must not make two group names equal.
 func TestGroupsThatLookAlike(t *testing.T) {
 	m := newGroupMap(client.LDAPGroups{Base: "ou=groups,dc=x", All: true, Prefix: "Corp-"})
-	if got := m.here("cn=DEV,ou=groups,dc=x"); len(got) != 1 || got[0] != "Corp-dev" {
+	if got := m.translate("cn=DEV,ou=groups,dc=x"); len(got) != 1 || got[0] != "Corp-dev" {
 		t.Errorf("%q", got)
 	}
-	if got := m.here("cn=\u212aernel,ou=groups,dc=x"); got != nil { // the Kelvin sign
+	if got := m.translate("cn=\u212aernel,ou=groups,dc=x"); got != nil { // the Kelvin sign
 		t.Errorf("%q", got)
 	}
 }

@@ -30,14 +30,14 @@ const (
 // users out.
 func Decode(name string, body []byte, generation uint64) (Provider, error) {
 	p := Provider{Generation: generation}
-	if err := decode(body, &p.Provider); err != nil {
+	if err := decodeStrict(body, &p.Provider); err != nil {
 		return p, err
 	}
 	p.Name = name
 	return p, Check(p.Provider)
 }
 
-func decode(body []byte, v any) error {
+func decodeStrict(body []byte, v any) error {
 	strict := json.NewDecoder(bytes.NewReader(body))
 	strict.DisallowUnknownFields()
 	return strict.Decode(v)

@@ -101,7 +101,7 @@ func (p *Providers) Try(ctx context.Context, t client.ProviderTest) (client.Prov
 		note("%v", err)
 		return report, true
 	}
-	c, err := l.ask(ctx, loginRequest{user: user, password: t.Password, lookUp: t.LookupOnly, note: note})
+	c, err := l.login(ctx, loginRequest{user: user, password: t.Password, lookupOnly: t.LookupOnly, note: note})
 	switch {
 	case errors.Is(err, auth.ErrNoAnswer):
 		note("no server of %s answers", l.Name)

@@ -37,7 +37,7 @@ type claim struct {
 // DecodeRule decodes a trust rule from the state. It rejects unknown fields, as Decode does.
 func DecodeRule(name string, body []byte, generation uint64) (Rule, error) {
 	var r client.TrustRule
-	if err := decode(body, &r); err != nil {
+	if err := decodeStrict(body, &r); err != nil {
 		return Rule{}, err
 	}
 	r.Name = name
