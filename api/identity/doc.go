@@ -1,9 +1,13 @@
-// Package identity authenticates callers at other systems: it verifies ID tokens of OIDC issuers and checks passwords
-// at LDAP directories.
+// Package identity authenticates callers through external identity providers. It verifies ID tokens from OpenID Connect
+// issuers, and checks passwords against LDAP directories.
 //
-// It contacts only systems that an administrator has configured. From them it learns a name, groups and an expiry,
-// and nothing else; package auth decides what the caller may do. Requests are bounded: a flood of tokens makes a node
-// ask an issuer only once in a while, and a directory that doesn't answer isn't asked again for a few seconds.
+// For ID tokens, start reading at [Issuers.Verify]. [Provider.Person] turns the verified claims into a user, and
+// [Rule.Admits] decides whether they belong to a trusted CI job. For LDAP, start at [Providers.Check].
 //
-// The package stores and logs nothing. Its errors contain no token, code, password or secret.
+// The package contacts only systems that an administrator has configured. It learns from them who the caller is, which
+// groups the caller belongs to, and when the login expires; package auth decides what the caller may do. Outgoing
+// requests are limited: a flood of tokens causes only an occasional request to their issuer, and the package backs off
+// for a few seconds from a directory that doesn't respond.
+//
+// The package stores and logs nothing. Its errors never contain a token, authorization code, password or secret.
 package identity

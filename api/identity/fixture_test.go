@@ -13,27 +13,32 @@ import (
 	"pier/test/kit/wait"
 )
 
-// forge signs with any method, key and key ID.
-func forge(t *testing.T, method jwt.SigningMethod, key any, id string, claims jwt.Claims) string {
+// forge signs a token with an arbitrary algorithm, key and key ID, as an attacker could.
+func forge(t *testing.T, method jwt.SigningMethod, key any, keyID string, claims jwt.Claims) string {
 	t.Helper()
+
 	token := jwt.NewWithClaims(method, claims)
-	if id != "" {
-		token.Header["kid"] = id
+	if keyID != "" {
+		token.Header["kid"] = keyID
 	}
-	text, err := token.SignedString(key)
+
+	signed, err := token.SignedString(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return text
+
+	return signed
 }
 
-// network is the network in memory of one test.
+// network is an in-memory network that belongs to a single test.
 type network struct {
 	*faultnet.View
 	t testing.TB
 }
 
-func newNetwork(t testing.TB) network { return network{View: faultnet.New().Of("test"), t: t} }
+func newNetwork(t testing.TB) network {
+	return network{View: faultnet.New().Of("test"), t: t}
+}
 
 func (n network) listen() net.Listener {
 	n.t.Helper()
@@ -45,25 +50,30 @@ func (n network) listen() net.Listener {
 }
 
 // startIssuer starts an OpenID issuer. It uses TLS if cfg isn't nil.
-func (n network) startIssuer(cfg *tls.Config) *oidc.Server { return oidc.Serve(n.t, n.listen(), cfg) }
+func (n network) startIssuer(cfg *tls.Config) *oidc.Server {
+	return oidc.Serve(n.t, n.listen(), cfg)
+}
 
-// newIssuers returns an empty cache.
+// newIssuers returns a token verifier that has no cached keys and dials through this network.
 func (n network) newIssuers() *Issuers {
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = n.DialContext
 	return issuers
 }
 
-// knownIssuer is for benchmarks and fuzz targets, which can't run in a bubble. It returns an issuer, and a cache that
-// has its keys. The cache's clock stands still, so it never asks again.
+// knownIssuer starts an issuer, and returns it with a verifier that has already cached its keys. The verifier's clock
+// is frozen, so it never contacts the issuer again. Benchmarks and fuzz targets need this, because they can't run in a
+// synctest bubble.
 func knownIssuer(t testing.TB, now time.Time) (*oidc.Server, *Issuers) {
 	n := newNetwork(t)
-	i := n.startIssuer(nil)
+	server := n.startIssuer(nil)
+
 	var issuers *Issuers
 	wait.Until(t, time.Minute, "the issuer answers", func() error {
 		issuers = n.newIssuers()
 		issuers.now = func() time.Time { return now }
-		return issuers.Reach(t.Context(), Issuer{URL: i.Issuer()})
+		return issuers.Reach(t.Context(), Issuer{URL: server.Issuer()})
 	})
-	return i, issuers
+
+	return server, issuers
 }

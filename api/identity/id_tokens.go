@@ -15,17 +15,20 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
+// These are size limits in bytes.
 const (
-	maxToken     = 16 << 10 // bytes; most ID tokens have 1 to 2 KB
-	maxURL       = 512
-	maxCA        = 64 << 10
-	maxClockSkew = time.Minute // tolerated for tokens that aren't valid yet
+	maxToken = 16 << 10 // A typical ID token is 1 to 2 KB long.
+	maxURL   = 512
+	maxCA    = 64 << 10
 )
+
+// maxClockSkew is how far an issuer's clock may be ahead before its tokens are rejected as not yet valid.
+const maxClockSkew = time.Minute
 
 // RejectedError says why an ID token was rejected.
 type RejectedError struct {
 	Reason string
-	// Private means that the reason reveals a trust rule, so that only administrators may see it.
+	// Private is true if Reason reveals the contents of a trust rule. Only administrators may see such a reason.
 	Private bool
 }
 
@@ -35,7 +38,8 @@ func rejected(format string, args ...any) error {
 	return &RejectedError{Reason: fmt.Sprintf(format, args...)}
 }
 
-// UnreachableError means that an issuer didn't answer. The cause is for the log.
+// UnreachableError means that an issuer didn't respond, or that its response was unusable. Err is meant for the node's
+// log rather than for the client.
 type UnreachableError struct {
 	Issuer string
 	Err    error
@@ -52,119 +56,148 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 type Claims struct {
 	Issuer  string
 	Expires time.Time
-	values  map[string]any // numbers are json.Number
+	// values holds all claims by name. Numbers have the type json.Number.
+	values map[string]any
 }
 
 // parseClaims parses a token's payload. It doesn't verify anything.
 func parseClaims(payload []byte) (Claims, error) {
-	var c Claims
-	dec := json.NewDecoder(bytes.NewReader(payload))
-	dec.UseNumber()
-	if err := dec.Decode(&c.values); err != nil || c.values == nil {
-		return c, errors.New("its payload is not a JSON object")
+	decoder := json.NewDecoder(bytes.NewReader(payload))
+	decoder.UseNumber()
+
+	var claims Claims
+	err := decoder.Decode(&claims.values)
+	if err != nil || claims.values == nil {
+		return claims, errors.New("its payload is not a JSON object")
 	}
-	c.Issuer, _ = c.values["iss"].(string)
-	c.Expires, _ = c.timeOf("exp")
-	return c, nil
+
+	claims.Issuer = claims.Text("iss")
+	claims.Expires, _ = claims.timeOf("exp")
+	return claims, nil
 }
 
-// timeOf returns a claim that holds a time.
+// timeOf reads a claim that holds a Unix time in seconds. It returns false if the claim is missing or malformed.
 func (c Claims) timeOf(name string) (time.Time, bool) {
-	n, ok := c.values[name].(json.Number)
+	number, ok := c.values[name].(json.Number)
 	if !ok {
 		return time.Time{}, false
 	}
-	seconds, err := n.Float64()
+
+	seconds, err := number.Float64()
 	if err != nil || seconds < 0 || seconds > 1<<40 {
 		return time.Time{}, false
 	}
+
 	return time.Unix(int64(seconds), 0), true
 }
 
-// Text returns a claim that holds a string, or "".
+// Text returns the value of the named claim, or "" if the claim is missing or isn't a string.
 func (c Claims) Text(name string) string {
 	text, _ := c.values[name].(string)
 	return text
 }
 
-// texts returns the strings of a claim that holds a string or a list.
+// texts reads a claim that can hold either a single string or a list of strings. It skips values of other types.
 func (c Claims) texts(name string) []string {
-	switch v := c.values[name].(type) {
+	switch value := c.values[name].(type) {
 	case string:
-		return []string{v}
+		return []string{value}
 	case []any:
-		var out []string
-		for _, x := range v {
-			if s, ok := x.(string); ok {
-				out = append(out, s)
+		var texts []string
+		for _, element := range value {
+			if text, ok := element.(string); ok {
+				texts = append(texts, text)
 			}
 		}
-		return out
+		return texts
 	}
+
 	return nil
 }
 
-// isTrue reports whether a claim is true, as a boolean or as the string that some issuers send.
+// isTrue reports whether a boolean claim is true. It also accepts the string "true", which some issuers send.
 func (c Claims) isTrue(name string) bool {
 	return c.values[name] == true || c.values[name] == "true"
 }
 
-// isFor reports whether the token was issued for the audience.
-func (c Claims) isFor(audience string) bool { return slices.Contains(c.texts("aud"), audience) }
+// isFor reports whether the token was issued for the given audience.
+func (c Claims) isFor(audience string) bool {
+	return slices.Contains(c.texts("aud"), audience)
+}
 
 // checkValidity returns an error if the token has expired or isn't valid yet.
 func (c Claims) checkValidity(now time.Time) error {
 	if c.Expires.IsZero() || !now.Before(c.Expires) {
 		return rejected("it has expired")
 	}
+
 	for _, name := range []string{"nbf", "iat"} {
-		if _, set := c.values[name]; !set {
+		if _, present := c.values[name]; !present {
 			continue
 		}
-		if t, ok := c.timeOf(name); !ok || now.Add(maxClockSkew).Before(t) {
+
+		validFrom, ok := c.timeOf(name)
+		if !ok || now.Add(maxClockSkew).Before(validFrom) {
 			return rejected("it is not valid yet; are the clocks of its issuer and of this node right?")
 		}
 	}
+
 	return nil
 }
 
-// IssuerOf returns the issuer that an unverified token names.
+// IssuerOf returns a token's iss claim without verifying the token, so that the caller can choose the issuer to verify
+// it with. It returns false if the token isn't a JWT or names no issuer.
 func IssuerOf(token string) (string, bool) {
 	if len(token) > maxToken || !compact.MatchString(token) {
 		return "", false
 	}
+
 	payload, err := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
 	if err != nil {
 		return "", false
 	}
-	c, err := parseClaims(payload)
-	return c.Issuer, err == nil && c.Issuer != ""
+
+	claims, err := parseClaims(payload)
+	if err != nil {
+		return "", false
+	}
+
+	return claims.Issuer, claims.Issuer != ""
 }
 
-// compact matches the compact serialization of a signed token, the only form that is accepted.
+// compact matches the JWS compact serialization (RFC 7515), which is the only token format that Pier accepts.
 var compact = regexp.MustCompile(`^[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]*$`)
 
-// Verify verifies a token of the issuer and returns its claims. It doesn't check the audience, which Rule.Admits and
-// Provider.Person do. Errors are *RejectedError and *UnreachableError.
-func (s *Issuers) Verify(ctx context.Context, i Issuer, token string) (Claims, error) {
+// Verify checks the signature, issuer and validity period of an ID token, and returns its claims. It leaves the
+// audience for [Rule.Admits] or [Provider.Person] to check.
+//
+// It returns a *RejectedError if the token is invalid, and an *UnreachableError if the issuer's keys can't be fetched.
+func (s *Issuers) Verify(ctx context.Context, issuer Issuer, token string) (Claims, error) {
 	if len(token) > maxToken {
 		return Claims{}, rejected("it has more than %d bytes", maxToken)
 	}
 	if !compact.MatchString(token) {
 		return Claims{}, rejected("it does not have the form HEADER.CONTENT.SIGNATURE")
 	}
-	payload, err := s.cacheFor(i).verify(ctx, token)
+
+	payload, err := s.cacheFor(issuer).verify(ctx, token)
 	if err != nil {
 		return Claims{}, err
 	}
-	c, err := parseClaims(payload)
-	if err != nil || c.Issuer != i.URL {
-		return Claims{}, rejected("its issuer is not %s", i.URL)
+
+	claims, err := parseClaims(payload)
+	if err != nil || claims.Issuer != issuer.URL {
+		return Claims{}, rejected("its issuer is not %s", issuer.URL)
 	}
-	return c, c.checkValidity(s.now())
+
+	return claims, claims.checkValidity(s.now())
 }
 
-// asymmetric lists the accepted algorithms. With a symmetric one, a public key would be taken for a shared secret.
+// asymmetric lists the accepted signature algorithms. Symmetric algorithms are excluded, because an attacker could
+// forge a token by using the issuer's public key as the shared secret.
 var asymmetric = []jose.SignatureAlgorithm{
-	jose.RS256, jose.RS384, jose.RS512, jose.ES256, jose.ES384, jose.ES512, jose.PS256, jose.PS384, jose.PS512, jose.EdDSA,
+	jose.RS256, jose.RS384, jose.RS512,
+	jose.ES256, jose.ES384, jose.ES512,
+	jose.PS256, jose.PS384, jose.PS512,
+	jose.EdDSA,
 }

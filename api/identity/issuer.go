@@ -1,7 +1,6 @@
 package identity
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -24,17 +23,26 @@ import (
 )
 
 const (
-	issuerTimeout      = 5 * time.Second
-	minRefreshInterval = 10 * time.Second // between two requests to an issuer
-	maxRefreshWaiters  = 128              // tokens that may wait for an answer; others are refused
-	staleKeysWait      = time.Second      // how long a token waits for newer keys while the cached ones are still valid
-	keyRefreshAge      = time.Hour        // age at which keys are fetched again, which drops those that the issuer withdrew
-	maxKeyAge          = 24 * time.Hour   // keys stay valid this long while the issuer is unreachable
-	maxIssuerResponse  = 1 << 20
-	maxKeys            = 100
+	// issuerTimeout limits how long it may take to fetch an issuer's keys, or to redeem an authorization code.
+	issuerTimeout = 5 * time.Second
+	// minRefreshInterval is the minimum time between two attempts to fetch an issuer's keys.
+	minRefreshInterval = 10 * time.Second
+	// maxRefreshWaiters is how many logins may wait for one issuer at a time. Further logins don't wait.
+	maxRefreshWaiters = 128
+	// staleKeysWait is how long a login waits for fresh keys when it can fall back on the cached keys.
+	staleKeysWait = time.Second
+	// keyRefreshAge is the age at which cached keys are fetched again, so that revoked keys stop being accepted.
+	keyRefreshAge = time.Hour
+	// maxKeyAge is how long cached keys stay valid while the issuer is unreachable.
+	maxKeyAge = 24 * time.Hour
+
+	// maxIssuerResponse is the maximum size of a response body from an issuer, in bytes.
+	maxIssuerResponse = 1 << 20
+	// maxKeys is the maximum number of keys that are cached for one issuer.
+	maxKeys = 100
 )
 
-// discoveryDocument is the part of an issuer's discovery document that Pier uses.
+// discoveryDocument holds the fields that Pier uses from an issuer's OpenID Connect discovery document.
 type discoveryDocument struct {
 	Authorization string                    `json:"authorization_endpoint"`
 	Token         string                    `json:"token_endpoint"`
@@ -49,151 +57,208 @@ type issuerCache struct {
 	now       func() time.Time
 	client    *http.Client
 	refreshes singleflight.Group
-	// waiting counts requests that wait for the issuer. Their number is limited, so that the node can still serve
-	// others.
+	// waiting counts the logins that are waiting for a refresh. The count is limited so that a slow issuer can't keep
+	// the node from serving other requests.
 	waiting atomic.Int64
 
-	mu          sync.Mutex
-	doc         discoveryDocument
-	keys        []jose.JSONWebKey
-	fetchedAt   time.Time // when doc and keys were received; zero means never
+	mu   sync.Mutex
+	doc  discoveryDocument
+	keys []jose.JSONWebKey
+	// fetchedAt is when doc and keys were fetched. It is zero until a refresh has succeeded.
+	fetchedAt time.Time
+	// lastAttempt is when the most recent refresh finished, and lastErr is its result.
 	lastAttempt time.Time
-	lastErr     error // error of the last request
+	lastErr     error
 }
 
 // DialFunc opens a connection, like net.Dialer.DialContext.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// client returns an HTTP client that follows no redirects and keeps no connections.
+// client returns an HTTP client for the issuer. The client doesn't follow redirects or keep idle connections.
 func (i Issuer) client(dial DialFunc) *http.Client {
-	roots, _ := rootsOf(i.CA) // checked by Validate
-	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}, DialContext: dial,
+	roots, _ := rootsOf(i.CA) // Validate has already checked the CA.
+	transport := &http.Transport{
+		Proxy:                  http.ProxyFromEnvironment,
+		ForceAttemptHTTP2:      true,
+		DisableKeepAlives:      true,
+		MaxResponseHeaderBytes: 64 << 10,
+		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots},
+		DialContext:            dial,
 	}
-	return &http.Client{Transport: limitedTransport{issuer: i, next: t}, Timeout: issuerTimeout,
+
+	return &http.Client{
+		Transport: limitedTransport{issuer: i, next: transport},
+		Timeout:   issuerTimeout,
 		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
 			return fmt.Errorf("it redirects to %s; configure the address that it redirects to", r.URL.Host)
-		}}
+		},
+	}
 }
 
-// limitedTransport limits the size of answers, and refuses requests to URLs that mayReach rejects.
+// limitedTransport limits the size of response bodies, and refuses the unencrypted URLs that Issuer.mayReach rejects.
 type limitedTransport struct {
 	issuer Issuer
 	next   http.RoundTripper
 }
 
-func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if !b.issuer.mayReach(r.URL.String()) {
+func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if !t.issuer.mayReach(r.URL.String()) {
 		return nil, fmt.Errorf("it uses the address %s, which has no TLS", r.URL.Host)
 	}
-	resp, err := b.next.RoundTrip(r)
+
+	resp, err := t.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
+
 	resp.Body = http.MaxBytesReader(nil, resp.Body, maxIssuerResponse)
 	return resp, nil
 }
 
-// ensureFresh refreshes the cache if necessary and returns the issuer's signature algorithms.
-func (p *issuerCache) ensureFresh(ctx context.Context) ([]jose.SignatureAlgorithm, error) {
-	p.mu.Lock()
-	age := p.now().Sub(p.fetchedAt)
-	p.mu.Unlock()
+// ensureFresh refreshes the cache if it is empty or too old, and returns the issuer's signature algorithms.
+func (c *issuerCache) ensureFresh(ctx context.Context) ([]jose.SignatureAlgorithm, error) {
+	c.mu.Lock()
+	age := c.now().Sub(c.fetchedAt)
+	c.mu.Unlock()
+
 	switch {
 	case age >= maxKeyAge:
-		if err := p.refresh(ctx); err != nil {
+		if err := c.refresh(ctx); err != nil {
 			return nil, err
 		}
 	case age >= keyRefreshAge:
-		brief, cancel := context.WithTimeout(ctx, staleKeysWait)
-		_ = p.refresh(brief) // the cached keys are still valid, so ignore an error
+		// The cached keys are still valid, so the login can proceed even if the refresh is slow or fails.
+		briefCtx, cancel := context.WithTimeout(ctx, staleKeysWait)
+		_ = c.refresh(briefCtx)
 		cancel()
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.doc.Algorithms, nil
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.doc.Algorithms, nil
 }
 
-// refresh refreshes the cache. Concurrent callers share one request. Within minRefreshInterval, the last result is reused.
-func (p *issuerCache) refresh(ctx context.Context) error {
-	if fault, soon := p.recentResult(); soon {
-		return fault
+// refresh fetches the issuer's discovery document and keys. Concurrent callers share one fetch. If the previous fetch
+// finished less than minRefreshInterval ago, refresh returns its result instead.
+func (c *issuerCache) refresh(ctx context.Context) error {
+	if recent, err := c.recentResult(); recent {
+		return err
 	}
-	defer p.waiting.Add(-1)
-	if p.waiting.Add(1) > maxRefreshWaiters {
-		return &UnreachableError{Issuer: p.issuer.URL, Err: fmt.Errorf("%d logins already wait for it", maxRefreshWaiters)}
+
+	waiting := c.waiting.Add(1)
+	defer c.waiting.Add(-1)
+	if waiting > maxRefreshWaiters {
+		return c.issuer.unreachable(fmt.Errorf("%d logins already wait for it", maxRefreshWaiters))
 	}
-	done := p.refreshes.DoChan("", func() (any, error) {
-		if fault, soon := p.recentResult(); soon { // another caller has just asked
-			return nil, fault
+
+	done := c.refreshes.DoChan("", func() (any, error) {
+		// Another refresh may have finished since the check above.
+		if recent, err := c.recentResult(); recent {
+			return nil, err
 		}
-		// The request must go on if its first caller goes away, because others wait for it too.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerTimeout)
-		defer cancel()
-		doc, keys, err := p.fetch(oidc.ClientContext(ctx, p.client))
-		if err != nil {
-			err = &UnreachableError{Issuer: p.issuer.URL, Err: err}
-		}
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.lastAttempt, p.lastErr = p.now(), err
-		if err == nil {
-			p.doc, p.keys, p.fetchedAt = doc, keys, p.lastAttempt
-		}
-		return nil, err
+
+		// Other callers share this fetch, so it must continue even if the first caller cancels.
+		return nil, c.fetchAndStore(context.WithoutCancel(ctx))
 	})
+
 	select {
-	case r := <-done:
-		return r.Err
+	case result := <-done:
+		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// recentResult returns the result of the last request. soon reports whether that was less than minRefreshInterval ago.
-func (p *issuerCache) recentResult() (fault error, soon bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.lastErr, !p.lastAttempt.IsZero() && p.now().Sub(p.lastAttempt) < minRefreshInterval
+// fetchAndStore performs one refresh and records its result. If the fetch fails, the cached keys stay in place.
+func (c *issuerCache) fetchAndStore(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
+	defer cancel()
+
+	doc, keys, err := c.fetch(oidc.ClientContext(ctx, c.client))
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.lastAttempt = c.now()
+	if err != nil {
+		c.lastErr = c.issuer.unreachable(err)
+		return c.lastErr
+	}
+
+	c.lastErr = nil
+	c.doc = doc
+	c.keys = keys
+	c.fetchedAt = c.lastAttempt
+	return nil
 }
 
-func (p *issuerCache) fetch(ctx context.Context) (discoveryDocument, []jose.JSONWebKey, error) {
-	if p.issuer.Keys != "" {
-		keys, err := parseKeys(strings.NewReader(p.issuer.Keys))
+// recentResult reports whether the last refresh finished less than minRefreshInterval ago, and returns its error.
+func (c *issuerCache) recentResult() (recent bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	recent = !c.lastAttempt.IsZero() && c.now().Sub(c.lastAttempt) < minRefreshInterval
+	return recent, c.lastErr
+}
+
+// fetch downloads the issuer's discovery document and keys. If the keys are part of the settings, it sends no request.
+func (c *issuerCache) fetch(ctx context.Context) (discoveryDocument, []jose.JSONWebKey, error) {
+	if c.issuer.Keys != "" {
+		keys, err := parseKeys(strings.NewReader(c.issuer.Keys))
 		return discoveryDocument{Algorithms: asymmetric}, keys, err
 	}
-	var doc discoveryDocument
-	provider, err := oidc.NewProvider(ctx, p.issuer.URL)
-	if err == nil {
-		err = provider.Claims(&doc)
-	}
+
+	doc, err := c.discover(ctx)
 	if err != nil {
-		return doc, nil, err
+		return discoveryDocument{}, nil, err
 	}
+
+	keys, err := c.fetchKeys(ctx, doc.Keys)
+	return doc, keys, err
+}
+
+// discover downloads the issuer's discovery document, and removes the signature algorithms that Pier doesn't accept.
+func (c *issuerCache) discover(ctx context.Context) (discoveryDocument, error) {
+	provider, err := oidc.NewProvider(ctx, c.issuer.URL)
+	if err != nil {
+		return discoveryDocument{}, err
+	}
+
+	var doc discoveryDocument
+	if err := provider.Claims(&doc); err != nil {
+		return discoveryDocument{}, err
+	}
+
 	doc.Algorithms = slices.DeleteFunc(doc.Algorithms, func(a jose.SignatureAlgorithm) bool {
 		return !slices.Contains(asymmetric, a)
 	})
 	if len(doc.Algorithms) == 0 {
-		doc.Algorithms = []jose.SignatureAlgorithm{jose.RS256} // the default of the standard
+		doc.Algorithms = []jose.SignatureAlgorithm{jose.RS256} // RS256 is the default in OpenID Connect.
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, doc.Keys, nil)
-	if err != nil {
-		return doc, nil, err
-	}
-	resp, err := p.client.Do(req)
-	if err != nil {
-		return doc, nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK {
-		return doc, nil, fmt.Errorf("get its keys: %s", resp.Status)
-	}
-	keys, err := parseKeys(resp.Body)
-	return doc, keys, err
+
+	return doc, nil
 }
 
-// parseKeys parses a key set and drops keys that can't sign ID tokens.
+func (c *issuerCache) fetchKeys(ctx context.Context, keysURL string) ([]jose.JSONWebKey, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, keysURL, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	resp, err := c.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("get its keys: %s", resp.Status)
+	}
+
+	return parseKeys(resp.Body)
+}
+
+// parseKeys parses a JSON Web Key Set, and returns the public keys in it that can verify signatures.
 func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
@@ -201,185 +266,262 @@ func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 	if err := json.NewDecoder(r).Decode(&set); err != nil {
 		return nil, fmt.Errorf("read its keys: %w", err)
 	}
-	var out []jose.JSONWebKey
+
+	var keys []jose.JSONWebKey
 	for _, raw := range set.Keys {
-		var k jose.JSONWebKey
-		if k.UnmarshalJSON(raw) == nil && k.Valid() && k.IsPublic() && (k.Use == "" || k.Use == "sig") && len(out) < maxKeys {
-			out = append(out, k)
+		var key jose.JSONWebKey
+		if err := key.UnmarshalJSON(raw); err != nil {
+			continue
+		}
+
+		forSigning := key.Use == "" || key.Use == "sig"
+		if key.Valid() && key.IsPublic() && forSigning && len(keys) < maxKeys {
+			keys = append(keys, key)
 		}
 	}
-	if len(out) == 0 {
+
+	if len(keys) == 0 {
 		return nil, errors.New("none of its keys can sign ID tokens")
 	}
-	return out, nil
+
+	return keys, nil
 }
 
-// candidateKeys returns the keys that may have made a signature.
-func (p *issuerCache) candidateKeys(h jose.Header) []jose.JSONWebKey {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	var out []jose.JSONWebKey
-	for _, k := range p.keys {
-		if (h.KeyID == "" || h.KeyID == k.KeyID) && (k.Algorithm == "" || k.Algorithm == h.Algorithm) {
-			out = append(out, k)
+// candidateKeys returns the cached keys that are compatible with the key ID and algorithm in a token's header.
+func (c *issuerCache) candidateKeys(header jose.Header) []jose.JSONWebKey {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	var candidates []jose.JSONWebKey
+	for _, key := range c.keys {
+		idMatches := header.KeyID == "" || header.KeyID == key.KeyID
+		algorithmMatches := key.Algorithm == "" || key.Algorithm == header.Algorithm
+		if idMatches && algorithmMatches {
+			candidates = append(candidates, key)
 		}
 	}
-	return out
+
+	return candidates
 }
 
-// verify checks a token's signature and returns its payload. It asks the issuer for new keys if it doesn't know the
-// token's key ID, or if the token has none and no known key fits.
-func (p *issuerCache) verify(ctx context.Context, token string) ([]byte, error) {
-	algorithms, err := p.ensureFresh(ctx)
+// verify checks a token's signature and returns its payload.
+func (c *issuerCache) verify(ctx context.Context, token string) ([]byte, error) {
+	algorithms, err := c.ensureFresh(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	signed, err := jose.ParseSignedCompact(token, algorithms)
-	var algorithm *jose.ErrUnexpectedSignatureAlgorithm
-	if errors.As(err, &algorithm) {
+	if _, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		return nil, rejected("its algorithm is not one that the issuer announces: %v", algorithms)
 	}
 	if err != nil {
 		return nil, rejected("it is malformed")
 	}
+
 	header := signed.Signatures[0].Header
-	for first := true; ; first = false {
-		candidates := p.candidateKeys(header)
-		for _, k := range candidates {
-			if payload, err := signed.Verify(&k); err == nil {
-				return payload, nil
-			}
-		}
-		if !first || len(candidates) > 0 && header.KeyID != "" {
-			return nil, rejected("no key of %s fits its signature", p.issuer.URL)
-		}
-		if err := p.refresh(ctx); err != nil {
+	candidates := c.candidateKeys(header)
+	if payload, ok := verifyWithAny(signed, candidates); ok {
+		return payload, nil
+	}
+
+	// If the token's key ID is missing or unknown, the issuer may have rotated its keys since they were cached.
+	if header.KeyID == "" || len(candidates) == 0 {
+		if err := c.refresh(ctx); err != nil {
 			return nil, err
 		}
-	}
-}
 
-// Endpoint returns the issuer's URLs for logins, and how a node sends its client secret there. It returns an
-// *UnreachableError if the issuer gives no usable answer.
-func (s *Issuers) Endpoint(ctx context.Context, i Issuer) (oauth2.Endpoint, error) {
-	p := s.cacheFor(i)
-	if _, err := p.ensureFresh(ctx); err != nil {
-		return oauth2.Endpoint{}, err
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	at := oauth2.Endpoint{AuthURL: p.doc.Authorization, TokenURL: p.doc.Token, AuthStyle: oauth2.AuthStyleInHeader}
-	if !i.mayReach(at.AuthURL) || !i.mayReach(at.TokenURL) {
-		return oauth2.Endpoint{}, &UnreachableError{
-			Issuer: i.URL, Err: errors.New("its configuration lacks a usable authorization_endpoint or token_endpoint"),
+		if payload, ok := verifyWithAny(signed, c.candidateKeys(header)); ok {
+			return payload, nil
 		}
 	}
-	if slices.Contains(p.doc.AuthMethods, "client_secret_post") {
-		at.AuthStyle = oauth2.AuthStyleInParams
-	}
-	return at, nil
+
+	return nil, rejected("no key of %s fits its signature", c.issuer.URL)
 }
 
-// Code is an authorization code with the redirect URL and the PKCE verifier of its login.
+// verifyWithAny returns the token's payload if any of the keys verifies its signature.
+func verifyWithAny(signed *jose.JSONWebSignature, keys []jose.JSONWebKey) ([]byte, bool) {
+	for _, key := range keys {
+		if payload, err := signed.Verify(&key); err == nil {
+			return payload, true
+		}
+	}
+
+	return nil, false
+}
+
+// Endpoint returns the issuer's OAuth authorization and token URLs, and the way it expects to receive the client
+// secret. It returns an *UnreachableError if discovery fails or yields no usable URLs.
+func (s *Issuers) Endpoint(ctx context.Context, issuer Issuer) (oauth2.Endpoint, error) {
+	cache := s.cacheFor(issuer)
+	if _, err := cache.ensureFresh(ctx); err != nil {
+		return oauth2.Endpoint{}, err
+	}
+
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+
+	doc := cache.doc
+	if !issuer.mayReach(doc.Authorization) || !issuer.mayReach(doc.Token) {
+		err := errors.New("its configuration lacks a usable authorization_endpoint or token_endpoint")
+		return oauth2.Endpoint{}, issuer.unreachable(err)
+	}
+
+	endpoint := oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token, AuthStyle: oauth2.AuthStyleInHeader}
+	if slices.Contains(doc.AuthMethods, "client_secret_post") {
+		endpoint.AuthStyle = oauth2.AuthStyleInParams
+	}
+
+	return endpoint, nil
+}
+
+// Code is an OAuth authorization code, together with the redirect URL and PKCE verifier that are needed to redeem it.
 type Code struct{ Code, Redirect, Verifier string }
 
-// Redeem exchanges an authorization code for an ID token. The client secret may be empty. It returns a *RejectedError
-// if the issuer refuses the code or sends no ID token, and an *UnreachableError after any other failure of the issuer.
-func (s *Issuers) Redeem(ctx context.Context, i Issuer, clientID, secret string, c Code) (string, error) {
-	at, err := s.Endpoint(ctx, i)
+// Redeem exchanges an authorization code for an ID token, which the caller must still verify. The client secret may be
+// empty. Redeem returns a *RejectedError if the issuer refuses the code or sends no ID token, and an *UnreachableError
+// if the issuer fails in any other way.
+func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret string, code Code) (string, error) {
+	endpoint, err := s.Endpoint(ctx, issuer)
 	if err != nil {
 		return "", err
 	}
+	if secret == "" {
+		endpoint.AuthStyle = oauth2.AuthStyleInParams
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
 	defer cancel()
-	if secret == "" {
-		at.AuthStyle = oauth2.AuthStyleInParams
+	ctx = oidc.ClientContext(ctx, s.cacheFor(issuer).client)
+
+	cfg := oauth2.Config{ClientID: clientID, ClientSecret: secret, RedirectURL: code.Redirect, Endpoint: endpoint}
+	token, err := cfg.Exchange(ctx, code.Code, oauth2.VerifierOption(code.Verifier))
+	if err != nil {
+		return "", classifyExchangeError(issuer, err)
 	}
-	cfg := oauth2.Config{ClientID: clientID, ClientSecret: secret, RedirectURL: c.Redirect, Endpoint: at}
-	token, err := cfg.Exchange(oidc.ClientContext(ctx, s.cacheFor(i).client), c.Code, oauth2.VerifierOption(c.Verifier))
-	var refused *oauth2.RetrieveError
-	switch {
-	case errors.As(err, &refused) && refused.ErrorCode == "invalid_client":
-		return "", &UnreachableError{
-			Issuer: i.URL, Err: errors.New("it refuses the client ID or secret; `pier provider add oidc … --replace` sets them"),
-		}
-	case errors.As(err, &refused) && refused.Response.StatusCode/100 == 4:
-		return "", rejected("its issuer refuses the code of this login (%.80q); begin again", refused.ErrorCode)
-	case errors.As(err, &refused):
-		return "", &UnreachableError{
-			Issuer: i.URL, Err: errors.New("it answers the authorization code with " + refused.Response.Status),
-		}
-	case err != nil:
-		return "", &UnreachableError{Issuer: i.URL, Err: err}
-	}
-	text, _ := token.Extra("id_token").(string)
-	if text == "" {
+
+	idToken, _ := token.Extra("id_token").(string)
+	if idToken == "" {
 		return "", rejected("the issuer's answer has no ID token; check the provider's scopes")
 	}
-	return text, nil
+
+	return idToken, nil
+}
+
+// classifyExchangeError converts the error from a failed code exchange. The result is a *RejectedError if the
+// authorization code is at fault, and an *UnreachableError if the issuer or its settings are.
+func classifyExchangeError(issuer Issuer, err error) error {
+	refused, responded := errors.AsType[*oauth2.RetrieveError](err)
+
+	switch {
+	case !responded:
+		return issuer.unreachable(err)
+	case refused.ErrorCode == "invalid_client":
+		return issuer.unreachable(errors.New(
+			"it refuses the client ID or secret; `pier provider add oidc … --replace` sets them"))
+	case refused.Response.StatusCode/100 == 4:
+		return rejected("its issuer refuses the code of this login (%.80q); begin again", refused.ErrorCode)
+	default:
+		return issuer.unreachable(errors.New("it answers the authorization code with " + refused.Response.Status))
+	}
 }
 
 // Issuer identifies an issuer of ID tokens and says how to reach it.
 type Issuer struct {
-	URL string // exactly as in the tokens' iss claim
-	// CA is the PEM certificate of the issuer's CA. Empty means the system's CAs.
+	// URL must match the iss claim of the tokens exactly.
+	URL string
+	// CA holds the PEM-encoded CA certificates to trust for the issuer. If it is empty, the system's CAs are used.
 	CA string
-	// Keys is a key set (RFC 7517). If it is set, it replaces the issuer's own, and the issuer is never contacted.
+	// Keys is an optional JSON Web Key Set (RFC 7517). If it is set, tokens are verified with these keys, and the
+	// issuer is never contacted.
 	Keys string
-	// Insecure allows HTTP, which lets anyone between the issuer and the node forge tokens.
+	// Insecure allows plain HTTP, which lets anyone between the issuer and the node forge tokens.
 	Insecure bool
 }
 
-// Validate returns all faults of the settings at once.
+// Validate checks the settings without contacting the issuer. The error lists every problem that it finds.
 func (i Issuer) Validate() error {
-	var faults []error
-	u, err := url.Parse(i.URL)
+	var errs []error
 	switch {
-	case err != nil || len(i.URL) > maxURL || u.Host == "" || u.Opaque != "" || u.User != nil || u.RawQuery != "" ||
-		u.Fragment != "" || u.Scheme != "https" && u.Scheme != "http":
-		faults = append(faults, fmt.Errorf("issuer %.80q: want a URL such as https://gitlab.example, without a query", i.URL))
+	case !isIssuerURL(i.URL):
+		errs = append(errs,
+			fmt.Errorf("issuer %.80q: want a URL such as https://gitlab.example, without a query", i.URL))
 	case !i.mayReach(i.URL):
-		faults = append(faults,
+		errs = append(errs,
 			fmt.Errorf("issuer %s: without TLS others can forge tokens; use https, or set --insecure-http", i.URL))
 	}
+
 	if i.Keys != "" {
-		faults = append(faults, checkKeys(i.Keys))
+		errs = append(errs, checkKeys(i.Keys))
 	}
-	_, err = rootsOf(i.CA)
-	return errors.Join(append(faults, err)...)
+	if _, err := rootsOf(i.CA); err != nil {
+		errs = append(errs, err)
+	}
+
+	return errors.Join(errs...)
 }
 
-// checkKeys returns an error unless a key set has a usable key. It refuses secret keys, since the rule is listed.
-func checkKeys(text string) error {
-	var set struct{ Keys []struct{ D, K string } } // the secret parts of asymmetric and symmetric keys
-	_, err := parseKeys(strings.NewReader(text))
-	if err = cmp.Or(err, json.Unmarshal([]byte(text), &set)); err != nil {
-		return fmt.Errorf("--keys: %w; want a key set such as `kubectl get --raw /openid/v1/jwks` prints", err)
+// isIssuerURL reports whether address is an HTTP or HTTPS URL that consists only of a host and an optional path.
+func isIssuerURL(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil || len(address) > maxURL {
+		return false
 	}
-	for _, k := range set.Keys {
-		if k.D != "" || k.K != "" {
+
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	hasExtras := u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.Fragment != ""
+	return isHTTP && u.Host != "" && !hasExtras
+}
+
+// checkKeys returns an error unless a key set contains a usable public key. It rejects a set that contains private
+// keys, because listing the trust rules would reveal them.
+func checkKeys(text string) error {
+	const malformed = "--keys: %w; want a key set such as `kubectl get --raw /openid/v1/jwks` prints"
+
+	if _, err := parseKeys(strings.NewReader(text)); err != nil {
+		return fmt.Errorf(malformed, err)
+	}
+
+	// In a JSON Web Key, "d" is the private part of an asymmetric key, and "k" is the value of a symmetric key.
+	var set struct{ Keys []struct{ D, K string } }
+	if err := json.Unmarshal([]byte(text), &set); err != nil {
+		return fmt.Errorf(malformed, err)
+	}
+
+	for _, key := range set.Keys {
+		if key.D != "" || key.K != "" {
 			return errors.New("--keys: the key set has a secret key; give only public keys")
 		}
 	}
+
 	return nil
 }
 
-// mayReach reports whether a node may contact the URL: by HTTPS, on its own machine, or if Insecure is set.
+// mayReach reports whether a node may contact the URL. HTTPS is always allowed. Plain HTTP is allowed only for loopback
+// addresses, or if Insecure is set.
 func (i Issuer) mayReach(address string) bool {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
 		return false
 	}
-	ip := net.ParseIP(u.Hostname())
-	local := u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
-	return u.Scheme == "https" || u.Scheme == "http" && (local || i.Insecure)
+
+	if u.Scheme == "https" {
+		return true
+	}
+
+	isLoopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+	return u.Scheme == "http" && (isLoopback || i.Insecure)
 }
 
-const maxCachedIssuers = 256 // cached issuers
+func (i Issuer) unreachable(cause error) error {
+	return &UnreachableError{Issuer: i.URL, Err: cause}
+}
+
+const maxCachedIssuers = 256
 
 // Issuers verifies ID tokens and caches the keys of their issuers. It is safe for concurrent use.
 type Issuers struct {
-	// Dial connects to issuers; nil uses the machine's network. Set it before the first use.
+	// Dial connects to issuers. If it is nil, a default net.Dialer is used. Set it before calling any method.
 	Dial DialFunc
 	now  func() time.Time
 
@@ -387,25 +529,32 @@ type Issuers struct {
 	known map[Issuer]*issuerCache
 }
 
-// NewIssuers returns an empty cache.
+// NewIssuers returns a token verifier with an empty key cache. It uses now to decide when tokens and keys expire.
 func NewIssuers(now func() time.Time) *Issuers {
 	return &Issuers{now: now, known: make(map[Issuer]*issuerCache)}
 }
 
-// cacheFor returns the cache entry of a configured issuer.
-func (s *Issuers) cacheFor(i Issuer) *issuerCache {
+// cacheFor returns the key cache of a configured issuer, creating it on first use.
+func (s *Issuers) cacheFor(issuer Issuer) *issuerCache {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p, ok := s.known[i]
-	if !ok {
-		if len(s.known) >= maxCachedIssuers {
-			clear(s.known) // issuers in use are asked again with their next token
-		}
-		p = &issuerCache{issuer: i, now: s.now, client: i.client(s.Dial)}
-		s.known[i] = p
+
+	if cache, ok := s.known[issuer]; ok {
+		return cache
 	}
-	return p
+
+	if len(s.known) >= maxCachedIssuers {
+		// The keys of issuers that are still in use are fetched again when their next token arrives.
+		clear(s.known)
+	}
+
+	cache := &issuerCache{issuer: issuer, now: s.now, client: issuer.client(s.Dial)}
+	s.known[issuer] = cache
+	return cache
 }
 
-// Reach returns an *UnreachableError if the issuer can't be reached. Within minRefreshInterval, it reuses the last result.
-func (s *Issuers) Reach(ctx context.Context, i Issuer) error { return s.cacheFor(i).refresh(ctx) }
+// Reach checks that the issuer's keys can be fetched, and returns an *UnreachableError if they can't. If the issuer was
+// contacted in the last few seconds, Reach returns the result of that attempt.
+func (s *Issuers) Reach(ctx context.Context, issuer Issuer) error {
+	return s.cacheFor(issuer).refresh(ctx)
+}

@@ -14,13 +14,15 @@ import (
 
 const defaultGroups = "memberOf"
 
-// groupMap maps the groups of a directory to groups of the registry.
+// groupMap finds a user's LDAP groups, and translates them to Pier's group names.
 type groupMap struct {
-	cfg      client.LDAPGroups
-	base     *ldap.DN // nil accepts groups anywhere
+	cfg client.LDAPGroups
+	// base is the subtree whose groups are accepted. If it is nil, groups anywhere in the directory are accepted.
+	base     *ldap.DN
 	mappings []mappedGroup
 }
 
+// mappedGroup maps the DN of an LDAP group to the name of a group in Pier.
 type mappedGroup struct {
 	dn   *ldap.DN
 	name string
@@ -28,24 +30,28 @@ type mappedGroup struct {
 
 func newGroupMap(cfg client.LDAPGroups) groupMap {
 	cfg.Attribute = cmp.Or(cfg.Attribute, defaultGroups)
+
 	m := groupMap{cfg: cfg}
 	if cfg.Base != "" {
-		m.base, _ = ldap.ParseDN(cfg.Base) // checked by Check
+		m.base, _ = ldap.ParseDN(cfg.Base) // Check has already validated the DN.
 	}
-	for there, here := range cfg.Map {
-		if dn, err := ldap.ParseDN(there); err == nil {
-			m.mappings = append(m.mappings, mappedGroup{dn, here})
+
+	for groupDN, name := range cfg.Map {
+		if dn, err := ldap.ParseDN(groupDN); err == nil {
+			m.mappings = append(m.mappings, mappedGroup{dn: dn, name: name})
 		}
 	}
+
 	return m
 }
 
-// enabled reports whether the directory's groups are used at all.
+// enabled reports whether the provider is configured to use LDAP groups at all.
 func (m groupMap) enabled() bool { return m.cfg.All || len(m.mappings) > 0 }
 
-// needsSearch reports whether groups are found by a search, and not in the user's own entry.
+// needsSearch reports whether a user's groups are found by a separate search, rather than read from the user's entry.
 func (m groupMap) needsSearch() bool { return m.enabled() && m.cfg.Filter != "" }
 
+// attributes returns the attributes that groupsOf needs to find in the user's entry.
 func (m groupMap) attributes() []string {
 	if !m.enabled() || m.needsSearch() {
 		return nil
@@ -53,58 +59,80 @@ func (m groupMap) attributes() []string {
 	return []string{m.cfg.Attribute}
 }
 
-// groupsOf returns the DNs of the user's groups.
+// groupsOf returns the DNs of the groups that a user belongs to.
 func (m groupMap) groupsOf(conn *ldap.Conn, entry *ldap.Entry, name string) ([]string, error) {
+	if !m.enabled() {
+		return nil, nil
+	}
 	if !m.needsSearch() {
-		if !m.enabled() {
-			return nil, nil
-		}
 		return entry.GetEqualFoldAttributeValues(m.cfg.Attribute), nil
 	}
-	filter := strings.NewReplacer("{dn}", ldap.EscapeFilter(entry.DN), "{user}", ldap.EscapeFilter(name)).
-		Replace(m.cfg.Filter)
-	found, err := conn.Search(&ldap.SearchRequest{
-		BaseDN: m.cfg.Base, Scope: ldap.ScopeWholeSubtree, Filter: filter, SizeLimit: maxLDAPGroups, EnforceSizeLimit: true,
-		TimeLimit: int(ldapServerTimeout.Seconds()), Attributes: []string{"1.1"}, // requests no attributes
+
+	placeholders := strings.NewReplacer("{dn}", ldap.EscapeFilter(entry.DN), "{user}", ldap.EscapeFilter(name))
+	result, err := conn.Search(&ldap.SearchRequest{
+		BaseDN:           m.cfg.Base,
+		Scope:            ldap.ScopeWholeSubtree,
+		Filter:           placeholders.Replace(m.cfg.Filter),
+		SizeLimit:        maxLDAPGroups,
+		EnforceSizeLimit: true,
+		TimeLimit:        int(ldapServerTimeout.Seconds()),
+		Attributes:       []string{"1.1"}, // In LDAP, "1.1" means "return no attributes".
 	})
 	if err != nil {
 		return nil, fmt.Errorf("search the groups below %s: %w", m.cfg.Base, err)
 	}
-	dns := make([]string, 0, len(found.Entries))
-	for _, e := range found.Entries {
-		dns = append(dns, e.DN)
+
+	groupDNs := make([]string, 0, len(result.Entries))
+	for _, group := range result.Entries {
+		groupDNs = append(groupDNs, group.DN)
 	}
-	return dns, nil
+
+	return groupDNs, nil
 }
 
-// translateAll returns the registry's groups for these groups of the directory, sorted and without duplicates.
-func (m groupMap) translateAll(theirs []string, note func(format string, args ...any)) []string {
-	var out []string
-	for _, text := range theirs {
-		here := m.translate(text)
-		note("group %s: %s", text, cmp.Or(strings.Join(here, ", "), "not mapped, so it is ignored"))
-		out = append(out, here...)
+// translateAll translates the DNs of LDAP groups to Pier's group names. The result is sorted and has no duplicates.
+func (m groupMap) translateAll(groupDNs []string, note func(format string, args ...any)) []string {
+	var groups []string
+	for _, groupDN := range groupDNs {
+		names := m.translate(groupDN)
+		note("group %s: %s", groupDN, cmp.Or(strings.Join(names, ", "), "not mapped, so it is ignored"))
+		groups = append(groups, names...)
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+
+	slices.Sort(groups)
+	return slices.Compact(groups)
 }
 
-func (m groupMap) translate(text string) []string {
-	dn, err := ldap.ParseDN(text)
-	if err != nil || m.base != nil && !m.base.AncestorOfFold(dn) {
+// translate returns Pier's names for one LDAP group. Explicit mappings take precedence. If there are none and the
+// provider accepts all groups, the group is named after the first component of its DN.
+func (m groupMap) translate(groupDN string) []string {
+	dn, err := ldap.ParseDN(groupDN)
+	if err != nil {
 		return nil
 	}
-	var out []string
-	for _, g := range m.mappings {
-		if g.dn.EqualFold(dn) {
-			out = append(out, g.name)
+	if m.base != nil && !m.base.AncestorOfFold(dn) {
+		return nil
+	}
+
+	var names []string
+	for _, mapping := range m.mappings {
+		if mapping.dn.EqualFold(dn) {
+			names = append(names, mapping.name)
 		}
 	}
-	if len(out) == 0 && m.cfg.All && len(dn.RDNs) > 0 && len(dn.RDNs[0].Attributes) == 1 {
-		// Check the name before the conversion to lower case, which turns some letters of other alphabets into ASCII.
-		if value := dn.RDNs[0].Attributes[0].Value; auth.CheckName(m.cfg.Prefix+value) == nil {
-			out = append(out, m.cfg.Prefix+strings.ToLower(value))
-		}
+	if len(names) > 0 || !m.cfg.All {
+		return names
 	}
-	return out
+
+	if len(dn.RDNs) == 0 || len(dn.RDNs[0].Attributes) != 1 {
+		return nil
+	}
+
+	// Validate the name before lowercasing it, because strings.ToLower maps some non-ASCII letters to ASCII ones.
+	name := dn.RDNs[0].Attributes[0].Value
+	if err := auth.CheckName(m.cfg.Prefix + name); err != nil {
+		return nil
+	}
+
+	return []string{m.cfg.Prefix + strings.ToLower(name)}
 }

@@ -9,55 +9,78 @@ import (
 	"pier/api/auth"
 )
 
-// Check returns the user with this name and password. If provider is empty, it uses the first one that knows the name.
-// If a provider doesn't answer, later ones aren't asked, because a failure must not decide which user a name means. The
-// error is auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
-// answer.
+// Check verifies a name and password against an LDAP provider, and returns the user. If provider is empty, Check uses
+// the first provider that knows the name. It stops at a provider that doesn't respond, because an outage must not
+// change which user a name refers to.
+//
+// It returns auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
+// respond.
 func (p *Providers) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
 	return p.loginAtFirstMatch(ctx, provider, loginRequest{user: name, password: password})
 }
 
-// Find returns the user with this name without checking a password. It returns the same errors as Check.
+// Find looks up a user by name in the LDAP providers, without checking a password. It returns auth.ErrWrongLogin if no
+// provider knows the user, and auth.ErrNoAnswer if a provider doesn't respond.
 func (p *Providers) Find(ctx context.Context, name string) (auth.Caller, error) {
 	return p.loginAtFirstMatch(ctx, "", loginRequest{user: name, lookupOnly: true})
 }
 
-// Revalidate returns the user with its current groups if the provider still knows it. The error is auth.ErrWrongLogin
-// if it doesn't, and auth.ErrNoAnswer if the provider doesn't answer.
-func (p *Providers) Revalidate(ctx context.Context, c auth.Caller) (auth.Caller, error) {
-	if c.Provider == "" {
+// Revalidate checks that a user who logged in earlier still exists in the LDAP directory, and returns the user with
+// up-to-date groups. It returns auth.ErrWrongLogin if the user no longer exists, and auth.ErrNoAnswer if the provider
+// doesn't respond.
+func (p *Providers) Revalidate(ctx context.Context, caller auth.Caller) (auth.Caller, error) {
+	if caller.Provider == "" {
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
-	today, err := p.loginAtFirstMatch(ctx, c.Provider, loginRequest{user: cmp.Or(c.ExternalName, c.Name), lookupOnly: true})
-	if err == nil && today.ExternalID != c.ExternalID { // another user has the name now
+
+	request := loginRequest{user: cmp.Or(caller.ExternalName, caller.Name), lookupOnly: true}
+	current, err := p.loginAtFirstMatch(ctx, caller.Provider, request)
+	if err != nil {
+		return auth.Caller{}, err
+	}
+
+	if current.ExternalID != caller.ExternalID {
+		// The directory has reassigned the name to a different person.
 		return auth.Caller{}, auth.ErrWrongLogin
 	}
-	return today, err
+
+	return current, nil
 }
 
-func (p *Providers) loginAtFirstMatch(ctx context.Context, provider string, q loginRequest) (auth.Caller, error) {
-	q.note = func(string, ...any) {}
-	for _, l := range p.selected(provider) {
-		if l.ldap == nil {
+// loginAtFirstMatch tries the LDAP providers in order, and moves on to the next only if a provider doesn't know the
+// user. If providerName isn't empty, only that provider is tried.
+func (p *Providers) loginAtFirstMatch(
+	ctx context.Context, providerName string, request loginRequest,
+) (auth.Caller, error) {
+	request.note = func(string, ...any) {}
+
+	for _, provider := range p.selected(providerName) {
+		if provider.ldap == nil {
 			continue
 		}
-		var c auth.Caller
-		err := l.ldap.checkBackoff()
-		if err == nil {
-			c, err = l.login(ctx, q)
+
+		if err := provider.ldap.checkBackoff(); err != nil {
+			return auth.Caller{}, fmt.Errorf("provider %s: %w", provider.Name, err)
 		}
-		if err == nil {
-			return c, nil
+
+		caller, err := provider.login(ctx, request)
+		if rejection, ok := errors.AsType[*rejectedError](err); ok && rejection.unknown {
+			continue
 		}
-		if r := new(rejectedError); !errors.As(err, &r) || !r.unknown {
-			return auth.Caller{}, fmt.Errorf("provider %s: %w", l.Name, err)
+		if err != nil {
+			return auth.Caller{}, fmt.Errorf("provider %s: %w", provider.Name, err)
 		}
+
+		return caller, nil
 	}
+
 	return auth.Caller{}, auth.ErrWrongLogin
 }
 
-func (l provider) login(ctx context.Context, q loginRequest) (auth.Caller, error) {
-	c, err := l.ldap.login(ctx, q)
-	c.Provider, c.ProviderGeneration = l.Name, l.Generation
-	return c, err
+// login sends the request to the provider's directory, and records in the result which provider the user came from.
+func (p provider) login(ctx context.Context, request loginRequest) (auth.Caller, error) {
+	caller, err := p.ldap.login(ctx, request)
+	caller.Provider = p.Name
+	caller.ProviderGeneration = p.Generation
+	return caller, err
 }

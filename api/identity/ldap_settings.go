@@ -12,62 +12,97 @@ import (
 	"pier/api/client"
 )
 
-func checkLDAP(l client.LDAP) []error {
-	var faults []error
-	if len(l.URLs) == 0 || len(l.URLs) > maxURLs {
-		faults = append(faults, fmt.Errorf("1 to %d URLs are needed, such as ldaps://ldap.example.org", maxURLs))
+// checkLDAP validates the settings of an LDAP provider. The result is meant for errors.Join, and may contain nils.
+func checkLDAP(cfg client.LDAP) []error {
+	var errs []error
+	if len(cfg.URLs) == 0 || len(cfg.URLs) > maxURLs {
+		errs = append(errs, fmt.Errorf("1 to %d URLs are needed, such as ldaps://ldap.example.org", maxURLs))
 	}
-	for _, s := range l.URLs {
-		u, err := url.Parse(s)
-		if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil ||
-			strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-			faults = append(faults, fmt.Errorf("URL %.200q: want ldaps://HOST, ldaps://HOST:PORT, or ldap:// for StartTLS", s))
+	for _, address := range cfg.URLs {
+		if !isLDAPURL(address) {
+			errs = append(errs,
+				fmt.Errorf("URL %.200q: want ldaps://HOST, ldaps://HOST:PORT, or ldap:// for StartTLS", address))
 		}
 	}
-	_, caFault := rootsOf(l.CA)
-	faults = append(faults, caFault, checkDN("the base of users", l.Base, true), checkDN("the bind DN", l.BindDN, false),
-		checkDN("the base of groups", l.Groups.Base, false))
-	if (l.BindDN == "") != (l.BindPassword == "") {
-		faults = append(faults, errors.New("set both a bind DN and its password, or neither"))
+
+	if _, err := rootsOf(cfg.CA); err != nil {
+		errs = append(errs, err)
 	}
-	// A refresh token has the name from the user's entry. Revalidate looks the user up by this name, so the filter must
-	// accept it.
-	faults = append(faults, checkFilter("the filter of users", cmp.Or(l.Filter, defaultFilter),
-		"("+cmp.Or(l.NameAttribute, defaultName)+"={user})"))
-	if l.Groups.Filter != "" {
-		faults = append(faults, checkFilter("the filter of groups", l.Groups.Filter, "{dn}", "{user}"))
-		if l.Groups.Base == "" {
-			faults = append(faults, errors.New("a filter of groups also needs a base: the DN below which the groups are"))
-		}
+
+	errs = append(errs, checkDN("the base of users", cfg.Base))
+	if cfg.BindDN != "" {
+		errs = append(errs, checkDN("the bind DN", cfg.BindDN))
 	}
-	if l.Groups.All && l.Groups.Base == "" {
-		faults = append(faults, errors.New("to use all groups, set their base DN"))
+	if cfg.Groups.Base != "" {
+		errs = append(errs, checkDN("the base of groups", cfg.Groups.Base))
 	}
-	for dn := range l.Groups.Map {
-		faults = append(faults, checkDN("a group that is mapped", dn, true))
+
+	if (cfg.BindDN == "") != (cfg.BindPassword == "") {
+		errs = append(errs, errors.New("set both a bind DN and its password, or neither"))
 	}
-	return append(faults, checkMapping(l.Groups.Map, l.Groups.Prefix)...)
+
+	// A refresh token contains the value of the user's name attribute. Revalidate looks the user up by that value, so
+	// the filter must match on the name attribute.
+	byName := "(" + cmp.Or(cfg.NameAttribute, defaultName) + "={user})"
+	errs = append(errs, checkFilter("the filter of users", cmp.Or(cfg.Filter, defaultFilter), byName))
+
+	return append(errs, checkLDAPGroups(cfg.Groups)...)
 }
 
-func checkDN(what, dn string, needed bool) error {
-	if dn == "" && !needed {
-		return nil
+// isLDAPURL reports whether address is an ldap:// or ldaps:// URL that has a host, but no credentials, path or query.
+func isLDAPURL(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil {
+		return false
 	}
-	if parsed, err := ldap.ParseDN(dn); err != nil || len(parsed.RDNs) == 0 {
-		return fmt.Errorf("%s %.200q: want a DN such as ou=people,dc=example,dc=org", what, dn)
+
+	isLDAP := u.Scheme == "ldaps" || u.Scheme == "ldap"
+	hasExtras := u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != ""
+	return isLDAP && u.Hostname() != "" && !hasExtras
+}
+
+func checkLDAPGroups(cfg client.LDAPGroups) []error {
+	var errs []error
+	if cfg.Filter != "" {
+		errs = append(errs, checkFilter("the filter of groups", cfg.Filter, "{dn}", "{user}"))
+		if cfg.Base == "" {
+			errs = append(errs, errors.New("a filter of groups also needs a base: the DN below which the groups are"))
+		}
 	}
+
+	if cfg.All && cfg.Base == "" {
+		errs = append(errs, errors.New("to use all groups, set their base DN"))
+	}
+
+	for dn := range cfg.Map {
+		errs = append(errs, checkDN("a group that is mapped", dn))
+	}
+
+	return append(errs, checkMapping(cfg.Map, cfg.Prefix)...)
+}
+
+// checkDN returns an error that names the setting, unless dn is a valid, non-empty distinguished name.
+func checkDN(setting, dn string) error {
+	parsed, err := ldap.ParseDN(dn)
+	if err != nil || len(parsed.RDNs) == 0 {
+		return fmt.Errorf("%s %.200q: want a DN such as ou=people,dc=example,dc=org", setting, dn)
+	}
+
 	return nil
 }
 
-func checkFilter(what, filter string, marks ...string) error {
-	known := strings.NewReplacer("{user}", "x", "{dn}", "x").Replace(filter)
-	if _, err := ldap.CompileFilter(known); err != nil {
-		return fmt.Errorf("%s %.200q: want a filter such as (uid={user})", what, filter)
+// checkFilter checks that a search filter is well-formed, and that it contains at least one of the required fragments.
+func checkFilter(setting, filter string, required ...string) error {
+	example := strings.NewReplacer("{user}", "x", "{dn}", "x").Replace(filter)
+	if _, err := ldap.CompileFilter(example); err != nil {
+		return fmt.Errorf("%s %.200q: want a filter such as (uid={user})", setting, filter)
 	}
-	for _, m := range marks {
-		if strings.Contains(strings.ToLower(filter), strings.ToLower(m)) {
+
+	for _, fragment := range required {
+		if strings.Contains(strings.ToLower(filter), strings.ToLower(fragment)) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s %.200q: %s must be in it", what, filter, strings.Join(marks, " or "))
+
+	return fmt.Errorf("%s %.200q: %s must be in it", setting, filter, strings.Join(required, " or "))
 }

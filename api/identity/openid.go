@@ -13,53 +13,79 @@ const (
 	emailClaim       = "email"
 )
 
-// Issuer returns the issuer of an OpenID provider's tokens.
+// Issuer returns the issuer that signs the provider's ID tokens. p must be an OpenID provider.
 func (p Provider) Issuer() Issuer {
 	return Issuer{URL: p.OIDC.Issuer, CA: p.OIDC.CA, Insecure: p.OIDC.Insecure}
 }
 
-// Scopes returns the scopes that a login requests.
+// Scopes returns the OAuth scopes to request for a login: "openid", the configured scopes ("profile" by default), and
+// "email" if users are named by their e-mail address. p must be an OpenID provider.
 func (p Provider) Scopes() []string {
-	out := []string{"openid"}
-	asked := p.OIDC.Scopes
-	if len(asked) == 0 {
-		asked = []string{"profile"}
+	requested := p.OIDC.Scopes
+	if len(requested) == 0 {
+		requested = []string{"profile"}
 	}
 	if p.OIDC.NameClaim == emailClaim {
-		asked = append(slices.Clone(asked), emailClaim)
+		requested = append(slices.Clone(requested), emailClaim)
 	}
-	for _, s := range asked {
-		if !slices.Contains(out, s) {
-			out = append(out, s)
+
+	scopes := []string{"openid"}
+	for _, scope := range requested {
+		if !slices.Contains(scopes, scope) {
+			scopes = append(scopes, scope)
 		}
 	}
-	return out
+
+	return scopes
 }
 
-// Person returns the caller for a verified token of the provider. It returns a *RejectedError if the token is for
-// another client, or has no ID or no usable name of its user.
-func (p Provider) Person(c Claims) (auth.Caller, error) {
-	party, several := c.values["azp"], len(c.texts("aud")) > 1
-	if !c.isFor(p.OIDC.ClientID) || party != nil && party != p.OIDC.ClientID || party == nil && several {
+// Person returns the user whom a verified ID token from this provider identifies. It returns a *RejectedError if the
+// token was issued to another OAuth client, or if it lacks a subject or a usable user name.
+func (p Provider) Person(claims Claims) (auth.Caller, error) {
+	if !claims.issuedTo(p.OIDC.ClientID) {
 		return auth.Caller{}, rejected("it was issued for another program")
 	}
+
 	claim := cmp.Or(p.OIDC.NameClaim, defaultNameClaim)
-	name := c.Text(claim)
+	name := claims.Text(claim)
 	if name == "" {
-		return auth.Caller{}, rejected("it has no claim %s for the user's name; does the provider's scope include it?", claim)
+		return auth.Caller{}, rejected(
+			"it has no claim %s for the user's name; does the provider's scope include it?", claim)
 	}
-	// Check the name before the conversion to lower case, which turns some letters of other alphabets into ASCII.
+
+	// Validate the name before lowercasing it, because strings.ToLower maps some non-ASCII letters to ASCII ones.
 	if err := auth.CheckName(name); err != nil {
 		return auth.Caller{}, rejected("its claim %s is not a valid user name: %v", claim, err)
 	}
-	if claim == emailClaim && !c.isTrue("email_verified") {
+	if claim == emailClaim && !claims.isTrue("email_verified") {
 		return auth.Caller{}, rejected("the provider has not verified the e-mail address")
 	}
-	if c.Text("sub") == "" {
+
+	subject := claims.Text("sub")
+	if subject == "" {
 		return auth.Caller{}, rejected("it has no claim sub with the user's ID")
 	}
+
 	return auth.Caller{
-		Kind: auth.KindUser, Name: strings.ToLower(name), Groups: p.groups(c),
-		Provider: p.Name, ProviderGeneration: p.Generation, ExternalID: externalID(c.Issuer + " " + c.Text("sub")),
+		Kind:               auth.KindUser,
+		Name:               strings.ToLower(name),
+		Groups:             p.groups(claims),
+		Provider:           p.Name,
+		ProviderGeneration: p.Generation,
+		ExternalID:         externalID(claims.Issuer + " " + subject),
 	}, nil
+}
+
+// issuedTo reports whether the token was issued to the given OAuth client. The client must be among the audiences, and
+// must be the authorized party (azp). Only a token with a single audience may omit azp.
+func (c Claims) issuedTo(clientID string) bool {
+	if !c.isFor(clientID) {
+		return false
+	}
+
+	if party := c.values["azp"]; party != nil {
+		return party == clientID
+	}
+
+	return len(c.texts("aud")) == 1
 }

@@ -9,18 +9,23 @@ import (
 
 const defaultGroupsClaim = "groups"
 
-// groups returns the user's groups, sorted and without duplicates.
-func (p Provider) groups(c Claims) []string {
-	var out []string
-	for _, theirs := range c.texts(cmp.Or(p.OIDC.GroupsClaim, defaultGroupsClaim)) {
-		if here, ok := p.OIDC.Map[theirs]; ok {
-			out = append(out, here)
+// groups translates the groups in an ID token to Pier's group names. The result is sorted and has no duplicates.
+func (p Provider) groups(claims Claims) []string {
+	claim := cmp.Or(p.OIDC.GroupsClaim, defaultGroupsClaim)
+
+	var groups []string
+	for _, external := range claims.texts(claim) {
+		if mapped, ok := p.OIDC.Map[external]; ok {
+			groups = append(groups, mapped)
 			continue
 		}
-		if own := p.OIDC.Prefix + theirs; p.OIDC.All && auth.CheckName(own) == nil {
-			out = append(out, own)
+
+		prefixed := p.OIDC.Prefix + external
+		if p.OIDC.All && auth.CheckName(prefixed) == nil {
+			groups = append(groups, prefixed)
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+
+	slices.Sort(groups)
+	return slices.Compact(groups)
 }

@@ -15,83 +15,96 @@ import (
 	"pier/api/client"
 )
 
-// Provider holds the settings of an identity provider. Generation changes with the settings.
+// Provider holds the settings of an LDAP or OpenID identity provider.
 type Provider struct {
 	client.Provider
+	// Generation changes whenever the settings change.
 	Generation uint64
 }
 
 const (
-	maxURLs   = 8
+	// maxURLs is the maximum number of servers in an LDAP provider.
+	maxURLs = 8
+	// maxMapped is the maximum number of group mappings in a provider.
 	maxMapped = 1000
 )
 
-// Decode decodes a provider from the state. It rejects unknown fields: a later version may have added them to keep
-// users out.
+// Decode decodes a provider from its JSON document in the replicated state. It returns an error if the JSON is
+// malformed or the settings fail [Check]. Unknown fields are an error too, because a later version of Pier may use them
+// to restrict who can log in.
 func Decode(name string, body []byte, generation uint64) (Provider, error) {
 	p := Provider{Generation: generation}
 	if err := decodeStrict(body, &p.Provider); err != nil {
 		return p, err
 	}
+
 	p.Name = name
 	return p, Check(p.Provider)
 }
 
+// decodeStrict decodes JSON into v, and rejects unknown fields.
 func decodeStrict(body []byte, v any) error {
-	strict := json.NewDecoder(bytes.NewReader(body))
-	strict.DisallowUnknownFields()
-	return strict.Decode(v)
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(v)
 }
 
-// Check returns all faults of a provider's settings at once.
+// Check validates a provider's settings without contacting the provider. The error lists every problem that it finds.
 func Check(p client.Provider) error {
-	faults := []error{auth.CheckName(p.Name)}
+	errs := []error{auth.CheckName(p.Name)}
+
 	switch p.Kind() {
 	case "ldap":
-		faults = append(faults, checkLDAP(*p.LDAP)...)
+		errs = append(errs, checkLDAP(*p.LDAP)...)
 	case "oidc":
-		faults = append(faults, checkOIDC(*p.OIDC)...)
+		errs = append(errs, checkOIDC(*p.OIDC)...)
 	default:
-		faults = append(faults, errors.New("a provider is either ldap or oidc"))
+		errs = append(errs, errors.New("a provider is either ldap or oidc"))
 	}
-	return errors.Join(faults...)
+
+	return errors.Join(errs...)
 }
 
-// checkMapping requires valid group names.
-func checkMapping(mapped map[string]string, prefix string) []error {
-	var faults []error
-	if len(mapped) > maxMapped {
-		faults = append(faults, fmt.Errorf("%d groups are mapped; the limit is %d", len(mapped), maxMapped))
+// checkMapping checks that a group mapping isn't too large, and that its targets and prefix are valid group names.
+func checkMapping(mapping map[string]string, prefix string) []error {
+	var errs []error
+	if len(mapping) > maxMapped {
+		errs = append(errs, fmt.Errorf("%d groups are mapped; the limit is %d", len(mapping), maxMapped))
 	}
-	for _, to := range mapped {
-		faults = append(faults, auth.CheckName(to))
+
+	for _, group := range mapping {
+		errs = append(errs, auth.CheckName(group))
 	}
 	if prefix != "" {
-		faults = append(faults, auth.CheckName(prefix))
+		errs = append(errs, auth.CheckName(prefix))
 	}
-	return faults
+
+	return errs
 }
 
-// rootsOf returns the CAs in a PEM text. For an empty text it returns nil, which stands for the system's CAs. With an
-// error it returns a pool that trusts nothing.
+// rootsOf parses PEM-encoded CA certificates. For empty text it returns nil, which makes crypto/tls use the system's
+// CAs. On error it returns an empty pool, so a caller that ignores the error trusts no server.
 func rootsOf(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil
 	}
+
 	pool := x509.NewCertPool()
 	if len(text) > maxCA || !pool.AppendCertsFromPEM([]byte(text)) {
 		return x509.NewCertPool(), fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
 	}
+
 	return pool, nil
 }
 
-// externalID returns a short hash of a user's permanent ID, since each token carries it.
+// externalID hashes the permanent ID that a provider has assigned to a user. The hash is kept short because every token
+// that Pier issues to the user contains it.
 func externalID(id string) string {
 	sum := sha256.Sum256([]byte(id))
 	return base64.RawURLEncoding.EncodeToString(sum[:15])
 }
 
-// CA returns the PEM of the provider's CA, or "" for the system's CAs.
+// CA returns the provider's CA certificates in PEM format, or "" if the provider uses the system's CAs.
 func (p Provider) CA() string {
 	switch {
 	case p.LDAP != nil:
@@ -102,12 +115,16 @@ func (p Provider) CA() string {
 	return ""
 }
 
-// LastExpiry returns when the last certificate of a PEM text expires, or zero if there is none.
-func LastExpiry(text string) (end time.Time) {
+// LastExpiry returns the latest expiry time among the certificates in PEM-encoded text. It returns the zero time if the
+// text contains no certificate.
+func LastExpiry(text string) time.Time {
+	var latest time.Time
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.NotAfter.After(end) {
-			end = c.NotAfter
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err == nil && cert.NotAfter.After(latest) {
+			latest = cert.NotAfter
 		}
 	}
-	return end
+
+	return latest
 }

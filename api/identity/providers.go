@@ -15,100 +15,127 @@ import (
 
 // Providers is the set of configured providers. The zero value is an empty set. It is safe for concurrent use.
 type Providers struct {
-	// Dial connects to LDAP servers; nil uses the machine's network.
+	// Dial connects to LDAP servers. If it is nil, a default net.Dialer is used.
 	Dial DialFunc
 
 	mu   sync.Mutex
 	list []provider // sorted by name
 }
 
-// provider is a provider and its LDAP directory. ldap is nil for OpenID providers.
+// provider pairs a provider's settings with the client for its LDAP directory. ldap is nil for OpenID providers.
 type provider struct {
 	Provider
 	ldap *ldapProvider
 }
 
-// Set replaces the providers, which must be sorted by name. Unchanged providers keep their state.
+// Set replaces the configured providers with the given ones, which must be sorted by name. An LDAP provider whose
+// generation hasn't changed keeps its preferred server and its backoff.
 func (p *Providers) Set(providers []Provider) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	next := make([]provider, 0, len(providers))
-	for _, n := range providers {
-		i := slices.IndexFunc(p.list, func(old provider) bool { return old.Name == n.Name && old.Generation == n.Generation })
+	for _, settings := range providers {
+		unchanged := slices.IndexFunc(p.list, func(old provider) bool {
+			return old.Name == settings.Name && old.Generation == settings.Generation
+		})
+
 		switch {
-		case i >= 0:
-			next = append(next, p.list[i])
-		case n.LDAP != nil:
-			next = append(next, provider{Provider: n, ldap: newLDAPProvider(*n.LDAP, p.Dial)})
+		case unchanged >= 0:
+			next = append(next, p.list[unchanged])
+		case settings.LDAP != nil:
+			next = append(next, provider{Provider: settings, ldap: newLDAPProvider(*settings.LDAP, p.Dial)})
 		default:
-			next = append(next, provider{Provider: n})
+			next = append(next, provider{Provider: settings})
 		}
 	}
+
 	p.list = next
 }
 
-// selected returns the provider with the name, or all providers if it is empty.
+// selected returns the provider with the given name, or all providers if name is empty.
 func (p *Providers) selected(name string) []provider {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(p.list), func(l provider) bool { return name != "" && l.Name != name })
+
+	return slices.DeleteFunc(slices.Clone(p.list), func(candidate provider) bool {
+		return name != "" && candidate.Name != name
+	})
 }
 
-// Reach returns a value for each LDAP directory: an error that names its unusable servers, or nil.
+// Reach connects and binds to every server of every LDAP provider. The result maps each LDAP provider's name to an
+// error that lists its unusable servers, or to nil if all its servers work.
 func (p *Providers) Reach(ctx context.Context) map[string]error {
-	out := map[string]error{}
+	results := map[string]error{}
 	var mu sync.Mutex
-	var all sync.WaitGroup
-	for _, l := range p.selected("") {
-		if l.ldap == nil {
+	var wg sync.WaitGroup
+
+	for _, provider := range p.selected("") {
+		if provider.ldap == nil {
 			continue
 		}
-		all.Go(func() {
-			err := l.ldap.reach(ctx)
+
+		wg.Go(func() {
+			err := provider.ldap.reach(ctx)
+
 			mu.Lock()
 			defer mu.Unlock()
-			out[l.Name] = err
+			results[provider.Name] = err
 		})
 	}
-	all.Wait()
-	return out
+
+	wg.Wait()
+	return results
 }
 
-// Try runs a login at a provider and returns a report for administrators. It returns false if there is no such
-// provider.
-func (p *Providers) Try(ctx context.Context, t client.ProviderTest) (client.ProviderReport, bool) {
-	found := p.selected(t.Name)
-	if t.Name == "" || len(found) == 0 {
+// Try performs a test login and reports each step, so that administrators can debug a provider's settings. It returns
+// false if the provider doesn't exist.
+func (p *Providers) Try(ctx context.Context, test client.ProviderTest) (client.ProviderReport, bool) {
+	found := p.selected(test.Name)
+	if test.Name == "" || len(found) == 0 {
 		return client.ProviderReport{}, false
 	}
+	provider := found[0]
+
 	report := client.ProviderReport{Steps: []string{}}
-	// Names in a directory could contain control characters, which the administrator's terminal would interpret.
 	note := func(format string, args ...any) {
-		report.Steps = append(report.Steps, strings.Map(func(c rune) rune {
-			if unicode.IsControl(c) {
-				return '?'
-			}
-			return c
-		}, fmt.Sprintf(format, args...)))
+		report.Steps = append(report.Steps, maskControlCharacters(fmt.Sprintf(format, args...)))
 	}
-	l := found[0]
-	if l.ldap == nil {
-		note("%s checks no passwords: users log in there (pier login --oidc)", l.Name)
+
+	if provider.ldap == nil {
+		note("%s checks no passwords: users log in there (pier login --oidc)", provider.Name)
 		return report, true
 	}
-	user := strings.ToLower(t.User)
+
+	user := strings.ToLower(test.User)
 	if err := auth.CheckName(user); err != nil {
 		note("%v", err)
 		return report, true
 	}
-	c, err := l.login(ctx, loginRequest{user: user, password: t.Password, lookupOnly: t.LookupOnly, note: note})
+
+	request := loginRequest{user: user, password: test.Password, lookupOnly: test.LookupOnly, note: note}
+	caller, err := provider.login(ctx, request)
 	switch {
 	case errors.Is(err, auth.ErrNoAnswer):
-		note("no server of %s answers", l.Name)
+		note("no server of %s answers", provider.Name)
 	case err != nil:
 		note("%v", err)
 	default:
-		report.OK, report.Name, report.Groups = true, c.Name, c.Groups
+		report.OK = true
+		report.Name = caller.Name
+		report.Groups = caller.Groups
 	}
+
 	return report, true
+}
+
+// maskControlCharacters replaces control characters with question marks. Names from a directory could otherwise inject
+// escape sequences into the administrator's terminal.
+func maskControlCharacters(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsControl(c) {
+			return '?'
+		}
+		return c
+	}, text)
 }

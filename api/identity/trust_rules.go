@@ -13,70 +13,87 @@ import (
 )
 
 const (
-	maxClaims   = 16
-	maxClaim    = 128 // bytes of a claim's name
+	// maxClaims is the maximum number of claims that a trust rule can check.
+	maxClaims = 16
+
+	// These are the maximum lengths in bytes of a claim's name, a claim's pattern and the audience.
+	maxClaim    = 128
 	maxPattern  = 512
 	maxAudience = 512
 )
 
-// Rule is a parsed trust rule. Generation changes with its settings.
+// Rule is a parsed trust rule. A trust rule lets CI jobs log in as a robot account if their ID tokens match it.
 type Rule struct {
 	client.TrustRule
+	// Generation changes whenever the rule's settings change.
 	Generation uint64
-	// Project is the result of ProjectOf for the first job that logged in. It is empty until then.
+	// Project pins the rule to the project of the first job that logged in, in the CLAIM=ID form that ProjectOf
+	// returns. It is empty until a job has logged in.
 	Project string
 	claims  []claim
 }
 
-// claim is a condition on a claim of the token.
+// claim is a condition in a trust rule: the token's claim with this name must match the pattern.
 type claim struct {
-	name, text string
-	pattern    *regexp.Regexp
+	name string
+	// text is the pattern as the administrator wrote it.
+	text    string
+	pattern *regexp.Regexp
 }
 
-// DecodeRule decodes a trust rule from the state. It rejects unknown fields, as Decode does.
+// DecodeRule decodes a trust rule from its JSON document in the replicated state. It returns an error if the JSON is
+// malformed or has unknown fields, or if [ParseRule] rejects the rule.
 func DecodeRule(name string, body []byte, generation uint64) (Rule, error) {
-	var r client.TrustRule
-	if err := decodeStrict(body, &r); err != nil {
+	var settings client.TrustRule
+	if err := decodeStrict(body, &settings); err != nil {
 		return Rule{}, err
 	}
-	r.Name = name
-	return ParseRule(r, generation)
+
+	settings.Name = name
+	return ParseRule(settings, generation)
 }
 
-// ParseRule parses a trust rule and returns all faults at once. It doesn't check the names of the rule and its robot.
-func ParseRule(r client.TrustRule, generation uint64) (Rule, error) {
-	out := Rule{TrustRule: r, Generation: generation}
-	faults := []error{out.TokenIssuer().Validate()}
-	if r.Audience == "" || len(r.Audience) > maxAudience {
-		faults = append(faults, fmt.Errorf("set an audience of 1 to %d bytes: the one that the job requests its token for, "+
-			"such as the registry's name", maxAudience))
+// ParseRule validates a trust rule and compiles its patterns. The error lists every problem that it finds. The caller
+// is responsible for validating the names of the rule and of its robot account.
+func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
+	rule := Rule{TrustRule: settings, Generation: generation}
+	errs := []error{rule.TokenIssuer().Validate()}
+
+	if settings.Audience == "" || len(settings.Audience) > maxAudience {
+		errs = append(errs, fmt.Errorf("set an audience of 1 to %d bytes: "+
+			"the one that the job requests its token for, such as the registry's name", maxAudience))
 	}
-	if len(r.Claims) > maxClaims {
-		faults = append(faults, fmt.Errorf("the rule has %d claims; the limit is %d", len(r.Claims), maxClaims))
-		r.Claims = nil
+
+	if len(settings.Claims) > maxClaims {
+		errs = append(errs, fmt.Errorf("the rule has %d claims; the limit is %d", len(settings.Claims), maxClaims))
+		settings.Claims = nil
 	}
-	for _, text := range r.Claims {
-		c, err := parseClaim(text)
-		out.claims = append(out.claims, c)
-		faults = append(faults, err)
+	for _, text := range settings.Claims {
+		condition, err := parseClaim(text)
+		rule.claims = append(rule.claims, condition)
+		errs = append(errs, err)
 	}
-	if !r.AnyJob && !slices.ContainsFunc(out.claims, func(c claim) bool { return c.text != "*" }) {
-		faults = append(faults, errors.New(
-			"without a claim any job of the issuer could log in; add one, such as repository=team/app, or set --any-job"))
+
+	restrictsJobs := slices.ContainsFunc(rule.claims, func(c claim) bool { return c.text != "*" })
+	if !settings.AnyJob && !restrictsJobs {
+		errs = append(errs, errors.New("without a claim any job of the issuer could log in; "+
+			"add one, such as repository=team/app, or set --any-job"))
 	}
-	return out, errors.Join(faults...)
+
+	return rule, errors.Join(errs...)
 }
 
-// TokenIssuer returns the issuer of the tokens.
+// TokenIssuer returns the issuer whose ID tokens the rule accepts.
 func (r Rule) TokenIssuer() Issuer {
 	return Issuer{URL: r.Issuer, CA: r.CA, Keys: r.Keys, Insecure: r.Insecure}
 }
 
-// parseClaim parses NAME=PATTERN. The name is that of a top-level claim and may contain any character but =.
+// parseClaim parses a condition of the form NAME=PATTERN. NAME refers to a top-level claim, and may contain any
+// character except "=".
 func parseClaim(s string) (claim, error) {
 	name, text, ok := strings.Cut(s, "=")
 	c := claim{name: name, text: text}
+
 	switch {
 	case !ok || name == "" || text == "":
 		return c, fmt.Errorf("claim %.80q: want NAME=PATTERN, such as repository=team/app", s)
@@ -87,32 +104,32 @@ func parseClaim(s string) (claim, error) {
 	case strings.Contains(text, "**"):
 		return c, fmt.Errorf("claim %s: use a single * instead of **; at the end of a pattern it matches any text", name)
 	}
+
 	var err error
 	c.pattern, err = regexp.Compile(toRegexp(text))
 	return c, err
 }
 
-// toRegexp converts a pattern to a regular expression, which Go matches in linear time.
+// toRegexp converts a claim pattern to a regular expression, which Go matches in linear time. A "*" at the end of the
+// pattern matches any text. Anywhere else, it matches text that contains neither "/" nor ":".
 func toRegexp(pattern string) string {
-	parts := strings.Split(pattern, "*")
-	last := len(parts) - 1
-	var b strings.Builder
-	b.WriteString(`\A`)
-	for i, part := range parts {
-		b.WriteString(regexp.QuoteMeta(part))
-		switch {
-		case i == last:
-		case i == last-1 && parts[last] == "":
-			b.WriteString(`(?s:.*)`)
-		default:
-			b.WriteString(`[^/:]*`)
-		}
+	pattern, endsWithStar := strings.CutSuffix(pattern, "*")
+
+	literals := strings.Split(pattern, "*")
+	for i, literal := range literals {
+		literals[i] = regexp.QuoteMeta(literal)
 	}
-	return b.String() + `\z`
+
+	expr := strings.Join(literals, `[^/:]*`)
+	if endsWithStar {
+		expr += `(?s:.*)`
+	}
+
+	return `\A` + expr + `\z`
 }
 
-// matches reports whether a claim's value fits: a string, a boolean or a number as written, or a list that contains
-// one of these.
+// matches reports whether a claim's value matches the pattern. Booleans and numbers are matched as they are written in
+// the token. A list matches if any of its elements does, but nested lists are ignored.
 func (c claim) matches(value any) bool {
 	switch v := value.(type) {
 	case string:
@@ -122,66 +139,93 @@ func (c claim) matches(value any) bool {
 	case json.Number:
 		return c.pattern.MatchString(v.String())
 	case []any:
-		return slices.ContainsFunc(v, func(x any) bool {
-			_, list := x.([]any)
-			return !list && c.matches(x)
+		return slices.ContainsFunc(v, func(element any) bool {
+			_, nested := element.([]any)
+			return !nested && c.matches(element)
 		})
 	}
+
 	return false
 }
 
-// Admits returns nil if a verified token fulfils the rule, and otherwise a *RejectedError with the reason.
-func (r Rule) Admits(c Claims) error {
-	no := func(format string, args ...any) error {
+// Admits returns nil if the claims of a verified token satisfy the rule. Otherwise it returns a *RejectedError whose
+// reason only administrators may see.
+func (r Rule) Admits(claims Claims) error {
+	reject := func(format string, args ...any) error {
 		return &RejectedError{Reason: fmt.Sprintf(format, args...), Private: true}
 	}
-	if c.Issuer != r.Issuer {
-		return no("it comes from another issuer")
+
+	if claims.Issuer != r.Issuer {
+		return reject("it comes from another issuer")
 	}
-	if !c.isFor(r.Audience) {
-		return no("its audience is not %s", r.Audience)
+	if !claims.isFor(r.Audience) {
+		return reject("its audience is not %s", r.Audience)
 	}
+
 	for _, want := range r.claims {
-		value, ok := c.values[want.name]
+		value, ok := claims.values[want.name]
 		if !ok {
-			return no("it has no claim %s", want.name)
+			return reject("it has no claim %s", want.name)
 		}
 		if !want.matches(value) {
-			return no("its claim %s does not match %s", want.name, want.text)
+			return reject("its claim %s does not match %s", want.name, want.text)
 		}
 	}
-	if name, id, bound := strings.Cut(r.Project, "="); bound && c.identifier(name) != id {
-		return no("its claim %s is not %s, as for the first job: another project has the name now; "+
-			"if that is intended, add the rule again with --replace", name, id)
+
+	idClaim, id, pinned := strings.Cut(r.Project, "=")
+	if pinned && claims.identifier(idClaim) != id {
+		return reject("its claim %s is not %s, as for the first job: another project has the name now; "+
+			"if that is intended, add the rule again with --replace", idClaim, id)
 	}
+
 	return nil
 }
 
-// projectClaims pairs the claims that name a project or its owner with those that have the permanent ID, for GitHub and
-// GitLab. A name can be registered again after a rename or a deletion.
-var projectClaims = [][2]string{
-	{"repository", "repository_id"}, {"project_path", "project_id"},
-	{"repository_owner", "repository_owner_id"}, {"namespace_path", "namespace_id"},
+// projectClaims lists the claims in which GitHub and GitLab give the name and the permanent ID of a project, followed
+// by those for the project's owner. The ID matters because anyone can register a name after a rename or a deletion.
+var projectClaims = []struct{ name, id string }{
+	{"repository", "repository_id"},
+	{"project_path", "project_id"},
+	{"repository_owner", "repository_owner_id"},
+	{"namespace_path", "namespace_id"},
 }
 
-// ProjectOf returns CLAIM=ID for the token's project if the rule names that project, or else for its owner if the rule
-// names the owner. Otherwise it returns "".
-func (r Rule) ProjectOf(c Claims) string {
+// ProjectOf returns the permanent ID to which the rule should be pinned, as CLAIM=ID, such as "repository_id=42". This
+// is the ID of the token's project if the rule mentions that project by name, or else the ID of the project's owner if
+// the rule mentions the owner. If the rule mentions neither, ProjectOf returns "".
+func (r Rule) ProjectOf(claims Claims) string {
 	for _, pair := range projectClaims {
-		name, id := c.Text(pair[0]), c.identifier(pair[1])
-		names := func(want claim) bool {
-			text := ":" + want.text + ":" // the claim sub has the name between colons
-			return slices.Contains([]string{"sub", "repository", "project_path", pair[0]}, want.name) &&
-				(strings.Contains(text, ":"+name+":") || strings.Contains(text, ":"+name+"/"))
-		}
-		if name != "" && id != "" && slices.ContainsFunc(r.claims, names) {
-			return pair[1] + "=" + id
+		name := claims.Text(pair.name)
+		id := claims.identifier(pair.id)
+		if name != "" && id != "" && r.mentions(pair.name, name) {
+			return pair.id + "=" + id
 		}
 	}
+
 	return ""
 }
 
-// identifier returns a claim that holds a string or a number, or "".
+// mentions reports whether one of the rule's patterns spells out the name of a project or owner. nameClaim is the claim
+// that the name was read from.
+func (r Rule) mentions(nameClaim, name string) bool {
+	relevant := []string{"sub", "repository", "project_path", nameClaim}
+
+	for _, condition := range r.claims {
+		if !slices.Contains(relevant, condition.name) {
+			continue
+		}
+
+		// In the sub claim, the name appears between colons. Adding colons lets the same test work for all claims.
+		text := ":" + condition.text + ":"
+		if strings.Contains(text, ":"+name+":") || strings.Contains(text, ":"+name+"/") {
+			return true
+		}
+	}
+
+	return false
+}
+
+// identifier reads an ID claim, which may be a string or a number. It returns "" if the claim is neither.
 func (c Claims) identifier(name string) string {
 	if n, ok := c.values[name].(json.Number); ok {
 		return n.String()
