@@ -16,13 +16,15 @@ import (
 	"pier/internal/model"
 )
 
-// acmeReadTimeout is how long a node without a quorum waits before it answers a challenge from its own state.
+// acmeReadTimeout limits how long a node waits to catch up with the cluster. After that, a node without a quorum
+// answers ACME challenges from its local state.
 const acmeReadTimeout = 5 * time.Second
 
-// ACMEConfig has the settings for ModeACME. Open sets Roots, Node, Gone, Store and Logger of the embedded Config.
+// ACMEConfig holds the settings for ModeACME. Open fills in the Roots, Node, Gone, Store and Logger fields of the
+// embedded Config.
 type ACMEConfig struct {
 	acme.Config
-	// CAFile has CA certificates to trust for the ACME server, besides the system's; it may be empty.
+	// CAFile optionally names a PEM file of CAs to trust for the ACME server, in addition to the system's CAs.
 	CAFile   string
 	NodeName string
 	Records  ACMEStore
@@ -30,62 +32,88 @@ type ACMEConfig struct {
 
 func fromACME(cfg ACMEConfig, logger *slog.Logger) (*acme.Manager, error) {
 	cfg.Node = func() string { return cfg.NodeName + " " + string(cfg.Records.Cluster.ID()) }
-	cfg.Gone, cfg.Store, cfg.Logger = cfg.Records.Gone, cfg.Records, logger
+	cfg.Gone = cfg.Records.Gone
+	cfg.Store = cfg.Records
+	cfg.Logger = logger
+
 	if cfg.CAFile != "" {
-		pem, err := os.ReadFile(cfg.CAFile)
+		roots, err := systemRootsWith(cfg.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("acme-ca-file: %w", err)
 		}
-		if cfg.Roots, err = x509.SystemCertPool(); err != nil {
-			cfg.Roots = x509.NewCertPool() // the system has none
-		}
-		if !cfg.Roots.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("acme-ca-file: %s contains no PEM certificate", cfg.CAFile)
-		}
+		cfg.Roots = roots
 	}
+
 	return acme.New(cfg.Config)
 }
 
-// ACMEStore implements acme.Store with documents of the replicated state.
+// systemRootsWith returns a pool of the system's CAs, if it has any, and the CAs in a PEM file.
+func systemRootsWith(caFile string) (*x509.CertPool, error) {
+	pem, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, err
+	}
+
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("%s contains no PEM certificate", caFile)
+	}
+
+	return roots, nil
+}
+
+// ACMEStore implements acme.Store by keeping the documents in the replicated state.
 type ACMEStore struct {
 	State   *fsm.State
 	Log     images.Log
 	Cluster *cluster.Cluster
 }
 
-// Get returns a document and its generation, which is 0 if there is none.
+// Get returns a document and its generation from this node's local state. The generation is 0 if the document doesn't
+// exist. Get fails only if the state can't be read.
 func (s ACMEStore) Get(name string) ([]byte, uint64, error) {
 	doc, _, err := s.State.Document(fsm.KindACME, name)
 	return doc.Body, doc.Generation, err
 }
 
-// WaitLatest waits a few seconds at most until this node has the latest state.
+// WaitLatest waits until this node has caught up with the cluster, but gives up after a few seconds.
 func (s ACMEStore) WaitLatest(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, acmeReadTimeout)
 	defer cancel()
 	_ = s.Log.Current(ctx)
 }
 
-// Put replaces a document, and returns its new generation. The errors are acme.ErrChanged if the document has another
-// generation, and model.ErrUnavailable.
+// Put writes a document if its stored generation still equals generation, and returns the new generation. It returns
+// acme.ErrChanged if the generations differ, and model.ErrUnavailable if the cluster can't accept the write.
 func (s ACMEStore) Put(ctx context.Context, name string, body []byte, generation uint64) (uint64, error) {
 	if !s.Cluster.IsReady() {
 		return 0, &model.UnavailableError{Reason: "this node has not joined its cluster yet"}
 	}
+
 	doc := fsm.Document{Kind: fsm.KindACME, Name: name, Body: body}
-	answer, err := s.Log.Propose(ctx, fsm.PutDocument{Document: doc, Expected: generation})
+	result, err := s.Log.Propose(ctx, fsm.PutDocument{Document: doc, Expected: generation})
 	if fsm.IsDocumentConflict(err) {
 		return 0, acme.ErrChanged
 	}
 	if err != nil {
 		return 0, err
 	}
-	return answer.(fsm.DocumentAnswer).Generation, nil
+
+	return result.(fsm.DocumentAnswer).Generation, nil
 }
 
-// Gone reports whether gossip says that a node is down or removed. node is a name and an ID, with a space between them.
-// A node that isn't ready doesn't know the others yet.
+// Gone reports whether a node, given as "NAME ID", is down or has been removed according to gossip. It returns false
+// until the local node is ready, because the local node doesn't know its peers before then.
 func (s ACMEStore) Gone(node string) bool {
 	fields := strings.Fields(node)
-	return len(fields) > 0 && s.Cluster.IsReady() && !s.Cluster.IsUp(model.NodeID(fields[len(fields)-1]))
+	if len(fields) == 0 || !s.Cluster.IsReady() {
+		return false
+	}
+
+	id := model.NodeID(fields[len(fields)-1])
+	return !s.Cluster.IsUp(id)
 }

@@ -18,94 +18,117 @@ import (
 	"time"
 )
 
-// Some clients refuse certificates that last much longer.
 const (
+	// certificateLifetime is how long a server certificate is valid. Some clients reject much longer lifetimes.
 	certificateLifetime = 90 * 24 * time.Hour
-	renewBeforeExpiry   = 30 * 24 * time.Hour // before the certificate expires
+	renewBeforeExpiry   = 30 * 24 * time.Hour
 )
 
-// The CA's dates are constants because each node must derive the same certificate, byte for byte, from the same
+// The CA's validity period is fixed, because every node must derive the same certificate, byte for byte, from the same
 // secret.
 var (
 	caNotBefore = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 	caNotAfter  = time.Date(2120, 1, 1, 0, 0, 0, 0, time.UTC)
 )
 
-// CA is the cluster's own certificate authority for the certificates that clients see. Its key is P-256, which every
-// client supports.
+// CA is the cluster's own certificate authority, which signs the certificates that nodes present to clients. It uses an
+// ECDSA P-256 key, which every client supports.
 type CA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	// crossSigned are cross-signed certificates for this CA's key. Clients that trust only an earlier CA need them.
+	// crossSigned holds DER certificates for this CA's key that were signed by earlier CAs. Clients that trust only an
+	// earlier CA need them to build a chain.
 	crossSigned [][]byte
 }
 
-// NewCA derives the CA from a seed of 32 random bytes. older has the seeds of earlier CAs. They cross-sign this CA
-// while the cluster keeps their secrets.
+// NewCA derives a CA from a random seed; the same seed always gives the same CA. older holds the seeds of earlier CAs
+// whose secrets the cluster still keeps. Each of those CAs cross-signs the new one, so that existing clients keep
+// working. NewCA returns an error if a seed isn't 32 bytes long.
 func NewCA(seed []byte, older ...[]byte) (*CA, error) {
-	a, err := newRoot(seed)
+	ca, err := newRoot(seed)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range older {
-		before, err := newRoot(s)
+
+	for _, olderSeed := range older {
+		previous, err := newRoot(olderSeed)
 		if err != nil {
 			return nil, err
 		}
-		crossed, err := before.crossSign(a)
+
+		cert, err := previous.crossSign(ca)
 		if err != nil {
 			return nil, err
 		}
-		a.crossSigned = append(a.crossSigned, crossed)
+		ca.crossSigned = append(ca.crossSigned, cert)
 	}
-	return a, nil
+
+	return ca, nil
 }
 
+// newRoot derives a CA's key and self-signed certificate from a seed.
 func newRoot(seed []byte) (*CA, error) {
 	if len(seed) != 32 {
 		return nil, fmt.Errorf("a certificate authority's seed has %d bytes, not 32", len(seed))
 	}
+
 	key, err := authorityKey(seed)
 	if err != nil {
 		return nil, err
 	}
+
 	template := authorityTemplate(&key.PublicKey)
-	template.SerialNumber, template.MaxPathLen = big.NewInt(1), 1 // room for the next CA's cross-signed certificate
-	a := &CA{key: key}
-	a.cert, err = sign(nil, template, template, &key.PublicKey, key)
-	return a, err
+	template.SerialNumber = big.NewInt(1)
+	template.MaxPathLen = 1 // Allow one intermediate certificate, so that this CA can cross-sign its successor.
+
+	cert, err := sign(nil, template, template, &key.PublicKey, key)
+	if err != nil {
+		return nil, err
+	}
+
+	return &CA{cert: cert, key: key}, nil
 }
 
-// crossSign signs next with this CA, so that clients that trust this CA accept next too.
+// crossSign issues a DER certificate for the next CA's key, so that clients that trust this CA also accept the next.
 func (a *CA) crossSign(next *CA) ([]byte, error) {
-	template := authorityTemplate(&next.key.PublicKey)
 	id := keyID(&next.key.PublicKey)
-	template.SerialNumber, template.MaxPathLenZero = new(big.Int).SetBytes(id[:16]), true
+	template := authorityTemplate(&next.key.PublicKey)
+	template.SerialNumber = new(big.Int).SetBytes(id[:16])
+	template.MaxPathLenZero = true
+
 	cert, err := sign(nil, template, a.cert, &next.key.PublicKey, a.key)
 	if err != nil {
 		return nil, err
 	}
+
 	return cert.Raw, nil
 }
 
-// authorityTemplate puts the key's ID into the CA's name, because clients identify a CA by its name.
+// authorityTemplate returns the template for a CA certificate. The subject includes part of the key's ID, because
+// clients tell CAs apart by their subjects.
 func authorityTemplate(key *ecdsa.PublicKey) *x509.Certificate {
 	id := keyID(key)
+
 	return &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "Pier registry CA " + hex.EncodeToString(id[:4])},
-		NotBefore: caNotBefore, NotAfter: caNotAfter, SubjectKeyId: id[:20],
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject:               pkix.Name{CommonName: "Pier registry CA " + hex.EncodeToString(id[:4])},
+		NotBefore:             caNotBefore,
+		NotAfter:              caNotAfter,
+		SubjectKeyId:          id[:20],
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
 
 func keyID(key *ecdsa.PublicKey) [sha256.Size]byte {
-	raw, _ := key.Bytes() // fails only for curves other than P-256
+	raw, _ := key.Bytes() // Bytes can't fail for a valid P-256 key.
 	sum := sha256.Sum256(raw)
-	sum[0] &= 0x7f // the ID is also a serial number, which must not be negative
+	sum[0] &= 0x7f // The ID also serves as a serial number, which must not be negative.
 	return sum
 }
 
-// sign makes a certificate. Without a random source it makes the same one each time: ECDSA then signs as RFC 6979 says.
+// sign creates a certificate. If random is nil, the ECDSA signature is deterministic (RFC 6979), so the same inputs
+// always give the same certificate.
 func sign(
 	random io.Reader, template, parent *x509.Certificate, public *ecdsa.PublicKey, key *ecdsa.PrivateKey,
 ) (*x509.Certificate, error) {
@@ -116,8 +139,8 @@ func sign(
 	return x509.ParseCertificate(der)
 }
 
-// authorityKey derives a private key from the seed. If a hash is not a valid key (about one in 2^32), it tries the next
-// hash.
+// authorityKey derives a private key by hashing a counter and the seed. About one hash in 2^32 isn't a valid P-256 key,
+// in which case it increments the counter and tries again.
 func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 	for i := range byte(8) {
 		sum := sha256.Sum256(append([]byte{i}, seed...))
@@ -125,45 +148,58 @@ func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 			return key, nil
 		}
 	}
+
 	return nil, errors.New("can't derive the key of the CA from this secret")
 }
 
-// PEM returns the CA certificate that clients install.
+// PEM returns the CA certificate in PEM format, for clients to add to their trust store.
 func (a *CA) PEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.cert.Raw})
 }
 
-// Fingerprint returns the SHA-256 of the CA certificate in hex, as openssl x509 -fingerprint -sha256 prints it.
+// Fingerprint returns the SHA-256 hash of the CA certificate in lowercase hex. It is the same hash that `openssl x509
+// -fingerprint -sha256` prints.
 func (a *CA) Fingerprint() string {
 	sum := sha256.Sum256(a.cert.Raw)
 	return hex.EncodeToString(sum[:])
 }
 
-// Issue makes a server certificate for host names and addresses. It is valid from an hour before now.
+// Issue creates a server certificate, with a new key, for the given host names and IP addresses. The certificate is
+// valid from an hour before now until 90 days after. Issue returns an error if hosts is empty or signing fails.
 func (a *CA) Issue(hosts []string, now time.Time) (*tls.Certificate, error) {
 	if len(hosts) == 0 {
 		return nil, errors.New("a certificate needs a name or an address")
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
+
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: hosts[0]}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(certificateLifetime),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Subject:     pkix.Name{CommonName: hosts[0]},
+		NotBefore:   now.Add(-time.Hour),
+		NotAfter:    now.Add(certificateLifetime),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
 		} else {
-			template.DNSNames = append(template.DNSNames, h)
+			template.DNSNames = append(template.DNSNames, host)
 		}
 	}
+
 	leaf, err := sign(rand.Reader, template, a.cert, &key.PublicKey, a.key)
 	if err != nil {
 		return nil, err
 	}
-	// The CA comes last, where `pier ca install` looks for it.
-	chain := append(append([][]byte{leaf.Raw}, a.crossSigned...), a.cert.Raw)
+
+	// The CA certificate must be last in the chain, because `pier ca install` looks for it there.
+	chain := [][]byte{leaf.Raw}
+	chain = append(chain, a.crossSigned...)
+	chain = append(chain, a.cert.Raw)
+
 	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, nil
 }

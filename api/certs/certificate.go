@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -12,38 +13,49 @@ import (
 	"pier/internal/reload"
 )
 
-// Certificate serves a certificate that can change while connections are open. Create it with FromFiles or FromCA,
-// then call Run.
+// Certificate is a server certificate that can be replaced while the node is running. Create it with FromFiles or
+// FromCA, then call Run to keep it up to date. It is safe for concurrent use.
 type Certificate struct {
 	*reload.Value[tls.Certificate]
 	now func() time.Time
 }
 
-// FromFiles serves a certificate and key from PEM files and reloads them when they change. It returns an error if the
-// first pair is unusable. If a later pair is unusable, expired or not yet valid, the previous pair stays in use and
-// Fault returns the reason. An expired first pair is accepted, so that the node still serves its peers.
-func FromFiles(cert, key string, now func() time.Time, logger *slog.Logger) (*Certificate, error) {
-	var last [2]string
+// FromFiles loads a certificate and its key from PEM files, and reloads them when they change. It returns an error if
+// the files can't be loaded initially. An expired certificate is accepted at that point, so that the node can still
+// start and serve its peers.
+//
+// If a replacement is unusable, expired or not yet valid, the previous certificate stays in use, and Fault returns the
+// reason.
+func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logger) (*Certificate, error) {
+	var loadedCert, loadedKey []byte
+
 	load := func() (*tls.Certificate, error) {
-		certPEM, certErr := os.ReadFile(cert)
-		keyPEM, keyErr := os.ReadFile(key)
+		certPEM, certErr := os.ReadFile(certFile)
+		keyPEM, keyErr := os.ReadFile(keyFile)
 		if err := errors.Join(certErr, keyErr); err != nil {
 			return nil, err
 		}
-		next := [2]string{string(certPEM), string(keyPEM)}
-		if next == last && last[0] != "" {
+
+		isReload := len(loadedCert) > 0
+		if isReload && bytes.Equal(certPEM, loadedCert) && bytes.Equal(keyPEM, loadedKey) {
 			return nil, nil
 		}
+
 		pair, err := tls.X509KeyPair(certPEM, keyPEM)
 		if err != nil {
-			return nil, fmt.Errorf("the certificate %s with the key %s: %w", cert, key, err)
+			return nil, fmt.Errorf("the certificate %s with the key %s: %w", certFile, keyFile, err)
 		}
-		if err := checkValidity(pair.Leaf, now()); err != nil && last[0] != "" {
-			return nil, fmt.Errorf("%s: %w", cert, err)
+
+		if isReload {
+			if err := checkValidity(pair.Leaf, now()); err != nil {
+				return nil, fmt.Errorf("%s: %w", certFile, err)
+			}
 		}
-		last = next
+
+		loadedCert, loadedKey = certPEM, keyPEM
 		return &pair, nil
 	}
+
 	return newCertificate(load, now, logger)
 }
 
@@ -57,33 +69,47 @@ func checkValidity(leaf *x509.Certificate, at time.Time) error {
 	return nil
 }
 
-// FromCA serves a certificate that the CA issues for the hosts, and renews it before it expires. authority and
-// hosts are functions because the cluster's secret and the node's addresses can change.
+// FromCA has the cluster's CA issue a certificate for the hosts, and renews it before it expires. authority and hosts
+// are functions because the cluster secret and the node's addresses can change, which also causes a renewal. FromCA
+// returns an error if the first certificate can't be issued.
 func FromCA(
 	authority func() (*CA, error), hosts func() []string, now func() time.Time, logger *slog.Logger,
 ) (*Certificate, error) {
-	var last *tls.Certificate
-	var by *CA
+	var current *tls.Certificate
+	var issuedBy *CA
+
 	load := func() (*tls.Certificate, error) {
 		at := now()
-		a, err := authority()
+		ca, err := authority()
 		if err != nil {
 			return nil, err
 		}
-		// After a clock was set back, the certificate may not be valid yet.
-		if a == by && !at.Before(last.Leaf.NotBefore) && at.Before(last.Leaf.NotAfter.Add(-renewBeforeExpiry)) &&
-			covers(last.Leaf, hosts()) {
+
+		upToDate := ca == issuedBy && !needsRenewal(current.Leaf, at) && covers(current.Leaf, hosts())
+		if upToDate {
 			return nil, nil
 		}
-		next, err := a.Issue(hosts(), at)
-		if err == nil {
-			last, by = next, a
+
+		next, err := ca.Issue(hosts(), at)
+		if err != nil {
+			return nil, err
 		}
-		return next, err
+
+		current = next
+		issuedBy = ca
+		return next, nil
 	}
+
 	return newCertificate(load, now, logger)
 }
 
+// needsRenewal reports whether a certificate expires soon, or isn't valid yet because the clock has been set back.
+func needsRenewal(leaf *x509.Certificate, now time.Time) bool {
+	renewAt := leaf.NotAfter.Add(-renewBeforeExpiry)
+	return now.Before(leaf.NotBefore) || !now.Before(renewAt)
+}
+
+// covers reports whether a certificate is valid for all of the hosts.
 func covers(leaf *x509.Certificate, hosts []string) bool {
 	for _, h := range hosts {
 		if leaf.VerifyHostname(h) != nil {
@@ -93,6 +119,7 @@ func covers(leaf *x509.Certificate, hosts []string) bool {
 	return true
 }
 
+// newCertificate loads the first certificate. On later calls, load returns nil to keep the current certificate.
 func newCertificate(
 	load func() (*tls.Certificate, error), now func() time.Time, logger *slog.Logger,
 ) (*Certificate, error) {
@@ -100,19 +127,21 @@ func newCertificate(
 	if err != nil {
 		return nil, err
 	}
-	c := &Certificate{value, now}
+
+	c := &Certificate{Value: value, now: now}
 	if err := c.Fault(); err != nil {
 		logger.Error("clients will refuse this node", "err", err)
 	}
+
 	return c, nil
 }
 
-// Fault returns why the newest certificate isn't in use, or why clients reject the current one. It returns nil if all
-// is well.
+// Fault returns an error if the last reload failed, or if the certificate in use has expired or isn't valid yet.
 func (c *Certificate) Fault() error {
-	if fault := c.Value.Fault(); fault != nil {
-		return fault
+	if err := c.Value.Fault(); err != nil {
+		return err
 	}
+
 	return checkValidity(c.Current().Leaf, c.now())
 }
 
@@ -121,10 +150,13 @@ func (c *Certificate) Covers(host string) bool {
 	return c.Current().Leaf.VerifyHostname(host) == nil
 }
 
-// TLS returns the configuration for a listener. It accepts TLS 1.2 and later.
+// TLS returns a server configuration that always presents the current certificate. It accepts TLS 1.2 and later.
 func (c *Certificate) TLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.Current(), nil },
+		MinVersion: tls.VersionTLS12,
+		NextProtos: []string{"http/1.1"},
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return c.Current(), nil
+		},
 	}
 }

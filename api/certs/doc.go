@@ -1,7 +1,7 @@
-// Package certs has the certificates that a node shows to clients. They come from files, from the cluster's own CA
-// (--tls auto), or from an ACME server (--tls acme, package acme). Set chooses among these, and keeps them up to date
-// while the node runs.
+// Package certs provides the TLS certificates that a node presents to clients. They come from files, from the cluster's
+// own CA (--tls auto), or from an ACME server (--tls acme, see package acme). Start reading at [Open], which chooses
+// the source. [Set.Run] then keeps the certificates up to date.
 //
-// The CA is derived from the cluster's secret, so all nodes have the same one without storing it. The certificates
-// between nodes are in cluster/transport, and those that clients log in with are checked in api/auth.
+// The CA is derived from the cluster secret, so all nodes have the same CA without storing it. Certificates for traffic
+// between nodes are in cluster/transport, and client certificates are verified in api/auth.
 package certs

@@ -15,59 +15,67 @@ import (
 	"pier/api/certs/acme"
 )
 
-// Values of Config.Mode, which is the setting tls.
+// These are the values of Config.Mode, which comes from the --tls flag. ModeAuto uses the cluster's own CA, and
+// ModeACME uses an ACME server.
 const (
 	ModeAuto = "auto"
 	ModeACME = "acme"
 )
 
-// Config says where the certificates come from. Without Mode and CertFile, the node serves plain HTTP.
+// Config says where the certificates come from. If both Mode and CertFile are empty, the node serves plain HTTP.
 type Config struct {
 	Mode              string
 	CertFile, KeyFile string
-	// ClientCAFile has the CAs of client certificates; it may be empty.
+	// ClientCAFile optionally names a PEM file of the CAs that may sign client certificates.
 	ClientCAFile string
-	// Seeds are those of the cluster's secrets, the newest first, see NewCA.
+	// Seeds holds one CA seed for each of the cluster's secrets, newest first. See NewCA.
 	Seeds [][]byte
-	// Hostnames returns the names and addresses for ModeAuto.
+	// Hostnames returns the host names and IP addresses that the certificate must cover in ModeAuto.
 	Hostnames func() []string
 	ACME      ACMEConfig
 	Now       func() time.Time
 	Logger    *slog.Logger
 }
 
-// Source has the certificates that a node shows to clients.
+// Source provides the certificates that a node presents to clients.
 type Source interface {
-	// Run keeps them up to date until ctx ends.
+	// Run keeps the certificates up to date until ctx is done.
 	Run(ctx context.Context) error
+	// TLS returns a server configuration that presents the current certificates.
 	TLS() *tls.Config
-	// Fault returns why the configured certificate isn't in use, or nil.
+	// Fault returns an error if a certificate is missing, has expired, or couldn't be replaced.
 	Fault() error
-	// Covers reports whether a certificate is valid for the host.
+	// Covers reports whether the source provides a certificate for the host.
 	Covers(host string) bool
 }
 
-// Set is all certificates of a node's port for clients. It is safe for concurrent use.
+// Set holds everything that a node needs for TLS on its client port. It is safe for concurrent use.
 type Set struct {
-	Server  Source                   // nil without HTTPS
-	Clients *auth.ClientCertVerifier // nil if clients can't log in with certificates
+	// Server provides the server certificates. It is nil if the node serves plain HTTP.
+	Server Source
+	// Clients verifies client certificates. It is nil if clients can't log in with certificates.
+	Clients *auth.ClientCertVerifier
 
 	mode string
 	ca   atomic.Pointer[CA]
 }
 
-// Open loads the certificates. Its error names the setting or the file that is unusable.
+// Open loads the certificates from the source that cfg selects. If that fails, the error names the setting or file that
+// is unusable. Call Run to keep the certificates up to date.
 func Open(cfg Config) (*Set, error) {
 	s := &Set{mode: cfg.Mode}
-	err := s.SetSeeds(cfg.Seeds)
-	if err != nil {
+	if err := s.SetSeeds(cfg.Seeds); err != nil {
 		return nil, err
 	}
+
+	var err error
 	if cfg.ClientCAFile != "" {
-		if s.Clients, err = auth.ClientsFromFile(cfg.ClientCAFile, cfg.Logger); err != nil {
+		s.Clients, err = auth.ClientsFromFile(cfg.ClientCAFile, cfg.Logger)
+		if err != nil {
 			return nil, fmt.Errorf("tls-client-ca: %w", err)
 		}
 	}
+
 	switch {
 	case cfg.Mode == ModeACME:
 		s.Server, err = fromACME(cfg.ACME, cfg.Logger)
@@ -79,10 +87,11 @@ func Open(cfg Config) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return s, nil
 }
 
-// TLS returns the configuration for a listener, or nil for plain HTTP.
+// TLS returns the TLS configuration for the client port, or nil if the node serves plain HTTP.
 func (s *Set) TLS() *tls.Config {
 	switch {
 	case s.Server == nil:
@@ -93,7 +102,8 @@ func (s *Set) TLS() *tls.Config {
 	return s.Clients.TLSConfig(s.Server.TLS())
 }
 
-// Run keeps the certificates and the CAs of clients up to date until ctx ends.
+// Run keeps the server certificates and the client CAs up to date until ctx is done. A failed reload or renewal is
+// logged, and doesn't make Run return an error.
 func (s *Set) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if s.Server != nil {
@@ -102,23 +112,27 @@ func (s *Set) Run(ctx context.Context) error {
 	if s.Clients != nil {
 		group.Go(func() error { return s.Clients.Run(ctx) })
 	}
+
 	return group.Wait()
 }
 
-// SetSeeds derives the CA again after the cluster's secrets have changed. After an error the old CA stays.
+// SetSeeds derives the CA again after the cluster's secrets have changed. seeds is ordered newest first, and must not
+// be empty. If a seed is invalid, SetSeeds returns an error and keeps the previous CA.
 func (s *Set) SetSeeds(seeds [][]byte) error {
 	ca, err := NewCA(seeds[0], seeds[1:]...)
 	if err != nil {
 		return err
 	}
 	s.ca.Store(ca)
-	if c, ok := s.Server.(*Certificate); ok {
-		c.Refresh()
+
+	if cert, ok := s.Server.(*Certificate); ok {
+		cert.Refresh()
 	}
+
 	return nil
 }
 
-// CA returns the cluster's own CA.
+// CA returns the cluster's own certificate authority, or an error if this node has no cluster secret yet.
 func (s *Set) CA() (*CA, error) {
 	if ca := s.ca.Load(); ca != nil {
 		return ca, nil
@@ -129,7 +143,7 @@ func (s *Set) CA() (*CA, error) {
 // UsesCA reports whether the cluster's own CA signs this node's certificate.
 func (s *Set) UsesCA() bool { return s.mode == ModeAuto }
 
-// ACME returns the manager of the certificates from an ACME server, or nil if they come from elsewhere.
+// ACME returns the ACME certificate manager, or nil if the node doesn't use ACME.
 func (s *Set) ACME() *acme.Manager {
 	manager, _ := s.Server.(*acme.Manager)
 	return manager

@@ -11,129 +11,169 @@ import (
 	"golang.org/x/crypto/acme"
 )
 
-// account is the document of the cluster's account at the ACME server.
+// account is the cluster's ACME account, as it is stored in the replicated state.
 type account struct {
-	Number int      `json:"number,omitempty"` // how many accounts there were before
-	Key    []byte   `json:"key"`              // private key, DER
-	Old    [][]byte `json:"old,omitempty"`    // keys of earlier accounts that aren't deactivated yet
+	// Number counts how many times an operator has replaced the account.
+	Number int `json:"number,omitempty"`
+	// Key is the account's private key in DER format.
+	Key []byte `json:"key"`
+	// Old holds the private keys of earlier accounts that haven't been deactivated yet.
+	Old [][]byte `json:"old,omitempty"`
 }
 
 func (m *Manager) accountName() string { return "account" + m.suffix }
 
-// loadAccount reads the account's document. Generation 0 means that there is no account yet.
-func (m *Manager) loadAccount() (a account, generation uint64, err error) {
+// loadAccount reads the stored account and its generation. Generation 0 means that there is no account yet.
+func (m *Manager) loadAccount() (account, uint64, error) {
 	body, generation, err := m.cfg.Store.Get(m.accountName())
-	if err == nil && generation > 0 && json.Unmarshal(body, &a) != nil {
-		// The error leaves out the cause, which may quote a key.
-		err = errors.New("the ACME account in the replicated state is damaged")
+	if err != nil || generation == 0 {
+		return account{}, generation, err
 	}
-	return a, generation, err
+
+	var acct account
+	if err := json.Unmarshal(body, &acct); err != nil {
+		// Don't wrap the JSON error, because it may quote part of the private key.
+		return account{}, generation, errors.New("the ACME account in the replicated state is damaged")
+	}
+
+	return acct, generation, nil
 }
 
-func (m *Manager) saveAccount(ctx context.Context, a account, generation uint64) error {
-	body, err := json.Marshal(a)
-	if err == nil {
-		_, err = m.cfg.Store.Put(ctx, m.accountName(), body, generation)
+func (m *Manager) saveAccount(ctx context.Context, acct account, generation uint64) error {
+	body, err := json.Marshal(acct)
+	if err != nil {
+		return err
 	}
+
+	_, err = m.cfg.Store.Put(ctx, m.accountName(), body, generation)
 	return err
 }
 
-// accountKey returns the key of the cluster's account at the ACME server. A new key is stored before the server sees
-// it, so nodes that start together share one account.
+// accountKey returns the key of the cluster's ACME account, generating it if necessary. A new key is stored before it
+// is registered with the ACME server, so nodes that start at the same time end up sharing one account.
 func (m *Manager) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
 	for {
-		a, generation, err := m.loadAccount()
+		acct, generation, err := m.loadAccount()
 		if err != nil {
 			return nil, err
 		}
 		if generation > 0 {
-			return x509.ParseECPrivateKey(a.Key)
+			return x509.ParseECPrivateKey(acct.Key)
 		}
-		if err := m.newAccount(ctx, a, 0); err != nil && !errors.Is(err, ErrChanged) {
+
+		err = m.newAccount(ctx, acct, 0)
+		if err != nil && !errors.Is(err, ErrChanged) {
 			return nil, err
 		}
+
 		m.cfg.Store.WaitLatest(ctx)
 	}
 }
 
-// replaceAccount makes all nodes order new certificates with a new account. The next order deactivates the old account.
-// Otherwise a stolen key could order certificates without a challenge: ACME servers reuse authorizations.
+// replaceAccount switches the cluster to a new ACME account, which causes all certificates to be renewed. The next
+// order deactivates the old account. That matters because ACME servers reuse authorizations, so whoever stole the old
+// key could order certificates without passing a challenge.
 func (m *Manager) replaceAccount(ctx context.Context) error {
 	for {
 		m.cfg.Store.WaitLatest(ctx)
-		a, generation, err := m.loadAccount()
+		acct, generation, err := m.loadAccount()
 		if err != nil {
 			return err
 		}
+
 		if generation > 0 {
-			a.Number, a.Old = a.Number+1, append(a.Old, a.Key)
+			acct.Number++
+			acct.Old = append(acct.Old, acct.Key)
 		}
-		if err := m.newAccount(ctx, a, generation); !errors.Is(err, ErrChanged) {
+
+		err = m.newAccount(ctx, acct, generation)
+		if !errors.Is(err, ErrChanged) {
 			return err
 		}
 	}
 }
 
-// newAccount saves a with a new key.
-func (m *Manager) newAccount(ctx context.Context, a account, generation uint64) error {
+// newAccount gives acct a newly generated key and stores it.
+func (m *Manager) newAccount(ctx context.Context, acct account, generation uint64) error {
 	key, err := newKey()
 	if err != nil {
 		return err
 	}
-	if a.Key, err = x509.MarshalECPrivateKey(key); err != nil {
+
+	acct.Key, err = x509.MarshalECPrivateKey(key)
+	if err != nil {
 		return err
 	}
-	return m.saveAccount(ctx, a, generation)
+
+	return m.saveAccount(ctx, acct, generation)
 }
 
-// client returns a client for the cluster's account, which it creates if necessary. It deactivates earlier accounts.
+// client returns an ACME client for the cluster's account, and registers the account if necessary. Along the way, it
+// deactivates any earlier accounts.
 func (m *Manager) client(ctx context.Context) (*acme.Client, error) {
 	key, err := m.accountKey(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	client := m.newClient(key)
 	if _, err := client.Discover(ctx); err != nil {
 		return nil, fmt.Errorf("reach the server: %w", err)
 	}
-	if err := m.deactivateOld(ctx); err != nil { // Fault reports it, and the next order tries again
+
+	if err := m.deactivateOld(ctx); err != nil {
+		// The order can proceed. Fault reports the account that is still active, and the next order tries again.
 		m.cfg.Logger.Error("can't deactivate an earlier ACME account", "err", err)
 	}
-	account := &acme.Account{}
+
+	registration := &acme.Account{}
 	if m.cfg.Email != "" {
-		account.Contact = []string{"mailto:" + m.cfg.Email}
+		registration.Contact = []string{"mailto:" + m.cfg.Email}
 	}
-	_, err = client.Register(ctx, account, acme.AcceptTOS)
+
+	_, err = client.Register(ctx, registration, acme.AcceptTOS)
 	if isUnauthorized(err) {
 		err = errors.Join(err, m.dropAccount(ctx, key))
 	}
 	if err != nil && !errors.Is(err, acme.ErrAccountAlreadyExists) {
 		return nil, fmt.Errorf("create an account: %w", err)
 	}
+
 	return client, nil
 }
 
 func (m *Manager) newClient(key *ecdsa.PrivateKey) *acme.Client {
 	return &acme.Client{
-		Key: key, DirectoryURL: m.cfg.Directory, HTTPClient: m.http, UserAgent: m.cfg.UserAgent,
+		Key:          key,
+		DirectoryURL: m.cfg.Directory,
+		HTTPClient:   m.http,
+		UserAgent:    m.cfg.UserAgent,
 		RetryBackoff: requestBackoff,
 	}
 }
 
-// dropAccount replaces the account that the server refuses, so that the next order uses a new one. A state from a
-// backup may have an account that was deactivated after the backup.
+// dropAccount replaces an account key that the ACME server has refused, so that the next order uses a new account. This
+// happens when the cluster is restored from a backup whose account has since been deactivated.
 func (m *Manager) dropAccount(ctx context.Context, refused *ecdsa.PrivateKey) error {
-	a, generation, err := m.loadAccount()
+	acct, generation, err := m.loadAccount()
 	if err != nil {
 		return err
 	}
-	if key, err := x509.ParseECPrivateKey(a.Key); err != nil || !key.Equal(refused) {
-		return err // another node has done it
-	}
-	if err := m.newAccount(ctx, a, generation); !errors.Is(err, ErrChanged) {
+
+	key, err := x509.ParseECPrivateKey(acct.Key)
+	if err != nil {
 		return err
 	}
-	return nil
+	if !key.Equal(refused) {
+		return nil // Another node has already replaced the key.
+	}
+
+	err = m.newAccount(ctx, acct, generation)
+	if errors.Is(err, ErrChanged) {
+		return nil
+	}
+
+	return err
 }
 
 func isUnauthorized(err error) bool {
@@ -141,37 +181,50 @@ func isUnauthorized(err error) bool {
 	return ok && refused.ProblemType == "urn:ietf:params:acme:error:unauthorized"
 }
 
-// deactivateOld deactivates all earlier accounts and then removes their keys from the state.
+// deactivateOld deactivates all earlier accounts, and then removes their keys from the replicated state.
 func (m *Manager) deactivateOld(ctx context.Context) error {
-	a, generation, err := m.loadAccount()
-	if err != nil || len(a.Old) == 0 {
+	acct, generation, err := m.loadAccount()
+	if err != nil || len(acct.Old) == 0 {
 		return err
 	}
-	for _, der := range a.Old {
+
+	for _, der := range acct.Old {
 		key, err := x509.ParseECPrivateKey(der)
 		if err != nil {
 			return err
 		}
+
 		if err := deactivate(ctx, m.newClient(key)); err != nil {
 			return err
 		}
 	}
-	a.Old = nil
-	if err := m.saveAccount(ctx, a, generation); !errors.Is(err, ErrChanged) {
-		return err
+
+	acct.Old = nil
+	err = m.saveAccount(ctx, acct, generation)
+	if errors.Is(err, ErrChanged) {
+		// Either another node has already removed the old keys, or the next order will.
+		return nil
 	}
-	return nil // another node has done the same, or the next order tries again
+
+	return err
 }
 
-// deactivate ends the use of an account. It succeeds if the server doesn't know the account or has deactivated it.
+// deactivate deactivates the client's account on the ACME server, unless the account is already gone.
 func deactivate(ctx context.Context, client *acme.Client) error {
-	known, err := client.GetReg(ctx, "")
-	if err == nil {
-		client.KID = acme.KeyID(known.URI)
-		err = client.DeactivateReg(ctx)
+	registration, err := client.GetReg(ctx, "")
+	if err != nil {
+		return ignoreAccountGone(err)
 	}
+
+	client.KID = acme.KeyID(registration.URI)
+	return ignoreAccountGone(client.DeactivateReg(ctx))
+}
+
+// ignoreAccountGone returns nil if err means that the ACME server doesn't know the account or has deactivated it.
+func ignoreAccountGone(err error) error {
 	if errors.Is(err, acme.ErrNoAccount) || isUnauthorized(err) {
 		return nil
 	}
+
 	return err
 }

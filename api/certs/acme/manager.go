@@ -29,36 +29,39 @@ const pollInterval = time.Second
 
 // Config holds the settings of a Manager.
 type Config struct {
-	// Names are the host names to get certificates for, at least one. IsHostname must hold for each.
+	// Names lists the host names that need certificates. It must not be empty, and each name must pass IsHostname.
 	Names []string
 	// Directory is the URL of the ACME server's directory.
 	Directory string
-	// Email is the account's contact address; it may be empty.
+	// Email is the optional contact address of the ACME account.
 	Email string
-	// Roots verify the ACME server's own certificate; nil means the system's.
+	// Roots holds the CAs that verify the ACME server's own certificate. If it is nil, the system's CAs are used.
 	Roots *x509.CertPool
-	// HTTP01 allows http-01 challenges. Port 80 of the names must reach ServeHTTP.
+	// HTTP01 enables http-01 challenges. Requests to port 80 of each name must then reach Manager.ServeHTTP.
 	HTTP01 bool
-	// Node returns the name of this node, unique in the cluster.
+	// Node returns a name for this node that is unique in the cluster.
 	Node func() string
-	// Gone reports whether a node is down or removed, so that its order can be taken over at once.
+	// Gone reports whether a node is down or has been removed, in which case another node takes over its order at once.
 	Gone      func(node string) bool
 	UserAgent string
 	Store     Store
 	Logger    *slog.Logger
 }
 
-// IsHostname reports whether an ACME server can issue a certificate for the name: lower case, no address, no wildcard.
+// IsHostname reports whether a Manager can order a certificate for name. It accepts lowercase DNS names, but not IP
+// addresses or wildcards.
 func IsHostname(name string) bool {
 	return len(name) <= 200 && net.ParseIP(name) == nil && hostname.MatchString(name)
 }
 
 var hostname = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// Manager serves the certificates of the configured names, and orders them when they are due.
+// Manager serves certificates for the configured host names, and orders new ones when they are missing or about to
+// expire. It is safe for concurrent use.
 type Manager struct {
-	cfg         Config
-	suffix      string // of all document names; each ACME server has its own
+	cfg Config
+	// suffix is appended to every document name, so that each ACME server has its own account and certificates.
+	suffix      string
 	placeholder *tls.Certificate
 	http        *http.Client
 	started     time.Time
@@ -67,163 +70,229 @@ type Manager struct {
 	hosts map[string]*hostState
 }
 
-// hostState is what this node knows about a host name.
+// hostState is this node's cached view of the record and certificate of one host name.
 type hostState struct {
-	body        []byte // the stored JSON of record
-	generation  uint64
-	record      record
-	recordErr   error
-	certificate *tls.Certificate // the last good one; nil: none yet
-	claimErr    error            // why this node can't order a certificate
+	// body is the JSON that record was decoded from. It is kept to detect changes.
+	body       []byte
+	generation uint64
+	record     record
+	// recordErr is set if the stored record, or the certificate in it, is unusable.
+	recordErr error
+	// certificate is the most recent usable certificate, or nil if there hasn't been one yet.
+	certificate *tls.Certificate
+	// claimErr is the error from this node's last attempt to claim an order.
+	claimErr error
 }
 
-// New makes a Manager. Only Run orders certificates.
+// New creates a Manager, which doesn't order certificates until Run is called. New fails only if it can't generate the
+// self-signed certificate that is served in the meantime.
 func New(cfg Config) (*Manager, error) {
 	placeholder, err := newPlaceholderCert(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("make the placeholder certificate: %w", err)
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: cfg.Roots}
-	sum := sha256.Sum256([]byte(cfg.Directory))
+
+	directoryHash := sha256.Sum256([]byte(cfg.Directory))
 	m := &Manager{
-		cfg: cfg, suffix: "@" + hex.EncodeToString(sum[:8]), placeholder: placeholder, started: time.Now(),
-		http: &http.Client{Transport: transport, Timeout: time.Minute}, hosts: map[string]*hostState{},
+		cfg:         cfg,
+		suffix:      "@" + hex.EncodeToString(directoryHash[:8]),
+		placeholder: placeholder,
+		started:     time.Now(),
+		http:        &http.Client{Transport: transport, Timeout: time.Minute},
+		hosts:       map[string]*hostState{},
 	}
 	for _, host := range cfg.Names {
 		m.hosts[host] = &hostState{}
 	}
+
 	return m, nil
 }
 
-// Run orders certificates that are missing or about to expire, until ctx ends.
+// Run orders certificates that are missing or about to expire, until ctx is done. It always returns nil: failed orders
+// are retried, and Fault reports their errors.
 func (m *Manager) Run(ctx context.Context) error {
 	defer m.http.CloseIdleConnections()
+
 	orderAll := func() {
 		for _, host := range m.cfg.Names {
 			m.order(ctx, host)
 		}
 	}
+
 	orderAll()
 	wait.Every(ctx, pollInterval, orderAll)
 	return nil
 }
 
-// load reads the record of host. A damaged record doesn't replace the last good certificate.
+// load updates the cached state of host from the store, and returns a copy. If the stored record is damaged, the last
+// usable certificate stays in use.
 func (m *Manager) load(host string) hostState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.hosts[host]
+
+	state := m.hosts[host]
 	body, generation, err := m.cfg.Store.Get(m.recordName(host))
 	if err != nil {
-		failed := *s
+		failed := *state
 		failed.recordErr = err
 		return failed
 	}
-	s.generation = generation
-	if bytes.Equal(body, s.body) {
-		return *s
+
+	state.generation = generation
+	if bytes.Equal(body, state.body) {
+		return *state
 	}
-	s.body, s.record, s.recordErr = body, record{}, nil
-	if len(body) > 0 && json.Unmarshal(body, &s.record) != nil {
-		// The error leaves out the cause, which may quote a key.
-		s.recordErr = errors.New("the certificate's record in the replicated state is damaged")
+
+	state.body = body
+	state.record, state.recordErr = decodeRecord(body)
+	if state.record.Chain == "" {
+		return *state
 	}
-	if s.record.Chain == "" {
-		return *s
-	}
-	next, err := s.record.certificate(host)
+
+	next, err := state.record.certificate(host)
 	if err != nil {
-		s.recordErr = fmt.Errorf("the certificate in the replicated state can't be used: %w", err)
-	} else if s.certificate == nil || !next.Leaf.Equal(s.certificate.Leaf) {
-		s.certificate = next
+		state.recordErr = fmt.Errorf("the certificate in the replicated state can't be used: %w", err)
+		return *state
+	}
+
+	if state.certificate == nil || !next.Leaf.Equal(state.certificate.Leaf) {
+		state.certificate = next
 		m.cfg.Logger.Info("using a new certificate", "host", host, "expires", next.Leaf.NotAfter,
 			"issuer", next.Leaf.Issuer.CommonName)
 	}
-	return *s
+
+	return *state
 }
 
-// loadOrder is like load, but marks the certificate for renewal if an earlier account ordered it.
+// decodeRecord decodes a stored record. If the record is damaged, it returns the readable fields along with an error.
+func decodeRecord(body []byte) (record, error) {
+	var r record
+	if len(body) == 0 {
+		return r, nil
+	}
+
+	if err := json.Unmarshal(body, &r); err != nil {
+		// Don't wrap the JSON error, because it may quote part of the private key.
+		return r, errors.New("the certificate's record in the replicated state is damaged")
+	}
+
+	return r, nil
+}
+
+// loadOrder is like load, but marks the certificate for renewal if it was ordered by an earlier ACME account.
 func (m *Manager) loadOrder(host string) (hostState, error) {
-	s := m.load(host)
-	a, _, err := m.loadAccount()
-	if s.record.Account < a.Number {
-		s.record = s.record.renewal()
-		s.record.Account = a.Number
+	state := m.load(host)
+	acct, _, err := m.loadAccount()
+	if err != nil {
+		return hostState{}, err
 	}
-	// Only a node with a wrong clock records a time beyond this. It must not keep all nodes from ordering.
-	if limit := time.Now().Add(2 * maxRateLimitDelay); s.record.Lease.After(limit) || s.record.RetryAt.After(limit) {
-		s.record.Lease, s.record.RetryAt, s.record.Failed = time.Time{}, time.Time{}, time.Time{}
+
+	if state.record.Account < acct.Number {
+		state.record = state.record.renewal()
+		state.record.Account = acct.Number
 	}
-	return s, err
+
+	// A time this far in the future must come from a node with a wrong clock. Ignore it, or no node could order.
+	limit := time.Now().Add(2 * maxRateLimitDelay)
+	if state.record.Lease.After(limit) || state.record.RetryAt.After(limit) {
+		state.record.Lease = time.Time{}
+		state.record.RetryAt = time.Time{}
+		state.record.Failed = time.Time{}
+	}
+
+	return state, nil
 }
 
 func (m *Manager) recordName(host string) string { return "certificate:" + host + m.suffix }
 
-// Fault returns what is wrong with the certificates, or nil.
+// Fault returns an error that lists every current problem, such as a missing or expired certificate, a failed order, or
+// a replaced ACME account that is still active. It returns nil if there are no problems.
 func (m *Manager) Fault() error {
-	var faults []error
+	var errs []error
 	for _, host := range m.cfg.Names {
 		if problems := m.load(host).problems(time.Now()); problems != nil {
-			faults = append(faults, fmt.Errorf("%s: %s", host, strings.Join(problems, "; ")))
+			errs = append(errs, fmt.Errorf("%s: %s", host, strings.Join(problems, "; ")))
 		}
 	}
-	if a, _, err := m.loadAccount(); err == nil && len(a.Old) > 0 {
-		faults = append(faults, errors.New("an earlier ACME account is still active, so a stolen key can still order "+
+
+	acct, _, err := m.loadAccount()
+	if err == nil && len(acct.Old) > 0 {
+		errs = append(errs, errors.New("an earlier ACME account is still active, so a stolen key can still order "+
 			"certificates; run `pier acme renew NAME` to deactivate the account"))
 	}
-	return errors.Join(faults...)
+
+	return errors.Join(errs...)
 }
 
+// problems describes what is wrong with the host's certificate, in phrases for the operator.
 func (s hostState) problems(now time.Time) []string {
-	var out []string
+	var problems []string
 	switch {
 	case s.certificate == nil:
-		out = append(out, "no certificate yet, so clients refuse to connect")
+		problems = append(problems, "no certificate yet, so clients refuse to connect")
 	case now.After(s.certificate.Leaf.NotAfter):
-		out = append(out, "the certificate expired on "+s.expiry()+", so clients refuse to connect")
+		problems = append(problems, "the certificate expired on "+s.expiry()+", so clients refuse to connect")
 	case s.record.Error != "":
-		out = append(out, "the certificate expires on "+s.expiry())
+		problems = append(problems, "the certificate expires on "+s.expiry())
 	}
+
 	if s.recordErr != nil {
-		out = append(out, s.recordErr.Error())
+		problems = append(problems, s.recordErr.Error())
 	}
 	if s.record.Error != "" {
-		out = append(out, "node "+s.record.Node+" could not get a new certificate: "+s.record.Error)
+		problems = append(problems, "node "+s.record.Node+" could not get a new certificate: "+s.record.Error)
 	}
 	if s.claimErr != nil {
-		out = append(out, "this node can't order a certificate: "+s.claimErr.Error())
+		problems = append(problems, "this node can't order a certificate: "+s.claimErr.Error())
 	}
-	return out
+
+	return problems
 }
 
-func (s hostState) expiry() string { return s.certificate.Leaf.NotAfter.UTC().Format(time.RFC3339) }
+func (s hostState) expiry() string {
+	return s.certificate.Leaf.NotAfter.UTC().Format(time.RFC3339)
+}
 
-// TLS returns the configuration of a listener. It serves the certificate of the name that a client asks for, or of the
-// first name if the client sends none, and answers tls-alpn-01 challenges.
+// TLS returns a server configuration that presents the certificate for the name that a client requests through SNI, or
+// for the first configured name if the client sends no name. It also answers tls-alpn-01 challenges.
 func (m *Manager) TLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1", acme.ALPNProto},
-		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			host := normalize(hello.ServerName)
-			if host == "" {
-				host = m.cfg.Names[0]
-			}
-			if !m.Covers(host) {
-				return nil, nil // the client gets the alert "unrecognized name"
-			}
-			if slices.Equal(hello.SupportedProtos, []string{acme.ALPNProto}) {
-				return m.alpnChallengeCert(hello.Context(), host)
-			}
-			if current := m.load(host).certificate; current != nil {
-				return current, nil
-			}
-			return m.placeholder, nil
-		},
+		MinVersion:     tls.VersionTLS12,
+		NextProtos:     []string{"http/1.1", acme.ALPNProto},
+		GetCertificate: m.getCertificate,
 	}
 }
 
-// Covers reports whether the manager gets certificates for host.
-func (m *Manager) Covers(host string) bool { return slices.Contains(m.cfg.Names, normalize(host)) }
+func (m *Manager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	host := normalize(hello.ServerName)
+	if host == "" {
+		host = m.cfg.Names[0]
+	}
+	if !m.Covers(host) {
+		// Without a certificate, crypto/tls sends the client an "unrecognized name" alert.
+		return nil, nil
+	}
 
-func normalize(host string) string { return strings.ToLower(strings.TrimSuffix(host, ".")) }
+	isChallenge := slices.Equal(hello.SupportedProtos, []string{acme.ALPNProto})
+	if isChallenge {
+		return m.alpnChallengeCert(hello.Context(), host)
+	}
+
+	if current := m.load(host).certificate; current != nil {
+		return current, nil
+	}
+
+	return m.placeholder, nil
+}
+
+// Covers reports whether host is one of the configured names. It ignores case and a trailing dot.
+func (m *Manager) Covers(host string) bool {
+	return slices.Contains(m.cfg.Names, normalize(host))
+}
+
+func normalize(host string) string {
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}

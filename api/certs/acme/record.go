@@ -14,36 +14,48 @@ import (
 // ErrChanged means that another node changed a document since it was read.
 var ErrChanged = errors.New("another node changed the document")
 
-// Store keeps named documents in the replicated state. Every change gives a document another generation.
+// Store keeps named documents in the replicated state. Every write gives a document a new generation number.
 type Store interface {
-	// Get returns a document as this node has it. Generation 0 means that it doesn't exist.
+	// Get returns a document from this node's local state. Generation 0 means that the document doesn't exist.
 	Get(name string) (body []byte, generation uint64, err error)
-	// Put replaces the given generation of a document, or creates the document if generation is 0. It returns the new
-	// generation once this node has it. It returns ErrChanged if the document has another generation.
+	// Put writes a document if its stored generation still equals generation, and otherwise returns ErrChanged. Pass
+	// generation 0 to create a document. Put returns the new generation once this node has applied the write.
 	Put(ctx context.Context, name string, body []byte, generation uint64) (uint64, error)
-	// WaitLatest waits until this node has all changes that were made before the call. It gives up early without a
-	// quorum.
+	// WaitLatest waits until this node has applied all writes that completed before the call. It gives up if the
+	// cluster has no quorum.
 	WaitLatest(ctx context.Context)
 }
 
-// record is the document of one host name.
+// record is the stored document for one host name. It holds the current certificate and the progress of the next order.
 type record struct {
-	Chain     string `json:"chain,omitempty"`     // certificate chain, PEM
-	Key       string `json:"key,omitempty"`       // its private key, PEM
-	Challenge string `json:"challenge,omitempty"` // type of the challenge that succeeded
-	Account   int    `json:"account,omitempty"`   // number of the account that ordered last
+	// Chain and Key are the certificate chain and its private key, in PEM format.
+	Chain string `json:"chain,omitempty"`
+	Key   string `json:"key,omitempty"`
+	// Challenge is the challenge type with which the certificate was obtained.
+	Challenge string `json:"challenge,omitempty"`
+	// Account is the Number of the account that placed the most recent order.
+	Account int `json:"account,omitempty"`
 
-	Renew    bool      `json:"renew,omitempty"`    // an operator asked for a new certificate
-	Node     string    `json:"node,omitempty"`     // node of the current or last order
-	Lease    time.Time `json:"lease,omitzero"`     // until then no other node may order; zero: no current order
-	Token    string    `json:"token,omitempty"`    // of the current challenge
-	Failures int       `json:"failures,omitempty"` // in a row
-	Failed   time.Time `json:"failed,omitzero"`    // time of the last failure
-	RetryAt  time.Time `json:"retryAt,omitzero"`   // earliest time of the next order
-	Error    string    `json:"error,omitempty"`    // of the last failure
+	// Renew is true if an operator has asked for a new certificate.
+	Renew bool `json:"renew,omitempty"`
+	// Node is the node that claimed the current or most recent order.
+	Node string `json:"node,omitempty"`
+	// Lease is the time until which no other node may order. It is zero if no order is in progress.
+	Lease time.Time `json:"lease,omitzero"`
+	// Token is the token of the pending challenge.
+	Token string `json:"token,omitempty"`
+
+	// Failures counts consecutive failed orders.
+	Failures int `json:"failures,omitempty"`
+	// Failed is when the last order failed.
+	Failed time.Time `json:"failed,omitzero"`
+	// RetryAt is the earliest time at which a node may order again.
+	RetryAt time.Time `json:"retryAt,omitzero"`
+	// Error says why the last order failed.
+	Error string `json:"error,omitempty"`
 }
 
-// newRecord encodes a certificate chain and its private key.
+// newRecord returns a record for a certificate chain and its private key, which are both given in DER format.
 func newRecord(chain [][]byte, key []byte) *record {
 	r := &record{Key: string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: key}))}
 	for _, der := range chain {
@@ -52,19 +64,27 @@ func newRecord(chain [][]byte, key []byte) *record {
 	return r
 }
 
-// renewal returns the record with a request for a new certificate. It has no order and no failures.
+// renewal returns a copy of the record that is marked for renewal, with any claim and past failures cleared.
 func (r record) renewal() record {
 	return record{Chain: r.Chain, Key: r.Key, Challenge: r.Challenge, Account: r.Account, Renew: true}
 }
 
-// certificate decodes the certificate and its key, and checks that they belong together and that the certificate is for
-// host.
+// releaseClaim marks the order as no longer in progress.
+func (r *record) releaseClaim() {
+	r.Lease = time.Time{}
+	r.Token = ""
+}
+
+// certificate decodes the stored certificate. It fails if the key doesn't match, or if the certificate isn't for host.
 func (r record) certificate(host string) (*tls.Certificate, error) {
-	out, err := tls.X509KeyPair([]byte(r.Chain), []byte(r.Key))
+	cert, err := tls.X509KeyPair([]byte(r.Chain), []byte(r.Key))
 	if err != nil {
 		return nil, err
 	}
-	return &out, out.Leaf.VerifyHostname(host)
+
+	return &cert, cert.Leaf.VerifyHostname(host)
 }
 
-func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
+func newKey() (*ecdsa.PrivateKey, error) {
+	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+}

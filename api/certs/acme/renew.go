@@ -11,70 +11,90 @@ import (
 )
 
 var (
-	// ErrUnknownName means that the manager gets no certificate for a name.
+	// ErrUnknownName means that a host name isn't among the names that the Manager is configured for.
 	ErrUnknownName = errors.New("is not one of this node's hostnames")
-	// ErrNotIssued means that an order failed.
+	// ErrNotIssued means that a certificate order failed.
 	ErrNotIssued = errors.New("no certificate was issued")
 )
 
-// Renew replaces the certificates of names before they are due. Without names, it replaces the ACME account and all
-// nodes' certificates. It waits until this node has its new certificates and returns their expiry times, or
-// ErrNotIssued if an order fails. It returns ErrUnknownName for a name that the manager doesn't cover. After an error,
-// and after ctx has ended, the nodes go on trying.
+// Renew replaces the certificates for the given names ahead of schedule. If names is empty, it replaces the ACME
+// account and the certificates of all nodes. It waits until this node has its new certificates, and returns their
+// expiry times by name.
+//
+// It returns ErrUnknownName if a name isn't configured, and ErrNotIssued if an order fails. The cluster keeps trying to
+// renew the certificates after a failed order, and after ctx is done.
 func (m *Manager) Renew(ctx context.Context, names []string) (map[string]time.Time, error) {
 	for _, name := range names {
 		if !m.Covers(name) {
 			return nil, fmt.Errorf("%q %w", name, ErrUnknownName)
 		}
 	}
+
 	for _, name := range names {
 		if err := m.requestRenewal(ctx, normalize(name)); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
+
 	if len(names) == 0 {
 		if err := m.replaceAccount(ctx); err != nil {
 			return nil, err
 		}
 		names = m.cfg.Names
 	}
-	expiries, failures := map[string]time.Time{}, []error(nil)
+
+	expiries := map[string]time.Time{}
+	var errs []error
 	for _, name := range names {
 		expiry, err := m.waitRenewed(ctx, normalize(name))
-		expiries[name], failures = expiry, append(failures, err)
+		expiries[name] = expiry
+		errs = append(errs, err)
 	}
-	return expiries, errors.Join(failures...)
+
+	return expiries, errors.Join(errs...)
 }
 
-// requestRenewal records that host needs a new certificate. It clears earlier failures, since their cause may be gone.
-// If a node is already ordering a certificate, it changes nothing.
+// requestRenewal records that host needs a new certificate. It clears earlier failures, because the operator may have
+// fixed their cause. It does nothing if an order is already in progress.
 func (m *Manager) requestRenewal(ctx context.Context, host string) error {
 	for {
 		m.cfg.Store.WaitLatest(ctx)
-		s, err := m.loadOrder(host)
-		if err != nil || time.Now().Before(s.record.Lease) {
+		state, err := m.loadOrder(host)
+		if err != nil {
 			return err
 		}
-		if _, err := m.put(ctx, host, s.record.renewal(), s.generation); !errors.Is(err, ErrChanged) {
+
+		if time.Now().Before(state.record.Lease) {
+			return nil
+		}
+
+		_, err = m.put(ctx, host, state.record.renewal(), state.generation)
+		if !errors.Is(err, ErrChanged) {
 			return err
 		}
 	}
 }
 
 // waitRenewed waits until this node has a certificate for host that isn't due for renewal, and returns its expiry time.
-func (m *Manager) waitRenewed(ctx context.Context, host string) (expiry time.Time, err error) {
+func (m *Manager) waitRenewed(ctx context.Context, host string) (time.Time, error) {
 	for {
-		s, err := m.loadOrder(host)
-		switch {
-		case err != nil:
-			return expiry, err
-		case !s.due(time.Now()):
-			return s.certificate.Leaf.NotAfter, nil
-		case s.record.Error != "" && s.record.Lease.IsZero():
-			return expiry, fmt.Errorf("%s: %w to node %s: %s", host, ErrNotIssued, s.record.Node, s.record.Error)
+		state, err := m.loadOrder(host)
+		if err != nil {
+			return time.Time{}, err
 		}
+
+		if !state.due(time.Now()) {
+			return state.certificate.Leaf.NotAfter, nil
+		}
+
+		r := state.record
+		orderFailed := r.Error != "" && r.Lease.IsZero()
+		if orderFailed {
+			return time.Time{}, fmt.Errorf("%s: %w to node %s: %s", host, ErrNotIssued, r.Node, r.Error)
+		}
+
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
-			return expiry, err
+			return time.Time{}, err
 		}
 	}
 }

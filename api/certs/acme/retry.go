@@ -12,37 +12,44 @@ import (
 const (
 	minRetryDelay = time.Minute
 	maxRetryDelay = time.Hour
-	// otherNodesFirst is how much longer the node that failed waits: the cause may be its own network.
+	// otherNodesFirst is an extra delay for the node whose order failed. It lets another node try first, in case the
+	// failure was caused by that one node's network.
 	otherNodesFirst = 15 * time.Second
-	// maxRateLimitDelay is the longest delay that the ACME server can ask for.
+	// maxRateLimitDelay caps the delay that an ACME server can request in a rate-limit response.
 	maxRateLimitDelay = 24 * time.Hour
 	maxErrorLength    = 500
 )
 
-// fail records a failed order, and when any node may order again.
+// fail records a failed order, releases the claim, and sets the time at which nodes may order again.
 func (r *record) fail(cause error) {
 	now := time.Now()
-	r.Lease, r.Token, r.Failed = time.Time{}, "", now
+	r.releaseClaim()
+	r.Failed = now
 	r.Failures++
-	r.Error = strings.Join(strings.Fields(cause.Error()), " ")
-	r.Error = strings.ToValidUTF8(r.Error[:min(len(r.Error), maxErrorLength)], "")
+
+	oneLine := strings.Join(strings.Fields(cause.Error()), " ")
+	r.Error = strings.ToValidUTF8(oneLine[:min(len(oneLine), maxErrorLength)], "")
+
 	delay := retryDelay(r.Failures)
-	if refused := new(acme.Error); errors.As(cause, &refused) {
+	if refused, ok := errors.AsType[*acme.Error](cause); ok {
 		requested, _ := acme.RateLimit(refused)
 		delay = max(delay, min(requested, maxRateLimitDelay))
 	}
 	r.RetryAt = now.Add(delay)
 }
 
-// retryDelay is how long all nodes wait after a number of failures in a row.
+// retryDelay returns how long all nodes wait after the given number of consecutive failures. The delay quadruples with
+// each failure, up to maxRetryDelay.
 func retryDelay(failures int) time.Duration {
 	return min(minRetryDelay<<(2*min(failures-1, 4)), maxRetryDelay)
 }
 
-// requestBackoff retries a request a few times. After a rate limit, only the next order tries again.
-func requestBackoff(n int, _ *http.Request, res *http.Response) time.Duration {
-	if n > 4 || res.StatusCode == http.StatusTooManyRequests {
+// requestBackoff returns the delay before the nth retry of an HTTP request to the ACME server, or 0 to give up. A
+// rate-limited request isn't retried until the next order.
+func requestBackoff(n int, _ *http.Request, resp *http.Response) time.Duration {
+	if n > 4 || resp.StatusCode == http.StatusTooManyRequests {
 		return 0
 	}
+
 	return time.Second << (n - 1)
 }
