@@ -38,8 +38,8 @@ type Control struct {
 	state *fsm.State
 	log   *images.GuardedLog
 
-	current atomic.Pointer[Snapshot]
-	making  sync.Mutex // held while the next snapshot is made
+	current    atomic.Pointer[Snapshot]
+	rebuilding sync.Mutex // held while the next snapshot is made
 }
 
 // Snapshot has the permissions of one version of the state.
@@ -74,8 +74,8 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 	if s := c.current.Load(); s != nil && s.version == c.state.AccessVersion() {
 		return s, nil
 	}
-	c.making.Lock()
-	defer c.making.Unlock()
+	c.rebuilding.Lock()
+	defer c.rebuilding.Unlock()
 	s := c.current.Load()
 	if s != nil && s.version == c.state.AccessVersion() {
 		return s, nil

@@ -112,10 +112,10 @@ func (a *authenticator) byPassword(
 		return c, err
 	}
 	if c, known, err := a.logins.LoginWithToken(ctx, s.Permissions, name, password, x.Address); known {
-		return c, a.explain(err)
+		return c, a.loginError(err)
 	}
 	if foreign, err := a.isForeign(ctx, x, s, name); foreign {
-		return auth.Caller{}, cmp.Or(err, a.explain(auth.ErrWrongLogin))
+		return auth.Caller{}, cmp.Or(err, a.loginError(auth.ErrWrongLogin))
 	}
 	return a.byOwnPassword(ctx, x, s, name, password)
 }
@@ -128,7 +128,7 @@ func (a *authenticator) byOwnPassword(
 	if err == nil {
 		c, err = a.bindings.bindUser(ctx, s, c)
 	}
-	return c, a.explain(err)
+	return c, a.loginError(err)
 }
 
 func (a *authenticator) byRefreshToken(
@@ -142,12 +142,12 @@ func (a *authenticator) byRefreshToken(
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return auth.Caller{}, errBadToken
 	}
-	return today, a.explain(err)
+	return today, a.loginError(err)
 }
 
-// explain returns the answer to a failed login. The answer doesn't reveal whether the name or the password was wrong.
-// If a provider doesn't respond, only the log names it.
-func (a *authenticator) explain(err error) error {
+// loginError returns the answer to a failed login. The answer doesn't reveal whether the name or the password was
+// wrong. If a provider doesn't respond, only the log names it.
+func (a *authenticator) loginError(err error) error {
 	var many *auth.TooManyLoginsError
 	var expired *auth.ExpiredError
 	switch {
@@ -177,7 +177,7 @@ func (a *authenticator) hasClientCert(r *http.Request) bool {
 func (a *authenticator) byCertificate(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
 	name, until, err := a.ClientCerts.Verify(r.Context(), r.TLS.PeerCertificates, HostOf(r.RemoteAddr), a.Now())
 	if err != nil && !errors.Is(err, auth.ErrCertificate) {
-		return auth.Caller{}, a.explain(err)
+		return auth.Caller{}, a.loginError(err)
 	}
 	if err != nil {
 		return auth.Caller{}, unauthorized("%s", apierr.OneLine(err.Error()))
@@ -188,7 +188,7 @@ func (a *authenticator) byCertificate(x *request.Info, r *http.Request, s *Snaps
 			"get a certificate that begins after that", name, removed.UTC().Format(time.RFC3339))
 	}
 	if err := s.Permissions.CheckExpiry(name, a.Now()); err != nil {
-		return auth.Caller{}, a.explain(err)
+		return auth.Caller{}, a.loginError(err)
 	}
 	c, ok := s.Permissions.Active(name, a.Now())
 	if !ok {

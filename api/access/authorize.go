@@ -24,12 +24,12 @@ type Session struct {
 	// Stale is set if Wait found no quorum and accepted the local state. It holds the reason.
 	Stale error
 
-	control *Control
-	caller  auth.Caller
-	needs   Permission
-	by      *Snapshot // the permissions that authorized the request; nil for the operator and for relayed pushes
-	relayed bool
-	version uint64 // of the permissions that authorized the request, here or at the relaying node
+	control  *Control
+	caller   auth.Caller
+	needs    Permission
+	snapshot *Snapshot // the permissions that authorized the request; nil for the operator and for relayed pushes
+	relayed  bool
+	version  uint64 // of the permissions that authorized the request, here or at the relaying node
 }
 
 // Authorize returns a session if the caller has the permission. Call it before reading the request's body. A refusal is
@@ -40,8 +40,8 @@ func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (s *
 	} else if s, err = c.authorizeAtMirror(x, r, p); c.isExposed(r) {
 		return s, err // a challenge would make the client send its password for the mirrored registry without TLS
 	}
-	if err == nil && p.Need <= Catalog && s.by != nil && s.by.Permissions.On() && needsToken(r, s.caller, p.Need) {
-		return nil, p.denial(s.by.Permissions, s.caller)
+	if err == nil && p.Need <= Catalog && s.snapshot != nil && s.snapshot.Permissions.On() && needsToken(r, s.caller, p.Need) {
+		return nil, p.denial(s.snapshot.Permissions, s.caller)
 	}
 	return s, err
 }
@@ -57,11 +57,11 @@ func (c *Control) authorize(
 		return s, nil
 	}
 	var err error
-	if s.by, err = c.Snapshot(); err != nil {
+	if s.snapshot, err = c.Snapshot(); err != nil {
 		return nil, err
 	}
-	s.version = s.by.version
-	perms := s.by.Permissions
+	s.version = s.snapshot.version
+	perms := s.snapshot.Permissions
 	if !perms.On() {
 		s.caller = auth.AnonymousCaller() // an open registry ignores credentials
 		x.Caller = s.caller
@@ -73,7 +73,7 @@ func (c *Control) authorize(
 		}
 		return s, nil
 	}
-	if s.caller, err = authenticate(x, r, s.by); err != nil {
+	if s.caller, err = authenticate(x, r, s.snapshot); err != nil {
 		return nil, err
 	}
 	x.Caller = s.caller
@@ -103,10 +103,10 @@ func (s *Session) IsRelayed() bool { return s.relayed }
 
 // PullPrefixes returns sorted prefixes that cover all repositories that the caller may pull.
 func (s *Session) PullPrefixes() []string {
-	if s.by == nil {
+	if s.snapshot == nil {
 		return new(auth.Permissions).Prefixes(s.caller, auth.Pull)
 	}
-	return s.by.Permissions.Prefixes(s.caller.Unlimited(), auth.Pull)
+	return s.snapshot.Permissions.Prefixes(s.caller.Unlimited(), auth.Pull)
 }
 
 // MayPull reports whether the caller may pull the repository, regardless of its token's scopes.
@@ -121,19 +121,19 @@ func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo
 // MayAdmin reports whether the caller has the right admin on the repository, regardless of its token's scopes. While
 // access control is off, every caller has it.
 func (s *Session) MayAdmin(repo fsm.Repo) bool {
-	return s.may(auth.Admin, repo) || s.by != nil && !s.by.Permissions.On()
+	return s.may(auth.Admin, repo) || s.snapshot != nil && !s.snapshot.Permissions.On()
 }
 
 // MayPullAll reports whether the caller may pull all repositories, regardless of its token's scopes.
 func (s *Session) MayPullAll() bool {
-	return s.IsOperator() || s.by != nil && s.by.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
+	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
 }
 
 func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
-	if s.by == nil {
+	if s.snapshot == nil {
 		return s.IsOperator()
 	}
-	_, ok := s.by.Permissions.Decide(s.caller.Unlimited(), right, string(repo))
+	_, ok := s.snapshot.Permissions.Decide(s.caller.Unlimited(), right, string(repo))
 	return ok
 }
 
@@ -145,10 +145,10 @@ func (s *Session) Also(need Need, repo fsm.Repo) error {
 	switch {
 	case s.IsOperator():
 		return nil
-	case s.by == nil:
+	case s.snapshot == nil:
 		return errNoSession
-	case !p.allows(s.by.Permissions, s.caller):
-		return p.denial(s.by.Permissions, s.caller)
+	case !p.allows(s.snapshot.Permissions, s.caller):
+		return p.denial(s.snapshot.Permissions, s.caller)
 	}
 	p.also, s.needs.also = s.needs.also, &p
 	return nil
@@ -163,11 +163,11 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 	switch {
 	case s.IsOperator():
 		return &mount, nil
-	case s.by == nil:
+	case s.snapshot == nil:
 		return nil, errNoSession
-	case mount.needs.allows(s.by.Permissions, s.caller):
+	case mount.needs.allows(s.snapshot.Permissions, s.caller):
 		return &mount, nil
-	case s.caller.Scope != nil && from != "" && mount.needs.allows(s.by.Permissions, s.caller.Unlimited()):
+	case s.caller.Scope != nil && from != "" && mount.needs.allows(s.snapshot.Permissions, s.caller.Unlimited()):
 		return nil, ErrLogin
 	}
 	return nil, nil
@@ -206,7 +206,7 @@ func (s *Session) AuthorizeRelayedPull(r *http.Request, repo fsm.Repo) error {
 	if !ok || !p.allows(now.Permissions, c) {
 		return fsm.ErrAccessChanged
 	}
-	s.caller, s.needs, s.by, s.version = c, p, now, now.version
+	s.caller, s.needs, s.snapshot, s.version = c, p, now, now.version
 	return nil
 }
 
@@ -244,18 +244,18 @@ func SetOperator(h http.Header) { h.Set(HeaderVersion, string(auth.KindOperator)
 
 // MayMonitor reports whether the caller may run the checks of `pier doctor`.
 func (s *Session) MayMonitor() bool {
-	return s.IsOperator() || s.by != nil && s.by.Permissions.HasOnCluster(s.caller, auth.Monitor)
+	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.HasOnCluster(s.caller, auth.Monitor)
 }
 
 // CheckPassword returns nil if password is the caller's own. A wrong one counts as a failed login, and is an
 // *apierr.Error with the status 403, since the caller stays logged in.
 func (s *Session) CheckPassword(ctx context.Context, password string) error {
-	if s.by == nil {
+	if s.snapshot == nil {
 		return errNoSession
 	}
-	_, err := s.control.logins.Login(ctx, s.by.Permissions, s.caller.Name, password, s.Request.Address)
+	_, err := s.control.logins.Login(ctx, s.snapshot.Permissions, s.caller.Name, password, s.Request.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return apierr.New(403, apierr.Denied, "the current password is wrong")
 	}
-	return s.control.explain(err)
+	return s.control.loginError(err)
 }

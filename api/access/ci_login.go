@@ -78,5 +78,5 @@ func (a *authenticator) byJob(
 	if c.Name != "" {
 		return c, true, nil
 	}
-	return auth.Caller{}, true, a.explainToken(err)
+	return auth.Caller{}, true, a.idTokenError(err)
 }

@@ -30,7 +30,7 @@ func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Ca
 	case errors.Is(err, auth.ErrWrongLogin):
 		return caller, false, nil
 	case err != nil:
-		return caller, false, c.explain(err)
+		return caller, false, c.loginError(err)
 	}
 	caller, ok := s.Permissions.FromProvider(caller, c.Now())
 	return caller, ok, nil

@@ -60,18 +60,18 @@ func (s rights) Version() (uint64, error) {
 }
 
 func (s rights) Recheck() error {
-	if s.by == nil {
+	if s.snapshot == nil {
 		return nil
 	}
 	now, err := s.control.Snapshot()
-	if err != nil || now == s.by {
+	if err != nil || now == s.snapshot {
 		return err
 	}
 	c, ok := now.Permissions.Renew(s.caller, s.control.Now())
 	if !ok || !s.needs.allows(now.Permissions, c) {
 		return ErrLogin
 	}
-	s.caller, s.by, s.version = c, now, now.version
+	s.caller, s.snapshot, s.version = c, now, now.version
 	s.Request.Caller = c
 	return nil
 }

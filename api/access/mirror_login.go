@@ -55,7 +55,7 @@ func (a *authenticator) isForeign(ctx context.Context, x *request.Info, s *Snaps
 		return false, nil
 	}
 	exists, err := a.logins.HasAccount(ctx, s.Permissions, name, x.Address, a.providers.Find)
-	return !exists, a.explain(err)
+	return !exists, a.loginError(err)
 }
 
 // mirrored returns the registry that a request to the token service is for, or "" if that is this one.

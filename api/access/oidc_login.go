@@ -46,7 +46,7 @@ func (a *authenticator) userFromClaims(
 	if err != nil {
 		return auth.Caller{}, err
 	}
-	c.Until = a.Now().Add(oidcLoginLife)
+	c.Until = a.Now().Add(oidcLoginTTL)
 	today, ok := s.Permissions.FromProvider(c, a.Now())
 	if !ok {
 		return auth.Caller{}, nameTaken(s, c)
@@ -95,7 +95,7 @@ func (a *authenticator) byCode(
 		}
 		return c, err
 	})
-	return c, a.explainToken(err)
+	return c, a.idTokenError(err)
 }
 
 func (a *authenticator) redeem(

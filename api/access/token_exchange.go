@@ -42,7 +42,7 @@ func (a *authenticator) byExchange(ctx context.Context, s *Snapshot, form url.Va
 	user, isUser, userErr := a.byUserToken(ctx, s, form.Get("provider"), token)
 	switch {
 	case isUser && (userErr == nil || !isJob):
-		return user, a.explainToken(userErr)
+		return user, a.idTokenError(userErr)
 	case isJob:
 		return auth.Caller{}, err
 	}
@@ -55,9 +55,9 @@ func isRejection(err error) bool {
 	return errors.As(err, &r)
 }
 
-// explainToken returns the answer to a rejected ID token. It doesn't reveal what a trust rule requires: any attacker
+// idTokenError returns the answer to a rejected ID token. It doesn't reveal what a trust rule requires: any attacker
 // can get a valid token from a public issuer.
-func (a *authenticator) explainToken(err error) error {
+func (a *authenticator) idTokenError(err error) error {
 	var rejected *identity.RejectedError
 	var down *identity.UnreachableError
 	switch {
@@ -70,5 +70,5 @@ func (a *authenticator) explainToken(err error) error {
 		const reason = "this node can't reach the issuer of the ID token; try again or use another node"
 		return &model.UnavailableError{Reason: reason, Err: err}
 	}
-	return a.explain(err)
+	return a.loginError(err)
 }

@@ -16,8 +16,8 @@ const (
 	// TokenPath is the path of the token service.
 	TokenPath = "/token"
 
-	maxForm  = 32 << 10
-	formTime = 10 * time.Second
+	maxForm     = 32 << 10
+	formTimeout = 10 * time.Second
 )
 
 // ServeToken answers a request to the token service. A GET has the password as Basic credentials, or none for an
@@ -94,13 +94,13 @@ func wantsRefreshToken(form url.Values) bool {
 		(grant != "password" || form.Get("client_id") == client.ID)
 }
 
-// ReadForm reads the form of a POST. It returns an *apierr.Error if reading takes longer than formTime, or if the form
-// comes from a page of another site.
+// ReadForm reads the form of a POST. It returns an *apierr.Error if reading takes longer than formTimeout, or if the
+// form comes from a page of another site.
 func ReadForm(w http.ResponseWriter, r *http.Request) error {
 	if err := rejectCrossSite(r); err != nil {
 		return err
 	}
-	request.Of(w).LimitBody(formTime)
+	request.Of(w).LimitBody(formTimeout)
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if err := r.ParseForm(); err != nil || request.CountValues(r.Form) > request.MaxValues {
 		r.Form, r.PostForm = nil, nil
@@ -146,7 +146,7 @@ func (c *Control) sendToken(
 	if err != nil {
 		return err
 	}
-	now, life := c.Now(), cmp.Or(c.TokenTTL, accessLife)
+	now, life := c.Now(), cmp.Or(c.TokenTTL, defaultAccessTokenTTL)
 	scopes = s.Permissions.FilterScopes(caller, scopes)
 	groups := caller.Groups
 	caller.Groups = s.Permissions.Granted(groups)
@@ -157,7 +157,7 @@ func (c *Control) sendToken(
 	if noRefresh == nil {
 		signer = keys.ThatSigned(password)
 	}
-	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedLife(life, caller, now))
+	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedTTL(life, caller, now))
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (c *Control) sendToken(
 		answer.RefreshToken = password
 		if noRefresh != nil {
 			caller.Groups = s.Permissions.SortByGrants(groups)
-			refresh, err := keys.Issue(auth.UseRefresh, caller, nil, now, boundedLife(refreshLife, caller, now))
+			refresh, err := keys.Issue(auth.UseRefresh, caller, nil, now, boundedTTL(refreshTokenTTL, caller, now))
 			if err != nil {
 				return err
 			}

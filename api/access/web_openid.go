@@ -17,10 +17,10 @@ import (
 // LoginCallback is the path to which OpenID providers send browsers back.
 const LoginCallback = "/-/login/callback"
 
-// providerWait is how long a login at a provider may take.
-const providerWait = 10 * time.Minute
+// providerLoginTimeout is how long a login at a provider may take.
+const providerLoginTimeout = 10 * time.Minute
 
-var errLoginOver error = apierr.New(400, apierr.Unsupported, "this login has ended; log in again")
+var errLoginExpired error = apierr.New(400, apierr.Unsupported, "this login has ended; log in again")
 
 // OpenIDProviders returns the names of the providers at which browsers can log in.
 func (c *Control) OpenIDProviders() (names []string) {
@@ -52,7 +52,7 @@ func (c *Control) SendToProvider(w http.ResponseWriter, r *http.Request) error {
 		"to": {r.URL.Query().Get("to")},
 	}
 	cookie := c.loginCookie(r)
-	cookie.Value, cookie.MaxAge = login.Encode(), int(providerWait/time.Second)
+	cookie.Value, cookie.MaxAge = login.Encode(), int(providerLoginTimeout/time.Second)
 	http.SetCookie(w, cookie)
 	cfg := oauth2.Config{
 		ClientID: start.ClientID, RedirectURL: login.Get("redirect_uri"), Scopes: start.Scopes,
@@ -77,14 +77,14 @@ func (c *Control) LogInFromProvider(w http.ResponseWriter, r *http.Request) (to 
 	x.Login = true
 	kept, err := r.Cookie(cookie.Name)
 	if err != nil {
-		return "", errLoginOver
+		return "", errLoginExpired
 	}
 	http.SetCookie(w, cookie) // delete the cookie: each login has one attempt
 	login, err := url.ParseQuery(kept.Value)
 	state, iss := query.Get("state"), query.Get("iss")
 	if err != nil || state == "" || subtle.ConstantTimeCompare([]byte(state), []byte(login.Get("state"))) != 1 ||
 		iss != "" && iss != login.Get("iss") { // RFC 9207
-		return "", errLoginOver
+		return "", errLoginExpired
 	}
 	if why := query.Get("error"); why != "" {
 		return "", unauthorized("%s refused the login: %.80q", login.Get("provider"), why)

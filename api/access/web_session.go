@@ -78,7 +78,7 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, s *Snapsh
 	}
 	now := c.Now()
 	caller.Groups = s.Permissions.Granted(caller.Groups)
-	token, err := keys.Issue(auth.UseSession, caller, nil, now, boundedLife(sessionLife, caller, now))
+	token, err := keys.Issue(auth.UseSession, caller, nil, now, boundedTTL(sessionTTL, caller, now))
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, s *Snapsh
 
 // IsAdmin reports whether the caller may administer the cluster.
 func (s *Session) IsAdmin() bool {
-	return s.IsOperator() || s.by != nil && s.by.Permissions.IsAdmin(s.caller)
+	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.IsAdmin(s.caller)
 }
 
 // HasPublic reports whether anonymous visitors may pull anything.

@@ -6,21 +6,21 @@ import (
 )
 
 const (
-	failureMemory = 15 * time.Minute
-	failureLimit  = 10_000
-	firstPause    = 500 * time.Millisecond
+	failureWindow     = 15 * time.Minute
+	maxBackoffEntries = 10_000
+	initialBackoff    = 500 * time.Millisecond
 
 	// For accounts and for addresses: how many logins may fail without a pause, and the longest pause.
-	accountFailures, longestAccountPause = 5, 10 * time.Second
-	sourceFailures, longestSourcePause   = 20, 30 * time.Second
+	accountFailures, maxAccountBackoff = 5, 10 * time.Second
+	sourceFailures, maxSourceBackoff   = 20, 30 * time.Second
 )
 
 // loginBackoff counts failed logins by account or by address and returns how long the next login must wait. It isn't
 // safe for concurrent use.
 type loginBackoff struct {
-	free    int // failures without a pause
-	longest time.Duration
-	seen    map[string]failure
+	threshold int // failures without a pause
+	maxDelay  time.Duration
+	seen      map[string]failure
 }
 
 type failure struct {
@@ -30,37 +30,37 @@ type failure struct {
 
 // recent returns the number of failures, or 0 if the last one was long ago.
 func (f failure) recent(now time.Time) int {
-	if now.Sub(f.last) > failureMemory {
+	if now.Sub(f.last) > failureWindow {
 		return 0
 	}
 	return f.count
 }
 
 func newLoginBackoff(free int, longest time.Duration) *loginBackoff {
-	return &loginBackoff{free: free, longest: longest, seen: make(map[string]failure)}
+	return &loginBackoff{threshold: free, maxDelay: longest, seen: make(map[string]failure)}
 }
 
-// note counts a failure. Pauses start at half a second and double.
-func (f *loginBackoff) note(key string, now time.Time) {
-	if len(f.seen) >= failureLimit {
-		f.makeRoom(now)
+// recordFailure counts a failure. Pauses start at half a second and double.
+func (f *loginBackoff) recordFailure(key string, now time.Time) {
+	if len(f.seen) >= maxBackoffEntries {
+		f.evict(now)
 	}
 	f.seen[key] = failure{count: f.count(key, now) + 1, last: now}
 }
 
 // restart starts the pause again, if there were enough recent failures to cause a pause.
 func (f *loginBackoff) restart(key string, now time.Time) {
-	if count := f.count(key, now); count >= f.free {
+	if count := f.count(key, now); count >= f.threshold {
 		f.seen[key] = failure{count: count, last: now}
 	}
 }
 
-// makeRoom drops old entries first, then those with the fewest failures. A flood of names can't fill the memory or
+// evict drops old entries first, then those with the fewest failures. A flood of names can't fill the memory or
 // reset the count of an account under attack.
-func (f *loginBackoff) makeRoom(now time.Time) {
-	for few := 0; len(f.seen) >= failureLimit*9/10; few = 2*few + 1 {
+func (f *loginBackoff) evict(now time.Time) {
+	for few := 0; len(f.seen) >= maxBackoffEntries*9/10; few = 2*few + 1 {
 		maps.DeleteFunc(f.seen, func(_ string, was failure) bool {
-			return was.count <= few || now.Sub(was.last) > failureMemory
+			return was.count <= few || now.Sub(was.last) > failureWindow
 		})
 	}
 }
@@ -70,12 +70,12 @@ func (f *loginBackoff) count(key string, now time.Time) int { return f.seen[key]
 
 func (f *loginBackoff) forget(key string) { delete(f.seen, key) }
 
-// pause returns how long the next login still has to wait.
-func (f *loginBackoff) pause(key string, now time.Time) time.Duration {
+// remaining returns how long the next login still has to wait.
+func (f *loginBackoff) remaining(key string, now time.Time) time.Duration {
 	was := f.seen[key]
-	if was.count < f.free {
+	if was.count < f.threshold {
 		return 0
 	}
-	wait := min(firstPause<<min(was.count-f.free, 16), f.longest)
+	wait := min(initialBackoff<<min(was.count-f.threshold, 16), f.maxDelay)
 	return max(0, wait-now.Sub(was.last))
 }

@@ -28,7 +28,7 @@ func TestOneGuessForEachPause(t *testing.T) {
 			c.pass(10 * time.Second)
 		}
 		const guesses = 8
-		l.runs.Size = 2 * guesses
+		l.bcryptPool.Size = 2 * guesses
 		var checked atomic.Int64
 		var others sync.WaitGroup
 		others.Add(guesses - 1)
@@ -59,12 +59,12 @@ func TestOneGuessForEachPause(t *testing.T) {
 func TestOldFailuresStayForgotten(t *testing.T) {
 	f, now := newLoginBackoff(accountFailures, 10*time.Second), time.Unix(1_000_000, 0)
 	for range 10 * accountFailures {
-		f.note("alice", now)
+		f.recordFailure("alice", now)
 	}
-	now = now.Add(failureMemory + time.Second)
+	now = now.Add(failureWindow + time.Second)
 	f.restart("alice", now)
-	f.note("alice", now)
-	if wait := f.pause("alice", now); wait > 0 {
+	f.recordFailure("alice", now)
+	if wait := f.remaining("alice", now); wait > 0 {
 		t.Errorf("one failure after a long time causes a pause of %s", wait)
 	}
 }
@@ -80,12 +80,12 @@ func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 	if err := login("alice", "right one"); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 2 * failureLimit {
+	for i := range 2 * maxBackoffEntries {
 		_ = login(strconv.Itoa(i/2), "guess")
 	}
 	for round := range maxMisses {
 		_ = login("alice", "guess")
-		for i := range 2 * failureLimit {
+		for i := range 2 * maxBackoffEntries {
 			_ = login(fmt.Sprint(round, "-", i/2), "guess")
 		}
 	}

@@ -22,16 +22,16 @@ import (
 )
 
 const (
-	maxShown = 8 // certificates in a chain, without the CA
-	// maxChain is how many bytes of certificates a connection may have. The connection keeps them while it is open, and
-	// their parsed contents take up to fifteen times as much memory.
-	maxChain = 16 << 10
+	maxChainLength = 8 // certificates in a chain, without the CA
+	// maxChainBytes is how many bytes of certificates a connection may have. The connection keeps them while it is open,
+	// and their parsed contents take up to fifteen times as much memory.
+	maxChainBytes = 16 << 10
 	// maxEntries is how many names, extensions, key usages and policies these certificates may have. After parsing,
 	// they take up to eighty times as much memory.
 	maxEntries = 400
 	// maxHandshake is how many bytes a client may send until its certificates are checked: the certificates and the
 	// handshake messages before them.
-	maxHandshake = maxChain + 4<<10
+	maxHandshake = maxChainBytes + 4<<10
 )
 
 // maxCertQueue is how many certificates may wait for their check. Each machine of a fleet may have its own.
@@ -44,12 +44,12 @@ const maxCertQueue = 2048
 // and workloads. A certificate for a host must not log in as a user with the same name. Groups come from the cluster's
 // state, where they can be revoked.
 type ClientCertVerifier struct {
-	*reload.Value[bundle]
+	*reload.Value[caBundle]
 	checks limits.Pool
 }
 
-// bundle holds the CAs of a file.
-type bundle struct {
+// caBundle holds the CAs of a file.
+type caBundle struct {
 	pool *x509.CertPool
 	ends time.Time                                // when the first of the CAs expires
 	seen *lru.Cache[[sha256.Size]byte, certLogin] // by the hash of the chain
@@ -62,8 +62,8 @@ type certLogin struct {
 	err   error
 }
 
-// rejectedFor is how long a rejection is cached. Its reason may be temporary.
-const rejectedFor = time.Minute
+// certRejectionTTL is how long a rejection is cached. Its reason may be temporary.
+const certRejectionTTL = time.Minute
 
 // ErrCertificate is wrapped by every rejection of a client certificate. The text may be shown to the client.
 var ErrCertificate = errors.New("the client certificate is not accepted")
@@ -72,7 +72,7 @@ var ErrCertificate = errors.New("the client certificate is not accepted")
 // first file is unusable. If a later one is unusable, the previous CAs stay in use and Fault returns the reason.
 func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, error) {
 	var last []byte
-	load := func() (*bundle, error) {
+	load := func() (*caBundle, error) {
 		data, err := os.ReadFile(path)
 		if err != nil || last != nil && bytes.Equal(data, last) {
 			return nil, err
@@ -94,14 +94,14 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 }
 
 // parseBundle rejects a file if any part of it is invalid: a truncated file would silently lock clients out.
-func parseBundle(data []byte) (*bundle, error) {
+func parseBundle(data []byte) (*caBundle, error) {
 	seen, err := lru.New[[sha256.Size]byte, certLogin](maxCached)
 	if err != nil {
 		return nil, err
 	}
 
 	found := 0
-	b := &bundle{pool: x509.NewCertPool(), seen: seen}
+	b := &caBundle{pool: x509.NewCertPool(), seen: seen}
 	for {
 		var block *pem.Block
 		if block, data = pem.Decode(data); block == nil {
@@ -165,11 +165,11 @@ func checkSize(s tls.ConnectionState) error {
 	if len(s.PeerCertificates) == 0 {
 		return nil
 	}
-	if size := cap(s.PeerCertificates[0].Raw); size > maxChain {
-		return fmt.Errorf("the client's certificates have %d bytes; at most %d are allowed", size, maxChain)
+	if size := cap(s.PeerCertificates[0].Raw); size > maxChainBytes {
+		return fmt.Errorf("the client's certificates have %d bytes; at most %d are allowed", size, maxChainBytes)
 	}
-	if n := len(s.PeerCertificates); n > maxShown { // each takes a kilobyte, however small it is
-		return fmt.Errorf("the client sent %d certificates; at most %d are allowed", n, maxShown)
+	if n := len(s.PeerCertificates); n > maxChainLength { // each takes a kilobyte, however small it is
+		return fmt.Errorf("the client sent %d certificates; at most %d are allowed", n, maxChainLength)
 	}
 	entries := 0
 	for _, cert := range s.PeerCertificates {
@@ -190,9 +190,9 @@ func checkSize(s tls.ConnectionState) error {
 func (c *ClientCertVerifier) Verify(
 	ctx context.Context, shown []*x509.Certificate, source string, now time.Time,
 ) (name string, until time.Time, err error) {
-	if len(shown) == 0 || len(shown) > maxShown {
+	if len(shown) == 0 || len(shown) > maxChainLength {
 		return "", until, fmt.Errorf("%w: the chain has %d intermediate certificates; at most %d are allowed",
-			ErrCertificate, len(shown)-1, maxShown-1)
+			ErrCertificate, len(shown)-1, maxChainLength-1)
 	}
 	chain := slices.Clip(shown[0].Raw)
 	for _, s := range shown[1:] {
@@ -203,13 +203,13 @@ func (c *ClientCertVerifier) Verify(
 	v, ok := current.seen.Get(key)
 	if !ok || !now.Before(v.until) {
 		// Any client can send a chain that takes a tenth of a second to verify.
-		lease, err := enter(ctx, &c.checks, limits.SourceKey(source))
+		lease, err := acquireSlot(ctx, &c.checks, limits.SourceKey(source))
 		if err != nil {
 			return "", until, err
 		}
 		defer lease.Release()
 		if v.name, v.until, v.err = verifyChain(current.pool, shown, now); v.err != nil {
-			v = certLogin{until: now.Add(rejectedFor), err: fmt.Errorf("%w: %w", ErrCertificate, v.err)}
+			v = certLogin{until: now.Add(certRejectionTTL), err: fmt.Errorf("%w: %w", ErrCertificate, v.err)}
 		}
 		current.seen.Add(key, v)
 	}
@@ -230,7 +230,7 @@ func verifyChain(
 		Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, CurrentTime: now,
 	})
 	if err != nil {
-		return "", until, errors.New(whyNot(leaf, err, now))
+		return "", until, errors.New(describeVerifyError(leaf, err, now))
 	}
 	for _, chain := range chains {
 		first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
@@ -242,8 +242,8 @@ func verifyChain(
 	return name, until, err
 }
 
-// whyNot explains a rejection to the owner of the certificate.
-func whyNot(leaf *x509.Certificate, err error, now time.Time) string {
+// describeVerifyError explains a rejection to the owner of the certificate.
+func describeVerifyError(leaf *x509.Certificate, err error, now time.Time) string {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	switch {

@@ -64,7 +64,7 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 		!strings.Contains(err.Error(), "an intermediate CA") {
 		t.Errorf("after the intermediate CA expired: %v", err)
 	}
-	for len(chain) < maxShown {
+	for len(chain) < maxChainLength {
 		chain = append(chain, between.Certificate)
 	}
 	if _, _, err := c.Verify(t.Context(), chain, "", time.Now()); err != nil {
@@ -89,7 +89,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 		at   time.Time
 		want string
 	}{
-		{begins.Add(-rejectedFor), "not valid before"}, {begins, ""}, {leaf.NotAfter, ""},
+		{begins.Add(-certRejectionTTL), "not valid before"}, {begins, ""}, {leaf.NotAfter, ""},
 		{leaf.NotAfter.Add(time.Second), "it expired at"},
 	} {
 		_, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "", x.at)

@@ -29,7 +29,7 @@ func (l *Authenticator) HasAccount(
 	if _, known := d.principals[there]; local || known || !atProvider {
 		return local || known, nil
 	}
-	lease, err := enter(ctx, &l.asks, limits.SourceKey(source))
+	lease, err := acquireSlot(ctx, &l.ldapPool, limits.SourceKey(source))
 	if err != nil {
 		return false, err
 	}

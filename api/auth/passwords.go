@@ -33,12 +33,12 @@ const (
 	maxPassword = 72 // bytes that bcrypt uses
 	minPassword = 8
 
-	// knownLife is how long a correct password is cached. providerLife is how long a provider's confirmation of a
+	// loginCacheTTL is how long a correct password is cached. providerCacheTTL is how long a provider's confirmation of a
 	// password is cached.
-	knownLife    = 7 * 24 * time.Hour
-	providerLife = time.Minute
-	knownLimit   = 10_000
-	maxMisses    = 20 // failures of an account from a source after which the cache isn't used
+	loginCacheTTL    = 7 * 24 * time.Hour
+	providerCacheTTL = time.Minute
+	maxCachedLogins  = 10_000
+	maxMisses        = 20 // failures of an account from a source after which the cache isn't used
 
 	maxQueue  = 256 // waiting logins per kind of check
 	queueWait = 30 * time.Second
@@ -94,10 +94,10 @@ type Authenticator struct {
 	compare  func(hash, password []byte) error
 	external ExternalUsers
 
-	runs     limits.Pool // bcrypt comparisons
-	asks     limits.Pool // LDAP requests
-	rechecks limits.Pool // LDAP requests for users with a token or a cached login; guesses can't fill this pool
-	codes    limits.Pool // logins without a password
+	bcryptPool  limits.Pool // bcrypt comparisons
+	ldapPool    limits.Pool // LDAP requests
+	recheckPool limits.Pool // LDAP requests for users with a token or a cached login; guesses can't fill this pool
+	oidcPool    limits.Pool // logins without a password
 
 	mu       sync.Mutex
 	verified map[loginKey]verified
@@ -113,7 +113,7 @@ type loginKey struct{ account, from string }
 type verified struct {
 	digest [sha256.Size]byte
 	at     time.Time
-	who    Caller
+	caller Caller
 	misses failure // kept here, because failures of other names could displace them from a loginBackoff
 }
 
@@ -121,11 +121,11 @@ type verified struct {
 func NewAuthenticator(now func() time.Time, external ExternalUsers) *Authenticator {
 	return &Authenticator{
 		now: now, key: []byte(rand.Text()), dummy: []byte(dummyHash), compare: bcrypt.CompareHashAndPassword,
-		external: external,
-		runs:     checkPool(), asks: loginPool(maxAsks), rechecks: loginPool(maxAsks), codes: loginPool(maxAsks),
+		external:   external,
+		bcryptPool: checkPool(), ldapPool: loginPool(maxProviderRequests), recheckPool: loginPool(maxProviderRequests), oidcPool: loginPool(maxProviderRequests),
 		verified: make(map[loginKey]verified), shared: make(map[string]*sharedLogin),
-		accounts: newLoginBackoff(accountFailures, longestAccountPause),
-		sources:  newLoginBackoff(sourceFailures, longestSourcePause),
+		accounts: newLoginBackoff(accountFailures, maxAccountBackoff),
+		sources:  newLoginBackoff(sourceFailures, maxSourceBackoff),
 	}
 }
 
@@ -154,13 +154,13 @@ func (l *Authenticator) loginLocal(ctx context.Context, d *Permissions, name, pa
 	seen := l.digest(p, password, from)
 	known := func() bool { // a provider's confirmation doesn't count for the cluster's own users
 		v, ok := l.cachedLogin(seen, account, from)
-		return ok && v.who.Provider == ""
+		return ok && v.caller.Provider == ""
 	}
 	if known() {
 		return c, nil
 	}
-	_, err := l.share(ctx, p, account, password, from, knownLife, func() (Caller, error) {
-		return l.attempt(ctx, &l.runs, account, from, seen, func() (Caller, error) {
+	_, err := l.share(ctx, p, account, password, from, loginCacheTTL, func() (Caller, error) {
+		return l.attempt(ctx, &l.bcryptPool, account, from, seen, func() (Caller, error) {
 			if known() {
 				return c, nil // a concurrent request with the same login was checked meanwhile
 			}
@@ -195,19 +195,19 @@ func (l *Authenticator) attempt(
 	defer func() {
 		if err != nil {
 			c = Caller{}
-			l.noteMiss(account, from)
+			l.recordMiss(account, from)
 		}
 	}()
 	_, known := l.cachedLogin(seen, account, from)
-	if err := l.tooSoon(account, from, false); err != nil && !known {
+	if err := l.checkBackoff(account, from, false); err != nil && !known {
 		return c, err
 	}
-	lease, err := enter(ctx, in, from)
+	lease, err := acquireSlot(ctx, in, from)
 	if err != nil {
 		return c, err
 	}
 	defer lease.Release()
-	if err := l.tooSoon(account, from, !known); err != nil && !known {
+	if err := l.checkBackoff(account, from, !known); err != nil && !known {
 		return c, err // earlier logins in the queue failed
 	}
 	c, err = check()
@@ -217,14 +217,14 @@ func (l *Authenticator) attempt(
 		defer l.mu.Unlock()
 		l.accounts.forget(account)
 	case errors.Is(err, ErrWrongLogin):
-		l.note(l.accounts, account)
-		l.note(l.sources, from)
+		l.recordFailure(l.accounts, account)
+		l.recordFailure(l.sources, from)
 	}
 	return c, err
 }
 
-// enter waits for a free slot in a pool.
-func enter(ctx context.Context, in *limits.Pool, from string) (*limits.Permit, error) {
+// acquireSlot waits for a free slot in a pool.
+func acquireSlot(ctx context.Context, in *limits.Pool, from string) (*limits.Permit, error) {
 	lease, err := in.Acquire(ctx, from, 1, nil)
 	if errors.Is(err, limits.ErrFlood) {
 		err = &TooManyLoginsError{RetryAfter: time.Second}
@@ -264,13 +264,13 @@ func (l *Authenticator) secretOf(p Principal, text string) (found Secret, ok boo
 	return found, ok
 }
 
-// tooSoon returns a *TooManyLoginsError while the account or the source must pause. If begins is true, it also starts
-// the account's next pause. Otherwise an attacker could try many passwords while one check runs.
-func (l *Authenticator) tooSoon(account, from string, begins bool) error {
+// checkBackoff returns a *TooManyLoginsError while the account or the source must pause. If begins is true, it also
+// starts the account's next pause. Otherwise an attacker could try many passwords while one check runs.
+func (l *Authenticator) checkBackoff(account, from string, begins bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.now()
-	if wait := max(l.accounts.pause(account, now), l.sources.pause(from, now)); wait > 0 {
+	if wait := max(l.accounts.remaining(account, now), l.sources.remaining(from, now)); wait > 0 {
 		return &TooManyLoginsError{RetryAfter: wait}
 	}
 	if begins {
@@ -279,10 +279,10 @@ func (l *Authenticator) tooSoon(account, from string, begins bool) error {
 	return nil
 }
 
-func (l *Authenticator) note(f *loginBackoff, key string) {
+func (l *Authenticator) recordFailure(f *loginBackoff, key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	f.note(key, l.now())
+	f.recordFailure(key, l.now())
 }
 
 // digest returns a keyed hash of a login. It changes with the password, the generation and the source.
@@ -299,11 +299,11 @@ func (l *Authenticator) cachedLogin(seen [sha256.Size]byte, account, from string
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	v, ok = l.verified[loginKey{account, from}]
-	return v, ok && v.digest == seen && l.now().Sub(v.at) < knownLife && v.misses.recent(l.now()) < maxMisses
+	return v, ok && v.digest == seen && l.now().Sub(v.at) < loginCacheTTL && v.misses.recent(l.now()) < maxMisses
 }
 
-// noteMiss counts a failure against the cached login of an account from a source, if there is one.
-func (l *Authenticator) noteMiss(account, from string) {
+// recordMiss counts a failure against the cached login of an account from a source, if there is one.
+func (l *Authenticator) recordMiss(account, from string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key, now := loginKey{account, from}, l.now()
@@ -317,13 +317,13 @@ func (l *Authenticator) cacheLogin(seen [sha256.Size]byte, account, from string,
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.now()
-	if len(l.verified) >= knownLimit {
+	if len(l.verified) >= maxCachedLogins {
 		for k, v := range l.verified {
-			if len(l.verified) >= knownLimit || now.Sub(v.at) >= knownLife {
+			if len(l.verified) >= maxCachedLogins || now.Sub(v.at) >= loginCacheTTL {
 				delete(l.verified, k)
 			}
 		}
 	}
 	key := loginKey{account, from}
-	l.verified[key] = verified{digest: seen, at: now, who: who, misses: l.verified[key].misses}
+	l.verified[key] = verified{digest: seen, at: now, caller: who, misses: l.verified[key].misses}
 }

@@ -259,15 +259,15 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 		}
 	}
 	login(1)
-	for i := range knownLimit - 1 {
+	for i := range maxCachedLogins - 1 {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "a", Caller{})
 	}
-	c.pass(knownLife - 1)
+	c.pass(loginCacheTTL - 1)
 	login(1)
 	for i := range 10 {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "b", Caller{})
 	}
-	if n := len(l.verified); n != knownLimit {
+	if n := len(l.verified); n != maxCachedLogins {
 		t.Errorf("%d logins are cached", n)
 	}
 	c.pass(1)
@@ -296,7 +296,7 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 		"x"); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("the old password: %v", err)
 	}
-	c.pass(knownLife)
+	c.pass(loginCacheTTL)
 	if _, ok := l.cachedLogin(seen, "alice", "x"); ok {
 		t.Error("the cached login doesn't expire")
 	}
@@ -310,9 +310,9 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil,
 			corp())
 		bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
-		fill(t, &l.runs)
-		fill(t, &l.asks)
-		fill(t, &l.rechecks)
+		fill(t, &l.bcryptPool)
+		fill(t, &l.ldapPool)
+		fill(t, &l.recheckPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, name := range []string{"alice", "bob"} {
@@ -324,8 +324,8 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 			t.Errorf("bob's token, after a cancelled request: %+v, %v", who, err)
 		}
 		for range 5 {
-			l.accounts.note("alice", c.now())
-			l.accounts.note("bob", c.now())
+			l.accounts.recordFailure("alice", c.now())
+			l.accounts.recordFailure("bob", c.now())
 		}
 		var slowed *TooManyLoginsError
 		for _, name := range []string{"alice", "bob"} {
@@ -341,7 +341,7 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 func TestLoginsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := logins(t)
-		fill(t, &l.runs)
+		fill(t, &l.bcryptPool)
 		ctx, cancel := context.WithCancel(t.Context())
 		d := NewPermissions(true, nil, nil)
 		answers := make(chan error, maxQueue+2)
@@ -383,7 +383,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.pass(time.Hour)
-		fill(t, &l.runs)
+		fill(t, &l.bcryptPool)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, maxQueue+1)
 		for i := range maxQueue + 1 {
@@ -436,7 +436,7 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 	if err := login("bob", "bob's own", proxy); !errors.As(err, &slowed) {
 		t.Errorf("a login from there that isn't cached: %v", err)
 	}
-	c.pass(knownLife + time.Second)
+	c.pass(loginCacheTTL + time.Second)
 	for i := range 60 {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
 	}
@@ -450,23 +450,23 @@ func TestFailuresStayBounded(t *testing.T) {
 	f := newLoginBackoff(1, time.Second)
 	now := time.Unix(1_000_000, 0)
 	for range 3 {
-		f.note("guessed at", now)
+		f.recordFailure("guessed at", now)
 	}
-	for i := range 3*failureLimit + 10 {
-		f.note(strconv.Itoa(i), now)
-		if len(f.seen) > failureLimit {
+	for i := range 3*maxBackoffEntries + 10 {
+		f.recordFailure(strconv.Itoa(i), now)
+		if len(f.seen) > maxBackoffEntries {
 			t.Fatalf("%d are kept", len(f.seen))
 		}
 	}
 	if n := f.count("guessed at", now); n != 3 {
 		t.Errorf("%d of 3 failures are known", n)
 	}
-	later := now.Add(failureMemory + 1)
-	for i := range failureLimit / 2 {
-		f.note(strconv.Itoa(i), now)
+	later := now.Add(failureWindow + 1)
+	for i := range maxBackoffEntries / 2 {
+		f.recordFailure(strconv.Itoa(i), now)
 	}
-	for i := range failureLimit / 2 {
-		f.note("new "+strconv.Itoa(i), later)
+	for i := range maxBackoffEntries / 2 {
+		f.recordFailure("new "+strconv.Itoa(i), later)
 	}
 	if f.count("new 0", later) != 1 || f.count("guessed at", later) != 0 {
 		t.Error("a new failure is forgotten, or an expired one is kept")
@@ -477,24 +477,24 @@ func TestFailuresStayBounded(t *testing.T) {
 func TestPauses(t *testing.T) {
 	f, now := newLoginBackoff(5, 10*time.Second), time.Unix(1_000_000, 0)
 	for i, want := range []time.Duration{0, 0, 0, 0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000} {
-		f.note("x", now)
-		if got := f.pause("x", now); got != want*time.Millisecond {
+		f.recordFailure("x", now)
+		if got := f.remaining("x", now); got != want*time.Millisecond {
 			t.Errorf("after %d: %s, want %d ms", i+1, got, want)
 		}
 	}
 	for range 1000 {
-		f.note("x", now)
+		f.recordFailure("x", now)
 	}
-	if got := f.pause("x", now.Add(9*time.Second)); got != time.Second {
+	if got := f.remaining("x", now.Add(9*time.Second)); got != time.Second {
 		t.Errorf("9 s after a thousand failures the pause is %s", got)
 	}
-	if f.pause("x", now.Add(10*time.Second)) != 0 || f.pause("y", now) != 0 {
+	if f.remaining("x", now.Add(10*time.Second)) != 0 || f.remaining("y", now) != 0 {
 		t.Error("an expired pause continues, or a new name has to wait")
 	}
-	if at := now.Add(failureMemory); f.count("x", at) == 0 || f.count("x", at.Add(1)) != 0 {
+	if at := now.Add(failureWindow); f.count("x", at) == 0 || f.count("x", at.Add(1)) != 0 {
 		t.Error("failures are forgotten too early or too late")
 	}
-	if f.note("x", now.Add(failureMemory+1)); f.seen["x"].count != 1 {
+	if f.recordFailure("x", now.Add(failureWindow+1)); f.seen["x"].count != 1 {
 		t.Error("forgotten failures still count")
 	}
 }
@@ -543,7 +543,7 @@ func TestMissesAreNotForgotten(t *testing.T) {
 	for range maxMisses {
 		_ = login("alice", "guess")
 	}
-	for i := range 5 * failureLimit {
+	for i := range 5 * maxBackoffEntries {
 		_ = login(strconv.Itoa(i), "guess")
 	}
 	if err := login("bob", "bob's own"); err != nil {

@@ -70,16 +70,16 @@ func (d *Permissions) ProviderGroups(c Caller) []string {
 	return boundGroups(slices.DeleteFunc(d.SortByGrants(c.Groups), func(g string) bool { return slices.Contains(own, g) }))
 }
 
-// tokenLife is the longest lifetime of a personal token. An OpenID provider can't be asked whether a user still exists,
-// so the tokens of its users last only openIDTokenLife.
-const tokenLife, openIDTokenLife = 365 * 24 * time.Hour, 30 * 24 * time.Hour
+// maxPersonalTokenTTL is the longest lifetime of a personal token. An OpenID provider can't be asked whether a user
+// still exists, so the tokens of its users last only maxOpenIDPersonalTokenTTL.
+const maxPersonalTokenTTL, maxOpenIDPersonalTokenTTL = 365 * 24 * time.Hour, 30 * 24 * time.Hour
 
 // LongestToken returns the longest lifetime of the caller's personal tokens.
 func (d *Permissions) LongestToken(c Caller) time.Duration {
 	if c.Provider != "" && !d.providers[c.Provider].Passwords {
-		return openIDTokenLife
+		return maxOpenIDPersonalTokenTTL
 	}
-	return tokenLife
+	return maxPersonalTokenTTL
 }
 
 // OwnerOf returns the name of the robot or user that has a secret, or "". It ignores the expiry.

@@ -19,12 +19,12 @@ type ExternalUsers interface {
 	Revalidate(ctx context.Context, c Caller) (Caller, error)
 }
 
-// maxAsks is the size of three separate pools: for LDAP logins, for later checks of LDAP users, and for OpenID logins.
-// So a directory that hangs doesn't block OpenID logins, and password guesses don't block known users.
-const maxAsks = 8
+// maxProviderRequests is the size of three separate pools: for LDAP logins, for later checks of LDAP users, and for
+// OpenID logins. So a directory that hangs doesn't block OpenID logins, and password guesses don't block known users.
+const maxProviderRequests = 8
 
 // loginAtProvider checks a password at a provider, or at all of them if provider is empty. It caches results as
-// loginLocal does, but asks the provider again after providerLife.
+// loginLocal does, but asks the provider again after providerCacheTTL.
 func (l *Authenticator) loginAtProvider(
 	ctx context.Context, d *Permissions, provider, name, password, source string,
 ) (Caller, error) {
@@ -32,17 +32,17 @@ func (l *Authenticator) loginAtProvider(
 	p, _ := d.Find(name)
 	p.Name = name
 	seen := l.digest(p, password, from)
-	in := &l.asks
+	in := &l.ldapPool
 	if v, ok := l.cachedLogin(seen, account, from); ok {
-		if c, ok := d.FromProvider(v.who, l.now()); ok && l.now().Sub(v.at) < providerLife {
+		if c, ok := d.FromProvider(v.caller, l.now()); ok && l.now().Sub(v.at) < providerCacheTTL {
 			return c, nil
 		}
-		in = &l.rechecks
+		in = &l.recheckPool
 	}
 	for _, known := range d.providers { // a result ends when a provider changes
 		p.Generation += known.Generation
 	}
-	who, err := l.share(ctx, p, account, password, from, providerLife, func() (Caller, error) {
+	who, err := l.share(ctx, p, account, password, from, providerCacheTTL, func() (Caller, error) {
 		return l.attempt(ctx, in, account, from, seen, func() (Caller, error) {
 			who, err := l.external.Check(ctx, provider, name, password)
 			if err != nil {
@@ -73,7 +73,7 @@ func (l *Authenticator) LoginExternal(
 ) (Caller, error) {
 	from := limits.SourceKey(source)
 	account := "\x00" + from // the user's name isn't known yet
-	return l.attempt(ctx, &l.codes, account, from, [sha256.Size]byte{}, check)
+	return l.attempt(ctx, &l.oidcPool, account, from, [sha256.Size]byte{}, check)
 }
 
 // Revalidate checks the user of a refresh token again. An LDAP directory must still know the user. An OpenID provider
@@ -87,7 +87,7 @@ func (l *Authenticator) Revalidate(ctx context.Context, d *Permissions, c Caller
 	if !d.providers[now.Provider].Passwords {
 		return now, nil
 	}
-	lease, err := enter(ctx, &l.rechecks, limits.SourceKey(source))
+	lease, err := acquireSlot(ctx, &l.recheckPool, limits.SourceKey(source))
 	if err != nil {
 		return Caller{}, err
 	}

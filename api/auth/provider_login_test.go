@@ -179,7 +179,7 @@ func TestExternalLoginsAreCached(t *testing.T) {
 		nil, corp())); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("disabled: %v", err)
 	}
-	c.pass(providerLife)
+	c.pass(providerCacheTTL)
 	if err := login(d); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("after a minute: %v", err)
 	}
@@ -247,7 +247,7 @@ func TestKnownAtAProvider(t *testing.T) {
 	if err := login("right one", home); err != nil {
 		t.Fatal(err)
 	}
-	c.pass(providerLife)
+	c.pass(providerCacheTTL)
 	for range 5 {
 		_ = login("guess", "192.0.2.1")
 	}
@@ -276,9 +276,9 @@ func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.pass(providerLife)
+		c.pass(providerCacheTTL)
 		b.takeCalls()
-		fill(t, &l.asks)
+		fill(t, &l.ldapPool)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := l.Revalidate(ctx, d, alice, "elsewhere"); err != nil {
@@ -299,7 +299,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck, b.after = make(chan struct{}), ErrWrongLogin
 		d := NewPermissions(true, nil, nil, corp())
-		const many = maxAsks + maxQueue + 1
+		const many = maxProviderRequests + maxQueue + 1
 		answers := make(chan error, many)
 		for i := range many {
 			go func() {
@@ -315,7 +315,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 		for range many - 1 {
 			<-answers
 		}
-		if n := len(b.takeCalls()); n > 2*maxAsks {
+		if n := len(b.takeCalls()); n > 2*maxProviderRequests {
 			t.Errorf("%d guesses were tried", n)
 		}
 	})
@@ -328,7 +328,7 @@ func TestAProviderThatHangs(t *testing.T) {
 		b.stuck = make(chan struct{})
 		d := NewPermissions(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil,
 			corp())
-		const many = maxAsks + maxQueue + 10
+		const many = maxProviderRequests + maxQueue + 10
 		answers := make(chan error, many)
 		for i := range many {
 			go func() {
@@ -402,8 +402,8 @@ func TestRevalidateWithoutDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t)
 		d := NewPermissions(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
-		fill(t, &l.asks)
-		fill(t, &l.rechecks)
+		fill(t, &l.ldapPool)
+		fill(t, &l.recheckPool)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // waiting logins return at once
 		c := Caller{Kind: KindUser, Name: "alice", Groups: []string{
@@ -511,7 +511,7 @@ func TestTokensStayShort(t *testing.T) {
 	k := keys(t, 1)
 	token, err := k.Issue(UseRefresh, Caller{Kind: KindUser, Name: "alice", Groups: many, Provider: "corp"}, nil, now,
 		time.Minute)
-	if err != nil || len(token.Text) > maxKept {
+	if err != nil || len(token.Text) > maxCachedTokenSize {
 		t.Errorf("%d bytes, %v", len(token.Text), err)
 	}
 	c, err := k.Verify(UseRefresh, token.Text, now)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// sharedGuesses is how many wrong passwords an account's sharedLogin is compared with during failureMemory. That is
+// sharedGuesses is how many wrong passwords an account's sharedLogin is compared with during failureWindow. That is
 // about as many as the account's pauses allow.
 const sharedGuesses = 100
 
@@ -41,13 +41,13 @@ type passwordCheck struct {
 	digest  [sha256.Size]byte
 	version [sha256.Size]byte // changes with the account's stored password
 	done    chan struct{}
-	who     Caller
+	caller  Caller
 	until   time.Time // when the result expires; zero if the check failed
 	err     error
 }
 
-// ended reports whether the check is over, and has no result that is still valid.
-func (c *passwordCheck) ended(now time.Time) bool {
+// isStale reports whether the check is over, and has no result that is still valid.
+func (c *passwordCheck) isStale(now time.Time) bool {
 	select {
 	case <-c.done:
 		return !now.Before(c.until)
@@ -69,7 +69,7 @@ func (l *Authenticator) share(
 			return Caller{}, ctx.Err()
 		}
 		if other.err == nil {
-			return other.who, nil
+			return other.caller, nil
 		}
 		if !errors.Is(other.err, context.Canceled) { // otherwise its client is gone, and another one takes over
 			break
@@ -77,8 +77,8 @@ func (l *Authenticator) share(
 	}
 	mine.err = ErrWrongLogin // stays if check panics
 	defer l.finishCheck(mine, account, life)
-	mine.who, mine.err = check()
-	return mine.who, mine.err
+	mine.caller, mine.err = check()
+	return mine.caller, mine.err
 }
 
 // findCheck returns a running or recent check of the same password, or nil if the caller must check the password
@@ -88,19 +88,19 @@ func (l *Authenticator) findCheck(mine *passwordCheck, account, from string) *pa
 	defer l.mu.Unlock()
 	now, s := l.now(), l.shared[account]
 	if s == nil {
-		if len(l.shared) >= knownLimit {
-			maps.DeleteFunc(l.shared, func(_ string, s *sharedLogin) bool { return s.check.ended(now) })
+		if len(l.shared) >= maxCachedLogins {
+			maps.DeleteFunc(l.shared, func(_ string, s *sharedLogin) bool { return s.check.isStale(now) })
 		}
-		if len(l.shared) < knownLimit {
+		if len(l.shared) < maxCachedLogins {
 			l.shared[account] = &sharedLogin{check: mine}
 		}
 		return nil
 	}
-	if s.others == nil || now.Sub(s.since) > failureMemory {
+	if s.others == nil || now.Sub(s.since) > failureWindow {
 		s.others, s.since = make(map[[sha256.Size]byte]string), now
 	}
 	switch {
-	case s.check.version != mine.version || s.check.ended(now):
+	case s.check.version != mine.version || s.check.isStale(now):
 		s.check = mine
 	case s.excludes(from) || l.sources.count(from, now) >= accountFailures:
 	case s.check.digest != mine.digest:

@@ -24,7 +24,7 @@ func TestSameLoginsAtOnce(t *testing.T) {
 			checks.Add(1)
 			return bcrypt.CompareHashAndPassword(hash, password)
 		}
-		release := fill(t, &l.runs)
+		release := fill(t, &l.bcryptPool)
 		var fleet sync.WaitGroup
 		first, giveUp := context.WithCancel(t.Context())
 		fleet.Go(func() { _, _ = l.Login(first, d, "ci", "right one", "first") })
@@ -58,7 +58,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "first"); err != nil {
 			t.Fatal(err)
 		}
-		fill(t, &l.runs)
+		fill(t, &l.bcryptPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range 50 {
@@ -91,7 +91,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		}
 		for range 2 {
 			guess(1, "persistent")
-			now = now.Add(failureMemory/2 + time.Second)
+			now = now.Add(failureWindow/2 + time.Second)
 		}
 		if !shared("fourth") {
 			t.Error("a few more guesses keep the sharing off")

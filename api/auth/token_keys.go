@@ -23,9 +23,9 @@ var (
 const Service = "pier"
 
 const (
-	maxToken   = 32 << 10         // enough for the most scopes with the longest names
-	maxKept    = 2 << 10          // larger tokens aren't cached; most have less than 1 KiB
-	clockSlack = 30 * time.Second // tolerated difference between the nodes' clocks
+	maxToken           = 32 << 10         // enough for the most scopes with the longest names
+	maxCachedTokenSize = 2 << 10          // larger tokens aren't cached; most have less than 1 KiB
+	maxClockSkew       = 30 * time.Second // tolerated difference between the nodes' clocks
 )
 
 // Use is the purpose of a token. A token is accepted only for its purpose.
@@ -95,7 +95,7 @@ type Token struct {
 // a new token before a node with a fast clock rejects this one.
 func (t Token) Lasts() time.Duration {
 	life := t.Expiry.Sub(t.Issued)
-	return life - min(clockSlack, life/2)
+	return life - min(maxClockSkew, life/2)
 }
 
 // Issue signs a token. Only an access token has scopes.
@@ -148,12 +148,12 @@ func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 		if cl, err = k.parse(text, now); err != nil {
 			return Caller{}, err
 		}
-		if len(text) <= maxKept {
+		if len(text) <= maxCachedTokenSize {
 			k.seen.Add(strings.Clone(text), cl) // text may be a part of a long form, which would stay in memory
 		}
 	}
 	switch {
-	case cl.Use != use || now.Add(clockSlack).Before(cl.NotBefore.Time):
+	case cl.Use != use || now.Add(maxClockSkew).Before(cl.NotBefore.Time):
 		return Caller{}, ErrTokenInvalid
 	case !now.Before(cl.ExpiresAt.Time): // no slack here: Lasts already accounts for it
 		return Caller{}, ErrTokenExpired
@@ -163,9 +163,9 @@ func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 
 func (k *Keys) parse(text string, now time.Time) (*claims, error) {
 	var cl claims
-	_, err := jwt.ParseWithClaims(text, &cl, k.find,
+	_, err := jwt.ParseWithClaims(text, &cl, k.verificationKey,
 		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), jwt.WithIssuer(Service), jwt.WithAudience(Service),
-		jwt.WithExpirationRequired(), jwt.WithNotBeforeRequired(), jwt.WithLeeway(clockSlack), jwt.WithStrictDecoding(),
+		jwt.WithExpirationRequired(), jwt.WithNotBeforeRequired(), jwt.WithLeeway(maxClockSkew), jwt.WithStrictDecoding(),
 		jwt.WithTimeFunc(func() time.Time { return now }))
 	if errors.Is(err, jwt.ErrTokenExpired) {
 		return nil, ErrTokenExpired
@@ -182,7 +182,7 @@ func (k *Keys) parse(text string, now time.Time) (*claims, error) {
 	return &cl, nil
 }
 
-func (k *Keys) find(t *jwt.Token) (any, error) {
+func (k *Keys) verificationKey(t *jwt.Token) (any, error) {
 	id, _ := t.Header["kid"].(string)
 	key, ok := k.all[id]
 	if !ok {

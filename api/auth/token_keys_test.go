@@ -123,7 +123,7 @@ func TestTokenValidityPeriod(t *testing.T) {
 		at   time.Duration
 		want error
 	}{
-		{-time.Hour, ErrTokenInvalid}, {-clockSlack - 1, ErrTokenInvalid}, {-clockSlack, nil}, {time.Minute - 1, nil},
+		{-time.Hour, ErrTokenInvalid}, {-maxClockSkew - 1, ErrTokenInvalid}, {-maxClockSkew, nil}, {time.Minute - 1, nil},
 		{time.Minute, ErrTokenExpired}, {time.Hour, ErrTokenExpired},
 	} {
 		for _, k := range []*Keys{k, keys(t, 1)} {
@@ -232,7 +232,7 @@ func TestForgedTokens(t *testing.T) {
 			t.Errorf("at its end: %v", err)
 		}
 	}
-	if left := good.Expiry.Sub(good.Issued) - good.Lasts(); left != clockSlack {
+	if left := good.Expiry.Sub(good.Issued) - good.Lasts(); left != maxClockSkew {
 		t.Errorf("a client asks for the next token %s before the end", left)
 	}
 	if _, err := k.Verify(UseRefresh, good.Text, now); !errors.Is(err, ErrTokenInvalid) {
