@@ -14,21 +14,22 @@ import (
 	"pier/images"
 )
 
-// Config configures a Control. Only Keys must be set.
+// Config configures a Control. Only Keys is required.
 type Config struct {
 	Network
-	// Keys returns the cluster's current token keys. Without any, clients can't log in.
+	// Keys returns the cluster's current token keys. While it returns nil, no tokens are issued or accepted.
 	Keys func() *auth.Keys
-	// ClientCerts verifies client certificates; nil accepts none.
+	// ClientCerts verifies client certificates. If it is nil, client certificates are ignored.
 	ClientCerts *auth.ClientCertVerifier
-	// Closed requires a login even before the first user exists.
+	// Closed requires authentication even before the first user has been added.
 	Closed bool
-	// TokenTTL is how long an access token is valid; 0 means five minutes.
+	// TokenTTL is how long an access token is valid. The default is five minutes.
 	TokenTTL time.Duration
-	Now      func() time.Time // default time.Now
-	// Dial connects to OpenID issuers and LDAP servers; nil uses the machine's network.
+	// Now returns the current time. The default is time.Now.
+	Now func() time.Time
+	// Dial connects to OpenID issuers and LDAP servers. If it is nil, a default net.Dialer is used.
 	Dial identity.DialFunc
-	// Namespaces returns the registries that this one mirrors now; nil means none.
+	// Namespaces returns the upstream registries that are currently mirrored. It may be nil if there are none.
 	Namespaces func() Namespaces
 }
 
@@ -38,125 +39,185 @@ type Control struct {
 	state *fsm.State
 	log   *images.GuardedLog
 
-	current    atomic.Pointer[Snapshot]
-	rebuilding sync.Mutex // held while the next snapshot is made
+	current atomic.Pointer[Snapshot]
+	// rebuilding ensures that only one goroutine builds a new snapshot after the permissions have changed.
+	rebuilding sync.Mutex
 }
 
-// Snapshot has the permissions of one version of the state.
+// Snapshot is an immutable view of the permissions, identity providers and trust rules at one version of the state.
 type Snapshot struct {
 	Permissions *auth.Permissions
 	Providers   []identity.Provider
 	Rules       []identity.Rule
-	// NoUser says that clients must log in, but the registry never had a user.
-	NoUser  bool
-	empty   bool // NoUser is set, and there is no robot, grant, provider or trust rule either
+	// NoUser is true if the registry requires authentication, but its first user hasn't been added yet.
+	NoUser bool
+
+	// empty is true if NoUser is set and there are no robots, grants, providers or trust rules either.
+	empty   bool
 	version uint64
-	removed map[string]time.Time // when a user or robot with the name was last removed
+	// removed maps an account name to the last time that a user or robot with that name was removed.
+	removed map[string]time.Time
 }
 
-// New returns a Control for a state and its log.
+// New returns a Control that reads the permissions from state, and proposes changes through log.
 func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logger) *Control {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	providers, issuers := &identity.Providers{Dial: cfg.Dial}, identity.NewIssuers(cfg.Now)
+
+	providers := &identity.Providers{Dial: cfg.Dial}
+	issuers := identity.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
-	c := &Control{state: state, log: log, authenticator: authenticator{
-		Config: cfg, logger: logger,
-		logins: auth.NewAuthenticator(cfg.Now, providers), providers: providers, issuers: issuers,
-	}}
-	c.bindings = bindings{c}
+
+	c := &Control{state: state, log: log}
+	c.authenticator = authenticator{
+		Config:    cfg,
+		logger:    logger,
+		logins:    auth.NewAuthenticator(cfg.Now, providers),
+		providers: providers,
+		issuers:   issuers,
+		bindings:  bindings{control: c},
+	}
+
 	return c
 }
 
-// Snapshot returns the permissions of this node's state. It needs no quorum.
+// Snapshot returns the permissions according to this node's local state, so it works without a quorum. The result is
+// cached until the permissions change. Snapshot fails only if the state can't be read.
 func (c *Control) Snapshot() (*Snapshot, error) {
-	if s := c.current.Load(); s != nil && s.version == c.state.AccessVersion() {
-		return s, nil
+	cached := c.current.Load()
+	if cached != nil && cached.version == c.state.AccessVersion() {
+		return cached, nil
 	}
+
 	c.rebuilding.Lock()
 	defer c.rebuilding.Unlock()
-	s := c.current.Load()
-	if s != nil && s.version == c.state.AccessVersion() {
-		return s, nil
+
+	// Another goroutine may have rebuilt the snapshot while this one waited for the lock.
+	cached = c.current.Load()
+	if cached != nil && cached.version == c.state.AccessVersion() {
+		return cached, nil
 	}
-	a, err := c.state.Access()
+
+	stored, err := c.state.Access()
 	if err != nil {
 		return nil, fmt.Errorf("read the permissions: %w", err)
 	}
-	if s != nil && s.version == a.Version { // AccessVersion changes shortly before Access
-		return s, nil
+
+	// AccessVersion advances shortly before Access returns the new data, so there may be nothing to rebuild yet.
+	if cached != nil && cached.version == stored.Version {
+		return cached, nil
 	}
-	s = &Snapshot{
-		version:   a.Version,
-		NoUser:    a.Mode == fsm.AccessNew && c.IsClosed(a),
-		removed:   a.RemovedAt(),
-		Providers: decodeAll(c.logger, a.Providers, identity.Decode),
-		Rules:     decodeAll(c.logger, a.Trusts, identity.DecodeRule),
-	}
-	s.empty = s.NoUser && !a.HasRules()
-	for _, d := range a.Projects {
-		if i := slices.IndexFunc(s.Rules, func(r identity.Rule) bool { return r.Name == d.Name }); i >= 0 {
-			s.Rules[i].Project = string(d.Body)
-		}
-	}
-	c.providers.Set(s.Providers)
-	s.Permissions = newPermissions(a, c.IsClosed(a), s.Providers, s.Rules)
-	c.current.Store(s)
-	return s, nil
+
+	snap := c.buildSnapshot(stored)
+	c.providers.Set(snap.Providers)
+	c.current.Store(snap)
+	return snap, nil
 }
 
-// decodeAll decodes the providers or the trust rules of the state. It leaves out those that this version can't read.
+func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
+	providers := decodeAll(c.logger, stored.Providers, identity.Decode)
+	rules := decodeAll(c.logger, stored.Trusts, identity.DecodeRule)
+	for _, project := range stored.Projects {
+		i := slices.IndexFunc(rules, func(rule identity.Rule) bool { return rule.Name == project.Name })
+		if i >= 0 {
+			rules[i].Project = string(project.Body)
+		}
+	}
+
+	closed := c.IsClosed(stored)
+	noUser := stored.Mode == fsm.AccessNew && closed
+
+	return &Snapshot{
+		Permissions: newPermissions(stored, closed, providers, rules),
+		Providers:   providers,
+		Rules:       rules,
+		NoUser:      noUser,
+		empty:       noUser && !stored.HasRules(),
+		version:     stored.Version,
+		removed:     stored.RemovedAt(),
+	}
+}
+
+// decodeAll decodes stored providers or trust rules. It logs and skips any that this version of Pier can't read.
 func decodeAll[T any](
 	logger *slog.Logger, documents []fsm.Document, decode func(name string, body []byte, generation uint64) (T, error),
 ) []T {
-	out := make([]T, 0, len(documents))
-	for _, d := range documents {
-		v, err := decode(d.Name, d.Body, d.Generation)
+	values := make([]T, 0, len(documents))
+	for _, doc := range documents {
+		value, err := decode(doc.Name, doc.Body, doc.Generation)
 		if err != nil {
 			logger.Error("this version can't read a provider or trust rule; this node refuses its logins",
-				"kind", d.Kind, "name", d.Name, "err", err)
+				"kind", doc.Kind, "name", doc.Name, "err", err)
 			continue
 		}
-		out = append(out, v)
+
+		values = append(values, value)
 	}
-	return out
+
+	return values
 }
 
-func newPermissions(a fsm.Access, closed bool, providers []identity.Provider, rules []identity.Rule) *auth.Permissions {
-	principals := make([]auth.Principal, 0, len(a.Principals))
-	for _, p := range a.Principals {
-		to := auth.Principal{
-			Name: p.Name, Kind: auth.KindUser, Password: p.Password, Provider: p.Provider, Groups: p.Groups,
-			Disabled: p.Disabled, Expires: fsm.FromMillis(p.Expires), Generation: p.Generation, Former: p.Former,
-			ExternalID: p.ExternalID,
-		}
-		if p.Robot {
-			to.Kind = auth.KindRobot
-		}
-		for _, s := range p.Secrets {
-			to.Secrets = append(to.Secrets, auth.Secret{ID: s.ID, Hash: s.Hash, Expires: fsm.FromMillis(s.Expires)})
-		}
-		for _, t := range p.Tokens {
-			secret := auth.Secret{ID: t.ID, Hash: t.Hash, Expires: fsm.FromMillis(t.Expires)}
-			token := auth.PersonalToken{Secret: secret, Name: t.Name, ReadOnly: t.ReadOnly, Groups: t.Groups}
-			token.ExternalName = t.ExternalName
-			to.Tokens = append(to.Tokens, token)
-		}
-		principals = append(principals, to)
+// newPermissions converts the stored access records to the form in which package auth makes its decisions.
+func newPermissions(
+	stored fsm.Access, closed bool, providers []identity.Provider, rules []identity.Rule,
+) *auth.Permissions {
+	principals := make([]auth.Principal, 0, len(stored.Principals))
+	for _, principal := range stored.Principals {
+		principals = append(principals, convertPrincipal(principal))
 	}
-	grants := make([]auth.Grant, 0, len(a.Grants))
-	for _, g := range a.Grants {
-		if right, err := auth.ParseRight(g.Right); err == nil { // ignore rights of later Pier versions
-			grants = append(grants, auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern})
+
+	grants := make([]auth.Grant, 0, len(stored.Grants))
+	for _, grant := range stored.Grants {
+		right, err := auth.ParseRight(grant.Right)
+		if err != nil {
+			continue // Ignore permissions that were introduced by a later version of Pier.
 		}
+		grants = append(grants, auth.Grant{Subject: grant.Subject, Right: right, Pattern: grant.Pattern})
 	}
+
 	known := make([]auth.Provider, 0, len(providers)+len(rules))
 	for _, p := range providers {
 		known = append(known, auth.Provider{Name: p.Name, Generation: p.Generation, Passwords: p.LDAP != nil})
 	}
-	for _, r := range rules {
-		known = append(known, auth.Rule(r.Name, r.Robot, r.Generation))
+	for _, rule := range rules {
+		known = append(known, auth.Rule(rule.Name, rule.Robot, rule.Generation))
 	}
+
 	return auth.NewPermissions(closed, principals, grants, known...)
+}
+
+func convertPrincipal(stored fsm.Principal) auth.Principal {
+	principal := auth.Principal{
+		Name:       stored.Name,
+		Kind:       auth.KindUser,
+		Password:   stored.Password,
+		Provider:   stored.Provider,
+		Groups:     stored.Groups,
+		Disabled:   stored.Disabled,
+		Expires:    fsm.FromMillis(stored.Expires),
+		Generation: stored.Generation,
+		Former:     stored.Former,
+		ExternalID: stored.ExternalID,
+	}
+	if stored.Robot {
+		principal.Kind = auth.KindRobot
+	}
+
+	for _, s := range stored.Secrets {
+		secret := auth.Secret{ID: s.ID, Hash: s.Hash, Expires: fsm.FromMillis(s.Expires)}
+		principal.Secrets = append(principal.Secrets, secret)
+	}
+
+	for _, token := range stored.Tokens {
+		principal.Tokens = append(principal.Tokens, auth.PersonalToken{
+			Secret:       auth.Secret{ID: token.ID, Hash: token.Hash, Expires: fsm.FromMillis(token.Expires)},
+			Name:         token.Name,
+			ReadOnly:     token.ReadOnly,
+			Groups:       token.Groups,
+			ExternalName: token.ExternalName,
+		})
+	}
+
+	return principal
 }

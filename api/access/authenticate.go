@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -16,7 +15,7 @@ import (
 	"pier/internal/model"
 )
 
-// authenticator identifies the callers of requests.
+// authenticator works out who sent a request. It has one method for each kind of credentials, such as byPassword.
 type authenticator struct {
 	Config
 	logger    *slog.Logger
@@ -26,38 +25,47 @@ type authenticator struct {
 	bindings  bindings
 }
 
-// authenticate identifies the caller by a token, a password or a client certificate. Without any of them, the caller is
-// anonymous. An Authorization header overrides the certificate, even if the header is invalid: a header is for one
-// request, but a certificate is for the whole connection.
-func (a *authenticator) authenticate(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
-	given := r.Header.Values("Authorization")
-	x.Login = len(given) > 0 || a.hasClientCert(r)
+// authenticate identifies the caller by a token, a password or a client certificate. A request without credentials is
+// anonymous. An Authorization header takes precedence over a certificate even if the header is invalid, because the
+// header is specific to this request, while the certificate applies to the whole connection.
+func (a *authenticator) authenticate(info *request.Info, r *http.Request, snap *Snapshot) (auth.Caller, error) {
+	headers := r.Header.Values("Authorization")
+	info.Login = len(headers) > 0 || a.hasClientCert(r)
+
 	switch {
-	case !x.Login:
+	case !info.Login:
 		return auth.AnonymousCaller(), nil
-	case len(given) == 0:
-		return a.byCertificate(x, r, s)
+	case len(headers) == 0:
+		return a.byCertificate(info, r, snap)
 	case a.isExposed(r):
 		return auth.Caller{}, errPlaintext
-	case len(given) > 1:
+	case len(headers) > 1:
 		return auth.Caller{}, apierr.New(400, apierr.Unauthorized,
-			"the request has %d Authorization headers; send one", len(given))
-	case hasScheme(r, "Bearer"):
-		_, token, _ := strings.Cut(given[0], " ")
-		if token = strings.TrimSpace(token); auth.IsSecret(token) {
-			return a.byPassword(r.Context(), x, s, "", token)
+			"the request has %d Authorization headers; send one", len(headers))
+	}
+
+	if hasScheme(r, "Bearer") {
+		_, token, _ := strings.Cut(headers[0], " ")
+		token = strings.TrimSpace(token)
+		if auth.IsSecret(token) {
+			return a.byPassword(r.Context(), info, snap, "", token)
 		}
-		return a.byToken(token, s.Permissions)
-	case hasScheme(r, "Basic"):
-		name, password, ok := parseBasic(given[0])
+
+		return a.byToken(token, snap.Permissions)
+	}
+
+	if hasScheme(r, "Basic") {
+		name, password, ok := parseBasic(headers[0])
 		if !ok {
 			return auth.Caller{}, unauthorized("the Authorization header is not NAME:PASSWORD in base64")
 		}
 		if err := rejectCrossSite(r); err != nil {
 			return auth.Caller{}, err
 		}
-		return a.byPassword(r.Context(), x, s, name, password)
+
+		return a.byPassword(r.Context(), info, snap, name, password)
 	}
+
 	return auth.Caller{}, unauthorized("unknown Authorization scheme; use Bearer or Basic")
 }
 
@@ -65,7 +73,7 @@ func unauthorized(format string, args ...any) error {
 	return apierr.New(401, apierr.Unauthorized, format, args...)
 }
 
-// hasScheme reports whether the request's credentials have the scheme, in any case.
+// hasScheme reports whether the request's Authorization header uses the given scheme, ignoring case.
 func hasScheme(r *http.Request, scheme string) bool {
 	given, _, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	return strings.EqualFold(given, scheme)
@@ -74,96 +82,126 @@ func hasScheme(r *http.Request, scheme string) bool {
 var errBadToken error = apierr.New(401, apierr.Unauthorized,
 	"the token is invalid, or its user has changed; log in again")
 
+// byToken verifies an access token, and checks that it hasn't been revoked by a change to its account.
 func (a *authenticator) byToken(token string, perms *auth.Permissions) (auth.Caller, error) {
-	c, err := a.Keys().Verify(auth.UseAccess, token, a.Now())
+	issuedTo, err := a.Keys().Verify(auth.UseAccess, token, a.Now())
 	if errors.Is(err, auth.ErrTokenExpired) {
 		return auth.Caller{}, unauthorized("the token has expired; get another one")
 	}
 	if err != nil {
 		return auth.Caller{}, errBadToken
 	}
-	today, ok := perms.Renew(c, a.Now())
+
+	caller, ok := perms.Renew(issuedTo, a.Now())
 	if !ok {
 		return auth.Caller{}, errBadToken
 	}
-	return today, nil
+
+	return caller, nil
 }
 
-// byPassword checks a password. The password may also be a refresh token, a personal token or a CI job's ID token.
+// byPassword authenticates whatever a client has sent in the password field. It tries, in this order, a refresh token,
+// a CI job's ID token, a personal token, and finally an actual password or robot secret.
 func (a *authenticator) byPassword(
-	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
+	ctx context.Context, info *request.Info, snap *Snapshot, name, password string,
 ) (auth.Caller, error) {
-	name = a.accountOf(s, name, password)
-	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
-		x.Claimed = p.Name
-	}
+	name = a.accountOf(snap, name, password)
+	recordClaimedName(info, snap, name)
+
 	owner, err := a.Keys().Verify(auth.UseRefresh, password, a.Now())
 	switch {
 	case errors.Is(err, auth.ErrTokenExpired):
 		return auth.Caller{}, unauthorized("the token has expired; log in again to get another one")
-	case err == nil && owner.Name != name:
-		return auth.Caller{}, unauthorized("the token belongs to another user")
-	case err == nil:
-		return a.byRefreshToken(ctx, x, s, password)
-	case !errors.Is(err, auth.ErrTokenInvalid):
+	case errors.Is(err, auth.ErrTokenInvalid):
+		// The password isn't a refresh token, so try the other kinds of credentials.
+	case err != nil:
 		return auth.Caller{}, err
+	case owner.Name != name:
+		return auth.Caller{}, unauthorized("the token belongs to another user")
+	default:
+		return a.byRefreshToken(ctx, info, snap, password)
 	}
-	if c, known, err := a.byJob(ctx, s, name, password); known {
-		return c, err
+
+	caller, isJobToken, err := a.byJob(ctx, snap, name, password)
+	if isJobToken {
+		return caller, err
 	}
-	if c, known, err := a.logins.LoginWithToken(ctx, s.Permissions, name, password, x.Address); known {
-		return c, a.loginError(err)
+
+	caller, isPersonalToken, err := a.logins.LoginWithToken(ctx, snap.Permissions, name, password, info.Address)
+	if isPersonalToken {
+		return caller, a.loginError(err)
 	}
-	if foreign, err := a.isForeign(ctx, x, s, name); foreign {
-		return auth.Caller{}, cmp.Or(err, a.loginError(auth.ErrWrongLogin))
+
+	if info.Mirror {
+		if err := a.requireAccount(ctx, info, snap, name); err != nil {
+			return auth.Caller{}, err
+		}
 	}
-	return a.byOwnPassword(ctx, x, s, name, password)
+
+	return a.byOwnPassword(ctx, info, snap, name, password)
 }
 
-// byOwnPassword checks a user's password or a robot's secret. It accepts no token.
+// recordClaimedName adds the account that a client is trying to log in as to the request's log entry. An unknown name
+// is left out, because it may be a password that was typed into the wrong field.
+func recordClaimedName(info *request.Info, snap *Snapshot, name string) {
+	if principal, ok := snap.Permissions.Find(name); ok {
+		info.Claimed = principal.Name
+	}
+}
+
+// byOwnPassword checks a user's password or a robot's secret. Unlike byPassword, it doesn't accept tokens.
 func (a *authenticator) byOwnPassword(
-	ctx context.Context, x *request.Info, s *Snapshot, name, password string,
+	ctx context.Context, info *request.Info, snap *Snapshot, name, password string,
 ) (auth.Caller, error) {
-	c, err := a.logins.Login(ctx, s.Permissions, name, password, x.Address)
-	if err == nil {
-		c, err = a.bindings.bindUser(ctx, s, c)
+	caller, err := a.logins.Login(ctx, snap.Permissions, name, password, info.Address)
+	if err != nil {
+		return auth.Caller{}, a.loginError(err)
 	}
-	return c, a.loginError(err)
+
+	caller, err = a.bindings.bindUser(ctx, snap, caller)
+	return caller, a.loginError(err)
 }
 
+// byRefreshToken verifies a refresh token, and checks that its user may still log in.
 func (a *authenticator) byRefreshToken(
-	ctx context.Context, x *request.Info, s *Snapshot, token string,
+	ctx context.Context, info *request.Info, snap *Snapshot, token string,
 ) (auth.Caller, error) {
-	c, err := a.Keys().Verify(auth.UseRefresh, token, a.Now())
+	issuedTo, err := a.Keys().Verify(auth.UseRefresh, token, a.Now())
 	if err != nil {
 		return auth.Caller{}, errBadToken
 	}
-	today, err := a.logins.Revalidate(ctx, s.Permissions, c, x.Address)
+
+	caller, err := a.logins.Revalidate(ctx, snap.Permissions, issuedTo, info.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return auth.Caller{}, errBadToken
 	}
-	return today, a.loginError(err)
+
+	return caller, a.loginError(err)
 }
 
-// loginError returns the answer to a failed login. The answer doesn't reveal whether the name or the password was
-// wrong. If a provider doesn't respond, only the log names it.
+// loginError converts the error of a failed login to the error that the client sees, and returns nil if err is nil. The
+// client learns neither whether the name or the password was wrong, nor which identity provider failed to respond.
 func (a *authenticator) loginError(err error) error {
-	var many *auth.TooManyLoginsError
-	var expired *auth.ExpiredError
-	switch {
-	case errors.As(err, &expired):
+	if expired, ok := errors.AsType[*auth.ExpiredError](err); ok {
 		return unauthorized("%s", expired.Error())
-	case errors.As(err, &many):
-		answer := apierr.New(429, apierr.TooManyRequests, "%s", many.Error())
-		answer.RetryAfter = many.RetryAfter
-		return answer
-	case errors.Is(err, auth.ErrWrongLogin):
+	}
+
+	if tooMany, ok := errors.AsType[*auth.TooManyLoginsError](err); ok {
+		response := apierr.New(429, apierr.TooManyRequests, "%s", tooMany.Error())
+		response.RetryAfter = tooMany.RetryAfter
+		return response
+	}
+
+	if errors.Is(err, auth.ErrWrongLogin) {
 		return unauthorized("%s", auth.ErrWrongLogin.Error())
-	case errors.Is(err, auth.ErrNoAnswer):
+	}
+
+	if errors.Is(err, auth.ErrNoAnswer) {
 		a.logger.Warn("can't check a login", "err", err)
 		const reason = "the login can't be checked now; tokens and other users still work"
 		return &model.UnavailableError{Reason: reason, Err: err}
 	}
+
 	return err
 }
 
@@ -172,42 +210,56 @@ func (a *authenticator) hasClientCert(r *http.Request) bool {
 	return a.ClientCerts != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0
 }
 
-// byCertificate returns the user or robot that the client certificate names. An invalid certificate is an error, as a
-// wrong password is.
-func (a *authenticator) byCertificate(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
-	name, until, err := a.ClientCerts.Verify(r.Context(), r.TLS.PeerCertificates, HostOf(r.RemoteAddr), a.Now())
-	if err != nil && !errors.Is(err, auth.ErrCertificate) {
-		return auth.Caller{}, a.loginError(err)
-	}
-	if err != nil {
+// byCertificate returns the user or robot that the client certificate names. An invalid certificate fails the request
+// just as a wrong password does; it doesn't make the caller anonymous.
+func (a *authenticator) byCertificate(info *request.Info, r *http.Request, snap *Snapshot) (auth.Caller, error) {
+	name, expires, err := a.ClientCerts.Verify(r.Context(), r.TLS.PeerCertificates, HostOf(r.RemoteAddr), a.Now())
+	if errors.Is(err, auth.ErrCertificate) {
 		return auth.Caller{}, unauthorized("%s", apierr.OneLine(err.Error()))
 	}
-	leaf := r.TLS.PeerCertificates[0]
-	if removed := s.removed[name]; leaf.NotBefore.Before(removed.Truncate(time.Second)) {
-		return auth.Caller{}, unauthorized("the client certificate is for an earlier %s, which was removed at %s; "+
-			"get a certificate that begins after that", name, removed.UTC().Format(time.RFC3339))
-	}
-	if err := s.Permissions.CheckExpiry(name, a.Now()); err != nil {
+	if err != nil {
 		return auth.Caller{}, a.loginError(err)
 	}
-	c, ok := s.Permissions.Active(name, a.Now())
-	if !ok {
-		return auth.Caller{}, unauthorized("the client certificate names %s, which is not an active user or robot", name)
+
+	// The certificate of a removed account must not give access to a new account with the same name.
+	leaf := r.TLS.PeerCertificates[0]
+	removedAt := snap.removed[name]
+	if leaf.NotBefore.Before(removedAt.Truncate(time.Second)) {
+		return auth.Caller{}, unauthorized("the client certificate is for an earlier %s, which was removed at %s; "+
+			"get a certificate that begins after that", name, removedAt.UTC().Format(time.RFC3339))
 	}
+
+	if err := snap.Permissions.CheckExpiry(name, a.Now()); err != nil {
+		return auth.Caller{}, a.loginError(err)
+	}
+
+	caller, ok := snap.Permissions.Active(name, a.Now())
+	if !ok {
+		return auth.Caller{}, unauthorized(
+			"the client certificate names %s, which is not an active user or robot", name)
+	}
+
 	if err := rejectCrossSite(r); err != nil {
 		return auth.Caller{}, err
 	}
-	c.Until, c.Certificate = until, true
-	// Short-lived certificates are renewed later than auth.ExpiryNotice, so they need a shorter limit.
-	if until.Sub(a.Now()) < min(auth.ExpiryNotice, until.Sub(leaf.NotBefore)/4) {
-		x.Warn(auth.Expiry{What: "the client certificate", At: until, Remedy: "get a new one from its CA"}.Notice(a.Now()))
+
+	// A short-lived certificate is routinely within auth.ExpiryNotice of its expiry, so warn only in the last quarter
+	// of its lifetime.
+	noticePeriod := min(auth.ExpiryNotice, expires.Sub(leaf.NotBefore)/4)
+	if expires.Sub(a.Now()) < noticePeriod {
+		expiry := auth.Expiry{What: "the client certificate", At: expires, Remedy: "get a new one from its CA"}
+		info.Warn(expiry.Notice(a.Now()))
 	}
-	return c, nil
+
+	caller.Until = expires
+	caller.Certificate = true
+	return caller, nil
 }
 
-// needsToken reports whether the client must get a token first: it sent no credentials (an anonymous token is enough
-// then), or its token lacks the scope for the catalog.
-func needsToken(r *http.Request, c auth.Caller, n Need) bool {
-	return c.Kind == auth.KindAnonymous && r.Header.Get("Authorization") == "" ||
-		n == Catalog && c.Scope != nil && !c.Scope.Catalog
+// needsToken reports whether the client must be sent to the token service first. That is the case if it sent no
+// credentials at all, not even an anonymous token, or if it requests the catalog with a token that lacks that scope.
+func needsToken(r *http.Request, caller auth.Caller, need Need) bool {
+	noCredentials := caller.Kind == auth.KindAnonymous && r.Header.Get("Authorization") == ""
+	lacksCatalogScope := need == Catalog && caller.Scope != nil && !caller.Scope.Catalog
+	return noCredentials || lacksCatalogScope
 }

@@ -14,98 +14,133 @@ import (
 	"pier/fsm"
 )
 
-// errNoSession is returned for an operation that needs an authorized session.
+// errNoSession means that a handler attempted an operation for which its session wasn't authorized.
 var errNoSession = errors.New("the request was not authorized for this")
 
-// Session is an authorized request. The zero Session allows nothing. It isn't safe for concurrent use.
+// Session represents an authorized request. The zero Session allows nothing. A Session isn't safe for concurrent use.
 type Session struct {
-	// Request is the request, for its ID and its limits.
+	// Request holds the request's ID and resource limits.
 	Request *request.Info
-	// Stale is set if Wait found no quorum and accepted the local state. It holds the reason.
+	// Stale is set if Wait couldn't reach a quorum and fell back on the local state. It holds the reason.
 	Stale error
 
-	control  *Control
-	caller   auth.Caller
-	needs    Permission
-	snapshot *Snapshot // the permissions that authorized the request; nil for the operator and for relayed pushes
+	control *Control
+	caller  auth.Caller
+	needs   Permission
+	// snapshot holds the permissions that authorized the request. It is nil for the operator and for relayed pushes.
+	snapshot *Snapshot
 	relayed  bool
-	version  uint64 // of the permissions that authorized the request, here or at the relaying node
+	// version is the version of the permissions that authorized the request, on this node or on the relaying node.
+	version uint64
 }
 
-// Authorize returns a session if the caller has the permission. Call it before reading the request's body. A refusal is
-// an *apierr.Error, such as ErrLogin. The error is model.ErrUnavailable if a provider or an issuer doesn't answer.
-func (c *Control) Authorize(x *request.Info, r *http.Request, p Permission) (s *Session, err error) {
-	if p.Namespace == "" {
-		s, err = c.authorize(x, r, p, c.authenticate)
-	} else if s, err = c.authorizeAtMirror(x, r, p); c.isExposed(r) {
-		return s, err // a challenge would make the client send its password for the mirrored registry without TLS
-	}
-	if err == nil && p.Need <= Catalog && s.snapshot != nil && s.snapshot.Permissions.On() && needsToken(r, s.caller, p.Need) {
-		return nil, p.denial(s.snapshot.Permissions, s.caller)
-	}
-	return s, err
-}
+// Authorize authenticates a request, and returns a session if the caller has the permission p. Call it before reading
+// the request body.
+//
+// It returns an *apierr.Error, such as ErrLogin, if the request is denied, and model.ErrUnavailable if an identity
+// provider or token issuer doesn't respond.
+func (c *Control) Authorize(info *request.Info, r *http.Request, p Permission) (*Session, error) {
+	isMirrorRequest := p.Namespace != ""
 
-// authorize checks the permission of the caller that authenticate returns. While the registry is open, it doesn't call
-// authenticate.
-func (c *Control) authorize(
-	x *request.Info, r *http.Request, p Permission,
-	authenticate func(*request.Info, *http.Request, *Snapshot) (auth.Caller, error),
-) (*Session, error) {
-	s := &Session{Request: x, control: c, needs: p, caller: x.Caller}
-	if x.Operator() {
-		return s, nil
-	}
+	var s *Session
 	var err error
-	if s.snapshot, err = c.Snapshot(); err != nil {
+	if isMirrorRequest {
+		s, err = c.authorizeAtMirror(info, r, p)
+	} else {
+		s, err = c.authorize(info, r, p, c.authenticate)
+	}
+	if err != nil {
 		return nil, err
 	}
-	s.version = s.snapshot.version
-	perms := s.snapshot.Permissions
-	if !perms.On() {
-		s.caller = auth.AnonymousCaller() // an open registry ignores credentials
-		x.Caller = s.caller
+
+	if isMirrorRequest && c.isExposed(r) {
+		// A challenge would make the client send its password for the upstream registry without TLS.
+		return s, nil
+	}
+
+	// Any caller meets the Login and Catalog needs, but clients rely on a 401 to discover the token service.
+	enforced := s.snapshot != nil && s.snapshot.Permissions.On()
+	if p.Need <= Catalog && enforced && needsToken(r, s.caller, p.Need) {
+		return nil, p.denial(s.snapshot.Permissions, s.caller)
+	}
+
+	return s, nil
+}
+
+// authorize identifies the caller with the given function, and checks that the caller has the permission p. While
+// access control is off, it ignores credentials and treats every client as anonymous.
+func (c *Control) authorize(
+	info *request.Info, r *http.Request, p Permission,
+	authenticate func(*request.Info, *http.Request, *Snapshot) (auth.Caller, error),
+) (*Session, error) {
+	s := &Session{Request: info, control: c, needs: p, caller: info.Caller}
+	if info.Operator() {
+		return s, nil
+	}
+
+	snap, err := c.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	s.snapshot = snap
+	s.version = snap.version
+
+	if !snap.Permissions.On() {
+		s.caller = auth.AnonymousCaller()
+		info.Caller = s.caller
+
 		if p.Need.isAdministrative() {
 			return nil, errSocketOnly
 		}
 		if err := c.CheckHost(r); err != nil {
 			return nil, err
 		}
+
 		return s, nil
 	}
-	if s.caller, err = authenticate(x, r, s.snapshot); err != nil {
+
+	s.caller, err = authenticate(info, r, snap)
+	if err != nil {
 		return nil, err
 	}
-	x.Caller = s.caller
-	c.warnOfExpiry(x, s.caller)
-	if !p.allows(perms, s.caller) {
-		return nil, p.denial(perms, s.caller)
+	info.Caller = s.caller
+	c.warnOfExpiry(info, s.caller)
+
+	if !p.allows(snap.Permissions, s.caller) {
+		return nil, p.denial(snap.Permissions, s.caller)
 	}
-	if s.caller.Kind != auth.KindAnonymous {
-		err = x.UseAccount(r.Context(), s.caller.Name)
-	} else if r.Method != http.MethodGet && r.Method != http.MethodHead {
+
+	isWrite := r.Method != http.MethodGet && r.Method != http.MethodHead
+	switch {
+	case s.caller.Kind != auth.KindAnonymous:
+		err = info.UseAccount(r.Context(), s.caller.Name)
+	case isWrite:
 		err = c.CheckHost(r)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	return s, nil
 }
 
-// Caller returns the caller of the request.
+// Caller returns the identity of whoever sent the request.
 func (s *Session) Caller() auth.Caller { return s.caller }
 
-// IsOperator reports whether the request came through the node's own socket, here or at the relaying node.
+// IsOperator reports whether the request arrived through the local Unix socket of this node or of the relaying node.
+// Such requests have every permission.
 func (s *Session) IsOperator() bool { return s.caller.Kind == auth.KindOperator }
 
 // IsRelayed reports whether another node relayed the request.
 func (s *Session) IsRelayed() bool { return s.relayed }
 
-// PullPrefixes returns sorted prefixes that cover all repositories that the caller may pull.
+// PullPrefixes returns sorted name prefixes that together cover every repository that the caller may pull. They can
+// cover other repositories too, so check each name with MayPull.
 func (s *Session) PullPrefixes() []string {
 	if s.snapshot == nil {
 		return new(auth.Permissions).Prefixes(s.caller, auth.Pull)
 	}
+
 	return s.snapshot.Permissions.Prefixes(s.caller.Unlimited(), auth.Pull)
 }
 
@@ -115,147 +150,195 @@ func (s *Session) MayPull(repo fsm.Repo) bool { return s.may(auth.Pull, repo) }
 // MayPush reports whether the caller may push to the repository, regardless of its token's scopes.
 func (s *Session) MayPush(repo fsm.Repo) bool { return s.may(auth.Push, repo) }
 
-// MayDelete reports whether the caller may delete in the repository, regardless of its token's scopes.
+// MayDelete reports whether the caller may delete from the repository, regardless of its token's scopes.
 func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo) }
 
-// MayAdmin reports whether the caller has the right admin on the repository, regardless of its token's scopes. While
-// access control is off, every caller has it.
+// MayAdmin reports whether the caller has the admin permission on the repository, regardless of its token's scopes.
+// While access control is off, it returns true for every caller.
 func (s *Session) MayAdmin(repo fsm.Repo) bool {
-	return s.may(auth.Admin, repo) || s.snapshot != nil && !s.snapshot.Permissions.On()
+	accessControlOff := s.snapshot != nil && !s.snapshot.Permissions.On()
+	return accessControlOff || s.may(auth.Admin, repo)
 }
 
 // MayPullAll reports whether the caller may pull all repositories, regardless of its token's scopes.
 func (s *Session) MayPullAll() bool {
-	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
+	if s.IsOperator() {
+		return true
+	}
+
+	return s.snapshot != nil && s.snapshot.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
 }
 
 func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 	if s.snapshot == nil {
 		return s.IsOperator()
 	}
+
 	_, ok := s.snapshot.Permissions.Decide(s.caller.Unlimited(), right, string(repo))
 	return ok
 }
 
-// Also returns an error unless the caller's grants and its token's scopes allow need on another repository too. From
-// then on, the session's changes require both permissions. The error is ErrLogin if another token or a login could give
-// the permission, and an *apierr.Error with the status 403 if the caller lacks the right.
+// Also extends the session to a second repository. It checks that both the caller's grants and its token's scopes meet
+// need on repo. From then on, any change made through the session requires this permission as well as the original one.
+//
+// It returns ErrLogin if logging in or using a token with more scopes could help, and an *apierr.Error with status 403
+// if the caller lacks the permission.
 func (s *Session) Also(need Need, repo fsm.Repo) error {
-	p := Permission{Need: need, Repo: repo}
+	extra := Permission{Need: need, Repo: repo}
 	switch {
 	case s.IsOperator():
 		return nil
 	case s.snapshot == nil:
 		return errNoSession
-	case !p.allows(s.snapshot.Permissions, s.caller):
-		return p.denial(s.snapshot.Permissions, s.caller)
+	case !extra.allows(s.snapshot.Permissions, s.caller):
+		return extra.denial(s.snapshot.Permissions, s.caller)
 	}
-	p.also, s.needs.also = s.needs.also, &p
+
+	extra.also = s.needs.also
+	s.needs.also = &extra
 	return nil
 }
 
-// ForMount returns a session that also requires the right to pull the repository from, or all repositories if from is
-// empty. If the caller lacks that right, it returns nil without an error. If the caller has the right but the token's
-// scopes don't include it, it returns ErrLogin.
+// ForMount returns a session for a cross-repository blob mount. That session also requires the pull permission on the
+// source repository, or on all repositories if from is empty.
+//
+// If the caller lacks that permission, ForMount returns a nil session and no error. If the caller has the permission
+// but its token lacks the scope, ForMount returns ErrLogin.
 func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 	mount := *s
-	mount.needs.MountFrom, mount.needs.mounts = from, true
-	switch {
-	case s.IsOperator():
+	mount.needs.MountFrom = from
+	mount.needs.mounts = true
+
+	if s.IsOperator() {
 		return &mount, nil
-	case s.snapshot == nil:
+	}
+	if s.snapshot == nil {
 		return nil, errNoSession
-	case mount.needs.allows(s.snapshot.Permissions, s.caller):
+	}
+
+	perms := s.snapshot.Permissions
+	if mount.needs.allows(perms, s.caller) {
 		return &mount, nil
-	case s.caller.Scope != nil && from != "" && mount.needs.allows(s.snapshot.Permissions, s.caller.Unlimited()):
+	}
+
+	lacksOnlyScope := s.caller.Scope != nil && from != "" && mount.needs.allows(perms, s.caller.Unlimited())
+	if lacksOnlyScope {
 		return nil, ErrLogin
 	}
+
 	return nil, nil
 }
 
-// HeaderVersion is a header of relayed requests. It has the version of the permissions that authorized the request, or
-// "operator". In an answer, it means that the permissions have changed and the request had no effect.
+// HeaderVersion is the header in which a relayed request carries the version of the permissions that authorized it, or
+// the word "operator". In a response, the header means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
-// headerCaller is a header of relayed pulls. It has a relayedCaller as JSON.
+// headerCaller is the header in which a relayed pull carries its caller, as a JSON-encoded relayedCaller.
 const headerCaller = "Pier-Caller"
 
+// relayedCaller is a caller as it is sent to another node. Name and Until are separate fields because the JSON encoding
+// of auth.Caller omits them.
 type relayedCaller struct {
 	Name   string
 	Until  time.Time
 	Caller auth.Caller
 }
 
-// AuthorizeRelayedPull decides about the caller of a session from FromPeer with this node's permissions, since the
-// relaying node lags behind. It returns fsm.ErrAccessChanged if they refuse the pull.
+// AuthorizeRelayedPull authorizes a relayed pull again with this node's permissions, because the relaying node lags
+// behind and may have used outdated ones. The session must come from FromPeer. AuthorizeRelayedPull returns
+// fsm.ErrAccessChanged if the caller may no longer pull the repository.
 func (s *Session) AuthorizeRelayedPull(r *http.Request, repo fsm.Repo) error {
 	if s.IsOperator() {
 		return nil
 	}
-	now, err := s.control.Snapshot()
+
+	snap, err := s.control.Snapshot()
 	if err != nil {
 		return err
 	}
-	var given relayedCaller
-	if json.Unmarshal([]byte(r.Header.Get(headerCaller)), &given) != nil {
+
+	var relayed relayedCaller
+	if err := json.Unmarshal([]byte(r.Header.Get(headerCaller)), &relayed); err != nil {
 		return fsm.ErrAccessChanged
 	}
-	given.Caller.Name, given.Caller.Until = given.Name, given.Until
-	p := Permission{Need: Pull, Repo: repo}
-	c, ok := now.Permissions.Renew(given.Caller, s.control.Now())
-	if !ok || !p.allows(now.Permissions, c) {
+	relayed.Caller.Name = relayed.Name
+	relayed.Caller.Until = relayed.Until
+
+	pull := Permission{Need: Pull, Repo: repo}
+	caller, ok := snap.Permissions.Renew(relayed.Caller, s.control.Now())
+	if !ok || !pull.allows(snap.Permissions, caller) {
 		return fsm.ErrAccessChanged
 	}
-	s.caller, s.needs, s.snapshot, s.version = c, p, now, now.version
+
+	s.caller = caller
+	s.needs = pull
+	s.snapshot = snap
+	s.version = snap.version
 	return nil
 }
 
-// FromPeer returns the session of a request that another node authorized and relays. It returns an *apierr.Error if the
-// request has no valid HeaderVersion.
-func (c *Control) FromPeer(x *request.Info, r *http.Request) (*Session, error) {
-	s := &Session{Request: x, control: c, relayed: true}
-	given := r.Header.Get(HeaderVersion)
-	if given == string(auth.KindOperator) {
+// FromPeer returns the session for a request that another node has authorized and relayed to this one. It returns an
+// *apierr.Error if HeaderVersion is missing or malformed.
+func (c *Control) FromPeer(info *request.Info, r *http.Request) (*Session, error) {
+	s := &Session{Request: info, control: c, relayed: true}
+
+	header := r.Header.Get(HeaderVersion)
+	if header == string(auth.KindOperator) {
 		s.caller = auth.Operator()
 		return s, nil
 	}
-	var err error
-	if s.version, err = strconv.ParseUint(given, 10, 64); err != nil {
+
+	version, err := strconv.ParseUint(header, 10, 64)
+	if err != nil {
 		return nil, apierr.New(403, apierr.Denied, "the relaying node did not say how it authorized this request")
 	}
+
+	s.version = version
 	return s, nil
 }
 
-// Relay sets the headers of a relayed request. The other node doesn't get the client's credentials.
+// Relay prepares the headers of a request that is about to be relayed to another node. It removes the client's
+// credentials, and states instead how this node authorized the request.
 func (s *Session) Relay(h http.Header) {
 	h.Del("Authorization")
-	if h.Del(headerCaller); s.needs.Need == Pull {
-		caller, _ := json.Marshal(relayedCaller{s.caller.Name, s.caller.Until, s.caller}) // without it, the pull is refused
+	h.Del(headerCaller)
+
+	if s.needs.Need == Pull {
+		// If encoding fails, the header stays empty and the other node denies the pull.
+		caller, _ := json.Marshal(relayedCaller{Name: s.caller.Name, Until: s.caller.Until, Caller: s.caller})
 		h.Set(headerCaller, string(caller))
 	}
+
 	h.Set(HeaderVersion, strconv.FormatUint(s.version, 10))
 	if s.IsOperator() {
 		SetOperator(h)
 	}
 }
 
-// SetOperator marks a request that this node sends to another node for itself, not for a client.
+// SetOperator gives a request to another node the operator's unrestricted permissions. Use it for requests that this
+// node sends on its own behalf, rather than for a client.
 func SetOperator(h http.Header) { h.Set(HeaderVersion, string(auth.KindOperator)) }
 
-// MayMonitor reports whether the caller may run the checks of `pier doctor`.
+// MayMonitor reports whether the caller has the monitor permission, which is needed to run the checks of `pier doctor`.
 func (s *Session) MayMonitor() bool {
-	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.HasOnCluster(s.caller, auth.Monitor)
+	if s.IsOperator() {
+		return true
+	}
+
+	return s.snapshot != nil && s.snapshot.Permissions.HasOnCluster(s.caller, auth.Monitor)
 }
 
-// CheckPassword returns nil if password is the caller's own. A wrong one counts as a failed login, and is an
-// *apierr.Error with the status 403, since the caller stays logged in.
+// CheckPassword returns nil if password is the caller's current password. A wrong password counts as a failed login,
+// and yields an *apierr.Error with status 403 rather than 401, because the caller remains logged in.
 func (s *Session) CheckPassword(ctx context.Context, password string) error {
 	if s.snapshot == nil {
 		return errNoSession
 	}
+
 	_, err := s.control.logins.Login(ctx, s.snapshot.Permissions, s.caller.Name, password, s.Request.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return apierr.New(403, apierr.Denied, "the current password is wrong")
 	}
+
 	return s.control.loginError(err)
 }

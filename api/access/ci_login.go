@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 
 	"pier/api/apierr"
@@ -9,74 +8,100 @@ import (
 	"pier/api/identity"
 )
 
-// RuleResult is what a trust rule decides about an ID token. Err is nil if the rule accepts it.
+// RuleResult is the outcome of checking an ID token against one trust rule. Err is nil if the rule accepts the token.
 type RuleResult struct {
 	Rule   identity.Rule
 	Err    error
 	claims identity.Claims
 }
 
-// CheckRules checks an ID token against each trust rule for its issuer. If robot isn't empty, it uses only the rules
-// for that robot. If there is no such rule, it contacts no issuer.
-func (a *authenticator) CheckRules(ctx context.Context, s *Snapshot, robot, token string) []RuleResult {
+// CheckRules checks an ID token against every trust rule that names the token's issuer, and returns one result per
+// rule. If robot isn't empty, only that robot's rules are checked. The issuer is contacted only if some rule applies.
+func (a *authenticator) CheckRules(ctx context.Context, snap *Snapshot, robot, token string) []RuleResult {
 	issuer, ok := identity.IssuerOf(token)
 	if !ok {
 		return nil
 	}
-	var out []RuleResult
-	verified := map[identity.Issuer]RuleResult{} // several rules may have one issuer
-	for _, r := range s.Rules {
-		if r.Issuer != issuer || robot != "" && r.Robot != robot {
+
+	// Several rules may share the same issuer settings, in which case the token is verified only once.
+	verified := map[identity.Issuer]RuleResult{}
+
+	var results []RuleResult
+	for _, rule := range snap.Rules {
+		forOtherRobot := robot != "" && rule.Robot != robot
+		if rule.Issuer != issuer || forOtherRobot {
 			continue
 		}
-		result, ok := verified[r.TokenIssuer()]
+
+		result, ok := verified[rule.TokenIssuer()]
 		if !ok {
-			result.claims, result.Err = a.issuers.Verify(ctx, r.TokenIssuer(), token)
-			verified[r.TokenIssuer()] = result
+			result.claims, result.Err = a.issuers.Verify(ctx, rule.TokenIssuer(), token)
+			verified[rule.TokenIssuer()] = result
 		}
-		result.Rule = r
+
+		result.Rule = rule
 		if result.Err == nil {
-			result.Err = r.Admits(result.claims)
+			result.Err = rule.Admits(result.claims)
 		}
-		out = append(out, result)
+		results = append(results, result)
 	}
-	return out
+
+	return results
 }
 
-// byJob returns the robot that a CI job's ID token stands for. If known is false, no trust rule matches the token's
-// issuer and the robot's name.
+// byJob authenticates a CI job by its ID token, and returns the robot that the job acts as. known is false if no trust
+// rule applies to the token's issuer and the given robot name.
 func (a *authenticator) byJob(
-	ctx context.Context, s *Snapshot, robot, token string,
-) (c auth.Caller, known bool, err error) {
-	results := a.CheckRules(ctx, s, robot, token)
+	ctx context.Context, snap *Snapshot, robot, token string,
+) (caller auth.Caller, known bool, err error) {
+	results := a.CheckRules(ctx, snap, robot, token)
 	if len(results) == 0 {
 		return auth.Caller{}, false, nil
 	}
+
+	var failure error
 	for _, result := range results {
 		if result.Err == nil {
 			result.Err = a.bindings.bindProject(ctx, result.Rule, result.claims)
 		}
 		if result.Err != nil {
-			if err == nil || !isRejection(result.Err) {
-				err = result.Err
+			// Prefer an error such as an unreachable issuer over a rejection, because a retry may then succeed.
+			if failure == nil || !isRejection(result.Err) {
+				failure = result.Err
 			}
 			continue
 		}
-		rule := auth.Rule(result.Rule.Name, result.Rule.Robot, result.Rule.Generation)
-		found, ok := s.Permissions.WorkloadCaller(rule, result.claims.Expires, a.Now())
+
+		candidate, err := a.robotFor(snap, result)
 		switch {
-		case !ok:
-			err = cmp.Or(s.Permissions.CheckExpiry(rule.Robot, a.Now()),
-				unauthorized("the ID token is for the robot %s, which is not active", rule.Robot))
-		case c.Name != "" && c.Name != found.Name:
+		case err != nil:
+			failure = err
+		case caller.Name == "":
+			caller = candidate
+		case caller.Name != candidate.Name:
 			return auth.Caller{}, true, apierr.New(400, apierr.Unsupported,
-				"trust rules accept the ID token for %s and for %s; send one of them as the username", c.Name, found.Name)
-		case c.Name == "":
-			c = found
+				"trust rules accept the ID token for %s and for %s; send one of them as the username",
+				caller.Name, candidate.Name)
 		}
 	}
-	if c.Name != "" {
-		return c, true, nil
+
+	if caller.Name == "" {
+		return auth.Caller{}, true, a.idTokenError(failure)
 	}
-	return auth.Caller{}, true, a.idTokenError(err)
+
+	return caller, true, nil
+}
+
+// robotFor returns the robot of a trust rule that has accepted an ID token. It fails if the robot isn't active.
+func (a *authenticator) robotFor(snap *Snapshot, accepted RuleResult) (auth.Caller, error) {
+	rule := auth.Rule(accepted.Rule.Name, accepted.Rule.Robot, accepted.Rule.Generation)
+	if robot, ok := snap.Permissions.WorkloadCaller(rule, accepted.claims.Expires, a.Now()); ok {
+		return robot, nil
+	}
+
+	if err := snap.Permissions.CheckExpiry(rule.Robot, a.Now()); err != nil {
+		return auth.Caller{}, err
+	}
+
+	return auth.Caller{}, unauthorized("the ID token is for the robot %s, which is not active", rule.Robot)
 }

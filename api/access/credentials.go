@@ -12,73 +12,98 @@ import (
 	"pier/api/identity"
 )
 
-// IsEmptyLogin reports whether the value of an Authorization header has no secret. Clients send such headers when they
-// have no credentials, so the request is anonymous.
+// IsEmptyLogin reports whether the value of an Authorization header contains neither a password nor a token. Some
+// clients send such a header when they have no credentials, so the request should be treated as anonymous.
 func IsEmptyLogin(header string) bool {
 	scheme, value, _ := strings.Cut(strings.TrimSpace(header), " ")
-	if !strings.EqualFold(scheme, "Basic") {
-		return value == "" && (scheme == "" || strings.EqualFold(scheme, "Bearer"))
+
+	switch {
+	case strings.EqualFold(scheme, "Basic"):
+		_, password, ok := parseBasic(header)
+		return ok && password == ""
+	case scheme == "", strings.EqualFold(scheme, "Bearer"):
+		return value == ""
+	default:
+		return false
 	}
-	_, password, ok := parseBasic(header)
-	return ok && password == ""
 }
 
-// parseBasic returns the name and the password of Basic credentials. It accepts base64 without padding or with the
-// alphabet for URLs, the newline that `echo NAME:PASSWORD | base64` adds, and a secret in place of the name.
+// parseBasic extracts the name and password from a Basic Authorization header. It is more lenient than net/http: it
+// accepts unpadded and URL-safe base64, the newline that `echo NAME:PASSWORD | base64` adds, and a secret that was sent
+// in place of the name.
 func parseBasic(header string) (name, password string, ok bool) {
-	_, value, _ := strings.Cut(strings.TrimSpace(header), " ")
-	value = strings.NewReplacer("-", "+", "_", "/", "=", "", " ", "").Replace(value)
-	text, err := base64.RawStdEncoding.DecodeString(value)
-	name, password, ok = strings.Cut(strings.TrimRight(string(text), "\r\n"), ":")
+	_, encoded, _ := strings.Cut(strings.TrimSpace(header), " ")
+	encoded = strings.NewReplacer("-", "+", "_", "/", "=", "", " ", "").Replace(encoded)
+
+	decoded, err := base64.RawStdEncoding.DecodeString(encoded)
+	validBase64 := err == nil
+
+	name, password, hasColon := strings.Cut(strings.TrimRight(string(decoded), "\r\n"), ":")
 	if auth.IsSecret(name) {
-		return "", name, err == nil
+		return "", name, validBase64
 	}
-	return name, password, err == nil && (ok || name == "")
+
+	return name, password, validBase64 && (hasColon || name == "")
 }
 
-// placeholderNames are what clients send as the name when they have only a token.
+// placeholderNames lists the user names that clients make up when they only have a token.
 var placeholderNames = []string{
 	"", "<token>", "00000000-0000-0000-0000-000000000000", "_token", "gitlab-ci-token", "oauth2", "oauth2accesstoken",
 	"token", "x-access-token",
 }
 
-// accountOf returns the account that a login is for. If the name is a placeholder, the token in the password tells the
-// account. The result is empty for a CI job's ID token, since the trust rules tell its robot.
-func (a *authenticator) accountOf(s *Snapshot, name, password string) string {
+// accountOf returns the name of the account that a client is logging in to. If name is a placeholder, the account is
+// derived from the token in the password field. For a CI job's ID token the result is then empty, because the trust
+// rules determine the robot.
+func (a *authenticator) accountOf(snap *Snapshot, name, password string) string {
 	if !slices.Contains(placeholderNames, name) {
 		return name
 	}
-	if c, err := a.Keys().Verify(auth.UseRefresh, password, a.Now()); err == nil {
-		return c.Name
+
+	if owner, err := a.Keys().Verify(auth.UseRefresh, password, a.Now()); err == nil {
+		return owner.Name
 	}
 	if auth.IsSecret(password) {
-		return cmp.Or(s.Permissions.OwnerOf(password), name)
+		return cmp.Or(snap.Permissions.OwnerOf(password), name)
 	}
-	p, _ := s.Permissions.Find(name)
-	if _, isToken := identity.IssuerOf(password); isToken && p.Kind != auth.KindRobot {
+
+	principal, _ := snap.Permissions.Find(name)
+	_, isIDToken := identity.IssuerOf(password)
+	if isIDToken && principal.Kind != auth.KindRobot {
 		return ""
 	}
-	return name // a user may have this name
+
+	// A real account may have a name that looks like a placeholder.
+	return name
 }
 
-// tokenForm returns the fields of a POST to the token service. Clients leave out the grant type, put the scope into the
-// query, and send the password in the Authorization header. Secrets in the query are ignored, since proxies log them.
+// tokenForm returns the normalized form of a POST to the token service. It accommodates clients that omit the grant
+// type, put the scope in the query string, or send the password in the Authorization header. It ignores secrets in the
+// query string, because proxies log them.
 func tokenForm(r *http.Request) url.Values {
 	form := r.PostForm
 	form["scope"] = r.Form["scope"]
+
 	if !form.Has("password") && hasScheme(r, "Basic") {
 		name, password, _ := parseBasic(r.Header.Get("Authorization"))
 		form.Set("username", name)
 		form.Set("password", password)
 	}
-	switch grant, token := form.Get("grant_type"), form.Get("refresh_token"); {
-	case auth.IsSecret(token): // Docker's file has a secret as its identitytoken
+
+	grant := form.Get("grant_type")
+	refreshToken := form.Get("refresh_token")
+	refreshesWithPassword := grant == "refresh_token" && refreshToken == "" && form.Has("password")
+
+	switch {
+	case auth.IsSecret(refreshToken):
+		// The user has put a robot secret or personal token in the identitytoken field of Docker's config file.
 		form.Set("grant_type", "password")
-		form.Set("password", token)
-	case grant == "" && token != "":
+		form.Set("password", refreshToken)
+	case grant == "" && refreshToken != "":
 		form.Set("grant_type", "refresh_token")
-	case grant == "", grant == "client_credentials", grant == "refresh_token" && token == "" && form.Has("password"):
+	case grant == "", grant == "client_credentials", refreshesWithPassword:
 		form.Set("grant_type", "password")
 	}
+
 	return form
 }

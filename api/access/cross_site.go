@@ -9,8 +9,8 @@ import (
 	"pier/api/apierr"
 )
 
-// rejectCrossSite refuses a change that comes from a web page of another site (CSRF). A browser adds its certificate
-// and a saved password to such requests, but never a token.
+// rejectCrossSite guards against cross-site request forgery (CSRF) by rejecting writes from other sites' web pages.
+// Browsers attach client certificates and saved passwords to such requests automatically, but never bearer tokens.
 func rejectCrossSite(r *http.Request) error {
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		return apierr.New(403, apierr.Denied,
@@ -22,25 +22,29 @@ func rejectCrossSite(r *http.Request) error {
 var errOtherSite error = apierr.New(403, apierr.Denied,
 	"a web page of another site sent this request without a login")
 
-// CheckHost protects endpoints that need no login. It refuses requests from web pages of other sites. It also refuses
-// host names that aren't the registry's own, if public DNS could resolve them to this machine (DNS rebinding). A
-// refusal is an *apierr.Error.
+// CheckHost protects unauthenticated endpoints from malicious web pages. It rejects cross-site writes. To prevent DNS
+// rebinding, it also rejects any public host name that isn't one of the registry's own. The error is an *apierr.Error
+// with status 403.
 func (n Network) CheckHost(r *http.Request) error {
-	if new(http.CrossOriginProtection).Check(r) != nil {
+	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		return errOtherSite
 	}
-	// A proxy may replace Host. Some proxies append the browser's Host to an X-Forwarded-Host that the page has forged,
-	// so all of its values are checked.
+
+	// A proxy may have replaced Host, so check X-Forwarded-Host too. Check all of its values, because some proxies
+	// append the browser's real Host to a value that the page has forged.
 	hosts := r.Host + "," + strings.Join(r.Header.Values("X-Forwarded-Host"), ",")
 	for host := range strings.SplitSeq(hosts, ",") {
 		host = HostName(strings.TrimSpace(host))
 		if isPrivateName(host) || n.IsOwnName(host) {
 			continue
 		}
+
 		host = apierr.OneLine(host)
 		return apierr.New(403, apierr.Denied,
-			"%s is not a known name of this registry; set hostnames=%s, or log in as a user (pier user add)", host, host)
+			"%s is not a known name of this registry; set hostnames=%s, or log in as a user (pier user add)",
+			host, host)
 	}
+
 	return nil
 }
 
@@ -49,8 +53,15 @@ var privateSuffixes = []string{
 	".localhost", ".local", ".lan", ".internal", ".intranet", ".private", ".corp", ".home", ".home.arpa", ".test",
 }
 
+// isPrivateName reports whether host is out of reach of public DNS, and so can't be used for DNS rebinding. That is
+// true of IP addresses, names without a dot, and names in private domains.
 func isPrivateName(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err == nil || !strings.Contains(host, ".") ||
-		slices.ContainsFunc(privateSuffixes, func(s string) bool { return strings.HasSuffix(host, s) })
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+	if !strings.Contains(host, ".") {
+		return true
+	}
+
+	return slices.ContainsFunc(privateSuffixes, func(suffix string) bool { return strings.HasSuffix(host, suffix) })
 }

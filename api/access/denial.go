@@ -10,7 +10,7 @@ import (
 	"pier/api/auth"
 )
 
-// ErrLogin refuses a request that needs a login or a token with more scope.
+// ErrLogin is the 401 error for a request that needs credentials, or a token with more scopes.
 var ErrLogin error = apierr.New(401, apierr.Unauthorized,
 	"log in first (docker login, pier login), or use a token that allows this")
 
@@ -18,11 +18,11 @@ var errNoCertificate = apierr.New(401, apierr.Unauthorized,
 	"log in first (docker login, pier login), use a token that allows this, or send a client certificate of a CA that "+
 		"this registry accepts")
 
-// NoUser is the message for clients of a registry that started closed.
+// NoUser is the message that clients see when the registry requires authentication, but has no user yet.
 const NoUser = "this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node " +
 	"with --open (PIER_OPEN=true) to let everyone push and delete"
 
-// errSocketOnly refuses admin calls over the network while access control is off.
+// errSocketOnly is the error for an admin call that arrives over the network while access control is off.
 var errSocketOnly error = apierr.New(403, apierr.Denied,
 	"access control is off, so there are no administrators: run this command on the node itself, with its --data-dir")
 
@@ -34,18 +34,23 @@ var errNotPullAll error = apierr.New(403, apierr.Denied,
 var errNotAccount error = apierr.New(403, apierr.Denied,
 	"this needs a user that has logged in with a password or at a provider, not a robot, a token or a certificate")
 
-// denial returns why the caller lacks the permission. The status is 401 if another token or a login could give the
-// permission. The answer doesn't depend on whether the repository exists.
-func (p Permission) denial(perms *auth.Permissions, c auth.Caller) error {
-	if c.Kind == auth.KindAnonymous || p.allows(perms, c.Unlimited()) {
+// denial returns the error for a caller that lacks the permission. The status is 401 if logging in or using a token
+// with more scopes could help, and 403 otherwise. The error never reveals whether the repository exists.
+func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
+	if caller.Kind == auth.KindAnonymous || p.allows(perms, caller.Unlimited()) {
 		return ErrLogin
 	}
-	if owner := c.Unlimited(); c.PersonalToken != "" && p.Need != Account {
-		if owner.PersonalToken = ""; p.allows(perms, owner) {
+
+	if caller.PersonalToken != "" && p.Need != Account {
+		owner := caller.Unlimited()
+		owner.PersonalToken = ""
+		if p.allows(perms, owner) {
 			return apierr.New(403, apierr.Denied,
-				"a personal token can only pull, and push and delete unless it is read-only; log in as %s for this", c.Name)
+				"a personal token can only pull, and push and delete unless it is read-only; log in as %s for this",
+				caller.Name)
 		}
 	}
+
 	switch p.Need {
 	case Account:
 		return errNotAccount
@@ -58,64 +63,87 @@ func (p Permission) denial(perms *auth.Permissions, c auth.Caller) error {
 	case PullAll:
 		return errNotPullAll
 	}
-	text, missing := "%s has no right to %s on %s", p.right()
-	if perms.LacksPull(c.Unlimited(), missing, string(p.Repo)) {
-		text, missing = "%s may %s on %s only with the right to pull", auth.Pull
+
+	text := "%s has no right to %s on %s"
+	missing := p.right()
+	if perms.LacksPull(caller.Unlimited(), missing, string(p.Repo)) {
+		text = "%s may %s on %s only with the right to pull"
+		missing = auth.Pull
 	}
+
 	return apierr.New(403, apierr.Denied, text+"; `pier access grant %s %s %s` grants it",
-		c.Name, p.right(), p.Repo, c.Name, missing, p.Repo)
+		caller.Name, p.right(), p.Repo, caller.Name, missing, p.Repo)
 }
 
-// Challenge adds a WWW-Authenticate challenge to a 401. It tells the client how to log in or get a token for p. The
-// token service itself passes the zero Permission. Until the registry has a user, the message is NoUser. Other errors
-// stay as they are.
+// Challenge adds a WWW-Authenticate challenge to a 401 error, which tells the client how to log in or get a token for
+// p. The token service itself passes the zero Permission. If the registry has no user yet, the error's message is
+// replaced with NoUser. Other errors are returned unchanged.
 func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	err = c.challenge(r, err, p)
-	refused, ok := errors.AsType[*apierr.Error](err)
-	if !ok || refused.Status != http.StatusUnauthorized && !errors.Is(err, errPlaintext) {
+
+	denied, ok := errors.AsType[*apierr.Error](err)
+	needsLogin := ok && (denied.Status == http.StatusUnauthorized || errors.Is(err, errPlaintext))
+	if !needsLogin {
 		return err
 	}
-	s, _ := c.Snapshot()
-	if s == nil || !s.NoUser {
+
+	snap, _ := c.Snapshot()
+	if snap == nil || !snap.NoUser {
 		return err
 	}
-	out := apierr.New(401, apierr.Unauthorized, NoUser)
-	out.Challenge = refused.Challenge
-	// Clients show no message of a 401 without a challenge, but they show the refusal of the token service. Over HTTP
-	// there is a challenge only while the registry has no secret that a client could expose.
-	if s.empty && out.Challenge == "" && p != (Permission{}) {
-		out.Challenge = c.bearerChallenge(r, p)
+
+	response := apierr.New(401, apierr.Unauthorized, NoUser)
+	response.Challenge = denied.Challenge
+
+	// Clients hide the message of a 401 that has no challenge, but they do print errors from the token service. So send
+	// them there even over plain HTTP, as long as the registry has no credentials that they could expose.
+	isTokenService := p == Permission{}
+	if snap.empty && response.Challenge == "" && !isTokenService {
+		response.Challenge = c.bearerChallenge(r, p)
 	}
-	return out
+
+	return response
 }
 
+// challenge returns a copy of a 401 error with a Basic or Bearer challenge added. It returns other errors unchanged.
 func (c *Control) challenge(r *http.Request, err error, p Permission) error {
-	refused, ok := errors.AsType[*apierr.Error](err)
-	if !ok || refused.Status != http.StatusUnauthorized || refused.Challenge != "" {
+	denied, ok := errors.AsType[*apierr.Error](err)
+	if !ok || denied.Status != http.StatusUnauthorized || denied.Challenge != "" {
 		return err
 	}
+
 	if c.isExposed(r) {
-		return errPlaintext // else the client would answer with a password
+		// A challenge would prompt the client to send its password unencrypted.
+		return errPlaintext
 	}
-	out := *refused
-	if p.Need == PullAll || p == (Permission{}) { // these endpoints accept a password
-		out.Challenge = "Basic realm=" + quote(auth.Service)
-		return &out
+
+	response := *denied
+	expectsPassword := p.Need == PullAll || p == Permission{}
+	if expectsPassword {
+		response.Challenge = "Basic realm=" + quote(auth.Service)
+		return &response
 	}
-	login := errors.Is(err, ErrLogin)
-	if login && c.ClientCerts != nil && r.Header.Get("Authorization") == "" {
-		out = *errNoCertificate // Go's clients silently send no certificate if its CA isn't accepted here
+
+	needsLogin := errors.Is(err, ErrLogin)
+	if needsLogin && c.ClientCerts != nil && r.Header.Get("Authorization") == "" {
+		// Mention certificates, because Go clients silently withhold a certificate whose CA the server doesn't accept.
+		response = *errNoCertificate
 	}
-	out.Challenge = c.bearerChallenge(r, p)
+
+	response.Challenge = c.bearerChallenge(r, p)
 	if scope := p.scope(); scope != "" {
-		out.Challenge += ",scope=" + quote(scope)
+		response.Challenge += ",scope=" + quote(scope)
 	}
-	if hasScheme(r, "Bearer") && login {
-		out.Challenge += `,error="insufficient_scope"`
-	} else if hasScheme(r, "Bearer") {
-		out.Challenge += `,error="invalid_token"`
+
+	if hasScheme(r, "Bearer") {
+		if needsLogin {
+			response.Challenge += `,error="insufficient_scope"`
+		} else {
+			response.Challenge += `,error="invalid_token"`
+		}
 	}
-	return &out
+
+	return &response
 }
 
 func (c *Control) bearerChallenge(r *http.Request, p Permission) string {
@@ -123,15 +151,18 @@ func (c *Control) bearerChallenge(r *http.Request, p Permission) string {
 	if p.Namespace != "" {
 		realm += "?ns=" + url.QueryEscape(p.Namespace)
 	}
+
 	return "Bearer realm=" + quote(realm) + ",service=" + quote(auth.Service)
 }
 
-// quote returns a quoted string for a header. It drops characters that such a string can't have.
+// quote formats s as a quoted string for an HTTP header. It drops quotes, backslashes, and all but printable ASCII.
 func quote(s string) string {
-	return `"` + strings.Map(func(c rune) rune {
+	safe := strings.Map(func(c rune) rune {
 		if c < ' ' || c > '~' || c == '"' || c == '\\' {
 			return -1
 		}
 		return c
-	}, s) + `"`
+	}, s)
+
+	return `"` + safe + `"`
 }

@@ -14,48 +14,58 @@ import (
 	"pier/fsm"
 )
 
-// Lookup returns the caller for a name without checking credentials: a user or robot of the state, or a user of a
-// provider. It returns false if no login with the name is possible. The error is model.ErrUnavailable if a provider
-// doesn't answer.
-func (c *Control) Lookup(ctx context.Context, s *Snapshot, name string) (auth.Caller, bool, error) {
-	p, known := s.Permissions.Find(name)
-	recorded, active := s.Permissions.Active(name, c.Now())
-	if known && (p.Provider == "" || !active) || auth.CheckName(name) != nil {
+// Lookup returns the caller that a login with the given name would yield, without checking any credentials. The name
+// may belong to a stored user or robot, or to a user in an LDAP directory. Lookup returns false if nobody can log in
+// with the name, and model.ErrUnavailable if a directory doesn't respond.
+func (c *Control) Lookup(ctx context.Context, snap *Snapshot, name string) (auth.Caller, bool, error) {
+	principal, hasRecord := snap.Permissions.Find(name)
+	recorded, active := snap.Permissions.Active(name, c.Now())
+
+	recordDecides := hasRecord && (principal.Provider == "" || !active)
+	if recordDecides || auth.CheckName(name) != nil {
 		return recorded, active, nil
 	}
+
 	caller, err := c.providers.Find(ctx, name)
 	switch {
-	case known && (err != nil || caller.Provider != p.Provider): // the record has only the groups set in Pier
+	case hasRecord && (err != nil || caller.Provider != principal.Provider):
+		// Fall back on the stored record, although it only has the groups that were assigned in Pier.
 		return recorded, true, nil
 	case errors.Is(err, auth.ErrWrongLogin):
 		return caller, false, nil
 	case err != nil:
 		return caller, false, c.loginError(err)
 	}
-	caller, ok := s.Permissions.FromProvider(caller, c.Now())
+
+	caller, ok := snap.Permissions.FromProvider(caller, c.Now())
 	return caller, ok, nil
 }
 
-// TryLogin tries a login at a provider. It returns fsm.ErrDocumentUnknown if there is no such provider. A failed login
-// is in the report, and isn't an error.
-func (c *Control) TryLogin(ctx context.Context, t client.ProviderTest) (client.ProviderReport, error) {
+// TryLogin performs a test login against an identity provider. A failed login is described in the report, and isn't an
+// error. TryLogin returns fsm.ErrDocumentUnknown if the provider doesn't exist.
+func (c *Control) TryLogin(ctx context.Context, test client.ProviderTest) (client.ProviderReport, error) {
+	// Taking a snapshot brings c.providers up to date.
 	if _, err := c.Snapshot(); err != nil {
 		return client.ProviderReport{}, err
 	}
-	report, ok := c.providers.Try(ctx, t)
+
+	report, ok := c.providers.Try(ctx, test)
 	if !ok {
 		return report, fsm.ErrDocumentUnknown
 	}
+
 	return report, nil
 }
 
-// Diagnose checks whether this node reaches the providers and the issuers of ID tokens, at most 16 at a time.
+// Diagnose checks whether this node can reach the configured LDAP directories and ID token issuers. It returns one
+// finding for each, in no particular order.
 func (c *Control) Diagnose(ctx context.Context) []client.Finding {
-	s, err := c.Snapshot()
+	snap, err := c.Snapshot()
 	if err != nil {
 		return nil
 	}
-	var out []client.Finding
+
+	var findings []client.Finding
 	for name, err := range c.providers.Reach(ctx) {
 		f := client.Fine("provider "+name, "all its servers accept the bind user")
 		if err != nil {
@@ -64,20 +74,29 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 				client.Textf("its users can log in here as long as one server answers; `pier provider test %s` shows "+
 					"the steps", name))
 		}
-		out = append(out, f)
+		findings = append(findings, f)
 	}
+
+	return append(findings, c.diagnoseIssuers(ctx, snap)...)
+}
+
+// diagnoseIssuers contacts the issuers of all OpenID providers and trust rules, up to 16 at a time.
+func (c *Control) diagnoseIssuers(ctx context.Context, snap *Snapshot) []client.Finding {
 	issuers := map[identity.Issuer]bool{}
-	for _, p := range s.Providers {
-		if p.OIDC != nil {
-			issuers[p.Issuer()] = true
+	for _, provider := range snap.Providers {
+		if provider.OIDC != nil {
+			issuers[provider.Issuer()] = true
 		}
 	}
-	for _, r := range s.Rules {
-		issuers[r.TokenIssuer()] = true
+	for _, rule := range snap.Rules {
+		issuers[rule.TokenIssuer()] = true
 	}
+
+	var findings []client.Finding
 	var mu sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(16)
+
 	for issuer := range issuers {
 		group.Go(func() error {
 			f := client.Fine("issuer "+issuer.URL, "this node can get its keys")
@@ -85,12 +104,14 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 				f = client.Warning(f.Check, apierr.OneLine(err.Error()),
 					"let this node reach the issuer: the keys that the node has cached are valid for a day")
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
-			out = append(out, f)
+			findings = append(findings, f)
 			return nil
 		})
 	}
+
 	_ = group.Wait()
-	return out
+	return findings
 }

@@ -1,7 +1,8 @@
-// Package access authenticates and authorizes requests. It uses the users, robots, grants, providers and trust rules of
-// the replicated state.
+// Package access authenticates and authorizes HTTP requests, based on the users, robots, grants, identity providers and
+// trust rules in the replicated state. Start reading at [Control.Authorize], and at [Control.ServeToken] for the token
+// service. DESIGN.md explains the main decisions.
 //
-// Authorize returns a Session, which every handler gets as an argument. Only a Session can change the replicated
-// state or wait for it, and the zero Session can do neither. A request that waits for a newer state is authorized
-// again by that state. The state refuses a change that was authorized by outdated permissions.
+// Authorize returns a [Session], which every handler receives as an argument. A handler can change the replicated state
+// or wait for it only through a Session, and the zero Session can do neither. A request that waits for a newer state is
+// authorized again against that state. The state machine rejects a change that was authorized by outdated permissions.
 package access

@@ -5,14 +5,19 @@ import (
 	"pier/api/request"
 )
 
-// warnOfExpiry tells the caller if its credentials expire within two weeks.
-func (c *Control) warnOfExpiry(x *request.Info, caller auth.Caller) {
+// warnOfExpiry adds a warning to the response if the caller's robot account, robot secret or personal token expires
+// within two weeks.
+func (c *Control) warnOfExpiry(info *request.Info, caller auth.Caller) {
 	if caller.Kind != auth.KindRobot && caller.PersonalToken == "" {
 		return
 	}
-	if s, err := c.Snapshot(); err == nil {
-		if e, near := s.Permissions.NearExpiry(caller, c.Now()); near {
-			x.Warn(e.Notice(c.Now()))
-		}
+
+	snap, err := c.Snapshot()
+	if err != nil {
+		return
+	}
+
+	if expiry, near := snap.Permissions.NearExpiry(caller, c.Now()); near {
+		info.Warn(expiry.Notice(c.Now()))
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"pier/internal/wait"
 )
 
-// FirstUser adds the administrator that the settings name, unless the cluster has had a user. All nodes may have the
-// setting: one of them adds the user.
+// FirstUser creates the initial administrator from the admin-user and admin-password-file settings, unless the cluster
+// has ever had a user. It is safe to configure this on every node, because only one of them will add the user.
 type FirstUser struct {
 	Name         string
 	PasswordFile string
@@ -26,16 +26,19 @@ type FirstUser struct {
 	Logger       *slog.Logger
 }
 
-// Run adds the user as soon as the cluster is available. It returns nil if ctx ends before. An error names the setting
-// that is wrong.
-func (u FirstUser) Run(ctx context.Context) (err error) {
+// Run adds the user as soon as the cluster is available. It returns nil if ctx is done before then. If the name or the
+// password file is unusable, the error names the setting to fix.
+func (u FirstUser) Run(ctx context.Context) error {
+	var err error
 	_ = wait.Retry(ctx, time.Second, func() bool {
 		err = u.add(ctx)
 		return !errors.Is(err, model.ErrUnavailable)
 	})
+
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	return err
 }
 
@@ -43,6 +46,7 @@ func (u FirstUser) add(ctx context.Context) error {
 	if err := u.Log.Current(ctx); err != nil {
 		return err
 	}
+
 	mode, err := u.State.Setting(fsm.SettingAccess)
 	if err != nil {
 		return err
@@ -52,20 +56,25 @@ func (u FirstUser) add(ctx context.Context) error {
 			"`pier user` adds users and sets passwords", "user", u.Name)
 		return nil
 	}
+
 	password, err := os.ReadFile(u.PasswordFile)
 	if err != nil {
 		return fmt.Errorf("admin-password-file: %w", err)
 	}
-	hash, err := auth.HashPassword(strings.TrimRight(string(password), "\r\n"))
-	if err = errors.Join(err, auth.CheckName(u.Name)); err != nil {
+
+	hash, passwordErr := auth.HashPassword(strings.TrimRight(string(password), "\r\n"))
+	if err := errors.Join(passwordErr, auth.CheckName(u.Name)); err != nil {
 		return fmt.Errorf("admin-user: %w", err)
 	}
+
 	_, err = u.Log.Propose(ctx, fsm.PutPrincipal{Principal: fsm.Principal{Name: u.Name, Password: hash}})
 	if errors.Is(err, fsm.ErrPrincipalExists) {
-		return nil
+		return nil // Another node added the user first.
 	}
-	if err == nil {
-		u.Logger.Info("access control is on; added the administrator", "user", u.Name)
+	if err != nil {
+		return err
 	}
-	return err
+
+	u.Logger.Info("access control is on; added the administrator", "user", u.Name)
+	return nil
 }

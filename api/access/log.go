@@ -7,71 +7,92 @@ import (
 	"pier/images"
 )
 
-// Wait returns once the local state is fresh enough. If that state no longer gives the caller the permission, the error
-// is ErrLogin. If there is no quorum for images.Latest, it is model.ErrUnavailable.
-func (s *Session) Wait(ctx context.Context, f images.Freshness) error {
+// Wait blocks until this node's state is as fresh as requested, and then authorizes the request again. It returns
+// ErrLogin if the caller has lost the permission, and model.ErrUnavailable if images.Latest was requested but the
+// cluster has no quorum.
+func (s *Session) Wait(ctx context.Context, freshness images.Freshness) error {
 	if s.control == nil {
 		return errNoSession
 	}
-	stale, err := s.control.log.Wait(ctx, s.Who(), f)
+
+	stale, err := s.control.log.Wait(ctx, s.Who(), freshness)
 	if stale != nil {
 		s.Stale = stale
 	}
+
 	return err
 }
 
-// Snapshot waits as Wait does, and returns the permissions of that state. It returns the errors of Wait.
-func (s *Session) Snapshot(ctx context.Context, f images.Freshness) (*Snapshot, error) {
-	if err := s.Wait(ctx, f); err != nil {
+// Snapshot waits until this node's state is as fresh as requested, and returns the permissions in that state. It
+// returns the same errors as Wait.
+func (s *Session) Snapshot(ctx context.Context, freshness images.Freshness) (*Snapshot, error) {
+	if err := s.Wait(ctx, freshness); err != nil {
 		return nil, err
 	}
+
 	return s.control.Snapshot()
 }
 
-// Propose makes a change through the log, see images.GuardedLog.Propose. If the caller has lost the permission, the
-// error is ErrLogin.
+// Propose submits a command to the replicated log on the caller's behalf, and returns its result. It returns ErrLogin
+// if the caller has lost the permission in the meantime. See [images.GuardedLog.Propose] for the other errors.
 func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
 	if s.control == nil {
 		return nil, errNoSession
 	}
+
 	return s.control.log.Propose(ctx, s.Who(), cmd)
 }
 
-// Who returns the caller for package images.
+// Who returns the session's caller in the form that the functions of package images expect.
 func (s *Session) Who() images.Caller {
-	who := images.Caller{Name: s.caller.Name, Rights: rights{s}, Relayed: s.relayed}
+	caller := images.Caller{Name: s.caller.Name, Rights: rights{s}, Relayed: s.relayed}
 	if s.Request != nil {
-		who.Source, who.Request = s.Request.Source, s.Request
+		caller.Source = s.Request.Source
+		caller.Request = s.Request
 	}
-	return who
+
+	return caller
 }
 
-// rights implements images.Rights.
+// rights lets package images query and recheck a session's permissions. It implements images.Rights.
 type rights struct{ *Session }
 
+// Version returns the version of the permissions that authorized the session. It fails if the session is read-only.
 func (s rights) Version() (uint64, error) {
-	switch {
-	case s.needs.Need < Push && !s.relayed:
+	readOnly := s.needs.Need < Push && !s.relayed
+	if readOnly {
 		return 0, errNoSession
-	case s.IsOperator():
+	}
+
+	if s.IsOperator() {
 		return fsm.AnyAccess, nil
 	}
+
 	return s.version, nil
 }
 
+// Recheck authorizes the session again if the permissions have changed. It returns ErrLogin if they now deny access.
 func (s rights) Recheck() error {
 	if s.snapshot == nil {
 		return nil
 	}
-	now, err := s.control.Snapshot()
-	if err != nil || now == s.snapshot {
+
+	latest, err := s.control.Snapshot()
+	if err != nil {
 		return err
 	}
-	c, ok := now.Permissions.Renew(s.caller, s.control.Now())
-	if !ok || !s.needs.allows(now.Permissions, c) {
+	if latest == s.snapshot {
+		return nil
+	}
+
+	caller, ok := latest.Permissions.Renew(s.caller, s.control.Now())
+	if !ok || !s.needs.allows(latest.Permissions, caller) {
 		return ErrLogin
 	}
-	s.caller, s.snapshot, s.version = c, now, now.version
-	s.Request.Caller = c
+
+	s.caller = caller
+	s.snapshot = latest
+	s.version = latest.version
+	s.Request.Caller = caller
 	return nil
 }

@@ -7,21 +7,22 @@ import (
 )
 
 const (
-	// defaultAccessTokenTTL is the default of Config.TokenTTL.
+	// defaultAccessTokenTTL is how long an access token is valid if Config.TokenTTL isn't set.
 	defaultAccessTokenTTL = 5 * time.Minute
-	// refreshTokenTTL is how long `pier login` lasts.
+	// refreshTokenTTL is how long a user stays logged in after `pier login`.
 	refreshTokenTTL = 30 * 24 * time.Hour
 	// sessionTTL is how long a browser stays logged in.
 	sessionTTL = 12 * time.Hour
-	// oidcLoginTTL is how long a login at an OpenID provider is valid. Pier can check that the user still exists only
-	// at the next login.
+	// oidcLoginTTL is how long a login through an OpenID provider is valid. It is short because Pier can't tell whether
+	// the user still exists until the next login.
 	oidcLoginTTL = 12 * time.Hour
 )
 
 // boundedTTL shortens a token's lifetime, so that the token expires no later than the caller's credentials.
-func boundedTTL(life time.Duration, c auth.Caller, now time.Time) time.Duration {
-	if c.Until.IsZero() {
-		return life
+func boundedTTL(ttl time.Duration, caller auth.Caller, now time.Time) time.Duration {
+	if caller.Until.IsZero() {
+		return ttl
 	}
-	return min(life, c.Until.Sub(now))
+
+	return min(ttl, caller.Until.Sub(now))
 }

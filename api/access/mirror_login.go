@@ -10,95 +10,124 @@ import (
 	"pier/fsm"
 )
 
-// Clients send a mirror their login for the mirrored registry. If the mirror refuses it, they silently pull from that
-// registry. So in a mirror request, a login that isn't accepted counts as none. If the caller then lacks the right, it
-// gets the reason why its login failed.
+// A client that uses Pier as a registry mirror sends its credentials for the upstream registry, such as Docker Hub. If
+// Pier rejected them, the client would silently bypass the mirror. So a mirror request whose login fails is treated as
+// if it had no Authorization header. The client sees the login error only if the request is then denied.
 
-// Namespaces maps the names of mirrored registries to repositories here. mirror.Upstreams implements it.
+// Namespaces maps the repositories of upstream registries to local repositories. mirror.Upstreams implements it.
 type Namespaces interface {
+	// Mirrors reports whether Pier mirrors the registry ns, such as "docker.io".
 	Mirrors(ns string) bool
+	// Resolve returns the local repository that mirrors a repository of the registry ns.
 	Resolve(ns string, name fsm.Repo) (fsm.Repo, bool)
 }
 
-// withoutLogin returns the caller of a mirror request after its login has failed: the owner of its client certificate,
-// or else anonymous.
-func (a *authenticator) withoutLogin(x *request.Info, r *http.Request, s *Snapshot) auth.Caller {
+// withoutLogin returns the caller to fall back on when the login of a mirror request has failed. This is the owner of
+// the client certificate if there is a valid one, and otherwise the anonymous caller.
+func (a *authenticator) withoutLogin(info *request.Info, r *http.Request, snap *Snapshot) auth.Caller {
 	if a.hasClientCert(r) {
-		if c, err := a.byCertificate(x, r, s); err == nil {
-			return c
+		if caller, err := a.byCertificate(info, r, snap); err == nil {
+			return caller
 		}
 	}
+
 	return auth.AnonymousCaller()
 }
 
-// authorizeAtMirror is authorize for a mirror request.
-func (c *Control) authorizeAtMirror(x *request.Info, r *http.Request, p Permission) (*Session, error) {
-	x.Mirror = true
-	var failure error
-	s, err := c.authorize(x, r, p, func(x *request.Info, r *http.Request, s *Snapshot) (caller auth.Caller, _ error) {
-		if caller, failure = c.authenticate(x, r, s); failure != nil {
-			caller = c.withoutLogin(x, r, s)
+// authorizeAtMirror is like authorize, but ignores a failed login if the request is allowed without it.
+func (c *Control) authorizeAtMirror(info *request.Info, r *http.Request, p Permission) (*Session, error) {
+	info.Mirror = true
+
+	var loginErr error
+	authenticateOrFallBack := func(info *request.Info, r *http.Request, snap *Snapshot) (auth.Caller, error) {
+		caller, err := c.authenticate(info, r, snap)
+		if err != nil {
+			loginErr = err
+			caller = c.withoutLogin(info, r, snap)
 		}
 		return caller, nil
-	})
-	if err != nil && failure != nil {
-		return nil, failure
 	}
-	x.LoginIgnored = failure != nil
+
+	s, err := c.authorize(info, r, p, authenticateOrFallBack)
+	if err != nil && loginErr != nil {
+		return nil, loginErr
+	}
+
+	info.LoginIgnored = loginErr != nil
 	return s, err
 }
 
-// isForeign reports whether a login is that of a mirror request, and no account has its name. Such a login isn't
-// checked, so it doesn't count as a guess.
-func (a *authenticator) isForeign(ctx context.Context, x *request.Info, s *Snapshot, name string) (bool, error) {
-	if !x.Mirror {
-		return false, nil
+// requireAccount fails the login of a mirror request early if no account has the given name. Such credentials are meant
+// for the upstream registry, so they must not be checked and counted as a password guess.
+func (a *authenticator) requireAccount(ctx context.Context, info *request.Info, snap *Snapshot, name string) error {
+	exists, err := a.logins.HasAccount(ctx, snap.Permissions, name, info.Address, a.providers.Find)
+	if err != nil {
+		return a.loginError(err)
 	}
-	exists, err := a.logins.HasAccount(ctx, s.Permissions, name, x.Address, a.providers.Find)
-	return !exists, a.loginError(err)
+	if !exists {
+		return a.loginError(auth.ErrWrongLogin)
+	}
+
+	return nil
 }
 
-// mirrored returns the registry that a request to the token service is for, or "" if that is this one.
+// mirrored returns the upstream registry that a token request names in its ns parameter. It returns "" if the parameter
+// is missing, or if Pier doesn't mirror that registry.
 func (c *Control) mirrored(r *http.Request) string {
-	if ns := r.URL.Query().Get("ns"); ns != "" && c.Namespaces != nil && c.Namespaces().Mirrors(ns) {
-		return ns
+	ns := r.URL.Query().Get("ns")
+	if ns == "" || c.Namespaces == nil || !c.Namespaces().Mirrors(ns) {
+		return ""
 	}
-	return ""
+
+	return ns
 }
 
-// resolveScopes adds the repositories here that the scopes stand for. Docker asks only for the name that it knows, such
-// as library/alpine. Other clients ask for the scope of the challenge, which is resolved already.
+// resolveScopes adds a scope for the local mirror of each requested upstream repository. Docker needs this, because it
+// only requests the upstream name, such as library/alpine. Other clients request the scope from the challenge, which
+// already has the local name.
 func (c *Control) resolveScopes(ns string, scopes []auth.Scope) []auth.Scope {
 	if c.Namespaces == nil {
 		return scopes
 	}
-	for _, s := range scopes {
-		repo, ok := c.Namespaces().Resolve(ns, fsm.Repo(s.Name))
-		isAsked := func(other auth.Scope) bool {
-			return other.Name == string(repo) && slices.Equal(other.Actions, s.Actions)
+
+	resolved := scopes
+	for _, scope := range scopes {
+		local, ok := c.Namespaces().Resolve(ns, fsm.Repo(scope.Name))
+		if !ok || scope.Type != "repository" {
+			continue
 		}
-		if ok && s.Type == "repository" && !slices.ContainsFunc(scopes, isAsked) {
-			scopes = append(scopes, auth.Scope{Type: s.Type, Name: string(repo), Actions: s.Actions})
+
+		alreadyPresent := slices.ContainsFunc(resolved, func(other auth.Scope) bool {
+			return other.Name == string(local) && slices.Equal(other.Actions, scope.Actions)
+		})
+		if !alreadyPresent {
+			resolved = append(resolved, auth.Scope{Type: scope.Type, Name: string(local), Actions: scope.Actions})
 		}
 	}
-	return scopes
+
+	return resolved
 }
 
-// tokenCallerWithoutLogin returns the caller of a mirror request to the token service after its login has failed. It
-// returns that failure unless the caller may pull a repository that it asks for.
+// tokenCallerWithoutLogin returns the caller to fall back on when a mirror client's login to the token service has
+// failed. If that caller has access to none of the requested repositories, it returns loginErr instead.
 func (c *Control) tokenCallerWithoutLogin(
-	x *request.Info, r *http.Request, scope []string, failure error,
+	info *request.Info, r *http.Request, scopeParams []string, loginErr error,
 ) (auth.Caller, error) {
-	s, err := c.Snapshot()
+	snap, err := c.Snapshot()
 	if err != nil {
 		return auth.Caller{}, err
 	}
-	caller := c.withoutLogin(x, r, s)
-	scopes, _ := auth.ParseScopes(scope) // too many scopes allow nothing
-	allowed := s.Permissions.FilterScopes(caller, c.resolveScopes(c.mirrored(r), scopes))
-	if !slices.ContainsFunc(allowed, func(s auth.Scope) bool { return s.Type == "repository" }) {
-		return auth.Caller{}, failure
+
+	caller := c.withoutLogin(info, r, snap)
+
+	// If parsing fails, scopes is empty and the request is denied below.
+	scopes, _ := auth.ParseScopes(scopeParams)
+	allowed := snap.Permissions.FilterScopes(caller, c.resolveScopes(c.mirrored(r), scopes))
+	anyRepository := slices.ContainsFunc(allowed, func(s auth.Scope) bool { return s.Type == "repository" })
+	if !anyRepository {
+		return auth.Caller{}, loginErr
 	}
-	x.LoginIgnored = true
+
+	info.LoginIgnored = true
 	return caller, nil
 }

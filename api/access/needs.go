@@ -5,59 +5,65 @@ import (
 	"pier/fsm"
 )
 
-// Need is what an endpoint requires from its caller. The zero value is invalid, so that every endpoint must name one.
+// Need is what an endpoint requires of its caller. The zero value is invalid, so every endpoint must declare its need.
 type Need int
 
+// The order of these constants matters: only a session with Push or a later need may change the replicated state. The
+// pattern ** stands for all repositories.
 const (
-	// Login needs a login or an anonymous token. Clients learn from the refusal how to log in.
+	// Login requires credentials or an anonymous token. The 401 response tells clients how to log in.
 	Login Need = iota + 1
-	// Catalog needs the same as Login. The handler shows only repositories that the caller may pull.
+	// Catalog has the same requirement as Login. The handler must list only repositories that the caller may pull.
 	Catalog
-	// Pull needs the right to pull the repository.
+	// Pull requires the pull permission on the repository.
 	Pull
-	// PullAll needs pull or monitor on **.
+	// PullAll requires the pull or monitor permission on **.
 	PullAll
-	// AdminUnlessOpen needs admin on **, and nothing while access control is off.
+	// AdminUnlessOpen requires the admin permission on **. While access control is off, anyone is allowed.
 	AdminUnlessOpen
-	// Status needs monitor or backup on **, and nothing while access control is off.
+	// Status requires the monitor or backup permission on **. While access control is off, anyone is allowed.
 	Status
-	// Monitor needs monitor on **. While access control is off, only the operator has it.
+	// Monitor requires the monitor permission on **. While access control is off, only the operator is allowed.
 	Monitor
-	// Push needs the right to push to the repository. Only Push and the needs after it may change the replicated state,
-	// so the order matters.
+
+	// Push requires the push permission on the repository.
 	Push
-	// Delete needs the right to delete in the repository.
+	// Delete requires the delete permission on the repository.
 	Delete
-	// Purge needs the right admin on the repository, and nothing while access control is off. It is for changes that
-	// can't be undone.
+	// Purge is for changes that can't be undone, and requires the admin permission on the repository. While access
+	// control is off, anyone is allowed.
 	Purge
-	// Admin needs admin on **. While access control is off, only the operator has it.
+	// Admin requires the admin permission on **. While access control is off, only the operator is allowed.
 	Admin
-	// Backup needs backup on **. While access control is off, only the operator has it.
+	// Backup requires the backup permission on **. While access control is off, only the operator is allowed.
 	Backup
-	// Account needs a user that may change its own password and tokens, see auth.Caller.OwnsAccount.
+	// Account requires a user who may change their own password and personal tokens. See auth.Caller.OwnsAccount.
 	Account
 )
 
-// isAdministrative reports whether no client has the need while access control is off.
+// isAdministrative reports whether the need is denied to all network clients while access control is off.
 func (n Need) isAdministrative() bool {
 	return n == Admin || n == Monitor || n == Backup || n == Account
 }
 
-// Permission is a Need. For Pull, Push, Delete and Purge, it also names a repository.
+// Permission describes the access that a particular request requires.
 type Permission struct {
 	Need Need
+	// Repo is the repository that a Pull, Push, Delete or Purge applies to.
 	Repo fsm.Repo
-	// Namespace is the registry that the client uses this one as a mirror of, or empty.
+	// Namespace names the upstream registry if the client is using Pier as a mirror, and is empty otherwise.
 	Namespace string
-	// MountFrom is the repository that a push wants to mount a blob from. The 401 answer then asks for a token that
-	// also allows pulling from there.
+	// MountFrom is the repository from which a push wants to mount a blob. If it is set, the challenge in a 401
+	// response asks for a token that can also pull from that repository.
 	MountFrom fsm.Repo
-	mounts    bool        // the caller must be able to pull MountFrom, or all repositories if it is empty
-	also      *Permission // another permission that the caller must have
+
+	// mounts requires the pull permission on MountFrom, or on all repositories if MountFrom is empty.
+	mounts bool
+	// also is an additional permission that the caller must have. See Session.Also.
+	also *Permission
 }
 
-// right returns the right that the permission needs on Repo, or 0.
+// right returns the permission that must be granted on Repo, or 0 if the need isn't about a single repository.
 func (p Permission) right() auth.Right {
 	switch p.Need {
 	case Pull:
@@ -69,50 +75,58 @@ func (p Permission) right() auth.Right {
 	case Purge:
 		return auth.Admin
 	}
+
 	return 0
 }
 
-func (p Permission) allows(perms *auth.Permissions, c auth.Caller) bool {
-	if p.also != nil && !p.also.allows(perms, c) {
+// allows reports whether the caller has everything that p requires.
+func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
+	if p.also != nil && !p.also.allows(perms, caller) {
 		return false
 	}
+
 	switch p.Need {
 	case Login, Catalog:
 		return true
 	case PullAll:
-		return perms.HasOnCluster(c, auth.Monitor) || perms.HasOnAll(c, auth.Pull)
+		return perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnAll(caller, auth.Pull)
 	case Status:
-		return !perms.On() || perms.HasOnCluster(c, auth.Monitor) || perms.HasOnCluster(c, auth.Backup)
+		return !perms.On() || perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnCluster(caller, auth.Backup)
 	case Monitor:
-		return perms.HasOnCluster(c, auth.Monitor)
+		return perms.HasOnCluster(caller, auth.Monitor)
 	case Backup:
-		return perms.HasOnCluster(c, auth.Backup)
+		return perms.HasOnCluster(caller, auth.Backup)
 	case Account:
-		return perms.On() && c.OwnsAccount()
+		return perms.On() && caller.OwnsAccount()
 	case AdminUnlessOpen:
-		return !perms.On() || perms.IsAdmin(c)
+		return !perms.On() || perms.IsAdmin(caller)
 	case Admin:
-		return perms.IsAdmin(c)
+		return perms.IsAdmin(caller)
 	case Purge:
-		_, ok := perms.Decide(c, auth.Admin, string(p.Repo))
-		return ok || !perms.On()
+		_, granted := perms.Decide(caller, auth.Admin, string(p.Repo))
+		return granted || !perms.On()
 	case Pull, Push, Delete:
-		_, ok := perms.Decide(c, p.right(), string(p.Repo))
-		return ok && (!p.mounts || mayMount(perms, c, p.MountFrom))
+		_, granted := perms.Decide(caller, p.right(), string(p.Repo))
+		return granted && p.allowsMount(perms, caller)
 	}
+
 	return false
 }
 
-// mayMount reports whether the caller may mount blobs from a repository, or from any if it is empty.
-func mayMount(perms *auth.Permissions, c auth.Caller, from fsm.Repo) bool {
-	if from == "" {
-		return perms.HasOnAll(c, auth.Pull)
+// allowsMount reports whether the caller may read the source of a blob mount. It returns true if p involves no mount.
+func (p Permission) allowsMount(perms *auth.Permissions, caller auth.Caller) bool {
+	if !p.mounts {
+		return true
 	}
-	_, ok := perms.Decide(c, auth.Pull, string(from))
-	return ok
+	if p.MountFrom == "" {
+		return perms.HasOnAll(caller, auth.Pull)
+	}
+
+	_, granted := perms.Decide(caller, auth.Pull, string(p.MountFrom))
+	return granted
 }
 
-// scope returns the token scope that allows the permission.
+// scope returns the space-separated scopes that a client must request for its token to cover the permission.
 func (p Permission) scope() string {
 	switch p.Need {
 	case Account:
@@ -128,5 +142,6 @@ func (p Permission) scope() string {
 		}
 		return scope
 	}
+
 	return ""
 }

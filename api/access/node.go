@@ -10,32 +10,35 @@ import (
 	"pier/internal/model"
 )
 
-// Node is what the parts of the API know of this node and its peers.
+// Node gives API handlers this node's identity, and a way to reach the other nodes.
 type Node struct {
 	ID   model.NodeID
 	Name string
-	// Relay reaches other nodes at http://NODE-ID/.
+	// Relay sends requests to other nodes, which are addressed as http://NODE-ID/.
 	Relay http.RoundTripper
 	// Alive reports whether a node seems to be reachable.
 	Alive  func(id model.NodeID) bool
 	Logger *slog.Logger
 }
 
-// Get sends this node's own request to another node, with the rights of the operator. It returns at most limit bytes of
-// the answer.
+// Get sends a GET request with operator permissions to another node, and returns up to limit bytes of the response
+// body. It returns an error if the node is unreachable, or responds with any status other than 200.
 func (n Node) Get(ctx context.Context, id model.NodeID, path string, limit int64) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+string(id)+path, nil)
 	if err != nil {
 		return nil, err
 	}
 	SetOperator(req.Header)
+
 	resp, err := n.Relay.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the node answers %s", resp.Status)
 	}
+
 	return io.ReadAll(io.LimitReader(resp.Body, limit))
 }

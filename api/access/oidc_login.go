@@ -16,114 +16,151 @@ import (
 	"pier/internal/model"
 )
 
-// byUserToken returns the user of an ID token that another program obtained. If provider is empty, any provider may
-// accept the token. If known is false, no provider accepts ID tokens of this issuer.
+// byUserToken authenticates a user by an ID token that another application has obtained. If providerName is empty, any
+// OpenID provider may accept the token. known is false if no provider accepts such tokens from the token's issuer.
 func (a *authenticator) byUserToken(
-	ctx context.Context, s *Snapshot, provider, token string,
-) (c auth.Caller, known bool, err error) {
+	ctx context.Context, snap *Snapshot, providerName, token string,
+) (caller auth.Caller, known bool, err error) {
 	issuer, _ := identity.IssuerOf(token)
-	for _, p := range s.Providers {
-		if p.OIDC == nil || !p.OIDC.IDTokens || p.OIDC.Issuer != issuer || provider != "" && p.Name != provider {
+
+	var lastErr error
+	for _, provider := range snap.Providers {
+		acceptsIssuer := provider.OIDC != nil && provider.OIDC.IDTokens && provider.OIDC.Issuer == issuer
+		selected := providerName == "" || provider.Name == providerName
+		if !acceptsIssuer || !selected {
 			continue
 		}
 		known = true
-		var claims identity.Claims
-		if claims, err = a.issuers.Verify(ctx, p.Issuer(), token); err != nil {
+
+		claims, err := a.issuers.Verify(ctx, provider.Issuer(), token)
+		if err != nil {
+			lastErr = err
 			continue
 		}
-		if c, err = a.userFromClaims(ctx, s, p, claims); err == nil {
-			return c, true, nil
+
+		user, err := a.userFromClaims(ctx, snap, provider, claims)
+		if err != nil {
+			lastErr = err
+			continue
 		}
+
+		return user, true, nil
 	}
-	return auth.Caller{}, known, err
+
+	return auth.Caller{}, known, lastErr
 }
 
-// userFromClaims returns the user that a provider authenticated, unless another user has the name.
+// userFromClaims returns the user whom a verified ID token identifies. It fails if the user's name belongs to another
+// account.
 func (a *authenticator) userFromClaims(
-	ctx context.Context, s *Snapshot, p identity.Provider, claims identity.Claims,
+	ctx context.Context, snap *Snapshot, provider identity.Provider, claims identity.Claims,
 ) (auth.Caller, error) {
-	c, err := p.Person(claims)
+	external, err := provider.Person(claims)
 	if err != nil {
 		return auth.Caller{}, err
 	}
-	c.Until = a.Now().Add(oidcLoginTTL)
-	today, ok := s.Permissions.FromProvider(c, a.Now())
+	external.Until = a.Now().Add(oidcLoginTTL)
+
+	user, ok := snap.Permissions.FromProvider(external, a.Now())
 	if !ok {
-		return auth.Caller{}, nameTaken(s, c)
+		return auth.Caller{}, nameTaken(snap, external)
 	}
-	if today, err = a.bindings.bindUser(ctx, s, today); errors.Is(err, auth.ErrWrongLogin) {
-		return auth.Caller{}, nameTaken(s, c)
+
+	user, err = a.bindings.bindUser(ctx, snap, user)
+	if errors.Is(err, auth.ErrWrongLogin) {
+		return auth.Caller{}, nameTaken(snap, external)
 	}
-	if err == nil {
-		c.Name = today.Name
-		a.bindings.updateTokens(ctx, s, c)
+	if err != nil {
+		return auth.Caller{}, err
 	}
-	return today, err
+
+	// Personal tokens are stored under the user's name in Pier, which may differ from the name at the provider.
+	external.Name = user.Name
+	a.bindings.updateTokens(ctx, snap, external)
+
+	return user, nil
 }
 
-// nameTaken refuses a user that its provider has authenticated.
-func nameTaken(s *Snapshot, c auth.Caller) error {
-	if p, _ := s.Permissions.Find(c.Name); p.Provider == c.Provider && p.ExternalID != c.ExternalID && !p.Disabled {
+// nameTaken returns the error for a user who has authenticated with a provider, but whose name belongs to a different
+// or disabled account in Pier.
+func nameTaken(snap *Snapshot, user auth.Caller) error {
+	existing, _ := snap.Permissions.Find(user.Name)
+
+	boundToOtherID := existing.Provider == user.Provider && existing.ExternalID != user.ExternalID
+	if boundToOtherID && !existing.Disabled {
 		return unauthorized("the name %s belongs to another account at %s; if you are the same person, "+
-			"an administrator can run `pier user unbind %s`", c.Name, c.Provider, c.Name)
+			"an administrator can run `pier user unbind %s`", user.Name, user.Provider, user.Name)
 	}
+
 	return unauthorized("the name %s belongs to another user here, or the user is disabled; "+
-		"an administrator can link it with `pier user add %s --provider %s`", c.Name, c.Name, c.Provider)
+		"an administrator can link it with `pier user add %s --provider %s`", user.Name, user.Name, user.Provider)
 }
 
-// byCode finishes a browser's login at a provider. This node exchanges the code, so that clients don't need the
+// byCode completes an OpenID authorization code flow. The node redeems the code itself, so that clients never need the
 // provider's client secret.
 func (a *authenticator) byCode(
-	ctx context.Context, x *request.Info, s *Snapshot, form url.Values,
+	ctx context.Context, info *request.Info, snap *Snapshot, form url.Values,
 ) (auth.Caller, error) {
-	p, err := s.openIDProvider(form.Get("provider"))
+	provider, err := snap.openIDProvider(form.Get("provider"))
 	if err != nil {
 		return auth.Caller{}, err
 	}
+
 	code := identity.Code{
-		Code: form.Get("code"), Redirect: form.Get("redirect_uri"), Verifier: form.Get("code_verifier"),
+		Code:     form.Get("code"),
+		Redirect: form.Get("redirect_uri"),
+		Verifier: form.Get("code_verifier"),
 	}
 	nonce := form.Get("nonce")
 	if code.Code == "" || code.Redirect == "" || code.Verifier == "" || nonce == "" {
 		return auth.Caller{}, apierr.New(400, apierr.Unsupported,
 			"a login by code needs code, redirect_uri, code_verifier and nonce")
 	}
-	c, err := a.logins.LoginExternal(ctx, x.Address, func() (auth.Caller, error) {
-		c, err := a.redeem(ctx, s, p, code, nonce)
-		if isRejection(err) { // counts as a wrong password
+
+	caller, err := a.logins.LoginExternal(ctx, info.Address, func() (auth.Caller, error) {
+		user, err := a.redeem(ctx, snap, provider, code, nonce)
+		if isRejection(err) {
+			// A rejected code counts toward the login backoff, just as a wrong password does.
 			err = fmt.Errorf("%w: %w", auth.ErrWrongLogin, err)
 		}
-		return c, err
+		return user, err
 	})
-	return c, a.idTokenError(err)
+
+	return caller, a.idTokenError(err)
 }
 
+// redeem exchanges an authorization code for an ID token, verifies the token and its nonce, and returns the user.
 func (a *authenticator) redeem(
-	ctx context.Context, s *Snapshot, p identity.Provider, code identity.Code, nonce string,
+	ctx context.Context, snap *Snapshot, provider identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
-	token, err := a.issuers.Redeem(ctx, p.Issuer(), p.OIDC.ClientID, p.OIDC.ClientSecret, code)
+	token, err := a.issuers.Redeem(ctx, provider.Issuer(), provider.OIDC.ClientID, provider.OIDC.ClientSecret, code)
 	if err != nil {
 		return auth.Caller{}, err
 	}
-	claims, err := a.issuers.Verify(ctx, p.Issuer(), token)
+
+	claims, err := a.issuers.Verify(ctx, provider.Issuer(), token)
 	if err != nil {
 		return auth.Caller{}, err
 	}
+
 	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
 		return auth.Caller{}, &identity.RejectedError{Reason: "it belongs to another login"}
 	}
-	return a.userFromClaims(ctx, s, p, claims)
+
+	return a.userFromClaims(ctx, snap, provider, claims)
 }
 
-// openIDProvider returns the provider with the name, or the only one if the name is empty.
+// openIDProvider returns the OpenID provider with the given name. The name may be empty if there is only one provider.
 func (s *Snapshot) openIDProvider(name string) (identity.Provider, error) {
 	var found []identity.Provider
 	var names []string
 	for _, p := range s.Providers {
 		if p.OIDC != nil && (name == "" || p.Name == name) {
-			found, names = append(found, p), append(names, p.Name)
+			found = append(found, p)
+			names = append(names, p.Name)
 		}
 	}
+
 	switch {
 	case len(found) == 0 && name == "":
 		return identity.Provider{}, apierr.New(404, apierr.NameUnknown,
@@ -134,29 +171,39 @@ func (s *Snapshot) openIDProvider(name string) (identity.Provider, error) {
 		return identity.Provider{}, apierr.New(409, apierr.Conflict,
 			"there are several OpenID providers; choose one of: %s", strings.Join(names, " "))
 	}
+
 	return found[0], nil
 }
 
-// StartLogin returns how to begin a login in a browser. It returns an *apierr.Error unless the request selects exactly
-// one OpenID provider, and model.ErrUnavailable if that provider can't be reached.
-func (c *Control) StartLogin(ctx context.Context, in client.LoginRequest) (out client.LoginStart, err error) {
-	s, err := c.Snapshot()
+// StartLogin returns the authorization URL, client ID and scopes with which a client starts an OpenID login in a
+// browser. It returns an *apierr.Error unless the request selects exactly one OpenID provider, and model.ErrUnavailable
+// if that provider can't be reached.
+func (c *Control) StartLogin(ctx context.Context, req client.LoginRequest) (client.LoginStart, error) {
+	snap, err := c.Snapshot()
 	if err != nil {
-		return out, err
+		return client.LoginStart{}, err
 	}
-	p, err := s.openIDProvider(in.Provider)
+
+	provider, err := snap.openIDProvider(req.Provider)
 	if err != nil {
-		return out, err
+		return client.LoginStart{}, err
 	}
-	endpoint, err := c.issuers.Endpoint(ctx, p.Issuer())
-	var down *identity.UnreachableError
-	if errors.As(err, &down) {
-		c.logger.Warn("can't reach a provider", "provider", p.Name, "err", err)
-		reason := "the provider " + p.Name + " can't be reached now; tokens and other users still work"
-		return out, &model.UnavailableError{Reason: reason, Err: err}
+
+	endpoint, err := c.issuers.Endpoint(ctx, provider.Issuer())
+	if _, unreachable := errors.AsType[*identity.UnreachableError](err); unreachable {
+		c.logger.Warn("can't reach a provider", "provider", provider.Name, "err", err)
+		reason := "the provider " + provider.Name + " can't be reached now; tokens and other users still work"
+		return client.LoginStart{}, &model.UnavailableError{Reason: reason, Err: err}
 	}
+	if err != nil {
+		return client.LoginStart{}, err
+	}
+
 	return client.LoginStart{
-		Provider: p.Name, Issuer: p.OIDC.Issuer, ClientID: p.OIDC.ClientID, Scopes: p.Scopes(),
+		Provider:      provider.Name,
+		Issuer:        provider.OIDC.Issuer,
+		ClientID:      provider.OIDC.ClientID,
+		Scopes:        provider.Scopes(),
 		Authorization: endpoint.AuthURL,
-	}, err
+	}, nil
 }

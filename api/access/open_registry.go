@@ -2,5 +2,7 @@ package access
 
 import "pier/fsm"
 
-// IsClosed reports whether clients of this node must log in.
-func (c *Control) IsClosed(a fsm.Access) bool { return a.IsClosed(c.Closed) }
+// IsClosed reports whether this node requires authentication, given the stored access settings and Config.Closed.
+func (c *Control) IsClosed(stored fsm.Access) bool {
+	return stored.IsClosed(c.Closed)
+}

@@ -8,26 +8,37 @@ import (
 	"pier/api/apierr"
 )
 
-// errPlaintext has the status 426, because clients would send a password after a 401. `docker pull` and `docker push`
-// show its text. `docker login` shows only the status.
+// errPlaintext rejects a login over plain HTTP. Its status is 426, because a 401 would prompt clients to send a
+// password. `docker pull` and `docker push` print the message, but `docker login` prints only the status.
 var errPlaintext error = apierr.New(426, apierr.Denied,
 	"logins need HTTPS, since HTTP exposes passwords; start the node with --tls auto, or let your HTTPS proxy set "+
 		"X-Forwarded-Proto and add its address to --trusted-proxies")
 
-// isExposed reports whether others on the network could read a password in this request. Over HTTP, only clients on
-// this machine may log in. They are recognized by the requested host, localhost or a loopback address. The client's
-// address can't be used for this: it may belong to a proxy on this machine, or to the gateway of a container's
-// published port.
+// isExposed reports whether others on the network could read a password sent with this request. It always returns false
+// if RequireHTTPS is off.
+//
+// Plain HTTP is safe only for clients on this machine, which are recognized by requesting localhost or a loopback
+// address. The client's own address is no guide, because it may belong to a proxy on this machine, or to the gateway of
+// a container's published port.
 func (n Network) isExposed(r *http.Request) bool {
 	if !n.RequireHTTPS {
 		return false
 	}
+
 	scheme, host := n.requested(r)
 	if scheme == "https" {
 		return false
 	}
-	host = HostName(host)
+
+	// A forwarded request never counts as local, because the proxy may have rewritten the host.
+	return !isLoopbackHost(HostName(host)) || isForwarded(r)
+}
+
+func isLoopbackHost(host string) bool {
+	if host == "localhost" || strings.HasSuffix(host, ".localhost") {
+		return true
+	}
+
 	ip, err := netip.ParseAddr(host)
-	local := err == nil && ip.IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
-	return !local || isForwarded(r) // a proxy may have replaced the host
+	return err == nil && ip.IsLoopback()
 }

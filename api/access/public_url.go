@@ -11,41 +11,44 @@ import (
 
 // Network says how clients reach this registry.
 type Network struct {
-	// PublicURL is the URL of the registry; if it is empty, each request's own scheme and host are used.
+	// PublicURL is the registry's external URL. If it is empty, each request's own scheme and host are used.
 	PublicURL string
 	// Proxies are the addresses of trusted proxies. Their X-Forwarded-* headers say which client sent a request.
 	Proxies []netip.Prefix
 	// Names returns the host names of the registry.
 	Names func() []string
-	// RequireHTTPS refuses logins over HTTP, except from this machine.
+	// RequireHTTPS rejects logins over plain HTTP, except from clients on this machine.
 	RequireHTTPS bool
 }
 
-// origin returns the scheme and host at which the client reached the registry.
+// origin returns the registry's base URL as the client sees it, in the form scheme://host.
 func (n Network) origin(r *http.Request) string {
 	if n.PublicURL != "" {
 		return strings.TrimSuffix(n.PublicURL, "/")
 	}
+
 	scheme, host := n.requested(r)
 	return scheme + "://" + host
 }
 
-// ClaimedOrigin returns the scheme and host at which the client reached the registry, by the headers of any proxy. A
-// client can forge them, so use the result only in an answer to this client that no cache stores.
+// ClaimedOrigin returns the registry's base URL in the form scheme://host, believing the forwarding headers even of
+// untrusted proxies. A client can forge those headers, so use the result only in an uncached response to that client.
 func (n Network) ClaimedOrigin(r *http.Request) string {
 	if n.PublicURL != "" {
 		return n.origin(r)
 	}
-	scheme, host := forwardedOrigin(r, true, true)
-	return scheme + "://" + host
+
+	return forwardedScheme(r) + "://" + forwardedHost(r)
 }
 
-// HostName returns the host of a Host header or an address in lower case, without its port.
+// HostName normalizes a Host header or a network address for comparison. It removes the port, IPv6 brackets and a
+// trailing dot, and converts the rest to lower case.
 func HostName(address string) string {
-	return strings.ToLower(strings.TrimSuffix(strings.Trim(HostOf(address), "[]"), "."))
+	host := strings.Trim(HostOf(address), "[]")
+	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// HostOf returns an address without its port.
+// HostOf returns the host part of a host:port address. An address without a port is returned unchanged.
 func HostOf(address string) string {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		return host
@@ -53,11 +56,17 @@ func HostOf(address string) string {
 	return address
 }
 
-// IsOwnName reports whether clients reach this registry under the host name.
+// IsOwnName reports whether host is the host of the public URL, or one of the registry's other host names. Normalize
+// host with HostName first.
 func (n Network) IsOwnName(host string) bool {
-	if u, err := url.Parse(n.PublicURL); err == nil && host == HostName(u.Host) {
+	publicURL, err := url.Parse(n.PublicURL)
+	if err == nil && host == HostName(publicURL.Host) {
 		return true
 	}
-	isHost := func(name string) bool { return strings.EqualFold(name, host) }
-	return n.Names != nil && slices.ContainsFunc(n.Names(), isHost)
+
+	if n.Names == nil {
+		return false
+	}
+
+	return slices.ContainsFunc(n.Names(), func(name string) bool { return strings.EqualFold(name, host) })
 }

@@ -80,8 +80,9 @@ func ParsePattern(text string) (pattern.Pattern, error) {
 	return parsed, nil
 }
 
-// HidesTag reports whether lists must leave out a tag, because its name has the digest of a deleted or replaced image,
-// and the caller may not push. The caller can still pull the tag, to verify an image that it knows by digest.
+// HidesTag reports whether a tag must be left out of listings for this caller. A tag such as sha256-DIGEST.sig can
+// reveal the digest of a deleted or replaced image, so it is then listed only for callers who may push. Other callers
+// can still pull the tag, to verify an image whose digest they already know.
 func (s *Session) HidesTag(repo fsm.Repo, t fsm.Tag) bool {
 	return strings.HasPrefix(string(t), "sha") && !s.MayPush(repo) && s.control.state.NamesUntagged(repo, t)
 }

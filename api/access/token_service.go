@@ -13,175 +13,248 @@ import (
 )
 
 const (
-	// TokenPath is the path of the token service.
+	// TokenPath is the URL path of the token service, where clients exchange their credentials for access tokens.
 	TokenPath = "/token"
 
 	maxForm     = 32 << 10
 	formTimeout = 10 * time.Second
 )
 
-// ServeToken answers a request to the token service. A GET has the password as Basic credentials, or none for an
-// anonymous token; a POST has an OAuth2 form. A refusal is an *apierr.Error. The error is model.ErrUnavailable if a
-// provider or an issuer doesn't answer.
+// tokenRequest is an authenticated request to the token service.
+type tokenRequest struct {
+	caller auth.Caller
+	scopes []auth.Scope
+	// secret is the password or refresh token that the client logged in with.
+	secret            string
+	isExchange        bool
+	wantsRefreshToken bool
+}
+
+// ServeToken handles a request to the token service. A GET request carries Basic credentials, or no credentials to get
+// an anonymous token. A POST request carries an OAuth 2.0 form.
+//
+// It returns an *apierr.Error if the request is denied, and model.ErrUnavailable if an identity provider or token
+// issuer doesn't respond.
 func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
-	x := request.Of(w)
-	// Get the keys first. If a rotation drops the key of a refresh token during the login, the new token must end too.
-	keys, ns := c.Keys(), c.mirrored(r)
-	x.Mirror = ns != ""
-	caller, params, offline, err := c.tokenCaller(w, r, x)
-	if err != nil && x.Mirror {
-		offline = false
-		caller, err = c.tokenCallerWithoutLogin(x, r, params["scope"], err)
+	info := request.Of(w)
+
+	// Get the keys before authenticating. If a secret rotation drops the key of the client's refresh token in the
+	// meantime, the new token must still be signed with the dropped key, so that it is invalid too.
+	keys := c.Keys()
+
+	ns := c.mirrored(r)
+	info.Mirror = ns != ""
+
+	caller, params, err := c.tokenCaller(w, r, info)
+	loginFailed := err != nil
+	if loginFailed && info.Mirror {
+		caller, err = c.tokenCallerWithoutLogin(info, r, params["scope"], err)
 	}
 	if err != nil {
 		return c.Challenge(r, err, Permission{})
 	}
-	x.Caller = caller
-	c.warnOfExpiry(x, caller)
-	password := params.Get("password")
-	if r.Method != http.MethodPost {
-		_, password, _ = parseBasic(r.Header.Get("Authorization"))
-	} else if params.Get("grant_type") == "refresh_token" {
-		password = params.Get("refresh_token")
-	}
+
+	info.Caller = caller
+	c.warnOfExpiry(info, caller)
+
 	scopes, err := auth.ParseScopes(params["scope"])
 	if err != nil {
 		return apierr.New(400, apierr.Unsupported, "%v", err)
 	}
-	return c.sendToken(w, keys, caller, c.resolveScopes(ns, scopes), params, offline, password)
+
+	return c.sendToken(w, keys, tokenRequest{
+		caller:            caller,
+		scopes:            c.resolveScopes(ns, scopes),
+		secret:            presentedSecret(r, params),
+		isExchange:        params.Get("grant_type") == grantExchange,
+		wantsRefreshToken: !loginFailed && r.Method == http.MethodPost && wantsRefreshToken(params),
+	})
 }
 
-// tokenCaller returns the caller and the parameters of a request, and whether it gets a refresh token too.
+// presentedSecret returns the password or refresh token that a client has sent to the token service.
+func presentedSecret(r *http.Request, params url.Values) string {
+	switch {
+	case r.Method != http.MethodPost:
+		_, password, _ := parseBasic(r.Header.Get("Authorization"))
+		return password
+	case params.Get("grant_type") == "refresh_token":
+		return params.Get("refresh_token")
+	default:
+		return params.Get("password")
+	}
+}
+
+// tokenCaller authenticates a request to the token service. It also returns the request's form or query parameters,
+// even if the credentials turn out to be wrong.
 func (c *Control) tokenCaller(
-	w http.ResponseWriter, r *http.Request, x *request.Info,
-) (caller auth.Caller, params url.Values, offline bool, err error) {
+	w http.ResponseWriter, r *http.Request, info *request.Info,
+) (auth.Caller, url.Values, error) {
 	if r.Method == http.MethodPost {
-		r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // some clients send none
+		// Some clients omit Content-Type, and ParseForm would then ignore the body.
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		if err := ReadForm(w, r); err != nil {
-			return caller, nil, false, err
+			return auth.Caller{}, nil, err
 		}
 	}
-	s, err := c.Snapshot()
+
+	snap, err := c.Snapshot()
 	if err != nil {
-		return caller, nil, false, err
+		return auth.Caller{}, nil, err
 	}
-	if s.empty { // a token would allow nothing, and the client couldn't show why
-		return caller, nil, false, ErrLogin
+	if snap.empty {
+		// The registry has no accounts or grants, so a token would be useless. Fail here, where clients print the error.
+		return auth.Caller{}, nil, ErrLogin
 	}
+
+	var caller auth.Caller
+	var params url.Values
 	switch {
 	case r.Method == http.MethodPost:
 		params = tokenForm(r)
-		caller, err = c.byForm(x, r, s, params)
+		caller, err = c.byForm(info, r, snap, params)
 	case hasScheme(r, "Bearer"):
 		err = unauthorized("an access token can't be used to log in; send a name and a password")
 	default:
 		params = r.URL.Query()
-		caller, err = c.authenticate(x, r, s)
+		caller, err = c.authenticate(info, r, snap)
 	}
-	if err == nil && caller.Kind == auth.KindAnonymous && params.Get("scope") == "" &&
-		params.Get("account")+params.Get("username") != "" { // the client would report a successful login
-		err = unauthorized("the password is empty")
+	if err != nil {
+		return auth.Caller{}, params, err
 	}
-	return caller, params, r.Method == http.MethodPost && wantsRefreshToken(params), err
+
+	// A request with a user name but no scope comes from a command such as `docker login`. If it received an anonymous
+	// token, it would report that the login succeeded.
+	namesUser := params.Get("account") != "" || params.Get("username") != ""
+	if caller.Kind == auth.KindAnonymous && namesUser && params.Get("scope") == "" {
+		return auth.Caller{}, params, unauthorized("the password is empty")
+	}
+
+	return caller, params, nil
 }
 
-// wantsRefreshToken reports whether a form asks for a refresh token, and should get one. Docker and other clients would
-// store it in place of the password, where many programs don't look for it. So only `pier login` trades a password
-// for one.
+// wantsRefreshToken reports whether a form asks for a refresh token and is eligible for one.
 func wantsRefreshToken(form url.Values) bool {
-	grant := form.Get("grant_type")
-	return form.Get("access_type") == "offline" && grant != "refresh_token" &&
-		(grant != "password" || form.Get("client_id") == client.ID)
+	if form.Get("access_type") != "offline" {
+		return false
+	}
+
+	switch form.Get("grant_type") {
+	case "refresh_token":
+		return false
+	case "password":
+		// Only `pier login` may exchange a password for a refresh token. Docker and other clients would store the token
+		// instead of the password, in a field that many other tools don't read.
+		return form.Get("client_id") == client.ID
+	default:
+		return true
+	}
 }
 
-// ReadForm reads the form of a POST. It returns an *apierr.Error if reading takes longer than formTimeout, or if the
-// form comes from a page of another site.
+// ReadForm parses the form of a POST request into r.Form and r.PostForm. It returns an *apierr.Error if the form was
+// submitted by another site, is malformed, has too many fields, exceeds 32 KiB, or takes over ten seconds to arrive.
 func ReadForm(w http.ResponseWriter, r *http.Request) error {
 	if err := rejectCrossSite(r); err != nil {
 		return err
 	}
+
 	request.Of(w).LimitBody(formTimeout)
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-	if err := r.ParseForm(); err != nil || request.CountValues(r.Form) > request.MaxValues {
+
+	err := r.ParseForm()
+	if err != nil || request.CountValues(r.Form) > request.MaxValues {
 		r.Form, r.PostForm = nil, nil
 		return apierr.New(400, apierr.Unsupported,
 			"the form is invalid, came too slowly, or has more than 32 KiB or %d fields", request.MaxValues)
 	}
+
 	return nil
 }
 
-func (c *Control) byForm(x *request.Info, r *http.Request, s *Snapshot, form url.Values) (auth.Caller, error) {
-	x.Login = true
+// byForm authenticates an OAuth 2.0 token request according to its grant type.
+func (c *Control) byForm(info *request.Info, r *http.Request, snap *Snapshot, form url.Values) (auth.Caller, error) {
+	info.Login = true
 	if c.isExposed(r) {
 		return auth.Caller{}, errPlaintext
 	}
-	if form.Get("grant_type") == "password" && form.Get("password") == "" {
-		r.Header.Del("Authorization")
-		return c.authenticate(x, r, s) // as without credentials
-	}
+
 	switch form.Get("grant_type") {
 	case "password":
-		return c.byPassword(r.Context(), x, s, form.Get("username"), form.Get("password"))
+		if form.Get("password") == "" {
+			// Without a password, the caller is anonymous or is identified by a client certificate.
+			r.Header.Del("Authorization")
+			return c.authenticate(info, r, snap)
+		}
+		return c.byPassword(r.Context(), info, snap, form.Get("username"), form.Get("password"))
 	case "refresh_token":
-		return c.byRefreshToken(r.Context(), x, s, form.Get("refresh_token"))
+		return c.byRefreshToken(r.Context(), info, snap, form.Get("refresh_token"))
 	case grantExchange:
-		return c.byExchange(r.Context(), s, form)
+		return c.byExchange(r.Context(), snap, form)
 	case grantCode:
-		return c.byCode(r.Context(), x, s, form)
+		return c.byCode(r.Context(), info, snap, form)
 	}
+
 	return auth.Caller{}, apierr.New(400, apierr.Unsupported,
 		"unknown grant_type; use password, refresh_token, %s or %s", grantCode, grantExchange)
 }
 
-// sendToken signs a token for the requested scopes that the caller has rights for. Missing rights are not an error
-// here: the client is refused when it uses the token.
-func (c *Control) sendToken(
-	w http.ResponseWriter, keys *auth.Keys, caller auth.Caller, scopes []auth.Scope, params url.Values, offline bool,
-	password string,
-) error {
+// sendToken responds with an access token for those of the requested scopes that the caller has permissions for. A
+// missing permission isn't an error at this point; the client is denied when it uses the token.
+func (c *Control) sendToken(w http.ResponseWriter, keys *auth.Keys, req tokenRequest) error {
 	if keys == nil {
 		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
 	}
-	s, err := c.Snapshot()
+
+	snap, err := c.Snapshot()
 	if err != nil {
 		return err
 	}
-	now, life := c.Now(), cmp.Or(c.TokenTTL, defaultAccessTokenTTL)
-	scopes = s.Permissions.FilterScopes(caller, scopes)
-	groups := caller.Groups
-	caller.Groups = s.Permissions.Granted(groups)
-	// A refresh token may be forged with a stolen cluster secret. So the new token must end when that secret is
-	// dropped.
-	_, noRefresh := keys.Verify(auth.UseRefresh, password, now)
+	now := c.Now()
+
+	// A refresh token may have been forged with a stolen cluster secret. Sign the access token with the same key, so
+	// that both become invalid when that secret is dropped.
+	_, err = keys.Verify(auth.UseRefresh, req.secret, now)
+	usedRefreshToken := err == nil
 	signer := keys
-	if noRefresh == nil {
-		signer = keys.ThatSigned(password)
+	if usedRefreshToken {
+		signer = keys.ThatSigned(req.secret)
 	}
-	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, boundedTTL(life, caller, now))
+
+	caller := req.caller
+	scopes := snap.Permissions.FilterScopes(caller, req.scopes)
+	caller.Groups = snap.Permissions.Granted(req.caller.Groups)
+	ttl := boundedTTL(cmp.Or(c.TokenTTL, defaultAccessTokenTTL), caller, now)
+
+	token, err := signer.Issue(auth.UseAccess, caller, scopes, now, ttl)
 	if err != nil {
 		return err
 	}
-	answer := client.TokenAnswer{
-		Token: token.Text, AccessToken: token.Text,
-		// issued_at is left out, so that clients count from when they get the token. Their clocks may be wrong.
-		ExpiresIn: int(token.Lasts() / time.Second),
+
+	// The response omits issued_at, because a client's clock may be wrong. Clients then count from the time of receipt.
+	response := client.TokenAnswer{
+		Token:       token.Text,
+		AccessToken: token.Text,
+		ExpiresIn:   int(token.Lasts() / time.Second),
 	}
-	if params.Get("grant_type") == grantExchange {
-		answer.IssuedType, answer.Type = typeAccess, "Bearer"
+	if req.isExchange {
+		response.IssuedType = typeAccess
+		response.Type = "Bearer"
 	}
-	if offline && caller.OwnsAccount() { // robots and personal tokens keep their secret, which has its own expiry
-		// If the password is a refresh token, the client gets it back. A new one would stay valid after a rotation
-		// drops the old secret.
-		answer.RefreshToken = password
-		if noRefresh != nil {
-			caller.Groups = s.Permissions.SortByGrants(groups)
+
+	// Robots and personal tokens get no refresh token. They keep using their secret, which has its own expiry.
+	if req.wantsRefreshToken && caller.OwnsAccount() {
+		if usedRefreshToken {
+			// Return the same refresh token, because a new one would outlive the rotation of the old cluster secret.
+			response.RefreshToken = req.secret
+		} else {
+			caller.Groups = snap.Permissions.SortByGrants(req.caller.Groups)
 			refresh, err := keys.Issue(auth.UseRefresh, caller, nil, now, boundedTTL(refreshTokenTTL, caller, now))
 			if err != nil {
 				return err
 			}
-			answer.RefreshToken = refresh.Text
+			response.RefreshToken = refresh.Text
 		}
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
-	return request.WriteJSON(w, answer)
+	return request.WriteJSON(w, response)
 }

@@ -14,89 +14,132 @@ import (
 	"pier/api/request"
 )
 
-// LoginCallback is the path to which OpenID providers send browsers back.
+// LoginCallback is the URL path to which an OpenID provider redirects the browser after a login.
 const LoginCallback = "/-/login/callback"
 
-// providerLoginTimeout is how long a login at a provider may take.
+// providerLoginTimeout is how long a user has to complete the login on an OpenID provider's site.
 const providerLoginTimeout = 10 * time.Minute
 
 var errLoginExpired error = apierr.New(400, apierr.Unsupported, "this login has ended; log in again")
 
-// OpenIDProviders returns the names of the providers at which browsers can log in.
-func (c *Control) OpenIDProviders() (names []string) {
-	s, err := c.Snapshot()
+// OpenIDProviders returns the names of the configured OpenID providers, for the login page to offer.
+func (c *Control) OpenIDProviders() []string {
+	snap, err := c.Snapshot()
 	if err != nil {
 		return nil
 	}
-	for _, p := range s.Providers {
-		if p.OIDC != nil {
-			names = append(names, p.Name)
+
+	var names []string
+	for _, provider := range snap.Providers {
+		if provider.OIDC != nil {
+			names = append(names, provider.Name)
 		}
 	}
+
 	return names
 }
 
-// SendToProvider sends a browser to an OpenID provider. A cookie keeps the secrets of this login, so that the browser
-// may come back to another node. It returns the errors of StartLogin.
+// SendToProvider redirects a browser to an OpenID provider's login page. The login's state, nonce and PKCE verifier are
+// kept in a cookie, so any node can handle the callback. SendToProvider returns the same errors as StartLogin, and an
+// *apierr.Error if the request should have used HTTPS.
 func (c *Control) SendToProvider(w http.ResponseWriter, r *http.Request) error {
 	if c.isExposed(r) {
 		return errPlaintext
 	}
-	start, err := c.StartLogin(r.Context(), client.LoginRequest{Provider: r.URL.Query().Get("provider")})
+
+	query := r.URL.Query()
+	start, err := c.StartLogin(r.Context(), client.LoginRequest{Provider: query.Get("provider")})
 	if err != nil {
 		return err
 	}
+
 	login := url.Values{
-		"provider": {start.Provider}, "iss": {start.Issuer}, "redirect_uri": {c.origin(r) + LoginCallback},
-		"state": {rand.Text()}, "nonce": {rand.Text()}, "code_verifier": {oauth2.GenerateVerifier()},
-		"to": {r.URL.Query().Get("to")},
+		"provider":      {start.Provider},
+		"iss":           {start.Issuer},
+		"redirect_uri":  {c.origin(r) + LoginCallback},
+		"state":         {rand.Text()},
+		"nonce":         {rand.Text()},
+		"code_verifier": {oauth2.GenerateVerifier()},
+		"to":            {query.Get("to")},
 	}
+
 	cookie := c.loginCookie(r)
-	cookie.Value, cookie.MaxAge = login.Encode(), int(providerLoginTimeout/time.Second)
+	cookie.Value = login.Encode()
+	cookie.MaxAge = int(providerLoginTimeout / time.Second)
 	http.SetCookie(w, cookie)
+
 	cfg := oauth2.Config{
-		ClientID: start.ClientID, RedirectURL: login.Get("redirect_uri"), Scopes: start.Scopes,
-		Endpoint: oauth2.Endpoint{AuthURL: start.Authorization},
+		ClientID:    start.ClientID,
+		RedirectURL: login.Get("redirect_uri"),
+		Scopes:      start.Scopes,
+		Endpoint:    oauth2.Endpoint{AuthURL: start.Authorization},
 	}
-	http.Redirect(w, r, cfg.AuthCodeURL(login.Get("state"), oauth2.S256ChallengeOption(login.Get("code_verifier")),
-		oauth2.SetAuthURLParam("nonce", login.Get("nonce"))), http.StatusSeeOther)
+	authURL := cfg.AuthCodeURL(
+		login.Get("state"),
+		oauth2.S256ChallengeOption(login.Get("code_verifier")),
+		oauth2.SetAuthURLParam("nonce", login.Get("nonce")),
+	)
+
+	http.Redirect(w, r, authURL, http.StatusSeeOther)
 	return nil
 }
 
-// loginCookie returns an empty cookie for a login at a provider.
+// loginCookie is like newCookie, but for the cookie that tracks an OpenID login in progress.
 func (n Network) loginCookie(r *http.Request) *http.Cookie {
 	c := n.newCookie(r)
 	c.Name += "-login"
 	return c
 }
 
-// LogInFromProvider logs in a browser that comes back from a provider. It returns the page that the visitor wanted. A
-// refusal is an *apierr.Error. The error is model.ErrUnavailable if the provider can't be reached.
+// LogInFromProvider handles the callback from an OpenID provider, and starts a browser session. It returns the page
+// that the visitor originally asked for.
+//
+// It returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the provider can't be reached.
 func (c *Control) LogInFromProvider(w http.ResponseWriter, r *http.Request) (to string, err error) {
-	x, query, cookie := request.Of(w), r.URL.Query(), c.loginCookie(r)
-	x.Login = true
-	kept, err := r.Cookie(cookie.Name)
+	info := request.Of(w)
+	info.Login = true
+
+	emptyCookie := c.loginCookie(r)
+	cookie, err := r.Cookie(emptyCookie.Name)
 	if err != nil {
 		return "", errLoginExpired
 	}
-	http.SetCookie(w, cookie) // delete the cookie: each login has one attempt
-	login, err := url.ParseQuery(kept.Value)
-	state, iss := query.Get("state"), query.Get("iss")
-	if err != nil || state == "" || subtle.ConstantTimeCompare([]byte(state), []byte(login.Get("state"))) != 1 ||
-		iss != "" && iss != login.Get("iss") { // RFC 9207
+
+	// Delete the cookie, so that each login gets only one attempt.
+	http.SetCookie(w, emptyCookie)
+
+	query := r.URL.Query()
+	login, err := url.ParseQuery(cookie.Value)
+	if err != nil || !callbackMatches(query, login) {
 		return "", errLoginExpired
 	}
-	if why := query.Get("error"); why != "" {
-		return "", unauthorized("%s refused the login: %.80q", login.Get("provider"), why)
+
+	if reason := query.Get("error"); reason != "" {
+		return "", unauthorized("%s refused the login: %.80q", login.Get("provider"), reason)
 	}
-	s, err := c.Snapshot()
+
+	snap, err := c.Snapshot()
 	if err != nil {
 		return "", err
 	}
+
 	login.Set("code", query.Get("code"))
-	caller, err := c.byCode(r.Context(), x, s, login)
+	caller, err := c.byCode(r.Context(), info, snap, login)
 	if err != nil {
 		return "", err
 	}
-	return login.Get("to"), c.startSession(w, r, s, caller)
+
+	return login.Get("to"), c.startSession(w, r, snap, caller)
+}
+
+// callbackMatches reports whether the query of a callback belongs to the login that this browser has started.
+func callbackMatches(query, login url.Values) bool {
+	state := query.Get("state")
+	if state == "" || subtle.ConstantTimeCompare([]byte(state), []byte(login.Get("state"))) != 1 {
+		return false
+	}
+
+	// If the provider identifies itself (RFC 9207), it must be the one to which the browser was sent.
+	issuer := query.Get("iss")
+	return issuer == "" || issuer == login.Get("iss")
 }

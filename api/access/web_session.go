@@ -10,96 +10,128 @@ import (
 	"pier/api/request"
 )
 
-// AuthorizePage is Authorize for a web page. Only the session cookie counts, and anonymous visitors need no token. It
-// returns ErrLogin if the session has ended.
-func (c *Control) AuthorizePage(x *request.Info, r *http.Request, p Permission) (*Session, error) {
-	return c.authorize(x, r, p, c.byCookie)
+// AuthorizePage is like Authorize, but for the web UI. It identifies the caller only by the session cookie, and doesn't
+// require anonymous visitors to have a token. It returns ErrLogin if the browser's session has expired or been revoked.
+func (c *Control) AuthorizePage(info *request.Info, r *http.Request, p Permission) (*Session, error) {
+	return c.authorize(info, r, p, c.byCookie)
 }
 
-func (a *authenticator) byCookie(x *request.Info, r *http.Request, s *Snapshot) (auth.Caller, error) {
+// byCookie identifies the caller by the session cookie. A request without the cookie is anonymous.
+func (a *authenticator) byCookie(info *request.Info, r *http.Request, snap *Snapshot) (auth.Caller, error) {
 	cookie, err := r.Cookie(a.newCookie(r).Name)
-	if err != nil || a.isExposed(r) { // Pier sets no cookie over plain HTTP, so it is another server's
+	if err != nil {
 		return auth.AnonymousCaller(), nil
 	}
-	x.Login = true
-	c, err := a.Keys().Verify(auth.UseSession, cookie.Value, a.Now())
+	if a.isExposed(r) {
+		// Pier never sets its cookie over an insecure connection, so this one must belong to another server.
+		return auth.AnonymousCaller(), nil
+	}
+
+	info.Login = true
+	issuedTo, err := a.Keys().Verify(auth.UseSession, cookie.Value, a.Now())
 	if err != nil {
 		return auth.Caller{}, ErrLogin
 	}
-	today, ok := s.Permissions.Renew(c, a.Now())
-	if !ok || today.Generation != c.Generation { // sessions get no grace period when a robot's secret changes
+
+	// Renew allows a grace period after a robot's secret is rotated. Browser sessions don't get that grace period.
+	caller, ok := snap.Permissions.Renew(issuedTo, a.Now())
+	if !ok || caller.Generation != issuedTo.Generation {
 		return auth.Caller{}, ErrLogin
 	}
-	return today, nil
+
+	return caller, nil
 }
 
-// newCookie returns an empty session cookie, which ends a session. Over HTTP the cookie isn't Secure, because browsers
-// would drop it.
+// newCookie returns an empty, expired session cookie. Sending it unchanged deletes the browser's cookie. The cookie is
+// marked Secure only over HTTPS, because browsers would otherwise discard it.
 func (n Network) newCookie(r *http.Request) *http.Cookie {
-	c := &http.Cookie{Name: "pier", Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: -1}
+	cookie := &http.Cookie{Name: "pier", Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: -1}
+
 	if scheme, _ := n.requested(r); scheme == "https" {
-		c.Name, c.Secure = "__Host-pier", true
+		cookie.Name = "__Host-pier"
+		cookie.Secure = true
 	}
-	return c
+
+	return cookie
 }
 
-// LogOut ends the session of a browser. The session's token stays valid until it expires or the user is changed.
-func (c *Control) LogOut(w http.ResponseWriter, r *http.Request) { http.SetCookie(w, c.newCookie(r)) }
+// LogOut deletes the browser's session cookie. The token in the cookie isn't revoked: it stays valid until it expires
+// or the user's account changes.
+func (c *Control) LogOut(w http.ResponseWriter, r *http.Request) {
+	http.SetCookie(w, c.newCookie(r))
+}
 
-// LogIn checks the name and the password in a form that ReadForm has parsed, and logs the browser in at all nodes. A
-// refusal is an *apierr.Error. The error is model.ErrUnavailable if the user's provider doesn't answer.
+// LogIn checks the name and password from the login form, and starts a browser session that is valid on all nodes. Call
+// ReadForm first.
+//
+// It returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the user's identity provider doesn't
+// respond.
 func (c *Control) LogIn(w http.ResponseWriter, r *http.Request) error {
-	x := request.Of(w)
-	x.Login = true
+	info := request.Of(w)
+	info.Login = true
 	if c.isExposed(r) {
 		return errPlaintext
 	}
-	s, err := c.Snapshot()
+
+	snap, err := c.Snapshot()
 	if err != nil {
 		return err
 	}
+
 	name := r.PostForm.Get("name")
-	if p, ok := s.Permissions.Find(name); ok { // an unknown name may be a mistyped password: don't log it
-		x.Claimed = p.Name
-	}
-	caller, err := c.byOwnPassword(r.Context(), x, s, name, r.PostForm.Get("password"))
+	recordClaimedName(info, snap, name)
+
+	caller, err := c.byOwnPassword(r.Context(), info, snap, name, r.PostForm.Get("password"))
 	if err != nil {
 		return err
 	}
-	return c.startSession(w, r, s, caller)
+
+	return c.startSession(w, r, snap, caller)
 }
 
-// startSession logs a browser in at all nodes.
-func (c *Control) startSession(w http.ResponseWriter, r *http.Request, s *Snapshot, caller auth.Caller) error {
+// startSession sets a session cookie for the caller. The cookie holds a signed token, which every node can verify.
+func (c *Control) startSession(w http.ResponseWriter, r *http.Request, snap *Snapshot, caller auth.Caller) error {
 	request.Of(w).Caller = caller
+
 	keys := c.Keys()
 	if keys == nil {
 		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
 	}
+
 	now := c.Now()
-	caller.Groups = s.Permissions.Granted(caller.Groups)
+	caller.Groups = snap.Permissions.Granted(caller.Groups)
 	token, err := keys.Issue(auth.UseSession, caller, nil, now, boundedTTL(sessionTTL, caller, now))
 	if err != nil {
 		return err
 	}
+
 	cookie := c.newCookie(r)
-	cookie.Value, cookie.MaxAge = token.Text, int(token.Lasts()/time.Second)
+	cookie.Value = token.Text
+	cookie.MaxAge = int(token.Lasts() / time.Second)
 	http.SetCookie(w, cookie)
 	return nil
 }
 
 // IsAdmin reports whether the caller may administer the cluster.
 func (s *Session) IsAdmin() bool {
-	return s.IsOperator() || s.snapshot != nil && s.snapshot.Permissions.IsAdmin(s.caller)
+	if s.IsOperator() {
+		return true
+	}
+
+	return s.snapshot != nil && s.snapshot.Permissions.IsAdmin(s.caller)
 }
 
 // HasPublic reports whether anonymous visitors may pull anything.
 func (c *Control) HasPublic() bool {
-	s, err := c.Snapshot()
-	return err == nil && len(s.Permissions.Prefixes(auth.AnonymousCaller(), auth.Pull)) > 0
+	snap, err := c.Snapshot()
+	if err != nil {
+		return false
+	}
+
+	return len(snap.Permissions.Prefixes(auth.AnonymousCaller(), auth.Pull)) > 0
 }
 
-// Origin returns the scheme and the host, with its port, at which clients reach the registry.
+// Origin returns the scheme and host at which clients reach the registry. The host includes the port, if there is one.
 func (n Network) Origin(r *http.Request) (scheme, host string) {
 	scheme, host, _ = strings.Cut(n.origin(r), "://")
 	return scheme, host
