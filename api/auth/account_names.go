@@ -6,14 +6,15 @@ import (
 )
 
 const (
-	maxName     = 64
-	groupPrefix = "group:" // of a group's subject
+	maxName = 64
+	// groupPrefix distinguishes a group from a user or robot in the subject of a grant.
+	groupPrefix = "group:"
 )
 
-// GroupSubject returns the subject for a group's grants.
+// GroupSubject returns the subject by which grants refer to a group, such as "group:developers".
 func GroupSubject(group string) string { return groupPrefix + group }
 
-// checkSubject accepts a name, group:NAME, authenticated or anonymous.
+// checkSubject validates the subject of a grant: an account name, "group:NAME", "authenticated" or "anonymous".
 func checkSubject(s string) error {
 	if isEverybody(s) {
 		return nil
@@ -21,23 +22,29 @@ func checkSubject(s string) error {
 	return CheckName(strings.TrimPrefix(s, groupPrefix))
 }
 
-// CheckName checks the name of a user, robot or group: 1 to 64 letters, digits and . _ @ - that begin with a letter
-// or a digit. A colon would end the name in HTTP Basic credentials.
-func CheckName(s string) error {
-	bad := func(i int, c byte) bool {
-		alnum := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
-		return !alnum && (i == 0 || strings.IndexByte("._@-", c) < 0)
+// CheckName returns an error if the name of a user, robot or group is invalid or reserved. A valid name has 1 to 64
+// ASCII letters, digits and characters from "._@-", and starts with a letter or digit. In particular it has no colon,
+// which separates the name from the password in HTTP Basic credentials.
+func CheckName(name string) error {
+	if name == "" || len(name) > maxName {
+		return fmt.Errorf("name %.80q: want 1 to %d letters, digits and . _ @ -", name, maxName)
 	}
-	if s == "" || len(s) > maxName {
-		return fmt.Errorf("name %.80q: want 1 to %d letters, digits and . _ @ -", s, maxName)
+
+	if isEverybody(strings.ToLower(name)) || strings.EqualFold(name, string(KindOperator)) {
+		return fmt.Errorf("name %q is reserved", name)
 	}
-	if isEverybody(strings.ToLower(s)) || strings.EqualFold(s, string(KindOperator)) {
-		return fmt.Errorf("name %q is reserved", s)
-	}
-	for i := range len(s) {
-		if bad(i, s[i]) {
-			return fmt.Errorf("name %.80q: use only letters, digits and . _ @ -, and begin with a letter or a digit", s)
+
+	for i, c := range name {
+		allowed := isAlphanumeric(c) || (i > 0 && strings.ContainsRune("._@-", c))
+		if !allowed {
+			return fmt.Errorf(
+				"name %.80q: use only letters, digits and . _ @ -, and begin with a letter or a digit", name)
 		}
 	}
+
 	return nil
+}
+
+func isAlphanumeric(c rune) bool {
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
 }

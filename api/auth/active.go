@@ -2,19 +2,27 @@ package auth
 
 import "time"
 
-// Active returns the caller for a principal, unless the principal is unknown, disabled or expired, or its provider
-// was removed.
-func (d *Permissions) Active(name string, now time.Time) (Caller, bool) {
-	p, ok := d.principals[name]
-	if !ok || p.Disabled || !p.Expires.IsZero() && !now.Before(p.Expires) {
+// Active returns the named user or robot as a Caller, without checking any credentials. It returns false if the account
+// is unknown, disabled or expired, or if its identity provider has been removed.
+func (p *Permissions) Active(name string, now time.Time) (Caller, bool) {
+	principal, ok := p.principals[name]
+	expired := !principal.Expires.IsZero() && !now.Before(principal.Expires)
+	if !ok || principal.Disabled || expired {
 		return Caller{}, false
 	}
-	from, known := d.providers[p.Provider]
-	if p.Provider != "" && !known {
+
+	provider, providerExists := p.providers[principal.Provider]
+	if principal.Provider != "" && !providerExists {
 		return Caller{}, false
 	}
+
 	return Caller{
-		Kind: p.Kind, Name: p.Name, Groups: p.Groups, Generation: p.Generation, Provider: p.Provider,
-		ProviderGeneration: from.Generation, ExternalID: p.ExternalID,
+		Kind:               principal.Kind,
+		Name:               principal.Name,
+		Groups:             principal.Groups,
+		Generation:         principal.Generation,
+		Provider:           principal.Provider,
+		ProviderGeneration: provider.Generation,
+		ExternalID:         principal.ExternalID,
 	}, true
 }

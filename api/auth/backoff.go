@@ -6,76 +6,88 @@ import (
 )
 
 const (
-	failureWindow     = 15 * time.Minute
+	// failureWindow is how long failed logins are remembered after the most recent one.
+	failureWindow = 15 * time.Minute
+	// maxBackoffEntries is the maximum number of accounts or addresses that a loginBackoff tracks.
 	maxBackoffEntries = 10_000
 	initialBackoff    = 500 * time.Millisecond
 
-	// For accounts and for addresses: how many logins may fail without a pause, and the longest pause.
-	accountFailures, maxAccountBackoff = 5, 10 * time.Second
-	sourceFailures, maxSourceBackoff   = 20, 30 * time.Second
+	// accountFailures is the number of failed logins to an account after which the backoff starts.
+	accountFailures   = 5
+	maxAccountBackoff = 10 * time.Second
+
+	// sourceFailures is the number of failed logins from a client address after which the backoff starts.
+	sourceFailures   = 20
+	maxSourceBackoff = 30 * time.Second
 )
 
-// loginBackoff counts failed logins by account or by address and returns how long the next login must wait. It isn't
-// safe for concurrent use.
+// loginBackoff counts failed logins per account or per client address, and computes how long the next login must wait.
+// It isn't safe for concurrent use.
 type loginBackoff struct {
-	threshold int // failures without a pause
+	// threshold is the number of failures at which the backoff starts.
+	threshold int
 	maxDelay  time.Duration
 	seen      map[string]failure
 }
 
+// failure records how many logins have failed, and when the most recent one did.
 type failure struct {
 	count int
 	last  time.Time
 }
 
-// recent returns the number of failures, or 0 if the last one was long ago.
+// recent returns the number of failures, or 0 if the most recent failure is older than failureWindow.
 func (f failure) recent(now time.Time) int {
 	if now.Sub(f.last) > failureWindow {
 		return 0
 	}
+
 	return f.count
 }
 
-func newLoginBackoff(free int, longest time.Duration) *loginBackoff {
-	return &loginBackoff{threshold: free, maxDelay: longest, seen: make(map[string]failure)}
+func newLoginBackoff(threshold int, maxDelay time.Duration) *loginBackoff {
+	return &loginBackoff{threshold: threshold, maxDelay: maxDelay, seen: make(map[string]failure)}
 }
 
-// recordFailure counts a failure. Pauses start at half a second and double.
-func (f *loginBackoff) recordFailure(key string, now time.Time) {
-	if len(f.seen) >= maxBackoffEntries {
-		f.evict(now)
+func (b *loginBackoff) recordFailure(key string, now time.Time) {
+	if len(b.seen) >= maxBackoffEntries {
+		b.evict(now)
 	}
-	f.seen[key] = failure{count: f.count(key, now) + 1, last: now}
+
+	b.seen[key] = failure{count: b.count(key, now) + 1, last: now}
 }
 
-// restart starts the pause again, if there were enough recent failures to cause a pause.
-func (f *loginBackoff) restart(key string, now time.Time) {
-	if count := f.count(key, now); count >= f.threshold {
-		f.seen[key] = failure{count: count, last: now}
-	}
-}
-
-// evict drops old entries first, then those with the fewest failures. A flood of names can't fill the memory or
-// reset the count of an account under attack.
-func (f *loginBackoff) evict(now time.Time) {
-	for few := 0; len(f.seen) >= maxBackoffEntries*9/10; few = 2*few + 1 {
-		maps.DeleteFunc(f.seen, func(_ string, was failure) bool {
-			return was.count <= few || now.Sub(was.last) > failureWindow
-		})
+// restart starts the current delay over without counting a failure. It does nothing if key is below the threshold.
+func (b *loginBackoff) restart(key string, now time.Time) {
+	if count := b.count(key, now); count >= b.threshold {
+		b.seen[key] = failure{count: count, last: now}
 	}
 }
 
-// count returns the number of recent failures.
-func (f *loginBackoff) count(key string, now time.Time) int { return f.seen[key].recent(now) }
+// evict frees at least a tenth of the table. It drops expired entries first, and then those with the fewest failures,
+// so a flood of made-up names can neither exhaust memory nor reset the count of an account that is under attack.
+func (b *loginBackoff) evict(now time.Time) {
+	for cutoff := 0; len(b.seen) >= maxBackoffEntries*9/10; cutoff = 2*cutoff + 1 {
+		maps.DeleteFunc(b.seen, func(_ string, f failure) bool { return f.recent(now) <= cutoff })
+	}
+}
 
-func (f *loginBackoff) forget(key string) { delete(f.seen, key) }
+// count returns the number of recent failed logins for key.
+func (b *loginBackoff) count(key string, now time.Time) int {
+	return b.seen[key].recent(now)
+}
 
-// remaining returns how long the next login still has to wait.
-func (f *loginBackoff) remaining(key string, now time.Time) time.Duration {
-	was := f.seen[key]
-	if was.count < f.threshold {
+func (b *loginBackoff) forget(key string) { delete(b.seen, key) }
+
+// remaining returns how long the next login still has to wait. The delay starts at initialBackoff, and doubles with
+// each further failure.
+func (b *loginBackoff) remaining(key string, now time.Time) time.Duration {
+	failures := b.seen[key]
+	if failures.count < b.threshold {
 		return 0
 	}
-	wait := min(initialBackoff<<min(was.count-f.threshold, 16), f.maxDelay)
-	return max(0, wait-now.Sub(was.last))
+
+	doublings := min(failures.count-b.threshold, 16)
+	delay := min(initialBackoff<<doublings, b.maxDelay)
+	return max(0, delay-now.Sub(failures.last))
 }

@@ -4,10 +4,10 @@ import (
 	"time"
 )
 
-// Kind is the kind of a caller.
+// Kind distinguishes users, robots, anonymous callers and the operator.
 type Kind string
 
-// The kinds of callers. An operator comes through the node's own socket and may do everything.
+// These are the kinds of callers. The operator is whoever connects to a node's local Unix socket, and may do anything.
 const (
 	KindAnonymous Kind = "anonymous"
 	KindUser      Kind = "user"
@@ -15,67 +15,75 @@ const (
 	KindOperator  Kind = "operator"
 )
 
-// Principal is a user or a robot in the replicated state.
+// Principal is a user or robot account that is stored in the replicated state.
 type Principal struct {
 	Name string
 	Kind Kind
-	// Password is a user's bcrypt hash. It is empty for users that log in at a provider or with a certificate.
+	// Password is the bcrypt hash of a user's password. It is empty for users who log in through an identity provider
+	// or with a certificate.
 	Password []byte
-	Secrets  []Secret
-	// Provider is the identity provider that checks the user's password. If it is empty, the cluster checks it.
+	// Secrets holds a robot's secrets. After a rotation, the old secret may remain here until it expires.
+	Secrets []Secret
+	// Provider names the identity provider that authenticates the user. It is empty for local accounts.
 	Provider string
-	// ExternalID is the Caller.ExternalID that the user is bound to. It is empty until the first login at the provider.
+	// ExternalID ties the account to one person at the provider; see Caller.ExternalID. It is set at the first login.
 	ExternalID string
 	Tokens     []PersonalToken
 	Groups     []string
 	Disabled   bool
-	// Expires is when a robot expires; zero means never.
+	// Expires is when a robot account expires. The zero time means never.
 	Expires time.Time
-	// Generation grows with each change that invalidates earlier tokens.
+	// Generation increases with every change to the account that revokes previously issued tokens.
 	Generation uint64
-	// Former is an older generation, or 0. Tokens of that generation are still valid.
+	// Former is an earlier generation whose tokens are still accepted, or 0 if there is none.
 	Former uint64
 }
 
-// Secret is the hash of a robot's secret. A fast hash is enough because secrets are long and random.
+// Secret is the stored form of a robot secret or a personal token.
 type Secret struct {
-	ID      string
-	Hash    []byte // SHA-256
+	ID string
+	// Hash is the secret's SHA-256 hash. A fast hash is sufficient, because secrets are long and random.
+	Hash    []byte
 	Expires time.Time
 }
 
-// Caller is the sender of a request. The zero value may do nothing.
+// Caller identifies the sender of a request. The zero value has no permissions. The JSON encoding of a Caller is part
+// of every token.
 type Caller struct {
-	Kind       Kind     `json:"kind"`
-	Name       string   `json:"-"` // a token has it as its subject
+	Kind Kind `json:"kind"`
+	// Name is omitted from JSON because a token carries it in the standard sub claim.
+	Name       string   `json:"-"`
 	Groups     []string `json:"groups,omitempty"`
 	Generation uint64   `json:"gen,omitempty"`
-	// Provider is the identity provider that authenticated the caller, and ProviderGeneration the version of its
-	// settings. Both are empty for the cluster's own users.
+
+	// Provider is the identity provider that authenticated the caller, and ProviderGeneration is the version of that
+	// provider's settings. Both are empty for local accounts.
 	Provider           string `json:"provider,omitempty"`
 	ProviderGeneration uint64 `json:"pgen,omitempty"`
-	// ExternalID is a hash of the user's permanent ID at the provider. Another user may get the name later.
+	// ExternalID is a hash of the user's permanent ID at the provider. Unlike a name, it never passes to someone else.
 	ExternalID string `json:"xid,omitempty"`
-	// ExternalName is the user's name at the provider, if it was changed there after the first login.
+	// ExternalName is the user's name at the provider. It is set only if the user was renamed after the first login.
 	ExternalName string `json:"xname,omitempty"`
-	// PersonalToken is the ID of the personal token that the user logged in with, and ReadOnly is its limit.
+
+	// PersonalToken is the ID of the personal token that the user logged in with, if any.
 	PersonalToken string `json:"pat,omitempty"`
-	ReadOnly      bool   `json:"ro,omitempty"`
-	// Certificate says that the caller logged in with a client certificate.
+	// ReadOnly is true if the personal token only allows pulls.
+	ReadOnly bool `json:"ro,omitempty"`
+	// Certificate is true if the caller logged in with a client certificate.
 	Certificate bool `json:"cert,omitempty"`
-	// Until is when the caller's credentials expire, if they expire before the account; zero means never.
+	// Until is when the caller's credentials expire. It is zero if they last as long as the account.
 	Until time.Time `json:"-"`
-	// Scope is what the token of the caller allows; nil means no limit.
+	// Scope restricts the caller to the scopes of its access token. If it is nil, there is no such restriction.
 	Scope *TokenScope `json:"-"`
 }
 
-// AnonymousCaller returns a caller without credentials.
+// AnonymousCaller returns the caller for requests that have no credentials.
 func AnonymousCaller() Caller { return Caller{Kind: KindAnonymous} }
 
-// Operator returns the caller for requests from the node's own socket.
+// Operator returns the caller for requests that arrive on the node's local Unix socket. It has every permission.
 func Operator() Caller { return Caller{Kind: KindOperator, Name: "operator"} }
 
-// Unlimited returns the caller without the limits of its token.
+// Unlimited returns a copy of the caller that isn't restricted to the scopes of its access token.
 func (c Caller) Unlimited() Caller {
 	c.Scope = nil
 	return c
@@ -84,15 +92,21 @@ func (c Caller) Unlimited() Caller {
 // IsLoggedIn reports whether the caller is a user or a robot.
 func (c Caller) IsLoggedIn() bool { return c.Kind == KindUser || c.Kind == KindRobot }
 
-// OwnsAccount reports whether the caller may change its password and its personal tokens. A personal token must not
-// make credentials that outlive it. Neither must a client certificate: the cluster doesn't learn when it ends.
+// OwnsAccount reports whether the caller may change its own password and manage its personal tokens. A user who logged
+// in with a personal token or a client certificate may not, because the new credentials could outlive the token or the
+// certificate.
 func (c Caller) OwnsAccount() bool {
-	return c.Kind == KindUser && c.PersonalToken == "" && !c.Certificate && (c.Scope == nil || c.Scope.Account)
+	fullLogin := c.Kind == KindUser && c.PersonalToken == "" && !c.Certificate
+	inScope := c.Scope == nil || c.Scope.Account
+	return fullLogin && inScope
 }
 
-// withLimitsOf returns the caller with the limits of the credentials of an earlier login.
+// withLimitsOf returns a copy of c that has the scope, expiry and other restrictions of an earlier login.
 func (c Caller) withLimitsOf(login Caller) Caller {
-	c.Scope, c.Until, c.Certificate = login.Scope, login.Until, login.Certificate
-	c.PersonalToken, c.ReadOnly = login.PersonalToken, login.ReadOnly
+	c.Scope = login.Scope
+	c.Until = login.Until
+	c.Certificate = login.Certificate
+	c.PersonalToken = login.PersonalToken
+	c.ReadOnly = login.ReadOnly
 	return c
 }

@@ -2,24 +2,28 @@ package auth
 
 import "time"
 
-// Rule returns a trust rule as a Provider: the ID tokens that it accepts authenticate a robot. The name gets a prefix,
-// so that it differs from the names of real providers.
+// Rule returns the Provider that represents a trust rule, which lets CI jobs log in as a robot with their ID tokens.
+// The name is prefixed, so that it can't collide with the name of a real identity provider.
 func Rule(name, robot string, generation uint64) Provider {
 	return Provider{Name: rulePrefix + name, Generation: generation, Robot: robot}
 }
 
 const rulePrefix = "rule:"
 
-// WorkloadCaller returns the caller for a robot after a trust rule has accepted its CI job. The login is valid
-// until the job's token expires. If the rule was removed or changed, or the robot is not active, it returns false.
-func (d *Permissions) WorkloadCaller(rule Provider, until, now time.Time) (Caller, bool) {
-	c, ok := d.Active(rule.Robot, now)
-	if !ok || c.Kind != KindRobot || d.providers[rule.Name] != rule {
+// WorkloadCaller returns the robot that a CI job acts as, once a trust rule has accepted the job's ID token. until is
+// when that token expires, and limits the login. WorkloadCaller returns false if the rule has been changed or removed,
+// or if the robot isn't active.
+func (p *Permissions) WorkloadCaller(rule Provider, until, now time.Time) (Caller, bool) {
+	robot, ok := p.Active(rule.Robot, now)
+	if !ok || robot.Kind != KindRobot || p.providers[rule.Name] != rule {
 		return Caller{}, false
 	}
-	c.Provider, c.ProviderGeneration, c.Until = rule.Name, rule.Generation, until
-	return c, true
+
+	robot.Provider = rule.Name
+	robot.ProviderGeneration = rule.Generation
+	robot.Until = until
+	return robot, true
 }
 
-// isWorkload reports whether a trust rule authenticated the caller.
+// isWorkload reports whether the caller is a CI job that logged in through a trust rule.
 func (c Caller) isWorkload() bool { return c.Kind == KindRobot && c.Provider != "" }

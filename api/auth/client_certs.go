@@ -22,253 +22,341 @@ import (
 )
 
 const (
-	maxChainLength = 8 // certificates in a chain, without the CA
-	// maxChainBytes is how many bytes of certificates a connection may have. The connection keeps them while it is open,
-	// and their parsed contents take up to fifteen times as much memory.
+	// maxChainLength is the maximum number of certificates that a client may send.
+	maxChainLength = 8
+	// maxChainBytes limits the total size of a client's certificates. They stay in memory while the connection is open,
+	// and take up to 15 times their encoded size once they are parsed.
 	maxChainBytes = 16 << 10
-	// maxEntries is how many names, extensions, key usages and policies these certificates may have. After parsing,
-	// they take up to eighty times as much memory.
+	// maxEntries limits the total number of names, extensions, key usages and policies in a client's certificates. Once
+	// parsed, these entries take up to 80 times their encoded size.
 	maxEntries = 400
-	// maxHandshake is how many bytes a client may send until its certificates are checked: the certificates and the
-	// handshake messages before them.
+	// maxHandshake is how many bytes a client may send before the size of its certificates is checked. It covers the
+	// certificates and the handshake messages that precede them.
 	maxHandshake = maxChainBytes + 4<<10
 )
 
-// maxCertQueue is how many certificates may wait for their check. Each machine of a fleet may have its own.
+// maxCertQueue is how many certificates may wait for verification. It is large because a whole fleet of machines may
+// connect at once, each with its own certificate.
 const maxCertQueue = 2048
 
-// ClientCertVerifier verifies client certificates against the CAs in a file. Create it with ClientsFromFile, then
-// call Run. It is safe for concurrent use.
+// ClientCertVerifier verifies client certificates against the CAs in a file. Create it with ClientsFromFile, then call
+// Run to pick up changes to the file. It is safe for concurrent use.
 //
-// The caller's name is the common name of the subject. Alternative names are ignored: they name hosts, mail addresses
-// and workloads. A certificate for a host must not log in as a user with the same name. Groups come from the cluster's
-// state, where they can be revoked.
+// The subject's common name identifies the caller. Subject alternative names are ignored, because they identify hosts,
+// mailboxes and workloads, and a host's certificate must not log in as a user who has the same name. Groups don't come
+// from the certificate but from the replicated state, where a membership can be revoked.
 type ClientCertVerifier struct {
 	*reload.Value[caBundle]
 	checks limits.Pool
 }
 
-// caBundle holds the CAs of a file.
+// caBundle holds the CAs from one version of the CA file.
 type caBundle struct {
 	pool *x509.CertPool
-	ends time.Time                                // when the first of the CAs expires
-	seen *lru.Cache[[sha256.Size]byte, certLogin] // by the hash of the chain
+	// ends is the earliest expiry time among the CAs.
+	ends time.Time
+	// seen caches verification results by the hash of the client's chain.
+	seen *lru.Cache[[sha256.Size]byte, certLogin]
 }
 
-// certLogin is the result of checking a certificate: either its name and the expiry of its chain, or an error.
+// certLogin is the cached result of verifying a certificate chain: either an account name or an error.
 type certLogin struct {
-	name  string
+	name string
+	// until is when the result expires. For a valid chain, this is the expiry of the chain itself.
 	until time.Time
 	err   error
 }
 
-// certRejectionTTL is how long a rejection is cached. Its reason may be temporary.
+// certRejectionTTL is how long a rejected certificate is cached. It is short because the cause may be temporary.
 const certRejectionTTL = time.Minute
 
-// ErrCertificate is wrapped by every rejection of a client certificate. The text may be shown to the client.
+// ErrCertificate is wrapped by every error that rejects a client certificate. These errors are safe to show to clients.
 var ErrCertificate = errors.New("the client certificate is not accepted")
 
-// ClientsFromFile reads CA certificates from a PEM file and reloads them when it changes. It returns an error if the
-// first file is unusable. If a later one is unusable, the previous CAs stay in use and Fault returns the reason.
+// ClientsFromFile returns a verifier that trusts the CA certificates in a PEM file. It returns an error if the file is
+// unusable. If the file becomes unusable later, the previous CAs stay in use, and Fault returns the reason.
 func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, error) {
-	var last []byte
+	var loaded []byte
 	load := func() (*caBundle, error) {
 		data, err := os.ReadFile(path)
-		if err != nil || last != nil && bytes.Equal(data, last) {
+		if err != nil {
 			return nil, err
 		}
-		next, err := parseBundle(data)
+
+		unchanged := loaded != nil && bytes.Equal(data, loaded)
+		if unchanged {
+			return nil, nil
+		}
+
+		bundle, err := parseBundle(data)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		last = data
-		return next, nil
+
+		loaded = data
+		return bundle, nil
 	}
+
 	cas, err := reload.New("list of CAs for client certificates", load, logger)
 	if err != nil {
 		return nil, err
 	}
-	return &ClientCertVerifier{Value: cas, checks: limits.Pool{
-		Size: int64(limits.HalfOfCores()), Queue: maxCertQueue, Wait: queueWait,
-	}}, nil
+
+	return &ClientCertVerifier{
+		Value:  cas,
+		checks: limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxCertQueue, Wait: queueWait},
+	}, nil
 }
 
-// parseBundle rejects a file if any part of it is invalid: a truncated file would silently lock clients out.
+// parseBundle parses a PEM file of CA certificates. It rejects the whole file if any part is invalid, because accepting
+// a truncated file would silently lock some clients out.
 func parseBundle(data []byte) (*caBundle, error) {
 	seen, err := lru.New[[sha256.Size]byte, certLogin](maxCached)
 	if err != nil {
 		return nil, err
 	}
+	bundle := &caBundle{pool: x509.NewCertPool(), seen: seen}
 
-	found := 0
-	b := &caBundle{pool: x509.NewCertPool(), seen: seen}
+	count := 0
 	for {
 		var block *pem.Block
-		if block, data = pem.Decode(data); block == nil {
+		block, data = pem.Decode(data)
+		if block == nil {
 			break
 		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("block %d is not a certificate but %.40s", found+1, block.Type)
-		}
+		count++
+
+		cert, err := parseCA(block, count)
 		if err != nil {
-			return nil, fmt.Errorf("certificate %d: %w", found+1, err)
+			return nil, err
 		}
-		if !cert.BasicConstraintsValid || !cert.IsCA {
-			return nil, fmt.Errorf("certificate %d (%.80s) is not a CA; this file needs the CAs that sign client certificates",
-				found+1, cert.Subject)
+
+		bundle.pool.AddCert(cert)
+		if count == 1 || cert.NotAfter.Before(bundle.ends) {
+			bundle.ends = cert.NotAfter
 		}
-		b.pool.AddCert(cert)
-		if found == 0 || cert.NotAfter.Before(b.ends) {
-			b.ends = cert.NotAfter
-		}
-		found++
 	}
-	if found == 0 || bytes.Contains(data, []byte("-----BEGIN")) {
-		return nil, fmt.Errorf("invalid PEM after %d CA certificates", found)
+
+	truncated := bytes.Contains(data, []byte("-----BEGIN"))
+	if count == 0 || truncated {
+		return nil, fmt.Errorf("invalid PEM after %d CA certificates", count)
 	}
-	return b, nil
+
+	return bundle, nil
 }
 
-// Ends returns when the first of the CAs expires.
+// parseCA parses one CA certificate. position is the block's number in the file, for use in error messages.
+func parseCA(block *pem.Block, position int) (*x509.Certificate, error) {
+	if block.Type != "CERTIFICATE" {
+		return nil, fmt.Errorf("block %d is not a certificate but %.40s", position, block.Type)
+	}
+
+	cert, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, fmt.Errorf("certificate %d: %w", position, err)
+	}
+
+	if !cert.BasicConstraintsValid || !cert.IsCA {
+		return nil, fmt.Errorf(
+			"certificate %d (%.80s) is not a CA; this file needs the CAs that sign client certificates",
+			position, cert.Subject)
+	}
+
+	return cert, nil
+}
+
+// Ends returns the earliest expiry time among the trusted CA certificates.
 func (c *ClientCertVerifier) Ends() time.Time { return c.Current().ends }
 
-// TLSConfig makes a listener request client certificates. The handshake only proves that the client has the key. Verify
-// checks the certificate with each request, for two reasons: a handshake can't explain a rejection, and a certificate
-// may expire while its connection is open. With a limits.BoundedListener, the handshake fails for very large
-// certificates.
+// TLSConfig returns a copy of base that requests client certificates. The handshake only proves that the client holds
+// the private key. The certificate itself must be checked with Verify on every request, because a failed handshake
+// can't tell the client what is wrong, and because a certificate may expire while its connection is open.
+//
+// Oversized certificates fail the handshake. With a limits.BoundedListener, they aren't even read in full.
 func (c *ClientCertVerifier) TLSConfig(base *tls.Config) *tls.Config {
-	asking := base.Clone()
-	asking.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		cfg := base.Clone()
-		current := c.Current()
-		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, current.pool
-		cfg.SessionTicketsDisabled = true // a ticket contains the certificates again, and a client may send both
-		limited, ok := hello.Conn.(*limits.BoundedConn)
-		if ok {
-			limited.Allow(maxHandshake)
-		}
-		cfg.VerifyConnection = func(s tls.ConnectionState) error {
-			if ok {
-				limited.Allow(limits.UnusedBytes)
-			}
-			return checkSize(s)
-		}
-		return cfg, nil
+	cfg := base.Clone()
+	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		return c.configForClient(base, hello), nil
 	}
-	return asking
+
+	return cfg
 }
 
-// checkSize refuses certificates that take too much memory. They come in one message with their extensions, and the
-// connection keeps all of it. The capacity of the first certificate's slice is the size of that message.
-func checkSize(s tls.ConnectionState) error {
-	if len(s.PeerCertificates) == 0 {
+func (c *ClientCertVerifier) configForClient(base *tls.Config, hello *tls.ClientHelloInfo) *tls.Config {
+	cfg := base.Clone()
+	cfg.ClientAuth = tls.RequestClientCert
+	cfg.ClientCAs = c.Current().pool
+
+	// A session ticket embeds the client's certificates, so a client with a ticket might send them twice.
+	cfg.SessionTicketsDisabled = true
+
+	conn, isBounded := hello.Conn.(*limits.BoundedConn)
+	if isBounded {
+		conn.Allow(maxHandshake)
+	}
+
+	cfg.VerifyConnection = func(state tls.ConnectionState) error {
+		if isBounded {
+			conn.Allow(limits.UnusedBytes)
+		}
+		return checkSize(state)
+	}
+
+	return cfg
+}
+
+// checkSize rejects client certificates that would take too much memory.
+func checkSize(state tls.ConnectionState) error {
+	certs := state.PeerCertificates
+	if len(certs) == 0 {
 		return nil
 	}
-	if size := cap(s.PeerCertificates[0].Raw); size > maxChainBytes {
+
+	// The certificates and their TLS extensions arrive in one message, all of which stays in memory. The first
+	// certificate is a slice of that message, so its capacity reveals the size of the message.
+	if size := cap(certs[0].Raw); size > maxChainBytes {
 		return fmt.Errorf("the client's certificates have %d bytes; at most %d are allowed", size, maxChainBytes)
 	}
-	if n := len(s.PeerCertificates); n > maxChainLength { // each takes a kilobyte, however small it is
-		return fmt.Errorf("the client sent %d certificates; at most %d are allowed", n, maxChainLength)
+
+	// Every parsed certificate takes about a kilobyte, however small its encoding is.
+	if len(certs) > maxChainLength {
+		return fmt.Errorf("the client sent %d certificates; at most %d are allowed", len(certs), maxChainLength)
 	}
+
 	entries := 0
-	for _, cert := range s.PeerCertificates {
-		entries += len(cert.Subject.Names) + len(cert.Issuer.Names) + len(cert.DNSNames) + len(cert.EmailAddresses) +
-			len(cert.IPAddresses) + len(cert.URIs) + len(cert.Extensions) + len(cert.UnknownExtKeyUsage) + len(cert.Policies)
+	for _, cert := range certs {
+		entries += len(cert.Subject.Names) + len(cert.Issuer.Names)
+		entries += len(cert.DNSNames) + len(cert.EmailAddresses) + len(cert.IPAddresses) + len(cert.URIs)
+		entries += len(cert.Extensions) + len(cert.UnknownExtKeyUsage) + len(cert.Policies)
 	}
 	if entries > maxEntries {
 		return fmt.Errorf(
 			"the client's certificates have %d names, extensions, key usages and policies; at most %d are allowed",
 			entries, maxEntries)
 	}
+
 	return nil
 }
 
-// Verify returns the user or robot name in a client's certificate, and when the certificate or a CA above it expires.
-// shown has the client's certificate first, and then intermediate ones. source is the client's address without a port.
-// Errors are ErrCertificate and *TooManyLoginsError.
+// Verify checks a client's certificate chain, which starts with the client's own certificate. It returns the user or
+// robot name in that certificate, and the time at which the certificate or one of its CAs expires. source is the
+// client's address without a port.
+//
+// It returns ErrCertificate if the chain is rejected, and a *TooManyLoginsError if the verification queue is full.
 func (c *ClientCertVerifier) Verify(
-	ctx context.Context, shown []*x509.Certificate, source string, now time.Time,
+	ctx context.Context, chain []*x509.Certificate, source string, now time.Time,
 ) (name string, until time.Time, err error) {
-	if len(shown) == 0 || len(shown) > maxChainLength {
-		return "", until, fmt.Errorf("%w: the chain has %d intermediate certificates; at most %d are allowed",
-			ErrCertificate, len(shown)-1, maxChainLength-1)
+	if len(chain) == 0 || len(chain) > maxChainLength {
+		return "", time.Time{}, fmt.Errorf("%w: the chain has %d intermediate certificates; at most %d are allowed",
+			ErrCertificate, len(chain)-1, maxChainLength-1)
 	}
-	chain := slices.Clip(shown[0].Raw)
-	for _, s := range shown[1:] {
-		chain = append(chain, s.Raw...)
-	}
-	key := sha256.Sum256(chain)
-	current := c.Current()
-	v, ok := current.seen.Get(key)
-	if !ok || !now.Before(v.until) {
-		// Any client can send a chain that takes a tenth of a second to verify.
-		lease, err := acquireSlot(ctx, &c.checks, limits.SourceKey(source))
+
+	key := hashChain(chain)
+	bundle := c.Current()
+
+	result, cached := bundle.seen.Get(key)
+	if !cached || !now.Before(result.until) {
+		// Limit concurrency, because any client can send a chain that takes a tenth of a second to verify.
+		slot, err := acquireSlot(ctx, &c.checks, limits.SourceKey(source))
 		if err != nil {
-			return "", until, err
+			return "", time.Time{}, err
 		}
-		defer lease.Release()
-		if v.name, v.until, v.err = verifyChain(current.pool, shown, now); v.err != nil {
-			v = certLogin{until: now.Add(certRejectionTTL), err: fmt.Errorf("%w: %w", ErrCertificate, v.err)}
+		defer slot.Release()
+
+		result, err = verifyChain(bundle.pool, chain, now)
+		if err != nil {
+			result = certLogin{until: now.Add(certRejectionTTL), err: fmt.Errorf("%w: %w", ErrCertificate, err)}
 		}
-		current.seen.Add(key, v)
+		bundle.seen.Add(key, result)
 	}
-	if v.err != nil {
-		return "", time.Time{}, v.err
+
+	if result.err != nil {
+		return "", time.Time{}, result.err
 	}
-	return v.name, v.until, nil
+
+	return result.name, result.until, nil
 }
 
-func verifyChain(
-	roots *x509.CertPool, shown []*x509.Certificate, now time.Time,
-) (name string, until time.Time, err error) {
-	leaf, between := shown[0], x509.NewCertPool()
-	for _, s := range shown[1:] {
-		between.AddCert(s)
+func hashChain(chain []*x509.Certificate) [sha256.Size]byte {
+	raw := slices.Clip(chain[0].Raw)
+	for _, cert := range chain[1:] {
+		raw = append(raw, cert.Raw...)
 	}
-	chains, err := leaf.Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, CurrentTime: now,
+
+	return sha256.Sum256(raw)
+}
+
+func verifyChain(roots *x509.CertPool, chain []*x509.Certificate, now time.Time) (certLogin, error) {
+	leaf := chain[0]
+	intermediates := x509.NewCertPool()
+	for _, cert := range chain[1:] {
+		intermediates.AddCert(cert)
+	}
+
+	paths, err := leaf.Verify(x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: intermediates,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		CurrentTime:   now,
 	})
 	if err != nil {
-		return "", until, errors.New(describeVerifyError(leaf, err, now))
+		return certLogin{}, errors.New(describeVerifyError(leaf, err, now))
 	}
-	for _, chain := range chains {
-		first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if first.NotAfter.After(until) {
-			until = first.NotAfter
+
+	// A path to a root is valid until any of its certificates expires. The login lasts as long as some path is valid.
+	var until time.Time
+	for _, path := range paths {
+		earliest := slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		if earliest.NotAfter.After(until) {
+			until = earliest.NotAfter
 		}
 	}
-	name, err = commonName(leaf)
-	return name, until, err
+
+	name, err := commonName(leaf)
+	if err != nil {
+		return certLogin{}, err
+	}
+
+	return certLogin{name: name, until: until}, nil
 }
 
-// describeVerifyError explains a rejection to the owner of the certificate.
+// describeVerifyError rephrases an error from crypto/x509 for the owner of the rejected certificate.
 func describeVerifyError(leaf *x509.Certificate, err error, now time.Time) string {
-	var invalid x509.CertificateInvalidError
-	var unknown x509.UnknownAuthorityError
-	switch {
-	case errors.As(err, &unknown):
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return "this registry does not trust its CA"
-	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
+	}
+
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	if !ok {
+		return err.Error()
+	}
+
+	switch {
+	case invalid.Reason == x509.IncompatibleUsage:
 		return "it is not for clients (extended key usage clientAuth)"
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && now.Before(leaf.NotBefore):
+	case invalid.Reason != x509.Expired:
+		return err.Error()
+	case now.Before(leaf.NotBefore):
 		return "it is not valid before " + leaf.NotBefore.UTC().Format(time.RFC3339)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && now.After(leaf.NotAfter):
+	case now.After(leaf.NotAfter):
 		return "it expired at " + leaf.NotAfter.UTC().Format(time.RFC3339)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+	default:
 		return "an intermediate CA has expired or is not valid yet"
 	}
-	return err.Error()
 }
 
-// commonName returns the subject's only common name, if it is a valid user or robot name.
+// commonName returns the subject's common name. It fails unless there is exactly one, and it is a valid account name.
 func commonName(leaf *x509.Certificate) (string, error) {
+	oidCommonName := asn1.ObjectIdentifier{2, 5, 4, 3}
+
 	var names []string
-	for _, a := range leaf.Subject.Names {
-		if text, ok := a.Value.(string); ok && a.Type.Equal(asn1.ObjectIdentifier{2, 5, 4, 3}) {
+	for _, attribute := range leaf.Subject.Names {
+		text, ok := attribute.Value.(string)
+		if ok && attribute.Type.Equal(oidCommonName) {
 			names = append(names, text)
 		}
 	}
+
 	if len(names) != 1 {
 		return "", fmt.Errorf(
 			"its subject has %d common names; want exactly one, with the name of a user or robot", len(names))
@@ -276,5 +364,6 @@ func commonName(leaf *x509.Certificate) (string, error) {
 	if err := CheckName(names[0]); err != nil {
 		return "", fmt.Errorf("its common name is not a valid user or robot name: %w", err)
 	}
+
 	return names[0], nil
 }

@@ -6,178 +6,227 @@ import (
 )
 
 // Permissions is a snapshot of users, robots and grants. It is immutable and safe for concurrent use. The zero value
-// has access control on and allows nothing.
+// has access control turned on, and allows nothing.
 type Permissions struct {
+	// open is true if access control is off.
 	open       bool
 	principals map[string]Principal
-	bound      map[externalUser]string // the names of the users that have logged in at a provider
-	grants     map[string]*patterns
-	providers  map[string]Provider
-	passwords  bool // some provider checks passwords
+	// bound maps the permanent ID of each external user who has logged in to that user's account name.
+	bound map[externalUser]string
+	// grants holds the grants of each subject.
+	grants    map[string]*patterns
+	providers map[string]Provider
+	// passwords is true if at least one identity provider checks passwords.
+	passwords bool
 }
 
-// externalUser is a user's permanent ID at a provider.
+// externalUser identifies a user by an identity provider and the permanent ID that the provider has assigned.
 type externalUser struct{ provider, id string }
 
-// NewPermissions returns the permissions of a cluster. If on is false, access control is off and any caller may use all
-// repositories, but not change the cluster over the network.
+// NewPermissions indexes a cluster's accounts, grants and identity providers. If on is false, access control is off:
+// anyone may pull, push and delete in every repository, but nobody may administer the cluster over the network.
 func NewPermissions(on bool, principals []Principal, grants []Grant, providers ...Provider) *Permissions {
-	d := &Permissions{
-		open: !on, principals: make(map[string]Principal, len(principals)), grants: make(map[string]*patterns),
-		providers: make(map[string]Provider, len(providers)), bound: make(map[externalUser]string),
+	p := &Permissions{
+		open:       !on,
+		principals: make(map[string]Principal, len(principals)),
+		bound:      make(map[externalUser]string),
+		grants:     make(map[string]*patterns),
+		providers:  make(map[string]Provider, len(providers)),
 	}
-	for _, p := range providers {
-		d.providers[p.Name] = p
-		d.passwords = d.passwords || p.Passwords
-	}
-	for _, p := range principals {
-		d.principals[p.Name] = p
-		if p.ExternalID != "" {
-			d.bound[externalUser{p.Provider, p.ExternalID}] = p.Name
+
+	for _, provider := range providers {
+		p.providers[provider.Name] = provider
+		if provider.Passwords {
+			p.passwords = true
 		}
 	}
-	for _, g := range grants {
-		tree, ok := d.grants[g.Subject]
+
+	for _, principal := range principals {
+		p.principals[principal.Name] = principal
+		if principal.ExternalID != "" {
+			p.bound[externalUser{principal.Provider, principal.ExternalID}] = principal.Name
+		}
+	}
+
+	for _, grant := range grants {
+		tree, ok := p.grants[grant.Subject]
 		if !ok {
 			tree = &patterns{}
-			d.grants[g.Subject] = tree
+			p.grants[grant.Subject] = tree
 		}
-		tree.add(g)
+		tree.add(grant)
 	}
-	return d
+
+	return p
 }
 
 // On reports whether access control is on.
-func (d *Permissions) On() bool { return !d.open }
+func (p *Permissions) On() bool { return !p.open }
 
-// Find returns a principal by name.
-func (d *Permissions) Find(name string) (Principal, bool) {
-	p, ok := d.principals[name]
-	return p, ok
+// Find returns the user or robot with the given name, even if the account is disabled or has expired.
+func (p *Permissions) Find(name string) (Principal, bool) {
+	principal, ok := p.principals[name]
+	return principal, ok
 }
 
-// Decide reports whether the caller has the right on the repository, and by which grant. It looks at the caller's own
-// grants first, then at those of its groups, of authenticated, and of anonymous. The grant is empty if access control
-// is off or the caller is the operator. Delete also requires Pull, because the answer reveals whether something exists.
-func (d *Permissions) Decide(c Caller, want Right, repo string) (Grant, bool) {
+// Decide reports whether the caller has a permission on a repository, and returns the grant that confers it. It checks
+// the caller's own grants first, then those of the caller's groups, of "authenticated" and of "anonymous". The returned
+// grant is empty if access control is off, or if the caller is the operator.
+//
+// Delete also requires Pull, because the response to a deletion reveals whether something exists.
+func (p *Permissions) Decide(caller Caller, want Right, repo string) (Grant, bool) {
 	switch {
-	case c.Kind == KindOperator:
+	case caller.Kind == KindOperator:
 		return Grant{}, true
-	case c.Kind == "" || !c.permits(want) || c.Scope != nil && !c.Scope.allows(want, repo):
+	case caller.Kind == "" || !caller.permits(want):
 		return Grant{}, false
-	case d.open:
+	case caller.Scope != nil && !caller.Scope.allows(want, repo):
+		return Grant{}, false
+	case p.open:
 		return Grant{}, want != Admin
 	}
-	g, ok := d.find(c, want, repo)
-	if ok && want == Delete && !g.Right.includes(Pull) {
-		if _, sees := d.find(c, Pull, repo); !sees {
-			return Grant{}, false
-		}
-	}
-	return g, ok
-}
 
-// find returns a grant of the right. It doesn't check what else the right requires.
-func (d *Permissions) find(c Caller, want Right, repo string) (Grant, bool) {
-	if c.Kind != KindAnonymous {
-		if g, ok := d.granted(c.Name, want, repo); ok {
-			return g, true
-		}
-		for _, group := range c.Groups {
-			if g, ok := d.granted(GroupSubject(group), want, repo); ok {
-				return g, true
-			}
-		}
-		if g, ok := d.granted(Authenticated, want, repo); ok {
-			return g, true
-		}
-	}
-	return d.granted(Anonymous, want, repo)
-}
-
-func (d *Permissions) granted(subject string, want Right, repo string) (Grant, bool) {
-	tree, ok := d.grants[subject]
+	grant, ok := p.find(caller, want, repo)
 	if !ok {
 		return Grant{}, false
 	}
+
+	if want == Delete && !grant.Right.includes(Pull) {
+		if _, mayPull := p.find(caller, Pull, repo); !mayPull {
+			return Grant{}, false
+		}
+	}
+
+	return grant, true
+}
+
+// find returns a grant that gives the caller a permission on a repository. Unlike Decide, it ignores the restrictions
+// of the caller's token, and the rule that Delete requires Pull.
+func (p *Permissions) find(caller Caller, want Right, repo string) (Grant, bool) {
+	if caller.Kind != KindAnonymous {
+		if grant, ok := p.granted(caller.Name, want, repo); ok {
+			return grant, true
+		}
+
+		for _, group := range caller.Groups {
+			if grant, ok := p.granted(GroupSubject(group), want, repo); ok {
+				return grant, true
+			}
+		}
+
+		if grant, ok := p.granted(Authenticated, want, repo); ok {
+			return grant, true
+		}
+	}
+
+	return p.granted(Anonymous, want, repo)
+}
+
+// granted searches the grants of a single subject.
+func (p *Permissions) granted(subject string, want Right, repo string) (Grant, bool) {
+	tree, ok := p.grants[subject]
+	if !ok {
+		return Grant{}, false
+	}
+
 	return tree.match(repo, want)
 }
 
-// LacksPull explains why Decide refused the caller. It returns true if the caller has the right, but not Pull (Delete
-// requires both). It returns false if the caller lacks the right itself.
-func (d *Permissions) LacksPull(c Caller, want Right, repo string) bool {
-	_, granted := d.find(c, want, repo)
-	return granted && c.permits(want)
+// LacksPull helps to explain a denial, and is only meaningful after Decide has returned false. It returns true if the
+// caller does have the wanted permission, and was denied only because Delete also requires Pull.
+func (p *Permissions) LacksPull(caller Caller, want Right, repo string) bool {
+	_, granted := p.find(caller, want, repo)
+	return granted && caller.permits(want)
 }
 
-// HasOnAll reports whether the caller has the right on every repository, including future ones.
-func (d *Permissions) HasOnAll(c Caller, want Right) bool {
+// HasOnAll reports whether the caller has a permission on every repository, including those that don't exist yet. It
+// returns false for a caller that is restricted to the scopes of an access token.
+func (p *Permissions) HasOnAll(caller Caller, want Right) bool {
 	switch {
-	case c.Kind == KindOperator:
+	case caller.Kind == KindOperator:
 		return true
-	case c.Kind == "" || c.Scope != nil:
+	case caller.Kind == "" || caller.Scope != nil:
 		return false
-	case d.open:
+	case p.open:
 		return want != Admin
 	}
-	return d.everywhere(c, want)
+
+	return p.everywhere(caller, want)
 }
 
-// IsAdmin reports whether the caller may change the cluster, which requires Admin on **.
-func (d *Permissions) IsAdmin(c Caller) bool { return d.HasOnCluster(c, Admin) }
+// IsAdmin reports whether the caller may administer the cluster, which requires a grant of Admin on the pattern **.
+func (p *Permissions) IsAdmin(caller Caller) bool { return p.HasOnCluster(caller, Admin) }
 
-// HasOnCluster reports whether the caller has Admin, Backup or Monitor on **. While access control is off, only the
-// operator has them.
-func (d *Permissions) HasOnCluster(c Caller, want Right) bool {
-	if c.Kind == KindOperator {
+// HasOnCluster reports whether the caller has a cluster-wide permission: Admin, Backup or Monitor, granted on the
+// pattern **. While access control is off, only the operator has these permissions.
+func (p *Permissions) HasOnCluster(caller Caller, want Right) bool {
+	if caller.Kind == KindOperator {
 		return true
 	}
-	return !d.open && (c.Scope == nil || c.Scope.Cluster) && d.everywhere(c, want)
+
+	inScope := caller.Scope == nil || caller.Scope.Cluster
+	return !p.open && inScope && p.everywhere(caller, want)
 }
 
-// Subjects returns the subjects of the grants that apply to the caller.
+// Subjects returns every grant subject that applies to the caller: "anonymous" and, if the caller is logged in,
+// "authenticated", the caller's name and the caller's groups.
 func (c Caller) Subjects() []string {
-	all := []string{Anonymous}
-	if c.IsLoggedIn() {
-		all = append(all, Authenticated, c.Name)
-		for _, g := range c.Groups {
-			all = append(all, GroupSubject(g))
+	subjects := []string{Anonymous}
+	if !c.IsLoggedIn() {
+		return subjects
+	}
+
+	subjects = append(subjects, Authenticated, c.Name)
+	for _, group := range c.Groups {
+		subjects = append(subjects, GroupSubject(group))
+	}
+
+	return subjects
+}
+
+// everywhere reports whether the caller has been granted a permission on the pattern **.
+func (p *Permissions) everywhere(caller Caller, want Right) bool {
+	if !caller.permits(want) {
+		return false
+	}
+
+	for _, subject := range caller.Subjects() {
+		tree := p.grants[subject]
+		if tree != nil && tree.deep != nil && tree.deep.hasGrant(want) {
+			return true
 		}
 	}
-	return all
+
+	return false
 }
 
-func (d *Permissions) everywhere(c Caller, want Right) bool {
-	return c.permits(want) && slices.ContainsFunc(c.Subjects(), func(subject string) bool {
-		tree := d.grants[subject]
-		return tree != nil && tree.deep != nil &&
-			slices.ContainsFunc(tree.deep.grants, func(g Grant) bool { return g.Right.includes(want) })
-	})
-}
-
-// Prefixes returns prefixes that cover the names of all repositories on which the caller has the right. They are
-// sorted, and none begins with another.
-func (d *Permissions) Prefixes(c Caller, want Right) []string {
-	if d.open || c.Kind == KindOperator {
+// Prefixes returns name prefixes that together cover every repository on which the caller has a permission. They may
+// cover other repositories too. The result is sorted, and no element is a prefix of another.
+func (p *Permissions) Prefixes(caller Caller, want Right) []string {
+	if p.open || caller.Kind == KindOperator {
 		return []string{""}
 	}
-	var all []string
-	for _, subject := range c.Subjects() {
-		if tree := d.grants[subject]; tree != nil {
-			all = tree.prefixes(all, "", want)
+
+	var prefixes []string
+	for _, subject := range caller.Subjects() {
+		if tree := p.grants[subject]; tree != nil {
+			prefixes = tree.prefixes(prefixes, "", want)
 		}
 	}
-	slices.Sort(all)
-	out := all[:0]
-	for _, p := range all {
-		if len(out) == 0 || !strings.HasPrefix(p, out[len(out)-1]) {
-			out = append(out, p)
+	slices.Sort(prefixes)
+
+	kept := prefixes[:0]
+	for _, prefix := range prefixes {
+		covered := len(kept) > 0 && strings.HasPrefix(prefix, kept[len(kept)-1])
+		if !covered {
+			kept = append(kept, prefix)
 		}
 	}
-	return out
+
+	return kept
 }
 
-// includes reports whether r is enough for want.
+// includes reports whether having the permission r implies having want.
 func (r Right) includes(want Right) bool {
-	return r == want || r == Admin || r == Push && want == Pull
+	return r == want || r == Admin || (r == Push && want == Pull)
 }

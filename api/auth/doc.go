@@ -1,9 +1,12 @@
-// Package auth authenticates callers and decides what they may do.
+// Package auth authenticates callers and decides what they may do. Start reading at [Permissions.Decide] for
+// authorization, at [Authenticator.Login] for passwords, and at [Keys] for tokens. Package access applies all three to
+// HTTP requests.
 //
-// Permissions is an immutable snapshot of the cluster's users, robots, groups and grants. Permissions.Decide makes
-// every decision. A token carries the caller's name and generation and the scopes that were requested; each use is
-// decided again with the current Permissions. Token keys are derived from the cluster's secret, so each node verifies
-// the tokens of all nodes without a quorum.
+// [Permissions] is an immutable snapshot of the cluster's users, robots, groups and grants, and makes every access
+// decision. A token carries the caller's name, the generation of the caller's account, and the requested scopes. Each
+// time the token is used, the request is checked again against the current Permissions. Token keys are derived from the
+// cluster secret, so any node can verify any other node's tokens without a quorum.
 //
-// The package stores, logs and sends nothing. Its errors contain no password and no token.
+// The package stores nothing, sends nothing, and logs nothing about callers. Its errors never contain a password or a
+// token.
 package auth

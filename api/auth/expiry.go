@@ -7,23 +7,29 @@ import (
 	"time"
 )
 
-// ExpiryNotice is how long before their expiry Pier warns about credentials.
+// ExpiryNotice is how far in advance Pier warns that credentials will expire.
 const ExpiryNotice = 14 * 24 * time.Hour
 
-// Expiry says when credentials end, and what their holder can do about it.
+// Expiry says when credentials expire, and what their holder can do about it.
 type Expiry struct {
-	What   string    // such as "the robot ci"
-	At     time.Time // zero means never
+	// What names the credentials, for example "the robot ci".
+	What string
+	// At is when the credentials expire. The zero time means never.
+	At     time.Time
 	Remedy string
 }
 
-// IsNear reports whether the credentials end within ExpiryNotice, or have ended.
-func (e Expiry) IsNear(now time.Time) bool { return !e.At.IsZero() && e.At.Sub(now) < ExpiryNotice }
+// IsNear reports whether the credentials expire within ExpiryNotice, or have already expired.
+func (e Expiry) IsNear(now time.Time) bool {
+	return !e.At.IsZero() && e.At.Sub(now) < ExpiryNotice
+}
 
-// IsPast reports whether the credentials have ended.
-func (e Expiry) IsPast(now time.Time) bool { return !e.At.IsZero() && !now.Before(e.At) }
+// IsPast reports whether the credentials have expired.
+func (e Expiry) IsPast(now time.Time) bool {
+	return !e.At.IsZero() && !now.Before(e.At)
+}
 
-// Notice returns the warning for the holder of the credentials.
+// Notice returns a one-line warning that says when the credentials expire or expired, and how to renew them.
 func (e Expiry) Notice(now time.Time) string {
 	if e.IsPast(now) {
 		return e.sentence("expired")
@@ -42,73 +48,106 @@ func (e Expiry) check(now time.Time) error {
 	return nil
 }
 
-// ExpiredError refuses credentials that are right, but have expired. Only their holder gets it.
+// ExpiredError means that credentials are correct but have expired. It is returned only to a client that has presented
+// those credentials, so it reveals nothing to someone who is guessing.
 type ExpiredError struct{ Expiry }
 
 func (e *ExpiredError) Error() string { return e.sentence("expired") }
 
-// Unwrap returns ErrWrongLogin.
+// Unwrap makes the error match ErrWrongLogin.
 func (e *ExpiredError) Unwrap() error { return ErrWrongLogin }
 
-// Expiry returns when a robot ends.
+// Expiry says when a robot account expires, and how to extend it.
 func (p Principal) Expiry() Expiry {
-	return Expiry{"the robot " + p.Name, p.Expires, "an administrator can run `pier robot extend " + p.Name + "`"}
+	return Expiry{
+		What:   "the robot " + p.Name,
+		At:     p.Expires,
+		Remedy: "an administrator can run `pier robot extend " + p.Name + "`",
+	}
 }
 
 func (t PersonalToken) expiry() Expiry {
-	return Expiry{"the personal token " + t.Name, t.Expires, "make a new one with `pier token add`"}
-}
-
-func replacedSecret(robot string, end time.Time) Expiry {
-	return Expiry{"this old secret of " + robot, end, "use the one that `pier robot rotate` printed"}
-}
-
-// CheckExpiry returns an *ExpiredError if a robot has expired. A disabled robot must look like an unknown one, so the
-// result is nil for it.
-func (d *Permissions) CheckExpiry(name string, now time.Time) error {
-	if p := d.principals[name]; !p.Disabled {
-		return p.Expiry().check(now)
+	return Expiry{
+		What:   "the personal token " + t.Name,
+		At:     t.Expires,
+		Remedy: "make a new one with `pier token add`",
 	}
-	return nil
 }
 
-// expiredSecret returns an *ExpiredError if text is a secret of a robot, and the robot or the secret has expired.
-func (d *Permissions) expiredSecret(name, text string, now time.Time) error {
-	p := d.principals[name]
-	i := slices.IndexFunc(p.Secrets, func(s Secret) bool { return s.matches(text) })
-	if i < 0 || p.Disabled {
+// replacedSecret describes the expiry of a robot's old secret after a rotation.
+func replacedSecret(robot string, expires time.Time) Expiry {
+	return Expiry{
+		What:   "this old secret of " + robot,
+		At:     expires,
+		Remedy: "use the one that `pier robot rotate` printed",
+	}
+}
+
+// CheckExpiry returns an *ExpiredError if the named robot has expired. It returns nil for a disabled robot, which must
+// be indistinguishable from one that doesn't exist.
+func (p *Permissions) CheckExpiry(name string, now time.Time) error {
+	principal := p.principals[name]
+	if principal.Disabled {
 		return nil
 	}
-	return cmp.Or(replacedSecret(name, p.Secrets[i].Expires).check(now), p.Expiry().check(now))
+
+	return principal.Expiry().check(now)
 }
 
-// NearExpiry returns what ends the caller's credentials within ExpiryNotice, if anything does.
-func (d *Permissions) NearExpiry(c Caller, now time.Time) (e Expiry, near bool) {
+// expiredSecret returns an *ExpiredError if text is one of the named robot's secrets, and either that secret or the
+// robot itself has expired.
+func (p *Permissions) expiredSecret(name, text string, now time.Time) error {
+	robot := p.principals[name]
+	i := slices.IndexFunc(robot.Secrets, func(s Secret) bool { return s.matches(text) })
+	if i < 0 || robot.Disabled {
+		return nil
+	}
+
+	if err := replacedSecret(name, robot.Secrets[i].Expires).check(now); err != nil {
+		return err
+	}
+
+	return robot.Expiry().check(now)
+}
+
+// NearExpiry returns the expiry of the caller's personal token, old robot secret or robot account, and reports whether
+// that expiry is within ExpiryNotice.
+func (p *Permissions) NearExpiry(caller Caller, now time.Time) (expiry Expiry, near bool) {
+	principal := p.principals[caller.Name]
+	isRobot := caller.Kind == KindRobot
+	usedExpiringSecret := caller.Provider == "" && !caller.Certificate && !caller.Until.IsZero()
+
 	switch {
-	case c.PersonalToken != "":
-		t, _ := d.principals[c.Name].tokenOf(c)
-		e = t.expiry()
-	case c.Kind != KindRobot:
-	case !c.Until.IsZero() && c.Provider == "" && !c.Certificate && len(d.principals[c.Name].Secrets) > 1:
-		e = replacedSecret(c.Name, c.Until)
-	case !d.principals[c.Name].Expires.IsZero():
-		e = d.principals[c.Name].Expiry()
+	case caller.PersonalToken != "":
+		token, _ := principal.tokenOf(caller)
+		expiry = token.expiry()
+	case isRobot && usedExpiringSecret && len(principal.Secrets) > 1:
+		expiry = replacedSecret(caller.Name, caller.Until)
+	case isRobot && !principal.Expires.IsZero():
+		expiry = principal.Expiry()
 	}
-	return e, e.IsNear(now)
+
+	return expiry, expiry.IsNear(now)
 }
 
-// Expiries returns when the robots and the personal tokens end, the earliest first. It leaves out disabled robots.
-func (d *Permissions) Expiries() (robots, tokens []Expiry) {
-	for _, p := range d.principals {
-		if !p.Expires.IsZero() && !p.Disabled {
-			robots = append(robots, Expiry{What: p.Name, At: p.Expires})
+// Expiries returns the expiry times of robots and of personal tokens, earliest first. It omits robots that are disabled
+// or never expire. Tokens are named USER/TOKEN.
+func (p *Permissions) Expiries() (robots, tokens []Expiry) {
+	for _, principal := range p.principals {
+		if !principal.Expires.IsZero() && !principal.Disabled {
+			robots = append(robots, Expiry{What: principal.Name, At: principal.Expires})
 		}
-		for _, t := range p.Tokens {
-			tokens = append(tokens, Expiry{What: p.Name + "/" + t.Name, At: t.Expires})
+
+		for _, token := range principal.Tokens {
+			tokens = append(tokens, Expiry{What: principal.Name + "/" + token.Name, At: token.Expires})
 		}
 	}
-	byTime := func(a, b Expiry) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.What, b.What)) }
+
+	byTime := func(a, b Expiry) int {
+		return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.What, b.What))
+	}
 	slices.SortFunc(robots, byTime)
 	slices.SortFunc(tokens, byTime)
+
 	return robots, tokens
 }

@@ -8,11 +8,11 @@ import (
 	"pier/internal/pattern"
 )
 
-// Right is what a grant allows on the repositories that match its pattern.
+// Right is a permission that a grant confers on the repositories that match its pattern.
 type Right uint8
 
-// The rights. Push includes Pull, and Admin includes all. Admin on ** allows changing the cluster. Backup and
-// Monitor are rights on the cluster, and are granted only on **.
+// These are the permissions. Push implies Pull, and Admin implies all the others. Admin on the pattern ** also allows
+// administering the cluster. Backup and Monitor apply to the whole cluster, and can only be granted on **.
 const (
 	Pull Right = 1 << iota
 	Push
@@ -22,13 +22,14 @@ const (
 	Monitor
 )
 
-// rightNames are the names in commands and in the API, in the order of the constants.
+// rightNames lists the permissions as they are spelled in commands and in the API, in the order of the constants.
 var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
 
-// repositoryRights are the names of the rights on single repositories.
+// repositoryRights lists the permissions that apply to individual repositories, in the order of the constants.
 var repositoryRights = []string{"pull", "push", "delete", "admin"}
 
-// ParseRight parses pull, push, delete, admin, backup or monitor.
+// ParseRight parses the name of a permission: pull, push, delete, admin, backup or monitor. It returns an error for any
+// other name.
 func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
@@ -36,6 +37,7 @@ func ParseRight(s string) (Right, error) {
 	return 0, fmt.Errorf("right %q: want pull, push, delete or admin, or on **, backup or monitor", s)
 }
 
+// String returns the permission's name, or "none" if r isn't exactly one known permission.
 func (r Right) String() string {
 	for i, name := range rightNames {
 		if r == 1<<i {
@@ -45,45 +47,51 @@ func (r Right) String() string {
 	return "none"
 }
 
-// Everything is the pattern that matches all repositories. A grant of Admin on it also allows changing the cluster.
+// Everything is the pattern that matches all repositories. Granting Admin on it also allows administering the cluster.
 const Everything = pattern.All
 
 // Anonymous is the subject of grants that apply to every caller, with or without credentials.
 const Anonymous = "anonymous"
 
-// Authenticated is the subject of grants that apply to every user and robot, also to the users of providers.
+// Authenticated is the subject of grants that apply to every user and robot, including users from identity providers.
 const Authenticated = "authenticated"
 
-const (
-	maxPattern = 255
-)
+// maxPattern is the maximum length in bytes of the repository name in a token scope.
+const maxPattern = 255
 
-// Grant gives a subject a right on the repositories that match a pattern. The subject is a user, a robot, group:NAME,
-// authenticated or anonymous.
+// Grant gives a subject a permission on the repositories that match a pattern. The subject is the name of a user or
+// robot, "group:NAME", "authenticated" or "anonymous".
 type Grant struct {
 	Subject string
 	Right   Right
 	Pattern string
 }
 
-func (g Grant) String() string { return g.Subject + " " + g.Right.String() + " " + g.Pattern }
+// String formats the grant as subject, permission and pattern, for example "alice push team/**".
+func (g Grant) String() string {
+	return g.Subject + " " + g.Right.String() + " " + g.Pattern
+}
 
-// Validate checks the syntax. It doesn't check whether the subject exists.
+// Validate checks that the grant is well-formed, and that it doesn't give everyone a dangerous permission. The error
+// lists every problem that it finds. Validate doesn't check whether the subject exists.
 func (g Grant) Validate() error {
-	var faults []error
-	if g.Right.String() == "none" {
-		faults = append(faults, fmt.Errorf("right %d is unknown", g.Right))
+	var errs []error
+	switch {
+	case g.Right.String() == "none":
+		errs = append(errs, fmt.Errorf("right %d is unknown", g.Right))
+	case g.Subject == Anonymous && g.Right == Admin:
+		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
+	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Backup):
+		errs = append(errs, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
 	}
-	if g.Subject == Anonymous && g.Right == Admin {
-		faults = append(faults, errors.New("anonymous can't have admin: any client could change everything"))
+
+	clusterWide := g.Right > Admin
+	if clusterWide && g.Pattern != Everything {
+		errs = append(errs, fmt.Errorf("%s is a right on the whole cluster; grant it on **", g.Right))
 	}
-	if g.Subject == Authenticated && g.Right == Admin || g.Right == Backup && isEverybody(g.Subject) {
-		faults = append(faults, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
-	}
-	if g.Right > Admin && g.Pattern != Everything {
-		faults = append(faults, fmt.Errorf("%s is a right on the whole cluster; grant it on **", g.Right))
-	}
-	return errors.Join(append(faults, checkSubject(g.Subject), checkPattern(g.Pattern))...)
+
+	errs = append(errs, checkSubject(g.Subject), checkPattern(g.Pattern))
+	return errors.Join(errs...)
 }
 
 func checkPattern(text string) error {
@@ -91,4 +99,6 @@ func checkPattern(text string) error {
 	return err
 }
 
-func isEverybody(subject string) bool { return subject == Anonymous || subject == Authenticated }
+func isEverybody(subject string) bool {
+	return subject == Anonymous || subject == Authenticated
+}

@@ -8,49 +8,74 @@ import (
 	"pier/internal/limits"
 )
 
-// Login returns the caller with this name and password. source is the client's address without a port. The error is
-// ErrWrongLogin (also for an unknown name), a *TooManyLoginsError, or ErrNoAnswer if the user's provider doesn't
-// answer.
-func (l *Authenticator) Login(ctx context.Context, d *Permissions, name, password, source string) (Caller, error) {
-	// A revoked token is no password. A directory would count it as a failure, and lock the account.
-	if provider, there, ok := d.providerFor(name); ok && !IsSecret(password) {
-		return l.loginAtProvider(ctx, d, provider, there, password, source)
+// Login checks a name and a password or robot secret, and returns the authenticated caller. source is the client's
+// address without a port.
+//
+// It returns ErrWrongLogin if the name is unknown or the password is wrong, a *TooManyLoginsError if the client must
+// back off, and ErrNoAnswer if the user's identity provider doesn't respond.
+func (a *Authenticator) Login(ctx context.Context, perms *Permissions, name, password, source string) (Caller, error) {
+	provider, externalName, isExternal := perms.providerFor(name)
+
+	// Never send a revoked personal token to a directory, which would count it as a wrong password and lock the account.
+	if isExternal && !IsSecret(password) {
+		return a.loginAtProvider(ctx, perms, provider, externalName, password, source)
 	}
-	return l.loginLocal(ctx, d, name, password, source)
+
+	return a.loginLocal(ctx, perms, name, password, source)
 }
 
-// HasAccount reports whether a user or robot has a name, here or in a directory. find looks a name up in the
-// directories. The error is a *TooManyLoginsError or ErrNoAnswer.
-func (l *Authenticator) HasAccount(
-	ctx context.Context, d *Permissions, name, source string, find func(context.Context, string) (Caller, error),
+// HasAccount reports whether an account with the given name exists, either in Pier or in an LDAP directory. It calls
+// find to search the directories. It returns a *TooManyLoginsError if too many searches are queued, and ErrNoAnswer if
+// a directory doesn't respond.
+func (a *Authenticator) HasAccount(
+	ctx context.Context, perms *Permissions, name, source string, find func(context.Context, string) (Caller, error),
 ) (bool, error) {
-	_, there, atProvider := d.providerFor(name)
-	_, local := d.principals[name]
-	if _, known := d.principals[there]; local || known || !atProvider {
-		return local || known, nil
+	if _, ok := perms.principals[name]; ok {
+		return true, nil
 	}
-	lease, err := acquireSlot(ctx, &l.ldapPool, limits.SourceKey(source))
+
+	_, externalName, isExternal := perms.providerFor(name)
+	if !isExternal {
+		return false, nil
+	}
+	if _, ok := perms.principals[externalName]; ok {
+		return true, nil
+	}
+
+	slot, err := acquireSlot(ctx, &a.ldapPool, limits.SourceKey(source))
 	if err != nil {
 		return false, err
 	}
-	defer lease.Release()
-	if _, err = find(ctx, there); errors.Is(err, ErrWrongLogin) {
+	defer slot.Release()
+
+	_, err = find(ctx, externalName)
+	if errors.Is(err, ErrWrongLogin) {
 		return false, nil
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+
+	return true, nil
 }
 
-// providerFor reports whether a provider checks the password for this name. It also returns the provider and the name
-// to use there. An empty provider means any provider that knows the name. Names at providers are lower case:
-// directories treat Alice and alice as one user, so a ban of one must cover the other.
-func (d *Permissions) providerFor(name string) (provider, there string, ok bool) {
-	there = strings.ToLower(name)
-	if p, ours := d.principals[name]; !d.passwords || CheckName(name) != nil || ours && p.Provider == "" {
+// providerFor reports whether the password for a name is checked by an identity provider. If so, it returns that
+// provider and the name to send to it. An empty provider stands for whichever provider knows the name.
+func (p *Permissions) providerFor(name string) (provider, externalName string, ok bool) {
+	if !p.passwords || CheckName(name) != nil {
 		return "", "", false
 	}
-	p, ours := d.principals[there]
-	if ours && (p.Disabled || !d.providers[p.Provider].Passwords) {
+
+	if local, exists := p.principals[name]; exists && local.Provider == "" {
 		return "", "", false
 	}
-	return p.Provider, there, true
+
+	// Directories treat Alice and alice as the same user, so disabling one spelling must disable them all.
+	externalName = strings.ToLower(name)
+	principal, exists := p.principals[externalName]
+	if exists && (principal.Disabled || !p.providers[principal.Provider].Passwords) {
+		return "", "", false
+	}
+
+	return principal.Provider, externalName, true
 }

@@ -11,121 +11,155 @@ import (
 // of the repository's name and not on the number of grants. The tree is only an index: it must agree with
 // pattern.Pattern.Match, which FuzzPattern checks.
 type patterns struct {
-	grants []Grant // patterns that end here
-	exact  map[string]*patterns
-	globs  map[string][]glob // segments with a *, by the text before it
-	head   int               // length of the longest key of globs
-	deep   *patterns         // the node after a **
-	loops  bool              // this node follows a ** and matches any segment
+	// grants holds the grants whose patterns end at this node.
+	grants []Grant
+	// exact holds the children for segments without a wildcard.
+	exact map[string]*patterns
+	// globs holds the children for segments that contain "*", keyed by the literal text before the first "*".
+	globs map[string][]glob
+	// head is the length of the longest key in globs.
+	head int
+	// deep is the child for the segment "**".
+	deep *patterns
+	// loops is true if this node stands for "**", and so can consume any number of segments.
+	loops bool
 }
 
+// glob is an edge of the tree whose segment contains a wildcard, such as "team-*".
 type glob struct {
 	text string
 	next *patterns
 }
 
-func (p *patterns) add(g Grant) {
-	at := p
-	for segment := range strings.SplitSeq(g.Pattern, "/") {
-		at = at.child(segment)
+func (p *patterns) add(grant Grant) {
+	node := p
+	for segment := range strings.SplitSeq(grant.Pattern, "/") {
+		node = node.child(segment)
 	}
-	at.grants = append(at.grants, g)
+
+	node.grants = append(node.grants, grant)
 }
 
+// child returns the child node for one segment of a pattern, creating the node if necessary.
 func (p *patterns) child(segment string) *patterns {
-	switch {
-	case segment == Everything:
+	if segment == Everything {
 		if p.deep == nil {
 			p.deep = &patterns{loops: true}
 		}
 		return p.deep
-	case strings.Contains(segment, "*"):
-		return p.glob(segment)
 	}
+
+	if strings.Contains(segment, "*") {
+		return p.globChild(segment)
+	}
+
 	if p.exact == nil {
 		p.exact = make(map[string]*patterns)
 	}
-	next, ok := p.exact[segment]
-	if !ok {
-		next = &patterns{}
-		p.exact[segment] = next
+	if p.exact[segment] == nil {
+		p.exact[segment] = &patterns{}
 	}
-	return next
+
+	return p.exact[segment]
 }
 
-func (p *patterns) glob(segment string) *patterns {
+func (p *patterns) globChild(segment string) *patterns {
 	head, _, _ := strings.Cut(segment, "*")
-	alike := p.globs[head]
-	if i := slices.IndexFunc(alike, func(g glob) bool { return g.text == segment }); i >= 0 {
-		return alike[i].next
+	for _, existing := range p.globs[head] {
+		if existing.text == segment {
+			return existing.next
+		}
 	}
+
 	if p.globs == nil {
 		p.globs = make(map[string][]glob)
 	}
+
 	next := &patterns{}
-	p.globs[head] = append(alike, glob{segment, next})
+	p.globs[head] = append(p.globs[head], glob{text: segment, next: next})
 	p.head = max(p.head, len(head))
 	return next
 }
 
-// step adds the nodes that a segment leads to. Each node has one parent, so none is added twice.
-func (p *patterns) step(to []*patterns, segment string) []*patterns {
+// step appends the nodes that are reached from p by consuming one segment of a repository name. Every node has a single
+// parent, so no node is appended twice.
+func (p *patterns) step(reached []*patterns, segment string) []*patterns {
 	if p.loops {
-		to = append(to, p)
+		reached = append(reached, p)
 	}
 	if next := p.exact[segment]; next != nil {
-		to = append(to, next)
+		reached = append(reached, next)
 	}
+
 	if p.globs == nil {
-		return to
+		return reached
 	}
-	for i := range min(p.head, len(segment)) + 1 { // only the globs that begin like the segment
+
+	// Try only the globs whose literal start is a prefix of the segment.
+	for i := range min(p.head, len(segment)) + 1 {
 		for _, g := range p.globs[segment[:i]] {
 			if pattern.MatchSegment(g.text[i:], segment[i:]) {
-				to = append(to, g.next)
+				reached = append(reached, g.next)
 			}
 		}
 	}
-	return to
+
+	return reached
 }
 
-// match returns a grant of want on the repository. It follows all matching nodes at once, so the cost is bounded by
-// the size of the tree.
+// match returns a grant that confers the wanted permission on a repository. It follows all matching branches at once
+// instead of backtracking, so the cost of each segment is bounded by the size of the tree.
 func (p *patterns) match(repo string, want Right) (Grant, bool) {
-	var a, b [16]*patterns // on the stack in most cases
-	now, next := append(a[:0], p), b[:0]
+	// These buffers keep both sets of nodes on the stack in most cases.
+	var currentBuf, nextBuf [16]*patterns
+	current := append(currentBuf[:0], p)
+	next := nextBuf[:0]
+
 	for rest, more := repo, true; more; {
 		var segment string
 		segment, rest, more = strings.Cut(rest, "/")
-		next = next[:0]
-		for i := 0; i < len(now); i++ { // now grows in the loop, because a ** can match nothing
-			if deep := now[i].deep; deep != nil && !slices.Contains(now, deep) {
-				now = append(now, deep)
+
+		// A "**" can match zero segments, so its node joins current while the loop is running.
+		for i := 0; i < len(current); i++ {
+			node := current[i]
+			if node.deep != nil && !slices.Contains(current, node.deep) {
+				current = append(current, node.deep)
 			}
-			next = now[i].step(next, segment)
+			next = node.step(next, segment)
 		}
-		now, next = next, now
+
+		current, next = next, current[:0]
 	}
-	for _, at := range now {
-		for _, g := range at.grants {
-			if g.Right.includes(want) {
-				return g, true
+
+	for _, node := range current {
+		for _, grant := range node.grants {
+			if grant.Right.includes(want) {
+				return grant, true
 			}
 		}
 	}
+
 	return Grant{}, false
 }
 
-// prefixes adds the prefixes of the names that the patterns can match. at is the path to this node.
-func (p *patterns) prefixes(to []string, at string, want Right) []string {
-	if p.deep != nil || slices.ContainsFunc(p.grants, func(g Grant) bool { return g.Right.includes(want) }) {
-		to = append(to, strings.TrimSuffix(at, "/"))
+// hasGrant reports whether a grant whose pattern ends at this node confers the wanted permission.
+func (p *patterns) hasGrant(want Right) bool {
+	return slices.ContainsFunc(p.grants, func(g Grant) bool { return g.Right.includes(want) })
+}
+
+// prefixes appends the literal prefixes of the repository names that this subtree can match. path is the text that
+// leads from the root to this node.
+func (p *patterns) prefixes(result []string, path string, want Right) []string {
+	if p.deep != nil || p.hasGrant(want) {
+		result = append(result, strings.TrimSuffix(path, "/"))
 	}
+
 	for head := range p.globs {
-		to = append(to, at+head)
+		result = append(result, path+head)
 	}
 	for segment, next := range p.exact {
-		to = next.prefixes(to, at+segment+"/", want)
+		result = next.prefixes(result, path+segment+"/", want)
 	}
-	return to
+
+	return result
 }

@@ -8,89 +8,119 @@ import (
 	"time"
 )
 
-// PersonalToken is a secret that a user made for a program. It has the user's current rights to pull, push and delete,
-// and no others.
+// PersonalToken is a secret that a user has created for a script or tool. It carries the user's current pull, push and
+// delete permissions, but no others.
 type PersonalToken struct {
 	Secret
-	Name     string
-	ReadOnly bool     // it only pulls
-	Groups   []string // that an OpenID provider named at the user's last login
-	// ExternalName is that of the caller that made the token.
+	Name string
+	// ReadOnly restricts the token to pulls.
+	ReadOnly bool
+	// Groups holds the groups that an OpenID provider reported at the user's last login.
+	Groups []string
+	// ExternalName is the user's Caller.ExternalName at the time when the token was created.
 	ExternalName string
 }
 
-// permits reports whether the caller's credentials can carry a right.
+// permits reports whether the caller's kind of credentials can exercise a permission at all. Only personal tokens are
+// restricted in this way.
 func (c Caller) permits(want Right) bool {
-	return c.PersonalToken == "" || want == Pull || !c.ReadOnly && (want == Push || want == Delete)
+	if c.PersonalToken == "" || want == Pull {
+		return true
+	}
+
+	return !c.ReadOnly && (want == Push || want == Delete)
 }
 
-// matches reports whether text is the secret. It ignores the expiry.
+// matches compares text with the secret in constant time. It doesn't check whether the secret has expired.
 func (s Secret) matches(text string) bool {
 	sum := sha256.Sum256([]byte(text))
 	return subtle.ConstantTimeCompare(sum[:], s.Hash) == 1
 }
 
 // tokenOf returns the personal token that the caller logged in with.
-func (p Principal) tokenOf(c Caller) (PersonalToken, bool) {
-	i := slices.IndexFunc(p.Tokens, func(t PersonalToken) bool { return t.ID == c.PersonalToken })
+func (p Principal) tokenOf(caller Caller) (PersonalToken, bool) {
+	i := slices.IndexFunc(p.Tokens, func(t PersonalToken) bool { return t.ID == caller.PersonalToken })
 	if i < 0 {
 		return PersonalToken{}, false
 	}
+
 	return p.Tokens[i], true
 }
 
-// LoginWithToken returns the caller for a user's personal token. If known is false, text is no token of this user. An
-// LDAP directory must still know the user. The error is an *ExpiredError, or one of Revalidate.
-func (l *Authenticator) LoginWithToken(
-	ctx context.Context, d *Permissions, name, text, source string,
-) (c Caller, known bool, err error) {
-	tokens := d.principals[name].Tokens
+// LoginWithToken authenticates a user by a personal token. known is false if the user isn't active, or if text isn't
+// one of the user's tokens. An LDAP user must also still exist in the directory.
+//
+// It returns an *ExpiredError if the token has expired, and otherwise the same errors as Revalidate.
+func (a *Authenticator) LoginWithToken(
+	ctx context.Context, perms *Permissions, name, text, source string,
+) (caller Caller, known bool, err error) {
+	tokens := perms.principals[name].Tokens
 	i := slices.IndexFunc(tokens, func(t PersonalToken) bool { return t.matches(text) })
-	c, active := d.Active(name, l.now())
+	caller, active := perms.Active(name, a.now())
 	if i < 0 || !active {
 		return Caller{}, false, nil
 	}
-	t := tokens[i]
-	if err := t.expiry().check(l.now()); err != nil {
+
+	token := tokens[i]
+	if err := token.expiry().check(a.now()); err != nil {
 		return Caller{}, true, err
 	}
-	c.PersonalToken, c.ReadOnly, c.Until, c.Groups = t.ID, t.ReadOnly, t.Expires, t.Groups
-	c.ExternalName = t.ExternalName
-	c, err = l.Revalidate(ctx, d, c, source)
-	return c, true, err
+
+	caller.PersonalToken = token.ID
+	caller.ReadOnly = token.ReadOnly
+	caller.Until = token.Expires
+	caller.Groups = token.Groups
+	caller.ExternalName = token.ExternalName
+
+	caller, err = a.Revalidate(ctx, perms, caller, source)
+	return caller, true, err
 }
 
-// ProviderGroups returns the groups of a caller that only its OpenID provider knows, for its personal tokens. The
-// cluster and LDAP directories are asked for their groups at each use of a token.
-func (d *Permissions) ProviderGroups(c Caller) []string {
-	if c.Provider == "" || d.providers[c.Provider].Passwords {
+// ProviderGroups returns the groups that must be stored with the caller's personal tokens, which are those that only an
+// OpenID provider knows about. Groups from Pier and from LDAP are instead looked up whenever a token is used.
+func (p *Permissions) ProviderGroups(caller Caller) []string {
+	if caller.Provider == "" || p.providers[caller.Provider].Passwords {
 		return nil
 	}
-	own := d.principals[c.Name].Groups
-	return boundGroups(slices.DeleteFunc(d.SortByGrants(c.Groups), func(g string) bool { return slices.Contains(own, g) }))
+
+	local := p.principals[caller.Name].Groups
+	external := slices.DeleteFunc(p.SortByGrants(caller.Groups), func(group string) bool {
+		return slices.Contains(local, group)
+	})
+
+	return boundGroups(external)
 }
 
-// maxPersonalTokenTTL is the longest lifetime of a personal token. An OpenID provider can't be asked whether a user
-// still exists, so the tokens of its users last only maxOpenIDPersonalTokenTTL.
-const maxPersonalTokenTTL, maxOpenIDPersonalTokenTTL = 365 * 24 * time.Hour, 30 * 24 * time.Hour
+const (
+	// maxPersonalTokenTTL is the longest lifetime of a personal token.
+	maxPersonalTokenTTL = 365 * 24 * time.Hour
+	// maxOpenIDPersonalTokenTTL is a shorter maximum for OpenID users, because Pier can't ask their provider
+	// whether they still exist.
+	maxOpenIDPersonalTokenTTL = 30 * 24 * time.Hour
+)
 
-// LongestToken returns the longest lifetime of the caller's personal tokens.
-func (d *Permissions) LongestToken(c Caller) time.Duration {
-	if c.Provider != "" && !d.providers[c.Provider].Passwords {
+// LongestToken returns the longest lifetime that the caller may choose for a personal token.
+func (p *Permissions) LongestToken(caller Caller) time.Duration {
+	isOpenIDUser := caller.Provider != "" && !p.providers[caller.Provider].Passwords
+	if isOpenIDUser {
 		return maxOpenIDPersonalTokenTTL
 	}
+
 	return maxPersonalTokenTTL
 }
 
-// OwnerOf returns the name of the robot or user that has a secret, or "". It ignores the expiry.
-func (d *Permissions) OwnerOf(secret string) string {
+// OwnerOf returns the name of the account that a robot secret or personal token belongs to, or "" if there is no such
+// account. It doesn't check whether the secret has expired.
+func (p *Permissions) OwnerOf(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
-	same := func(s Secret) bool { return subtle.ConstantTimeCompare(sum[:], s.Hash) == 1 }
-	for name, p := range d.principals {
-		if slices.ContainsFunc(p.Secrets, same) ||
-			slices.ContainsFunc(p.Tokens, func(t PersonalToken) bool { return same(t.Secret) }) {
+	matchesSecret := func(s Secret) bool { return subtle.ConstantTimeCompare(sum[:], s.Hash) == 1 }
+	matchesToken := func(t PersonalToken) bool { return matchesSecret(t.Secret) }
+
+	for name, owner := range p.principals {
+		if slices.ContainsFunc(owner.Secrets, matchesSecret) || slices.ContainsFunc(owner.Tokens, matchesToken) {
 			return name
 		}
 	}
+
 	return ""
 }

@@ -9,123 +9,166 @@ import (
 	"pier/internal/limits"
 )
 
-// ExternalUsers checks passwords at identity providers. A Caller that it returns has a name, groups, the provider and
-// the provider's generation. Errors are ErrWrongLogin or ErrNoAnswer.
+// ExternalUsers checks passwords against identity providers. The callers that it returns have their name, groups,
+// external ID, provider and provider generation set. Its methods return ErrWrongLogin if the user is rejected, and
+// ErrNoAnswer if the provider doesn't respond.
 type ExternalUsers interface {
-	// Check returns the user with this name and password. If provider is empty, it asks the first provider that knows
-	// the name. It rejects an empty password, which some directories accept.
+	// Check returns the user with this name and password. If provider is empty, it uses the first provider that knows
+	// the name. It must reject an empty password, which some directories would accept.
 	Check(ctx context.Context, provider, name, password string) (Caller, error)
-	// Revalidate returns the user with its current groups, or ErrWrongLogin if the provider no longer knows the user.
-	Revalidate(ctx context.Context, c Caller) (Caller, error)
+	// Revalidate returns the user with up-to-date groups, or ErrWrongLogin if the provider no longer knows the user.
+	Revalidate(ctx context.Context, caller Caller) (Caller, error)
 }
 
-// maxProviderRequests is the size of three separate pools: for LDAP logins, for later checks of LDAP users, and for
-// OpenID logins. So a directory that hangs doesn't block OpenID logins, and password guesses don't block known users.
+// maxProviderRequests limits concurrent requests to identity providers. It applies separately to LDAP logins, rechecks
+// of known LDAP users, and OpenID logins. That way an unresponsive directory can't block OpenID logins, and password
+// guesses can't block known users.
 const maxProviderRequests = 8
 
-// loginAtProvider checks a password at a provider, or at all of them if provider is empty. It caches results as
-// loginLocal does, but asks the provider again after providerCacheTTL.
-func (l *Authenticator) loginAtProvider(
-	ctx context.Context, d *Permissions, provider, name, password, source string,
+// loginAtProvider checks a password against the named identity provider, or against each in turn if provider is empty.
+// It caches successful logins as loginLocal does, but asks the provider again after providerCacheTTL.
+func (a *Authenticator) loginAtProvider(
+	ctx context.Context, perms *Permissions, provider, name, password, source string,
 ) (Caller, error) {
-	account, from := accountKey(name), limits.SourceKey(source)
-	p, _ := d.Find(name)
-	p.Name = name
-	seen := l.digest(p, password, from)
-	in := &l.ldapPool
-	if v, ok := l.cachedLogin(seen, account, from); ok {
-		if c, ok := d.FromProvider(v.caller, l.now()); ok && l.now().Sub(v.at) < providerCacheTTL {
-			return c, nil
+	account := accountKey(name)
+	from := limits.SourceKey(source)
+
+	principal, _ := perms.Find(name)
+	principal.Name = name // The user may not have a stored record yet.
+	digest := a.digest(principal, password, from)
+
+	pool := &a.ldapPool
+	if cached, ok := a.cachedLogin(digest, account, from); ok {
+		caller, valid := perms.FromProvider(cached.caller, a.now())
+		if valid && a.now().Sub(cached.at) < providerCacheTTL {
+			return caller, nil
 		}
-		in = &l.recheckPool
+
+		pool = &a.recheckPool
 	}
-	for _, known := range d.providers { // a result ends when a provider changes
-		p.Generation += known.Generation
+
+	check := func() (Caller, error) {
+		user, err := a.external.Check(ctx, provider, name, password)
+		if err != nil {
+			return Caller{}, err
+		}
+		if _, ok := perms.FromProvider(user, a.now()); !ok {
+			return Caller{}, ErrWrongLogin
+		}
+
+		a.cacheLogin(digest, account, from, user)
+		return user, nil
 	}
-	who, err := l.share(ctx, p, account, password, from, providerCacheTTL, func() (Caller, error) {
-		return l.attempt(ctx, in, account, from, seen, func() (Caller, error) {
-			who, err := l.external.Check(ctx, provider, name, password)
-			if err != nil {
-				return Caller{}, err
-			}
-			if _, ok := d.FromProvider(who, l.now()); !ok {
-				return Caller{}, ErrWrongLogin
-			}
-			l.cacheLogin(seen, account, from, who)
-			return who, nil
-		})
+
+	// Mix in the providers' generations, so that changing any provider invalidates the result that share has cached.
+	for _, configured := range perms.providers {
+		principal.Generation += configured.Generation
+	}
+
+	user, err := a.share(ctx, principal, account, password, from, providerCacheTTL, func() (Caller, error) {
+		return a.attempt(ctx, pool, account, from, digest, check)
 	})
 	if err != nil {
 		return Caller{}, err
 	}
-	c, ok := d.FromProvider(who, l.now())
+
+	caller, ok := perms.FromProvider(user, a.now())
 	if !ok {
 		return Caller{}, ErrWrongLogin
 	}
-	return c, nil
+
+	return caller, nil
 }
 
-// LoginExternal runs check for a login without a password, such as one with an OpenID code. It applies the limits and
-// pauses of the source address. check reports a failed login as ErrWrongLogin. The error is that of check, or a
-// *TooManyLoginsError.
-func (l *Authenticator) LoginExternal(
+// LoginExternal applies the concurrency limit and the backoff to a login that has no password, such as one with an
+// OpenID authorization code. check performs the login, and must report rejected credentials as ErrWrongLogin.
+// LoginExternal returns the result of check, or a *TooManyLoginsError if the client at source must back off.
+func (a *Authenticator) LoginExternal(
 	ctx context.Context, source string, check func() (Caller, error),
 ) (Caller, error) {
 	from := limits.SourceKey(source)
-	account := "\x00" + from // the user's name isn't known yet
-	return l.attempt(ctx, &l.oidcPool, account, from, [sha256.Size]byte{}, check)
+
+	// The user's name isn't known yet, so count failures under a per-address key that can't be a real account name.
+	account := "\x00" + from
+
+	return a.attempt(ctx, &a.oidcPool, account, from, [sha256.Size]byte{}, check)
 }
 
-// Revalidate checks the user of a refresh token again. An LDAP directory must still know the user. An OpenID provider
-// can't be asked without the user's browser, so such a login stays valid until c.Until. The error is ErrWrongLogin if
-// the user is gone or has changed, a *TooManyLoginsError, or ErrNoAnswer if the directory doesn't answer.
-func (l *Authenticator) Revalidate(ctx context.Context, d *Permissions, c Caller, source string) (Caller, error) {
-	now, ok := d.Renew(c, l.now())
+// Revalidate checks that the holder of a refresh token or personal token may still log in, and returns the up-to-date
+// caller. An LDAP user must still exist in the directory. An OpenID provider can't be asked without the user's browser,
+// so an OpenID login stays valid until caller.Until.
+//
+// It returns ErrWrongLogin if the user has been removed or changed, a *TooManyLoginsError if too many checks are
+// queued, and ErrNoAnswer if the directory doesn't respond.
+func (a *Authenticator) Revalidate(
+	ctx context.Context, perms *Permissions, caller Caller, source string,
+) (Caller, error) {
+	current, ok := perms.Renew(caller, a.now())
 	if !ok {
 		return Caller{}, ErrWrongLogin
 	}
-	if !d.providers[now.Provider].Passwords {
-		return now, nil
+
+	isLDAPUser := perms.providers[current.Provider].Passwords
+	if !isLDAPUser {
+		return current, nil
 	}
-	lease, err := acquireSlot(ctx, &l.recheckPool, limits.SourceKey(source))
+
+	slot, err := acquireSlot(ctx, &a.recheckPool, limits.SourceKey(source))
 	if err != nil {
 		return Caller{}, err
 	}
-	defer lease.Release()
-	today, err := l.external.Revalidate(ctx, c)
+	defer slot.Release()
+
+	user, err := a.external.Revalidate(ctx, caller)
 	if err != nil {
 		return Caller{}, err
 	}
-	today, ok = d.FromProvider(today, l.now())
-	if !ok || today.Name != c.Name {
+
+	current, ok = perms.FromProvider(user, a.now())
+	if !ok || current.Name != caller.Name {
 		return Caller{}, ErrWrongLogin
 	}
-	return today.withLimitsOf(c), nil
+
+	return current.withLimitsOf(caller), nil
 }
 
-// FromProvider returns the caller for a user that a provider authenticated: name, groups, provider and generation.
-// A user that is bound to the external ID keeps its name, even if the provider now has another one. Otherwise the name
-// must be free, or belong to a user of the provider that isn't bound yet. The principal must be active, and its groups
-// are added.
-func (d *Permissions) FromProvider(c Caller, now time.Time) (Caller, bool) {
-	from, known := d.providers[c.Provider]
-	if !known || from.Robot != "" || from.Generation != c.ProviderGeneration || CheckName(c.Name) != nil {
+// FromProvider matches a user whom an identity provider has authenticated to an account in Pier, and adds that
+// account's groups. If an account is bound to the user's external ID, the user keeps that account's name even after a
+// rename at the provider. Otherwise the name must be unused, or belong to an unbound account of the same provider.
+//
+// FromProvider returns false if the name is taken, the account isn't active, or the provider's settings have changed.
+func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {
+	provider, known := p.providers[user.Provider]
+	isTrustRule := provider.Robot != ""
+	if !known || isTrustRule || provider.Generation != user.ProviderGeneration {
 		return Caller{}, false
 	}
-	c.Kind, c.Generation = KindUser, 0
-	if name, ok := d.bound[externalUser{c.Provider, c.ExternalID}]; ok && name != c.Name {
-		c.Name, c.ExternalName = name, c.Name
-	}
-	if _, ours := d.principals[c.Name]; !ours {
-		return c, true
-	}
-	today, ok := d.Active(c.Name, now)
-	if !ok || today.Kind != KindUser || today.Provider != c.Provider ||
-		today.ExternalID != "" && today.ExternalID != c.ExternalID {
+	if err := CheckName(user.Name); err != nil {
 		return Caller{}, false
 	}
-	groups := slices.Concat(c.Groups, today.Groups)
+
+	user.Kind = KindUser
+	user.Generation = 0
+
+	boundName, isBound := p.bound[externalUser{user.Provider, user.ExternalID}]
+	if isBound && boundName != user.Name {
+		user.ExternalName = user.Name
+		user.Name = boundName
+	}
+
+	if _, hasRecord := p.principals[user.Name]; !hasRecord {
+		return user, true
+	}
+
+	account, active := p.Active(user.Name, now)
+	boundToOtherID := account.ExternalID != "" && account.ExternalID != user.ExternalID
+	if !active || account.Kind != KindUser || account.Provider != user.Provider || boundToOtherID {
+		return Caller{}, false
+	}
+
+	groups := slices.Concat(user.Groups, account.Groups)
 	slices.Sort(groups)
-	c.Generation, c.Groups = today.Generation, slices.Compact(groups)
-	return c, true
+	user.Groups = slices.Compact(groups)
+	user.Generation = account.Generation
+	return user, true
 }

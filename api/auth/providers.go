@@ -8,46 +8,52 @@ import (
 // Provider is an identity provider: an LDAP directory, an OpenID provider, or a trust rule for CI jobs.
 type Provider struct {
 	Name string
-	// Generation grows with each change of the settings, which invalidates earlier logins.
+	// Generation increases whenever the provider's settings change, which invalidates earlier logins.
 	Generation uint64
-	// Passwords is true if the provider checks passwords. It is then asked about names that the cluster doesn't know.
+	// Passwords is true if the provider checks passwords, as LDAP does. Logins with unknown names are passed on to it.
 	Passwords bool
-	// Robot is the only robot that a trust rule can authenticate; empty for other providers.
+	// Robot is the only robot that a trust rule can authenticate. It is empty for other kinds of providers.
 	Robot string
 }
 
-// ErrNoAnswer means that the provider of a user doesn't answer, so the login can't be checked.
+// ErrNoAnswer means that a login can't be checked, because the user's identity provider doesn't respond.
 var ErrNoAnswer = errors.New("the identity provider does not answer; try again later")
 
-// Limits for the groups in a token, which a client sends with each request.
+// These limits on the groups in a token keep the token small, since the client sends it with every request.
 const (
 	maxTokenGroups     = 64
 	maxTokenGroupBytes = 1 << 10
 )
 
-// Granted returns the groups that have grants. An access token needs no others.
-func (d *Permissions) Granted(groups []string) []string {
-	return slices.DeleteFunc(slices.Clone(groups), func(g string) bool { return !d.hasGrants(g) })
+// Granted returns those of the given groups that have at least one grant. An access token needs to list only these.
+func (p *Permissions) Granted(groups []string) []string {
+	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return !p.hasGrants(group) })
 }
 
-// SortByGrants returns all groups, those with grants first, because a refresh token may not have room for all.
-func (d *Permissions) SortByGrants(groups []string) []string {
+// SortByGrants returns a sorted copy of groups in which the groups that have grants come first. If the list has to be
+// truncated to fit in a refresh token, the groups that matter are then kept.
+func (p *Permissions) SortByGrants(groups []string) []string {
 	sorted := slices.Sorted(slices.Values(groups))
-	return append(d.Granted(sorted), slices.DeleteFunc(sorted, d.hasGrants)...)
+	withGrants := p.Granted(sorted)
+	withoutGrants := slices.DeleteFunc(sorted, p.hasGrants)
+	return append(withGrants, withoutGrants...)
 }
 
-func (d *Permissions) hasGrants(group string) bool {
-	_, ok := d.grants[GroupSubject(group)]
+func (p *Permissions) hasGrants(group string) bool {
+	_, ok := p.grants[GroupSubject(group)]
 	return ok
 }
 
-// boundGroups drops the groups that don't fit into a token. Dropping a group only takes rights away.
+// boundGroups truncates a list of groups to fit in a token. This is safe, since dropping a group never adds
+// permissions.
 func boundGroups(groups []string) []string {
 	size := 0
-	for i, g := range groups {
-		if size += len(g); i == maxTokenGroups || size > maxTokenGroupBytes {
+	for i, group := range groups {
+		size += len(group)
+		if i == maxTokenGroups || size > maxTokenGroupBytes {
 			return groups[:i]
 		}
 	}
+
 	return groups
 }

@@ -2,31 +2,42 @@ package auth
 
 import "time"
 
-// Renew returns the caller of a token as the permissions know it now. It fails if the principal or its provider was
-// removed, disabled or changed since the token was issued, or if its personal token was revoked.
-func (d *Permissions) Renew(c Caller, now time.Time) (Caller, bool) {
-	var today Caller
-	ok := false
+// Renew brings a caller from a token or an earlier login up to date with these permissions. It returns false if the
+// login has been revoked since: the account or its identity provider was removed, disabled or changed, or the personal
+// token was deleted.
+func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
+	if caller.Kind == KindAnonymous {
+		return caller, true
+	}
+
+	var current Caller
+	var ok bool
 	switch {
-	case c.Kind == KindAnonymous:
-		return c, true
-	case c.isWorkload():
-		rule := Provider{Name: c.Provider, Robot: c.Name, Generation: c.ProviderGeneration}
-		today, ok = d.WorkloadCaller(rule, c.Until, now)
-	case c.Provider != "":
-		today, ok = d.FromProvider(c, now)
+	case caller.isWorkload():
+		rule := Provider{Name: caller.Provider, Robot: caller.Name, Generation: caller.ProviderGeneration}
+		current, ok = p.WorkloadCaller(rule, caller.Until, now)
+	case caller.Provider != "":
+		current, ok = p.FromProvider(caller, now)
 	default:
-		today, ok = d.Active(c.Name, now)
+		current, ok = p.Active(caller.Name, now)
 	}
-	if !ok || today.Kind != c.Kind || today.Provider != c.Provider || today.Name != c.Name {
+
+	sameAccount := current.Kind == caller.Kind && current.Provider == caller.Provider && current.Name == caller.Name
+	if !ok || !sameAccount {
 		return Caller{}, false
 	}
-	p := d.principals[c.Name]
-	if _, ok := p.tokenOf(c); !ok && c.PersonalToken != "" {
+
+	principal := p.principals[caller.Name]
+	if caller.PersonalToken != "" {
+		if _, exists := principal.tokenOf(caller); !exists {
+			return Caller{}, false
+		}
+	}
+
+	formerStillValid := principal.Former != 0 && caller.Generation == principal.Former
+	if caller.Generation != current.Generation && !formerStillValid {
 		return Caller{}, false
 	}
-	if c.Generation != today.Generation && (p.Former == 0 || c.Generation != p.Former) {
-		return Caller{}, false
-	}
-	return today.withLimitsOf(c), true
+
+	return current.withLimitsOf(caller), true
 }

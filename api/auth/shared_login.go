@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -9,44 +8,53 @@ import (
 	"time"
 )
 
-// sharedGuesses is how many wrong passwords an account's sharedLogin is compared with during failureWindow. That is
-// about as many as the account's pauses allow.
+// sharedGuesses is how many different wrong passwords may be compared with an account's sharedLogin per failureWindow.
+// It is roughly the number of guesses that the account's backoff would allow in that time.
 const sharedGuesses = 100
 
-// sharedLogin is the last check of an account's password. Logins with the same password use its result from any
-// address, so that a fleet with one password costs one check.
+// sharedLogin holds the most recent check of an account's password. Logins with the same password reuse its result,
+// whatever their address, so a fleet of machines that share a password costs only one check.
 //
-// That skips the queue and the pauses, so a guesser could try passwords at no cost. Therefore every other password
-// counts at once, before it is checked. After accountFailures of them nothing is shared with their source, and after
-// sharedGuesses with anyone, until they are forgotten.
+// Reusing a result bypasses the queue and the backoff, which would let an attacker test passwords for free. To prevent
+// that, every different password is counted as soon as it arrives. Sharing stops for an address that has sent
+// accountFailures such passwords, and for everyone after sharedGuesses. The counts are reset after failureWindow.
 type sharedLogin struct {
-	check  *passwordCheck
-	others map[[sha256.Size]byte]string // the first source of each digest; a repeated old password counts once
-	since  time.Time                    // when others was last emptied
+	check *passwordCheck
+	// others maps the digest of each different password to the first address that sent it. An outdated password that
+	// clients keep sending therefore counts only once.
+	others map[[sha256.Size]byte]string
+	// since is when others was last reset.
+	since time.Time
 }
 
-// excludes reports whether too many other passwords have arrived, from this source or from all.
+// excludes reports whether sharing has stopped for an address, because too many different passwords have arrived from
+// that address or overall.
 func (s *sharedLogin) excludes(from string) bool {
-	own := 0
+	guesses := 0
 	for _, source := range s.others {
 		if source == from {
-			own++
+			guesses++
 		}
 	}
-	return own >= accountFailures || len(s.others) >= sharedGuesses
+
+	return guesses >= accountFailures || len(s.others) >= sharedGuesses
 }
 
-// passwordCheck is one check of a password. The fields below done are valid once it is closed.
+// passwordCheck is a running or completed check of one password.
 type passwordCheck struct {
-	digest  [sha256.Size]byte
-	version [sha256.Size]byte // changes with the account's stored password
-	done    chan struct{}
-	caller  Caller
-	until   time.Time // when the result expires; zero if the check failed
-	err     error
+	digest [sha256.Size]byte
+	// version is a digest of the account alone. It changes when the account's stored password or generation changes.
+	version [sha256.Size]byte
+
+	// done is closed when the check completes. The fields below must not be read before then.
+	done   chan struct{}
+	caller Caller
+	// until is when a successful result expires. It is zero if the check failed.
+	until time.Time
+	err   error
 }
 
-// isStale reports whether the check is over, and has no result that is still valid.
+// isStale reports whether the check has failed or its result has expired. A check that is still running isn't stale.
 func (c *passwordCheck) isStale(now time.Time) bool {
 	select {
 	case <-c.done:
@@ -56,71 +64,104 @@ func (c *passwordCheck) isStale(now time.Time) bool {
 	}
 }
 
-// share returns the result of a running or earlier check of the same password, or else that of check. A correct
-// password is shared for life.
-func (l *Authenticator) share(
-	ctx context.Context, p Principal, account, password, from string, life time.Duration, check func() (Caller, error),
+// share reuses the successful result of a running or recent check of the same password. If there is no such result, it
+// calls check, and lets other logins reuse a successful result for ttl.
+func (a *Authenticator) share(
+	ctx context.Context, principal Principal, account, password, from string, ttl time.Duration,
+	check func() (Caller, error),
 ) (Caller, error) {
-	mine := &passwordCheck{digest: l.digest(p, password, ""), version: l.digest(p, "", ""), done: make(chan struct{})}
-	for other := l.findCheck(mine, account, from); other != nil; other = l.findCheck(mine, account, from) {
+	own := &passwordCheck{
+		digest:  a.digest(principal, password, ""),
+		version: a.digest(principal, "", ""),
+		done:    make(chan struct{}),
+	}
+
+	for {
+		other := a.findCheck(own, account, from)
+		if other == nil {
+			break
+		}
+
 		select {
 		case <-other.done:
 		case <-ctx.Done():
 			return Caller{}, ctx.Err()
 		}
+
 		if other.err == nil {
 			return other.caller, nil
 		}
-		if !errors.Is(other.err, context.Canceled) { // otherwise its client is gone, and another one takes over
+
+		// If the other client merely disconnected, loop again so that one of the waiting logins takes over its check.
+		if !errors.Is(other.err, context.Canceled) {
 			break
 		}
 	}
-	mine.err = ErrWrongLogin // stays if check panics
-	defer l.finishCheck(mine, account, life)
-	mine.caller, mine.err = check()
-	return mine.caller, mine.err
+
+	// Set an error first, so that waiting logins don't see a success if check panics.
+	own.err = ErrWrongLogin
+	defer a.finishCheck(own, account, ttl)
+
+	own.caller, own.err = check()
+	return own.caller, own.err
 }
 
-// findCheck returns a running or recent check of the same password, or nil if the caller must check the password
-// itself. If the account has no valid check, findCheck stores the caller's check, mine, for later logins.
-func (l *Authenticator) findCheck(mine *passwordCheck, account, from string) *passwordCheck {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now, s := l.now(), l.shared[account]
-	if s == nil {
-		if len(l.shared) >= maxCachedLogins {
-			maps.DeleteFunc(l.shared, func(_ string, s *sharedLogin) bool { return s.check.isStale(now) })
+// findCheck returns a running or recent check of the same password, or nil if the caller must run its own check. If the
+// account has no usable check, findCheck registers own, so that later logins can share it.
+func (a *Authenticator) findCheck(own *passwordCheck, account, from string) *passwordCheck {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	now := a.now()
+	shared := a.shared[account]
+	if shared == nil {
+		if len(a.shared) >= maxCachedLogins {
+			maps.DeleteFunc(a.shared, func(_ string, s *sharedLogin) bool { return s.check.isStale(now) })
 		}
-		if len(l.shared) < maxCachedLogins {
-			l.shared[account] = &sharedLogin{check: mine}
+		if len(a.shared) < maxCachedLogins {
+			a.shared[account] = &sharedLogin{check: own}
 		}
 		return nil
 	}
-	if s.others == nil || now.Sub(s.since) > failureWindow {
-		s.others, s.since = make(map[[sha256.Size]byte]string), now
+
+	if shared.others == nil || now.Sub(shared.since) > failureWindow {
+		shared.others = make(map[[sha256.Size]byte]string)
+		shared.since = now
 	}
-	switch {
-	case s.check.version != mine.version || s.check.isStale(now):
-		s.check = mine
-	case s.excludes(from) || l.sources.count(from, now) >= accountFailures:
-	case s.check.digest != mine.digest:
-		s.others[mine.digest] = cmp.Or(s.others[mine.digest], from)
-	default:
-		return s.check
+
+	if shared.check.version != own.version || shared.check.isStale(now) {
+		shared.check = own
+		return nil
 	}
-	return nil
+
+	mayBeGuessing := shared.excludes(from) || a.sources.count(from, now) >= accountFailures
+	if mayBeGuessing {
+		return nil
+	}
+
+	if shared.check.digest != own.digest {
+		if shared.others[own.digest] == "" {
+			shared.others[own.digest] = from
+		}
+		return nil
+	}
+
+	return shared.check
 }
 
-// finishCheck publishes the result of a check.
-func (l *Authenticator) finishCheck(c *passwordCheck, account string, life time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if s := l.shared[account]; s != nil && c.err == nil {
-		s.check = c
-		delete(s.others, c.digest)
+// finishCheck wakes the logins that are waiting for a check. A successful check becomes the account's shared result.
+func (a *Authenticator) finishCheck(check *passwordCheck, account string, ttl time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if check.err == nil {
+		check.until = a.now().Add(ttl)
+
+		if shared := a.shared[account]; shared != nil {
+			shared.check = check
+			delete(shared.others, check.digest)
+		}
 	}
-	if c.err == nil {
-		c.until = l.now().Add(life)
-	}
-	close(c.done)
+
+	close(check.done)
 }

@@ -13,44 +13,52 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 )
 
-// Token errors. Both lead to a 401. ErrTokenExpired tells the client to request a new token.
+// Keys.Verify returns these errors. Both result in a 401, but ErrTokenExpired tells the client to request a new token.
 var (
 	ErrTokenInvalid = errors.New("the token is invalid")
 	ErrTokenExpired = errors.New("the token has expired")
 )
 
-// Service is the issuer and the audience of all tokens.
+// Service is the value of the issuer and audience claims in every token that Pier issues.
 const Service = "pier"
 
 const (
-	maxToken           = 32 << 10         // enough for the most scopes with the longest names
-	maxCachedTokenSize = 2 << 10          // larger tokens aren't cached; most have less than 1 KiB
-	maxClockSkew       = 30 * time.Second // tolerated difference between the nodes' clocks
+	// maxToken is the maximum size of a token in bytes. It allows for maxScopes scopes with the longest possible names.
+	maxToken = 32 << 10
+	// maxCachedTokenSize is the size in bytes above which a token isn't cached. Most tokens are smaller than 1 KiB.
+	maxCachedTokenSize = 2 << 10
+	// maxClockSkew is the largest difference between the nodes' clocks that is tolerated.
+	maxClockSkew = 30 * time.Second
 )
 
-// Use is the purpose of a token. A token is accepted only for its purpose.
+// Use is the purpose of a token. A token is accepted only for the purpose for which it was issued.
 type Use string
 
-// The uses of tokens.
 const (
-	UseAccess  Use = "access"  // requests within the token's scopes
-	UseRefresh Use = "refresh" // token requests, in place of a password
-	UseSession Use = "session" // the web pages
+	// UseAccess marks a bearer token, which authorizes API requests within its scopes.
+	UseAccess Use = "access"
+	// UseRefresh marks a token that a client presents instead of a password to get access tokens.
+	UseRefresh Use = "refresh"
+	// UseSession marks the token in the session cookie of the web UI.
+	UseSession Use = "session"
 )
 
-// maxCached is how many verified tokens a node caches, and also how many verified client certificates.
+// maxCached is how many verified tokens a node caches. The cache of client certificates has the same size.
 const maxCached = 4096
 
-// Keys are the cluster's token keys. The first key signs, and all keys verify, so that keys can be replaced without
-// an interruption. Keys are safe for concurrent use.
+// Keys signs and verifies the cluster's tokens, which are JWTs with Ed25519 signatures. The newest key signs and all
+// keys verify, so keys can be rotated without interrupting clients. Keys is safe for concurrent use.
 type Keys struct {
 	sign   ed25519.PrivateKey
 	signID string
-	all    map[string]ed25519.PrivateKey // by ID
-	seen   *lru.Cache[string, *claims]   // tokens with a valid signature
+	// all holds every key, including the signing key, by its key ID.
+	all map[string]ed25519.PrivateKey
+	// seen caches the claims of tokens whose signatures have been verified.
+	seen *lru.Cache[string, *claims]
 }
 
-// NewKeys derives keys from 32-byte seeds, one for each secret of the cluster, the newest first.
+// NewKeys derives token keys from seeds, one for each of the cluster's secrets, newest first. It returns an error if
+// there are no seeds, or if a seed isn't 32 bytes long.
 func NewKeys(seeds [][]byte) (*Keys, error) {
 	if len(seeds) == 0 {
 		return nil, errors.New("there is no key to sign tokens with")
@@ -62,22 +70,26 @@ func NewKeys(seeds [][]byte) (*Keys, error) {
 	}
 
 	k := &Keys{all: make(map[string]ed25519.PrivateKey, len(seeds)), seen: seen}
-	for _, seed := range seeds {
+	for i, seed := range seeds {
 		if len(seed) != ed25519.SeedSize {
 			return nil, fmt.Errorf("a token key's seed has %d bytes, not %d", len(seed), ed25519.SeedSize)
 		}
+
 		key := ed25519.NewKeyFromSeed(seed)
 		sum := sha256.Sum256(key.Public().(ed25519.PublicKey))
 		id := base64.RawURLEncoding.EncodeToString(sum[:12])
-		if k.sign == nil {
-			k.sign, k.signID = key, id
-		}
+
 		k.all[id] = key
+		if i == 0 {
+			k.sign = key
+			k.signID = id
+		}
 	}
+
 	return k, nil
 }
 
-// claims are the contents of a token. Subject is empty for an anonymous caller.
+// claims is the payload of a token. Its Subject is the caller's name, and is empty for an anonymous caller.
 type claims struct {
 	jwt.RegisteredClaims
 	Caller
@@ -85,108 +97,157 @@ type claims struct {
 	Access []Scope `json:"access,omitempty"`
 }
 
-// Token is a signed token.
+// Token is a signed token together with its validity period.
 type Token struct {
 	Text           string
 	Issued, Expiry time.Time
 }
 
-// Lasts returns the lifetime to announce to the client. It is shorter than the real one, so that the client requests
-// a new token before a node with a fast clock rejects this one.
+// Lasts returns the lifetime to announce to the client. It is shorter than the real lifetime, so that the client
+// requests a new token before a node with a fast clock starts rejecting this one.
 func (t Token) Lasts() time.Duration {
-	life := t.Expiry.Sub(t.Issued)
-	return life - min(maxClockSkew, life/2)
+	ttl := t.Expiry.Sub(t.Issued)
+	return ttl - min(maxClockSkew, ttl/2)
 }
 
-// Issue signs a token. Only an access token has scopes.
-func (k *Keys) Issue(use Use, c Caller, scopes []Scope, now time.Time, life time.Duration) (Token, error) {
-	now = now.Truncate(time.Second)
-	t := Token{Issued: now, Expiry: now.Add(life)}
-	if c.Provider == "" {
-		c.Groups = nil // the permissions have them
+// Issue creates a token for the caller that is valid for ttl from now. Pass scopes only for an access token. Issue
+// returns an error only if encoding or signing fails.
+func (k *Keys) Issue(use Use, caller Caller, scopes []Scope, now time.Time, ttl time.Duration) (Token, error) {
+	issued := now.Truncate(time.Second)
+	expiry := issued.Add(ttl)
+
+	// The groups of a local account are looked up on every request, so the token doesn't need to carry them.
+	if caller.Provider == "" {
+		caller.Groups = nil
 	}
-	c.Groups = boundGroups(c.Groups)
+	caller.Groups = boundGroups(caller.Groups)
+
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, &claims{
 		RegisteredClaims: jwt.RegisteredClaims{
-			Issuer: Service, Subject: c.Name, Audience: jwt.ClaimStrings{Service},
-			NotBefore: jwt.NewNumericDate(now), ExpiresAt: jwt.NewNumericDate(t.Expiry),
+			Issuer:    Service,
+			Subject:   caller.Name,
+			Audience:  jwt.ClaimStrings{Service},
+			NotBefore: jwt.NewNumericDate(issued),
+			ExpiresAt: jwt.NewNumericDate(expiry),
 		},
-		Caller: c, Use: use, Access: scopes,
+		Caller: caller,
+		Use:    use,
+		Access: scopes,
 	})
-	// Clients send the token with every request, so it has no unused fields.
 	token.Header["kid"] = k.signID
-	delete(token.Header, "typ")
-	var err error
-	t.Text, err = token.SignedString(k.sign)
-	return t, err
+	delete(token.Header, "typ") // Clients send the token with every request, so omit what isn't needed.
+
+	text, err := token.SignedString(k.sign)
+	if err != nil {
+		return Token{}, err
+	}
+
+	return Token{Text: text, Issued: issued, Expiry: expiry}, nil
 }
 
-// ThatSigned returns Keys that sign with the same key as the given token. So their tokens become invalid when that key
-// is dropped. If text is not a token with a known key, it returns k.
+// ThatSigned returns Keys that sign with the key that signed the given token. Tokens issued with the result become
+// invalid together with the given token when that key is dropped. If text isn't a token that names a known key,
+// ThatSigned returns k. It doesn't verify the token.
 func (k *Keys) ThatSigned(text string) *Keys {
-	t, _, err := jwt.NewParser().ParseUnverified(text, &claims{})
+	token, _, err := jwt.NewParser().ParseUnverified(text, &claims{})
 	if err != nil {
 		return k
 	}
-	id, _ := t.Header["kid"].(string)
-	if key, ok := k.all[id]; ok {
-		return &Keys{sign: key, signID: id, all: k.all, seen: k.seen}
+
+	id, _ := token.Header["kid"].(string)
+	key, ok := k.all[id]
+	if !ok {
+		return k
 	}
-	return k
+
+	return &Keys{sign: key, signID: id, all: k.all, seen: k.seen}
 }
 
-// Verify returns the caller of a token as it was when the token was issued. The caller of an access token is limited to
-// the token's scopes. Verify checks the use and the times with each call. It caches the results of the other checks.
-// Nil Keys reject all tokens. The error is ErrTokenExpired or ErrTokenInvalid.
+// Verify checks a token, and returns its caller as of the time of issue; use [Permissions.Renew] to bring the caller up
+// to date. The caller of an access token is restricted to the token's scopes. Signature checks are cached, but the
+// token's use and validity period are checked on every call.
+//
+// The error is ErrTokenExpired or ErrTokenInvalid. A nil *Keys rejects every token.
 func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 	if k == nil || len(text) > maxToken {
 		return Caller{}, ErrTokenInvalid
 	}
-	cl, ok := k.seen.Get(text)
-	if !ok {
-		var err error
-		if cl, err = k.parse(text, now); err != nil {
-			return Caller{}, err
-		}
-		if len(text) <= maxCachedTokenSize {
-			k.seen.Add(strings.Clone(text), cl) // text may be a part of a long form, which would stay in memory
-		}
+
+	payload, err := k.parseCached(text, now)
+	if err != nil {
+		return Caller{}, err
 	}
-	switch {
-	case cl.Use != use || now.Add(maxClockSkew).Before(cl.NotBefore.Time):
+
+	notYetValid := now.Add(maxClockSkew).Before(payload.NotBefore.Time)
+	if payload.Use != use || notYetValid {
 		return Caller{}, ErrTokenInvalid
-	case !now.Before(cl.ExpiresAt.Time): // no slack here: Lasts already accounts for it
+	}
+
+	// The expiry needs no allowance for clock skew, because Token.Lasts makes clients renew early.
+	if !now.Before(payload.ExpiresAt.Time) {
 		return Caller{}, ErrTokenExpired
 	}
-	return cl.Caller, nil
+
+	return payload.Caller, nil
 }
 
+func (k *Keys) parseCached(text string, now time.Time) (*claims, error) {
+	if payload, ok := k.seen.Get(text); ok {
+		return payload, nil
+	}
+
+	payload, err := k.parse(text, now)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(text) <= maxCachedTokenSize {
+		// text may be a substring of a large form. Clone it, or the cache would keep the whole form in memory.
+		k.seen.Add(strings.Clone(text), payload)
+	}
+
+	return payload, nil
+}
+
+// parse verifies a token's signature and standard claims, and fills in the fields of Caller that JSON doesn't carry.
 func (k *Keys) parse(text string, now time.Time) (*claims, error) {
-	var cl claims
-	_, err := jwt.ParseWithClaims(text, &cl, k.verificationKey,
-		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), jwt.WithIssuer(Service), jwt.WithAudience(Service),
-		jwt.WithExpirationRequired(), jwt.WithNotBeforeRequired(), jwt.WithLeeway(maxClockSkew), jwt.WithStrictDecoding(),
-		jwt.WithTimeFunc(func() time.Time { return now }))
+	var payload claims
+	_, err := jwt.ParseWithClaims(text, &payload, k.verificationKey,
+		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}),
+		jwt.WithIssuer(Service),
+		jwt.WithAudience(Service),
+		jwt.WithExpirationRequired(),
+		jwt.WithNotBeforeRequired(),
+		jwt.WithLeeway(maxClockSkew),
+		jwt.WithStrictDecoding(),
+		jwt.WithTimeFunc(func() time.Time { return now }),
+	)
 	if errors.Is(err, jwt.ErrTokenExpired) {
 		return nil, ErrTokenExpired
 	}
 	if err != nil {
-		return nil, ErrTokenInvalid // the reason would only help a forger
+		// Hide the exact reason, which would only help someone who is forging tokens.
+		return nil, ErrTokenInvalid
 	}
-	cl.Name = cl.Subject
-	if cl.Use == UseRefresh || cl.Use == UseSession {
-		cl.Until = cl.ExpiresAt.Time
+
+	payload.Name = payload.Subject
+	if payload.Use == UseRefresh || payload.Use == UseSession {
+		payload.Until = payload.ExpiresAt.Time
 	} else {
-		cl.Scope, cl.Access = tokenScopeOf(cl.Access), nil
+		payload.Scope = tokenScopeOf(payload.Access)
+		payload.Access = nil
 	}
-	return &cl, nil
+
+	return &payload, nil
 }
 
-func (k *Keys) verificationKey(t *jwt.Token) (any, error) {
-	id, _ := t.Header["kid"].(string)
+// verificationKey is a jwt.Keyfunc. It returns the public key that the token's kid header names.
+func (k *Keys) verificationKey(token *jwt.Token) (any, error) {
+	id, _ := token.Header["kid"].(string)
 	key, ok := k.all[id]
 	if !ok {
 		return nil, ErrTokenInvalid
 	}
+
 	return key.Public(), nil
 }

@@ -8,139 +8,183 @@ import (
 	"strings"
 )
 
-// maxScopes limits the scopes of one token. A push with many mounts needs only a few.
+// maxScopes is the maximum number of scopes in one token. Even a push that mounts many blobs needs only a few.
 const maxScopes = 64
 
 const allActions = "*"
 
-// Scope is a part of a token request in the Docker token protocol: TYPE:NAME:ACTION,ACTION.
+// Scope names a resource and the actions that a token may perform on it, as defined by Docker's token protocol.
 type Scope struct {
 	Type    string   `json:"type"`
 	Name    string   `json:"name"`
 	Actions []string `json:"actions"`
 }
 
-// String returns the scope as the protocol writes it.
-func (s Scope) String() string { return s.Type + ":" + s.Name + ":" + strings.Join(s.Actions, ",") }
+// String formats the scope as TYPE:NAME:ACTIONS, for example "repository:team/app:pull,push".
+func (s Scope) String() string {
+	return s.Type + ":" + s.Name + ":" + strings.Join(s.Actions, ",")
+}
 
-// CatalogScope returns the scope for listing repositories.
+// CatalogScope returns the scope that a token needs to list repositories.
 func CatalogScope() Scope {
 	return Scope{Type: "registry", Name: "catalog", Actions: []string{allActions}}
 }
 
-// ClusterScope returns the scope for the admin API.
-func ClusterScope() Scope { return Scope{Type: "cluster", Name: "pier", Actions: []string{"admin"}} }
+// ClusterScope returns the scope that a token needs for the cluster-wide calls of the admin API.
+func ClusterScope() Scope {
+	return Scope{Type: "cluster", Name: "pier", Actions: []string{"admin"}}
+}
 
-// AccountScope returns the scope for the calls about the user's own account.
-func AccountScope() Scope { return Scope{Type: "account", Name: "self", Actions: []string{allActions}} }
+// AccountScope returns the scope that a token needs to manage the user's own password and personal tokens.
+func AccountScope() Scope {
+	return Scope{Type: "account", Name: "self", Actions: []string{allActions}}
+}
 
-// RepositoryScope returns the scope that a token needs to use a right on a repository.
+// RepositoryScope returns the scope that a token needs to exercise a permission on a repository.
 func RepositoryScope(repo string, right Right) Scope {
 	actions := []string{right.String()}
 	if right == Push {
 		actions = []string{"pull", "push"}
 	}
+
 	return Scope{Type: "repository", Name: repo, Actions: actions}
 }
 
-// ParseScopes parses scope parameters. Each may hold several scopes, separated by spaces or commas. The type ends at
-// the first colon and the actions begin after the last, because a name can contain the port of a host. A scope in
-// another form is left out, as a scope without rights is. The error says that there are too many.
+// ParseScopes parses the scope parameters of a token request. Each parameter may hold several scopes, separated by
+// spaces or commas. Malformed scopes are skipped, just like scopes for which the caller lacks permission. ParseScopes
+// returns an error only if there are more than 64 scopes.
 func ParseScopes(params []string) ([]Scope, error) {
-	var out []Scope
+	var scopes []Scope
 	for _, param := range params {
-		if plain, err := url.QueryUnescape(param); err == nil { // some clients escape twice
-			param = plain
+		// Some clients URL-encode the parameter twice.
+		if unescaped, err := url.QueryUnescape(param); err == nil {
+			param = unescaped
 		}
-		for text := range strings.FieldsSeq(nextScope.ReplaceAllString(param, " $1")) {
-			first, last := strings.IndexByte(text, ':'), strings.LastIndexByte(text, ':')
-			if first <= 0 || last <= first+1 {
+
+		spaceSeparated := nextScope.ReplaceAllString(param, " $1")
+		for text := range strings.FieldsSeq(spaceSeparated) {
+			scope, ok := parseScope(text)
+			if !ok {
 				continue
 			}
-			if len(out) == maxScopes {
+
+			if len(scopes) == maxScopes {
 				return nil, fmt.Errorf("more than %d scopes", maxScopes)
 			}
-			kind, _, _ := strings.Cut(text[:first], "(") // old clients add a class, as in repository(plugin)
-			s := Scope{Type: kind, Name: strings.Trim(text[first+1:last], "/")}
-			for a := range strings.SplitSeq(text[last+1:], ",") {
-				// Unknown actions are dropped, because clients could make them long.
-				if (a == allActions || slices.Contains(repositoryRights, a)) && !slices.Contains(s.Actions, a) {
-					s.Actions = append(s.Actions, a)
-				}
-			}
-			out = append(out, s)
+			scopes = append(scopes, scope)
 		}
 	}
-	return out, nil
+
+	return scopes, nil
 }
 
-// nextScope finds a comma that begins another scope, not another action.
+// parseScope parses TYPE:NAME:ACTIONS. It splits at the first and last colons, because NAME may contain a host:port.
+func parseScope(text string) (Scope, bool) {
+	firstColon := strings.IndexByte(text, ':')
+	lastColon := strings.LastIndexByte(text, ':')
+	if firstColon <= 0 || lastColon <= firstColon+1 {
+		return Scope{}, false
+	}
+
+	// Old clients append a resource class to the type, as in "repository(plugin)".
+	resourceType, _, _ := strings.Cut(text[:firstColon], "(")
+	scope := Scope{Type: resourceType, Name: strings.Trim(text[firstColon+1:lastColon], "/")}
+
+	// Drop unknown and repeated actions, so that a client can't make the list arbitrarily long.
+	for action := range strings.SplitSeq(text[lastColon+1:], ",") {
+		known := action == allActions || slices.Contains(repositoryRights, action)
+		if known && !slices.Contains(scope.Actions, action) {
+			scope.Actions = append(scope.Actions, action)
+		}
+	}
+
+	return scope, true
+}
+
+// nextScope matches a comma that separates two scopes, as opposed to two actions within a scope.
 var nextScope = regexp.MustCompile(`,((?:repository|registry)[:(])`)
 
-// TokenScope limits what a token allows. The limit stays even if the caller gains more rights later.
+// TokenScope is the most that an access token allows. It doesn't grow if the caller is granted more permissions later.
 type TokenScope struct {
+	// Repositories maps each repository name to a bit set of permissions.
 	Repositories map[string]Right
-	Catalog      bool
-	Cluster      bool // the admin API
-	Account      bool
+
+	// These fields are true if the token has the CatalogScope, ClusterScope or AccountScope, respectively.
+	Catalog bool
+	Cluster bool
+	Account bool
 }
 
-func (l *TokenScope) allows(want Right, repo string) bool { return l.Repositories[repo]&want == want }
+func (s *TokenScope) allows(want Right, repo string) bool {
+	return s.Repositories[repo]&want == want
+}
 
-// tokenScopeOf converts a token's scopes.
+// tokenScopeOf indexes the scopes that a token lists, for quick lookups.
 func tokenScopeOf(scopes []Scope) *TokenScope {
-	l := &TokenScope{Repositories: make(map[string]Right, len(scopes))}
-	for _, s := range scopes {
+	result := &TokenScope{Repositories: make(map[string]Right, len(scopes))}
+
+	for _, scope := range scopes {
 		switch {
-		case s.Type == "repository":
-			for _, a := range s.Actions {
-				if r, err := ParseRight(a); err == nil {
-					l.Repositories[s.Name] |= r
+		case scope.Type == "repository":
+			for _, action := range scope.Actions {
+				if right, err := ParseRight(action); err == nil {
+					result.Repositories[scope.Name] |= right
 				}
 			}
-		case s.Type == "registry" && s.Name == "catalog":
-			l.Catalog = true
-		case s.Type == "cluster":
-			l.Cluster = true
-		case s.Type == "account":
-			l.Account = true
+		case scope.Type == "registry" && scope.Name == "catalog":
+			result.Catalog = true
+		case scope.Type == "cluster":
+			result.Cluster = true
+		case scope.Type == "account":
+			result.Account = true
 		}
 	}
-	return l
+
+	return result
 }
 
-// FilterScopes returns the part of the requested scopes that the caller has rights for. It may be empty.
-func (d *Permissions) FilterScopes(c Caller, asked []Scope) []Scope {
-	var out []Scope
-	for _, s := range asked {
-		switch {
-		case len(s.Name) > maxPattern ||
-			slices.ContainsFunc(out, func(o Scope) bool { return o.Type == s.Type && o.Type != "repository" }):
-			// too long for a repository name, or requested twice
-		case s.Type == "repository":
-			if got := d.filterScope(c, s); len(got.Actions) > 0 {
-				out = append(out, got)
-			}
-		case s.Type == "registry" && s.Name == "catalog":
-			out = append(out, CatalogScope()) // the list shows only repositories that the caller may pull
-		case s.Type == "cluster" && (d.HasOnCluster(c, Backup) || d.HasOnCluster(c, Monitor)):
-			out = append(out, ClusterScope())
-		case s.Type == "account" && c.OwnsAccount():
-			out = append(out, AccountScope())
-		}
-	}
-	return out
-}
-
-func (d *Permissions) filterScope(c Caller, s Scope) Scope {
-	got := Scope{Type: s.Type, Name: s.Name}
-	for i, name := range repositoryRights {
-		if !slices.Contains(s.Actions, name) && !slices.Contains(s.Actions, allActions) {
+// FilterScopes narrows the requested scopes to those that the caller has permissions for. The result may be empty.
+func (p *Permissions) FilterScopes(caller Caller, requested []Scope) []Scope {
+	var allowed []Scope
+	for _, scope := range requested {
+		sameType := func(other Scope) bool { return other.Type == scope.Type }
+		isDuplicate := scope.Type != "repository" && slices.ContainsFunc(allowed, sameType)
+		if isDuplicate || len(scope.Name) > maxPattern {
 			continue
 		}
-		if _, ok := d.Decide(c, 1<<i, s.Name); ok {
-			got.Actions = append(got.Actions, name)
+
+		switch {
+		case scope.Type == "repository":
+			if narrowed := p.filterScope(caller, scope); len(narrowed.Actions) > 0 {
+				allowed = append(allowed, narrowed)
+			}
+		case scope.Type == "registry" && scope.Name == "catalog":
+			// Anyone may read the catalog, because it lists only repositories that the caller may pull.
+			allowed = append(allowed, CatalogScope())
+		case scope.Type == "cluster" && (p.HasOnCluster(caller, Backup) || p.HasOnCluster(caller, Monitor)):
+			allowed = append(allowed, ClusterScope())
+		case scope.Type == "account" && caller.OwnsAccount():
+			allowed = append(allowed, AccountScope())
 		}
 	}
-	return got
+
+	return allowed
+}
+
+// filterScope narrows a repository scope to the actions that the caller may perform.
+func (p *Permissions) filterScope(caller Caller, scope Scope) Scope {
+	narrowed := Scope{Type: scope.Type, Name: scope.Name}
+
+	for i, action := range repositoryRights {
+		requested := slices.Contains(scope.Actions, action) || slices.Contains(scope.Actions, allActions)
+		if !requested {
+			continue
+		}
+
+		if _, ok := p.Decide(caller, Right(1<<i), scope.Name); ok {
+			narrowed.Actions = append(narrowed.Actions, action)
+		}
+	}
+
+	return narrowed
 }
