@@ -44,12 +44,12 @@ func TestDeletingNeedsPulling(t *testing.T) {
 			}
 		}
 		if got := f.Do("DELETE", "/v2/secret/app/manifests/1", nil,
-			"Authorization: "+broom); !strings.Contains(string(got.Content), "only with the right to pull") {
+			"Authorization: "+broom); !strings.Contains(string(got.Content), "only with the pull permission") {
 			t.Errorf("without the right to pull: %s", got.Content)
 		}
 		if got := f.Do("PUT", "/v2/secret/app/manifests/1", nil,
 			"Authorization: "+broom); !strings.Contains(string(got.Content),
-			"has no right to push") {
+			"has no push permission") {
 			t.Errorf("without the right to push: %s", got.Content)
 		}
 		f.Grant("broom", "pull:secret/**")

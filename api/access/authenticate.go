@@ -198,7 +198,7 @@ func (a *authenticator) loginError(err error) error {
 
 	if errors.Is(err, auth.ErrNoAnswer) {
 		a.logger.Warn("can't check a login", "err", err)
-		const reason = "the login can't be checked now; tokens and other users still work"
+		const reason = "the identity provider is not responding, so the login can't be checked now; try again later"
 		return &model.UnavailableError{Reason: reason, Err: err}
 	}
 
@@ -225,8 +225,8 @@ func (a *authenticator) byCertificate(info *request.Info, r *http.Request, snap 
 	leaf := r.TLS.PeerCertificates[0]
 	removedAt := snap.removed[name]
 	if leaf.NotBefore.Before(removedAt.Truncate(time.Second)) {
-		return auth.Caller{}, unauthorized("the client certificate is for an earlier %s, which was removed at %s; "+
-			"get a certificate that begins after that", name, removedAt.UTC().Format(time.RFC3339))
+		return auth.Caller{}, unauthorized("the client certificate is for an earlier account named %s, "+
+			"which was removed at %s; get a newly issued certificate", name, removedAt.UTC().Format(time.RFC3339))
 	}
 
 	if err := snap.Permissions.CheckExpiry(name, a.Now()); err != nil {

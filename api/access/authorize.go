@@ -15,7 +15,7 @@ import (
 )
 
 // errNoSession means that a handler attempted an operation for which its session wasn't authorized.
-var errNoSession = errors.New("the request was not authorized for this")
+var errNoSession = errors.New("the request was not authorized for this operation")
 
 // Session represents an authorized request. The zero Session allows nothing. A Session isn't safe for concurrent use.
 type Session struct {

@@ -26,13 +26,13 @@ const NoUser = "this registry is closed until it has a user: run `pier user add 
 var errSocketOnly error = apierr.New(403, apierr.Denied,
 	"access control is off, so there are no administrators: run this command on the node itself, with its --data-dir")
 
-var errNotAdmin error = apierr.New(403, apierr.Denied, "this needs the right admin on **")
+var errNotAdmin error = apierr.New(403, apierr.Denied, "this operation needs the admin permission on **")
 
 var errNotPullAll error = apierr.New(403, apierr.Denied,
-	"this needs the right monitor, pull or admin on **; the setting metrics-public makes /metrics public")
+	"this operation needs the monitor, pull or admin permission on **; set metrics-public to make /metrics public")
 
 var errNotAccount error = apierr.New(403, apierr.Denied,
-	"this needs a user that has logged in with a password or at a provider, not a robot, a token or a certificate")
+	"this operation needs a user's password or identity provider login, not a robot, a token or a certificate")
 
 // denial returns the error for a caller that lacks the permission. The status is 401 if logging in or using a token
 // with more scopes could help, and 403 otherwise. The error never reveals whether the repository exists.
@@ -46,7 +46,7 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 		owner.PersonalToken = ""
 		if p.allows(perms, owner) {
 			return apierr.New(403, apierr.Denied,
-				"a personal token can only pull, and push and delete unless it is read-only; log in as %s for this",
+				"a personal token can only pull and, unless it is read-only, push and delete; log in as %s instead",
 				caller.Name)
 		}
 	}
@@ -55,19 +55,19 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 	case Account:
 		return errNotAccount
 	case Status, Monitor:
-		return apierr.New(403, apierr.Denied, "this needs the right monitor or admin on **")
+		return apierr.New(403, apierr.Denied, "this operation needs the monitor or admin permission on **")
 	case Backup:
-		return apierr.New(403, apierr.Denied, "this needs the right backup or admin on **")
+		return apierr.New(403, apierr.Denied, "this operation needs the backup or admin permission on **")
 	case Admin, AdminUnlessOpen:
 		return errNotAdmin
 	case PullAll:
 		return errNotPullAll
 	}
 
-	text := "%s has no right to %s on %s"
+	text := "%s has no %s permission on %s"
 	missing := p.right()
 	if perms.LacksPull(caller.Unlimited(), missing, string(p.Repo)) {
-		text = "%s may %s on %s only with the right to pull"
+		text = "%s may %s in %s only with the pull permission"
 		missing = auth.Pull
 	}
 

@@ -52,7 +52,7 @@ func (u FirstUser) add(ctx context.Context) error {
 		return err
 	}
 	if mode != fsm.AccessNew {
-		u.Logger.Info("admin-user and admin-password-file change nothing, since the registry has had a user; "+
+		u.Logger.Info("admin-user and admin-password-file change nothing, because the first user was already added; "+
 			"`pier user` adds users and sets passwords", "user", u.Name)
 		return nil
 	}

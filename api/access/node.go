@@ -37,7 +37,7 @@ func (n Node) Get(ctx context.Context, id model.NodeID, path string, limit int64
 	defer func() { _ = resp.Body.Close() }()
 
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the node answers %s", resp.Status)
+		return nil, fmt.Errorf("the node responded with %s", resp.Status)
 	}
 
 	return io.ReadAll(io.LimitReader(resp.Body, limit))

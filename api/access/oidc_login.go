@@ -114,7 +114,7 @@ func (a *authenticator) byCode(
 	nonce := form.Get("nonce")
 	if code.Code == "" || code.Redirect == "" || code.Verifier == "" || nonce == "" {
 		return auth.Caller{}, apierr.New(400, apierr.Unsupported,
-			"a login by code needs code, redirect_uri, code_verifier and nonce")
+			"the authorization_code grant needs code, redirect_uri, code_verifier and nonce")
 	}
 
 	caller, err := a.logins.LoginExternal(ctx, info.Address, func() (auth.Caller, error) {
@@ -144,7 +144,7 @@ func (a *authenticator) redeem(
 	}
 
 	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
-		return auth.Caller{}, &identity.RejectedError{Reason: "it belongs to another login"}
+		return auth.Caller{}, &identity.RejectedError{Reason: "the token's nonce belongs to another login"}
 	}
 
 	return a.userFromClaims(ctx, snap, provider, claims)

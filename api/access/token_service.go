@@ -201,7 +201,7 @@ func (c *Control) byForm(info *request.Info, r *http.Request, snap *Snapshot, fo
 // missing permission isn't an error at this point; the client is denied when it uses the token.
 func (c *Control) sendToken(w http.ResponseWriter, keys *auth.Keys, req tokenRequest) error {
 	if keys == nil {
-		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
+		return apierr.New(404, apierr.Unsupported, "this node has no key to sign tokens with")
 	}
 
 	snap, err := c.Snapshot()

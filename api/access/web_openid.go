@@ -20,7 +20,7 @@ const LoginCallback = "/-/login/callback"
 // providerLoginTimeout is how long a user has to complete the login on an OpenID provider's site.
 const providerLoginTimeout = 10 * time.Minute
 
-var errLoginExpired error = apierr.New(400, apierr.Unsupported, "this login has ended; log in again")
+var errLoginExpired error = apierr.New(400, apierr.Unsupported, "this login attempt has expired; log in again")
 
 // OpenIDProviders returns the names of the configured OpenID providers, for the login page to offer.
 func (c *Control) OpenIDProviders() []string {

@@ -95,7 +95,7 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, snap *Sna
 
 	keys := c.Keys()
 	if keys == nil {
-		return apierr.New(404, apierr.Unsupported, "this node signs no tokens")
+		return apierr.New(404, apierr.Unsupported, "this node has no key to sign tokens with")
 	}
 
 	now := c.Now()

@@ -323,7 +323,7 @@ func verifyChain(roots *x509.CertPool, chain []*x509.Certificate, now time.Time)
 // describeVerifyError rephrases an error from crypto/x509 for the owner of the rejected certificate.
 func describeVerifyError(leaf *x509.Certificate, err error, now time.Time) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return "this registry does not trust its CA"
+		return "this registry does not trust the certificate's CA"
 	}
 
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
@@ -333,13 +333,13 @@ func describeVerifyError(leaf *x509.Certificate, err error, now time.Time) strin
 
 	switch {
 	case invalid.Reason == x509.IncompatibleUsage:
-		return "it is not for clients (extended key usage clientAuth)"
+		return "the certificate is not for clients (extended key usage clientAuth)"
 	case invalid.Reason != x509.Expired:
 		return err.Error()
 	case now.Before(leaf.NotBefore):
-		return "it is not valid before " + leaf.NotBefore.UTC().Format(time.RFC3339)
+		return "the certificate is not valid before " + leaf.NotBefore.UTC().Format(time.RFC3339)
 	case now.After(leaf.NotAfter):
-		return "it expired at " + leaf.NotAfter.UTC().Format(time.RFC3339)
+		return "the certificate expired at " + leaf.NotAfter.UTC().Format(time.RFC3339)
 	default:
 		return "an intermediate CA has expired or is not valid yet"
 	}
@@ -359,10 +359,10 @@ func commonName(leaf *x509.Certificate) (string, error) {
 
 	if len(names) != 1 {
 		return "", fmt.Errorf(
-			"its subject has %d common names; want exactly one, with the name of a user or robot", len(names))
+			"the subject has %d common names; want exactly one, with the name of a user or robot", len(names))
 	}
 	if err := CheckName(names[0]); err != nil {
-		return "", fmt.Errorf("its common name is not a valid user or robot name: %w", err)
+		return "", fmt.Errorf("the common name is not a valid user or robot name: %w", err)
 	}
 
 	return names[0], nil

@@ -90,7 +90,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 		want string
 	}{
 		{begins.Add(-certRejectionTTL), "not valid before"}, {begins, ""}, {leaf.NotAfter, ""},
-		{leaf.NotAfter.Add(time.Second), "it expired at"},
+		{leaf.NotAfter.Add(time.Second), "certificate expired at"},
 	} {
 		_, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "", x.at)
 		if x.want == "" && err != nil ||

@@ -34,7 +34,7 @@ func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
 	}
-	return 0, fmt.Errorf("right %q: want pull, push, delete or admin, or on **, backup or monitor", s)
+	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, backup or monitor", s)
 }
 
 // String returns the permission's name, or "none" if r isn't exactly one known permission.
@@ -78,7 +78,7 @@ func (g Grant) Validate() error {
 	var errs []error
 	switch {
 	case g.Right.String() == "none":
-		errs = append(errs, fmt.Errorf("right %d is unknown", g.Right))
+		errs = append(errs, fmt.Errorf("permission %d is unknown", g.Right))
 	case g.Subject == Anonymous && g.Right == Admin:
 		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
 	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Backup):
@@ -87,7 +87,7 @@ func (g Grant) Validate() error {
 
 	clusterWide := g.Right > Admin
 	if clusterWide && g.Pattern != Everything {
-		errs = append(errs, fmt.Errorf("%s is a right on the whole cluster; grant it on **", g.Right))
+		errs = append(errs, fmt.Errorf("%s is a permission on the whole cluster; grant it on **", g.Right))
 	}
 
 	errs = append(errs, checkSubject(g.Subject), checkPattern(g.Pattern))

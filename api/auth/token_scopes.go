@@ -69,7 +69,7 @@ func ParseScopes(params []string) ([]Scope, error) {
 			}
 
 			if len(scopes) == maxScopes {
-				return nil, fmt.Errorf("more than %d scopes", maxScopes)
+				return nil, fmt.Errorf("the token request has more than %d scopes", maxScopes)
 			}
 			scopes = append(scopes, scope)
 		}

@@ -149,7 +149,7 @@ func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 		}
 	}
 
-	return nil, errors.New("can't derive the key of the CA from this secret")
+	return nil, errors.New("can't derive the CA key from the cluster secret")
 }
 
 // PEM returns the CA certificate in PEM format, for clients to add to their trust store.
@@ -168,7 +168,7 @@ func (a *CA) Fingerprint() string {
 // valid from an hour before now until 90 days after. Issue returns an error if hosts is empty or signing fails.
 func (a *CA) Issue(hosts []string, now time.Time) (*tls.Certificate, error) {
 	if len(hosts) == 0 {
-		return nil, errors.New("a certificate needs a name or an address")
+		return nil, errors.New("a certificate needs at least one host name or IP address")
 	}
 
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

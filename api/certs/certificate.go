@@ -130,7 +130,7 @@ func newCertificate(
 
 	c := &Certificate{Value: value, now: now}
 	if err := c.Fault(); err != nil {
-		logger.Error("clients will refuse this node", "err", err)
+		logger.Error("clients will refuse this node's TLS certificate", "err", err)
 	}
 
 	return c, nil

@@ -175,7 +175,8 @@ func TestCertificateIsRenewed(t *testing.T) {
 			t.Error("a new name isn't covered")
 		}
 		by = authority(t, 2)
-		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour) // back to today, because the TLS client uses the real time
+		// Go back to today, because the TLS client uses the real time.
+		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour)
 		c.Refresh()
 		if _, err := dial(t, c, by, "b.lan"); err != nil {
 			t.Errorf("after the secret has changed: %v", err)

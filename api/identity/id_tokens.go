@@ -68,7 +68,7 @@ func parseClaims(payload []byte) (Claims, error) {
 	var claims Claims
 	err := decoder.Decode(&claims.values)
 	if err != nil || claims.values == nil {
-		return claims, errors.New("its payload is not a JSON object")
+		return claims, errors.New("the token's payload is not a JSON object")
 	}
 
 	claims.Issuer = claims.Text("iss")
@@ -128,7 +128,7 @@ func (c Claims) isFor(audience string) bool {
 // checkValidity returns an error if the token has expired or isn't valid yet.
 func (c Claims) checkValidity(now time.Time) error {
 	if c.Expires.IsZero() || !now.Before(c.Expires) {
-		return rejected("it has expired")
+		return rejected("the token has expired")
 	}
 
 	for _, name := range []string{"nbf", "iat"} {
@@ -138,7 +138,7 @@ func (c Claims) checkValidity(now time.Time) error {
 
 		validFrom, ok := c.timeOf(name)
 		if !ok || now.Add(maxClockSkew).Before(validFrom) {
-			return rejected("it is not valid yet; are the clocks of its issuer and of this node right?")
+			return rejected("the token is not valid yet; check the clocks of the issuer and of this node")
 		}
 	}
 
@@ -174,10 +174,10 @@ var compact = regexp.MustCompile(`^[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]
 // It returns a *RejectedError if the token is invalid, and an *UnreachableError if the issuer's keys can't be fetched.
 func (s *Issuers) Verify(ctx context.Context, issuer Issuer, token string) (Claims, error) {
 	if len(token) > maxToken {
-		return Claims{}, rejected("it has more than %d bytes", maxToken)
+		return Claims{}, rejected("the token has more than %d bytes", maxToken)
 	}
 	if !compact.MatchString(token) {
-		return Claims{}, rejected("it does not have the form HEADER.CONTENT.SIGNATURE")
+		return Claims{}, rejected("the token does not have the form HEADER.CONTENT.SIGNATURE")
 	}
 
 	payload, err := s.cacheFor(issuer).verify(ctx, token)
@@ -187,7 +187,7 @@ func (s *Issuers) Verify(ctx context.Context, issuer Issuer, token string) (Clai
 
 	claims, err := parseClaims(payload)
 	if err != nil || claims.Issuer != issuer.URL {
-		return Claims{}, rejected("its issuer is not %s", issuer.URL)
+		return Claims{}, rejected("the token's issuer is not %s", issuer.URL)
 	}
 
 	return claims, claims.checkValidity(s.now())

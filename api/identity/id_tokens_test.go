@@ -165,8 +165,8 @@ func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 	return text
 }
 
-// Tokens with unknown key IDs cause at most one request to the issuer per minRefreshInterval. A new key of the issuer is still
-// found.
+// Tokens with unknown key IDs cause at most one request to the issuer per minRefreshInterval. A new key of the issuer
+// is still found.
 func TestRotationAndRandomKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -326,8 +326,8 @@ func TestStrangeIssuers(t *testing.T) {
 		}{
 			"not JSON":          {discovery, "<html>", "decode"},
 			"another issuer":    {discovery, `{"issuer":"https://issuer.example"}`, "issuer.example"},
-			"no keys":           {keys, `{"keys":[]}`, "none of its keys"},
-			"a shared secret":   {keys, `{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`, "none of its keys"},
+			"no keys":           {keys, `{"keys":[]}`, "has no public key"},
+			"a shared secret":   {keys, `{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`, "has no public key"},
 			"endless keys":      {keys, `OWN` + strings.Repeat(" ", 2*maxIssuerResponse) + `}`, "too large"},
 			"keys without TLS":  {discovery, `{"issuer":"ISSUER","jwks_uri":"http://keys.example/"}`, "has no TLS"},
 			"keys in a file":    {discovery, `{"issuer":"ISSUER","jwks_uri":"file:///etc/passwd"}`, "has no TLS"},

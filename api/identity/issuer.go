@@ -90,7 +90,7 @@ func (i Issuer) client(dial DialFunc) *http.Client {
 		Transport: limitedTransport{issuer: i, next: transport},
 		Timeout:   issuerTimeout,
 		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
-			return fmt.Errorf("it redirects to %s; configure the address that it redirects to", r.URL.Host)
+			return fmt.Errorf("the issuer redirects to %s; configure that address instead", r.URL.Host)
 		},
 	}
 }
@@ -103,7 +103,7 @@ type limitedTransport struct {
 
 func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !t.issuer.mayReach(r.URL.String()) {
-		return nil, fmt.Errorf("it uses the address %s, which has no TLS", r.URL.Host)
+		return nil, fmt.Errorf("the issuer uses the address %s, which has no TLS", r.URL.Host)
 	}
 
 	resp, err := t.next.RoundTrip(r)
@@ -148,7 +148,7 @@ func (c *issuerCache) refresh(ctx context.Context) error {
 	waiting := c.waiting.Add(1)
 	defer c.waiting.Add(-1)
 	if waiting > maxRefreshWaiters {
-		return c.issuer.unreachable(fmt.Errorf("%d logins already wait for it", maxRefreshWaiters))
+		return c.issuer.unreachable(fmt.Errorf("%d logins are already waiting for this issuer", maxRefreshWaiters))
 	}
 
 	done := c.refreshes.DoChan("", func() (any, error) {
@@ -252,7 +252,7 @@ func (c *issuerCache) fetchKeys(ctx context.Context, keysURL string) ([]jose.JSO
 	defer func() { _ = resp.Body.Close() }()
 
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("get its keys: %s", resp.Status)
+		return nil, fmt.Errorf("fetch the issuer's keys: %s", resp.Status)
 	}
 
 	return parseKeys(resp.Body)
@@ -264,7 +264,7 @@ func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := json.NewDecoder(r).Decode(&set); err != nil {
-		return nil, fmt.Errorf("read its keys: %w", err)
+		return nil, fmt.Errorf("parse the key set: %w", err)
 	}
 
 	var keys []jose.JSONWebKey
@@ -281,7 +281,7 @@ func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 	}
 
 	if len(keys) == 0 {
-		return nil, errors.New("none of its keys can sign ID tokens")
+		return nil, errors.New("the key set has no public key that can verify ID tokens")
 	}
 
 	return keys, nil
@@ -313,10 +313,10 @@ func (c *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 
 	signed, err := jose.ParseSignedCompact(token, algorithms)
 	if _, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
-		return nil, rejected("its algorithm is not one that the issuer announces: %v", algorithms)
+		return nil, rejected("the signature algorithm is not one that the issuer announces: %v", algorithms)
 	}
 	if err != nil {
-		return nil, rejected("it is malformed")
+		return nil, rejected("the token is malformed")
 	}
 
 	header := signed.Signatures[0].Header
@@ -336,7 +336,7 @@ func (c *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 		}
 	}
 
-	return nil, rejected("no key of %s fits its signature", c.issuer.URL)
+	return nil, rejected("no key of %s matches the token's signature", c.issuer.URL)
 }
 
 // verifyWithAny returns the token's payload if any of the keys verifies its signature.
@@ -363,7 +363,7 @@ func (s *Issuers) Endpoint(ctx context.Context, issuer Issuer) (oauth2.Endpoint,
 
 	doc := cache.doc
 	if !issuer.mayReach(doc.Authorization) || !issuer.mayReach(doc.Token) {
-		err := errors.New("its configuration lacks a usable authorization_endpoint or token_endpoint")
+		err := errors.New("the discovery document lacks a usable authorization_endpoint or token_endpoint")
 		return oauth2.Endpoint{}, issuer.unreachable(err)
 	}
 
@@ -402,7 +402,7 @@ func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret st
 
 	idToken, _ := token.Extra("id_token").(string)
 	if idToken == "" {
-		return "", rejected("the issuer's answer has no ID token; check the provider's scopes")
+		return "", rejected("the issuer's response has no ID token; check the provider's scopes")
 	}
 
 	return idToken, nil
@@ -418,11 +418,11 @@ func classifyExchangeError(issuer Issuer, err error) error {
 		return issuer.unreachable(err)
 	case refused.ErrorCode == "invalid_client":
 		return issuer.unreachable(errors.New(
-			"it refuses the client ID or secret; `pier provider add oidc … --replace` sets them"))
+			"the issuer refuses the client ID or secret; set them with `pier provider add oidc … --replace`"))
 	case refused.Response.StatusCode/100 == 4:
-		return rejected("its issuer refuses the code of this login (%.80q); begin again", refused.ErrorCode)
+		return rejected("the issuer refuses the authorization code (%.80q); log in again", refused.ErrorCode)
 	default:
-		return issuer.unreachable(errors.New("it answers the authorization code with " + refused.Response.Status))
+		return issuer.unreachable(errors.New("the token endpoint responded with " + refused.Response.Status))
 	}
 }
 

@@ -204,7 +204,7 @@ func (d *ldapProvider) checkBackoff() error {
 	defer d.mu.Unlock()
 
 	if time.Now().Before(d.backoffEnd) {
-		return &unavailableError{errors.New("no server answered a moment ago; try again soon")}
+		return &unavailableError{errors.New("no LDAP server responded to the previous login; try again soon")}
 	}
 
 	return nil
@@ -373,7 +373,7 @@ type boundedConn struct {
 
 func (c *boundedConn) Read(p []byte) (int, error) {
 	if c.left <= 0 {
-		return 0, fmt.Errorf("the answer has more than %d bytes", maxLDAPResponse)
+		return 0, fmt.Errorf("the LDAP response has more than %d bytes", maxLDAPResponse)
 	}
 
 	limit := min(int64(len(p)), c.left)

@@ -29,12 +29,12 @@ func checkLDAP(cfg client.LDAP) []error {
 		errs = append(errs, err)
 	}
 
-	errs = append(errs, checkDN("the base of users", cfg.Base))
+	errs = append(errs, checkDN("the user base DN", cfg.Base))
 	if cfg.BindDN != "" {
 		errs = append(errs, checkDN("the bind DN", cfg.BindDN))
 	}
 	if cfg.Groups.Base != "" {
-		errs = append(errs, checkDN("the base of groups", cfg.Groups.Base))
+		errs = append(errs, checkDN("the group base DN", cfg.Groups.Base))
 	}
 
 	if (cfg.BindDN == "") != (cfg.BindPassword == "") {
@@ -44,7 +44,7 @@ func checkLDAP(cfg client.LDAP) []error {
 	// A refresh token contains the value of the user's name attribute. Revalidate looks the user up by that value, so
 	// the filter must match on the name attribute.
 	byName := "(" + cmp.Or(cfg.NameAttribute, defaultName) + "={user})"
-	errs = append(errs, checkFilter("the filter of users", cmp.Or(cfg.Filter, defaultFilter), byName))
+	errs = append(errs, checkFilter("the user filter", cmp.Or(cfg.Filter, defaultFilter), byName))
 
 	return append(errs, checkLDAPGroups(cfg.Groups)...)
 }
@@ -64,9 +64,9 @@ func isLDAPURL(address string) bool {
 func checkLDAPGroups(cfg client.LDAPGroups) []error {
 	var errs []error
 	if cfg.Filter != "" {
-		errs = append(errs, checkFilter("the filter of groups", cfg.Filter, "{dn}", "{user}"))
+		errs = append(errs, checkFilter("the group filter", cfg.Filter, "{dn}", "{user}"))
 		if cfg.Base == "" {
-			errs = append(errs, errors.New("a filter of groups also needs a base: the DN below which the groups are"))
+			errs = append(errs, errors.New("a group filter also needs a base DN under which to search for groups"))
 		}
 	}
 
@@ -75,7 +75,7 @@ func checkLDAPGroups(cfg client.LDAPGroups) []error {
 	}
 
 	for dn := range cfg.Map {
-		errs = append(errs, checkDN("a group that is mapped", dn))
+		errs = append(errs, checkDN("the mapped group", dn))
 	}
 
 	return append(errs, checkMapping(cfg.Map, cfg.Prefix)...)
@@ -104,5 +104,5 @@ func checkFilter(setting, filter string, required ...string) error {
 		}
 	}
 
-	return fmt.Errorf("%s %.200q: %s must be in it", setting, filter, strings.Join(required, " or "))
+	return fmt.Errorf("%s %.200q: the filter must contain %s", setting, filter, strings.Join(required, " or "))
 }

@@ -40,8 +40,8 @@ func TestSettingsOfProviders(t *testing.T) {
 		"a socket":          {func(l *client.LDAP) { l.URLs = []string{"ldapi:///"} }, "ldaps://HOST"},
 		"a password in it":  {func(l *client.LDAP) { l.URLs = []string{"ldaps://u:p@x"} }, "ldaps://HOST"},
 		"a base in it":      {func(l *client.LDAP) { l.URLs = []string{"ldaps://x/dc=example"} }, "ldaps://HOST"},
-		"no base":           {func(l *client.LDAP) { l.Base = "" }, "the base of users"},
-		"a base that isn't": {func(l *client.LDAP) { l.Base = "people" }, "the base of users"},
+		"no base":           {func(l *client.LDAP) { l.Base = "" }, "the user base DN"},
+		"a base that isn't": {func(l *client.LDAP) { l.Base = "people" }, "the user base DN"},
 		"no CA":             {func(l *client.LDAP) { l.CA = "x" }, "CA"},
 		"no bind password":  {func(l *client.LDAP) { l.BindDN = "cn=x" }, "or neither"},
 		"no bind DN":        {func(l *client.LDAP) { l.BindPassword = "x" }, "or neither"},
@@ -49,17 +49,17 @@ func TestSettingsOfProviders(t *testing.T) {
 		"another name": {func(l *client.LDAP) {
 			l.Filter, l.NameAttribute = "(sAMAccountName={user})", "samaccountname"
 		}, ""},
-		"no filter":       {func(l *client.LDAP) { l.Filter = "uid={user}" + ")" }, "filter of users"},
-		"for all users":   {func(l *client.LDAP) { l.Filter = "(objectClass=person)" }, "(uid={user}) must be in it"},
-		"not by the name": {func(l *client.LDAP) { l.Filter = "(mail={user})" }, "(uid={user}) must be in it"},
+		"no filter":       {func(l *client.LDAP) { l.Filter = "uid={user}" + ")" }, "user filter"},
+		"for all users":   {func(l *client.LDAP) { l.Filter = "(objectClass=person)" }, "must contain (uid={user})"},
+		"not by the name": {func(l *client.LDAP) { l.Filter = "(mail={user})" }, "must contain (uid={user})"},
 		"groups":          {func(l *client.LDAP) { l.Groups.Map = map[string]string{"cn=x,dc=y": "dev"} }, ""},
 		"groups by no DN": {func(l *client.LDAP) {
 			l.Groups.Map = map[string]string{"x": "dev"}
-		}, "a group that is mapped"},
+		}, "the mapped group"},
 		"to no name":        {func(l *client.LDAP) { l.Groups.Map = map[string]string{"cn=x": "a b"} }, "name"},
 		"groups anywhere":   {func(l *client.LDAP) { l.Groups.All = true }, "base"},
 		"searched anywhere": {func(l *client.LDAP) { l.Groups.Filter = "(member={dn})" }, "base"},
-		"of everybody":      {func(l *client.LDAP) { l.Groups.Base, l.Groups.Filter = "dc=x", "(cn=x)" }, "must be in it"},
+		"of everybody":      {func(l *client.LDAP) { l.Groups.Base, l.Groups.Filter = "dc=x", "(cn=x)" }, "must contain"},
 		"a prefix":          {func(l *client.LDAP) { l.Groups.Prefix = "a:" }, "name"},
 	} {
 		l := example()

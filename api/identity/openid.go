@@ -43,19 +43,19 @@ func (p Provider) Scopes() []string {
 // token was issued to another OAuth client, or if it lacks a subject or a usable user name.
 func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	if !claims.issuedTo(p.OIDC.ClientID) {
-		return auth.Caller{}, rejected("it was issued for another program")
+		return auth.Caller{}, rejected("the token was issued for another application")
 	}
 
 	claim := cmp.Or(p.OIDC.NameClaim, defaultNameClaim)
 	name := claims.Text(claim)
 	if name == "" {
 		return auth.Caller{}, rejected(
-			"it has no claim %s for the user's name; does the provider's scope include it?", claim)
+			"the token has no claim %s to use as the user name; check the provider's scopes", claim)
 	}
 
 	// Validate the name before lowercasing it, because strings.ToLower maps some non-ASCII letters to ASCII ones.
 	if err := auth.CheckName(name); err != nil {
-		return auth.Caller{}, rejected("its claim %s is not a valid user name: %v", claim, err)
+		return auth.Caller{}, rejected("the claim %s is not a valid user name: %v", claim, err)
 	}
 	if claim == emailClaim && !claims.isTrue("email_verified") {
 		return auth.Caller{}, rejected("the provider has not verified the e-mail address")
@@ -63,7 +63,7 @@ func (p Provider) Person(claims Claims) (auth.Caller, error) {
 
 	subject := claims.Text("sub")
 	if subject == "" {
-		return auth.Caller{}, rejected("it has no claim sub with the user's ID")
+		return auth.Caller{}, rejected("the token has no claim sub with the user's ID")
 	}
 
 	return auth.Caller{

@@ -59,7 +59,7 @@ func Check(p client.Provider) error {
 	case "oidc":
 		errs = append(errs, checkOIDC(*p.OIDC)...)
 	default:
-		errs = append(errs, errors.New("a provider is either ldap or oidc"))
+		errs = append(errs, errors.New("a provider must be either ldap or oidc"))
 	}
 
 	return errors.Join(errs...)

@@ -156,25 +156,25 @@ func (r Rule) Admits(claims Claims) error {
 	}
 
 	if claims.Issuer != r.Issuer {
-		return reject("it comes from another issuer")
+		return reject("the token comes from another issuer")
 	}
 	if !claims.isFor(r.Audience) {
-		return reject("its audience is not %s", r.Audience)
+		return reject("the token's audience is not %s", r.Audience)
 	}
 
 	for _, want := range r.claims {
 		value, ok := claims.values[want.name]
 		if !ok {
-			return reject("it has no claim %s", want.name)
+			return reject("the token has no claim %s", want.name)
 		}
 		if !want.matches(value) {
-			return reject("its claim %s does not match %s", want.name, want.text)
+			return reject("the claim %s does not match %s", want.name, want.text)
 		}
 	}
 
 	idClaim, id, pinned := strings.Cut(r.Project, "=")
 	if pinned && claims.identifier(idClaim) != id {
-		return reject("its claim %s is not %s, as for the first job: another project has the name now; "+
+		return reject("the claim %s is not %s, as it was at the rule's first login: another project has the name now; "+
 			"if that is intended, add the rule again with --replace", idClaim, id)
 	}
 

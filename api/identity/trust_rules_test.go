@@ -182,7 +182,7 @@ func TestRuleWithKeys(t *testing.T) {
 		return nil, net.ErrClosed
 	}
 	for keys, want := range map[string]string{
-		setOf(theirs.Public(), ours.Public()): "<nil>", setOf(theirs.Public()): "fits its signature",
+		setOf(theirs.Public(), ours.Public()): "<nil>", setOf(theirs.Public()): "matches the token",
 		setOf(ours.Public(), theirs): "has a secret key", `{"keys":[]}`: "want a key set",
 	} {
 		rule, err := ParseRule(client.TrustRule{Issuer: issuer, Keys: keys, Audience: "r", AnyJob: true}, 1)

@@ -152,9 +152,9 @@ func TestPageLoginAtProvider(t *testing.T) {
 		f.See(first, "/-/access", 403, session)
 
 		f.Seen(f.DoOn(second, "GET", back, nil, "Cookie: "+cookie), 401, `action="/-/login"`) // the code was used
-		f.Seen(f.DoOn(second, "GET", back, nil), 400, "This login has ended")
+		f.Seen(f.DoOn(second, "GET", back, nil), 400, "This login attempt has expired")
 		other, _ := away()
-		f.Seen(f.DoOn(second, "GET", other, nil, "Cookie: "+cookie), 400, "This login has ended")
+		f.Seen(f.DoOn(second, "GET", other, nil, "Cookie: "+cookie), 400, "This login attempt has expired")
 		refused, cookie := away()
 		refused = refused[:strings.Index(refused,
 			"?")] + "?error=access_denied&state=" + url.QueryEscape(queryOf(t, refused).Get("state"))

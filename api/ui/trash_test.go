@@ -54,7 +54,7 @@ func TestPageOfTrash(t *testing.T) {
 		// Who may not delete a repository can't take it away from others by giving it a new name.
 		carol := logIn(f, n, "carol")
 		f.See(n, "/-/trash", 200, carol, `aria-label="Restore team/app 1"`, `!name="name"`)
-		f.Seen(submit(f, n, restore, carol, "repository=team/new", "name=carol/new"), 403, "right to delete on team/new")
+		f.Seen(submit(f, n, restore, carol, "repository=team/new", "name=carol/new"), 403, "no delete permission on team/new")
 
 		// A name that is in use again needs another one.
 		f.See(n, "/-/trash", 200, alice, `name="tag" value="1-old"`, `name="name" value="team/new-old"`)

@@ -206,7 +206,7 @@ func TestBrowserLoginFails(t *testing.T) {
 	}
 	address, end = startLogin(t, t.Context(), "--server", server, "corp")
 	_, _ = visit(t, query(t, address, "redirect_uri")+"?code=stolen&state="+query(t, address, "state"))
-	if code, said := end(); code != 1 || !strings.Contains(said, "begin again") {
+	if code, said := end(); code != 1 || !strings.Contains(said, "log in again") {
 		t.Errorf("%d: %s", code, said)
 	}
 	var out bytes.Buffer

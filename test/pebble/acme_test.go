@@ -259,7 +259,7 @@ func TestRenewCommand(t *testing.T) {
 	server.SetDown(true)
 	var refused *client.Error
 	_, err := renew(t, c.Nodes[1], host)
-	if !errors.As(err, &refused) || !strings.Contains(refused.Message, "reach the server") {
+	if !errors.As(err, &refused) || !strings.Contains(refused.Message, "reach the ACME server") {
 		t.Errorf("while the server is down: %v", err)
 	}
 	if now := waitServed(t, c, server, host, c.Nodes...); !now.Equal(before) {
@@ -428,7 +428,7 @@ func TestNoCertificate(t *testing.T) {
 	x := c.Nodes[0]
 	c.Eventually("the node reports the failure", func() bool {
 		fault := x.CertificateFault()
-		return fault != nil && strings.Contains(fault.Error(), "reach the server")
+		return fault != nil && strings.Contains(fault.Error(), "reach the ACME server")
 	})
 	if x.Logged("could not get a certificate") == 0 {
 		t.Error("the failure is not in the log")

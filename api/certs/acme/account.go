@@ -118,7 +118,7 @@ func (m *Manager) client(ctx context.Context) (*acme.Client, error) {
 
 	client := m.newClient(key)
 	if _, err := client.Discover(ctx); err != nil {
-		return nil, fmt.Errorf("reach the server: %w", err)
+		return nil, fmt.Errorf("reach the ACME server: %w", err)
 	}
 
 	if err := m.deactivateOld(ctx); err != nil {
@@ -136,7 +136,7 @@ func (m *Manager) client(ctx context.Context) (*acme.Client, error) {
 		err = errors.Join(err, m.dropAccount(ctx, key))
 	}
 	if err != nil && !errors.Is(err, acme.ErrAccountAlreadyExists) {
-		return nil, fmt.Errorf("create an account: %w", err)
+		return nil, fmt.Errorf("create an ACME account: %w", err)
 	}
 
 	return client, nil

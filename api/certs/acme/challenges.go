@@ -57,7 +57,7 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	key, err := m.accountKey(r.Context())
 	if err != nil {
-		http.Error(w, "the account's key can't be read", http.StatusInternalServerError)
+		http.Error(w, "the ACME account key can't be read", http.StatusInternalServerError)
 		return
 	}
 
@@ -100,7 +100,7 @@ func (a *attempt) authorize(ctx context.Context, client *acme.Client, order *acm
 
 		i := slices.IndexFunc(authorization.Challenges, func(c *acme.Challenge) bool { return c.Type == challengeType })
 		if i < 0 {
-			return errors.New("the server doesn't offer this type of challenge")
+			return errors.New("the ACME server doesn't offer this type of challenge")
 		}
 		challenge := authorization.Challenges[i]
 

@@ -212,7 +212,7 @@ func (a *attempt) issue(ctx context.Context, client *acme.Client, orderURL, chal
 	issued.Challenge = challengeType
 	issued.Account = a.record.Account
 	if _, err := issued.certificate(a.host); err != nil {
-		return nil, fmt.Errorf("the server issued an unusable certificate: %w", err)
+		return nil, fmt.Errorf("the ACME server issued an unusable certificate: %w", err)
 	}
 
 	return issued, nil

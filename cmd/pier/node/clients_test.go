@@ -149,8 +149,8 @@ func TestCertificateHasUsersRights(t *testing.T) {
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 		c.want(c.ask(alice, "GET", "/v2/_catalog", ""), 200)
 		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 202)
-		c.want(c.ask(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no right to push on other")
-		c.want(c.ask(alice, "GET", "/api/v1/access", ""), 403, "admin on **")
+		c.want(c.ask(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no push permission on other")
+		c.want(c.ask(alice, "GET", "/api/v1/access", ""), 403, "admin permission on **")
 		c.want(c.ask(root, "GET", "/api/v1/access", ""), 200, `"alice"`)
 		c.want(c.ask(root, "POST", "/api/v1/access/grant", `{"subject":"eve","right":"pull","pattern":"team/**"}`), 200)
 		robot, err := client.AddRobot.Do(t.Context(), c.control, client.RobotRequest{Name: "ci"})
@@ -195,10 +195,10 @@ func TestInvalidClientCertificates(t *testing.T) {
 		}
 		c.must(client.ChangePrincipal.Run(t.Context(), c.control, client.PrincipalChange{Name: "eve", Disabled: new(true)}))
 		for text, cert := range map[string]*tls.Certificate{
-			"does not trust its CA": issue(newTestCA(t), "alice", nil),
-			"expired at":            issue(c.ca, "alice", hour(-2, -1)),
-			"is not valid before":   issue(c.ca, "alice", hour(1, 2)),
-			"is not for clients":    issue(c.ca, "alice", usage(x509.ExtKeyUsageServerAuth)),
+			"does not trust the certificate": issue(newTestCA(t), "alice", nil),
+			"expired at":                     issue(c.ca, "alice", hour(-2, -1)),
+			"is not valid before":            issue(c.ca, "alice", hour(1, 2)),
+			"is not for clients":             issue(c.ca, "alice", usage(x509.ExtKeyUsageServerAuth)),
 			"names mallory, which is not an active user or robot": issue(c.ca, "mallory", nil),
 			"names eve, which is not an active user or robot":     issue(c.ca, "eve", nil),
 			"0 common names": issue(c.ca, "", func(x *x509.Certificate) {

@@ -90,7 +90,7 @@ func robot(t *testing.T) {
 	must(attempt("/", env, "", "docker", "push", names()[2]+"/team/app:2"))
 	must(on("node2", "pier", "robot", "rotate", "ci", "--grace", "1h")) // the old secret stays valid for an hour
 	must(attempt("/", env, "", "docker", "push", names()[2]+"/team/app:2"))
-	refusedWith(t, env, "robot, another repository", "ci has no right to push on team/other", "docker", "push",
+	refusedWith(t, env, "robot, another repository", "ci has no push permission on team/other", "docker", "push",
 		names()[2]+"/team/other:1")
 }
 
