@@ -22,7 +22,7 @@ import (
 	"pier/internal/wait"
 )
 
-const formPause = 200 * time.Millisecond
+const retryInterval = 200 * time.Millisecond
 
 // hello is a node's answer to another node that looks for a cluster.
 type hello struct {
@@ -115,7 +115,7 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 		// This node was restarted after its bootstrap vote. The others may need its vote to elect their first leader.
 		b.votes.enableVoting(raftnet.Position{}, false)
 	}
-	return wait.Retry(ctx, formPause, func() bool {
+	return wait.Retry(ctx, retryInterval, func() bool {
 		err := b.tryFormOrJoin(ctx)
 		if len(b.raft.Servers()) > 0 {
 			b.joinFault.Store(nil)
@@ -303,13 +303,13 @@ func (b *bootstrap) requestJoin(ctx context.Context, found []greeting) (err erro
 // again.
 func (b *bootstrap) joinGossip(ctx context.Context) error {
 	var last time.Time
-	wait.Every(ctx, contactPause, func() {
+	wait.Every(ctx, contactInterval, func() {
 		switch {
 		case !isClosed(b.unique): // a clone must not announce its address as that of the member
 		case b.identity.isRemoved() || len(b.raft.Servers()) < 2:
 		case b.gossip.Alone():
 			b.gossip.Join(b.seeds())
-		case time.Since(last) > strayPause:
+		case time.Since(last) > deadMemberInterval:
 			last = time.Now()
 			for _, s := range b.raft.Servers() {
 				if h, _ := b.gossip.Hint(model.NodeID(s.ID)); h.State != gossip.Alive && model.NodeID(s.ID) != b.id {
@@ -321,9 +321,9 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 	return nil
 }
 
-// nameCluster gives a new cluster its ID. It first waits for the latest state, since a new leader may not yet have
+// assignClusterID gives a new cluster its ID. It first waits for the latest state, since a new leader may not yet have
 // applied the ID that the previous leader chose.
-func (r *reconciler) nameCluster(ctx context.Context) {
+func (r *reconciler) assignClusterID(ctx context.Context) {
 	unnamed := func() bool {
 		id, err := r.records.ClusterID()
 		return err == nil && id == ""

@@ -329,7 +329,7 @@ func TestQueuedCommandsEndWithRaft(t *testing.T) {
 				if err == nil {
 					t.Error("a command went through a disk that hangs")
 				}
-			case <-time.After(patience):
+			case <-time.After(testTimeout):
 				t.Fatal("a command waits for ever")
 			}
 		}

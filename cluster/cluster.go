@@ -39,7 +39,7 @@ type Cluster struct {
 
 // New opens the identity, the log and the port, so that Addr is known. It returns ErrLeft if this node has left its
 // cluster or was removed, and a *boltfile.DamagedError if the log is damaged.
-func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluster, error) {
+func New(cfg Config, state State, records Metadata, copies ReplicaChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.log.logger = cfg.Logger
@@ -53,7 +53,7 @@ func New(cfg Config, state State, records Metadata, copies CopyChecker) (*Cluste
 	c.reader = newReader(n)
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
 	c.membership = &membership{
-		node: n, reads: c.reader, copies: copies, left: make(chan struct{}), turn: make(chan struct{}, 1),
+		node: n, reads: c.reader, replicas: copies, left: make(chan struct{}), changeLock: make(chan struct{}, 1),
 	}
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
 	if err := c.bootstrap.checkSettings(); err != nil {

@@ -68,8 +68,8 @@ type Metadata interface {
 	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
 }
 
-// CopyChecker finds out which nodes have replicas of the blobs.
-type CopyChecker interface {
+// ReplicaChecker finds out which nodes have replicas of the blobs.
+type ReplicaChecker interface {
 	// Census finds out where the blobs differ from a layout, without visiting all of them. backlogs has an entry for each
 	// node that answers.
 	Census(ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog) placement.Census

@@ -82,7 +82,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 
 	after := status.now.without(d).stop(isDrained)
 	if check.trustCensus {
-		after.census = m.copies.Census(ctx, after.layout, status.backlogs())
+		after.census = m.replicas.Census(ctx, after.layout, status.backlogs())
 		if after.tolerance().Pulls >= 0 {
 			return result, ctx.Err()
 		}
@@ -107,7 +107,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 	}
 
 	var err error
-	result.stranded, err = m.copies.Stranded(ctx, plan)
+	result.stranded, err = m.replicas.Stranded(ctx, plan)
 	return result, err
 }
 

@@ -13,17 +13,17 @@ import (
 	"pier/internal/wait"
 )
 
-// deadDisk is how many seconds a disk may end no write before its node stops. Raft keeps a connection for each message
+// deadDiskSeconds is how many seconds a disk may end no write before its node stops. Raft keeps a connection for each message
 // that it can't answer, so the node can't wait for ever.
-const deadDisk = 60
+const deadDiskSeconds = 60
 
 // diskWatch ends this node's leadership if its disk is full, hangs or refuses writes. Such a leader blocks every
 // change. Raft alone would keep it, since heartbeats need no disk (hashicorp/raft v1.7.3, issue 503).
 type diskWatch struct {
 	*node
-	members *membership
-	stalled time.Duration // at the last check
-	seconds int           // checks in a row that found the same stall; a pause of the process counts as one
+	members       *membership
+	stalled       time.Duration // at the last check
+	stalledChecks int           // checks in a row that found the same stall; a pause of the process counts as one
 
 	warned   string // the last message about a hang
 	warnedAt time.Time
@@ -41,8 +41,8 @@ func (w *diskWatch) register(mux *http.ServeMux) {
 func (w *diskWatch) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
 		load := w.cfg.Disk.Load()
-		if w.seconds++; load.Stalled <= w.stalled {
-			w.seconds = 0
+		if w.stalledChecks++; load.Stalled <= w.stalled {
+			w.stalledChecks = 0
 		}
 		w.stalled = load.Stalled
 		switch {
@@ -73,7 +73,7 @@ func (w *diskWatch) handleHang(ctx context.Context) {
 		asking, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_ = w.peers.call(asking, others[0], "take-over", struct{}{}, nil) // the next check tries again
-	case w.seconds >= deadDisk && w.stalled >= deadDisk*time.Second:
+	case w.stalledChecks >= deadDiskSeconds && w.stalled >= deadDiskSeconds*time.Second:
 		w.cfg.Fatal(fmt.Errorf("%w, and no other write ends either; %s", hang, disk.Remedy(hang)))
 	default:
 		w.warn("the disk hangs; the other nodes go on without this one", hang)

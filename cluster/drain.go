@@ -97,7 +97,7 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 
 // reserveHere marks the node of a departure as drained if pushes would work without it.
 func (m *membership) reserveHere(ctx context.Context, d departure) error {
-	return m.inTurn(ctx, func() error {
+	return m.serialize(ctx, func() error {
 		result, err := m.assess(ctx, d, replicaCheck{skip: true})
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 			return m.awaitReplicas(ctx, d, check)
 		}
 
-		if err := wait.Sleep(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -184,7 +184,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 			m.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
 		}
 
-		if err := wait.Sleep(ctx, max(formPause, time.Since(began))); err != nil {
+		if err := wait.Sleep(ctx, max(retryInterval, time.Since(began))); err != nil {
 			return err
 		}
 	}

@@ -85,8 +85,8 @@ func (e *BehindError) Error() string { return fmt.Sprintf("%v (%v)", ErrBehind, 
 // Unwrap returns ErrBehind and the cause.
 func (e *BehindError) Unwrap() []error { return []error{ErrBehind, e.Err} }
 
-// innermost returns the root cause of an error. The outer errors name ports and paths that differ between tries.
-func innermost(err error) error {
+// rootCause returns the root cause of an error. The outer errors name ports and paths that differ between tries.
+func rootCause(err error) error {
 	for {
 		inner := errors.Unwrap(err)
 		if inner == nil {

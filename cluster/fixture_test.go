@@ -26,16 +26,16 @@ import (
 	"pier/test/kit/wait"
 )
 
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // testCluster is a set of nodes with one secret on one network. The tests use unexported parts of Cluster, so they
 // can't import package harness, which imports this package.
 type testCluster struct {
-	t       testing.TB
-	secrets transport.Secrets
-	net     *faultnet.Net
-	copies  *fakeCopies
-	nodes   []*testNode
+	t        testing.TB
+	secrets  transport.Secrets
+	net      *faultnet.Net
+	replicas *fakeReplicas
+	nodes    []*testNode
 
 	raftTimeout time.Duration
 	// cfg changes the settings of all nodes. The cfg of a node comes after it.
@@ -50,7 +50,7 @@ func newTestCluster(t testing.TB) *testCluster {
 		t:           t,
 		secrets:     transport.Secrets{transport.NewSecret()},
 		net:         faultnet.New(),
-		copies:      &fakeCopies{only: map[model.NodeID][]digest.Digest{}},
+		replicas:    &fakeReplicas{only: map[model.NodeID][]digest.Digest{}},
 		raftTimeout: time.Second,
 	}
 	return h
@@ -111,7 +111,7 @@ func (h *testCluster) startNodes(n int) []*testNode {
 // startWithoutTimeouts starts n nodes and elects a leader. No timeout causes another election.
 func (h *testCluster) startWithoutTimeouts(n int) []*testNode {
 	h.t.Helper()
-	h.raftTimeout = 10 * patience
+	h.raftTimeout = 10 * testTimeout
 	nodes := h.newNodes(n)
 	for _, m := range nodes {
 		m.start()
@@ -182,7 +182,7 @@ func (m *testNode) secretFile(cfg Config) string {
 func (m *testNode) open() error {
 	m.fatal = make(chan error, 1)
 	records := &mapRecords{state: m.state, member: m}
-	c, err := New(m.config(), m.state, records, m.testCluster.copies)
+	c, err := New(m.config(), m.state, records, m.testCluster.replicas)
 	if err != nil {
 		return err
 	}
@@ -211,8 +211,8 @@ func (m *testNode) waitReady() {
 	case err := <-m.done:
 		m.done <- err
 		m.t.Fatalf("%s ended: %v", m.name, err)
-	case <-time.After(patience):
-		m.t.Fatalf("%s is not ready after %s: role %s", m.name, patience, m.cluster.Role())
+	case <-time.After(testTimeout):
+		m.t.Fatalf("%s is not ready after %s: role %s", m.name, testTimeout, m.cluster.Role())
 	}
 }
 
@@ -229,7 +229,7 @@ func (m *testNode) end(how func()) {
 	how()
 	select {
 	case <-m.done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		m.t.Errorf("%s doesn't stop", m.name)
 	}
 	m.cancel()
@@ -274,7 +274,7 @@ func (m *testNode) waitForLog() error {
 }
 
 func (m *testNode) put(key, value string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	_, err := propose(ctx, m.cluster, command{Op: "put", Key: key, Value: value})
 	return err
@@ -289,7 +289,7 @@ func (m *testNode) mustPut(key, value string) {
 
 // get is a linearizable read.
 func (m *testNode) get(key string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := m.cluster.ReadIndex(ctx); err != nil {
 		return "", err
@@ -312,7 +312,7 @@ func (m *testNode) mustGet(key, want string) {
 // eventually waits until check returns nil.
 func eventually(t testing.TB, check func() error) {
 	t.Helper()
-	wait.Until(t, patience, t.Name(), check)
+	wait.Until(t, testTimeout, t.Name(), check)
 }
 
 // leader waits until one of the nodes leads, and returns it.
@@ -337,7 +337,7 @@ func others(nodes []*testNode, but ...*testNode) []*testNode {
 
 func status(t testing.TB, m *testNode) Status {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s, err := m.cluster.Status(ctx)
 	if err != nil {

@@ -100,5 +100,5 @@ func Dissolve(dir string, state FounderState, checkEmpty func() error) error {
 	}
 	next := id.successor(eventDissolved)
 	next.Peers = nil
-	return stage(dir, staged{Identity: next})
+	return stage(dir, stagedJoin{Identity: next})
 }

@@ -9,7 +9,7 @@ import (
 
 func TestReleasedFormats(t *testing.T) {
 	golden.JSON[identity](t, "file-identity")
-	golden.JSON[staged](t, "file-staged-join")
+	golden.JSON[stagedJoin](t, "file-staged-join")
 	golden.JSON[token](t, "invite-token")
 	golden.JSON[joinRequest](t, "message-invite-request")
 	golden.JSON[joinReply](t, "message-invite-reply")

@@ -42,7 +42,7 @@ func TestIdentityKeepsLinkedFiles(t *testing.T) {
 		}
 		link(t, filepath.Join(dir, logFile))
 		stranger.HardLink(t, filepath.Join(dir, secretFile))
-		joined := staged{Identity: identity{ID: "a"}, Secrets: transport.Secrets{transport.NewSecret()}}
+		joined := stagedJoin{Identity: identity{ID: "a"}, Secrets: transport.Secrets{transport.NewSecret()}}
 		if err := errors.Join(stage(dir, joined), FinishJoin(dir, func() error { return nil }), Forget(dir)); err != nil {
 			t.Error(err)
 		}

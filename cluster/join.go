@@ -34,8 +34,8 @@ type Joined struct {
 	ClusterID string
 }
 
-// staged is the identity and the secrets that a node gets by joining. It is durable before any old data is deleted.
-type staged struct {
+// stagedJoin is the identity and the secrets that a node gets by joining. It is durable before any old data is deleted.
+type stagedJoin struct {
 	Identity identity `json:"identity"`
 	Secrets  [][]byte `json:"secrets"` // none if the node keeps its secrets
 }
@@ -65,7 +65,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 		return Joined{}, fmt.Errorf("join: %w", errors.Join(failed...))
 	}
 	old, _ := loadIdentity(cfg.DataDir) // the node is replaced in any case
-	next := staged{Identity: old.successor(eventReset), Secrets: reply.Secrets}
+	next := stagedJoin{Identity: old.successor(eventReset), Secrets: reply.Secrets}
 	next.Identity.ID, next.Identity.Peers = model.NodeID(uuid.NewString()), reply.Peers
 	if err := stage(cfg.DataDir, next); err != nil {
 		return Joined{}, err
@@ -73,7 +73,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 	return Joined{ID: next.Identity.ID, ClusterID: reply.ClusterID}, nil
 }
 
-func stage(dir string, s staged) error {
+func stage(dir string, s stagedJoin) error {
 	path := filepath.Join(dir, stagedFile)
 	err := disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
 	if err != nil {
@@ -92,7 +92,7 @@ func FinishJoin(dir string, drop func() error) error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	var s staged
+	var s stagedJoin
 	if err == nil {
 		err = json.Unmarshal(data, &s)
 	}

@@ -37,7 +37,7 @@ func (m *membership) Leave(ctx context.Context, force bool, finishRequests func(
 	})
 	if err != nil {
 		m.leaving.Store(false)
-		m.copies.SetLeaving(false)
+		m.replicas.SetLeaving(false)
 		return err
 	}
 
@@ -62,14 +62,14 @@ func (m *membership) handOver(ctx context.Context, d departure) error {
 
 		// The assessment reads the latest state, which has every blob for which a push has counted this node's replica.
 		began := time.Now()
-		m.copies.SetLeaving(true)
+		m.replicas.SetLeaving(true)
 		result, err := m.reassess(ctx, d, check)
 		if err != nil || result.stranded.Blobs == 0 || d.Force {
 			return err
 		}
 
-		m.copies.SetLeaving(false)
-		if err := wait.Sleep(ctx, rand.N(formPause+4*time.Since(began))); err != nil {
+		m.replicas.SetLeaving(false)
+		if err := wait.Sleep(ctx, rand.N(retryInterval+4*time.Since(began))); err != nil {
 			return err
 		}
 	}

@@ -12,11 +12,11 @@ import (
 // membership adds and removes nodes, and transfers leadership.
 type membership struct {
 	*node
-	reads  *reader
-	copies CopyChecker
-	left   chan struct{} // closed when this node has left
-	leave  sync.Once
-	turn   chan struct{} // full while a function runs in inTurn
+	reads      *reader
+	replicas   ReplicaChecker
+	left       chan struct{} // closed when this node has left
+	leave      sync.Once
+	changeLock chan struct{} // full while a function runs in serialize
 }
 
 func (m *membership) register(mux *http.ServeMux) {
@@ -27,14 +27,14 @@ func (m *membership) register(mux *http.ServeMux) {
 	handleLeading(mux, m.node, "transfer", m.transferHere)
 }
 
-// inTurn runs one function at a time. The leader uses it to check a change and make it before it checks the next.
-func (m *membership) inTurn(ctx context.Context, do func() error) error {
+// serialize runs one function at a time. The leader uses it to check a change and make it before it checks the next.
+func (m *membership) serialize(ctx context.Context, do func() error) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case m.turn <- struct{}{}:
+	case m.changeLock <- struct{}{}:
 	}
-	defer func() { <-m.turn }()
+	defer func() { <-m.changeLock }()
 
 	return do()
 }

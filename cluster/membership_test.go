@@ -29,7 +29,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 		c := m.cluster
 		writers.Go(func() {
 			for i := 0; ; i++ {
-				ctx, cancel := context.WithTimeout(context.Background(), patience)
+				ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 				_, err := propose(ctx, c, command{Op: "put", Key: fmt.Sprintf("load-%d-%d", w, i), Value: "x"})
 				cancel()
 				if err != nil {
@@ -59,7 +59,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 // join lets a stopped node join with an invite of by.
 func (m *testNode) join(by *testNode) error {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	token, _, err := by.cluster.Invite(ctx, time.Minute, model.Inviter{})
 	if err != nil {
@@ -69,7 +69,7 @@ func (m *testNode) join(by *testNode) error {
 }
 
 func (m *testNode) use(token string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	_, err := Join(ctx, JoinConfig{
 		DataDir: m.dir, Token: token, Advertise: m.address, Network: m.testCluster.net.Of(m.name),
@@ -136,7 +136,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		h := newTestCluster(t)
 		first := h.newNode(nil)
 		startAll(first)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		token, _, err := first.cluster.Invite(ctx, time.Minute, model.Inviter{})
 		if err != nil {
@@ -203,7 +203,7 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 // After a crash at any step of joining, the node is the old one or the new one, and the next start finishes the join.
 func TestCrashDuringJoin(t *testing.T) {
 	old := identity{ID: "old", Boot: boot{Epoch: 7, Nonce: "x"}, Phase: phaseMember}
-	next := staged{
+	next := stagedJoin{
 		Identity: identity{ID: "new", Peers: []string{"a:1"}},
 		Secrets:  transport.Secrets{transport.NewSecret()},
 	}
@@ -268,7 +268,7 @@ func TestMembershipChangesNeedAMajority(t *testing.T) {
 		last, gone := nodes[0], nodes[1].cluster.ID()
 		nodes[1].kill()
 		nodes[2].kill()
-		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 		defer cancel()
 		_, _, invited := last.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		for what, err := range map[string]error{

@@ -254,7 +254,7 @@ func (n *node) retry(ctx context.Context, do func() error, final ...error) error
 		if time.Now().After(deadline) {
 			return &model.UnavailableError{Reason: err.Error(), RetryAfter: 2 * n.cfg.RaftTimeout}
 		}
-		if err := wait.Sleep(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -271,7 +271,7 @@ type onceLogger struct {
 func (l *onceLogger) info(message string, peer model.NodeID, err error) {
 	cause := string(peer)
 	if err != nil {
-		cause += " " + innermost(err).Error()
+		cause += " " + rootCause(err).Error()
 	}
 	l.mu.Lock()
 	if l.causes == nil {

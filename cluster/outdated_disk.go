@@ -57,7 +57,7 @@ func (v *voteKeeper) register(mux *http.ServeMux) { handle(mux, "boot", v.serveB
 // run lets this node vote once that is safe. If the disk is found outdated later, run starts again. It returns
 // ErrCopied if another node runs with a copy of the disk.
 func (v *voteKeeper) run(ctx context.Context) error {
-	for pause := retryPause; ; pause = min(2*pause, maxRetryPause) {
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
 		var again <-chan time.Time
 		changed := v.changed.Wait()
 		done, err := v.advance(ctx)
@@ -71,7 +71,7 @@ func (v *voteKeeper) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			pause = retryPause
+			pause = minBackoff
 		case <-again:
 		}
 	}
@@ -241,7 +241,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		if ctx.Err() == nil {
 			v.cfg.Logger.Debug("this node's start isn't recorded yet", "err", err)
 		}
-		if err := wait.Sleep(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -317,8 +317,8 @@ func (v *voteKeeper) setOutdated() {
 }
 
 const (
-	contactPause = 500 * time.Millisecond
-	strayPause   = 5 * time.Second
+	contactInterval    = 500 * time.Millisecond
+	deadMemberInterval = 5 * time.Second
 )
 
 // announce tells every member of this boot, and of this node's new address if it has moved. For elections, it is enough
@@ -327,7 +327,7 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 	told := make(map[model.NodeID]bool)
 	var written time.Time // when the identity was last written
 	var last uint64       // the last index of the log at that time
-	wait.Every(ctx, contactPause, func() {
+	wait.Every(ctx, contactInterval, func() {
 		if v.identity.isRemoved() {
 			return
 		}
@@ -393,7 +393,7 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		n.cfg.Logger.Warn("dropped the last record of the raft log, which a power cut has probably torn; "+
 			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
 	}
-	complete, err := n.raft.Log.Whole()
+	complete, err := n.raft.Log.CheckComplete()
 	switch {
 	case id.copied || id.Log != "" && !sameFile(id.Log, file):
 		fault = faultCopied
@@ -429,7 +429,7 @@ func (n *node) NotVoting() string {
 
 // refuseEmptyMember refuses to start a member that has lost all but its identity: it would vote as if it were new.
 func (n *node) refuseEmptyMember(id identity) error {
-	used, err := n.raft.Used()
+	used, err := n.raft.HasExistingState()
 	if err == nil && id.wasMember() && !used {
 		err = fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)
 	}

@@ -216,7 +216,7 @@ func TestCopyRunsBesideOriginal(t *testing.T) {
 			if !errors.Is(err, ErrCopied) {
 				t.Error(err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Error("two nodes run with one identity")
 		}
 	})
@@ -249,7 +249,7 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 			if !errors.Is(err, ErrCopied) {
 				t.Error(err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Error("two nodes run with one identity")
 		}
 		moved.mustPut("a", "2")

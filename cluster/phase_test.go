@@ -90,7 +90,7 @@ func (m *testNode) wantEnd(want error) {
 		if m.done <- err; !errors.Is(err, want) {
 			m.t.Errorf("%s ended with %v, want %v", m.name, err, want)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		m.t.Errorf("%s still runs, want %v", m.name, want)
 	}
 }

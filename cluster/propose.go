@@ -18,9 +18,9 @@ import (
 const (
 	proposeTimeout = 10 * time.Second
 	applyTimeout   = 5 * time.Second
-	retryPause     = 20 * time.Millisecond
-	maxRetryPause  = 250 * time.Millisecond
-	maxCommand     = 8 << 20
+	minBackoff     = 20 * time.Millisecond
+	maxBackoff     = 250 * time.Millisecond
+	maxCommandSize = 8 << 20
 )
 
 // forwarder puts commands into the replicated log.
@@ -33,8 +33,8 @@ func (f *forwarder) register(mux *http.ServeMux) {
 	})
 }
 
-// onlyHereKey marks the context of a proposal that must fail if this node doesn't lead, instead of going to the leader.
-type onlyHereKey struct{}
+// noForwardKey marks the context of a proposal that must fail if this node doesn't lead, instead of going to the leader.
+type noForwardKey struct{}
 
 // Propose calls Append, and then waits for at most five seconds until the state of this node holds the command. It
 // returns the errors of Append.
@@ -54,10 +54,10 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, er
 func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	if ctx.Value(onlyHereKey{}) != nil {
+	if ctx.Value(noForwardKey{}) != nil {
 		return f.applyHere(ctx, cmd) // Raft refuses it if this node doesn't lead
 	}
-	pause := retryPause
+	pause := minBackoff
 	for {
 		otherLeader := f.raft.LeaderChange.Wait()
 		if f.identity.isRemoved() {
@@ -78,7 +78,7 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
 		case <-otherLeader:
 		case <-time.After(pause):
-			pause = min(2*pause, maxRetryPause)
+			pause = min(2*pause, maxBackoff)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, 
 
 // servePropose answers with the command's index in 8 bytes, and the state's answer after them.
 func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
-	cmd, err := io.ReadAll(io.LimitReader(r.Body, maxCommand))
+	cmd, err := io.ReadAll(io.LimitReader(r.Body, maxCommandSize))
 	if err == nil {
 		err = f.checkLeading(peerOf(r.Context()))
 	}
@@ -135,10 +135,10 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 }
 
 const (
-	spreadTimeout = 2 * time.Second
-	// deadTimeout is the timeout for members that gossip calls dead. They are still asked, since gossip may not know
+	liveMemberTimeout = 2 * time.Second
+	// deadMemberTimeout is the timeout for members that gossip calls dead. They are still asked, since gossip may not know
 	// yet that a member is back.
-	deadTimeout = 300 * time.Millisecond
+	deadMemberTimeout = 300 * time.Millisecond
 )
 
 // WaitAppliedEverywhere waits, for at most two seconds, until every live member has applied an index. Members that
@@ -150,9 +150,9 @@ func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) err
 		if id == f.id {
 			continue
 		}
-		timeout := spreadTimeout
+		timeout := liveMemberTimeout
 		if h, _ := f.gossip.Hint(id); h.State == gossip.Dead || h.State == gossip.Left {
-			timeout = deadTimeout
+			timeout = deadMemberTimeout
 		}
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -40,7 +40,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 						return
 					default:
 					}
-					ctx, cancel := context.WithTimeout(t.Context(), patience)
+					ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 					_, err := propose(ctx, m.cluster, command{Op: "add", Key: fmt.Sprint(w), Value: fmt.Sprintf("%d,", i)})
 					cancel()
 					if err != nil {
@@ -203,7 +203,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 			})
 		}
 		for range 3 {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
 				t.Logf("transfer: %v", err)
 			}
@@ -211,7 +211,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 		}
 		select {
 		case <-enough:
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 		}
 		close(stop)
 		all.Wait()
@@ -258,7 +258,7 @@ func TestMinorityRefuses(t *testing.T) {
 		h.cut([]*testNode{alone}, rest)
 		fresh := leader(t, rest)
 		fresh.mustPut("a", "2")
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
 			t.Fatalf("the minority's read: %v", err)

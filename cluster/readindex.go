@@ -64,7 +64,7 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 		if err == nil {
 			return r.catchUp(ctx, index)
 		}
-		if wait.Sleep(ctx, retryPause) != nil {
+		if wait.Sleep(ctx, minBackoff) != nil {
 			return r.noQuorum(ctx, fmt.Errorf("%w (%w)", ErrNoQuorum, err))
 		}
 	}
@@ -75,7 +75,7 @@ func (r *reader) catchUp(ctx context.Context, index uint64) error {
 	if r.state.AppliedIndex() >= index {
 		return nil
 	}
-	err := r.refusal()
+	err := r.diskError()
 	if err == nil {
 		if err = r.state.WaitApplied(ctx, index); err == nil {
 			return nil
@@ -90,11 +90,11 @@ func (r *reader) behind(leader model.NodeID, err error) error {
 	if leader == r.id {
 		leader = ""
 	}
-	return &BehindError{Leader: leader, Err: cmp.Or(r.refusal(), r.cfg.Disk.Hang(), err)}
+	return &BehindError{Leader: leader, Err: cmp.Or(r.diskError(), r.cfg.Disk.Hang(), err)}
 }
 
-// refusal returns why this node's disk keeps it from applying entries, or nil.
-func (r *reader) refusal() error {
+// diskError returns why this node's disk keeps it from applying entries, or nil.
+func (r *reader) diskError() error {
 	if r.state.WaitsForSpace() {
 		return disk.ErrNoSpace
 	}

@@ -42,7 +42,7 @@ func (r *reconciler) run(ctx context.Context) error {
 		if r.state.WaitsForSpace() {
 			return
 		}
-		r.nameCluster(ctx)
+		r.assignClusterID(ctx)
 		r.step(ctx)
 	})
 	return nil
@@ -70,7 +70,7 @@ func (r *reconciler) step(ctx context.Context) {
 	case "retire":
 		err = r.members.removeServer(ctx, next.id, configuration)
 	case "away", "back":
-		err = r.members.inTurn(ctx, func() error { // the mark must not overwrite a new reservation
+		err = r.members.serialize(ctx, func() error { // the mark must not overwrite a new reservation
 			return r.records.Mark(ctx, next.id, next.kind == "away", r.recordOf(next.id).Draining)
 		})
 	}

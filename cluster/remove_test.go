@@ -25,7 +25,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 		ldr := leader(t, nodes)
 		rest := others(nodes, ldr)
 		stop := load(t, 5*time.Millisecond, rest...)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		gone := ldr.cluster.ID()
 		if err := rest[0].cluster.Remove(ctx, gone, false); err != nil {
@@ -78,23 +78,23 @@ func TestRemoveRefuses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 		defer cancel()
 		if err := nodes[0].cluster.Remove(ctx, "unknown", false); !errors.Is(err, ErrNodeUnknown) {
 			t.Fatalf("remove an unknown node: %v", err)
 		}
 		victim := others(nodes, leader(t, nodes))[0]
 		id := victim.cluster.ID()
-		h.copies.mu.Lock()
-		h.copies.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
-		h.copies.mu.Unlock()
+		h.replicas.mu.Lock()
+		h.replicas.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
+		h.replicas.mu.Unlock()
 		err := nodes[0].cluster.Remove(ctx, id, false)
 		if !errors.Is(err, ErrLastCopy) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
 			t.Fatalf("last copies: %v", err)
 		}
-		h.copies.mu.Lock()
-		clear(h.copies.only)
-		h.copies.mu.Unlock()
+		h.replicas.mu.Lock()
+		clear(h.replicas.only)
+		h.replicas.mu.Unlock()
 		dead := others(nodes, leader(t, nodes), victim)[0]
 		dead.kill()
 		rest := others(nodes, dead)
@@ -104,15 +104,15 @@ func TestRemoveRefuses(t *testing.T) {
 			}
 			return nil
 		})
-		h.copies.mu.Lock()
-		h.copies.only[id] = []digest.Digest{"sha256:1"}
-		h.copies.mu.Unlock()
+		h.replicas.mu.Lock()
+		h.replicas.only[id] = []digest.Digest{"sha256:1"}
+		h.replicas.mu.Unlock()
 		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
 			t.Fatalf("a node leaves, and a majority would be lost: %v", err)
 		}
-		h.copies.mu.Lock()
-		clear(h.copies.only)
-		h.copies.mu.Unlock()
+		h.replicas.mu.Lock()
+		clear(h.replicas.only)
+		h.replicas.mu.Unlock()
 		// The dead node can be removed.
 		for _, m := range status(t, rest[0]).Nodes {
 			if m.Name == dead.name {
@@ -134,7 +134,7 @@ func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		gone := others(nodes, leader(t, nodes))[0]
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		if err := others(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
 			t.Fatal(err)
@@ -154,7 +154,7 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 		ldr := leader(t, nodes)
 		rest := others(nodes, ldr)
 		rest[2].kill()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		var both sync.WaitGroup
 		errs := make([]error, 2)
@@ -191,17 +191,17 @@ func TestLeaveUnderLoad(t *testing.T) {
 		goes := leader(t, nodes)
 		rest := others(nodes, goes)
 		stop := load(t, 5*time.Millisecond, rest...)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
-		h.copies.late = 2
+		h.replicas.late = 2
 		if err := goes.cluster.Leave(ctx, false, func() {}); err != nil {
 			t.Fatal(err)
 		}
 		stop()
-		if h.copies.mu.Lock(); !h.copies.leaving {
+		if h.replicas.mu.Lock(); !h.replicas.leaving {
 			t.Error("pushes went on counting copies on a node that has left")
 		}
-		h.copies.mu.Unlock()
+		h.replicas.mu.Unlock()
 		select {
 		case err := <-goes.done:
 			if !errors.Is(err, ErrLeft) {
@@ -246,7 +246,7 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 		gone := others(nodes, ldr)[0]
 		id := gone.cluster.ID()
 		gone.kill()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		if err := ldr.cluster.Remove(ctx, id, false); err != nil {
 			t.Fatal(err)
@@ -293,7 +293,7 @@ func TestRemovalDuringAbsence(t *testing.T) {
 			return nil
 		})
 		away.kill()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		if err := ldr.cluster.Remove(ctx, id, true); err != nil {
 			t.Fatal(err)

@@ -67,7 +67,7 @@ func (m *membership) SetReplication(
 
 // setReplicationHere changes the settings. It runs on the leader.
 func (m *membership) setReplicationHere(ctx context.Context, request replicationRequest) error {
-	return m.inTurn(ctx, func() error {
+	return m.serialize(ctx, func() error {
 		if err := m.reads.ReadIndex(ctx); err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (n *node) publishFlags(ctx context.Context) error {
 
 		pause := flagInterval
 		if !n.ReplicationDecided() {
-			pause = formPause
+			pause = retryInterval
 		}
 		if wait.Sleep(ctx, pause) != nil {
 			return nil

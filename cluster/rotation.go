@@ -72,7 +72,7 @@ func (a rotationAdapter) Reports(ctx context.Context) []rotation.Member {
 	parallel(members, func(i int, m Member) {
 		answer, err := a.report(ctx, m.ID)
 		if err != nil {
-			answer = report{SecretFault: "it doesn't answer: " + innermost(err).Error()}
+			answer = report{SecretFault: "it doesn't answer: " + rootCause(err).Error()}
 		}
 		out[i] = rotation.Member{ID: m.ID, Name: m.Name, Secrets: answer.Secrets, Fault: answer.SecretFault}
 	})
@@ -97,7 +97,7 @@ func (a rotationAdapter) PutAsLeader(
 	if !a.raft.Leading() || a.raft.CurrentTerm() != term {
 		return errNotLeader
 	}
-	return a.records.PutRotation(context.WithValue(ctx, onlyHereKey{}, true), next, was)
+	return a.records.PutRotation(context.WithValue(ctx, noForwardKey{}, true), next, was)
 }
 
 func (a rotationAdapter) UseSecrets(list transport.Secrets) error {

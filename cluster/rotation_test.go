@@ -49,7 +49,7 @@ func (h *testCluster) waitConnected(nodes []*testNode) {
 }
 
 func (m *testNode) rotate(keep time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	return m.cluster.rotator.Rotate(ctx, keep)
 }
@@ -58,7 +58,7 @@ func (m *testNode) rotate(keep time.Duration) error {
 func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	t.Helper()
 	var r rotation.State
-	limit := patience
+	limit := testTimeout
 	if step == rotation.StepDone {
 		limit += secretGrace
 	}
@@ -103,7 +103,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 		if err != nil || len(stored) != 1 || transport.Fingerprint(stored[0]) != r.Secrets[0].Fingerprint {
 			h.t.Errorf("%s: the file has %v, %v", m.name, stored.Fingerprints(), err)
 		}
-		if n := m.cluster.port.Under(transport.Fingerprint(before)); n != 0 {
+		if n := m.cluster.port.ConnectionsUsing(transport.Fingerprint(before)); n != 0 {
 			h.t.Errorf("%s: %d connections live on under the old secret", m.name, n)
 		}
 		if keys := m.cluster.gossip.Keys(); len(keys) != 1 || !bytes.Equal(keys[0], stored.GossipKeys()[0]) {
@@ -175,7 +175,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		}
 		eventually(t, func() error { // connections move to the new secret long before the old one expires
 			for _, m := range nodes {
-				if n := m.cluster.port.Under(transport.Fingerprint(h.secrets[0])); n > 0 {
+				if n := m.cluster.port.ConnectionsUsing(transport.Fingerprint(h.secrets[0])); n > 0 {
 					return fmt.Errorf("%s: %d connections are still under the old secret", m.name, n)
 				}
 			}
@@ -359,7 +359,7 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": it doesn't answer") {
 			t.Errorf("another rotation without one of the members: %v", err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if err := rest[0].cluster.Remove(ctx, id, false); err != nil {
 			t.Fatal(err)

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	maxAnswer     = 16 << 20
-	headerTimeout = 10 * time.Second
+	maxResponseSize = 16 << 20
+	headerTimeout   = 10 * time.Second
 )
 
 // sharedErrors are the errors that a caller on another node can recognize with errors.Is.
@@ -177,7 +177,7 @@ func post(ctx context.Context, t http.RoundTripper, url string, body []byte) ([]
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := wait.Sleep(ctx, formPause); err != nil {
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}

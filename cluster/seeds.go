@@ -16,9 +16,9 @@ import (
 
 const (
 	greetTimeout = 2 * time.Second
-	// refreshPause is the time between lookups of all names. Open connections need none, but the next outage of DNS
+	// dnsRefreshInterval is the time between lookups of all names. Open connections need none, but the next outage of DNS
 	// should find recent addresses.
-	refreshPause = 30 * time.Second
+	dnsRefreshInterval = 30 * time.Second
 )
 
 // NewResolver returns a resolver that remembers addresses in a node's data directory.
@@ -46,8 +46,8 @@ func (b *bootstrap) rememberAddresses(ctx context.Context) error {
 		}
 	}
 	var refreshed time.Time
-	wait.Every(ctx, contactPause, func() {
-		if time.Since(refreshed) > refreshPause {
+	wait.Every(ctx, contactInterval, func() {
+		if time.Since(refreshed) > dnsRefreshInterval {
 			refreshed = time.Now()
 			if names := b.unresolved(ctx); len(names) > 0 && ctx.Err() == nil {
 				b.cfg.Logger.Warn("names don't resolve; using the addresses that they had", "names", names)
@@ -134,7 +134,7 @@ func silentIn(greetings []greeting, expect int) []string {
 		silent, answered := make(map[bool][]string), make(map[bool]bool) // by ipv4
 		for _, g := range all {
 			if g.err != nil {
-				silent[g.ipv4] = append(silent[g.ipv4], fmt.Sprintf("%s (%v)", g.place(), innermost(g.err)))
+				silent[g.ipv4] = append(silent[g.ipv4], fmt.Sprintf("%s (%v)", g.place(), rootCause(g.err)))
 			} else {
 				answered[g.ipv4] = true
 			}

@@ -40,7 +40,7 @@ func TestAllDisksHang(t *testing.T) {
 				releases = append(releases, release)
 				go func() { _ = x.cluster.raft.Log.Set([]byte("key"), nil) }()
 			}
-			time.Sleep(3 * deadDisk * time.Second)
+			time.Sleep(3 * deadDiskSeconds * time.Second)
 			wantRunning(t, nodes...)
 			if err := m.cluster.cfg.Disk.Hang(); !errors.Is(err, disk.ErrHangs) {
 				t.Errorf("the node doesn't report the disk: %v", err)
@@ -64,7 +64,7 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 		m := leader(t, nodes)
 		defer m.hangLog()()
 		m.cluster.raft.Apply([]byte("{}"), 0)
-		for range 2 * deadDisk {
+		for range 2 * deadDiskSeconds {
 			time.Sleep(time.Second)
 			_ = m.cluster.cfg.Disk.Do(0, func() error { return nil })
 		}
@@ -80,7 +80,7 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 			if !errors.Is(err, disk.ErrHangs) {
 				t.Error(err)
 			}
-		case <-time.After(2 * deadDisk * time.Second):
+		case <-time.After(2 * deadDiskSeconds * time.Second):
 			t.Error("the node runs although every write hangs")
 		}
 	})

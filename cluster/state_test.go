@@ -421,8 +421,8 @@ func (r *mapRecords) RecordFlags(context.Context, model.NodeID, model.Replicatio
 	return errors.ErrUnsupported
 }
 
-// fakeCopies lists the blobs that only one node holds.
-type fakeCopies struct {
+// fakeReplicas lists the blobs that only one node holds.
+type fakeReplicas struct {
 	mu   sync.Mutex
 	only map[model.NodeID][]digest.Digest
 
@@ -430,11 +430,11 @@ type fakeCopies struct {
 	late    int // how often a blob arrives on a leaving node in the last moment
 }
 
-func (*fakeCopies) Census(context.Context, *placement.Layout, map[model.NodeID]model.Backlog) placement.Census {
+func (*fakeReplicas) Census(context.Context, *placement.Layout, map[model.NodeID]model.Backlog) placement.Census {
 	return placement.Census{}
 }
 
-func (g *fakeCopies) Stranded(_ context.Context, departure placement.Departure) (placement.Stranded, error) {
+func (g *fakeReplicas) Stranded(_ context.Context, departure placement.Departure) (placement.Stranded, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -446,7 +446,7 @@ func (g *fakeCopies) Stranded(_ context.Context, departure placement.Departure) 
 	return placement.Stranded{Blobs: len(only), Examples: only}, nil
 }
 
-func (g *fakeCopies) SetLeaving(leaving bool) {
+func (g *fakeReplicas) SetLeaving(leaving bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.leaving = leaving

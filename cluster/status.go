@@ -80,7 +80,7 @@ func (r report) caughtUp(commit uint64) bool { return r.Member && r.hasLog(commi
 func (n *node) register(mux *http.ServeMux) {
 	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) { return n.ownReport(), nil })
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
-		return n.reportWithFigures(ctx, n.id)
+		return n.reportWithStats(ctx, n.id)
 	})
 }
 
@@ -109,8 +109,8 @@ func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	return r, err
 }
 
-// reportWithFigures is report for a status. Figures may have to probe the disk, so regular questions leave them out.
-func (n *node) reportWithFigures(ctx context.Context, id model.NodeID) (r report, err error) {
+// reportWithStats is report for a status. Figures may have to probe the disk, so regular questions leave them out.
+func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (r report, err error) {
 	if id != n.id {
 		err = n.peers.call(ctx, id, "figures", struct{}{}, &r)
 		return r, err
@@ -161,7 +161,7 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	}
 
 	status.ClusterID = id
-	status.now.census = m.copies.Census(ctx, status.now.layout, status.backlogs())
+	status.now.census = m.replicas.Census(ctx, status.now.layout, status.backlogs())
 	if status.lagging { // the census covers only the pushes that this node knows of
 		status.now.census.Unconfirmed = slices.Sorted(maps.Keys(status.now.health))
 	}
@@ -226,7 +226,7 @@ func (n *node) statusOf(ctx context.Context, m Member) NodeStatus {
 	if m.ID == n.id {
 		s.Cluster = n.advertise // after a recovery, the configuration has no address yet
 	}
-	r, err := n.reportWithFigures(ctx, m.ID)
+	r, err := n.reportWithStats(ctx, m.ID)
 	if err != nil {
 		if _, heard := n.gossip.Hint(m.ID); !heard {
 			s.State = gossip.Dead

@@ -20,7 +20,7 @@ func TestTransferUnderLoad(t *testing.T) {
 		stop := load(t, 0, nodes...)
 		failed := 0
 		for i := range 30 {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
 				t.Logf("transfer %d: %v", i, err)
 				failed++

@@ -101,11 +101,11 @@ type voterSet struct {
 	delay   time.Duration // see voterDelay
 	limit   int           // see voterLimit
 
-	voters  int            // that are eligible
-	live    int            // those of them that aren't dead
-	inZone  map[string]int // the live ones by zone
-	most    int            // the highest number in inZone
-	settled bool           // all voters are alive, and their settings are known
+	voters    int            // that are eligible
+	live      int            // those of them that aren't dead
+	inZone    map[string]int // the live ones by zone
+	maxInZone int            // the highest number in inZone
+	settled   bool           // all voters are alive, and their settings are known
 }
 
 func newVoterSet(members []memberHealth, maxVoters int, delay time.Duration) voterSet {
@@ -119,7 +119,7 @@ func newVoterSet(members []memberHealth, maxVoters int, delay time.Duration) vot
 		if v.voters++; !v.isDead(m) {
 			v.live++
 			v.inZone[m.zone()]++
-			v.most = max(v.most, v.inZone[m.zone()])
+			v.maxInZone = max(v.maxInZone, v.inZone[m.zone()])
 		}
 	}
 	return v
@@ -147,7 +147,7 @@ func (v voterSet) nextToPromote() (best memberHealth, ok bool) {
 		}
 
 		// Each such move lowers the sum of the squares of inZone, so votes never move back and forth.
-		spreads := v.settled && v.voters == v.limit && v.inZone[m.zone()]+1 < v.most
+		spreads := v.settled && v.voters == v.limit && v.inZone[m.zone()]+1 < v.maxInZone
 		due := urgent || m.aliveFor >= v.delay && (v.live < v.limit || spreads)
 		if due && (!ok || v.inZone[m.zone()] < v.inZone[best.zone()]) {
 			best, ok = m, true
@@ -160,7 +160,7 @@ func (v voterSet) nextToPromote() (best memberHealth, ok bool) {
 func (v voterSet) nextToDemote() (memberHealth, bool) {
 	for _, m := range v.members {
 		unwanted := m.NonVoter || v.settled && !m.eligible
-		crowded := v.settled && v.voters > v.limit && v.most > 1 && v.inZone[m.zone()] == v.most && !m.self
+		crowded := v.settled && v.voters > v.limit && v.maxInZone > 1 && v.inZone[m.zone()] == v.maxInZone && !m.self
 		if m.voter && (unwanted || crowded) && v.canSpare(m) {
 			return m, true
 		}

@@ -147,7 +147,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			again := crashCopy(t, crashCopy(t, s, test.change), nil) // reading doesn't hide the damage
 			wantEntries(t, again, all[:test.left])
-			if whole, err := again.Whole(); whole || err != nil || again.Damage() == nil {
+			if whole, err := again.CheckComplete(); whole || err != nil || again.Damage() == nil {
 				t.Errorf("whole is %t, %v; damage: %v", whole, err, again.Damage())
 			}
 			next := &raft.Log{Index: uint64(test.left) + 1, Term: 2}
@@ -156,7 +156,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 			}
 			again = crashCopy(t, again, nil)
 			wantEntries(t, again, append(all[:test.left:test.left], next))
-			if whole, err := again.Whole(); !whole || err != nil {
+			if whole, err := again.CheckComplete(); !whole || err != nil {
 				t.Errorf("after an append, whole is %t, %v", whole, err)
 			}
 		})
@@ -184,7 +184,7 @@ func TestTornLastRecord(t *testing.T) {
 			}
 			s.cfg.Snapshot = func() (uint64, uint64) { return test.applied, test.term }
 			again := crashCopy(t, s, func(b []byte) []byte { clear(b[2*blockSize:]); return b })
-			if whole, err := again.Whole(); whole != test.whole || err != nil || !again.Torn() || again.Damage() != nil {
+			if whole, err := again.CheckComplete(); whole != test.whole || err != nil || !again.Torn() || again.Damage() != nil {
 				t.Fatalf("whole is %t, %v; torn is %t; damage: %v", whole, err, again.Torn(), again.Damage())
 			}
 			if !test.whole {
@@ -209,7 +209,7 @@ func TestOldVotesAreNoticed(t *testing.T) {
 	if err := errors.Join(s.SetTerm(1), s.StoreLog(&raft.Log{Index: 1, Term: 2})); err != nil {
 		t.Fatal(err)
 	}
-	if whole, err := crashCopy(t, s, nil).Whole(); whole || err != nil {
+	if whole, err := crashCopy(t, s, nil).CheckComplete(); whole || err != nil {
 		t.Errorf("whole is %t, %v", whole, err)
 	}
 }

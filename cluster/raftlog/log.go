@@ -50,9 +50,9 @@ type Config struct {
 // Store is Raft's log store and stable store. Safe for concurrent use.
 type Store struct {
 	*journaled
-	cfg  Config
-	once sync.Once
-	cut  atomic.Bool // entries were deleted from the end, and none were written since
+	cfg         Config
+	once        sync.Once
+	tailDeleted atomic.Bool // entries were deleted from the end, and none were written since
 }
 
 // Remove removes the files of a log that isn't open. Missing files are no error.
@@ -119,8 +119,8 @@ func (s *Store) checkUnapplied() error {
 // keyReplaced is the key in the stable store for the index of the last snapshot that replaced the whole log.
 const keyReplaced = "SnapshotReplacedLog"
 
-// Whole reports whether the log seems to have all entries and votes that were written to it. It may shorten the log.
-func (s *Store) Whole() (bool, error) {
+// CheckComplete reports whether the log seems to have all entries and votes that were written to it. It may shorten the log.
+func (s *Store) CheckComplete() (bool, error) {
 	term, err := s.GetUint64([]byte(keyTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, err
@@ -231,14 +231,14 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 		}
 	}
 	err := s.write("write the raft log", false, func() error { return s.append(l) })
-	if err != nil && s.cut.Load() && !s.Failed() {
+	if err != nil && s.tailDeleted.Load() && !s.Failed() {
 		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.7.3, appendEntries).
 		s.die(err)
 	}
 	if err != nil {
 		return err
 	}
-	s.cut.Store(false)
+	s.tailDeleted.Store(false)
 	s.reportNew(l)
 	return nil
 }
@@ -263,7 +263,7 @@ func (s *Store) DeleteRange(first, last uint64) error {
 	applied, _ := s.cfg.Snapshot()
 	switch {
 	case first > applied:
-		s.cut.Store(last >= end)
+		s.tailDeleted.Store(last >= end)
 	case first > front:
 		err := fmt.Errorf("entry %d: %w", first, ErrOverwritten)
 		s.die(err)

@@ -149,7 +149,7 @@ func TestOverwritingTheStateIsFatal(t *testing.T) {
 func TestLogThatEndsBeforeTheStateIsEmptied(t *testing.T) {
 	s := open(t, 5, 1, func(err error) { t.Error(err) })
 	fill(t, s, 4)
-	if whole, err := s.Whole(); whole || err != nil {
+	if whole, err := s.CheckComplete(); whole || err != nil {
 		t.Errorf("a log that lacks an entry: whole is %t, %v", whole, err)
 	}
 	if last, err := s.LastIndex(); err != nil || last != 0 {
@@ -164,11 +164,11 @@ func TestSnapshotReplacesTheLog(t *testing.T) {
 	if err := s.DeleteRange(1, 3); err != nil {
 		t.Fatal(err)
 	}
-	if whole, err := s.Whole(); !whole || err != nil {
+	if whole, err := s.CheckComplete(); !whole || err != nil {
 		t.Errorf("whole is %t, %v", whole, err)
 	}
 	s.cfg.Snapshot = func() (uint64, uint64) { return 6, 1 }
-	if whole, err := s.Whole(); whole || err != nil {
+	if whole, err := s.CheckComplete(); whole || err != nil {
 		t.Errorf("without the entry after the snapshot, whole is %t, %v", whole, err)
 	}
 }

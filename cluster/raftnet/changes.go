@@ -16,8 +16,8 @@ import (
 const ChangeTimeout = 10 * time.Second
 
 const (
-	transferTries = 3
-	transferPause = 20 * time.Millisecond
+	transferAttempts      = 3
+	transferRetryInterval = 20 * time.Millisecond
 )
 
 // Change runs one membership change or transfer at a time, for at most ChangeTimeout. The next one starts when Raft has
@@ -31,7 +31,7 @@ func (r *Raft) Change(ctx context.Context, begin func() raft.Future) error {
 		return err
 	}
 	otherLeader := r.LeaderChange.Wait()
-	done, ok := r.follow(begin())
+	done, ok := r.watchFuture(begin())
 	if !ok {
 		return raft.ErrRaftShutdown
 	}
@@ -67,7 +67,7 @@ func (r *Raft) HoldChanges(ctx context.Context) (release func(), err error) {
 func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error) error {
 	defer r.written.beginTransfer()()
 	var err error
-	for range transferTries { // Raft gives a transfer one election timeout, which may be too short on a busy machine
+	for range transferAttempts { // Raft gives a transfer one election timeout, which may be too short on a busy machine
 		if to != nil {
 			if err := check(); err != nil {
 				return err
@@ -83,7 +83,7 @@ func (r *Raft) Transfer(ctx context.Context, to *raft.Server, check func() error
 		if err == nil || !r.Leading() {
 			return nil
 		}
-		if wait.Sleep(ctx, transferPause) != nil { // after a failure, Raft refuses another transfer for a moment
+		if wait.Sleep(ctx, transferRetryInterval) != nil { // after a failure, Raft refuses another transfer for a moment
 			return err
 		}
 	}

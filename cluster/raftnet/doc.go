@@ -16,8 +16,8 @@
 //     request 256 proposed.
 //   - transport.go: a leader that hangs while it sends a snapshot keeps the follower from voting. Until Raft reads with
 //     a deadline.
-//   - leader_end.go: Raft waits for a timeout also when the leader's process has ended. Until it watches connections.
-//   - leader_end.go: Raft keeps a leader that accepts no connections. Package cluster detects that, and calls Replace.
+//   - leader_exit.go: Raft waits for a timeout also when the leader's process has ended. Until it watches connections.
+//   - leader_exit.go: Raft keeps a leader that accepts no connections. Package cluster detects that, and calls Replace.
 //     Until followers check their own connections to the leader.
 //   - stream.go: a large batch never arrives over a slow link. Until the timeout counts only time without progress.
 //   - stream.go: Raft dials an outdated address if it has no current one. Until it returns the error instead.

@@ -68,7 +68,7 @@ func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (r
 // Await waits for a future or for ctx. After a leader change, a future may hang until Raft ends (issue 498). Await
 // returns the error of the future or of ctx, or raft.ErrRaftShutdown after Raft has ended.
 func (r *Raft) Await(ctx context.Context, f raft.Future) error {
-	done, ok := r.follow(f)
+	done, ok := r.watchFuture(f)
 	if !ok {
 		return raft.ErrRaftShutdown
 	}
@@ -80,8 +80,8 @@ func (r *Raft) Await(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// follow returns a channel for the future's error.
-func (r *Raft) follow(f raft.Future) (<-chan error, bool) {
+// watchFuture returns a channel for the future's error.
+func (r *Raft) watchFuture(f raft.Future) (<-chan error, bool) {
 	releaseOnShutdown(f, r.ended)
 	done := make(chan error, 1)
 	return done, r.Tasks.Go(func() { done <- f.Error() })

@@ -163,7 +163,7 @@ func TestSleepEndsWithTheNextEntry(t *testing.T) {
 			if took := time.Since(began); took > 0 {
 				t.Errorf("entry %d was committed after %s", i, took)
 			}
-			<-time.After(2 * commitPause)
+			<-time.After(2 * commitTimeout)
 			synctest.Wait()
 			for _, r := range s.rafts {
 				if r.AppliedIndex() < f.Index() {

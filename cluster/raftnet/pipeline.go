@@ -48,11 +48,11 @@ func (l *lastIndex) beginTransfer() (done func()) {
 // depend on appends, but on heartbeats, which don't use pipelines.
 type boundedPipeline struct {
 	raft.AppendPipeline
-	log      *lastIndex    // the log that is sent
-	interval time.Duration // between appends that repeat the last one
-	answers  chan raft.AppendFuture
-	ended    chan struct{}
-	end      func() // closes ended, once
+	log       *lastIndex    // the log that is sent
+	interval  time.Duration // between appends that repeat the last one
+	responses chan raft.AppendFuture
+	ended     chan struct{}
+	end       func() // closes ended, once
 
 	sent   appendSummary
 	sentAt time.Time
@@ -82,9 +82,9 @@ func (p *boundedPipeline) redundant(a *raft.AppendEntriesRequest, now time.Time)
 	return len(a.Entries) == 0 && summaryOf(a) == p.sent && now.Sub(p.sentAt) < p.interval
 }
 
-// waitForNews waits for a new log entry. It returns true if the interval ends first, so that the repeated append is
+// waitUntilDue waits for a new log entry. It returns true if the interval ends first, so that the repeated append is
 // due. The wait is limited because Raft can't notice during it that this node no longer leads.
-func (p *boundedPipeline) waitForNews(a *raft.AppendEntriesRequest) bool {
+func (p *boundedPipeline) waitUntilDue(a *raft.AppendEntriesRequest) bool {
 	if a.LeaderCommitIndex < a.PrevLogEntry {
 		return false // an entry isn't committed yet: Raft must call again, since no signal reports a commit
 	}
@@ -105,7 +105,7 @@ func (p *boundedPipeline) waitForNews(a *raft.AppendEntriesRequest) bool {
 func (p *boundedPipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	if p.redundant(args, time.Now()) && !p.waitForNews(args) {
+	if p.redundant(args, time.Now()) && !p.waitUntilDue(args) {
 		if p.skipped++; p.skipped > maxSkips {
 			time.Sleep(time.Millisecond)
 		}
@@ -117,18 +117,18 @@ func (p *boundedPipeline) AppendEntries(
 }
 
 // Consumer returns the answers up to the first refusal.
-func (p *boundedPipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+func (p *boundedPipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
-// forwardAnswers passes the answers to Raft, and ends the pipeline after a refusal: this wakes a sender that waits for
+// forwardResponses passes the answers to Raft, and ends the pipeline after a refusal: this wakes a sender that waits for
 // room or for an entry.
-func (p *boundedPipeline) forwardAnswers() {
+func (p *boundedPipeline) forwardResponses() {
 	defer func() { _ = p.Close() }()
 	for {
 		select {
 		case answer := <-p.AppendPipeline.Consumer():
 			accepted := answer.Response().Success
 			select {
-			case p.answers <- answer:
+			case p.responses <- answer:
 			case <-p.ended:
 				return
 			}
@@ -164,7 +164,7 @@ func newPipelines(log *lastIndex, interval time.Duration) *pipelines {
 func (s *pipelines) add(p raft.AppendPipeline) (raft.AppendPipeline, error) {
 	b := &boundedPipeline{
 		AppendPipeline: p, log: s.log, interval: s.interval,
-		answers: make(chan raft.AppendFuture, 1), ended: make(chan struct{}),
+		responses: make(chan raft.AppendFuture, 1), ended: make(chan struct{}),
 	}
 	b.end = sync.OnceFunc(func() {
 		close(b.ended)
@@ -178,7 +178,7 @@ func (s *pipelines) add(p raft.AppendPipeline) (raft.AppendPipeline, error) {
 		return nil, errors.Join(raft.ErrPipelineShutdown, p.Close())
 	}
 	s.open[b] = struct{}{}
-	s.forwarders.Go(b.forwardAnswers)
+	s.forwarders.Go(b.forwardResponses)
 	return b, nil
 }
 

@@ -25,14 +25,14 @@ const (
 	// minRPCTimeout is the minimum of RPCTimeout. It is short, so that Raft soon dials again when a broken link works
 	// again.
 	minRPCTimeout = 3 * time.Second
-	// commitPause is the longest time after a commit until the leader tells the followers.
-	commitPause = 2 * time.Millisecond
-	poolPerPeer = 3
+	// commitTimeout is the longest time after a commit until the leader tells the followers.
+	commitTimeout = 2 * time.Millisecond
+	poolPerPeer   = 3
 	// Raft checks once in each snapshotInterval whether the log has grown by snapshotThreshold entries.
 	snapshotInterval  = 30 * time.Second
 	snapshotThreshold = 8192
-	// patience bounds the wait for a disk or a call of Raft that may hang.
-	patience = 5 * time.Second
+	// hangTimeout bounds the wait for a disk or a call of Raft that may hang.
+	hangTimeout = 5 * time.Second
 )
 
 // State is what Raft applies entries to. Its file is its own snapshot.
@@ -86,7 +86,7 @@ type Raft struct {
 	triggers transferTriggers
 
 	reloading   sync.Mutex   // see reconfigure
-	replacing   sync.Mutex   // see replaceEnded
+	replacing   sync.Mutex   // see replaceIfExited
 	leaderLost  atomic.Int64 // when, in nanoseconds since 1970
 	settledTerm atomic.Uint64
 }
@@ -131,8 +131,8 @@ func (r *Raft) durable() (index, term uint64) {
 	return list[0].Index, list[0].Term
 }
 
-// Used reports whether the log or the state has entries.
-func (r *Raft) Used() (bool, error) {
+// HasExistingState reports whether the log or the state has entries.
+func (r *Raft) HasExistingState() (bool, error) {
 	used, err := raft.HasExistingState(r.cache, r.Log, r.cfg.State.Snapshots())
 	if err != nil {
 		return false, fmt.Errorf("read the raft log: %w", err)
@@ -145,7 +145,7 @@ func (r *Raft) raftConfig(id model.NodeID) *raft.Config {
 	cfg.LocalID = raft.ServerID(id)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout = r.cfg.Timeout, r.cfg.Timeout
 	cfg.LeaderLeaseTimeout = r.cfg.Timeout * 3 / 4 // almost twice the longest pause between heartbeats
-	cfg.CommitTimeout = commitPause
+	cfg.CommitTimeout = commitTimeout
 	cfg.MaxAppendEntries = MaxAppend
 	cfg.BatchApplyCh = true
 	cfg.TrailingLogs = r.cfg.TrailingLogs
@@ -181,7 +181,7 @@ func (r *Raft) Start(id model.NodeID, port *transport.Port) error {
 		Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
 	}), newPipelines(&r.written, r.cfg.Timeout))
 	r.Transport.tasks, r.Transport.state, r.Transport.failed = &r.Tasks, r.cfg.State, r.Log.Failed
-	r.Transport.pause = min(r.cfg.Timeout/4, 250*time.Millisecond)
+	r.Transport.retryInterval = min(r.cfg.Timeout/4, 250*time.Millisecond)
 	r.Transport.answers, r.Transport.drop = r.cfg.Answers, port.Drop
 	r.Transport.idleTimeout = r.RPCTimeout()
 	r.Transport.leads = func(id model.NodeID, term uint64) bool {
@@ -274,7 +274,7 @@ func (r *Raft) Shutdown() error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(patience):
+	case <-time.After(hangTimeout):
 		r.hung.Store(true)
 		return errors.New("a write to the raft log hangs; stopping without it")
 	}
@@ -288,7 +288,7 @@ func (r *Raft) Wait() {
 	}
 	select {
 	case <-tasks:
-	case <-time.After(patience):
+	case <-time.After(hangTimeout):
 		r.cfg.Logger.Warn("a call to raft hangs; stopping anyway")
 	}
 }
@@ -306,7 +306,7 @@ func (r *Raft) Close() {
 	go func() { closed <- r.Log.Close() }()
 	select {
 	case <-closed:
-	case <-time.After(patience): // the disk hangs, though Raft has ended
+	case <-time.After(hangTimeout): // the disk hangs, though Raft has ended
 	}
 }
 
@@ -400,7 +400,7 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	if r.cfg.State.WaitsForSpace() { // barriers would fill Raft's queue of entries to apply
 		return errors.New("the leader's disk is full")
 	}
-	if err := r.Await(ctx, r.Barrier(patience)); err != nil {
+	if err := r.Await(ctx, r.Barrier(hangTimeout)); err != nil {
 		return err
 	}
 	if r.CurrentTerm() != term {

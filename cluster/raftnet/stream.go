@@ -14,7 +14,7 @@ import (
 	"pier/internal/model"
 )
 
-const addressMark = "@" // between a node's ID and its address
+const idSeparator = "@" // between a node's ID and its address
 
 // addresses returns a member's current address with its ID, so that a connection fails if another node is there.
 type addresses struct{ r *Raft }
@@ -25,7 +25,7 @@ func (a addresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if err != nil {
 		return "", err
 	}
-	return raft.ServerAddress(string(id) + addressMark + address), nil
+	return raft.ServerAddress(string(id) + idSeparator + address), nil
 }
 
 // stream carries Raft's connections over the cluster port.
@@ -48,7 +48,7 @@ func (s *stream) Accept() (net.Conn, error) {
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	id, hostPort, found := strings.Cut(string(address), addressMark)
+	id, hostPort, found := strings.Cut(string(address), idSeparator)
 	if !found || id == "" {
 		return nil, fmt.Errorf("no address is known for the server that was at %s", address)
 	}

@@ -37,11 +37,11 @@ type Transport struct {
 	failed    func() bool // the log takes no more writes
 
 	// leads reports whether this node still leads in a term, and id is a member.
-	leads       func(id model.NodeID, term uint64) bool
-	answers     func(id model.NodeID) bool
-	drop        func(id model.NodeID) // closes the connections with a node
-	pause       time.Duration         // between tries to reach a silent peer
-	idleTimeout time.Duration         // after which a snapshot that is being received is given up
+	leads         func(id model.NodeID, term uint64) bool
+	answers       func(id model.NodeID) bool
+	drop          func(id model.NodeID) // closes the connections with a node
+	retryInterval time.Duration         // between tries to reach a silent peer
+	idleTimeout   time.Duration         // after which a snapshot that is being received is given up
 
 	canceled  chan struct{} // closed by cancelRetries
 	closed    chan struct{}
@@ -136,7 +136,7 @@ func (t *Transport) waitRetry() bool {
 	select {
 	case <-t.canceled:
 		return false
-	case <-time.After(t.pause):
+	case <-time.After(t.retryInterval):
 		return true
 	}
 }

@@ -147,7 +147,7 @@ func (r *Rotator) advance(ctx context.Context, decide func(now State, members []
 			return State{}, 0, err
 		}
 		members := r.askMembers(ctx, now)
-		if err := unready(members); err != nil {
+		if err := checkAllDone(members); err != nil {
 			return State{}, 0, err
 		}
 		next, err := decide(now, members)
@@ -155,8 +155,8 @@ func (r *Rotator) advance(ctx context.Context, decide func(now State, members []
 	})
 }
 
-// unready returns an error if a member hasn't followed the rotation.
-func unready(members []Member) error {
+// checkAllDone returns an error if a member hasn't followed the rotation.
+func checkAllDone(members []Member) error {
 	var faults []error
 	for _, m := range members {
 		if !m.Done {
@@ -184,7 +184,7 @@ func (r *Rotator) distribute(ctx context.Context, members []Member, secret []byt
 		})
 	}
 	calls.Wait()
-	return unready(members)
+	return checkAllDone(members)
 }
 
 // Accept adds a new secret after all others. It drops no secret, since another leader may have distributed one a moment
@@ -261,7 +261,7 @@ func (r *Rotator) Run(ctx context.Context) error {
 func (r *Rotator) startStep(ctx context.Context, now State) error {
 	// Ask the members before advance, which blocks membership changes: the operator must be able to remove a member
 	// that doesn't answer.
-	if err := unready(r.askMembers(ctx, now)); err != nil {
+	if err := checkAllDone(r.askMembers(ctx, now)); err != nil {
 		return err
 	}
 	return r.advance(ctx, func(now State, _ []Member) (State, error) {

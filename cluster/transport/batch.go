@@ -60,7 +60,7 @@ func (c *batchConn) end() error {
 }
 
 // Write sends the TLS records of p in few system calls.
-func (t *tracked) Write(p []byte) (int, error) {
+func (t *trackedConn) Write(p []byte) (int, error) {
 	t.writing.Lock()
 	defer t.writing.Unlock()
 	if len(p) <= recordSize {

@@ -32,7 +32,7 @@ func TestRecordsAreWrittenTogether(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw := out.(*tracked).NetConn().(*batchConn)
+		raw := out.(*trackedConn).NetConn().(*batchConn)
 		counted := &countingConn{Conn: raw.Conn}
 		raw.Conn = counted
 		in, err := b.Listener(ProtoPeer).Accept()

@@ -70,7 +70,7 @@ type trust struct {
 	cert        tls.Certificate
 	roots       *x509.CertPool
 	authorities map[string]*x509.Certificate // by the fingerprints of their secrets
-	signs       string                       // fingerprint of the secret that signed cert
+	ownSigner   string                       // fingerprint of the secret that signed cert
 }
 
 func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
@@ -78,7 +78,7 @@ func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 		return nil, errors.New("there is no cluster secret")
 	}
 	t := &trust{
-		roots: x509.NewCertPool(), authorities: make(map[string]*x509.Certificate), signs: Fingerprint(secrets[0]),
+		roots: x509.NewCertPool(), authorities: make(map[string]*x509.Certificate), ownSigner: Fingerprint(secrets[0]),
 	}
 	for _, s := range secrets {
 		ca, _, err := authority(s)
@@ -124,8 +124,8 @@ func (t *trust) signer(s tls.ConnectionState) string {
 	return ""
 }
 
-// knows reports whether this node still accepts the secrets of both sides of a connection, see tracked.under.
-func (t *trust) knows(under [2]string) bool {
+// accepts reports whether this node still accepts the secrets of both sides of a connection, see tracked.under.
+func (t *trust) accepts(under [2]string) bool {
 	return t.authorities[under[0]] != nil && (under[1] == "" || t.authorities[under[1]] != nil)
 }
 

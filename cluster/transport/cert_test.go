@@ -144,22 +144,22 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 				if in, err = b.Listener(ProtoPeer).Accept(); err != nil {
 					t.Fatal(err)
 				}
-				if under := in.(*tracked).under; under != [2]string{Fingerprint(two), Fingerprint(one)} {
+				if under := in.(*trackedConn).signers; under != [2]string{Fingerprint(two), Fingerprint(one)} {
 					t.Fatalf("it is under %q", under)
 				}
 			}
-			if b.Under(Fingerprint(one)) != 20 || b.Under(Fingerprint(two)) != 20 || b.Under("another") != 0 {
+			if b.ConnectionsUsing(Fingerprint(one)) != 20 || b.ConnectionsUsing(Fingerprint(two)) != 20 || b.ConnectionsUsing("another") != 0 {
 				t.Errorf(
 					"under the one %d, the other %d, none %d",
-					b.Under(Fingerprint(one)),
-					b.Under(Fingerprint(two)),
-					b.Under("another"),
+					b.ConnectionsUsing(Fingerprint(one)),
+					b.ConnectionsUsing(Fingerprint(two)),
+					b.ConnectionsUsing("another"),
 				)
 			}
 			if err := b.Swap(x.drop); err != nil {
 				t.Fatal(err)
 			}
-			if n := b.Under(Fingerprint(two)); (n == 0) != x.ends {
+			if n := b.ConnectionsUsing(Fingerprint(two)); (n == 0) != x.ends {
 				t.Errorf("%d of 20 go on", n)
 			}
 			_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
@@ -189,13 +189,13 @@ func TestSwapKeepsConnections(t *testing.T) {
 		if _, err := b.Listener(ProtoRaft).Accept(); err != nil {
 			t.Fatal(err)
 		}
-		if b.Under(Fingerprint(secrets[0])) != 2 {
-			t.Errorf("a guest and a member under the only secret: %d", b.Under(Fingerprint(secrets[0])))
+		if b.ConnectionsUsing(Fingerprint(secrets[0])) != 2 {
+			t.Errorf("a guest and a member under the only secret: %d", b.ConnectionsUsing(Fingerprint(secrets[0])))
 		}
 		if err := b.Swap(append(Secrets{NewSecret()}, secrets...)); err != nil {
 			t.Fatal(err)
 		}
-		if n := b.Under(Fingerprint(secrets[0])); n != 2 {
+		if n := b.ConnectionsUsing(Fingerprint(secrets[0])); n != 2 {
 			t.Errorf("%d are left", n)
 		}
 	})
@@ -218,13 +218,13 @@ func TestDropEndsBothSides(t *testing.T) {
 			}
 		}
 		a.Drop("a")
-		if a.Under(own) != 2 || b.Under(own) != 2 {
-			t.Errorf("%d and %d connections", a.Under(own), b.Under(own))
+		if a.ConnectionsUsing(own) != 2 || b.ConnectionsUsing(own) != 2 {
+			t.Errorf("%d and %d connections", a.ConnectionsUsing(own), b.ConnectionsUsing(own))
 		}
 		a.Drop("b")
 		b.Drop("a")
-		if a.Under(own) != 0 || b.Under(own) != 0 {
-			t.Errorf("%d and %d connections are left", a.Under(own), b.Under(own))
+		if a.ConnectionsUsing(own) != 0 || b.ConnectionsUsing(own) != 0 {
+			t.Errorf("%d and %d connections are left", a.ConnectionsUsing(own), b.ConnectionsUsing(own))
 		}
 	})
 }

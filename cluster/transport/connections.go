@@ -9,14 +9,14 @@ import (
 	"pier/internal/model"
 )
 
-// tracked is a connection that the port can close.
-type tracked struct {
+// trackedConn is a connection that the port can close.
+type trackedConn struct {
 	*tls.Conn
 	port  *Port
 	id    model.NodeID
 	proto string
-	// under has the fingerprints of the secrets that signed this node's and the peer's certificate.
-	under   [2]string
+	// signers has the fingerprints of the secrets that signed this node's and the peer's certificate.
+	signers [2]string
 	writing sync.Mutex
 }
 
@@ -26,10 +26,10 @@ func (p *Port) track(c *tls.Conn, id model.NodeID, t *trust) net.Conn {
 	if id == "" {
 		id = nameOf(state)
 	}
-	k := &tracked{Conn: c, port: p, id: id, proto: state.NegotiatedProtocol, under: [2]string{t.signs, t.signer(state)}}
+	k := &trackedConn{Conn: c, port: p, id: id, proto: state.NegotiatedProtocol, signers: [2]string{t.ownSigner, t.signer(state)}}
 	p.mu.Lock()
 	p.conns[k] = struct{}{}
-	known := p.trust.knows(k.under)
+	known := p.trust.accepts(k.signers)
 	p.mu.Unlock()
 	if !known || p.running.Err() != nil {
 		_ = k.Close()
@@ -38,7 +38,7 @@ func (p *Port) track(c *tls.Conn, id model.NodeID, t *trust) net.Conn {
 }
 
 // Close closes the connection at once. A TLS close message could wait for a dead peer.
-func (t *tracked) Close() error {
+func (t *trackedConn) Close() error {
 	t.port.mu.Lock()
 	delete(t.port.conns, t)
 	t.port.mu.Unlock()

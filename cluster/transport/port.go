@@ -39,9 +39,9 @@ var ErrOtherSecret = errors.New("it has another cluster secret")
 var errOtherNode = errors.New("another node answers at this address")
 
 const (
-	refusedEvery = 10 * time.Minute // between log messages about refused connections
-	backlog      = 64
-	nextRoute    = 250 * time.Millisecond // until the next address of a name is tried too, as in RFC 8305
+	refusalLogInterval = 10 * time.Minute // between log messages about refused connections
+	backlog            = 64
+	fallbackDelay      = 250 * time.Millisecond // until the next address of a name is tried too, as in RFC 8305
 )
 
 // Network opens connections. Tests use a Network with faults instead of System.
@@ -85,19 +85,19 @@ type Config struct {
 
 // Port listens on TCP and UDP, with the same port number. Safe for concurrent use.
 type Port struct {
-	cfg       Config
-	tcp       net.Listener
-	udp       net.PacketConn
-	listeners map[string]*protocolListener // by protocol
-	running   context.Context              // until Close
-	stop      context.CancelFunc
-	refused   rate.Sometimes // limits log messages
-	shaking   limits.Pool    // connections during their handshake
-	batches   sync.Pool      // of *bufio.Writer
+	cfg        Config
+	tcp        net.Listener
+	udp        net.PacketConn
+	listeners  map[string]*protocolListener // by protocol
+	running    context.Context              // until Close
+	stop       context.CancelFunc
+	refused    rate.Sometimes // limits log messages
+	handshakes limits.Pool    // connections during their handshake
+	batches    sync.Pool      // of *bufio.Writer
 
 	mu    sync.Mutex
 	trust *trust
-	conns map[*tracked]struct{}
+	conns map[*trackedConn]struct{}
 }
 
 // New binds TCP and UDP to the same port number. For 0 it finds one that is free on both.
@@ -108,9 +108,9 @@ func New(cfg Config) (*Port, error) {
 	}
 	p := &Port{
 		cfg: cfg, trust: t,
-		listeners: make(map[string]*protocolListener), conns: make(map[*tracked]struct{}),
-		refused: rate.Sometimes{Interval: refusedEvery},
-		shaking: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
+		listeners: make(map[string]*protocolListener), conns: make(map[*trackedConn]struct{}),
+		refused:    rate.Sometimes{Interval: refusalLogInterval},
+		handshakes: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
 	}
 	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
 	p.running, p.stop = context.WithCancel(context.Background())
@@ -178,7 +178,7 @@ func (p *Port) Run(ctx context.Context) error {
 		if err == nil {
 			if lease, err := p.admitHandshake(c); err != nil {
 				_ = c.Close()
-				p.refuse(c.RemoteAddr(), "", err)
+				p.logRefusal(c.RemoteAddr(), "", err)
 			} else {
 				shakes.Go(func() { p.handshake(c, lease) })
 			}
@@ -192,7 +192,7 @@ func (p *Port) Run(ctx context.Context) error {
 	}
 }
 
-func (p *Port) refuse(from net.Addr, id model.NodeID, err error) {
+func (p *Port) logRefusal(from net.Addr, id model.NodeID, err error) {
 	p.refused.Do(func() {
 		p.cfg.Logger.Warn("refused a connection to the cluster port", "peer", id, "from", from.String(), "err", err)
 	})
@@ -237,7 +237,7 @@ func dialFirst(
 		})
 		select {
 		case <-failed:
-		case <-time.After(nextRoute):
+		case <-time.After(fallbackDelay):
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {
@@ -287,7 +287,7 @@ func DialJoin(ctx context.Context, n Network, address, fingerprint string) (net.
 
 // Drop closes every connection with a node.
 func (p *Port) Drop(id model.NodeID) {
-	p.closeConns(func(c *tracked) bool { return c.id == id })
+	p.closeConns(func(c *trackedConn) bool { return c.id == id })
 }
 
 func (p *Port) trusted() *trust {
@@ -305,29 +305,29 @@ func (p *Port) Swap(secrets Secrets) error {
 	p.mu.Lock()
 	p.trust = t
 	p.mu.Unlock()
-	p.closeConns(func(c *tracked) bool { return !t.knows(c.under) })
+	p.closeConns(func(c *trackedConn) bool { return !t.accepts(c.signers) })
 	return nil
 }
 
 // Renew closes the connections of a protocol that don't use the first secret on both sides. New connections use it.
 func (p *Port) Renew(proto string) {
-	first := p.trusted().signs
-	p.closeConns(func(c *tracked) bool { return c.proto == proto && c.under != [2]string{first, first} })
+	first := p.trusted().ownSigner
+	p.closeConns(func(c *trackedConn) bool { return c.proto == proto && c.signers != [2]string{first, first} })
 }
 
-// Under returns the number of open connections that use a secret.
-func (p *Port) Under(fingerprint string) int {
-	return len(p.open(func(c *tracked) bool { return slices.Contains(c.under[:], fingerprint) }))
+// ConnectionsUsing returns the number of open connections that use a secret.
+func (p *Port) ConnectionsUsing(fingerprint string) int {
+	return len(p.open(func(c *trackedConn) bool { return slices.Contains(c.signers[:], fingerprint) }))
 }
 
 // open returns the open connections that match.
-func (p *Port) open(match func(*tracked) bool) []*tracked {
+func (p *Port) open(match func(*trackedConn) bool) []*trackedConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(p.conns)), func(c *tracked) bool { return !match(c) })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(p.conns)), func(c *trackedConn) bool { return !match(c) })
 }
 
-func (p *Port) closeConns(match func(*tracked) bool) {
+func (p *Port) closeConns(match func(*trackedConn) bool) {
 	for _, c := range p.open(match) {
 		_ = c.Close()
 	}
@@ -338,5 +338,5 @@ func (p *Port) Close() {
 	p.stop()
 	_ = p.tcp.Close()
 	_ = p.udp.Close()
-	p.closeConns(func(*tracked) bool { return true })
+	p.closeConns(func(*trackedConn) bool { return true })
 }

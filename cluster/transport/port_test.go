@@ -261,11 +261,11 @@ func TestSecretsAreSwapped(t *testing.T) {
 			t.Error("Renew must close the connections of one protocol and no others")
 		}
 		old := Fingerprint(before)
-		if a.Under(old) != 1 {
-			t.Errorf("%d connections are under the old secret", a.Under(old))
+		if a.ConnectionsUsing(old) != 1 {
+			t.Errorf("%d connections are under the old secret", a.ConnectionsUsing(old))
 		}
 		swap(a, Secrets{after})
-		if lives(out, in) || a.Under(old) != 0 {
+		if lives(out, in) || a.ConnectionsUsing(old) != 0 {
 			t.Error("a connection outlives its secret")
 		}
 		fresh, freshIn := meet(ProtoPeer) // b still knows both

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// lookupPatience is how long after its start a lookup is waited for, if the name has remembered addresses.
-	lookupPatience = 200 * time.Millisecond
-	lookupTimeout  = 30 * time.Second
+	// lookupWait is how long after its start a lookup is waited for, if the name has remembered addresses.
+	lookupWait    = 200 * time.Millisecond
+	lookupTimeout = 30 * time.Second
 	// lookupReuse is how long the result of a lookup is used before the name is looked up again.
 	lookupReuse = time.Second
 )
@@ -220,7 +220,7 @@ func (r *Resolver) find(ctx context.Context, address string) (remembered, uint16
 	var enough <-chan time.Time
 	r.mu.Lock()
 	if len(r.known[host].Found) > 0 {
-		enough = time.After(time.Until(l.began.Add(lookupPatience)))
+		enough = time.After(time.Until(l.began.Add(lookupWait)))
 	}
 	r.mu.Unlock()
 	select {

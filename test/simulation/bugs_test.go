@@ -31,7 +31,7 @@ var bugs = []bug{
 		{"images/manifests.go", "m.log.Wait(ctx, who, LatestUnlessCutOff)", "error(nil), error(nil)"},
 	}},
 	{"status-trusts-the-placement", []edit{
-		{"cluster/status.go", "status.now.census = m.copies.Census(", "_ = m.copies.Census("},
+		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
 	}},
 	{"stop-is-approved-although-pushes-fail", []edit{
 		{"cluster/departure.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},

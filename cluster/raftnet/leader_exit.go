@@ -22,14 +22,14 @@ type memberConn struct {
 }
 
 func (c memberConn) Close() error {
-	c.raft.Tasks.Go(func() { c.raft.replaceEnded(c.from) })
+	c.raft.Tasks.Go(func() { c.raft.replaceIfExited(c.from) })
 	return c.progressConn.Close()
 }
 
-// replaceEnded starts an election if the leader's process has ended. When a process ends, its host closes its
+// replaceIfExited starts an election if the leader's process has ended. When a process ends, its host closes its
 // connections and refuses new ones. Raft alone would wait for one to two timeouts. If the leader still runs, the
 // election is needless, but no data is lost.
-func (r *Raft) replaceEnded(leader model.NodeID) {
+func (r *Raft) replaceIfExited(leader model.NodeID) {
 	<-r.started
 	if !r.leads(leader) || !r.replacing.TryLock() {
 		return
