@@ -22,315 +22,435 @@ import (
 	"pier/internal/wait"
 )
 
+// retryInterval is the delay between attempts at a cluster operation, such as joining or a request to the leader.
 const retryInterval = 200 * time.Millisecond
 
-// hello is a node's answer to another node that looks for a cluster.
+// hello is how a node describes itself to another node that is looking for a cluster.
 type hello struct {
 	ID            model.NodeID
-	Address       string // that it advertises
-	Formed        bool   // it is in a cluster
-	Serves        bool   // it is ready, and its cluster has a leader
+	Address       string // the cluster address that the node advertises
+	Formed        bool   // whether the node is in a cluster
+	Serves        bool   // whether the node is ready and its cluster has a leader
 	Phase         phase
-	WasMember     bool // see identity.wasMember
-	MayForm       bool // see identity.mayForm
+	WasMember     bool // whether the node has been part of a committed Raft configuration
+	MayForm       bool // whether the node is allowed to form a new cluster
 	BootstrapVote model.NodeID
-	Nonce         string // identifies its current start, see boot
+	Nonce         string // the nonce of the current boot, which tells clones with the same ID apart
 	Traits        traits
 }
 
-// bootstrap makes this node a member: it forms a cluster with others, or joins one.
+// bootstrap makes this node a member, either by forming a new cluster or by joining an existing one.
 type bootstrap struct {
 	*node
 	votes  *voteKeeper
-	unique chan struct{} // closed when no other node was found to run with this node's identity
+	unique chan struct{} // closed after checking that no other node is running with this node's identity
 
 	unresolvedCount atomic.Int32
 }
 
 func (b *bootstrap) register(mux *http.ServeMux) {
-	handle(mux, "hello", func(context.Context, model.NodeID, struct{}) (hello, error) { return b.hello(), nil })
+	handle(mux, "hello", func(context.Context, model.NodeID, struct{}) (hello, error) {
+		return b.hello(), nil
+	})
 	handle(mux, "bootstrap-vote", b.serveVote)
 }
 
 func (b *bootstrap) hello() hello {
-	own, formed := b.identity.get(), len(b.raft.Servers()) > 0
-	_, led := b.raft.Leader()
+	own := b.identity.get()
+	formed := b.inCluster()
+	_, hasLeader := b.raft.Leader()
+
 	return hello{
-		ID: b.id, Address: b.advertise, Formed: formed, Serves: led && isClosed(b.ready),
-		Phase: own.Phase, WasMember: own.wasMember(), MayForm: own.mayForm(), BootstrapVote: own.BootstrapVote,
-		Nonce: own.Boot.Nonce, Traits: b.cfg.traits(),
+		ID:            b.id,
+		Address:       b.advertise,
+		Formed:        formed,
+		Serves:        hasLeader && b.IsReady(),
+		Phase:         own.Phase,
+		WasMember:     own.wasMember(),
+		MayForm:       own.mayForm(),
+		BootstrapVote: own.BootstrapVote,
+		Nonce:         own.Boot.Nonce,
+		Traits:        b.cfg.traits(),
 	}
 }
 
-// run forms or joins a cluster if this node is in none. It lets the node vote once that is safe, and records this start
-// in the state. It returns ErrCopied if the data directory is a copy and its original runs.
+// inCluster reports whether this node has a Raft configuration, which it gets by forming or joining a cluster.
+func (n *node) inCluster() bool { return len(n.raft.Servers()) > 0 }
+
+// run takes the node through its startup. It forms or joins a cluster if necessary, enables voting once that is safe,
+// and records this boot in the replicated state. It returns ErrCopied if the data directory was copied from a node that
+// is still running.
 func (b *bootstrap) run(ctx context.Context) error {
-	if len(b.raft.Servers()) == 0 {
+	if !b.inCluster() {
 		if err := b.formOrJoin(ctx); err != nil {
 			return err
 		}
 	}
+
 	if b.identity.get().Phase == phaseRecovered {
 		if err := b.checkOnlyCluster(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := b.checkCopied(ctx, b.id, b.identity.boots(b.advertise), proposeTimeout); err != nil {
 		return err
 	}
 	close(b.unique)
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return b.votes.run(ctx) })
-	group.Go(func() error {
-		if err := b.votes.recordBoot(ctx); err != nil {
-			return err
-		}
-		// Store the members now: trackRemovals finds a removed node by comparing with the stored members.
-		if err := b.trackRemovals(); err != nil {
-			b.log.info("can't store the list of members", "", err)
-		}
-		for {
-			changed := b.votes.changed.Wait()
-			if b.Voting() || b.identity.get().outdated() { // with an outdated disk, a node is ready before it may vote
-				close(b.ready)
-				return nil
-			}
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-changed:
-			}
-		}
-	})
+	group.Go(func() error { return b.becomeReady(ctx) })
 	return group.Wait()
 }
 
-// formOrJoin makes this node form or join a cluster. It returns when the node has a Raft configuration.
+// becomeReady records this boot in the replicated state, and marks the node as ready once it may vote. A node with an
+// outdated disk becomes ready without waiting until it may vote.
+func (b *bootstrap) becomeReady(ctx context.Context) error {
+	if err := b.votes.recordBoot(ctx); err != nil {
+		return err
+	}
+
+	// Store the members right away, because later removals are detected by comparing with the stored list.
+	if err := b.trackRemovals(); err != nil {
+		b.log.info("can't store the list of members", "", err)
+	}
+
+	for {
+		changed := b.votes.changed.Wait()
+		if b.Voting() || b.identity.get().outdated() {
+			close(b.ready)
+			return nil
+		}
+
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
+}
+
+// formOrJoin keeps trying to form or join a cluster until this node has a Raft configuration or ctx is canceled.
 func (b *bootstrap) formOrJoin(ctx context.Context) error {
 	own := b.identity.get()
 	if b.formsAlone() {
 		return b.form([]raft.Server{b.server(raft.Voter)})
 	}
+
 	if own.BootstrapVote != "" && !own.outdated() {
-		// This node was restarted after its bootstrap vote. The others may need its vote to elect their first leader.
+		// This node restarted after casting its bootstrap vote. The others may need it to elect their first leader.
 		b.votes.enableVoting(raftnet.Position{}, false)
 	}
+
 	return wait.Retry(ctx, retryInterval, func() bool {
 		err := b.tryFormOrJoin(ctx)
-		if len(b.raft.Servers()) > 0 {
+		if b.inCluster() {
 			b.joinFault.Store(nil)
 			return true
 		}
-		if b.joinFault.Store(&err); err != nil {
+
+		b.joinFault.Store(&err)
+		if err != nil {
 			b.log.info("waiting for the other nodes", "", err)
 		}
 		return false
 	})
 }
 
-// formsAlone reports whether this node forms a cluster without other nodes if it is in none.
+// formsAlone reports whether this node should form a single-node cluster, assuming that it isn't in a cluster yet.
 func (b *bootstrap) formsAlone() bool {
 	return len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && b.identity.get().mayForm()
 }
 
-// tryFormOrJoin asks the other nodes once. It returns an error if this node can't form or join a cluster yet.
+// tryFormOrJoin makes one attempt to form or join a cluster. Its error says why that isn't possible yet.
 //
-// A cluster forms only if all nodes in Join answer, and it includes them all. Otherwise some could form a second
-// cluster while the others are down, or split their votes so that no cluster forms.
+// A new cluster forms only when all nodes in Config.Join respond, and it includes all of them. Otherwise some nodes
+// could form a second cluster while the rest are down, or split their votes so that no cluster ever forms.
 func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 	greetings := b.greet(ctx, b.seeds())
-	found := b.othersIn(greetings)
-	if slices.ContainsFunc(found, func(g greeting) bool { return g.Formed }) {
-		return b.requestJoin(ctx, found)
+	others := b.othersIn(greetings)
+	if slices.ContainsFunc(others, func(g greeting) bool { return g.Formed }) {
+		return b.requestJoin(ctx, others)
 	}
+
 	if silent := silentIn(greetings, b.cfg.BootstrapExpect); len(silent) > 0 {
 		return fmt.Errorf("no answer from %s; a new cluster needs all nodes in the setting join, "+
 			"and each must listen there (--cluster-listen)", strings.Join(silent, ", "))
 	}
-	all := append(slices.Clone(found), greeting{hello: b.hello(), at: b.advertise})
-	if i := slices.IndexFunc(all, func(g greeting) bool { return !g.MayForm }); i >= 0 {
-		return fmt.Errorf("the node at %s was reset and knows no cluster; let it join one with `pier cluster join`, "+
-			"or stop it and get its images back with `pier cluster recover`", all[i].at)
+
+	all := append(slices.Clone(others), greeting{hello: b.hello(), at: b.advertise})
+	if err := b.checkCanForm(all); err != nil {
+		return err
 	}
+
+	// Check the addresses before casting any vote, because a cluster with wrong addresses couldn't elect a leader.
+	for _, other := range others {
+		if err := b.checkAdvertised(ctx, other.ID, other.Address); err != nil {
+			return err
+		}
+	}
+
+	if candidate := initiator(all); candidate != b.id {
+		return b.checkVote(candidate)
+	}
+
+	return b.tryForm(ctx, others)
+}
+
+// checkCanForm returns an error that tells the operator why the given nodes can't form a cluster, or nil if they can.
+func (b *bootstrap) checkCanForm(all []greeting) error {
+	for _, g := range all {
+		if !g.MayForm {
+			return fmt.Errorf("the node at %s was reset and knows no cluster; "+
+				"let it join one with `pier cluster join`, "+
+				"or stop it and get its images back with `pier cluster recover`", g.at)
+		}
+	}
+
 	if len(all) != b.cfg.BootstrapExpect {
 		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in join); "+
 			"to form a new cluster, join must lead to all its nodes, and bootstrap-expect must be their number",
 			b.cfg.BootstrapExpect, len(all))
 	}
-	if !slices.ContainsFunc(all, func(g greeting) bool { return !g.Traits.NonVoter }) {
+
+	hasVoter := slices.ContainsFunc(all, func(g greeting) bool { return !g.Traits.NonVoter })
+	if !hasVoter {
 		return errors.New("all nodes run with --voter=false; restart at least one without it")
 	}
+
 	if len(all) == 1 && b.cfg.Capacity == 0 {
 		return errAloneAsCache
 	}
-	for _, g := range found { // before any vote, since a cluster with wrong addresses could not elect a leader
-		if err := b.checkAdvertised(ctx, g.ID, g.Address); err != nil {
-			return err
-		}
-	}
-	if first := initiator(all); first != b.id {
-		return b.checkVote(first)
-	}
-	return b.tryForm(ctx, found)
+
+	return nil
 }
 
-// checkAdvertised returns an error unless another node answers at the address that it advertises.
+// checkAdvertised returns an error unless the peer with the given ID is reachable at the address that it advertises.
 func (b *bootstrap) checkAdvertised(ctx context.Context, id model.NodeID, address string) error {
 	if address == b.advertise || !b.answersAt(ctx, id, address) {
 		return unreachable(address)
 	}
+
 	return nil
 }
 
+// server returns this node's entry for a Raft configuration.
 func (b *bootstrap) server(suffrage raft.ServerSuffrage) raft.Server {
 	return raft.Server{Suffrage: suffrage, ID: raft.ServerID(b.id), Address: raft.ServerAddress(b.advertise)}
 }
 
-// initiator returns the node that forms the cluster: the one with the lowest rank, and then the lowest ID. If some
-// nodes have already received a bootstrap vote, only they count.
+// initiator chooses the node that forms the cluster. It picks the most suitable leader, and breaks ties by the lowest
+// ID. If any nodes have already received a bootstrap vote, only those nodes are considered.
 func initiator(all []greeting) model.NodeID {
-	candidates := slices.DeleteFunc(slices.Clone(all), func(h greeting) bool {
-		return !slices.ContainsFunc(all, func(voter greeting) bool { return voter.BootstrapVote == h.ID })
-	})
+	var candidates []greeting
+	for _, g := range all {
+		hasVote := slices.ContainsFunc(all, func(voter greeting) bool { return voter.BootstrapVote == g.ID })
+		if hasVote {
+			candidates = append(candidates, g)
+		}
+	}
 	if len(candidates) == 0 {
 		candidates = all
 	}
-	return slices.MinFunc(candidates, func(a, b greeting) int {
+
+	best := slices.MinFunc(candidates, func(a, b greeting) int {
 		return cmp.Or(cmp.Compare(a.Traits.rank(), b.Traits.rank()), cmp.Compare(a.ID, b.ID))
-	}).ID
+	})
+	return best.ID
 }
 
-// tryForm forms a cluster if all others vote for this node. Each node votes only once, also after a restart, so two
-// groups with a node in common can't both form a cluster.
+// tryForm forms a cluster if all other nodes give this node their bootstrap vote. Each node votes only once, even
+// across restarts, so two groups that have a node in common can't both form a cluster.
 func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	if err := b.vote(b.id); err != nil {
 		return err
 	}
-	all := []hello{b.hello()}
-	for _, o := range others {
-		var granted hello
-		err := b.peers.callAddress(ctx, o.at, "bootstrap-vote", b.advertise, &granted)
-		if err == nil && granted.ID != o.ID {
-			err = errors.New("another node answers there now")
-		}
+
+	founders := []hello{b.hello()}
+	for _, other := range others {
+		founder, err := b.requestVote(ctx, other)
 		if err != nil {
-			return fmt.Errorf("no vote from %s to form the cluster: %w", o.at, err)
+			return fmt.Errorf("no vote from %s to form the cluster: %w", other.at, err)
 		}
-		all = append(all, granted)
+		founders = append(founders, founder)
 	}
+
 	var servers []raft.Server
-	voters := firstVoters(all, b.cfg.MaxVoters)
-	for _, n := range all {
-		s := raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(n.ID), Address: raft.ServerAddress(n.Address)}
-		if voters[n.ID] {
-			s.Suffrage = raft.Voter
+	voters := firstVoters(founders, b.cfg.MaxVoters)
+	for _, founder := range founders {
+		server := raft.Server{
+			Suffrage: raft.Nonvoter,
+			ID:       raft.ServerID(founder.ID),
+			Address:  raft.ServerAddress(founder.Address),
 		}
-		servers = append(servers, s)
+		if voters[founder.ID] {
+			server.Suffrage = raft.Voter
+		}
+		servers = append(servers, server)
 	}
+
 	return b.form(servers)
 }
 
+// requestVote asks another node for its bootstrap vote, and returns that node's current description of itself.
+func (b *bootstrap) requestVote(ctx context.Context, other greeting) (hello, error) {
+	var response hello
+	if err := b.peers.callAddress(ctx, other.at, "bootstrap-vote", b.advertise, &response); err != nil {
+		return hello{}, err
+	}
+
+	if response.ID != other.ID {
+		return hello{}, errors.New("another node answers there now")
+	}
+
+	return response, nil
+}
+
+// form stores the initial Raft configuration. It does nothing if this node already has one.
 func (b *bootstrap) form(servers []raft.Server) error {
 	err := b.raft.Bootstrap(servers)
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
+
 	return nil
 }
 
-// vote durably records this node's vote for the candidate that forms the cluster. It returns an error if this node has
-// voted for another candidate.
+// vote durably records that this node has chosen candidate to form the cluster. It returns an error if this node has
+// already voted for a different candidate.
 func (b *bootstrap) vote(candidate model.NodeID) error {
 	if b.identity.get().BootstrapVote != "" {
 		return b.checkVote(candidate)
 	}
-	err := b.identity.update(func(id *identity) { id.BootstrapVote = cmp.Or(id.BootstrapVote, candidate) })
+
+	err := b.identity.update(func(id *identity) {
+		if id.BootstrapVote == "" { // A concurrent call may have cast the vote since the check above.
+			id.BootstrapVote = candidate
+		}
+	})
 	return errors.Join(err, b.checkVote(candidate))
 }
 
-// checkVote returns an error if this node has voted for another candidate. That candidate has probably lost its disk,
-// or can't get all votes. But only the operator may undo the vote: the candidate may have moved and formed a cluster
-// that needs this node.
+// checkVote returns an error if this node has given its bootstrap vote to a node other than candidate.
+//
+// That other node has probably lost its disk, or can't collect all votes. Even so, only the operator may undo the vote,
+// because the other node may instead have moved to a new address and formed a cluster that needs this node.
 func (b *bootstrap) checkVote(candidate model.NodeID) error {
-	own := b.identity.get().BootstrapVote
-	if own == "" || own == candidate {
+	votedFor := b.identity.get().BootstrapVote
+	if votedFor == "" || votedFor == candidate {
 		return nil
 	}
+
 	return fmt.Errorf("%s has voted for node %s, which can't form the cluster any more; stop %s, delete %s and %s, "+
-		"and start it again", b.cfg.Name, own, b.cfg.Name,
+		"and start it again", b.cfg.Name, votedFor, b.cfg.Name,
 		filepath.Join(b.cfg.DataDir, identityFile), filepath.Join(b.cfg.DataDir, logFile))
 }
 
+// serveVote gives this node's bootstrap vote to the calling node, which advertises the given address.
 func (b *bootstrap) serveVote(ctx context.Context, from model.NodeID, address string) (hello, error) {
-	if len(b.raft.Servers()) > 0 {
+	if b.inCluster() {
 		return hello{}, errors.New("this node is in a cluster already")
 	}
 	if err := b.checkAdvertised(ctx, from, address); err != nil {
 		return hello{}, err
 	}
+
 	if err := b.vote(from); err != nil {
 		return hello{}, err
 	}
-	// This node was never in a cluster, so its disk can't lack votes, and it may vote in Raft's elections at once. If
-	// it first waited for the leader's configuration, no leader could ever be elected.
+
+	// This node has never been in a cluster, so its disk can't have lost any votes, and it may take part in Raft elections
+	// right away. If it waited for a configuration from the leader, the first leader could never be elected.
 	b.votes.enableVoting(raftnet.Position{}, false)
 	return b.hello(), nil
 }
 
-// requestJoin asks the nodes of a cluster to add this node, until one of them accepts: some may be cut off or removed.
-// This node has joined when it receives the leader's log.
-func (b *bootstrap) requestJoin(ctx context.Context, found []greeting) (err error) {
-	for _, h := range found {
-		if !h.Formed {
+// requestJoin asks the members of a cluster, one after another, to add this node. It tries all of them because some may
+// be partitioned or removed. The join is complete only when this node receives the leader's log.
+func (b *bootstrap) requestJoin(ctx context.Context, others []greeting) error {
+	var lastErr error
+	for _, other := range others {
+		if !other.Formed {
 			continue
 		}
-		if err = b.checkAdvertised(ctx, h.ID, h.Address); err != nil {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
-		err = b.peers.callAddress(ctx, h.at, "join", b.memberInfo(), nil)
-		cancel()
-		if err == nil {
+
+		lastErr = b.joinThrough(ctx, other)
+		if lastErr == nil {
 			return nil
 		}
-		err = fmt.Errorf("the cluster at %s doesn't accept this node yet: %w", h.at, err)
 	}
-	return err
+
+	return lastErr
 }
 
-// joinGossip contacts the members while gossip knows no other live node. Every few seconds it also tries the members
-// that seem dead: otherwise two halves of a cluster that were cut off from each other would never find each other
-// again.
-func (b *bootstrap) joinGossip(ctx context.Context) error {
-	var last time.Time
-	wait.Every(ctx, contactInterval, func() {
-		switch {
-		case !isClosed(b.unique): // a clone must not announce its address as that of the member
-		case b.identity.isRemoved() || len(b.raft.Servers()) < 2:
-		case b.gossip.Alone():
-			b.gossip.Join(b.seeds())
-		case time.Since(last) > deadMemberInterval:
-			last = time.Now()
-			for _, s := range b.raft.Servers() {
-				if h, _ := b.gossip.Hint(model.NodeID(s.ID)); h.State != gossip.Alive && model.NodeID(s.ID) != b.id {
-					b.gossip.Join([]string{string(s.Address)})
-				}
-			}
-		}
-	})
+// joinThrough asks one member of a cluster to add this node.
+func (b *bootstrap) joinThrough(ctx context.Context, member greeting) error {
+	if err := b.checkAdvertised(ctx, member.ID, member.Address); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+
+	if err := b.peers.callAddress(ctx, member.at, "join", b.memberInfo(), nil); err != nil {
+		return fmt.Errorf("the cluster at %s doesn't accept this node yet: %w", member.at, err)
+	}
+
 	return nil
 }
 
-// assignClusterID gives a new cluster its ID. It first waits for the latest state, since a new leader may not yet have
-// applied the ID that the previous leader chose.
+// joinGossip keeps this node connected to the gossip pool until ctx is canceled. While gossip knows no live peer, it
+// contacts all known addresses. Otherwise it retries the seemingly dead members every few seconds, so that the two
+// sides of a network partition find each other again.
+func (b *bootstrap) joinGossip(ctx context.Context) error {
+	var lastRetry time.Time
+	wait.Every(ctx, contactInterval, func() {
+		if !isClosed(b.unique) {
+			return // This node may be a clone, which must not announce its own address under the original's ID.
+		}
+		if b.identity.isRemoved() || len(b.raft.Servers()) < 2 {
+			return
+		}
+
+		switch {
+		case b.gossip.Alone():
+			b.gossip.Join(b.seeds())
+		case time.Since(lastRetry) > deadMemberInterval:
+			lastRetry = time.Now()
+			b.contactDeadMembers()
+		}
+	})
+
+	return nil
+}
+
+// contactDeadMembers tries to exchange gossip with each member that isn't known to be alive.
+func (b *bootstrap) contactDeadMembers() {
+	for _, server := range b.raft.Servers() {
+		id := model.NodeID(server.ID)
+		hint, _ := b.gossip.Hint(id)
+		if id != b.id && hint.State != gossip.Alive {
+			b.gossip.Join([]string{string(server.Address)})
+		}
+	}
+}
+
+// assignClusterID gives the cluster a random ID if it doesn't have one yet.
 func (r *reconciler) assignClusterID(ctx context.Context) {
-	unnamed := func() bool {
+	lacksID := func() bool {
 		id, err := r.records.ClusterID()
 		return err == nil && id == ""
 	}
-	if !unnamed() || r.reads.ReadIndex(ctx) != nil || !unnamed() {
+	if !lacksID() {
 		return
 	}
+
+	// Check again with the latest state. A new leader may not have applied the ID that its predecessor chose.
+	if err := r.reads.ReadIndex(ctx); err != nil || !lacksID() {
+		return
+	}
+
 	if err := r.records.SetClusterID(ctx, uuid.NewString()); err != nil {
 		r.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
 	}

@@ -11,65 +11,82 @@ import (
 	"pier/cluster/transport"
 )
 
-// FileReport is what CheckFiles has found.
+// FileReport lists the problems that CheckFiles found in a data directory.
 type FileReport struct {
-	// Faults keep the node from starting, or end it later.
+	// Faults are the problems that would keep the node from starting, or make it exit later.
 	Faults []error
-	// Secret says why the file with the cluster's secret can't be used.
+	// Secret is set if the file with the cluster's secret exists but can't be used.
 	Secret error
-	// JournalDamage is damage before the journal's last record. The node starts, with an outdated disk.
+	// JournalDamage is set if the Raft log's journal is damaged before its last record. The node can still start, but
+	// doesn't vote until all other voters have responded to it.
 	JournalDamage error
-	// Torn says that the node will drop the journal's last record.
+	// Torn is true if the journal's last record is invalid, as after a power failure. The node will drop that record.
 	Torn bool
-	// Outdated says why the node knew its disk to be outdated when it stopped, or is empty.
+	// Outdated gives the reason if the node already considered its disk outdated when it stopped.
 	Outdated string
 }
 
-// HasLeft reports whether the node of a data directory refuses to start with ErrLeft.
+// HasLeft reports whether the node in the data directory dir has left its cluster, so that New would return ErrLeft.
 func HasLeft(dir string) bool {
-	id, _ := loadIdentity(dir) // a damaged identity has another error
+	id, _ := loadIdentity(dir) // With a damaged identity, New fails with a different error.
 	return id.Phase == phaseLeft
 }
 
-// CheckFiles checks a stopped node's identity, secret and log.
-func CheckFiles(dir string) (r FileReport) {
+// CheckFiles checks the identity file, the secret file and every Raft log entry of the stopped node in dir.
+func CheckFiles(dir string) FileReport {
+	var r FileReport
+
 	id, err := loadIdentity(dir)
-	if err == nil && id.File == "" {
-		err = fmt.Errorf("the file %s with the node's identity is missing", identityFile)
-	}
-	_, secretErr := transport.LoadSecrets(filepath.Join(dir, secretFile))
-	if errors.Is(secretErr, os.ErrNotExist) { // a setting may name another file
-		secretErr = nil
-	}
-	r.Secret = secretErr
-	for _, err := range []error{err, r.checkLog(filepath.Join(dir, logFile))} {
-		if err != nil {
-			r.Faults = append(r.Faults, err)
-		}
+	if err != nil {
+		r.Faults = append(r.Faults, err)
+	} else if id.File == "" {
+		r.Faults = append(r.Faults, fmt.Errorf("the file %s with the node's identity is missing", identityFile))
 	}
 	r.Outdated = id.Fault
+
+	// A missing secret file isn't a problem, because the node may be configured to use a different path.
+	_, err = transport.LoadSecrets(filepath.Join(dir, secretFile))
+	if !errors.Is(err, os.ErrNotExist) {
+		r.Secret = err
+	}
+
+	if err := r.checkLog(filepath.Join(dir, logFile)); err != nil {
+		r.Faults = append(r.Faults, err)
+	}
+
 	return r
 }
 
+// checkLog records the condition of the journal in r, and returns an error unless every log entry can be read.
 func (r *FileReport) checkLog(path string) (err error) {
 	if _, err := os.Stat(path); err != nil {
 		return fmt.Errorf("the raft log is missing: %w", err)
 	}
+
 	log, err := openLog(path)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
+
 	first, err := log.FirstIndex()
 	if err != nil {
 		return err
 	}
+
+	r.JournalDamage = log.Damage()
+	r.Torn = log.Torn()
+
 	last, err := log.LastIndex()
-	for i := first; i <= last && i > 0 && err == nil; i++ {
-		if err = log.GetLog(i, new(raft.Log)); err != nil {
-			err = fmt.Errorf("entry %d of the raft log: %w", i, err)
+	if err != nil {
+		return err
+	}
+
+	for index := first; index > 0 && index <= last; index++ {
+		if err := log.GetLog(index, new(raft.Log)); err != nil {
+			return fmt.Errorf("entry %d of the raft log: %w", index, err)
 		}
 	}
-	r.JournalDamage, r.Torn = log.Damage(), log.Torn()
-	return err
+
+	return nil
 }

@@ -21,7 +21,8 @@ import (
 	"pier/internal/model"
 )
 
-// Cluster is this node's view of the cluster. Most methods come from the embedded types. Safe for concurrent use.
+// Cluster is this node's view of the cluster. Most of its methods come from the embedded types. It is safe for
+// concurrent use.
 type Cluster struct {
 	*node
 	*forwarder
@@ -33,41 +34,55 @@ type Cluster struct {
 	reconciler *reconciler
 	watch      *leaderWatch
 	disk       *diskWatch
-	killed     context.Context // ends with Kill
+	killed     context.Context // canceled by Kill
 	kill       context.CancelFunc
 }
 
-// New opens the identity, the log and the port, so that Addr is known. It returns ErrLeft if this node has left its
-// cluster or was removed, and a *boltfile.DamagedError if the log is damaged.
-func New(cfg Config, state State, records Metadata, copies ReplicaChecker) (*Cluster, error) {
+// New loads the node's identity, opens the Raft log and binds the cluster port, so that Addr is known. The node takes
+// part in the cluster once Run is called.
+//
+// New returns ErrLeft if this node has left its cluster or was removed, and a *boltfile.DamagedError if the log is
+// damaged.
+func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.log.logger = cfg.Logger
 	n.upgraded = n.hasLegacyMember()
+
 	c := &Cluster{node: n, forwarder: &forwarder{n}}
 	n.rotator = newRotator(c)
 	if err := n.open(); err != nil {
 		n.Close()
 		return nil, err
 	}
+
 	c.reader = newReader(n)
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
 	c.membership = &membership{
-		node: n, reads: c.reader, replicas: copies, left: make(chan struct{}), changeLock: make(chan struct{}, 1),
+		node:       n,
+		reads:      c.reader,
+		replicas:   replicas,
+		left:       make(chan struct{}),
+		changeLock: make(chan struct{}, 1),
 	}
+
 	c.bootstrap = &bootstrap{node: n, votes: c.voteKeeper, unique: make(chan struct{})}
 	if err := c.bootstrap.checkSettings(); err != nil {
 		n.Close()
 		return nil, err
 	}
+
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	c.disk = &diskWatch{node: n, members: c.membership}
 	n.peers.dialFailed = c.watch.dialFailed
 	c.killed, c.kill = context.WithCancel(context.Background())
+
 	return c, nil
 }
 
+// open opens the node's files and its port, and starts Raft with voting disabled. If it fails, the caller must call
+// Close to release what has been opened so far.
 func (n *node) open() error {
 	id, err := loadIdentity(n.cfg.DataDir)
 	if err != nil {
@@ -76,94 +91,156 @@ func (n *node) open() error {
 	if id.Phase == phaseLeft {
 		return ErrLeft
 	}
+
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
-	n.raft, err = raftnet.Open(raftnet.Config{
-		Log: raftlog.Config{
-			Path: logPath, Disk: n.cfg.Disk, Fatal: n.cfg.Fatal, MakeRoom: n.cfg.MakeRoom, BeforeWrite: n.cfg.beforeLogWrite,
-		},
-		State: n.state, Timeout: n.cfg.RaftTimeout,
-		TrailingLogs: n.cfg.TrailingLogs, TrailingBytes: n.cfg.TrailingBytes,
-		Address: n.addressOf, Answers: n.answers, Logger: n.cfg.Logger,
-	})
+	n.raft, err = raftnet.Open(n.raftConfig(logPath))
 	if err != nil {
 		return err
 	}
-	last, err := n.raft.Log.LastIndex()
-	if err != nil {
-		return fmt.Errorf("read the raft log: %w", err)
+
+	if err := n.beginBoot(&id); err != nil {
+		return err
 	}
-	hasEntries := last > 0 || n.state.AppliedIndex() > 0
-	if hasEntries && id.File == "" { // with a new ID, it would wait for ever to be a member
-		return fmt.Errorf("the node's identity %s is missing: restore it, or, %s", identityFile, Repair)
-	}
-	id.chooseID(hasEntries)
-	id.nextBoot()
-	n.id, id.Join = id.ID, n.cfg.Join
+
 	n.port, err = transport.New(transport.Config{
-		ID: id.ID, Listen: n.cfg.Listen, Secrets: n.cfg.Secrets,
-		Network: n.cfg.Network, Resolver: n.cfg.Resolver, Logger: n.cfg.Logger, Admit: n.admit,
+		ID:       id.ID,
+		Listen:   n.cfg.Listen,
+		Secrets:  n.cfg.Secrets,
+		Network:  n.cfg.Network,
+		Resolver: n.cfg.Resolver,
+		Logger:   n.cfg.Logger,
+		Admit:    n.admit,
 	})
 	if err != nil {
 		return err
 	}
+
 	fault, err := n.checkLog(&id, logPath)
 	if err != nil {
 		return err
 	}
 	n.identity = &identityStore{dir: n.cfg.DataDir, makeRoom: n.cfg.MakeRoom, current: id}
-	n.advertise = n.cfg.Advertise
-	if n.advertise == "" {
-		n.advertise = Reachable(n.port.Addr(), "")
-	}
-	n.peers = &peers{port: n.port, dialTimeout: n.raft.RPCTimeout(), address: n.addressOf, removed: n.setRemoved}
-	create := func() *http.Transport { return newHTTPTransport(n.peers.dial) }
-	n.peers.bulk, n.peers.control = newRotatingTransport(create), newRotatingTransport(create)
-	n.gossip, err = gossip.New(gossip.Config{
-		ID: n.id, Meta: gossip.Meta{Name: n.cfg.Name, API: n.cfg.API, Cluster: n.advertise}, Port: n.port,
-		Advertise: n.advertise, Keys: n.cfg.Secrets.GossipKeys(), Logger: n.cfg.Logger,
-	})
-	if err != nil {
+
+	if err := n.setUpPeers(); err != nil {
 		return err
 	}
+
 	if err := n.refuseEmptyMember(id); err != nil {
 		return err
 	}
+
 	if err := n.raft.Start(n.id, n.port); err != nil {
 		return err
 	}
-	if fault != "" && !n.recoveredAlone(id) { // no vote is possible before Run
+
+	// It is safe to mark the disk as outdated after Raft has started, because the node can't vote before Run.
+	if fault != "" && !n.recoveredAlone(id) {
 		n.identity.mu.Lock()
 		defer n.identity.mu.Unlock()
 		n.identity.current.setOutdated(fault)
 	}
+
 	return nil
 }
 
-// Reachable replaces an unspecified IP address in bound, such as 0.0.0.0, by the host of other, or by this machine's
-// name if other has none.
+func (n *node) raftConfig(logPath string) raftnet.Config {
+	return raftnet.Config{
+		Log: raftlog.Config{
+			Path:        logPath,
+			Disk:        n.cfg.Disk,
+			Fatal:       n.cfg.Fatal,
+			MakeRoom:    n.cfg.MakeRoom,
+			BeforeWrite: n.cfg.beforeLogWrite,
+		},
+		State:         n.state,
+		Timeout:       n.cfg.RaftTimeout,
+		TrailingLogs:  n.cfg.TrailingLogs,
+		TrailingBytes: n.cfg.TrailingBytes,
+		Address:       n.addressOf,
+		Answers:       n.answers,
+		Logger:        n.cfg.Logger,
+	}
+}
+
+// beginBoot chooses the node's ID and adds this start to its identity. It changes the identity only in memory;
+// storeBoot writes it to disk.
+func (n *node) beginBoot(id *identity) error {
+	lastIndex, err := n.raft.Log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read the raft log: %w", err)
+	}
+
+	// A node that has entries but has lost its identity would get a new ID, and then wait forever to become a member.
+	hasEntries := lastIndex > 0 || n.state.AppliedIndex() > 0
+	if hasEntries && id.File == "" {
+		return fmt.Errorf("the node's identity %s is missing: restore it, or, %s", identityFile, Repair)
+	}
+
+	id.chooseID(hasEntries)
+	id.nextBoot()
+	id.Join = n.cfg.Join
+	n.id = id.ID
+
+	return nil
+}
+
+// setUpPeers determines the address that this node advertises, and sets up RPCs and gossip on the open cluster port.
+func (n *node) setUpPeers() error {
+	n.advertise = n.cfg.Advertise
+	if n.advertise == "" {
+		n.advertise = Reachable(n.port.Addr(), "")
+	}
+
+	n.peers = &peers{port: n.port, dialTimeout: n.raft.RPCTimeout(), address: n.addressOf, removed: n.setRemoved}
+	newTransport := func() *http.Transport { return newHTTPTransport(n.peers.dial) }
+	n.peers.bulk = newRotatingTransport(newTransport)
+	n.peers.control = newRotatingTransport(newTransport)
+
+	var err error
+	n.gossip, err = gossip.New(gossip.Config{
+		ID:        n.id,
+		Meta:      gossip.Meta{Name: n.cfg.Name, API: n.cfg.API, Cluster: n.advertise},
+		Port:      n.port,
+		Advertise: n.advertise,
+		Keys:      n.cfg.Secrets.GossipKeys(),
+		Logger:    n.cfg.Logger,
+	})
+	return err
+}
+
+// Reachable turns the host:port address of a listener into one that other machines can dial. If bound has a wildcard IP
+// address such as 0.0.0.0, Reachable substitutes the host from the address other or, failing that, this machine's host
+// name. Any other address is returned unchanged.
 func Reachable(bound, other string) string {
 	host, port, err := net.SplitHostPort(bound)
-	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsUnspecified() {
+	if err != nil || !net.ParseIP(host).IsUnspecified() {
 		return bound
 	}
-	if host, _, err = net.SplitHostPort(other); err != nil || host == "" {
-		host, err = os.Hostname()
+
+	otherHost, _, err := net.SplitHostPort(other)
+	if err == nil && otherHost != "" {
+		return net.JoinHostPort(otherHost, port)
 	}
+
+	hostname, err := os.Hostname()
 	if err != nil {
 		return bound
 	}
-	return net.JoinHostPort(host, port)
+
+	return net.JoinHostPort(hostname, port)
 }
 
-// answers reports whether a member answers a status call within a second.
+// answers reports whether a member responds to a status request within a second.
 func (n *node) answers(id model.NodeID) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	_, err := n.report(ctx, id)
 	return err == nil
 }
 
-// Close releases the port and the log. Call it after Run, or instead of it. It may be called more than once.
+// Close releases the cluster port and the Raft log. Call it after Run has returned, or if Run is never called. It is
+// safe to call Close more than once.
 func (n *node) Close() {
 	if n.gossip != nil {
 		n.gossip.Kill()
@@ -174,43 +251,54 @@ func (n *node) Close() {
 	if n.port != nil {
 		n.port.Close()
 	}
+
 	n.cfg.Resolver.Close()
 }
 
+// handler routes requests from other nodes to the RPCs of this package, or else to Config.PeerHandler.
 func (c *Cluster) handler() http.Handler {
-	mux := http.NewServeMux()
-	for _, part := range []interface{ register(*http.ServeMux) }{
+	parts := []interface{ register(*http.ServeMux) }{
 		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch, c.disk,
-	} {
+	}
+
+	mux := http.NewServeMux()
+	for _, part := range parts {
 		part.register(mux)
 	}
 	mux.Handle("/", c.cfg.PeerHandler)
+
 	return mux
 }
 
-// storeBoot stores this boot before the node announces it. New doesn't store it: the disk remembers only maxFormerBoots
-// boots, so many failed starts would push out the one that other nodes know. They would then treat the disk as
-// outdated.
+// storeBoot writes the current boot to the identity file before the node announces it to others.
+//
+// This happens in Run and not in New because the file remembers only maxFormerBoots boots. A long series of failed
+// starts would push out the boot that the other nodes know, and they would then treat this disk as outdated.
 func (n *node) storeBoot() error {
-	err := n.identity.update(func(*identity) {})
-	if boltfile.IsFull(err) { // at the next start, other nodes will find this disk outdated
+	err := n.identity.save()
+	if boltfile.IsFull(err) {
+		// A node must be able to start on a full disk. At its next start, the others will find its disk outdated.
 		n.cfg.Logger.Warn("the disk has no room for this node's identity", "err", err)
 		return nil
 	}
+
 	return err
 }
 
-// Run takes part in the cluster until ctx ends. Then it transfers leadership and stops. When it returns, its goroutines
-// have ended. Each Run is another boot of the node.
+// Run takes part in the cluster until ctx is canceled. It then hands over leadership, shuts down, and returns once all
+// its goroutines have exited. Each call counts as one boot of the node.
 //
-// Run returns ErrLeft after Leave. It stops with ErrCopied, ErrOtherCluster, ErrSecretDiffers or ErrNewCluster if this
-// node must not take part with its data directory.
+// Run returns ErrLeft after a successful Leave. It stops with ErrCopied, ErrOtherCluster, ErrSecretDiffers or
+// ErrNewCluster if it finds that running with this data directory would be unsafe.
 func (c *Cluster) Run(ctx context.Context) error {
 	if err := c.storeBoot(); err != nil {
 		return err
 	}
+
+	// The goroutines don't run under ctx, because they are still needed to hand over leadership after it is canceled.
 	running, stop := context.WithCancel(c.killed)
 	defer stop()
+
 	group, running := errgroup.WithContext(running)
 	group.Go(func() error { return c.port.Run(running) })
 	group.Go(func() error { return c.raft.Run(running) })
@@ -226,6 +314,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.watch.run(running) })
 	group.Go(func() error { return c.disk.run(running) })
 	group.Go(func() error { return c.rotator.Run(running) })
+
 	select {
 	case <-ctx.Done():
 		if c.killed.Err() == nil {
@@ -235,38 +324,47 @@ func (c *Cluster) Run(ctx context.Context) error {
 		c.gossip.Leave()
 	case <-running.Done():
 	}
+
 	err := c.raft.Shutdown()
 	stop()
-	failed := group.Wait()
-	if !errors.Is(failed, context.Canceled) && !errors.Is(failed, raft.ErrRaftShutdown) {
-		err = errors.Join(err, failed)
+
+	groupErr := group.Wait()
+	causedByShutdown := errors.Is(groupErr, context.Canceled) || errors.Is(groupErr, raft.ErrRaftShutdown)
+	if !causedByShutdown {
+		err = errors.Join(err, groupErr)
 	}
 	c.raft.Wait()
+
 	if isClosed(c.left) {
 		return ErrLeft
 	}
 	if err != nil {
 		return fmt.Errorf("this node no longer takes part in the cluster: %w", err)
 	}
+
 	return nil
 }
 
-// resign transfers leadership, so that the others needn't wait for an election, and leaves gossip.
+// resign prepares a graceful shutdown. It transfers leadership, so that the other nodes don't have to wait for an
+// election timeout, and tells them through gossip that this node is leaving.
 func (c *Cluster) resign() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*c.cfg.RaftTimeout)
 	defer cancel()
+
 	if err := c.ResignLeadership(ctx); err != nil {
 		c.cfg.Logger.Debug("leadership was not transferred; the others will elect a leader", "err", err)
 	}
+
 	c.gossip.Leave()
 }
 
-// Kill stops everything at once, as a power cut would. Run then returns.
+// Kill stops the node immediately and without notifying the other nodes, as a power failure would. Run then returns.
 func (c *Cluster) Kill() {
 	c.gossip.Kill()
 	c.port.Close()
 	c.kill()
 }
 
-// Transport sends requests to members. The host of a URL is a node's ID.
+// Transport returns an HTTP transport that sends requests to other members over the cluster port. The host in a
+// request's URL must be the ID of the target node.
 func (c *Cluster) Transport() http.RoundTripper { return c.peers }

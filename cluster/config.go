@@ -17,130 +17,177 @@ import (
 )
 
 const (
-	// secretGrace is the minimum time that a replaced secret stays valid. Access tokens of the default lifetime
-	// expire before it ends. Clients replace older ones when they are refused.
+	// secretGrace is the minimum time for which the old secret stays valid after a rotation. Access tokens with the
+	// default lifetime expire sooner than that. A client with a longer-lived token gets a new one when it is rejected.
 	secretGrace = 6 * time.Minute
-	// voterDelay is how long a node must be alive to become a voter. With fewer than three voters, or an even number, a
-	// new node needn't wait. A dead voter is replaced after the same time.
+
+	// voterDelay is how long a node must be alive before it becomes a voter, and how long a voter must be dead before it
+	// is replaced. A new node doesn't have to wait while the number of voters is even or less than three.
 	voterDelay = 10 * time.Second
 )
 
-// State is what commands are applied to.
+// State is the replicated state machine to which committed commands are applied.
 type State interface {
 	raftnet.State
-	// WaitApplied waits until AppliedIndex is at least index.
+
+	// WaitApplied blocks until AppliedIndex is at least index. It fails if ctx is canceled first.
 	WaitApplied(ctx context.Context, index uint64) error
 }
 
-// Metadata is what the cluster keeps about itself in the replicated state. Methods with a context propose commands, and
-// return model.ErrUnavailable if no leader decides in time. The others read the local state.
+// Metadata gives access to the cluster's own records in the replicated state.
+//
+// The methods that take a context propose a command, and return model.ErrUnavailable if no leader commits it in time.
+// The other methods read the local state, which may be stale.
 type Metadata interface {
 	rotation.Store
-	// Boot records a start of a node. It returns ErrOutdatedDisk if the state knows a later start, or another start with
-	// the same epoch. It returns ErrNewCluster if, after Forget, this node has joined another cluster that lacks its
-	// old images or users.
-	Boot(ctx context.Context, r model.Node) error
-	// Forget removes the record of a node.
+
+	// Boot records that a node has started. It returns ErrOutdatedDisk if the state already has a later start of that
+	// node, or a different start with the same epoch. It returns ErrNewCluster if this node was reset and has joined a
+	// different cluster, which lacks the node's former images or users.
+	Boot(ctx context.Context, record model.Node) error
+
+	// Forget deletes the record of a node.
 	Forget(ctx context.Context, id model.NodeID) error
-	// Mark records whether a node is away or draining.
+
+	// Mark records whether a node is away (down for longer than Config.RepairDelay), and whether it is drained.
 	Mark(ctx context.Context, id model.NodeID, away, draining bool) error
-	// CreateInvite stores the hash of an invite's key, and its maker.
+
+	// CreateInvite stores the hash of an invite's key, along with its expiry time and who created it.
 	CreateInvite(ctx context.Context, hash []byte, expires time.Time, by model.Inviter) error
-	// RedeemInvite uses an invite up. It returns ErrTokenExpired for an expired invite, and ErrTokenUsed for one that
-	// is unknown or was used.
+
+	// RedeemInvite consumes an invite, so that it can't be used again. It returns ErrTokenExpired if the invite has
+	// expired, and ErrTokenUsed if it is unknown or has already been used.
 	RedeemInvite(ctx context.Context, hash []byte) error
-	// Invited reports whether there is an unused invite with this hash. It may have expired.
+
+	// Invited reports whether an unused invite with this hash exists, even if it has expired.
 	Invited(hash []byte) (bool, error)
-	// SetClusterID gives the cluster its ID, unless it has one.
+
+	// SetClusterID sets the ID of the cluster. It has no effect if the cluster already has an ID.
 	SetClusterID(ctx context.Context, id string) error
-	// ClusterID returns the ID of the cluster, or "" if it has none yet.
+
+	// ClusterID returns the ID of the cluster, or "" if it hasn't been set yet.
 	ClusterID() (string, error)
-	// Nodes lists the nodes that have started in this cluster.
+
+	// Nodes returns the records of the nodes that have started in this cluster.
 	Nodes() ([]model.Node, error)
-	// Replication returns the cluster's replication settings, or false if it has none yet.
+
+	// Replication returns the cluster's replication settings, or false if they haven't been decided yet.
 	Replication() (model.Replication, bool)
+
 	// SetReplication replaces the cluster's replication settings.
 	SetReplication(ctx context.Context, settings model.Replication) error
-	// RecordedFlags returns the flags that a node has last recorded, or false if it has recorded none.
+
+	// RecordedFlags returns the replication flags that a node recorded last, or false if it has never recorded any.
 	RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
-	// RecordFlags records a node's flags, which may decide or change the replication settings. upgraded says that the
-	// cluster has run version 0.1.0.
+
+	// RecordFlags records a node's replication flags, which may decide or change the cluster's replication settings.
+	// upgraded is true if the cluster previously ran version 0.1.0.
 	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
 }
 
 // ReplicaChecker finds out which nodes have replicas of the blobs.
 type ReplicaChecker interface {
-	// Census finds out where the blobs differ from a layout, without visiting all of them. backlogs has an entry for each
-	// node that answers.
+	// Census finds the blobs whose replicas aren't where layout places them, without scanning all blobs. backlogs has an
+	// entry for each node that is responding.
 	Census(ctx context.Context, layout *placement.Layout, backlogs map[model.NodeID]model.Backlog) placement.Census
-	// Stranded visits all blobs, and finds those that a departure would leave with too few replicas.
+
+	// Stranded scans all blobs, and finds those that would have too few replicas without the departing nodes.
 	Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error)
-	// SetLeaving makes pushes and other nodes ignore this node's copies, or rely on them again.
+
+	// SetLeaving sets whether this node is about to leave. While it is, pushes and other nodes don't count its replicas.
 	SetLeaving(leaving bool)
 }
 
-// Figures are statistics of a node's blobs and disk.
+// Figures holds statistics about a node's blobs and its disk. Sizes are in bytes.
 type Figures struct {
-	Blobs, BlobsMissing, Bytes, DiskFree         int64
-	MissingBytes, Surplus, Displaced, CacheBytes int64         // see blobsync.Stats
-	Room                                         int64         // free and cached bytes, less the reserve
-	MissingFor                                   time.Duration // how long the oldest missing blob has been missing
-	Full                                         bool          // the disk has no room for pushes
-	DiskFault                                    string        // why the disk takes no pushes although it has room
-	// LowOnSpace says that the node leaves new blobs to other nodes, although its disk may take small writes.
+	Blobs        int64         // number of blobs stored on the node, not counting cached blobs
+	BlobsMissing int64         // number of blobs that the node should store but doesn't have yet
+	Bytes        int64         // total size of the stored blobs
+	DiskFree     int64         // free space on the disk, including the space that cached blobs take
+	MissingBytes int64         // total size of the missing blobs
+	Surplus      int64         // number of blobs that the node keeps only until the responsible nodes have them
+	Displaced    int64         // number of blobs that other nodes keep because this node is out of space
+	CacheBytes   int64         // total size of the cached blobs
+	Room         int64         // space for new blobs: free space plus cached blobs, minus the reserve
+	MissingFor   time.Duration // how long the oldest missing blob has been missing
+	Full         bool          // whether the disk is too full to accept pushes
+	DiskFault    string        // why the disk can't accept pushes although it has free space, or ""
+
+	// LowOnSpace is true if the node leaves new blobs to other nodes, although its disk may still accept small writes.
 	LowOnSpace bool `json:",omitempty"`
-	// Fetching says that the node is catching up on blobs, and can expect to get them.
+	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
 }
 
-// Config says how a node takes part in a cluster. It has a field for each setting. Zero selects the default.
+// Config describes how a node takes part in a cluster. Where a field has a default, its zero value selects it.
 type Config struct {
-	DataDir   string
-	Name      string
-	Listen    string // host:port of the cluster port
-	Advertise string // host:port for other nodes; "" is the bound address, with this machine's name for 0.0.0.0
-	API       string // host:port that clients use, for status
-	// Join are cluster addresses of other nodes, where this one looks for a cluster. A name stands for all its
+	// DataDir is the directory that holds the node's identity and its Raft log.
+	DataDir string
+	// Name is the node's name as operators see it.
+	Name string
+	// Listen is the host:port address to which the cluster port is bound.
+	Listen string
+	// Advertise is the host:port address at which other nodes reach the cluster port. It defaults to the bound address,
+	// with this machine's host name in place of 0.0.0.0.
+	Advertise string
+	// API is the host:port address that clients use. It is shown in the status.
+	API string
+
+	// Join lists the cluster addresses at which this node looks for other nodes. A host name stands for all its IP
 	// addresses.
 	Join []string
-	// BootstrapExpect is the number of empty nodes that form a cluster together: all in Join, and this one. With 0 and
-	// Join set, this node only joins a cluster that exists.
+	// BootstrapExpect is the number of new nodes that form a cluster together: this node and all nodes in Join. If it is
+	// 0 and Join is set, this node only joins an existing cluster.
 	BootstrapExpect int
-	// Secrets are the cluster's secrets, as SecretFile has them. OnSecrets is called when a rotation has changed them.
-	Secrets    transport.Secrets
-	SecretFile string // default: cluster.secret in DataDir
-	OnSecrets  func(transport.Secrets) error
-	Network    transport.Network
-	// Resolver finds the addresses of names; default: NewResolver. The Cluster saves and closes it.
+
+	// Secrets are the cluster's secrets, as read from SecretFile.
+	Secrets transport.Secrets
+	// SecretFile is the file that stores the secrets. It defaults to cluster.secret in DataDir.
+	SecretFile string
+	// OnSecrets, if set, is called whenever a rotation has changed the secrets.
+	OnSecrets func(transport.Secrets) error
+
+	// Network opens connections. It defaults to the machine's real network.
+	Network transport.Network
+	// Resolver resolves host names, and defaults to the result of NewResolver. The Cluster saves and closes it.
 	Resolver *transport.Resolver
 
-	// Zone, Capacity and NonVoter go into this node's record, see model.Node. A Capacity of 0 makes a cache.
+	// Zone, Capacity and NonVoter are stored in this node's record; see model.Node. A node with a Capacity of 0 is a cache
+	// node, which stores no replicas.
 	Zone     string
 	Capacity int64
 	NonVoter bool
-	// ReplicationFlags are this node's --replicas and --write-quorum. Cluster.Replication returns the values in use.
+	// ReplicationFlags holds this node's --replicas and --write-quorum flags. The cluster's settings can override them;
+	// Cluster.Replication returns the values in effect.
 	ReplicationFlags model.ReplicationOptions
 
-	RaftTimeout time.Duration // for heartbeats and elections; default 1 s
-	MaxVoters   int           // default 7
-	RepairDelay time.Duration // how long a node must be down before others copy its blobs; default 15 min
+	// RaftTimeout is Raft's heartbeat and election timeout. It defaults to one second.
+	RaftTimeout time.Duration
+	// MaxVoters limits the number of voters. It defaults to 7.
+	MaxVoters int
+	// RepairDelay is how long a node must be down before other nodes replace its replicas. It defaults to 15 minutes.
+	RepairDelay time.Duration
+	// TrailingLogs is the number of log entries that are kept after a snapshot. It defaults to 100,000.
+	TrailingLogs uint64
+	// TrailingBytes limits the total size of the log entries that are kept after a snapshot. It defaults to 64 MiB.
+	TrailingBytes int64
 
-	TrailingLogs  uint64 // log entries kept after a snapshot; default 100,000
-	TrailingBytes int64  // maximum size of these entries; default 64 MiB
-
+	// Version is the version of Pier that this node reports.
 	Version string
-	// PeerHandler answers other members' requests, except those below /cluster/.
+	// PeerHandler serves requests from other members, except for this package's RPCs under /cluster/.
 	PeerHandler http.Handler
-	Figures     func() Figures
-	// Disk is the disk of DataDir.
+	// Figures returns this node's current statistics for the status.
+	Figures func() Figures
+	// Disk is the disk that holds DataDir.
 	Disk *disk.Disk
-	// Fatal is called with an error that must end the process, such as a damaged log.
+	// Fatal is called with an error after which the process must exit, such as a damaged Raft log.
 	Fatal func(error)
-	// MakeRoom is called when a write finds the disk full, see raftlog.Config.
+	// MakeRoom is called to free up space when a write fails on a full disk; see raftlog.Config.
 	MakeRoom func(wait bool) bool
 	Logger   *slog.Logger
 
-	beforeLogWrite func() error // see raftlog.Config.BeforeWrite
+	// beforeLogWrite lets tests simulate a disk that hangs or fails; see raftlog.Config.BeforeWrite.
+	beforeLogWrite func() error
 }
 
 func (c Config) withDefaults() Config {
@@ -148,6 +195,7 @@ func (c Config) withDefaults() Config {
 	if c.Resolver == nil {
 		c.Resolver = NewResolver(c.Network, c.DataDir)
 	}
+
 	c.SecretFile = cmp.Or(c.SecretFile, filepath.Join(c.DataDir, secretFile))
 	c.Disk = cmp.Or(c.Disk, disk.New(c.DataDir, c.Logger))
 	c.RaftTimeout = cmp.Or(c.RaftTimeout, time.Second)
@@ -155,5 +203,6 @@ func (c Config) withDefaults() Config {
 	c.RepairDelay = cmp.Or(c.RepairDelay, 15*time.Minute)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 100_000)
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 64<<20)
+
 	return c
 }

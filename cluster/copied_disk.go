@@ -8,26 +8,32 @@ import (
 	"pier/internal/model"
 )
 
-// checkCopied returns ErrCopied if two nodes run with copies of one disk: they would vote twice. If node id has a new
-// address, it asks whether the original still runs at the old address. The disk needn't look outdated: the clone of a
-// virtual machine has the same inodes. Only clones of a registry of one node may run, so that they can be invited.
+// checkCopied returns ErrCopied if two processes are running with copies of the same disk, which would let one member
+// vote twice. When the node with the given ID starts at a new address, checkCopied looks for the original at the old
+// address. Checking the files isn't enough, because the clone of a virtual machine even has the same inodes.
 func (n *node) checkCopied(ctx context.Context, id model.NodeID, boots bootHistory, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
+	// Clones of a single-node registry are allowed to run, so that they can be invited into a cluster.
 	if len(n.raft.Servers()) == 1 && !boots.OutdatedDisk && n.identity.get().Phase != phaseRecovered {
 		return nil
 	}
-	s, _ := n.raft.Server(id)
-	address := string(s.Address)
-	if address == "" || address == boots.Address || !n.answersAt(ctx, id, address) {
+
+	server, _ := n.raft.Server(id)
+	oldAddress := string(server.Address)
+	moved := oldAddress != "" && oldAddress != boots.Address
+	if !moved || !n.answersAt(ctx, id, oldAddress) {
 		return nil
 	}
-	var there hello
-	if err := n.peers.callAddress(ctx, address, "hello", struct{}{}, &there); err != nil {
-		return fmt.Errorf("check whether %s runs a copy of this node: %w", address, err)
+
+	var original hello
+	if err := n.peers.callAddress(ctx, oldAddress, "hello", struct{}{}, &original); err != nil {
+		return fmt.Errorf("check whether %s runs a copy of this node: %w", oldAddress, err)
 	}
-	if there.Nonce == boots.Nonce {
-		return nil // both addresses lead to the same process
+	if original.Nonce == boots.Nonce {
+		return nil // The old and the new address lead to the same process.
 	}
-	return fmt.Errorf("%s has the same identity: %w", address, ErrCopied)
+
+	return fmt.Errorf("%s has the same identity: %w", oldAddress, ErrCopied)
 }

@@ -14,7 +14,7 @@ import (
 	"pier/internal/units"
 )
 
-// departure is a plan to do without some nodes. Nodes send it to the leader as JSON.
+// departure is a plan to stop or remove some nodes. Nodes send it to the leader as JSON.
 type departure struct {
 	Nodes []model.NodeID
 	// Permanent says that the nodes are removed from the cluster, and not just stopped.
@@ -31,7 +31,7 @@ func (d departure) includes(n model.Node) bool { return slices.Contains(d.Nodes,
 
 // replicaCheck says how assess examines the replicas. The zero value accepts one remaining replica of each blob.
 type replicaCheck struct {
-	skip        bool // only pushes matter for now
+	skip        bool // don't examine the replicas, and only check that pushes would work
 	trustCensus bool // don't visit all blobs if the census shows that enough replicas remain
 	durable     bool // each blob must keep as many replicas as a push waits for
 	verify      bool // nodes verify the blobs of which they would have the last replica
@@ -42,7 +42,7 @@ type assessment struct {
 	status   Status
 	pushes   error // why pushes would fail: ErrWouldLoseQuorum or ErrWouldStopPushes
 	stranded placement.Stranded
-	// unconfirmed names the nodes without whose replicas it isn't known whether pulls would work.
+	// unconfirmed names the nodes that must confirm their replicas before it is known whether pulls would work.
 	unconfirmed []string
 }
 
@@ -59,12 +59,14 @@ func (a assessment) pulls() error {
 	return fmt.Errorf("%w: %d, such as %v", ErrLastCopy, a.stranded.Blobs, a.stranded.Examples)
 }
 
-// assess answers what would still work without some nodes. CheckStop, Drain, Leave and Remove all decide by it. Drained
-// nodes count as stopped, because their operators were told that they can stop them.
+// assess determines whether pushes and pulls would still work after a departure. CheckStop, Drain, Leave and Remove all
+// base their decisions on it. Drained nodes count as stopped, because their operators were told that they can stop
+// them.
 //
 // It returns ErrNodeUnknown if a node isn't a member, and the errors of ReadIndex.
 func (m *membership) assess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
-	if err := m.reads.ReadIndex(ctx); err != nil { // another node may have been drained a moment ago
+	// Catch up first, because another node may have been drained a moment ago.
+	if err := m.reads.ReadIndex(ctx); err != nil {
 		return assessment{}, err
 	}
 
@@ -87,7 +89,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 			return result, ctx.Err()
 		}
 
-		// A node that is still checking its disk will soon say more than a visit of all blobs would.
+		// A node that is still checking its disk will soon know more than a scan of all blobs could find out now.
 		for _, n := range status.Nodes {
 			if after.health[n.ID].Serves && !n.IsLegacy() && slices.Contains(after.census.Unconfirmed, n.ID) {
 				result.unconfirmed = append(result.unconfirmed, n.label())
@@ -182,7 +184,8 @@ func (s scenario) checkPushes() error {
 	return fmt.Errorf("%w: a push waits for replicas in two zones, and only one zone could store it", ErrWouldStopPushes)
 }
 
-// explain adds the obstacles to an error. It returns nil if err is nil.
+// explain appends to err the reasons why other nodes can't take over from the departing ones. It returns nil if err is
+// nil.
 func (s Status) explain(err error, d departure) error {
 	obstacles := s.obstacles(d)
 	if err == nil || len(obstacles) == 0 {
@@ -205,7 +208,8 @@ func (s Status) obstacles(d departure) []string {
 	return obstacles
 }
 
-// obstacle says why a node can't take over from another one, in words that follow its name. It is empty if it can.
+// obstacle says why the node can't take over work from a departing node, or returns "" if it can. The result is a
+// phrase to put after the node's name, such as "has a full disk".
 func (n NodeStatus) obstacle() string {
 	switch {
 	case n.Draining && n.WaitingFor != "":
@@ -221,8 +225,9 @@ func (n NodeStatus) obstacle() string {
 	return ""
 }
 
-// CheckStop returns the reasons why pushes or pulls would fail if these nodes stopped now, or none if they can stop. It
-// reserves nothing, so the answer may change at once. It returns ErrNodeUnknown if a node isn't a member.
+// CheckStop returns the reasons why pushes or pulls would fail if the given nodes stopped now. An empty result means
+// that they can stop. Unlike Drain, it reserves nothing, so the result may be out of date immediately. It returns
+// ErrNodeUnknown if one of the nodes isn't a member.
 func (m *membership) CheckStop(ctx context.Context, nodes []model.NodeID) (reasons []string, err error) {
 	d := departure{Nodes: nodes}
 	result, err := m.assess(ctx, d, replicaCheck{trustCensus: true})

@@ -13,19 +13,23 @@ import (
 	"pier/internal/wait"
 )
 
-// deadDiskSeconds is how many seconds a disk may end no write before its node stops. Raft keeps a connection for each message
-// that it can't answer, so the node can't wait for ever.
+// deadDiskSeconds is how long a disk may go without completing any write before the node exits. The node can't wait
+// forever, because Raft holds on to a connection for every message that it can't answer.
 const deadDiskSeconds = 60
 
-// diskWatch ends this node's leadership if its disk is full, hangs or refuses writes. Such a leader blocks every
-// change. Raft alone would keep it, since heartbeats need no disk (hashicorp/raft v1.7.3, issue 503).
+// diskWatch makes this node give up leadership if its disk is full, hangs or rejects writes. Such a leader blocks every
+// change, but Raft would keep it, because heartbeats don't touch the disk (hashicorp/raft v1.7.3, issue 503).
 type diskWatch struct {
 	*node
-	members       *membership
-	stalled       time.Duration // at the last check
-	stalledChecks int           // checks in a row that found the same stall; a pause of the process counts as one
+	members *membership
 
-	warned   string // the last message about a hang
+	// stalled is how long the disk had gone without completing a write at the last check.
+	stalled time.Duration
+	// stalledChecks counts the consecutive checks that found the disk still stalled. Unlike the elapsed time, it grows by
+	// only one if the whole process is suspended for a while.
+	stalledChecks int
+
+	warned   string // the last warning that was logged about a hanging disk
 	warnedAt time.Time
 }
 
@@ -38,16 +42,21 @@ func (w *diskWatch) register(mux *http.ServeMux) {
 	})
 }
 
+// run checks the disk once a second until ctx is canceled.
 func (w *diskWatch) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
 		load := w.cfg.Disk.Load()
-		if w.stalledChecks++; load.Stalled <= w.stalled {
+		if load.Stalled > w.stalled {
+			w.stalledChecks++
+		} else {
 			w.stalledChecks = 0
 		}
 		w.stalled = load.Stalled
+
 		switch {
 		case w.cfg.Disk.Failure() != nil:
-			if w.raft.Leading() { // the log refuses the entry, so Raft steps down
+			if w.raft.Leading() {
+				// Writing the barrier to the log fails, which makes Raft step down.
 				_ = w.raft.Await(ctx, w.raft.Barrier(time.Second))
 			}
 		case load.Waiting >= disk.HangTime:
@@ -56,106 +65,141 @@ func (w *diskWatch) run(ctx context.Context) error {
 			w.yieldWithoutSpace(ctx)
 		}
 	})
+
 	return nil
 }
 
-// handleHang makes another node lead, and ends this node if no write ends any more. It does neither unless the other
-// voters can go on without this node: their disks may be just as slow.
+// handleHang reacts to a hanging disk. It asks another voter to take over as leader, and stops this node if the disk
+// no longer completes any writes. It does neither unless the other voters can carry on without this node, because their
+// disks may be just as slow.
 func (w *diskWatch) handleHang(ctx context.Context) {
 	hang := w.cfg.Disk.Hang()
-	others, voters := w.otherWriters(ctx)
+	writers, voters := w.otherWriters(ctx)
+	if hang == nil {
+		return
+	}
+
+	othersHaveMajority := 2*len(writers) > voters
+	diskIsDead := w.stalledChecks >= deadDiskSeconds && w.stalled >= deadDiskSeconds*time.Second
+
 	switch {
-	case hang == nil:
-	case 2*len(others) <= voters:
+	case !othersHaveMajority:
 		w.warn("the disk hangs; pushes wait until it answers", hang)
 	case w.raft.Leading():
 		w.warn("the disk hangs, so another node has to lead", hang)
-		asking, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		_ = w.peers.call(asking, others[0], "take-over", struct{}{}, nil) // the next check tries again
-	case w.stalledChecks >= deadDiskSeconds && w.stalled >= deadDiskSeconds*time.Second:
+		w.requestTakeOver(ctx, writers[0])
+	case diskIsDead:
 		w.cfg.Fatal(fmt.Errorf("%w, and no other write ends either; %s", hang, disk.Remedy(hang)))
 	default:
 		w.warn("the disk hangs; the other nodes go on without this one", hang)
 	}
 }
 
-// warn logs a message once for each hang.
+// requestTakeOver asks a voter to start an election. It ignores failures, because the next disk check tries again.
+func (w *diskWatch) requestTakeOver(ctx context.Context, voter model.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	_ = w.peers.call(ctx, voter, "take-over", struct{}{}, nil)
+}
+
+// warn logs a warning about a hanging disk, unless it would repeat the last warning about the same hang.
 func (w *diskWatch) warn(message string, hang error) {
-	began := time.Now().Add(-w.cfg.Disk.Load().Waiting)
-	if message != w.warned || began.After(w.warnedAt) {
-		w.warned, w.warnedAt = message, time.Now()
-		w.cfg.Logger.Warn(message, "err", hang)
+	hangBegan := time.Now().Add(-w.cfg.Disk.Load().Waiting)
+	if message == w.warned && !hangBegan.After(w.warnedAt) {
+		return
 	}
+
+	w.warned = message
+	w.warnedAt = time.Now()
+	w.cfg.Logger.Warn(message, "err", hang)
 }
 
-// yieldWithoutSpace transfers leadership to a node with free disk space. A leader that can't apply entries blocks every
-// change in the cluster.
+// yieldWithoutSpace transfers leadership to a node with free disk space, because a leader that can't apply entries
+// blocks every change in the cluster.
 func (w *diskWatch) yieldWithoutSpace(ctx context.Context) {
-	if others, _ := w.otherWriters(ctx); len(others) > 0 {
-		err := w.members.transferHere(ctx, others[0])
-		w.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", others[0], "err", err)
+	writers, _ := w.otherWriters(ctx)
+	if len(writers) == 0 {
+		return
 	}
+
+	err := w.members.transferHere(ctx, writers[0])
+	w.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", writers[0], "err", err)
 }
 
-// otherWriters returns the other voters that are up to date and can write. The most suitable leader comes first: one
-// with the longest log among those with the lowest rank. It also returns the number of all voters.
-func (n *node) otherWriters(ctx context.Context) (others []model.NodeID, voters int) {
+// otherWriters returns the other voters that are up to date and can write to their disks, along with the total number
+// of voters. The best candidate for leadership comes first: the list is sorted by traits.rank, then by the longest log.
+func (n *node) otherWriters(ctx context.Context) (writers []model.NodeID, voters int) {
 	reports, voters := n.voterReports(ctx)
 	for id, r := range reports {
-		if id != n.id && r.caughtUp(n.raft.CommitIndex()) && !r.WaitsForSpace && !r.DiskHangs {
-			others = append(others, id)
+		canWrite := !r.WaitsForSpace && !r.DiskHangs
+		if id != n.id && r.caughtUp(n.raft.CommitIndex()) && canWrite {
+			writers = append(writers, id)
 		}
 	}
-	slices.SortFunc(others, func(a, b model.NodeID) int {
-		x, y := reports[a], reports[b]
-		return cmp.Or(cmp.Compare(x.Traits.rank(), y.Traits.rank()), cmp.Compare(y.LastIndex, x.LastIndex))
+
+	slices.SortFunc(writers, func(a, b model.NodeID) int {
+		return cmp.Or(
+			cmp.Compare(reports[a].Traits.rank(), reports[b].Traits.rank()),
+			cmp.Compare(reports[b].LastIndex, reports[a].LastIndex),
+		)
 	})
-	return others, voters
+	return writers, voters
 }
 
-// voterReports returns the reports of the voters that answer within a second, and the number of all voters.
+// voterReports returns the status reports of the voters that respond within a second, and the total number of voters.
 func (n *node) voterReports(ctx context.Context) (reports map[model.NodeID]report, voters int) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	ids := votersOf(n.raft.Servers())
-	all, errs := make([]report, len(ids)), make([]error, len(ids))
-	parallel(ids, func(i int, id model.NodeID) { all[i], errs[i] = n.report(ctx, id) })
+	responses := make([]report, len(ids))
+	errs := make([]error, len(ids))
+	parallel(ids, func(i int, id model.NodeID) { responses[i], errs[i] = n.report(ctx, id) })
+
 	reports = make(map[model.NodeID]report)
 	for i, id := range ids {
 		if errs[i] == nil {
-			reports[id] = all[i]
+			reports[id] = responses[i]
 		}
 	}
+
 	return reports, len(ids)
 }
 
 // hasDiskTrouble reports whether this node's disk is slow or has failed.
-func (n *node) hasDiskTrouble() bool { return n.cfg.Disk.Load().Slow || n.cfg.Disk.Failure() != nil }
+func (n *node) hasDiskTrouble() bool {
+	return n.cfg.Disk.Load().Slow || n.cfg.Disk.Failure() != nil
+}
 
-// slowDisksError explains why a majority that can be reached doesn't answer a read.
+// slowDisksError means that a read failed because of slow disks, although a majority of the voters is reachable.
 type slowDisksError struct {
-	leader model.NodeID // another voter that says that it leads, or ""
+	leader model.NodeID // another voter that claims to be the leader, or ""
 }
 
 func (slowDisksError) Error() string { return "a slow disk delays the cluster" }
 
-// checkSlowDisks returns a slowDisksError if a majority of the voters answers and can write, and this node or a voter
-// has a slow disk. The cluster is then late, not cut.
+// checkSlowDisks tells a slow cluster from a partitioned one. It returns a slowDisksError if a majority of the voters
+// respond and can write, but this node or one of those voters has a slow disk.
 func (n *node) checkSlowDisks() error {
 	reports, voters := n.voterReports(context.Background())
-	writers, slow := 0, n.hasDiskTrouble()
+
 	var leader model.NodeID
+	writers := 0
+	anySlow := n.hasDiskTrouble()
 	for id, r := range reports {
 		if r.Leads && id != n.id && !r.DiskHangs {
 			leader = id
 		}
 		if r.Member && !r.WaitsForSpace {
-			writers, slow = writers+1, slow || r.DiskSlow
+			writers++
+			anySlow = anySlow || r.DiskSlow
 		}
 	}
-	if slow && 2*writers > voters {
+
+	if anySlow && 2*writers > voters {
 		return slowDisksError{leader}
 	}
+
 	return nil
 }

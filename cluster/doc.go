@@ -1,15 +1,26 @@
-// Package cluster forms or joins a cluster, puts commands into a replicated log, and changes the members. A command is
-// any byte slice that State can apply. The package knows nothing of registries.
+// Package cluster makes a node part of a Raft cluster. It forms or joins the cluster, appends commands to the
+// replicated log, provides linearizable reads, and adds and removes members. A command is any byte slice that State can
+// apply; the package knows nothing about registries.
 //
-// Each job has its own type, such as forwarder or membership. These types share node, and Cluster embeds them.
+// Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types share the
+// type node:
+//
+//   - forwarder (propose.go) sends commands to the leader.
+//   - reader (readindex.go) brings the local state up to date before a read.
+//   - bootstrap (bootstrap.go) forms a cluster or joins one.
+//   - voteKeeper (outdated_disk.go) decides when a restarted node may vote again.
+//   - membership (membership.go) carries out the operator's commands, such as drain and remove.
+//   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
+//
+// DESIGN.md gives the reasons for the main decisions.
 //
 // Invariants:
 //
-//   - A command is acknowledged only when it is on the disks of a majority.
-//   - After ReadIndex, the local state holds every command that any node had acknowledged before the call.
-//   - A node with an outdated disk doesn't vote.
-//   - The nodes that form a cluster together form only one, also when the network between them is cut.
-//   - The number of voters never shrinks by itself.
-//   - Gossip decides nothing about data. A member counts as dead only if it also fails to answer a call from the
+//   - A command is acknowledged only after a majority of the voters have it on disk.
+//   - After ReadIndex, the local state contains every command that any node had acknowledged before the call.
+//   - A node whose disk may have lost votes or log entries doesn't vote until all other voters have answered it.
+//   - Nodes that bootstrap together form a single cluster, even during a network partition.
+//   - Failures alone never reduce the number of voters.
+//   - No decision about data depends on gossip. A member counts as dead only if it also fails to answer an RPC from the
 //     leader.
 package cluster

@@ -15,18 +15,18 @@ import (
 	"pier/internal/wait"
 )
 
-// stallTime is how long no node must have been fetching blobs for a wait to count as hopeless. New uploads count as
-// being fetched only after their grace period.
+// stallTime is how long a departure waits without any node fetching blobs before it considers replication stalled. It
+// exceeds the grace period of uploads, because nodes don't report that they are fetching a new upload before then.
 const stallTime = model.UploadGrace + 2*time.Second
 
-// Drain prepares a node for a stop: it gives up leadership, and other nodes copy the blobs that only it has. It still
-// votes. Until Undrain, it gets new blobs only if too few other nodes can take them, and every other departure has to
-// be safe without it.
+// Drain prepares a node for being stopped. The node gives up leadership, and Drain waits until other nodes have copied
+// the blobs that only this node has. A drained node still votes. Until Undrain is called, it receives new blobs only if
+// too few other nodes can take them, and it counts as stopped in the safety checks for all other nodes.
 //
 // Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
-// node, and ErrCantLead if the node leads and no other node can. It returns ErrNodeUnknown if the node isn't a member.
-// ErrDeparting says that another command is draining or removing the node.
-// After any error the node is drained only if it was before.
+// node, ErrCantLead if no other node can take over its leadership, and ErrDeparting if another command is already
+// draining or removing it. It returns ErrNodeUnknown if the node isn't a member. A failed drain is rolled back, unless
+// the node was already drained before the call.
 func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) error {
 	d := departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
 
@@ -52,16 +52,18 @@ func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 	return m.records.Mark(ctx, id, m.recordOf(id).Away, false)
 }
 
-// withReservation marks the one node of a departure as drained if the cluster can do without it, and then calls do. If
-// do fails, the mark is taken back.
+// withReservation reserves the departing node by marking it as drained, provided that the cluster can do without it,
+// and then calls do. If do fails, the mark is removed again. The departure must name exactly one node.
 //
-// The leader grants one reservation at a time, so of two operators who act at once, the second is refused. Safety
-// doesn't depend on that, since leaders change: do assesses the departure again, and then sees every earlier mark.
+// The leader grants one reservation at a time, so if two operators make conflicting requests, the second is rejected.
+// Safety can't rely on that alone, because the leader may change. do must therefore assess the departure again, at
+// which point it sees every earlier reservation.
 func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
 	id := d.Nodes[0]
 	d.Coordinator = m.id
 
-	if !m.waits.begin(id, "the leader to check that the cluster can do without it") && !d.Force {
+	isFirst := m.waits.begin(id, "the leader to check that the cluster can do without it")
+	if !isFirst && !d.Force {
 		return ErrDeparting
 	}
 	defer m.waits.clear(id)
@@ -73,7 +75,7 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 
 	err := m.retry(ctx, func() error {
 		if leader, _ := m.raft.Leader(); m.recordOf(leader).IsLegacy() {
-			return m.reserveHere(ctx, d)
+			return m.reserveHere(ctx, d) // A leader that runs version 0.1.0 doesn't have the "reserve" RPC.
 		}
 		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
 	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown, ErrDeparting)
@@ -81,21 +83,33 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 		return err
 	}
 
-	if err == nil {
-		err = do()
-	}
-	if err == nil || wasDrained {
-		return err
+	if err != nil {
+		// The leader may have made the reservation even though the request failed.
+		return m.cancelReservation(ctx, id, wasDrained, err)
 	}
 
-	if failed := m.records.Mark(context.WithoutCancel(ctx), id, m.recordOf(id).Away, false); failed != nil {
-		return fmt.Errorf("%w; the node may still be drained, which `pier cluster undrain` ends", err)
+	if err := do(); err != nil {
+		return m.cancelReservation(ctx, id, wasDrained, err)
 	}
 
-	return err
+	return nil
 }
 
-// reserveHere marks the node of a departure as drained if pushes would work without it.
+// cancelReservation undrains a node after its departure has failed, unless the node was drained beforehand. It returns
+// cause, with advice added if the node couldn't be undrained.
+func (m *membership) cancelReservation(ctx context.Context, id model.NodeID, wasDrained bool, cause error) error {
+	if wasDrained {
+		return cause
+	}
+
+	if err := m.records.Mark(context.WithoutCancel(ctx), id, m.recordOf(id).Away, false); err != nil {
+		return fmt.Errorf("%w; the node may still be drained, which `pier cluster undrain` ends", cause)
+	}
+
+	return cause
+}
+
+// reserveHere marks the departing node as drained, provided that pushes would still work without it.
 func (m *membership) reserveHere(ctx context.Context, d departure) error {
 	return m.serialize(ctx, func() error {
 		result, err := m.assess(ctx, d, replicaCheck{skip: true})
@@ -107,7 +121,7 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 			return result.pushes
 		}
 
-		// Two commands must not share a reservation, because the one that fails would take it back.
+		// Two commands must not share a reservation, because a failure of either would cancel it for both.
 		id := d.Nodes[0]
 		runsAnother := func(n NodeStatus) bool { return n.ID != d.Coordinator && n.waits[id] != "" }
 		if slices.ContainsFunc(result.status.Nodes, runsAnother) && !d.Force {
@@ -118,8 +132,8 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 	})
 }
 
-// awaitVerifiedReplicas is awaitReplicas followed by a verification of the last replicas. Verifying reads whole blobs,
-// so it isn't part of each round of the wait.
+// awaitVerifiedReplicas is like awaitReplicas, but then has the remaining nodes verify each blob of which they will
+// hold the last replica. Verification reads entire blobs, so it is too expensive to repeat on every poll.
 func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, check replicaCheck) error {
 	verifying := check
 	verifying.verify = true
@@ -139,7 +153,8 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 			return err
 		}
 
-		if result.stranded.Unverified == 0 { // the rest are new uploads, which nodes verify as they receive them
+		if result.stranded.Unverified == 0 {
+			// The blobs that still lack replicas are new uploads, which nodes verify as they receive them.
 			return m.awaitReplicas(ctx, d, check)
 		}
 
@@ -155,7 +170,8 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 	id := d.Nodes[0]
 	m.waits.set(id, "other nodes to list their replicas of its blobs")
 
-	for lastFetch := time.Now(); ; {
+	lastFetch := time.Now()
+	for {
 		began := time.Now()
 		result, err := m.reassess(ctx, d, check)
 		if err != nil || result.stranded.Blobs == 0 {
@@ -167,8 +183,9 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		}
 
 		stalled := began.Sub(lastFetch) > stallTime
-		if stalled && !d.Force && !result.status.now.health[id].Serves { // nobody can copy from a node that is down
-			return result.pulls()
+		isDown := !result.status.now.health[id].Serves
+		if stalled && isDown && !d.Force {
+			return result.pulls() // Waiting won't help, because blobs can't be copied from a node that is down.
 		}
 
 		if stalled && d.Force {
@@ -180,7 +197,8 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		copying := fmt.Sprintf("other nodes to copy %s (%s)",
 			english.Plural(result.stranded.Blobs, "blob", ""), units.FormatSize(result.stranded.Bytes))
 		waitingFor := strings.Join(append([]string{copying}, result.status.obstacles(d)...), "; ")
-		if m.waits.set(id, waitingFor) {
+		changed := m.waits.set(id, waitingFor)
+		if changed {
 			m.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
 		}
 
@@ -190,7 +208,8 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 	}
 }
 
-// isFetching reports whether a node is catching up on blobs. For version 0.1.0, which doesn't say, it is a guess.
+// isFetching reports whether the node is downloading missing blobs. Version 0.1.0 doesn't report that, so the result is
+// an estimate for nodes that run it.
 func (n NodeStatus) isFetching() bool {
 	if n.IsLegacy() {
 		return n.BlobsMissing > 0 && n.obstacle() == ""
@@ -199,11 +218,13 @@ func (n NodeStatus) isFetching() bool {
 	return n.Fetching
 }
 
-// reassess is assess for a departure that has its reservation. It fails if the reservation is gone, or if pushes would
-// no longer work, for example because another node has died since.
+// reassess repeats the assessment of a departure whose node is already reserved. It returns ErrUndrained if the
+// reservation is gone. Unless the departure is forced, it also fails if pushes would no longer work, for example
+// because another node has died in the meantime.
 func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
+	// Retry, so that a leader election doesn't abort a long-running departure.
 	var result assessment
-	err := m.retry(ctx, func() (err error) { // an election must not end a long wait
+	err := m.retry(ctx, func() (err error) {
 		result, err = m.assess(ctx, d, check)
 		return err
 	}, ErrNodeUnknown, ErrNotMember)

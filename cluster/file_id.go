@@ -7,18 +7,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inodeID returns the fileID of a file with an unknown creation time. A copy that reuses the inode gets the same ID;
-// only other nodes can detect it, see bootHistory.
+// inodeID returns a fileID that consists only of the inode number, for systems that don't report creation times. A copy
+// that reuses the inode gets the same ID, so only other nodes can detect such a copy; see bootHistory.
 func inodeID(path string) (string, error) {
-	var x unix.Stat_t
-	err := unix.Stat(path, &x)
-	return fmt.Sprint(x.Ino), err
+	var stat unix.Stat_t
+	err := unix.Stat(path, &stat)
+	return fmt.Sprint(stat.Ino), err
 }
 
-// sameFile compares two fileIDs. It ignores the creation times unless both have one: they may appear only after a
-// kernel upgrade.
+// sameFile reports whether two fileIDs identify the same file. It compares creation times only if both IDs include one,
+// because creation times may have become available with a kernel upgrade.
 func sameFile(a, b string) bool {
-	inode, birth, _ := strings.Cut(a, " ")
-	otherInode, otherBirth, _ := strings.Cut(b, " ")
-	return inode == otherInode && (birth == otherBirth || birth == "" || otherBirth == "")
+	inodeA, createdA, _ := strings.Cut(a, " ")
+	inodeB, createdB, _ := strings.Cut(b, " ")
+
+	return inodeA == inodeB && (createdA == createdB || createdA == "" || createdB == "")
 }

@@ -2,5 +2,5 @@
 
 package cluster
 
-// fileID identifies a file, so that a copy in its place is recognized.
+// fileID returns a string that usually changes when the file at path is replaced by a copy.
 func fileID(path string) (string, error) { return inodeID(path) }

@@ -75,10 +75,11 @@ func (s Status) nodeProblems() []string {
 	return problems
 }
 
-// label names a member for the operator.
+// label returns the member's name for use in messages, or its ID if the name is unknown.
 func (m Member) label() string { return cmp.Or(m.Name, string(m.ID)) }
 
-// fault says why a node can't do all its work, in words that follow its name. It is empty if the node can.
+// fault says why the node isn't fully operational, or returns "" if it is. The result is a phrase to put after the
+// node's name.
 func (n NodeStatus) fault() string {
 	switch {
 	case !n.answers:
@@ -94,13 +95,13 @@ func (n NodeStatus) fault() string {
 	return ""
 }
 
-// lag says how a node lags by more than is normal during pushes, in words that follow its name. It is empty if the node
-// doesn't. newest is the highest index that any node has applied.
+// lag says in what way the node has fallen further behind than is normal during pushes, or returns "" if it hasn't. The
+// result is a phrase to put after the node's name. newest is the highest log index that any node has applied.
 func (n NodeStatus) lag(newest uint64) string {
 	switch {
 	case n.AppliedIndex+raftnet.MaxAppend < newest:
 		return "is still catching up with the Raft log"
-	case n.Away: // the placement leaves the node out, so nothing counts as missing on it
+	case n.Away: // No blobs are placed on a node that is marked as away, so BlobsMissing wouldn't show this lag.
 		return "is back, but has not been given its share of the layers yet"
 	case n.BlobsMissing > 0 && n.MissingFor > model.UploadGrace:
 		return "has yet to fetch " + english.Plural(int(n.BlobsMissing), "blob", "")
@@ -111,14 +112,19 @@ func (n NodeStatus) lag(newest uint64) string {
 
 func (f Figures) takesPushes() bool { return !f.Full && f.DiskFault == "" }
 
-// DiskFailure returns the error with which the disk has refused a write to the log or the state, or nil.
+// DiskFailure returns the error with which the disk rejected a write to the Raft log or the state. It returns nil if no
+// such write has failed.
 func (n *node) DiskFailure() error { return n.cfg.Disk.Failure() }
 
-// Alone reports whether this node has reached no majority for longer than an election takes.
-func (n *node) Alone() bool { return n.raft.Leaderless() > max(3*n.cfg.RaftTimeout, 2*time.Second) }
+// Alone reports whether this node has been without a leader for longer than an election takes, which suggests that it
+// can't reach a majority.
+func (n *node) Alone() bool {
+	return n.raft.Leaderless() > max(3*n.cfg.RaftTimeout, 2*time.Second)
+}
 
-// CheckRejoined returns an error that says what this node is still waiting for after its start: to catch up with the
-// leader and, if it is to be a voter, to vote. It asks no other node.
+// CheckRejoined returns nil once this node is fully back in service after a start: it has caught up with the leader
+// and, if it is meant to be a voter, it votes. Otherwise the error says what the node is still waiting for.
+// CheckRejoined doesn't contact other nodes.
 func (n *node) CheckRejoined() error {
 	if !n.IsReady() {
 		return errors.New("this node has not caught up with a leader yet")
@@ -129,11 +135,13 @@ func (n *node) CheckRejoined() error {
 	}
 
 	members := n.expectedHealth()
-	if !votersAfterPromotions(members, n.cfg.MaxVoters)[n.id] {
+	shouldVote := votersAfterPromotions(members, n.cfg.MaxVoters)[n.id]
+	if !shouldVote {
 		return nil
 	}
 
-	if !slices.ContainsFunc(members, func(m memberHealth) bool { return m.self && m.voter }) {
+	isVoter := slices.ContainsFunc(members, func(m memberHealth) bool { return m.self && m.voter })
+	if !isVoter {
 		return errors.New("the leader has not made this node a voter yet")
 	}
 

@@ -18,6 +18,7 @@ import (
 	"pier/internal/model"
 )
 
+// These are the files that this package keeps in the data directory.
 const (
 	identityFile = "node.json"
 	addressFile  = "addresses.json"
@@ -25,111 +26,141 @@ const (
 	secretFile   = "cluster.secret"
 )
 
-// boot is one start of a node. Epoch counts the starts, and Nonce is random.
+// boot identifies one start of a node. Epoch is incremented at every start, and Nonce is chosen at random.
 type boot struct {
 	Epoch uint64 `json:"epoch"`
 	Nonce string `json:"nonce"`
 }
 
-// maxFormerBoots bounds the former boots that a disk remembers.
+// maxFormerBoots is the number of earlier boots that the identity file remembers.
 const maxFormerBoots = 256
 
-// bootHistory is what a disk remembers of its node's boots. The epochs alone don't show that a disk is an old copy: the
-// copy counts its own starts, and soon passes the epoch that other nodes know. So each boot also has a nonce.
+// bootHistory lists the boots that a node's disk remembers. The node sends it to its peers, which use it to detect
+// that the disk is an old copy.
+//
+// Epochs alone wouldn't be enough for that: an old copy counts its own starts, and soon passes the epoch that the peers
+// know. This is why each boot also has a nonce.
 type bootHistory struct {
 	boot
-	Former       []string // nonces
-	OutdatedDisk bool     // the node knows that its disk is outdated
-	Address      string   // where the node runs
+	Former       []string // the nonces of earlier boots
+	OutdatedDisk bool     // whether the node already knows that its disk is outdated
+	Address      string   // the cluster address at which the node is running
 }
 
-// identity is what a node must remember besides its log. The fields are in one file, so that they change together.
+// identity is everything that a node must remember about itself apart from its Raft log. All fields are stored in one
+// file, so that they change atomically.
 type identity struct {
-	ID    model.NodeID `json:"id"` // may be empty until the first start, see chooseID
+	// ID is the node's ID. It may be empty until the first start; see chooseID.
+	ID    model.NodeID `json:"id"`
 	Phase phase        `json:"phase"`
 	Boot  boot         `json:"boot"`
-	// FormerBoots are the nonces of earlier boots, the newest last.
+	// FormerBoots holds the nonces of earlier boots, oldest first.
 	FormerBoots []string `json:"former_boots,omitempty"`
-	// Log is the fileID of the raft log. Another file in its place may lack votes and entries.
+
+	// Log is the fileID of the Raft log. If a different file takes the log's place, votes and entries may be missing.
 	Log string `json:"log,omitempty"`
-	// File is the fileID of this identity's own file. The file is replaced regularly while the raft log grows, and gets
-	// a new fileID each time. So File doesn't match if an old copy is restored, even in place.
+	// File is the fileID of the identity file itself. While the Raft log grows, the node regularly replaces the identity
+	// file, which changes its fileID. A restored copy therefore doesn't match, even if it overwrote the file in place.
 	File string `json:"file,omitempty"`
-	// Fault says why the disk is outdated. It is set only in phaseOutdated.
+	// Fault explains why the disk is outdated. It is set only in phaseOutdated.
 	Fault string `json:"fault,omitempty"`
-	// VotesAfter is the newest term in which this disk may lack a vote.
+	// VotesAfter is the latest term for which this disk may have lost a vote. The node votes only in later terms.
 	VotesAfter uint64 `json:"votes_after,omitempty"`
-	// Seen are the newest known boots of other nodes. With them, this node recognizes another node's outdated disk.
+	// Seen holds the latest known boot of each peer, so that this node can detect when a peer's disk is outdated.
 	Seen map[model.NodeID]boot `json:"seen,omitempty"`
-	// BootstrapVote is the node that this node has voted for to form the cluster. It never changes.
+
+	// BootstrapVote is the node that this node has chosen to form the cluster. Once set, it never changes.
 	BootstrapVote model.NodeID `json:"bootstrap_vote,omitempty"`
-	// Peers are the addresses of the members. The node looks for its cluster there, also after Forget.
+	// Peers holds the members' addresses. They are kept when the node is reset, so that it can find its cluster again.
 	Peers []string `json:"peers,omitempty"`
-	// Join is the setting join at the last start, see Dissolve.
+	// Join is the value of Config.Join at the last start. WantsOthers uses it to find newly added addresses.
 	Join []string `json:"join,omitempty"`
-	// Members are the nodes of the last committed configuration that this node saw.
+
+	// Members holds the nodes in the last committed Raft configuration that this node has seen.
 	Members map[model.NodeID]bool `json:"members,omitempty"`
-	// MembersIndex is the index of that configuration.
+	// MembersIndex is the log index of the configuration that Members was taken from.
 	MembersIndex uint64 `json:"members_index,omitempty"`
-	// Removed are former members. They are refused for ever, since an ID is never used again.
+	// Removed holds the former members. This node rejects them forever, which is safe because IDs are never reused.
 	Removed map[model.NodeID]bool `json:"removed,omitempty"`
 
-	copied bool // File didn't match when the identity was read
+	// copied is true if the identity was loaded from a copy of its file, which shows as a mismatch with File.
+	copied bool
 }
 
-// advance changes the phase.
+// advance moves the node to the phase that follows e, and clears Fault unless the disk is still outdated.
 func (id *identity) advance(e event) {
-	if id.Phase = id.Phase.after(e); !id.outdated() {
+	id.Phase = id.Phase.after(e)
+	if !id.outdated() {
 		id.Fault = ""
 	}
 }
 
-// setOutdated changes the phase to phaseOutdated. It keeps the first fault.
+// setOutdated moves the node to phaseOutdated. If a fault is already recorded, that fault is kept.
 func (id *identity) setOutdated(fault string) {
 	id.Fault = cmp.Or(id.Fault, fault)
 	id.advance(eventOutdated)
 }
 
-// successor returns the identity of a new node that replaces this one on its disk. It has no ID yet.
+// successor returns the identity of the new node that takes over this data directory after e. It inherits the peers'
+// addresses, and has no ID yet.
 func (id identity) successor(e event) identity {
 	return identity{Phase: id.Phase.after(e), Peers: id.Peers}
 }
 
 func (id identity) outdated() bool { return id.Phase == phaseOutdated }
 
-// wasMember reports whether this node was in a committed configuration. Then it must have a log. A recovered node
-// wasn't until it has looked for another cluster once.
+// wasMember reports whether this node has been part of a committed configuration, in which case it must have a Raft
+// log. For a recovered node, it is false until the node has passed its first check for a second cluster.
 func (id identity) wasMember() bool { return len(id.Members) > 0 }
 
-// mayForm reports whether this node may form a cluster. Only new nodes give a bootstrap vote, so a node that has given
-// one may go on even if its disk is outdated.
+// mayForm reports whether this node is allowed to form a new cluster.
 func (id identity) mayForm() bool {
-	return id.Phase == phaseNew || id.outdated() && id.BootstrapVote != "" && !id.wasMember()
+	if id.Phase == phaseNew {
+		return true
+	}
+
+	// Only new nodes cast a bootstrap vote, so a node that has cast one may carry on even if its disk is outdated.
+	return id.outdated() && id.BootstrapVote != "" && !id.wasMember()
 }
 
-// chooseID gives a node a new ID at each start until it has a bootstrap vote or entries. Such a node has promised
-// nothing, and its disk may be one of several clones. Only the ID that an invite has given lasts for one start.
+// chooseID gives the node a fresh ID at every start until it has cast a bootstrap vote or stored log entries. Until
+// then no other node relies on the ID, and the disk may be one of several clones. An ID that Join assigned is kept for
+// the first start.
 func (id *identity) chooseID(hasEntries bool) {
-	unbound := !hasEntries && id.BootstrapVote == "" && (id.Phase == phaseNew || id.Phase == phaseJoining)
-	if id.ID == "" || unbound && id.Boot.Epoch > 0 {
+	isNew := id.Phase == phaseNew || id.Phase == phaseJoining
+	uncommitted := isNew && !hasEntries && id.BootstrapVote == ""
+	startedBefore := id.Boot.Epoch > 0
+
+	if id.ID == "" || (uncommitted && startedBefore) {
 		*id = identity{ID: model.NodeID(uuid.NewString()), Phase: id.Phase, Peers: id.Peers}
 	}
 }
 
-// nextBoot gives this start an epoch and a nonce, and remembers the nonce of the previous start.
+// nextBoot assigns an epoch and a nonce to this start, and remembers the nonce of the previous start.
 func (id *identity) nextBoot() {
 	if id.Boot.Nonce != "" {
 		id.FormerBoots = append(id.FormerBoots, id.Boot.Nonce)
-		id.FormerBoots = slices.Clone(id.FormerBoots[max(0, len(id.FormerBoots)-maxFormerBoots):])
+		excess := max(0, len(id.FormerBoots)-maxFormerBoots)
+		id.FormerBoots = slices.Clone(id.FormerBoots[excess:])
 	}
+
 	id.Boot = boot{Epoch: id.Boot.Epoch + 1, Nonce: uuid.NewString()}
 }
 
-// loadIdentity reads the identity. A directory without one is that of a new node. So is the identity that is returned
-// with an error.
+// isPlausible reports whether a decoded identity is one that a node could have written.
+func (id identity) isPlausible() bool {
+	knownPhase := id.Phase.after(eventLeft) == phaseLeft // Every valid phase leads to phaseLeft.
+	awaitsFirstStart := id.File != "" && id.Boot.Epoch == 0
+
+	return knownPhase && (id.ID != "" || awaitsFirstStart)
+}
+
+// loadIdentity reads the identity file in dir. If the file doesn't exist, it returns the identity of a new node. If the
+// file is unreadable or damaged, it returns the identity of a new node along with the error.
 func loadIdentity(dir string) (identity, error) {
 	path := filepath.Join(dir, identityFile)
 	fresh := identity{Phase: phaseNew}
+
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return fresh, nil
@@ -137,40 +168,48 @@ func loadIdentity(dir string) (identity, error) {
 	if err != nil {
 		return fresh, fmt.Errorf("read the node's identity: %w", err)
 	}
+
 	var id identity
 	err = json.Unmarshal(data, &id)
 	id.Phase = cmp.Or(id.Phase, phaseNew)
-	known := id.Phase.after(eventLeft) == phaseLeft // every phase can end so
-	if err != nil || !known || id.ID == "" && (id.File == "" || id.Boot.Epoch > 0) {
+	if err != nil || !id.isPlausible() {
 		return fresh, fmt.Errorf("the node's identity %s is damaged: restore it, or, %s", identityFile, Repair)
 	}
+
 	file, err := fileID(path)
 	id.copied = id.File != "" && !sameFile(id.File, file)
 	return id, err
 }
 
+// writeIdentity atomically replaces the identity file in dir. It stores the new file's own fileID in the file.
 func writeIdentity(dir string, id identity) error {
-	err := disk.WriteFile(filepath.Join(dir, identityFile), func(f *os.File) (err error) {
-		if id.File, err = fileID(f.Name()); err != nil {
+	err := disk.WriteFile(filepath.Join(dir, identityFile), func(f *os.File) error {
+		file, err := fileID(f.Name())
+		if err != nil {
 			return err
 		}
+
+		id.File = file
 		return json.NewEncoder(f).Encode(id)
 	})
 	if err != nil {
 		return fmt.Errorf("write the node's identity: %w", err)
 	}
+
 	return nil
 }
 
-// identityStore is this node's identity, in memory and on disk. Safe for concurrent use.
+// identityStore keeps this node's identity in memory and on disk. It is safe for concurrent use.
 type identityStore struct {
 	dir      string
 	makeRoom func(wait bool) bool
 
-	writing sync.Mutex // held while current changes, which takes as long as the disk needs
+	// writing serializes updates. It is separate from mu so that readers never wait for the disk.
+	writing sync.Mutex
+
 	mu      sync.Mutex
-	current identity // its maps are never changed, only replaced
-	removed bool     // a member has said that this node was removed
+	current identity // Its maps are shared with readers, so they are replaced instead of modified.
+	removed bool     // whether a member has told this node that it was removed
 }
 
 func (s *identityStore) get() identity {
@@ -179,42 +218,56 @@ func (s *identityStore) get() identity {
 	return s.current
 }
 
+// boots returns the boot history that this node, running at address, announces to its peers.
 func (s *identityStore) boots(address string) bootHistory {
 	id := s.get()
 	return bootHistory{boot: id.Boot, Former: id.FormerBoots, OutdatedDisk: id.outdated(), Address: address}
 }
 
-// isRemoved reports whether this node was removed.
+// isRemoved reports whether this node was removed from the cluster.
 func (s *identityStore) isRemoved() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.removed
 }
 
-// wasRemoved reports whether another node was removed.
+// wasRemoved reports whether the peer with the given ID was removed from the cluster.
 func (s *identityStore) wasRemoved(id model.NodeID) bool { return s.get().Removed[id] }
 
-// update changes the identity durably, or not at all.
+// save writes the current identity to disk.
+func (s *identityStore) save() error {
+	return s.update(func(*identity) {})
+}
+
+// update applies edit to a copy of the identity and writes the result to disk. The change takes effect only if the
+// write succeeds.
 func (s *identityStore) update(edit func(*identity)) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	next := s.get()
-	next.Seen, next.Removed = maps.Clone(next.Seen), maps.Clone(next.Removed)
+	next.Seen = maps.Clone(next.Seen)
 	if next.Seen == nil {
 		next.Seen = make(map[model.NodeID]boot)
 	}
+	next.Removed = maps.Clone(next.Removed)
 	if next.Removed == nil {
 		next.Removed = make(map[model.NodeID]bool)
 	}
+
 	edit(&next)
+
 	err := writeIdentity(s.dir, next)
 	for boltfile.IsFull(err) && s.makeRoom(false) {
 		err = writeIdentity(s.dir, next)
 	}
-	if err == nil {
-		s.mu.Lock()
-		s.current = next
-		s.mu.Unlock()
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.mu.Lock()
+	s.current = next
+	s.mu.Unlock()
+
+	return nil
 }

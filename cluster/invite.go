@@ -22,143 +22,191 @@ import (
 )
 
 const (
-	inviteLifetime = time.Hour // by default
-	tokenPrefix    = "pier1-"
-	joinTimeout    = 30 * time.Second // to redeem an invite
-	maxJoins       = 16
-	requestTimeout = 10 * time.Second // until a joining node has sent its request
-	maxSilentJoins = 64               // connections that haven't sent their request yet
+	// inviteLifetime is how long an invite is valid by default.
+	inviteLifetime = time.Hour
+
+	tokenPrefix   = "pier1-"
+	inviteKeySize = 32
+	maxTokenSize  = 8 << 10
+
+	// joinTimeout limits how long redeeming an invite may take.
+	joinTimeout = 30 * time.Second
+	// maxJoins limits how many invites a node redeems concurrently.
+	maxJoins = 16
+	// requestTimeout is how long a joining node has to send its request after it has connected.
+	requestTimeout = 10 * time.Second
+	// maxSilentJoins limits the number of open connections from joining nodes that haven't sent their request yet.
+	maxSilentJoins = 64
 )
 
-// token is an invite: where the cluster is, the fingerprint of its secret, and a key that lets one node in.
+// token is a decoded invite. It holds the addresses of the members, the fingerprint of the cluster's secret, and a
+// random key that allows one node to join.
 type token struct {
 	Addresses   []string `json:"a"`
 	Fingerprint string   `json:"f"`
 	Key         []byte   `json:"k"`
-	Expires     int64    `json:"e"` // seconds since 1970
+	Expires     int64    `json:"e"` // Unix time in seconds
 }
 
 func newToken(addresses []string, fingerprint string, expires time.Time) token {
-	key := make([]byte, 32)
-	_, _ = rand.Read(key) // never fails, by its documentation
+	key := make([]byte, inviteKeySize)
+	_, _ = rand.Read(key) // rand.Read is documented never to fail.
+
 	return token{Addresses: addresses, Fingerprint: fingerprint, Key: key, Expires: expires.Unix()}
 }
 
+// String encodes the invite as the text that the operator copies to the new node.
 func (t token) String() string {
-	data, _ := json.Marshal(t) // can't fail: strings, bytes and a number
+	data, _ := json.Marshal(t) // Encoding strings, bytes and an integer can't fail.
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(data)
 }
 
-// keyHash is what the state keeps of an invite. It includes the fingerprints of all secrets in use. So an invite
-// becomes invalid when the secrets change: it could have been made with a stolen old secret.
+// keyHash returns the hash under which an invite is stored in the replicated state. The hash covers the fingerprints of
+// all current secrets, so changing the secrets invalidates every open invite. That is deliberate, because an invite
+// could have been created with a stolen old secret.
 func keyHash(key []byte, secrets transport.Secrets) []byte {
-	sum := sha256.Sum256(append([]byte(strings.Join(secrets.Fingerprints(), " ")+"\x00"), key...))
+	prefix := strings.Join(secrets.Fingerprints(), " ") + "\x00"
+	sum := sha256.Sum256(append([]byte(prefix), key...))
 	return sum[:]
 }
 
-func parseToken(s string, now time.Time) (token, error) {
+// parseToken decodes an invite. It returns ErrTokenInvalid or ErrTokenExpired if the invite can't be used.
+func parseToken(text string, now time.Time) (token, error) {
+	encoded, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
+	if !ok || len(encoded) > maxTokenSize {
+		return token{}, ErrTokenInvalid
+	}
+
+	data, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil {
+		return token{}, ErrTokenInvalid
+	}
+
 	var t token
-	rest, ok := strings.CutPrefix(strings.TrimSpace(s), tokenPrefix)
-	if !ok || len(rest) > 8<<10 {
+	if err := json.Unmarshal(data, &t); err != nil {
 		return t, ErrTokenInvalid
 	}
-	data, err := base64.RawURLEncoding.DecodeString(rest)
-	if err == nil {
-		err = json.Unmarshal(data, &t)
-	}
-	if err != nil || len(t.Addresses) == 0 || len(t.Key) != 32 || t.Fingerprint == "" {
+
+	if len(t.Addresses) == 0 || len(t.Key) != inviteKeySize || t.Fingerprint == "" {
 		return t, ErrTokenInvalid
 	}
 	if now.Unix() > t.Expires {
 		return t, ErrTokenExpired
 	}
+
 	return t, nil
 }
 
-// CheckToken returns ErrTokenInvalid if an invite is damaged, and ErrTokenExpired if it has expired by this node's
-// clock.
-func CheckToken(s string, now time.Time) error {
-	_, err := parseToken(s, now)
+// CheckToken validates an invite without contacting the cluster. It returns ErrTokenInvalid if the invite is malformed,
+// and ErrTokenExpired if it expired before now.
+func CheckToken(text string, now time.Time) error {
+	_, err := parseToken(text, now)
 	return err
 }
 
-// Invite returns a token that lets one node join until it expires, its maker's login ends, or the secret is replaced.
-// It returns rotation.ErrRotating while the secret is being replaced, and the errors of ReadIndex.
+// Invite creates a token that allows one node to join the cluster, and returns it with its expiry time. A ttl of 0
+// means one hour. The token becomes invalid early if its creator's credentials expire or are revoked, or if the
+// cluster's secret is rotated.
+//
+// Invite returns rotation.ErrRotating while a rotation is in progress, and the errors of ReadIndex.
 func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inviter) (string, time.Time, error) {
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return "", time.Time{}, err
 	}
+
 	secrets, err := m.rotator.SecretsForInvite()
 	if err != nil {
 		return "", time.Time{}, err
 	}
-	expires := time.Now().Add(cmp.Or(ttl, inviteLifetime))
+
 	addresses := []string{m.advertise}
-	for _, o := range m.Members() {
-		if !o.Self && o.State == gossip.Alive {
-			addresses = append(addresses, o.Cluster)
+	for _, member := range m.Members() {
+		if !member.Self && member.State == gossip.Alive {
+			addresses = append(addresses, member.Cluster)
 		}
 	}
-	t := newToken(addresses, transport.Fingerprint(secrets[0]), expires)
-	if err := m.records.CreateInvite(ctx, keyHash(t.Key, secrets), expires, by); err != nil {
+
+	expires := time.Now().Add(cmp.Or(ttl, inviteLifetime))
+	invite := newToken(addresses, transport.Fingerprint(secrets[0]), expires)
+	if err := m.records.CreateInvite(ctx, keyHash(invite.Key, secrets), expires, by); err != nil {
 		return "", time.Time{}, err
 	}
-	return t.String(), expires, nil
+
+	return invite.String(), expires, nil
 }
 
-// checkInvite returns ErrTokenUsed if there is no such invite. It writes nothing to the log, since any host that
-// reaches the port can try.
+// checkInvite returns ErrTokenUsed if no invite has the given hash. It doesn't write to the Raft log, because anyone
+// who can reach the cluster port can trigger it.
 func (m *membership) checkInvite(ctx context.Context, hash []byte) error {
-	known, err := m.records.Invited(hash)
-	if err == nil && !known {
-		if err = m.reads.ReadIndex(ctx); err == nil { // another node may have made it a moment ago
-			known, err = m.records.Invited(hash)
-		}
+	exists, err := m.records.Invited(hash)
+	if err != nil {
+		return err
 	}
-	if err == nil && !known {
-		err = ErrTokenUsed
+	if exists {
+		return nil
 	}
-	return err
+
+	// Another node may have created the invite a moment ago, so catch up and look again.
+	if err := m.reads.ReadIndex(ctx); err != nil {
+		return err
+	}
+
+	exists, err = m.records.Invited(hash)
+	if err != nil {
+		return err
+	}
+	if !exists {
+		return ErrTokenUsed
+	}
+
+	return nil
 }
 
-// redeemInvite uses up an invite. It returns the secrets and addresses that a node needs to join the cluster.
+// redeemInvite consumes an invite, and returns the secrets and addresses that the new node needs to join the cluster.
 func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, error) {
-	before, err := m.rotator.SecretsForInvite()
+	secretsBefore, err := m.rotator.SecretsForInvite()
 	if err != nil {
 		return joinReply{}, err
 	}
-	hash := keyHash(key, before)
+
+	hash := keyHash(key, secretsBefore)
 	if err := m.checkInvite(ctx, hash); err != nil {
 		return joinReply{}, err
 	}
 	if err := m.records.RedeemInvite(ctx, hash); err != nil {
 		return joinReply{}, err
 	}
-	// The invite was redeemed through the log, so this node now knows of all steps of the rotation before that.
+
+	// Redeeming went through the Raft log, so this node now knows of any earlier rotation that invalidated the invite.
 	secrets, err := m.rotator.SecretsForInvite()
-	if err == nil && !slices.Equal(secrets.Fingerprints(), before.Fingerprints()) {
-		err = ErrTokenUsed
-	}
 	if err != nil {
 		return joinReply{}, err
 	}
-	id, err := m.records.ClusterID()
+	if !slices.Equal(secrets.Fingerprints(), secretsBefore.Fingerprints()) {
+		return joinReply{}, ErrTokenUsed
+	}
+
+	clusterID, err := m.records.ClusterID()
 	if err != nil {
 		return joinReply{}, err
 	}
+
 	peers := []string{m.advertise}
-	for _, s := range m.raft.Servers() {
-		if string(s.Address) != m.advertise {
-			peers = append(peers, string(s.Address))
+	for _, server := range m.raft.Servers() {
+		if string(server.Address) != m.advertise {
+			peers = append(peers, string(server.Address))
 		}
 	}
-	return joinReply{Secrets: secrets, ClusterID: id, Peers: peers}, nil
+
+	return joinReply{Secrets: secrets, ClusterID: clusterID, Peers: peers}, nil
 }
 
+// joinRequest is the message with which a new node redeems its invite.
 type joinRequest struct {
 	Key []byte `json:"key"`
 }
 
+// joinReply is the response to a joinRequest. If Refused is set, the other fields are empty.
 type joinReply struct {
 	Refused   *remoteError `json:"refused,omitempty"`
 	Secrets   [][]byte     `json:"secrets,omitempty"`
@@ -166,81 +214,103 @@ type joinReply struct {
 	Peers     []string     `json:"peers,omitempty"`
 }
 
-func redeem(ctx context.Context, n transport.Network, address string, t token) (joinReply, error) {
+// redeem presents an invite to the member at address, and returns the member's response. It runs on the new node.
+func redeem(ctx context.Context, network transport.Network, address string, invite token) (joinReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	var reply joinReply
-	conn, err := transport.DialJoin(ctx, n, address, t.Fingerprint)
+
+	conn, err := transport.DialJoin(ctx, network, address, invite.Fingerprint)
 	if err != nil {
-		return reply, err
+		return joinReply{}, err
 	}
 	defer func() { _ = conn.Close() }()
+
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
-	if err := json.NewEncoder(conn).Encode(joinRequest{Key: t.Key}); err != nil {
-		return reply, err
+
+	if err := json.NewEncoder(conn).Encode(joinRequest{Key: invite.Key}); err != nil {
+		return joinReply{}, err
 	}
+
+	var reply joinReply
 	if err := json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&reply); err != nil {
 		return reply, fmt.Errorf("read the answer: %w", err)
 	}
 	if reply.Refused != nil {
 		return reply, reply.Refused
 	}
+
 	return reply, nil
 }
 
-// redeemFunc uses up the invite with a key.
+// redeemFunc consumes the invite with the given key, and returns the response for the new node.
 type redeemFunc func(ctx context.Context, key []byte) (joinReply, error)
 
-// serveInvites answers nodes that join by an invite until ctx ends, a bounded number at a time. A connection takes one
-// of the slots only after it has sent its request: any host that reaches the port can open connections and send
-// nothing.
-func serveInvites(ctx context.Context, lis net.Listener, redeem redeemFunc) error {
-	stop := context.AfterFunc(ctx, func() { _ = lis.Close() })
+// serveInvites serves nodes that redeem an invite, until ctx is canceled. It handles at most maxJoins requests at a
+// time. A connection counts toward that limit only after it has sent its request, because anyone who can reach the port
+// could otherwise block all joins with idle connections.
+func serveInvites(ctx context.Context, listener net.Listener, redeem redeemFunc) error {
+	stop := context.AfterFunc(ctx, func() { _ = listener.Close() })
 	defer stop()
-	var conns sync.WaitGroup
-	defer conns.Wait()
+
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+
 	silent := limits.Pool{Size: maxSilentJoins}
 	slots := make(chan struct{}, maxJoins)
 	for {
-		conn, err := lis.Accept()
+		conn, err := listener.Accept()
 		if err != nil {
 			return nil
 		}
-		from, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-		// A full pool closes its oldest connection, so connections are added in the order of their arrival.
-		lease, err := silent.Acquire(ctx, limits.SourceKey(from), 1, limits.NewConn(conn))
+
+		// A full pool closes its oldest connection, so connections must be added here, in the order in which they arrive.
+		host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
+		permit, err := silent.Acquire(ctx, limits.SourceKey(host), 1, limits.NewConn(conn))
 		if err != nil {
 			_ = conn.Close()
 			continue
 		}
-		conns.Go(func() {
+
+		handlers.Go(func() {
 			defer func() { _ = conn.Close() }()
-			_ = conn.SetDeadline(time.Now().Add(requestTimeout))
-			var req joinRequest
-			err = json.NewDecoder(io.LimitReader(conn, 64<<10)).Decode(&req)
-			lease.Release()
+
+			request, err := readJoinRequest(conn)
+			permit.Release()
 			if err != nil {
 				return
 			}
+
 			select {
 			case slots <- struct{}{}:
 				defer func() { <-slots }()
-				answerInvite(ctx, conn, req.Key, redeem)
-			default:
+				answerInvite(ctx, conn, request.Key, redeem)
+			default: // Too many joins are in progress, so the connection is closed without a response.
 			}
 		})
 	}
 }
 
+func readJoinRequest(conn net.Conn) (joinRequest, error) {
+	_ = conn.SetDeadline(time.Now().Add(requestTimeout))
+
+	var request joinRequest
+	err := json.NewDecoder(io.LimitReader(conn, 64<<10)).Decode(&request)
+	return request, err
+}
+
+// answerInvite redeems the invite with the given key, and writes the outcome to conn.
 func answerInvite(ctx context.Context, conn net.Conn, key []byte, redeem redeemFunc) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
+
 	reply, err := redeem(ctx, key)
 	if err != nil {
 		reply = joinReply{Refused: newRemoteError(err)}
 	}
+
 	_ = json.NewEncoder(conn).Encode(reply)
 }

@@ -20,175 +20,228 @@ import (
 	"pier/internal/model"
 )
 
+// stagedFile is the file in the data directory that holds a stagedJoin until FinishJoin applies it.
 const stagedFile = "join.json"
 
-// JoinConfig describes the node that joins a cluster by an invite.
+// JoinConfig describes a node that joins a cluster with an invite.
 type JoinConfig struct {
-	DataDir, Token, Advertise string
-	Network                   transport.Network
+	DataDir   string
+	Token     string // the invite, as returned by Cluster.Invite
+	Advertise string // the cluster address of the joining node
+	Network   transport.Network
 }
 
-// Joined describes the node after joining.
+// Joined is the result of Join: the node's new ID, and the ID of the cluster that invited it.
 type Joined struct {
 	ID        model.NodeID
 	ClusterID string
 }
 
-// stagedJoin is the identity and the secrets that a node gets by joining. It is durable before any old data is deleted.
+// stagedJoin holds the identity and the secrets that a node will use from its next start. It is written to disk before
+// any of the node's old data is deleted.
 type stagedJoin struct {
 	Identity identity `json:"identity"`
-	Secrets  [][]byte `json:"secrets"` // none if the node keeps its secrets
+	Secrets  [][]byte `json:"secrets"` // empty if the node keeps its current secrets
 }
 
-// Join uses an invite and stores the node's new ID and secrets in DataDir. They take effect at the next start, when
-// FinishJoin replaces the old ones.
+// Join redeems an invite, and stores the node's new ID and the cluster's secrets in cfg.DataDir. They take effect at
+// the next start, when FinishJoin replaces the old ones.
 //
-// Join returns ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed or ErrOwnInvite if it can't use the invite, and
-// rotation.ErrRotating while the cluster's secret is being replaced.
+// Join returns ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed or ErrOwnInvite if the invite can't be used, and
+// rotation.ErrRotating while the cluster's secret is being rotated.
 func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
-	t, err := parseToken(cfg.Token, time.Now())
+	invite, err := parseToken(cfg.Token, time.Now())
 	if err != nil {
 		return Joined{}, err
 	}
-	if t.Addresses[0] == cfg.Advertise {
+	if invite.Addresses[0] == cfg.Advertise {
 		return Joined{}, ErrOwnInvite
 	}
-	var reply joinReply
-	var failed []error
-	for _, address := range t.Addresses {
-		if reply, err = redeem(ctx, cfg.Network, address, t); err == nil {
-			break
-		}
-		failed = append(failed, fmt.Errorf("%s: %w", address, err))
-	}
+
+	reply, err := redeemAtAny(ctx, cfg.Network, invite)
 	if err != nil {
-		return Joined{}, fmt.Errorf("join: %w", errors.Join(failed...))
+		return Joined{}, fmt.Errorf("join: %w", err)
 	}
-	old, _ := loadIdentity(cfg.DataDir) // the node is replaced in any case
-	next := stagedJoin{Identity: old.successor(eventReset), Secrets: reply.Secrets}
-	next.Identity.ID, next.Identity.Peers = model.NodeID(uuid.NewString()), reply.Peers
-	if err := stage(cfg.DataDir, next); err != nil {
+
+	old, _ := loadIdentity(cfg.DataDir) // A damaged identity doesn't matter, because it is about to be replaced.
+	next := old.successor(eventReset)
+	next.ID = model.NodeID(uuid.NewString())
+	next.Peers = reply.Peers
+
+	if err := stage(cfg.DataDir, stagedJoin{Identity: next, Secrets: reply.Secrets}); err != nil {
 		return Joined{}, err
 	}
-	return Joined{ID: next.Identity.ID, ClusterID: reply.ClusterID}, nil
+
+	return Joined{ID: next.ID, ClusterID: reply.ClusterID}, nil
 }
 
-func stage(dir string, s stagedJoin) error {
+// redeemAtAny tries the addresses in an invite in order, until a member accepts the invite.
+func redeemAtAny(ctx context.Context, network transport.Network, invite token) (joinReply, error) {
+	var failures []error
+	for _, address := range invite.Addresses {
+		reply, err := redeem(ctx, network, address, invite)
+		if err == nil {
+			return reply, nil
+		}
+		failures = append(failures, fmt.Errorf("%s: %w", address, err))
+	}
+
+	return joinReply{}, errors.Join(failures...)
+}
+
+// stage durably stores a new identity in dir, where the next call of FinishJoin picks it up.
+func stage(dir string, staged stagedJoin) error {
 	path := filepath.Join(dir, stagedFile)
-	err := disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(s) })
+	err := disk.WriteFile(path, func(f *os.File) error { return json.NewEncoder(f).Encode(staged) })
 	if err != nil {
-		_ = os.Remove(path) // or the next start would join despite the error
+		_ = os.Remove(path) // A leftover file would make the next start join despite the error.
 		return fmt.Errorf("store the node's new identity: %w", err)
 	}
+
 	return nil
 }
 
-// FinishJoin replaces the identity and the secrets in dir by those that Join has stored, and deletes the old log.
-// Before that it calls drop to delete the caller's old data. Without a preceding Join it does nothing. If it was
-// interrupted, the next call starts again.
+// FinishJoin completes a preceding Join or Dissolve in the data directory dir, and does nothing if neither is pending.
+// It calls drop to delete the caller's old data, deletes the old Raft log, and installs the new identity and secrets.
+//
+// It fails if drop or a file operation fails. After an error or a crash, the next call starts over.
 func FinishJoin(dir string, drop func() error) error {
 	path := filepath.Join(dir, stagedFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	var s stagedJoin
-	if err == nil {
-		err = json.Unmarshal(data, &s)
-	}
 	if err != nil {
 		return fmt.Errorf("finish joining: %w", err)
 	}
+
+	var staged stagedJoin
+	if err := json.Unmarshal(data, &staged); err != nil {
+		return fmt.Errorf("finish joining: %w", err)
+	}
+
 	if err := drop(); err != nil {
 		return err
 	}
 	if err := raftlog.Remove(filepath.Join(dir, logFile)); err != nil {
 		return fmt.Errorf("delete the old raft log: %w", err)
 	}
-	if err := writeIdentity(dir, s.Identity); err != nil {
+
+	if err := writeIdentity(dir, staged.Identity); err != nil {
 		return err
 	}
-	if len(s.Secrets) > 0 {
-		if err := transport.SaveSecrets(filepath.Join(dir, secretFile), s.Secrets); err != nil {
+	if len(staged.Secrets) > 0 {
+		if err := transport.SaveSecrets(filepath.Join(dir, secretFile), staged.Secrets); err != nil {
 			return fmt.Errorf("store the cluster's secret: %w", err)
 		}
 	}
+
 	return errors.Join(os.Remove(path), disk.SyncDir(dir))
 }
 
-// serveJoin adds a node that has the secret, or changes a member's address.
-func (m *membership) serveJoin(ctx context.Context, from model.NodeID, n memberInfo) (struct{}, error) {
-	if _, member := m.raft.Server(from); from != n.ID && !member {
+// serveJoin handles a request to add a node that has the cluster's secret, or to change a member's address. A follower
+// forwards the request to the leader.
+func (m *membership) serveJoin(ctx context.Context, from model.NodeID, joiner memberInfo) (struct{}, error) {
+	if _, isMember := m.raft.Server(from); from != joiner.ID && !isMember {
 		return struct{}{}, errors.New("a node that is not a member can ask to add only itself")
 	}
-	err := atLeader(ctx, m.node, "join", n, m.addOrMoveMember)
-	// If this node itself was removed, the error is about this node, and not about the caller.
-	if errors.Is(err, ErrNotMember) && from == n.ID && !m.identity.isRemoved() {
-		err = errRemoved
+
+	err := atLeader(ctx, m.node, "join", joiner, m.addOrMoveMember)
+
+	// ErrNotMember means that the joiner was removed, unless this node has been removed itself.
+	if errors.Is(err, ErrNotMember) && from == joiner.ID && !m.identity.isRemoved() {
+		return struct{}{}, errRemoved
 	}
+
 	return struct{}{}, err
 }
 
-// addOrMoveMember adds a node, or changes a member's address. Only the leader can.
-func (m *membership) addOrMoveMember(ctx context.Context, n memberInfo) error {
-	// ReadIndex makes sure that this node has applied what earlier leaders committed: one of them may have added n, or
-	// started a rotation of the secret.
+// addOrMoveMember adds a new node as a non-voter, or changes the address of an existing member. It runs on the leader.
+func (m *membership) addOrMoveMember(ctx context.Context, joiner memberInfo) error {
+	// Catch up first. An earlier leader may already have added the joiner, or started a rotation of the secret.
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return err
 	}
-	known, member := m.raft.Server(n.ID)
-	if member && string(known.Address) == n.Address {
+
+	server, isMember := m.raft.Server(joiner.ID)
+	if isMember && string(server.Address) == joiner.Address {
 		return nil
 	}
-	if !member && n.Member {
+
+	if !isMember && joiner.Member {
 		committed, _ := m.raft.Committed()
-		if slices.ContainsFunc(committed, func(s raft.Server) bool { return model.NodeID(s.ID) == n.ID }) {
+		if containsServer(committed, joiner.ID) {
 			return errors.New("the node is being removed, which may still be undone")
 		}
-		return fmt.Errorf("%s: %w", n.ID, ErrNotMember)
+		return fmt.Errorf("%s: %w", joiner.ID, ErrNotMember)
 	}
-	if err := m.rotator.CheckJoin(n.ID == m.id, n.Secrets); err != nil {
+
+	if err := m.rotator.CheckJoin(joiner.ID == m.id, joiner.Secrets); err != nil {
 		return err
 	}
-	if !m.answersAt(ctx, n.ID, n.Address) {
-		return unreachable(n.Address)
+	if !m.answersAt(ctx, joiner.ID, joiner.Address) {
+		return unreachable(joiner.Address)
 	}
-	// Raft allows each address only once, so the server that had this address gets a placeholder instead. If n is a new
-	// node, that server has lost its disk, and the placeholder names n as its replacement. If n is a member that has
-	// moved here, that server isn't replaced, and the placeholder names the server itself.
-	for _, s := range m.raft.Servers() {
-		if string(s.Address) == n.Address {
-			next := n.ID
-			if member {
-				next = model.NodeID(s.ID)
-			}
-			if err := m.setAddress(ctx, s, replacedBy(next), n); err != nil {
-				return err
-			}
-		}
+
+	if err := m.vacateAddress(ctx, joiner, isMember); err != nil {
+		return err
 	}
-	m.cfg.Logger.Info("adding a node", "peer", n.ID, "name", n.Name, "address", n.Address, "moved", member)
-	if !member {
-		known = raft.Server{ID: raft.ServerID(n.ID), Suffrage: raft.Nonvoter}
+
+	m.cfg.Logger.Info("adding a node",
+		"peer", joiner.ID, "name", joiner.Name, "address", joiner.Address, "moved", isMember)
+	if !isMember {
+		server = raft.Server{ID: raft.ServerID(joiner.ID), Suffrage: raft.Nonvoter}
 	}
-	return m.setAddress(ctx, known, raft.ServerAddress(n.Address), n)
+
+	return m.setAddress(ctx, server, raft.ServerAddress(joiner.Address), joiner)
 }
 
-// setAddress adds a server or changes its address, so that a node can join or move. No step of a rotation can begin
-// during the change.
-func (m *membership) setAddress(ctx context.Context, s raft.Server, address raft.ServerAddress, n memberInfo) error {
+func containsServer(servers []raft.Server, id model.NodeID) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return model.NodeID(s.ID) == id })
+}
+
+// vacateAddress moves the server that currently has the joiner's address to a placeholder address, because Raft
+// requires addresses to be unique.
+//
+// If the joiner is a new node, the old server has lost its disk, and the placeholder names the joiner as its
+// replacement. If the joiner is a member that has moved, nobody is replaced, and the placeholder names the old server.
+func (m *membership) vacateAddress(ctx context.Context, joiner memberInfo, isMember bool) error {
+	for _, server := range m.raft.Servers() {
+		if string(server.Address) != joiner.Address {
+			continue
+		}
+
+		successor := joiner.ID
+		if isMember {
+			successor = model.NodeID(server.ID)
+		}
+
+		if err := m.setAddress(ctx, server, replacedBy(successor), joiner); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// setAddress adds a server to the Raft configuration, or changes its address, on behalf of joiner. It checks the
+// joiner's secrets once more as part of the change, during which a rotation of the secret can't advance.
+func (m *membership) setAddress(
+	ctx context.Context, server raft.Server, address raft.ServerAddress, joiner memberInfo,
+) error {
 	return m.raft.Change(ctx, func() raft.Future {
-		if err := m.rotator.CheckJoin(n.ID == m.id, n.Secrets); err != nil {
+		if err := m.rotator.CheckJoin(joiner.ID == m.id, joiner.Secrets); err != nil {
 			return failedFuture{err}
 		}
-		if s.Suffrage == raft.Voter {
-			return m.raft.AddVoter(s.ID, address, 0, raftnet.ChangeTimeout)
+
+		if server.Suffrage == raft.Voter {
+			return m.raft.AddVoter(server.ID, address, 0, raftnet.ChangeTimeout)
 		}
-		return m.raft.AddNonvoter(s.ID, address, 0, raftnet.ChangeTimeout)
+		return m.raft.AddNonvoter(server.ID, address, 0, raftnet.ChangeTimeout)
 	})
 }
 
-// failedFuture is the future of a change that didn't begin.
+// failedFuture is a raft.Future for a change that was rejected before it reached Raft.
 type failedFuture struct{ err error }
 
 func (f failedFuture) Error() error { return f.err }

@@ -9,11 +9,12 @@ import (
 	"pier/internal/wait"
 )
 
-// Leave removes this node from the cluster. It first waits until the other nodes have as many replicas of each blob as
-// a push needs, since one of them may fail next. Then it calls finishRequests, which lets the requests of clients end
-// while this node is still a member. After success, Run and any later New return ErrLeft.
+// Leave removes this node from the cluster. It first waits until the other nodes have a write quorum of replicas of
+// every blob, because one of them may fail next. Then it calls finishRequests, which should let client requests finish
+// while this node is still a member. After Leave has succeeded, Run and any later call of New return ErrLeft.
 //
-// Leave returns the errors of Remove. With force, it waits for replicas only as long as other nodes are fetching blobs.
+// Leave returns the same errors as Remove. If force is true, it waits for replicas only while other nodes are still
+// fetching blobs.
 func (m *membership) Leave(ctx context.Context, force bool, finishRequests func()) error {
 	if err := m.checkOtherVoter(m.id); err != nil {
 		return err
@@ -49,9 +50,9 @@ func (m *membership) Leave(ctx context.Context, force bool, finishRequests func(
 	return nil
 }
 
-// handOver waits until the other nodes have the blobs of the last pushes too. Meanwhile pushes still count this node's
-// replicas, which a small cluster needs. Then it calls SetLeaving and checks again. If a blob has too few replicas now,
-// it undoes SetLeaving and starts over after a random pause.
+// handOver waits until the other nodes also have the blobs of the most recent pushes. During that wait, pushes still
+// count this node's replicas, because a small cluster can't reach its write quorum without them. handOver then stops
+// them from being counted, and checks again. If a blob has too few replicas now, it starts over after a random delay.
 func (m *membership) handOver(ctx context.Context, d departure) error {
 	check := replicaCheck{durable: true}
 

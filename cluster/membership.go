@@ -9,14 +9,15 @@ import (
 	"pier/internal/model"
 )
 
-// membership adds and removes nodes, and transfers leadership.
+// membership implements the operations that change the cluster: adding, draining and removing nodes, and transferring
+// leadership. Its methods whose names end in "Here" are the parts of these operations that run on the leader.
 type membership struct {
 	*node
 	reads      *reader
 	replicas   ReplicaChecker
-	left       chan struct{} // closed when this node has left
+	left       chan struct{} // closed when this node has left the cluster
 	leave      sync.Once
-	changeLock chan struct{} // full while a function runs in serialize
+	changeLock chan struct{} // the lock that serialize holds; a channel, so that waiting for it can be canceled
 }
 
 func (m *membership) register(mux *http.ServeMux) {
@@ -27,7 +28,8 @@ func (m *membership) register(mux *http.ServeMux) {
 	handleLeading(mux, m.node, "transfer", m.transferHere)
 }
 
-// serialize runs one function at a time. The leader uses it to check a change and make it before it checks the next.
+// serialize calls do while no other serialized function is running. The leader uses it to check and commit one change
+// before it checks the next.
 func (m *membership) serialize(ctx context.Context, do func() error) error {
 	select {
 	case <-ctx.Done():
@@ -39,13 +41,15 @@ func (m *membership) serialize(ctx context.Context, do func() error) error {
 	return do()
 }
 
-// waits says what the drains, leaves and removals that run on this node are waiting for. The status shows it.
+// waits tracks what each drain, leave or removal that runs on this node is waiting for, so that the status can show
+// it. It is safe for concurrent use.
 type waits struct {
 	mu     sync.Mutex
-	byNode map[model.NodeID]string // words that follow "waiting for"
+	byNode map[model.NodeID]string // for each departing node, a phrase that completes "waiting for ..."
 }
 
-// begin notes what a new departure of a node is waiting for. It returns false if one is under way already.
+// begin registers the departure of a node and what it is waiting for. It returns false if a departure of that node is
+// already in progress.
 func (w *waits) begin(id model.NodeID, what string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -62,7 +66,7 @@ func (w *waits) begin(id model.NodeID, what string) bool {
 	return true
 }
 
-// set notes what the departure of a node is waiting for, and reports whether that has changed.
+// set updates what the departure of a node is waiting for, and reports whether that has changed.
 func (w *waits) set(id model.NodeID, what string) (changed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,25 +22,27 @@ import (
 	"pier/internal/wait"
 )
 
-// node is what all parts of a Cluster share: the identity of this node, its state and its connections. It is large
-// because the parts read these through many short methods.
+// node holds what all parts of a Cluster share: this node's identity, its state and its connections.
 type node struct {
 	cfg       Config
 	id        model.NodeID
-	advertise string // cluster address for other nodes
+	advertise string // the address at which other nodes reach this node's cluster port
 	started   time.Time
-	state     State
-	records   Metadata
-	identity  *identityStore
-	rotator   *rotation.Rotator
-	joinFault atomic.Pointer[error] // see JoinFault
-	port      *transport.Port
-	raft      *raftnet.Raft
-	gossip    *gossip.Members
-	peers     *peers
-	ready     chan struct{} // closed when this node is a member, has caught up once, and its boot is recorded
-	leaving   atomic.Bool
-	upgraded  bool // at this start, the state knew a member with version 0.1.0, which may be this node
+	upgraded  bool // whether any member, including this node, was recorded with version 0.1.0 at startup
+
+	state    State
+	records  Metadata
+	identity *identityStore
+	rotator  *rotation.Rotator
+
+	port   *transport.Port
+	raft   *raftnet.Raft
+	gossip *gossip.Members
+	peers  *peers
+
+	joinFault atomic.Pointer[error] // why the last attempt to form or join a cluster failed
+	ready     chan struct{}         // closed when startup is complete; see Ready
+	leaving   atomic.Bool           // set once Leave asks the leader to remove this node
 	waits     waits
 	log       onceLogger
 }
@@ -47,225 +50,279 @@ type node struct {
 // ID returns this node's ID.
 func (n *node) ID() model.NodeID { return n.id }
 
-// Addr returns the bound address of the cluster port.
+// Addr returns the host:port address to which the cluster port is bound.
 func (n *node) Addr() string { return n.port.Addr() }
 
-// Advertised returns the cluster address that other nodes use.
+// Advertised returns the host:port address at which other nodes reach this node's cluster port.
 func (n *node) Advertised() string { return n.advertise }
 
-// Ready returns a channel that closes when this node is a member, has caught up once, and its boot is recorded.
+// Ready returns a channel that is closed once this node is a member, has caught up with the leader, and has recorded
+// its start in the replicated state.
 func (n *node) Ready() <-chan struct{} { return n.ready }
 
-// IsReady reports whether the channel of Ready is closed.
+// IsReady reports whether this node has finished starting up. It is the non-blocking form of Ready.
 func (n *node) IsReady() bool { return isClosed(n.ready) }
 
-// Term returns Raft's current term.
+// Term returns the current Raft term.
 func (n *node) Term() uint64 { return n.raft.CurrentTerm() }
 
-// Leader returns the node that leads, as far as this node knows.
+// Leader returns the ID of the current leader, or false if this node doesn't know of a leader.
 func (n *node) Leader() (model.NodeID, bool) { return n.raft.Leader() }
 
-// Leaderless returns for how long this node has known no leader; 0 if it knows one.
+// Leaderless returns how long this node has been without a leader, or 0 if it currently has one.
 func (n *node) Leaderless() time.Duration { return n.raft.Leaderless() }
 
-// Role returns "leader", "voter" or "nonvoter".
+// Role returns this node's Raft role: "leader", "voter" or "nonvoter".
 func (n *node) Role() string { return n.roleOf(n.id) }
 
 func (n *node) roleOf(id model.NodeID) string {
 	if leader, ok := n.raft.Leader(); ok && leader == id {
 		return "leader"
 	}
-	if s, ok := n.raft.Server(id); ok && s.Suffrage == raft.Voter {
+	if server, ok := n.raft.Server(id); ok && server.Suffrage == raft.Voter {
 		return "voter"
 	}
+
 	return "nonvoter"
 }
 
-// Voting reports whether this node takes part in elections. After a start it waits until that is safe, see voteKeeper.
+// Voting reports whether this node is allowed to take part in elections. After a start, voting stays disabled until
+// other nodes have confirmed that it is safe; see voteKeeper.
 func (n *node) Voting() bool { return n.raft.Transport.VotesFrom() != nil }
 
-// MembershipError returns ErrNotMember if this node was removed.
+// MembershipError returns ErrNotMember if this node was removed from the cluster, and nil otherwise.
 func (n *node) MembershipError() error {
 	if n.identity.isRemoved() {
 		return ErrNotMember
 	}
+
 	return nil
 }
 
-// JoinFault returns why this node has not formed or joined a cluster yet, and what to do. It returns nil if the node is
-// in a cluster, or has only just started.
+// JoinFault returns an error that tells the operator why this node hasn't formed or joined a cluster yet, and what to
+// do about it. It returns nil if the node is in a cluster, or hasn't finished its first attempt.
 func (n *node) JoinFault() error {
 	if fault := n.joinFault.Load(); fault != nil {
 		return *fault
 	}
+
 	return nil
 }
 
-// aloneError returns ErrNoQuorum. If this node is in no cluster, the advice of that error would be wrong, and it
-// says what the node waits for.
+// aloneError returns the error for a request that fails because there is no leader. That is normally ErrNoQuorum. If
+// this node hasn't joined a cluster yet, advice about a lost quorum would mislead, so the error says what the node is
+// waiting for instead.
 func (n *node) aloneError() error {
 	if fault := n.JoinFault(); fault != nil {
 		return &model.UnavailableError{Reason: "this node is in no cluster yet: " + fault.Error()}
 	}
+
 	return ErrNoQuorum
 }
 
-// unknownCapacity is the capacity of a member that hasn't recorded its start yet. With 0, it would count as a cache.
+// unknownCapacity is the capacity assumed for a member that hasn't recorded its start yet. It isn't 0, because that
+// would make the member count as a cache node.
 const unknownCapacity = 1
 
-// Member is a node in Raft's configuration, with its state according to gossip. Of a node that hasn't recorded its
-// start yet, only ID and Cluster are certain to be set.
+// Member describes a node in the Raft configuration, and whether gossip considers it alive. If the node hasn't recorded
+// its start yet, ID and Cluster are the only fields of model.Node that are sure to be set.
 type Member struct {
 	model.Node
-	Role  string // leader, voter, nonvoter
-	State string // alive, suspect, dead, left
-	Self  bool
+	Role  string // "leader", "voter" or "nonvoter"
+	State string // "alive", "suspect", "dead" or "left"
+	Self  bool   // whether the member is this node
 }
 
-// Members lists the nodes of the configuration, sorted by name.
+// Members returns the nodes in the Raft configuration, sorted by name.
 func (n *node) Members() []Member {
 	records, _ := n.records.Nodes()
-	var out []Member
-	for _, s := range n.raft.Servers() {
-		id := model.NodeID(s.ID)
-		// A member that gossip hasn't heard of may be alive: a node that has just started knows no others yet.
-		m := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
-		m.Capacity = unknownCapacity
-		if i := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == id }); i >= 0 {
-			m.Node = records[i]
-		}
-		m.ID, m.Cluster, m.Votes = id, string(s.Address), s.Suffrage == raft.Voter
-		if h, ok := n.gossip.Hint(id); ok {
-			m.State, m.Name, m.API = h.State, h.Name, h.API
-		}
-		if m.Self {
-			m.State, m.Name, m.API = gossip.Alive, n.cfg.Name, n.cfg.API
-		}
-		m.Up = m.State == gossip.Alive || m.State == gossip.Suspect
-		out = append(out, m)
+
+	var members []Member
+	for _, server := range n.raft.Servers() {
+		members = append(members, n.describeMember(server, records))
 	}
-	slices.SortFunc(out, func(a, b Member) int {
-		return strings.Compare(a.Name+"\x00"+string(a.ID), b.Name+"\x00"+string(b.ID))
+
+	slices.SortFunc(members, func(a, b Member) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
-	return out
+	return members
 }
 
-// Nodes lists the nodes that blobs are placed on, or nil if the state can't be read. The list comes from the state, so
-// that all nodes place blobs in the same way. Other members that the state doesn't know yet count too: otherwise a push
-// could count a single node as a majority. They get the least capacity.
+// describeMember combines what the Raft configuration, the node records and gossip say about one member.
+func (n *node) describeMember(server raft.Server, records []model.Node) Member {
+	id := model.NodeID(server.ID)
+
+	// A member that gossip hasn't heard of is only suspect. This node may have just started and not know any peers yet.
+	member := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
+	member.Capacity = unknownCapacity
+	if i := indexOfNode(records, id); i >= 0 {
+		member.Node = records[i]
+	}
+
+	member.ID = id
+	member.Cluster = string(server.Address)
+	member.Votes = server.Suffrage == raft.Voter
+
+	if member.Self {
+		member.State = gossip.Alive
+		member.Name = n.cfg.Name
+		member.API = n.cfg.API
+	} else if hint, ok := n.gossip.Hint(id); ok {
+		member.State = hint.State
+		member.Name = hint.Name
+		member.API = hint.API
+	}
+	member.Up = member.State == gossip.Alive || member.State == gossip.Suspect
+
+	return member
+}
+
+// indexOfNode returns the position of the node with the given ID in nodes, or -1 if it isn't there.
+func indexOfNode(nodes []model.Node, id model.NodeID) int {
+	return slices.IndexFunc(nodes, func(n model.Node) bool { return n.ID == id })
+}
+
+// Nodes returns the nodes on which blobs are placed, or nil if the state can't be read.
+//
+// The list comes from the replicated state, so that all nodes compute the same placement. Other Raft members that have
+// no record yet are added with the smallest possible capacity. Without them, a push could mistake a single node for a
+// majority.
 func (n *node) Nodes() []model.Node {
 	nodes, err := n.records.Nodes()
 	if err != nil {
 		return nil
 	}
-	for _, s := range n.raft.Servers() {
-		id := model.NodeID(s.ID)
-		i := slices.IndexFunc(nodes, func(known model.Node) bool { return known.ID == id })
+
+	for _, server := range n.raft.Servers() {
+		id := model.NodeID(server.ID)
+		i := indexOfNode(nodes, id)
 		if i < 0 && id == n.id {
 			continue
 		}
 		if i < 0 {
-			i, nodes = len(nodes), append(nodes, model.Node{ID: id, Capacity: unknownCapacity})
+			i = len(nodes)
+			nodes = append(nodes, model.Node{ID: id, Capacity: unknownCapacity})
 		}
-		h, heard := n.gossip.Hint(id)
-		nodes[i].Up = id == n.id || !heard || h.State == gossip.Alive || h.State == gossip.Suspect
-		nodes[i].Votes = s.Suffrage == raft.Voter
+
+		hint, heard := n.gossip.Hint(id)
+		nodes[i].Up = id == n.id || !heard || hint.State == gossip.Alive || hint.State == gossip.Suspect
+		nodes[i].Votes = server.Suffrage == raft.Voter
 	}
+
 	return nodes
 }
 
-// recordOf returns what the state has recorded about a node, or the zero value.
+// recordOf returns a node's record in the local state, or the zero value if it has no record.
 func (n *node) recordOf(id model.NodeID) model.Node {
-	records, _ := n.records.Nodes() // a state that can't be read stops the node
-	for _, record := range records {
-		if record.ID == id {
-			return record
-		}
+	records, _ := n.records.Nodes() // The error can be ignored, because an unreadable state stops the node.
+	if i := indexOfNode(records, id); i >= 0 {
+		return records[i]
 	}
 
 	return model.Node{}
 }
 
-// IsUp reports whether a node is a member that gossip has not declared dead.
+// IsUp reports whether a node is a member that gossip hasn't declared dead.
 func (n *node) IsUp(id model.NodeID) bool {
 	return slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id && m.Up })
 }
 
-// memberInfo is how a node introduces itself to a cluster.
+// memberInfo is the request with which a node asks to join a cluster or to change its address.
 type memberInfo struct {
 	ID      model.NodeID
 	Name    string
 	Address string
-	Secrets []string // fingerprints
-	Member  bool     `json:",omitempty"` // it was a member: if it isn't in the configuration, it was removed
+	// Secrets holds the fingerprints of the node's cluster secrets.
+	Secrets []string
+	// Member is true if the node has been a member before. If such a node isn't in the configuration, it was removed.
+	Member bool `json:",omitempty"`
 }
 
 func (n *node) memberInfo() memberInfo {
 	return memberInfo{
-		ID: n.id, Name: n.cfg.Name, Address: n.advertise,
-		Secrets: n.rotator.Secrets().Fingerprints(), Member: n.identity.get().wasMember(),
+		ID:      n.id,
+		Name:    n.cfg.Name,
+		Address: n.advertise,
+		Secrets: n.rotator.Secrets().Fingerprints(),
+		Member:  n.identity.get().wasMember(),
 	}
 }
 
-// addressOf returns a member's cluster address. It prefers the address that a live node announces by gossip to the one
-// in Raft's configuration, since the node may have moved.
+// addressOf returns a member's cluster address, or ErrNodeUnknown. Because the member may have moved, the address that
+// it announces through gossip takes precedence over the one in the Raft configuration.
 func (n *node) addressOf(id model.NodeID) (string, error) {
-	if h, ok := n.gossip.Hint(id); ok && h.State == gossip.Alive && h.Cluster != "" {
-		return h.Cluster, nil
+	hint, ok := n.gossip.Hint(id)
+	if ok && hint.State == gossip.Alive && hint.Cluster != "" {
+		return hint.Cluster, nil
 	}
-	if s, ok := n.raft.Server(id); ok && !strings.HasPrefix(string(s.Address), replacedPrefix) {
-		return string(s.Address), nil
+
+	server, ok := n.raft.Server(id)
+	if ok && !strings.HasPrefix(string(server.Address), replacedPrefix) {
+		return string(server.Address), nil
 	}
+
 	return "", fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 }
 
+// answersAt reports whether the node with the given ID completes a TLS handshake at address within two seconds.
 func (n *node) answersAt(ctx context.Context, id model.NodeID, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	conn, err := n.port.Dial(ctx, transport.ProtoPeer, id, address)
 	if err != nil {
 		return false
 	}
+
 	_ = conn.Close()
 	return true
 }
 
-// checkLeading returns an error if this node doesn't lead, or if the caller isn't a member. The error doesn't say that
-// the caller was removed: the removal may still be undone. refuseRemoved reports committed removals.
+// checkLeading returns an error unless this node is the leader and the caller is a member.
+//
+// It never tells the caller that it was removed, because an uncommitted removal may still be rolled back. Committed
+// removals are reported by refuseRemoved.
 func (n *node) checkLeading(caller model.NodeID) error {
 	if !n.raft.Leading() {
 		return errNotLeader
 	}
-	if _, member := n.raft.Server(caller); !member {
+	if _, isMember := n.raft.Server(caller); !isMember {
 		return errors.New("the calling node isn't in the leader's configuration")
 	}
+
 	return nil
 }
 
-// retry repeats a call to the leader until it succeeds, for at most ten seconds, since another node may become the
-// leader. It returns the errors in final at once.
-func (n *node) retry(ctx context.Context, do func() error, final ...error) error {
+// retry calls do until it succeeds or fails with one of the permanent errors, so that a request to the leader survives
+// an election. After proposeTimeout, it gives up with a *model.UnavailableError.
+func (n *node) retry(ctx context.Context, do func() error, permanent ...error) error {
 	deadline := time.Now().Add(proposeTimeout)
 	for {
 		err := do()
-		if err == nil || slices.ContainsFunc(final, func(kind error) bool { return errors.Is(err, kind) }) {
+		if err == nil {
+			return nil
+		}
+
+		if slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) }) {
 			return err
 		}
 		if time.Now().After(deadline) {
 			return &model.UnavailableError{Reason: err.Error(), RetryAfter: 2 * n.cfg.RaftTimeout}
 		}
+
 		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// onceLogger logs a repeated failure only once, and again when the peer or the cause changes.
+// onceLogger keeps retry loops from flooding the log. It repeats a message only if the peer or the root cause of the
+// error has changed.
 type onceLogger struct {
 	logger *slog.Logger
 
 	mu     sync.Mutex
-	causes map[string]string
+	causes map[string]string // the peer and root cause last logged with each message
 }
 
 func (l *onceLogger) info(message string, peer model.NodeID, err error) {
@@ -273,16 +330,19 @@ func (l *onceLogger) info(message string, peer model.NodeID, err error) {
 	if err != nil {
 		cause += " " + rootCause(err).Error()
 	}
+
 	l.mu.Lock()
 	if l.causes == nil {
 		l.causes = make(map[string]string)
 	}
-	known := l.causes[message] == cause
+	repeated := l.causes[message] == cause
 	l.causes[message] = cause
 	l.mu.Unlock()
-	if known {
+
+	if repeated {
 		return
 	}
+
 	logger := l.logger
 	if peer != "" {
 		logger = logger.With("peer", peer)

@@ -16,19 +16,22 @@ import (
 	"pier/internal/wait"
 )
 
-// An outdated disk may lack votes and entries that its node has acknowledged. A disk is outdated if its Raft log is
-// missing, is a copy, has a journal that is damaged before its last record, or lacks entries that the state has. It is
-// also outdated if it has forgotten a boot (a start of the node) that another node knows. Such a node still follows the
-// leader at once. It votes again, without an operator, when every other voter has answered with its Position:
+// Raft assumes that a node never loses a vote or a log entry that it has acknowledged. A disk that may have lost some
+// is called outdated. That is the case if its Raft log is missing, was replaced by a copy, lacks entries that the state
+// has applied, or has a journal that is damaged before its last record. A disk is also outdated if it doesn't remember
+// a boot (a start of the node) that another node knows about.
 //
-//   - It votes only in terms after the highest term in the answers. The candidate that got a lost vote was in the term
-//     of that vote, so the highest term in the answers is at least that term.
-//   - It votes only for a candidate with a log as new as the newest one in the answers, or newer. If the disk has lost
-//     a committed entry, another voter still has that entry.
-//   - The second rule ends when this node has applied the record of this boot. In the log, the record comes after all
-//     lost entries, so the node has them again, and Raft's own comparison with its log is enough.
+// A node with an outdated disk still follows the leader right away. It votes again, without any help from the operator,
+// once every other voter has reported its Position. Three rules make that safe:
+//
+//  1. The node votes only in terms after the highest reported term. Any candidate that received a lost vote had reached
+//     the term of that vote, so the node can't vote twice in one term.
+//  2. The node votes only for candidates whose log is at least as up to date as every reported log. If the disk has
+//     lost a committed entry, another voter still has that entry.
+//  3. Rule 2 is lifted once the node has applied the record of its current boot. That record follows all lost entries
+//     in the log, so the node has them again, and Raft's own comparison of logs is enough.
 
-// The faults that make a disk outdated.
+// These are the reasons why a disk can be outdated. Operators see them after the node's name in the status.
 const (
 	faultCopied     = "its files were replaced by copies, or its Raft log was lost"
 	faultDamaged    = "the journal of its Raft log is damaged"
@@ -36,72 +39,105 @@ const (
 	faultForgotBoot = "its disk is older than its last start"
 )
 
-// bootTimeout is how long a node waits for others that may know that its disk is outdated.
+// bootTimeout is how long a starting node waits for its peers to respond when it announces its boot.
 const bootTimeout = time.Second
 
-// bootReply is a node's answer to the boot of another one.
+// bootReply is a node's response when a peer announces its boot.
 type bootReply struct {
 	raftnet.Position
-	Voters []model.NodeID // of the configuration that it knows
+	Voters []model.NodeID // the voters in the responding node's Raft configuration
 }
 
-// voteKeeper keeps this node out of elections until its disk is known to remember its votes and entries.
+// voteKeeper keeps this node out of elections until it is sure that lost votes or log entries can do no harm.
 type voteKeeper struct {
 	*node
-	booted  chan struct{}  // closed when this boot is recorded in the state
-	changed raftnet.Signal // notified when this node may vote, or its disk is found outdated
+	booted  chan struct{}  // closed once the current boot is recorded in the replicated state
+	changed raftnet.Signal // notified when voting is enabled or disabled, and when the boot is recorded
 }
 
 func (v *voteKeeper) register(mux *http.ServeMux) { handle(mux, "boot", v.serveBoot) }
 
-// run lets this node vote once that is safe. If the disk is found outdated later, run starts again. It returns
-// ErrCopied if another node runs with a copy of the disk.
+// run enables voting once that is safe, and starts over if the disk later turns out to be outdated. It returns
+// ErrCopied if another node is running with a copy of this node's disk.
 func (v *voteKeeper) run(ctx context.Context) error {
-	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
-		var again <-chan time.Time
+	backoff := minBackoff
+	for {
 		changed := v.changed.Wait()
 		done, err := v.advance(ctx)
 		if err != nil {
 			return err
 		}
+
+		var retry <-chan time.Time
 		if !done {
-			again = time.After(pause)
+			retry = time.After(backoff)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			pause = minBackoff
-		case <-again:
+			backoff = minBackoff
+		case <-retry:
 		}
+
+		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
-// advance takes the next step towards normal voting. It reports whether no step is left. Its only error is ErrCopied.
+// advance takes the next step toward unrestricted voting, and reports whether there is nothing left to do. The only
+// error that it returns is ErrCopied. After any other failure it returns false, so that the caller retries.
 func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 	own := v.identity.get()
-	from := v.raft.Transport.VotesFrom()
+	votesFrom := v.raft.Transport.VotesFrom()
+
 	switch {
-	case v.identity.isRemoved() || from != nil && !own.outdated():
+	case v.identity.isRemoved():
 		return true, nil
-	case from == nil:
-		from, err := v.confirmBoot(ctx, own)
-		if errors.Is(err, ErrCopied) {
-			return false, err
-		}
-		if errors.Is(err, ErrOutdatedDisk) {
-			v.setOutdated()
-		}
-		return err == nil && v.enableVoting(from, own.outdated()) && !own.outdated(), nil
-	case !isClosed(v.booted) || v.Term() < from.Term:
-		// See the third point at the top of this file. A boot that was recorded in an earlier term may be undone.
+	case votesFrom == nil:
+		return v.startVoting(ctx, own)
+	case own.outdated():
+		return v.finishCatchingUp(votesFrom.Term), nil
+	default:
+		return true, nil
+	}
+}
+
+// startVoting enables voting if enough voters confirm this boot. Its results are those of advance. With an outdated
+// disk the node isn't done yet, because its votes stay restricted until it has caught up.
+func (v *voteKeeper) startVoting(ctx context.Context, own identity) (done bool, err error) {
+	from, err := v.confirmBoot(ctx, own)
+	switch {
+	case errors.Is(err, ErrCopied):
+		return false, err
+	case errors.Is(err, ErrOutdatedDisk):
+		v.setOutdated()
+		return false, nil
+	case err != nil:
 		return false, nil
 	}
-	err = v.identity.update(func(id *identity) {
+
+	enabled := v.enableVoting(from, own.outdated())
+	return enabled && !own.outdated(), nil
+}
+
+// finishCatchingUp ends phaseOutdated if this node has received its lost entries again (rule 3 at the top of this
+// file), and reports whether it did so. term is the highest term that the other voters have reported.
+func (v *voteKeeper) finishCatchingUp(term uint64) bool {
+	// A boot that was recorded in an earlier term doesn't count, because it may still be rolled back.
+	if !isClosed(v.booted) || v.Term() < term {
+		return false
+	}
+
+	err := v.identity.update(func(id *identity) {
 		id.advance(eventCaughtUp)
-		id.VotesAfter = from.Term
+		id.VotesAfter = term
 	})
-	return err == nil && v.enableVoting(raftnet.Position{Term: from.Term}, false), nil
+	if err != nil {
+		return false
+	}
+
+	return v.enableVoting(raftnet.Position{Term: term}, false)
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -113,131 +149,163 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// confirmBoot asks the voters whether they know of a boot that this disk lacks, and returns the position from which
-// this node may vote. A majority must answer, counting this node. If the disk is outdated, all voters must.
+// confirmBoot asks the voters whether they know of a boot that this disk has forgotten, and returns the position from
+// which this node may vote. A majority must respond, counting this node. If the disk is outdated, all voters must.
 func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Position, error) {
 	from := raftnet.Position{Term: own.VotesAfter}
 	voters := votersOf(v.raft.Servers())
 	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == v.id })
+
 	if own.outdated() {
 		err := v.askAllVoters(ctx, others, &from)
 		return from, err
 	}
-	need := len(voters) / 2
-	if len(others) == len(voters) { // this node isn't a voter yet
-		need = min(1, len(others))
+
+	required := len(voters) / 2
+	if !slices.Contains(voters, v.id) {
+		required = min(1, len(others)) // One confirmation is enough for a node that isn't a voter yet.
 	}
-	_, err := v.announceBoot(ctx, others, need)
+
+	_, err := v.announceBoot(ctx, others, required)
 	return from, err
 }
 
+// votersOf returns the IDs of the voters in a Raft configuration.
 func votersOf(servers []raft.Server) []model.NodeID {
-	var out []model.NodeID
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			out = append(out, model.NodeID(s.ID))
+	var voters []model.NodeID
+	for _, server := range servers {
+		if server.Suffrage == raft.Voter {
+			voters = append(voters, model.NodeID(server.ID))
 		}
 	}
-	return out
+
+	return voters
 }
 
-// askAllVoters asks all other voters for their positions, and stores the newest in from. The configuration on this disk
-// may be outdated, so it also asks the voters that other nodes know.
-func (v *voteKeeper) askAllVoters(ctx context.Context, others []model.NodeID, from *raftnet.Position) error {
+// askAllVoters asks the pending voters for their positions, and advances newest to the highest term and the most recent
+// log entry among them. This node's configuration may be stale, so it also asks every voter that a reply mentions.
+func (v *voteKeeper) askAllVoters(ctx context.Context, pending []model.NodeID, newest *raftnet.Position) error {
 	asked := []model.NodeID{v.id}
-	for len(others) > 0 {
-		answers, err := v.announceBoot(ctx, others, len(others))
+	for len(pending) > 0 {
+		replies, err := v.announceBoot(ctx, pending, len(pending))
 		if err != nil {
 			v.log.info("this node votes again when all other voters have answered", "", err)
 			return err
 		}
-		asked = append(asked, others...)
-		others = nil
-		for _, a := range answers {
-			from.Term = max(from.Term, a.Term)
-			if from.Covers(a.LastTerm, a.LastIndex) {
-				from.LastTerm, from.LastIndex = a.LastTerm, a.LastIndex
+
+		asked = append(asked, pending...)
+		pending = nil
+
+		for _, reply := range replies {
+			newest.Term = max(newest.Term, reply.Term)
+			if newest.Covers(reply.LastTerm, reply.LastIndex) {
+				newest.LastTerm = reply.LastTerm
+				newest.LastIndex = reply.LastIndex
 			}
-			for _, id := range a.Voters {
-				if !slices.Contains(asked, id) && !slices.Contains(others, id) {
-					others = append(others, id)
+
+			for _, id := range reply.Voters {
+				if !slices.Contains(asked, id) && !slices.Contains(pending, id) {
+					pending = append(pending, id)
 				}
 			}
 		}
 	}
+
 	return nil
 }
 
-// announceBoot tells other nodes of this boot, and returns an error if fewer than need of them confirm it. It waits for
-// all answers until bootTimeout, since any of the nodes may know that this disk is outdated.
-func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, need int) ([]bootReply, error) {
+// announceBoot tells other nodes about this boot, and returns ErrNoQuorum if fewer than required confirm it. It waits
+// up to bootTimeout for all of them, because any single node may know that this disk is outdated.
+func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, required int) ([]bootReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
-	answers, errs := make([]bootReply, len(others)), make([]error, len(others))
+
+	replies := make([]bootReply, len(others))
+	errs := make([]error, len(others))
 	parallel(others, func(i int, id model.NodeID) {
-		errs[i] = v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), &answers[i])
+		errs[i] = v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), &replies[i])
 	})
+
+	confirmations := 0
 	for _, err := range errs {
 		if errors.Is(err, ErrOutdatedDisk) || errors.Is(err, ErrCopied) {
 			return nil, err
 		}
 		if err == nil {
-			need--
+			confirmations++
 		}
 	}
-	if need > 0 {
+
+	if confirmations < required {
 		return nil, fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
 	}
-	return answers, nil
+
+	return replies, nil
 }
 
-// serveBoot stores another node's boot durably, and answers with this node's position. It returns ErrOutdatedDisk if
-// the node's disk is outdated and the node doesn't know that yet.
+// serveBoot durably stores the boot that a peer announces, and responds with this node's position. It returns
+// ErrOutdatedDisk if the peer's disk is outdated and the peer doesn't know that yet.
 func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots bootHistory) (bootReply, error) {
 	records, err := v.records.Nodes()
 	if err != nil {
 		return bootReply{}, err
 	}
-	known := v.identity.get().Seen[from]
-	for _, r := range records {
-		if r.ID == from && r.Epoch > known.Epoch {
-			known = boot{Epoch: r.Epoch, Nonce: r.Nonce}
+
+	lastKnown := v.identity.get().Seen[from]
+	for _, record := range records {
+		if record.ID == from && record.Epoch > lastKnown.Epoch {
+			lastKnown = boot{Epoch: record.Epoch, Nonce: record.Nonce}
 		}
 	}
-	if !boots.includes(known) {
+	if !boots.includes(lastKnown) {
 		return bootReply{}, ErrOutdatedDisk
 	}
-	if err := v.checkCopied(ctx, from, boots, bootTimeout/2); err != nil { // the caller waits no longer than bootTimeout
+
+	// The caller gives up after bootTimeout, so this check has to finish well before that.
+	if err := v.checkCopied(ctx, from, boots, bootTimeout/2); err != nil {
 		return bootReply{}, err
 	}
-	if boots.boot != known {
-		if err := v.identity.update(func(own *identity) { own.Seen[from] = boots.boot }); err != nil {
+
+	if boots.boot != lastKnown {
+		err := v.identity.update(func(own *identity) { own.Seen[from] = boots.boot })
+		if err != nil {
 			return bootReply{}, err
 		}
 	}
-	last, err := v.raft.LastPosition()
-	return bootReply{Position: last, Voters: votersOf(v.raft.Servers())}, err
+
+	position, err := v.raft.LastPosition()
+	return bootReply{Position: position, Voters: votersOf(v.raft.Servers())}, err
 }
 
-// recordBoot records this boot in the state, which also proves that this node can take pushes.
+// recordBoot records this boot in the replicated state, and retries until it succeeds. Success also proves that this
+// node can commit commands, and therefore accept pushes.
 func (v *voteKeeper) recordBoot(ctx context.Context) error {
 	for {
-		now := v.identity.get().Boot
+		current := v.identity.get().Boot
 		err := v.records.Boot(ctx, model.Node{
-			ID: v.id, Name: v.cfg.Name, API: v.cfg.API, Cluster: v.advertise, Version: v.cfg.Version,
-			Epoch: now.Epoch, Nonce: now.Nonce, Zone: v.cfg.Zone, Capacity: v.cfg.Capacity, NonVoter: v.cfg.NonVoter,
+			ID:       v.id,
+			Name:     v.cfg.Name,
+			API:      v.cfg.API,
+			Cluster:  v.advertise,
+			Version:  v.cfg.Version,
+			Epoch:    current.Epoch,
+			Nonce:    current.Nonce,
+			Zone:     v.cfg.Zone,
+			Capacity: v.cfg.Capacity,
+			NonVoter: v.cfg.NonVoter,
 		})
-		if err == nil {
+
+		switch {
+		case err == nil:
 			close(v.booted)
 			v.changed.Notify()
 			return nil
-		}
-		if errors.Is(err, ErrNewCluster) {
+		case errors.Is(err, ErrNewCluster):
 			return err
-		}
-		if errors.Is(err, ErrOutdatedDisk) {
+		case errors.Is(err, ErrOutdatedDisk):
 			v.skipUsedEpochs()
 		}
+
 		if ctx.Err() == nil {
 			v.cfg.Logger.Debug("this node's start isn't recorded yet", "err", err)
 		}
@@ -247,136 +315,179 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 	}
 }
 
-// skipUsedEpochs gives this boot a higher epoch than the state knows for this node, and marks the disk as outdated.
+// skipUsedEpochs raises the epoch of this boot above the one in this node's record, and marks the disk as outdated.
 func (v *voteKeeper) skipUsedEpochs() {
-	var known uint64
-	records, _ := v.records.Nodes()
-	for _, r := range records {
-		if r.ID == v.id {
-			known = r.Epoch
-		}
+	recorded := v.recordOf(v.id).Epoch
+	err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, recorded+1) })
+	if err != nil {
+		return
 	}
-	err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, known+1) })
-	if err == nil && !v.recoveredAlone(v.identity.get()) {
+
+	if !v.recoveredAlone(v.identity.get()) {
 		v.setOutdated()
 	}
 }
 
-// Epoch waits until the state has recorded this boot, and returns its epoch, which is part of command IDs. Before that,
-// an outdated disk could reuse an epoch, and a new command would get the answer of an old one. After ten seconds, Epoch
-// returns ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
+// Epoch returns the sequence number of this node's current start, which is part of every command ID.
+//
+// It waits until the start is recorded in the replicated state. Before that, a node with an outdated disk could reuse
+// an epoch, and a new command would be mistaken for a duplicate of an old one. After ten seconds, Epoch gives up with
+// ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
 func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
+
 	for !isClosed(v.booted) {
-		otherLeader := v.raft.LeaderChange.Wait()
+		leaderChanged := v.raft.LeaderChange.Wait()
 		if v.identity.isRemoved() {
 			return 0, ErrNotMember
 		}
+
 		select {
 		case <-v.booted:
-		case <-otherLeader:
+		case <-leaderChanged:
 		case <-ctx.Done():
 			if v.Alone() {
 				return 0, v.aloneError()
 			}
-			const reason = "this node's start isn't recorded yet"
-			return 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * v.cfg.RaftTimeout}
+			return 0, &model.UnavailableError{
+				Reason:     "this node's start isn't recorded yet",
+				RetryAfter: 2 * v.cfg.RaftTimeout,
+			}
 		}
 	}
+
 	return v.identity.get().Boot.Epoch, nil
 }
 
-// enableVoting lets this node vote from a position on, unless its disk was found outdated or the node was removed
-// meanwhile.
+// enableVoting lets this node vote in elections after the given position. outdated is what the caller assumed about the
+// disk when it chose that position. If the assumption no longer holds, or the node was removed, enableVoting does
+// nothing and returns false.
 func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 	v.identity.mu.Lock()
 	defer v.identity.mu.Unlock()
+
 	if v.identity.removed || v.identity.current.outdated() != outdated {
 		return false
 	}
+
 	v.raft.Transport.AllowVotes(from)
 	v.changed.Notify()
-	if voters := votersOf(v.raft.Servers()); len(voters) == 1 && voters[0] == v.id {
+
+	// The only voter of a cluster has no reason to wait for an election timeout.
+	voters := votersOf(v.raft.Servers())
+	if len(voters) == 1 && voters[0] == v.id {
 		v.raft.Tasks.Go(v.raft.Transport.ElectNow)
 	}
+
 	return true
 }
 
-// setOutdated notes that this disk is outdated, and disables voting until all voters have answered.
+// setOutdated marks this node's disk as outdated, and disables voting until all other voters have responded.
 func (v *voteKeeper) setOutdated() {
+	// The identity is changed in memory first, so that voting stops even if the file can't be written.
 	v.identity.writing.Lock()
 	v.identity.mu.Lock()
 	v.identity.current.setOutdated(faultForgotBoot)
 	v.raft.Transport.DenyVotes()
 	v.identity.mu.Unlock()
 	v.identity.writing.Unlock()
-	err := errors.Join(ErrOutdatedDisk, v.identity.update(func(*identity) {}))
-	v.cfg.Logger.Warn("this node does not vote until all other voters have answered", "err", err)
+
+	saveErr := v.identity.save()
+	v.cfg.Logger.Warn("this node does not vote until all other voters have answered",
+		"err", errors.Join(ErrOutdatedDisk, saveErr))
 	v.changed.Notify()
 }
 
 const (
-	contactInterval    = 500 * time.Millisecond
+	// contactInterval is how often the background loops check whether they need to contact other members.
+	contactInterval = 500 * time.Millisecond
+	// deadMemberInterval is how often a node tries to exchange gossip with members that appear to be dead.
 	deadMemberInterval = 5 * time.Second
 )
 
-// announce tells every member of this boot, and of this node's new address if it has moved. For elections, it is enough
-// that some members know the boot. But every member that knows it can recognize an old copy of this disk.
+// announce tells every member about this boot, and about this node's new address if it has moved. It runs until ctx is
+// canceled. Voting doesn't require all members to know the boot, but each member that does can later detect an old copy
+// of this node's disk.
 func (v *voteKeeper) announce(ctx context.Context) error {
-	told := make(map[model.NodeID]bool)
-	var written time.Time // when the identity was last written
-	var last uint64       // the last index of the log at that time
+	informed := make(map[model.NodeID]bool)
+	var savedAt time.Time
+	var savedIndex uint64
+
 	wait.Every(ctx, contactInterval, func() {
 		if v.identity.isRemoved() {
 			return
 		}
-		if index := v.raft.LastIndex(); index != last && time.Since(written) > 20*v.cfg.RaftTimeout {
-			written, last = time.Now(), index
-			_ = v.identity.update(func(*identity) {}) // see identity.File
+
+		// Replace the identity file regularly while the log grows, so that a restored copy of it can be detected. See
+		// identity.File.
+		lastIndex := v.raft.LastIndex()
+		if lastIndex != savedIndex && time.Since(savedAt) > 20*v.cfg.RaftTimeout {
+			savedAt = time.Now()
+			savedIndex = lastIndex
+			_ = v.identity.save()
 		}
-		_, led := v.Leader()
-		self, member := v.raft.Server(v.id)
-		moved := member && string(self.Address) != v.advertise
-		for _, s := range v.raft.Servers() {
-			if id := model.NodeID(s.ID); id != v.id && (!told[id] || !led || moved) {
-				told[id] = v.contact(ctx, id, moved)
+
+		_, hasLeader := v.Leader()
+		self, isMember := v.raft.Server(v.id)
+		moved := isMember && string(self.Address) != v.advertise
+
+		for _, server := range v.raft.Servers() {
+			id := model.NodeID(server.ID)
+			needsContact := !informed[id] || !hasLeader || moved
+			if id != v.id && needsContact {
+				informed[id] = v.contact(ctx, id, moved)
 			}
 		}
 	})
+
 	return nil
 }
 
-// contact tells one member of this boot and, if it has moved, of its address. It reports whether the member knows the
-// boot.
+// contact tells one member about this boot and, if moved is true, about this node's new address. It reports whether
+// the member has confirmed the boot.
 func (v *voteKeeper) contact(ctx context.Context, id model.NodeID, moved bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	err := v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), nil)
 	if errors.Is(err, ErrOutdatedDisk) {
-		v.setOutdated() // the member was away when this node began to vote
+		// The member knows of a boot that this disk has forgotten, but was unreachable when this node started voting.
+		v.setOutdated()
 	}
-	if err == nil && moved {
+	if err != nil {
+		return false
+	}
+
+	if moved {
 		if err := v.peers.call(ctx, id, "join", v.memberInfo(), nil); err != nil {
 			v.cfg.Logger.Debug("the cluster doesn't know this node's new address yet", "peer", id, "err", err)
 		}
 	}
-	return err == nil
+
+	return true
 }
 
-// includes reports whether the disk remembers a boot that others know of, or its node knows that the disk is outdated.
+// includes reports whether the history accounts for a boot that another node knows about. That is trivially true if
+// no boot is known, or if the history's owner already treats its disk as outdated.
 func (h bootHistory) includes(known boot) bool {
-	former := known.Epoch < h.Epoch && slices.Contains(h.Former, known.Nonce)
-	return h.OutdatedDisk || former || known == boot{} || known == h.boot
+	if h.OutdatedDisk || known == (boot{}) {
+		return true
+	}
+
+	isFormer := known.Epoch < h.Epoch && slices.Contains(h.Former, known.Nonce)
+	return known == h.boot || isFormer
 }
 
-// checkLog returns a fault if the raft log isn't the file that this node has written, or lacks entries. It returns an
-// error if the log no longer has the entries that follow those in the state.
+// checkLog examines the Raft log at startup, and records its fileID in id. It returns a fault if the log was replaced
+// by a different file or has lost entries, which makes the disk outdated. It returns an error if the node can't start
+// at all, for example because there is a gap between the state and the log.
 func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 	file, err := fileID(path)
 	if err != nil {
 		return "", fmt.Errorf("read the inode of the raft log: %w", err)
 	}
+
 	first, err := n.raft.Log.FirstIndex()
 	if err != nil {
 		return "", err
@@ -385,6 +496,7 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		return "", fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: "+
 			"restore the data directory, or %s", applied, first, StartAnew)
 	}
+
 	damage := n.raft.Log.Damage()
 	if damage != nil {
 		n.cfg.Logger.Warn("the raft log has lost its last changes; check the disk", "err", damage)
@@ -393,45 +505,65 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		n.cfg.Logger.Warn("dropped the last record of the raft log, which a power cut has probably torn; "+
 			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
 	}
+
 	complete, err := n.raft.Log.CheckComplete()
-	switch {
-	case id.copied || id.Log != "" && !sameFile(id.Log, file):
-		fault = faultCopied
-	case id.Log == "": // the node has not run yet
-	case damage != nil:
-		fault = faultDamaged
-	case !complete:
-		fault = faultIncomplete
+	if err != nil {
+		return "", err
 	}
+
+	firstStart := id.Log == ""
+	logReplaced := !firstStart && !sameFile(id.Log, file)
 	id.Log = file
-	return fault, err
+
+	switch {
+	case id.copied || logReplaced:
+		return faultCopied, nil
+	case firstStart:
+		return "", nil
+	case damage != nil:
+		return faultDamaged, nil
+	case !complete:
+		return faultIncomplete, nil
+	default:
+		return "", nil
+	}
 }
 
-// recoveredAlone reports whether this node is recovered and still the only member. It stays so even if its disk is
-// outdated: there is no other voter to ask, and it must go on looking for another cluster at each start.
+// recoveredAlone reports whether this node was recovered and is still the only member. Such a node stays in
+// phaseRecovered even if its disk is outdated: it has no other voter to ask, and must keep checking for a second
+// cluster at every start.
 func (n *node) recoveredAlone(id identity) bool {
 	return id.Phase == phaseRecovered && len(n.raft.Servers()) == 1
 }
 
-// NotVoting returns why this node takes no part in elections. It returns "" if the node does, or is in no cluster.
+// NotVoting explains to the operator why this node currently takes no part in elections. It returns "" if the node is
+// allowed to vote, or isn't in a cluster.
 func (n *node) NotVoting() string {
 	own := n.identity.get()
+
 	switch {
 	case n.cfg.Disk.Failure() != nil:
 		return "its disk has refused a write; it votes again when the disk works"
-	case n.Voting() || len(n.raft.Servers()) == 0 || n.identity.isRemoved():
+	case n.Voting() || !n.inCluster() || n.identity.isRemoved():
 		return ""
 	case own.outdated():
 		return own.Fault + "; it votes again when every other voter has answered"
+	default:
+		return "it has just started, and waits for a majority of the voters to answer"
 	}
-	return "it has just started, and waits for a majority of the voters to answer"
 }
 
-// refuseEmptyMember refuses to start a member that has lost all but its identity: it would vote as if it were new.
+// refuseEmptyMember returns an error if a member still has its identity, but has lost both its log and its state. Such
+// a node must not start, because it would vote as if it were new.
 func (n *node) refuseEmptyMember(id identity) error {
-	used, err := n.raft.HasExistingState()
-	if err == nil && id.wasMember() && !used {
-		err = fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)
+	hasState, err := n.raft.HasExistingState()
+	if err != nil {
+		return err
 	}
-	return err
+
+	if id.wasMember() && !hasState {
+		return fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)
+	}
+
+	return nil
 }

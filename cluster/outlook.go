@@ -8,40 +8,50 @@ import (
 	"pier/internal/model"
 )
 
-// Outlook says which failures a cluster survives, and how much more it can store.
+// Outlook describes the fault tolerance of a cluster, and how much more it can store.
 type Outlook struct {
-	// CanFail and PullsCanFail are how many more nodes can fail before pushes and pulls stop; -1 if they have stopped.
-	CanFail, PullsCanFail int
-	// ReplicasUnknown says that some nodes haven't confirmed their replicas yet. PullsCanFail and Zones then count only
-	// the other nodes, but PullsCanFail isn't -1 for that reason.
+	// CanFail is how many more nodes can fail without stopping pushes, or -1 if pushes already fail.
+	CanFail int
+	// PullsCanFail is how many more nodes can fail without stopping pulls, or -1 if some pulls already fail.
+	PullsCanFail int
+	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. PullsCanFail and Zones then count only
+	// the replicas on the other nodes, but that alone never makes PullsCanFail -1.
 	ReplicasUnknown bool
-	UnderReplicated bool          // see placement.Layout.UnderReplicated
-	Zones           []ZoneOutlook // the named zones, sorted
-	// Replicas is how many nodes hold each blob now, and WriteQuorum how many copies a push waits for.
-	Replicas, WriteQuorum int
-	// MissingNodes is how many more nodes with a capacity the setting replicas needs. With RefusesPushes, the cluster
-	// takes no pushes until it has them.
-	MissingNodes  int
+	// UnderReplicated is true if some blobs have too few replicas; see placement.Layout.UnderReplicated.
+	UnderReplicated bool
+	// Zones describes the effect of losing each named zone, sorted by name.
+	Zones []ZoneOutlook
+
+	// Replicas is the number of nodes on which each blob is currently placed.
+	Replicas int
+	// WriteQuorum is the number of replicas that a push waits for.
+	WriteQuorum int
+	// MissingNodes is how many more storage nodes the cluster needs for the configured number of replicas.
+	MissingNodes int
+	// RefusesPushes is true if the cluster rejects pushes until the missing nodes are added.
 	RefusesPushes bool
-	Room          int64  // bytes of blobs that still fit
-	LimitingZone  string // see placement.Layout.LimitingZone
+
+	// Room is how many more bytes of blobs the cluster can store.
+	Room int64
+	// LimitingZone names the zone that limits how much the cluster can store, if any; see placement.Layout.LimitingZone.
+	LimitingZone string
 }
 
-// ZoneOutlook says what goes on working if all nodes of a zone fail.
+// ZoneOutlook says whether pushes and pulls would keep working if all nodes in a zone failed.
 type ZoneOutlook struct {
 	Name          string
 	Pushes, Pulls bool
 }
 
-// scenario is the cluster as it is, or as it would be after nodes have stopped or were removed. Every statement about
-// what can fail comes from its method tolerance. Its methods don't change it.
+// scenario is a model of the cluster, either as it is now or as it would be after stopping or removing some nodes.
+// Every statement about fault tolerance is derived from its tolerance method. Its methods never modify the receiver.
 type scenario struct {
 	layout *placement.Layout
-	health map[model.NodeID]placement.Health // without the nodes that are down
+	health map[model.NodeID]placement.Health // Nodes that are down have no entry.
 	census placement.Census
 }
 
-// newScenario returns the cluster as its members describe it, without a census.
+// newScenario models the cluster as its members have reported it. The census of replicas is left empty.
 func newScenario(members []NodeStatus, settings model.Replication) scenario {
 	var nodes []model.Node
 	health := make(map[model.NodeID]placement.Health)
@@ -58,7 +68,7 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 // tolerance returns how many more nodes can fail before pushes and pulls stop.
 func (s scenario) tolerance() placement.Tolerance { return s.layout.Tolerance(s.health, s.census) }
 
-// stop returns the scenario in which the selected nodes are down too.
+// stop returns a copy of the scenario in which the selected nodes are down as well.
 func (s scenario) stop(selected func(model.Node) bool) scenario {
 	s.health = maps.Clone(s.health)
 	maps.DeleteFunc(s.health, func(id model.NodeID, _ placement.Health) bool { return selected(s.layout.Node(id)) })
@@ -66,15 +76,20 @@ func (s scenario) stop(selected func(model.Node) bool) scenario {
 	return s
 }
 
-// outlook describes the scenario. free has the free bytes of the nodes that answer.
+// outlook computes the Outlook for the scenario. free holds the free space, in bytes, of each node that responded.
 func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 	layout := s.layout
 	now := s.tolerance()
 	out := Outlook{
-		CanFail: now.Pushes, PullsCanFail: now.Pulls,
-		ReplicasUnknown: len(s.census.Unconfirmed) > 0, UnderReplicated: layout.UnderReplicated(s.health, s.census),
-		Replicas: layout.Replicas(), WriteQuorum: layout.Quorum(),
-		MissingNodes: layout.MissingNodes(), RefusesPushes: layout.RefusesPushes(), LimitingZone: layout.LimitingZone(),
+		CanFail:         now.Pushes,
+		PullsCanFail:    now.Pulls,
+		ReplicasUnknown: len(s.census.Unconfirmed) > 0,
+		UnderReplicated: layout.UnderReplicated(s.health, s.census),
+		Replicas:        layout.Replicas(),
+		WriteQuorum:     layout.Quorum(),
+		MissingNodes:    layout.MissingNodes(),
+		RefusesPushes:   layout.RefusesPushes(),
+		LimitingZone:    layout.LimitingZone(),
 	}
 	if !out.RefusesPushes {
 		out.Room = layout.Room(free)

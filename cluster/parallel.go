@@ -4,7 +4,7 @@ import (
 	"sync"
 )
 
-// parallel calls do for all items at once, and returns when all calls have returned.
+// parallel calls do for each item in a goroutine of its own, and waits for all calls to return.
 func parallel[T any](items []T, do func(i int, item T)) {
 	var calls sync.WaitGroup
 	for i, item := range items {

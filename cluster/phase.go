@@ -1,22 +1,23 @@
 package cluster
 
-// phase is where a node is in its life. It is stored in the node's identity, and changes only by the table transitions.
+// phase is a stage in a node's life cycle. It is stored in the node's identity, and changes only as the transitions
+// table allows.
 type phase string
 
 const (
-	// phaseNew is a node that has never been in a cluster. It may form one, or join one.
+	// phaseNew means that the node has never been in a cluster. It may form a new cluster or join an existing one.
 	phaseNew phase = "new"
-	// phaseJoining is a new node that may only join: it was reset or invited. A cluster that it formed would have no
-	// users, and would be open to everyone.
+	// phaseJoining means that the node was reset or invited, and may only join an existing cluster. If it formed its own
+	// cluster, that cluster would have no users and would be open to everyone.
 	phaseJoining phase = "joining"
-	// phaseMember is a node that was in a committed configuration.
+	// phaseMember means that the node has been part of a committed Raft configuration.
 	phaseMember phase = "member"
-	// phaseOutdated is a node with a disk that may lack votes and entries, see outdated_disk.go.
+	// phaseOutdated means that the node's disk may have lost votes or log entries; see outdated_disk.go.
 	phaseOutdated phase = "outdated"
-	// phaseRecovered is the only member of a cluster that Recover has made. The operator may also have recovered another
-	// node, so this node looks for another cluster at each start.
+	// phaseRecovered means that the node is the only member of a cluster created by Recover. The operator may have
+	// recovered another node too, so this node checks for a second cluster at every start.
 	phaseRecovered phase = "recovered"
-	// phaseLeft is a node that must not start.
+	// phaseLeft means that the node is no longer part of its cluster, and refuses to start.
 	phaseLeft phase = "left"
 )
 
@@ -24,48 +25,73 @@ const (
 type event string
 
 const (
-	// eventJoined: a configuration with this node was committed. For a recovered node, it also has another node.
+	// eventJoined occurs when a Raft configuration that includes this node is committed. For a recovered node, the
+	// configuration must include a second node as well.
 	eventJoined event = "joined"
-	// eventOutdated: this node or another one has found this node's disk outdated.
+	// eventOutdated occurs when this node or a peer detects that this node's disk is outdated.
 	eventOutdated event = "outdated"
-	// eventCaughtUp: all other voters have answered, and the node has the entries that it had lost.
+	// eventCaughtUp occurs when a node with an outdated disk has heard from all other voters and has received the entries
+	// that it had lost.
 	eventCaughtUp event = "caught up"
-	// eventLeft: the node has left, was removed, or has found another cluster after a recovery.
+	// eventLeft occurs when the node leaves, is removed, or finds a second cluster after a recovery.
 	eventLeft event = "left"
 
-	// The other events give the node a new ID and an empty log, see identity.successor.
+	// The remaining events also give the node a new ID and an empty log; see identity.successor.
 
-	// eventReset: the operator has run `pier cluster rejoin` or `pier cluster join`.
+	// eventReset occurs when the operator runs `pier cluster rejoin` or `pier cluster join`.
 	eventReset event = "reset"
-	// eventRecovered: the operator has run `pier cluster recover` or `pier restore`.
+	// eventRecovered occurs when the operator runs `pier cluster recover` or `pier restore`.
 	eventRecovered event = "recovered"
-	// eventDissolved: the node has given up an empty cluster that it had founded alone, see Dissolve.
+	// eventDissolved occurs when the node abandons its empty single-node cluster to join others; see Dissolve.
 	eventDissolved event = "dissolved"
 )
 
-// transitions has the phase that follows an event. An event without an entry leaves the phase as it is.
+// transitions maps an event and the current phase to the next phase. If a combination isn't listed, the phase stays
+// the same.
 var transitions = map[event]map[phase]phase{
-	eventJoined: {phaseNew: phaseMember, phaseJoining: phaseMember, phaseRecovered: phaseMember},
-	eventOutdated: {
-		phaseNew: phaseOutdated, phaseJoining: phaseOutdated, phaseMember: phaseOutdated, phaseRecovered: phaseOutdated,
+	eventJoined: {
+		phaseNew:       phaseMember,
+		phaseJoining:   phaseMember,
+		phaseRecovered: phaseMember,
 	},
-	eventCaughtUp: {phaseOutdated: phaseMember},
+	eventOutdated: {
+		phaseNew:       phaseOutdated,
+		phaseJoining:   phaseOutdated,
+		phaseMember:    phaseOutdated,
+		phaseRecovered: phaseOutdated,
+	},
+	eventCaughtUp: {
+		phaseOutdated: phaseMember,
+	},
 	eventLeft: {
-		phaseNew: phaseLeft, phaseJoining: phaseLeft, phaseMember: phaseLeft, phaseOutdated: phaseLeft,
+		phaseNew:       phaseLeft,
+		phaseJoining:   phaseLeft,
+		phaseMember:    phaseLeft,
+		phaseOutdated:  phaseLeft,
 		phaseRecovered: phaseLeft,
 	},
 	eventReset: {
-		phaseNew: phaseJoining, phaseMember: phaseJoining, phaseOutdated: phaseJoining, phaseRecovered: phaseJoining,
-		phaseLeft: phaseJoining,
+		phaseNew:       phaseJoining,
+		phaseMember:    phaseJoining,
+		phaseOutdated:  phaseJoining,
+		phaseRecovered: phaseJoining,
+		phaseLeft:      phaseJoining,
 	},
-	eventRecovered: {phaseLeft: phaseRecovered}, // Recover begins with eventLeft, in case it is interrupted
-	eventDissolved: {phaseMember: phaseNew, phaseOutdated: phaseNew},
+	eventRecovered: {
+		// Recover first moves the node to phaseLeft, so that the node can't start after an interrupted recovery.
+		phaseLeft: phaseRecovered,
+	},
+	eventDissolved: {
+		phaseMember:   phaseNew,
+		phaseOutdated: phaseNew,
+	},
 }
 
-// after returns the phase that follows an event.
+// after returns the phase that a node in phase p enters when e occurs.
 func (p phase) after(e event) phase {
 	if next, ok := transitions[e][p]; ok {
 		return next
 	}
+
 	return p
 }

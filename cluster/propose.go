@@ -16,14 +16,19 @@ import (
 )
 
 const (
+	// proposeTimeout limits how long a command may take to be committed, including retries.
 	proposeTimeout = 10 * time.Second
-	applyTimeout   = 5 * time.Second
-	minBackoff     = 20 * time.Millisecond
-	maxBackoff     = 250 * time.Millisecond
+	// applyTimeout limits how long Propose waits for the local state to apply a committed command.
+	applyTimeout = 5 * time.Second
+
+	// The delay between retries starts at minBackoff and doubles until it reaches maxBackoff.
+	minBackoff = 20 * time.Millisecond
+	maxBackoff = 250 * time.Millisecond
+
 	maxCommandSize = 8 << 20
 )
 
-// forwarder puts commands into the replicated log.
+// forwarder appends commands to the replicated log. On a follower, it forwards them to the leader.
 type forwarder struct{ *node }
 
 func (f *forwarder) register(mux *http.ServeMux) {
@@ -33,40 +38,50 @@ func (f *forwarder) register(mux *http.ServeMux) {
 	})
 }
 
-// noForwardKey marks the context of a proposal that must fail if this node doesn't lead, instead of going to the leader.
+// noForwardKey is a context key that disables forwarding: the proposal fails unless this node is the leader.
 type noForwardKey struct{}
 
-// Propose calls Append, and then waits for at most five seconds until the state of this node holds the command. It
-// returns the errors of Append.
-func (f *forwarder) Propose(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	answer, index, err := f.Append(ctx, cmd)
-	if err == nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTimeout)
-		defer cancel()
-		_ = f.state.WaitApplied(ctx, index) // the command is committed, even if this node's state is slow
+// Propose commits a command like Append, and then waits up to five seconds for this node to apply it, so that the
+// caller can read its own write. It returns the same results and errors as Append.
+func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
+	result, index, err = f.Append(ctx, cmd)
+	if err != nil {
+		return nil, 0, err
 	}
-	return answer, index, err
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTimeout)
+	defer cancel()
+
+	// The command is committed, so the proposal has succeeded even if this node is slow to apply it.
+	_ = f.state.WaitApplied(ctx, index)
+	return result, index, nil
 }
 
-// Append puts a command into the log of a majority, and returns the state's answer and the command's index. If the
-// leader changes, it sends the same bytes to the new one, for at most ten seconds in all. After ErrNoQuorum or a
-// *model.UnavailableError the command may or may not be applied. Append returns ErrNotMember if this node was removed.
+// Append commits a command to the replicated log, and returns the state machine's result and the command's log index.
+// If the leader changes, Append sends the same bytes to the new leader. It gives up after ten seconds.
+//
+// If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. It returns
+// ErrNotMember if this node was removed from the cluster.
 func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
+
 	if ctx.Value(noForwardKey{}) != nil {
-		return f.applyHere(ctx, cmd) // Raft refuses it if this node doesn't lead
+		return f.applyHere(ctx, cmd)
 	}
-	pause := minBackoff
+
+	backoff := minBackoff
 	for {
-		otherLeader := f.raft.LeaderChange.Wait()
+		leaderChanged := f.raft.LeaderChange.Wait()
 		if f.identity.isRemoved() {
 			return nil, 0, ErrNotMember
 		}
-		answer, index, err := f.proposeOnce(ctx, cmd)
+
+		result, index, err := f.proposeOnce(ctx, cmd)
 		if err == nil || errors.Is(err, ErrNotMember) {
-			return answer, index, err
+			return result, index, err
 		}
+
 		select {
 		case <-ctx.Done():
 			if f.Alone() {
@@ -76,89 +91,112 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.cfg.RaftTimeout}
 		case <-f.raft.Ended():
 			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
-		case <-otherLeader:
-		case <-time.After(pause):
-			pause = min(2*pause, maxBackoff)
+		case <-leaderChanged:
+		case <-time.After(backoff):
+			backoff = min(2*backoff, maxBackoff)
 		}
 	}
 }
 
+// proposeOnce makes a single attempt to commit a command through the current leader.
 func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	leader, ok := f.raft.Leader()
-	switch {
-	case !ok:
+	if !ok {
 		return nil, 0, errNotLeader
-	case leader == f.id:
+	}
+	if leader == f.id {
 		return f.applyHere(ctx, cmd)
 	}
+
 	ctx, cancel := f.raft.WhileLeads(ctx, leader)
 	defer cancel()
-	body, err := f.peers.send(ctx, leader, "propose", cmd)
+
+	response, err := f.peers.send(ctx, leader, "propose", cmd)
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(body) < 8 {
-		return nil, 0, fmt.Errorf("the leader's answer has %d bytes", len(body))
+
+	const indexSize = 8
+	if len(response) < indexSize {
+		return nil, 0, fmt.Errorf("the leader's answer has %d bytes", len(response))
 	}
-	return body[8:], binary.BigEndian.Uint64(body), nil
+
+	return response[indexSize:], binary.BigEndian.Uint64(response), nil
 }
 
-// applyHere applies a command on the leader.
+// applyHere commits a command through this node's own Raft instance, which rejects it unless this node is the leader.
 func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	future, err := f.raft.Append(ctx, cmd, proposeTimeout)
 	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", errNotLeader, err)
 	}
-	answer, ok := future.Response().([]byte)
+
+	result, ok := future.Response().([]byte)
 	if !ok {
 		return nil, 0, errNotLeader
 	}
-	return answer, future.Index(), nil
+
+	return result, future.Index(), nil
 }
 
-// servePropose answers with the command's index in 8 bytes, and the state's answer after them.
+// servePropose commits a command that a follower has forwarded. The response is the command's log index as 8 big-endian
+// bytes, followed by the state machine's result.
 func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 	cmd, err := io.ReadAll(io.LimitReader(r.Body, maxCommandSize))
-	if err == nil {
-		err = f.checkLeading(peerOf(r.Context()))
-	}
-	var answer []byte
-	var index uint64
-	if err == nil {
-		answer, index, err = f.applyHere(r.Context(), cmd)
-	}
 	if err != nil {
 		writeError(w, http.StatusConflict, err)
 		return
 	}
-	_, _ = w.Write(append(binary.BigEndian.AppendUint64(nil, index), answer...))
+
+	if err := f.checkLeading(peerOf(r.Context())); err != nil {
+		writeError(w, http.StatusConflict, err)
+		return
+	}
+
+	result, index, err := f.applyHere(r.Context(), cmd)
+	if err != nil {
+		writeError(w, http.StatusConflict, err)
+		return
+	}
+
+	response := binary.BigEndian.AppendUint64(nil, index)
+	response = append(response, result...)
+	_, _ = w.Write(response)
 }
 
 const (
+	// liveMemberTimeout is how long WaitAppliedEverywhere waits for a live member.
 	liveMemberTimeout = 2 * time.Second
-	// deadMemberTimeout is the timeout for members that gossip calls dead. They are still asked, since gossip may not know
-	// yet that a member is back.
+	// deadMemberTimeout is how long WaitAppliedEverywhere waits for a member that gossip considers dead. Such a member is
+	// still asked, because gossip may not have noticed yet that it is back.
 	deadMemberTimeout = 300 * time.Millisecond
 )
 
-// WaitAppliedEverywhere waits, for at most two seconds, until every live member has applied an index. Members that
-// gossip hasn't heard of count as alive: a node that has just started knows no others yet.
+// WaitAppliedEverywhere waits up to two seconds for all other members to apply the log entry at index. It returns an
+// error if any member, dead or alive, doesn't confirm that in time.
+//
+// Dead members get a shorter timeout. Members that gossip hasn't heard of count as alive, because a node that has just
+// started doesn't know any peers yet.
 func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	var group errgroup.Group
-	for _, s := range f.raft.Servers() {
-		id := model.NodeID(s.ID)
+	for _, server := range f.raft.Servers() {
+		id := model.NodeID(server.ID)
 		if id == f.id {
 			continue
 		}
+
 		timeout := liveMemberTimeout
-		if h, _ := f.gossip.Hint(id); h.State == gossip.Dead || h.State == gossip.Left {
+		hint, _ := f.gossip.Hint(id)
+		if hint.State == gossip.Dead || hint.State == gossip.Left {
 			timeout = deadMemberTimeout
 		}
+
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			return f.peers.call(ctx, id, "applied", index, nil)
 		})
 	}
+
 	return group.Wait()
 }

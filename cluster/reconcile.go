@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,26 +13,29 @@ import (
 	"pier/internal/wait"
 )
 
-// reconciler is the leader's loop: it promotes new nodes, replaces dead ones, and marks nodes that have been down for
-// long, so that others copy their blobs.
+// reconciler is the leader's control loop for membership. It promotes new nodes and replaces dead voters. It also marks
+// nodes that have been down for a long time as away, so that other nodes replace their replicas.
 type reconciler struct {
 	*node
 	reads   *reader
 	members *membership
-	since   map[model.NodeID]aliveSince // forgotten when another node leads
+	since   map[model.NodeID]aliveSince // cleared when this node loses leadership
 }
 
-// aliveSince says since when a member is alive, or since when it is not.
+// aliveSince records whether a member is alive, and when the leader first saw it in that state.
 type aliveSince struct {
 	alive bool
 	time  time.Time
 }
 
+// run reconciles the membership until ctx is canceled. On a follower, it only keeps track of removed members.
 func (r *reconciler) run(ctx context.Context) error {
-	wait.Every(ctx, max(r.cfg.RaftTimeout/2, 50*time.Millisecond), func() {
+	interval := max(r.cfg.RaftTimeout/2, 50*time.Millisecond)
+	wait.Every(ctx, interval, func() {
 		if err := r.trackRemovals(); err != nil {
 			r.log.info("can't store the list of members", "", err)
 		}
+
 		if !r.raft.Leading() {
 			r.since = nil
 			return
@@ -42,38 +43,45 @@ func (r *reconciler) run(ctx context.Context) error {
 		if r.state.WaitsForSpace() {
 			return
 		}
+
 		r.assignClusterID(ctx)
 		r.step(ctx)
 	})
+
 	return nil
 }
 
-// step observes the members and does the next action.
+// step checks the health of the members and makes at most one change.
 func (r *reconciler) step(ctx context.Context) {
 	if former := r.members.formerMembers(); len(former) > 0 {
-		r.logAction("forget", former[0], r.records.Forget(ctx, former[0]))
+		err := r.records.Forget(ctx, former[0])
+		r.logAction("forget", former[0], err)
 		return
 	}
-	members, configuration := r.observeMembers(ctx)
+
+	members, configIndex := r.observeMembers(ctx)
 	next, ok := decide(members, r.cfg.MaxVoters, voterDelay, r.cfg.RepairDelay)
 	if !ok {
 		return
 	}
+
 	var err error
 	switch next.kind {
 	case "promote":
-		err = r.promote(ctx, next.id, configuration)
+		err = r.promote(ctx, next.id, configIndex)
 	case "demote":
-		err = r.demote(ctx, next.id, configuration)
+		err = r.demote(ctx, next.id, configIndex)
 	case "resign":
 		err = r.members.transferAmong(ctx, eligibleVoters(members))
 	case "retire":
-		err = r.members.removeServer(ctx, next.id, configuration)
+		err = r.members.removeServer(ctx, next.id, configIndex)
 	case "away", "back":
-		err = r.members.serialize(ctx, func() error { // the mark must not overwrite a new reservation
+		// Mark also writes the Draining flag, so it must not race with a drain that is setting that flag.
+		err = r.members.serialize(ctx, func() error {
 			return r.records.Mark(ctx, next.id, next.kind == "away", r.recordOf(next.id).Draining)
 		})
 	}
+
 	r.logAction(next.kind, next.id, err)
 }
 
@@ -82,94 +90,139 @@ func (r *reconciler) logAction(action string, id model.NodeID, err error) {
 		r.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
 		return
 	}
+
 	r.cfg.Logger.Info("changed a member", "action", action, "peer", id)
 }
 
-func (r *reconciler) promote(ctx context.Context, id model.NodeID, configuration uint64) error {
-	s, ok := r.raft.Server(id)
+// promote makes a member a voter. It fails if the Raft configuration has changed since configIndex.
+func (r *reconciler) promote(ctx context.Context, id model.NodeID, configIndex uint64) error {
+	server, ok := r.raft.Server(id)
 	if !ok {
 		return ErrNodeUnknown
 	}
+
 	return r.raft.Change(ctx, func() raft.Future {
-		return r.raft.AddVoter(s.ID, s.Address, configuration, raftnet.ChangeTimeout)
+		return r.raft.AddVoter(server.ID, server.Address, configIndex, raftnet.ChangeTimeout)
 	})
 }
 
-// demote takes a member's vote if a majority of the other voters can commit that. It asks them, since gossip takes
-// seconds to notice a dead one.
-func (r *reconciler) demote(ctx context.Context, id model.NodeID, configuration uint64) error {
-	commit := r.raft.CommitIndex()
+// demote makes a voter a non-voter, provided that a majority of the remaining voters can commit the change. It asks
+// those voters directly, because gossip takes seconds to notice that a node is dead.
+func (r *reconciler) demote(ctx context.Context, id model.NodeID, configIndex uint64) error {
+	commitIndex := r.raft.CommitIndex()
 	reports, voters := r.voterReports(ctx)
-	maps.DeleteFunc(reports, func(other model.NodeID, x report) bool { return other == id || !x.caughtUp(commit) })
-	if 2*len(reports) <= voters-1 {
+
+	remaining := voters - 1
+	available := 0
+	for voter, report := range reports {
+		if voter != id && report.caughtUp(commitIndex) {
+			available++
+		}
+	}
+	if 2*available <= remaining {
 		return ErrWouldLoseQuorum
 	}
+
 	return r.raft.Change(ctx, func() raft.Future {
-		return r.raft.DemoteVoter(raft.ServerID(id), configuration, raftnet.ChangeTimeout)
+		return r.raft.DemoteVoter(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
 	})
 }
 
-func eligibleVoters(members []memberHealth) (ids []model.NodeID) {
+// eligibleVoters returns the current voters that qualify to keep their vote.
+func eligibleVoters(members []memberHealth) []model.NodeID {
+	var ids []model.NodeID
 	for _, m := range markEligible(members, voterDelay) {
 		if m.voter && m.eligible {
 			ids = append(ids, m.id)
 		}
 	}
+
 	return ids
 }
 
-// observeMembers returns the health of all members, and the index of their configuration.
+// observeMembers returns the health of all members in the committed Raft configuration, and the log index of that
+// configuration.
 func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	servers, configuration := r.raft.Committed()
+
+	servers, configIndex := r.raft.Committed()
 	records, _ := r.records.Nodes()
-	commit := r.raft.CommitIndex()
-	out := make([]memberHealth, len(servers))
-	parallel(servers, func(i int, s raft.Server) { out[i] = r.observe(ctx, s, commit) })
-	for i := range out {
-		m := &out[i]
+	commitIndex := r.raft.CommitIndex()
+
+	members := make([]memberHealth, len(servers))
+	parallel(servers, func(i int, server raft.Server) { members[i] = r.observe(ctx, server, commitIndex) })
+
+	for i := range members {
+		m := &members[i]
 		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
-		if at := slices.IndexFunc(records, func(r model.Node) bool { return r.ID == m.id }); at >= 0 {
-			m.recorded, m.away, m.draining = true, records[at].Away, records[at].Draining
-			m.lastAddress = records[at].Cluster
-			if !m.caughtUp { // else it has reported its settings, and the record may be older
-				m.traits = traitsOf(records[at])
-			}
+
+		if j := indexOfNode(records, m.id); j >= 0 {
+			m.addRecord(records[j])
 		}
 		if m.self {
 			m.traits = r.cfg.traits()
 		}
 	}
-	return out, configuration
+
+	return members, configIndex
 }
 
-func (r *reconciler) observe(ctx context.Context, s raft.Server, commit uint64) memberHealth {
-	m := memberHealth{id: model.NodeID(s.ID), voter: s.Suffrage == raft.Voter, address: string(s.Address)}
-	m.self = m.id == r.id
-	h, _ := r.gossip.Hint(m.id)
-	m.alive = m.self || h.State == gossip.Alive || h.State == gossip.Suspect
-	if m.alive && m.voter || !m.alive && strings.HasPrefix(m.address, replacedPrefix) {
+// addRecord fills in what the member's record in the replicated state says about it.
+func (m *memberHealth) addRecord(record model.Node) {
+	m.recorded = true
+	m.away = record.Away
+	m.draining = record.Draining
+	m.lastAddress = record.Cluster
+
+	// A member that is caught up has just reported its settings itself, and they may be newer than its record.
+	if !m.caughtUp {
+		m.traits = traitsOf(record)
+	}
+}
+
+// observe determines the health of one member from gossip and, where that isn't enough, by asking the member.
+func (r *reconciler) observe(ctx context.Context, server raft.Server, commitIndex uint64) memberHealth {
+	id := model.NodeID(server.ID)
+	m := memberHealth{id: id, self: id == r.id, voter: server.Suffrage == raft.Voter, address: string(server.Address)}
+
+	hint, _ := r.gossip.Hint(id)
+	m.alive = m.self || hint.State == gossip.Alive || hint.State == gossip.Suspect
+
+	isLiveVoter := m.alive && m.voter
+	hasNoAddress := !m.alive && strings.HasPrefix(m.address, replacedPrefix)
+	if isLiveVoter || hasNoAddress {
 		return m
 	}
-	report, err := r.report(ctx, m.id) // also if gossip calls it dead: gossip itself may be broken
-	m.alive = m.alive || err == nil
-	m.hasLog = err == nil && report.hasLog(commit)
-	m.caughtUp, m.traits = err == nil && report.caughtUp(commit), report.Traits
+
+	// Ask the member even if gossip considers it dead, because gossip itself may be broken.
+	report, err := r.report(ctx, id)
+	m.traits = report.Traits
+	if err != nil {
+		return m
+	}
+
+	m.alive = true
+	m.hasLog = report.hasLog(commitIndex)
+	m.caughtUp = report.caughtUp(commitIndex)
 	return m
 }
 
-// track returns for how long a member has been alive, or dead.
+// track records whether a member is alive now, and returns how long it has been alive or dead without interruption.
 func (r *reconciler) track(id model.NodeID, alive bool) (aliveFor, deadFor time.Duration) {
+	if r.since == nil {
+		r.since = make(map[model.NodeID]aliveSince)
+	}
+
 	now := time.Now()
-	if known, ok := r.since[id]; !ok || known.alive != alive {
-		if r.since == nil {
-			r.since = make(map[model.NodeID]aliveSince)
-		}
-		r.since[id] = aliveSince{alive: alive, time: now}
+	since, ok := r.since[id]
+	if !ok || since.alive != alive {
+		since = aliveSince{alive: alive, time: now}
+		r.since[id] = since
 	}
+
 	if alive {
-		return now.Sub(r.since[id].time), 0
+		return now.Sub(since.time), 0
 	}
-	return 0, now.Sub(r.since[id].time)
+	return 0, now.Sub(since.time)
 }

@@ -14,42 +14,57 @@ import (
 	"pier/internal/model"
 )
 
-// DetachedState is the state of a stopped node.
+// DetachedState is the state machine of a stopped node, opened without Raft.
 type DetachedState interface {
 	raft.BatchingFSM
+
+	// Commit makes the applied entries durable.
 	Commit() error
+	// AppliedIndex returns the index of the last applied entry.
 	AppliedIndex() uint64
+	// Term returns the term of the last applied entry.
 	Term() (uint64, error)
-	// Detach turns the state into that of a new cluster with one server. It returns the term of the last entry.
+	// Detach turns the state into the state of a new cluster whose only member is server. It returns the term of the last
+	// applied entry.
 	Detach(server raft.Server) (term uint64, err error)
 }
 
-// LastEntry returns the term and index of the last entry that a stopped node would have after Replay. It changes
-// nothing.
+// LastEntry returns the term and index of the last entry that the stopped node in dir would have after Replay, without
+// changing anything. It fails if the state or the log can't be read, but tolerates a missing or damaged log.
 func LastEntry(dir string, state DetachedState) (term, index uint64, err error) {
 	index = state.AppliedIndex()
 	term, err = state.Term()
 	if err != nil {
 		return 0, 0, err
 	}
-	err = eachUnapplied(dir, state, func(entry *raft.Log) { term, index = entry.Term, entry.Index })
+
+	err = eachUnapplied(dir, state, func(entry *raft.Log) {
+		term = entry.Term
+		index = entry.Index
+	})
 	return term, index, err
 }
 
-// StoredID returns the ID of a stopped node, or "" if its identity is missing or damaged.
+// StoredID returns the ID of the stopped node in dir, or "" if its identity file is missing or damaged.
 func StoredID(dir string) model.NodeID {
 	id, _ := loadIdentity(dir)
 	return id.ID
 }
 
-// Replay applies the entries of a stopped node's log that its state lacks. Some may never have been committed.
+// replayBatchSize is the number of entries that Replay applies at once. Each batch may have to wait for the disk.
+const replayBatchSize = 64
+
+// Replay applies all entries in a stopped node's Raft log that its state hasn't applied yet, including entries that may
+// never have been committed. It stops at the first damaged entry. It fails if the log can't be read for another reason,
+// or if the state can't be written.
 func Replay(dir string, state DetachedState) error {
-	var batch []*raft.Log // each call of ApplyBatch may wait for the disk
+	var batch []*raft.Log
 	err := eachUnapplied(dir, state, func(entry *raft.Log) {
 		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration {
 			batch = append(batch, entry)
 		}
-		if len(batch) == 64 {
+
+		if len(batch) == replayBatchSize {
 			state.ApplyBatch(batch)
 			batch = nil
 		}
@@ -57,107 +72,142 @@ func Replay(dir string, state DetachedState) error {
 	if err != nil {
 		return err
 	}
+
 	state.ApplyBatch(batch)
 	if err := state.Commit(); err != nil {
 		return fmt.Errorf("apply the raft log: %w", err)
 	}
+
 	return nil
 }
 
-// eachUnapplied calls use for the entries of a stopped node's log that its state lacks, up to the first damaged one.
-func eachUnapplied(dir string, state DetachedState, use func(*raft.Log)) (err error) {
+// eachUnapplied calls visit for each entry in a stopped node's log that its state hasn't applied yet. It treats the
+// first damaged entry as the end of the log; openOldLog explains why that is acceptable.
+func eachUnapplied(dir string, state DetachedState, visit func(*raft.Log)) (err error) {
 	log, err := openOldLog(dir)
-	if log == nil {
+	if err != nil || log == nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
+
 	last, err := log.LastIndex()
 	if err != nil {
 		return fmt.Errorf("read the raft log: %w", err)
 	}
-	for next := state.AppliedIndex() + 1; next <= last; next++ {
+
+	for index := state.AppliedIndex() + 1; index <= last; index++ {
 		entry := new(raft.Log)
-		err := log.GetLog(next, entry)
+		err := log.GetLog(index, entry)
 		if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
-			return nil // as if the log ended here, see openOldLog
+			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("read entry %d of the raft log: %w", next, err)
+			return fmt.Errorf("read entry %d of the raft log: %w", index, err)
 		}
-		use(entry)
+
+		visit(entry)
 	}
+
 	return nil
 }
 
-// openOldLog opens the log of a stopped node. It returns nil if the log is missing or damaged. The state is enough
-// then: without the log, it lacks at most the manifests that were pushed in the last moment before a crash.
+// openOldLog opens the Raft log of a stopped node. It returns nil and no error if the log is missing or damaged. A
+// recovery can do without the log, because the state lacks at most the manifests pushed just before a crash.
 func openOldLog(dir string) (*raftlog.Store, error) {
 	path := filepath.Join(dir, logFile)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
+
 	log, err := openLog(path)
 	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
 		return nil, nil
 	}
+
 	return log, err
 }
 
+// openLog opens or creates a Raft log for use while the node is stopped.
 func openLog(path string) (*raftlog.Store, error) {
-	return raftlog.Open(raftlog.Config{Path: path, Snapshot: func() (uint64, uint64) { return 0, 0 }})
+	noSnapshot := func() (index, term uint64) { return 0, 0 }
+	return raftlog.Open(raftlog.Config{Path: path, Snapshot: noSnapshot})
 }
 
-// Recover turns a stopped node into the only member of a new cluster. It first applies the log entries that the state
-// lacks, though some may never have been committed. The node gets a new ID, so that it can neither lead the nodes of
-// the old cluster nor follow them.
-func Recover(dir string, state DetachedState) (err error) {
+// Recover turns the stopped node in dir into the only member of a new cluster. It first applies the rest of the node's
+// log, including entries that may never have been committed. The node gets a new ID, so that it can neither lead nor
+// follow the nodes of the old cluster.
+//
+// Recover fails if the node has never been in a cluster, or if its files can't be read or written.
+func Recover(dir string, state DetachedState) error {
 	if err := Replay(dir, state); err != nil {
 		return err
 	}
 	if state.AppliedIndex() == 0 {
 		return errors.New("this node is new and has nothing to recover; run this on a node that was in the cluster")
 	}
-	old, _ := loadIdentity(dir) // a damaged identity has no addresses
+
+	old, _ := loadIdentity(dir) // If the identity is damaged, only the peers' addresses are lost.
+
+	// Keep the node from starting until the recovery is complete. With its old identity and the new state, it would tell
+	// the other members that they had been removed.
 	next := old.successor(eventLeft)
 	next.ID = model.NodeID(uuid.NewString())
-	// If this is interrupted, the node must not start: with its old identity and the new state, it would tell the other
-	// members that they were removed.
 	if err := writeIdentity(dir, next); err != nil {
 		return err
 	}
+
 	term, err := state.Detach(raft.Server{ID: raft.ServerID(next.ID), Address: "recovered.invalid:0"})
-	if err == nil {
-		err = removeLog(dir)
-	}
 	if err != nil {
 		return err
 	}
-	log, err := openLog(filepath.Join(dir, logFile))
-	if err != nil {
+
+	// Terms must never decrease, so the new log continues from the state's last term.
+	if err := resetLog(dir, term); err != nil {
 		return err
 	}
-	// Terms never decrease along a log, so the new log continues from the state's last term.
-	if err := errors.Join(log.SetTerm(term), log.Close()); err != nil {
-		return fmt.Errorf("begin a new raft log: %w", err)
-	}
-	// The caller may still have to rename the state. If the node starts without its state, its phase keeps it from
-	// forming a new cluster.
+
+	// The caller may still have to move the state file into place. If the node starts without that file, phaseRecovered
+	// keeps it from forming a new cluster.
 	next.advance(eventRecovered)
 	return writeIdentity(dir, next)
 }
 
-// Forget resets a stopped node, so that it joins its cluster as a new node at its next start. It keeps the cluster's
-// secret and the addresses of the other nodes.
-func Forget(dir string) error {
-	old, _ := loadIdentity(dir) // a damaged identity has no addresses
-	return errors.Join(removeLog(dir), writeIdentity(dir, old.successor(eventReset)))
+// resetLog replaces the Raft log in dir with an empty log that starts in the given term.
+func resetLog(dir string, term uint64) error {
+	if err := removeLog(dir); err != nil {
+		return err
+	}
+
+	log, err := openLog(filepath.Join(dir, logFile))
+	if err != nil {
+		return err
+	}
+
+	if err := errors.Join(log.SetTerm(term), log.Close()); err != nil {
+		return fmt.Errorf("begin a new raft log: %w", err)
+	}
+
+	return nil
 }
 
-// removeLog removes the Raft log, and the files of a join that has not been finished.
+// Forget resets the stopped node in dir, so that it joins its cluster as a new node at its next start. The node keeps
+// the cluster's secret and its peers' addresses. Forget fails if it can't delete the log or write the identity file.
+func Forget(dir string) error {
+	old, _ := loadIdentity(dir) // If the identity is damaged, only the peers' addresses are lost.
+
+	removeErr := removeLog(dir)
+	writeErr := writeIdentity(dir, old.successor(eventReset))
+	return errors.Join(removeErr, writeErr)
+}
+
+// removeLog deletes the Raft log in dir, and discards any join that is staged but not finished.
 func removeLog(dir string) error {
-	err := raftlog.Remove(filepath.Join(dir, logFile))
-	if failed := os.Remove(filepath.Join(dir, stagedFile)); !errors.Is(failed, os.ErrNotExist) {
-		err = errors.Join(err, failed)
+	logErr := raftlog.Remove(filepath.Join(dir, logFile))
+
+	stagedErr := os.Remove(filepath.Join(dir, stagedFile))
+	if errors.Is(stagedErr, os.ErrNotExist) {
+		return logErr
 	}
-	return err
+
+	return errors.Join(logErr, stagedErr)
 }

@@ -1,11 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -13,15 +11,18 @@ import (
 	"pier/internal/model"
 )
 
+// removeRequest asks the leader to remove a node from the cluster.
 type removeRequest struct {
 	ID    model.NodeID
 	Force bool
 }
 
-// Remove removes a node from the cluster. Without force it refuses a removal that loses the quorum
-// (ErrWouldLoseQuorum), stops pushes (ErrWouldStopPushes) or loses the last replica of a blob (ErrLastCopy). It never
-// removes the last voter (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a
-// *model.UnavailableError if the cluster can't decide now.
+// Remove removes a node from the cluster.
+//
+// Unless force is true, it rejects a removal that would lose the quorum (ErrWouldLoseQuorum), make pushes fail
+// (ErrWouldStopPushes) or lose the last replica of a blob (ErrLastCopy). It never removes the last voter
+// (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a *model.UnavailableError if
+// the cluster can't commit the change right now.
 func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
 	if _, ok := m.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
@@ -37,7 +38,8 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 			return m.requestRemoval(ctx, id, true)
 		}
 
-		// The leader checks the replicas in any case. Verifying them first helps only while the node can repair them.
+		// The leader always checks that other replicas exist. Verifying their contents first is useful only if the
+		// departing node is still up, so that a damaged replica can be repaired from it.
 		m.waits.set(id, "other nodes to verify the blobs of which they will have the last replica")
 		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.answers(id)})
 		if err != nil {
@@ -52,83 +54,105 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 	})
 }
 
-// checkOtherVoter returns ErrLastVoter unless another node than id votes.
+// checkOtherVoter returns ErrLastVoter if the cluster has no voter besides the given node.
 func (m *membership) checkOtherVoter(id model.NodeID) error {
-	if !slices.ContainsFunc(votersOf(m.raft.Servers()), func(voter model.NodeID) bool { return voter != id }) {
-		return ErrLastVoter
+	for _, voter := range votersOf(m.raft.Servers()) {
+		if voter != id {
+			return nil
+		}
 	}
 
-	return nil
+	return ErrLastVoter
 }
 
-// requestRemoval asks the leader to remove a node.
+// requestRemoval asks the leader to remove a node, and retries if the leader changes.
 func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force bool) error {
 	m.waits.set(id, "the leader to check the replicas of all blobs and remove it")
 
-	return m.retry(ctx, func() error {
-		err := m.reads.ReadIndex(ctx)
-		if err == nil {
-			err = atLeader(ctx, m.node, "remove", removeRequest{ID: id, Force: force}, m.removeHere)
+	send := func() error {
+		if err := m.reads.ReadIndex(ctx); err != nil {
+			return err
 		}
+		return atLeader(ctx, m.node, "remove", removeRequest{ID: id, Force: force}, m.removeHere)
+	}
+
+	return m.retry(ctx, func() error {
+		err := send()
 		if id == m.id && errors.Is(err, ErrNotMember) {
-			return nil // it worked, and only the answer was lost
+			return nil // An earlier attempt removed this node, but its response was lost.
 		}
 		return err
 	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrLastCopy)
 }
 
-// removeHere removes a node. It runs on the leader. Two removals may each be safe alone, but not together. So each
-// passes the index of the configuration that it checked, and Raft refuses the second one.
-func (m *membership) removeHere(ctx context.Context, r removeRequest) error {
-	_, configuration := m.raft.Committed()
-	for _, former := range m.formerMembers() { // they would still count as holders of blobs
+// removeHere checks and carries out the removal of a node. It runs on the leader.
+func (m *membership) removeHere(ctx context.Context, request removeRequest) error {
+	// Two concurrent removals may each be safe alone, but not together. Each passes Raft the index of the configuration
+	// that it checked, so Raft rejects the second one.
+	_, configIndex := m.raft.Committed()
+
+	// Delete the leftover records of removed nodes, or those nodes would still count as holding replicas.
+	for _, former := range m.formerMembers() {
 		if err := m.records.Forget(ctx, former); err != nil {
 			return err
 		}
 	}
-	if _, ok := m.raft.Server(r.ID); !ok {
+
+	if _, isMember := m.raft.Server(request.ID); !isMember {
 		return nil
 	}
-	if !r.Force {
-		if err := m.checkRemoval(ctx, r.ID); err != nil {
+
+	if !request.Force {
+		if err := m.checkRemoval(ctx, request.ID); err != nil {
 			return err
 		}
 	}
-	// If the leader removed itself, the cluster would have to wait for an election. So it transfers leadership, and the
-	// caller tries again at the new leader.
-	if r.ID == m.id {
-		return cmp.Or(m.transferHere(ctx, ""), errNotLeader)
+
+	// If the leader removed itself, the cluster would have to wait for an election. Instead it transfers leadership, and
+	// the caller retries with the new leader.
+	if request.ID == m.id {
+		if err := m.transferHere(ctx, ""); err != nil {
+			return err
+		}
+		return errNotLeader
 	}
-	return m.removeServer(ctx, r.ID, configuration)
+
+	return m.removeServer(ctx, request.ID, configIndex)
 }
 
-// removeServer removes a node from the configuration and from the records. configuration is the index of the
-// configuration that the caller has checked: if there is a newer one, Raft refuses the removal.
-func (m *membership) removeServer(ctx context.Context, id model.NodeID, configuration uint64) error {
+// removeServer removes a node from the Raft configuration and deletes its record. configIndex is the index of the
+// configuration that the caller has checked. Raft rejects the removal if the configuration has changed since.
+func (m *membership) removeServer(ctx context.Context, id model.NodeID, configIndex uint64) error {
 	err := m.raft.Change(ctx, func() raft.Future {
-		return m.raft.RemoveServer(raft.ServerID(id), configuration, raftnet.ChangeTimeout)
+		return m.raft.RemoveServer(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
 	})
 	if err != nil {
 		return err
 	}
+
 	m.cfg.Logger.Info("removed a node", "peer", id)
 	return m.records.Forget(ctx, id)
 }
 
-// formerMembers returns the nodes that have a record and are not in the configuration: their removal was interrupted.
+// formerMembers returns the nodes that are no longer in the Raft configuration but still have a record, which happens
+// when a removal is interrupted.
 func (m *membership) formerMembers() []model.NodeID {
+	// A new node enters the configuration before it gets a record. Reading the records first ensures that it isn't
+	// mistaken for a former member.
 	records, _ := m.records.Nodes()
-	servers, _ := m.raft.Committed() // read after the records: a node joins before it gets a record
+	servers, _ := m.raft.Committed()
 	if len(servers) == 0 {
 		return nil
 	}
-	var out []model.NodeID
-	for _, r := range records {
-		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return model.NodeID(s.ID) == r.ID }) {
-			out = append(out, r.ID)
+
+	var former []model.NodeID
+	for _, record := range records {
+		if !containsServer(servers, record.ID) {
+			former = append(former, record.ID)
 		}
 	}
-	return out
+
+	return former
 }
 
 // checkRemoval returns an error if pushes or pulls would fail after a node's removal.
@@ -139,5 +163,9 @@ func (m *membership) checkRemoval(ctx context.Context, id model.NodeID) error {
 		return err
 	}
 
-	return cmp.Or(result.pushes, result.status.explain(result.pulls(), d))
+	if result.pushes != nil {
+		return result.pushes
+	}
+
+	return result.status.explain(result.pulls(), d)
 }

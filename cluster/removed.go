@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -9,64 +10,80 @@ import (
 	"pier/internal/model"
 )
 
-// admit refuses Raft and gossip from removed nodes. It accepts unknown nodes: while this node was away, a new node may
-// have joined and become the leader. Removed nodes may use the peer protocol, which tells them that they were removed.
+// admit rejects Raft and gossip connections from removed nodes. Removed nodes may still send RPCs, because that is how
+// they learn of their removal. Unknown nodes are accepted: a new node may have joined and become the leader while this
+// node was down.
 func (n *node) admit(proto string, id model.NodeID) error {
 	if proto != transport.ProtoPeer && n.identity.wasRemoved(id) {
 		return fmt.Errorf("%s: %w", id, ErrNotMember)
 	}
+
 	return nil
 }
 
-// refuseRemoved answers every request of a removed node with errRemoved.
+// refuseRemoved is middleware that rejects every request from a removed node with errRemoved.
 func (c *Cluster) refuseRemoved(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Closing an http.Server doesn't wait for its handlers, so each request counts as a task that Run waits for.
 		if !c.raft.Tasks.Enter() {
 			http.Error(w, "this node is stopping", http.StatusServiceUnavailable)
 			return
 		}
-		defer c.raft.Tasks.Leave() // closing a server doesn't wait for its handlers
+		defer c.raft.Tasks.Leave()
+
 		if c.identity.wasRemoved(peerOf(r.Context())) {
 			writeError(w, http.StatusGone, errRemoved)
 			return
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }
 
-// trackRemovals stores the members of the last committed configuration and their addresses. A node that was stored as a
-// member and is gone now was removed, and is refused from now on. A configuration that isn't committed doesn't count,
-// since it may still be undone. Neither does one that is older than the stored members, as in a restored state: it
-// lacks the nodes that joined later.
+// trackRemovals saves the members of the committed Raft configuration and their addresses in the identity file. Any
+// previously saved member that is now missing has been removed, so it is disconnected and rejected from then on.
+// Uncommitted configurations don't count, because they may still be rolled back.
 func (n *node) trackRemovals() error {
 	servers, index := n.raft.Committed()
-	before := n.identity.get()
-	if len(servers) == 0 || index < before.MembersIndex || before.Phase == phaseRecovered && !before.wasMember() {
+	stored := n.identity.get()
+
+	// A configuration that is older than the saved one, as in a restored state, lacks the nodes that joined later.
+	isStale := index < stored.MembersIndex
+	awaitsSecondClusterCheck := stored.Phase == phaseRecovered && !stored.wasMember()
+	if len(servers) == 0 || isStale || awaitsSecondClusterCheck {
 		return nil
 	}
-	members, peers := make(map[model.NodeID]bool), []string(nil)
-	for _, s := range servers {
-		members[model.NodeID(s.ID)] = true
-		peers = append(peers, string(s.Address))
+
+	members := make(map[model.NodeID]bool)
+	var peers []string
+	for _, server := range servers {
+		members[model.NodeID(server.ID)] = true
+		peers = append(peers, string(server.Address))
 	}
-	recovered := before.Phase == phaseRecovered && len(servers) == 1
-	if recovered {
-		peers = before.Peers // checkOnlyCluster looks for the former cluster there
+
+	// A recovered node keeps the old addresses, because checkOnlyCluster looks for the former cluster there.
+	recoveredAlone := stored.Phase == phaseRecovered && len(servers) == 1
+	if recoveredAlone {
+		peers = stored.Peers
 	}
-	same := len(before.Members) == len(members) && slices.Equal(before.Peers, peers)
+
+	if maps.Equal(stored.Members, members) && slices.Equal(stored.Peers, peers) {
+		return nil
+	}
+
 	var removed []model.NodeID
-	for id := range before.Members {
-		same = same && members[id]
+	for id := range stored.Members {
 		if !members[id] && id != n.id {
 			removed = append(removed, id)
 		}
 	}
-	if same {
-		return nil
-	}
+
 	err := n.identity.update(func(id *identity) {
-		id.Members, id.MembersIndex, id.Peers = members, index, peers
-		if !recovered {
+		id.Members = members
+		id.MembersIndex = index
+		id.Peers = peers
+
+		if !recoveredAlone {
 			id.advance(eventJoined)
 		}
 		for _, former := range removed {
@@ -76,23 +93,29 @@ func (n *node) trackRemovals() error {
 	if err != nil {
 		return err
 	}
+
 	for _, id := range removed {
 		n.port.Drop(id)
 	}
+
 	return nil
 }
 
-// setRemoved is called when a member says that this node was removed. Members report only committed removals.
+// setRemoved is called when a member reports that this node was removed. It disables voting and keeps the node from
+// starting again. One report is enough, because members only report removals that are committed.
 func (n *node) setRemoved(by model.NodeID) {
 	n.identity.mu.Lock()
-	first := !n.identity.removed
+	alreadyKnown := n.identity.removed
 	n.identity.removed = true
 	n.identity.mu.Unlock()
-	if !first || n.leaving.Load() {
+
+	if alreadyKnown || n.leaving.Load() {
 		return
 	}
+
 	n.raft.Transport.DenyVotes()
 	n.raft.LeaderChange.Notify()
+
 	err := n.identity.update(func(id *identity) {
 		if id.wasMember() {
 			id.advance(eventLeft)

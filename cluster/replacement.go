@@ -9,19 +9,20 @@ import (
 	"pier/internal/model"
 )
 
-// Raft allows each address only once. When a new node takes a member's address, the member therefore gets the
-// placeholder address replaced-by-NEWID:0 until the leader retires it.
+// Raft requires addresses to be unique. When a new node takes over a member's address, the old member therefore gets
+// the placeholder address "replaced-by-NEWID:0" until the leader removes it.
 const (
 	replacedPrefix = "replaced-by-"
 	replacedSuffix = ":0"
 )
 
+// replacedBy returns the placeholder address for a member that is being replaced by the node with the given ID.
 func replacedBy(id model.NodeID) raft.ServerAddress {
 	return raft.ServerAddress(replacedPrefix + string(id) + replacedSuffix)
 }
 
-// successor returns the ID of the new node that took the member's address. A placeholder that names the member itself
-// only says that another member has moved to its address, which replaces nobody.
+// successor returns the ID of the new node that has taken over m's address, or false if m isn't being replaced. A
+// placeholder with m's own ID doesn't count: it only means that an existing member has moved to m's address.
 func (m memberHealth) successor() (id model.NodeID, replaced bool) {
 	name, isPlaceholder := strings.CutPrefix(m.address, replacedPrefix)
 	id = model.NodeID(strings.TrimSuffix(name, replacedSuffix))
@@ -52,8 +53,9 @@ func canRetire(members []memberHealth, dead memberHealth) bool {
 	})
 }
 
-// replacesVoter reports whether the member that m replaces still has its vote. Such a node isn't promoted yet. One
-// machine would have two votes, and a cluster of three would lose its majority for good if that machine failed again.
+// replacesVoter reports whether m replaces a member that is still a voter, in which case m must not be promoted yet.
+// Their machine would account for two votes, and a three-node cluster would permanently lose its majority if that
+// machine failed again.
 func replacesVoter(members []memberHealth, m memberHealth) bool {
 	return slices.ContainsFunc(members, func(old memberHealth) bool { return old.voter && m.replaces(old) })
 }

@@ -13,8 +13,8 @@ import (
 // flagInterval is how often a node compares its flags with the cluster's settings.
 const flagInterval = time.Second
 
-// Replication returns the replication settings that this node uses. They are the cluster's. Only until the cluster has
-// decided on its settings, as during an upgrade from version 0.1.0, does each node follow its own flags.
+// Replication returns the replication settings in effect on this node. These are normally the cluster-wide settings.
+// Until the cluster has decided on those, as during an upgrade from version 0.1.0, each node follows its own flags.
 func (n *node) Replication() model.Replication {
 	if settings, decided := n.records.Replication(); decided {
 		return settings
@@ -49,7 +49,8 @@ func (m *membership) SetReplication(
 	}
 
 	for _, member := range m.Members() {
-		if member.IsLegacy() { // it may be the leader, which wouldn't understand the request
+		// A member that runs version 0.1.0 might be the leader, and wouldn't understand the request.
+		if member.IsLegacy() {
 			return model.Replication{}, model.NeedsUpgrade(member.label())
 		}
 	}
@@ -65,7 +66,7 @@ func (m *membership) SetReplication(
 	return m.Replication(), err
 }
 
-// setReplicationHere changes the settings. It runs on the leader.
+// setReplicationHere validates and commits new replication settings. It runs on the leader.
 func (m *membership) setReplicationHere(ctx context.Context, request replicationRequest) error {
 	return m.serialize(ctx, func() error {
 		if err := m.reads.ReadIndex(ctx); err != nil {
@@ -97,13 +98,14 @@ func (s Status) checkReplication(options model.ReplicationOptions) error {
 	return s.explain(checkNoWorse(s.now, after), departure{})
 }
 
-// IgnoredFlag is a flag of this node that contradicts the cluster's setting.
+// IgnoredFlag is a command-line flag of this node that is overridden by a cluster-wide setting.
 type IgnoredFlag struct {
-	Name         string // without dashes
-	Value, InUse int
+	Name  string // the name of the flag, without leading dashes
+	Value int    // the value given on this node
+	InUse int    // the value that the cluster uses instead
 }
 
-// IgnoredFlags lists the flags of this node that have no effect, because the cluster has other settings.
+// IgnoredFlags returns this node's replication flags that have no effect because the cluster's settings differ.
 func (n *node) IgnoredFlags() []IgnoredFlag {
 	inUse := n.Replication()
 	wanted := inUse.With(n.cfg.ReplicationFlags)
@@ -142,17 +144,17 @@ func (n *node) publishFlags(ctx context.Context) error {
 		}
 		logged = ignored
 
-		pause := flagInterval
+		interval := flagInterval
 		if !n.ReplicationDecided() {
-			pause = retryInterval
+			interval = retryInterval
 		}
-		if wait.Sleep(ctx, pause) != nil {
+		if err := wait.Sleep(ctx, interval); err != nil {
 			return nil
 		}
 	}
 }
 
-// mustRecordFlags reports whether the state is waiting for this node's flags.
+// mustRecordFlags reports whether this node should record its replication flags in the replicated state now.
 func (n *node) mustRecordFlags() bool {
 	recorded, found := n.records.RecordedFlags(n.id)
 	upToDate := found && recorded == n.cfg.ReplicationFlags
@@ -160,12 +162,14 @@ func (n *node) mustRecordFlags() bool {
 		return false
 	}
 
-	// The flags of the member that this node replaces would hide an agreement of all other nodes.
+	// A node that replaces a member waits until that member is removed. The old member's flags would otherwise still count,
+	// and could hide that all current nodes agree.
 	if n.hasLegacyMember() || n.hasPredecessor() || n.identity.isRemoved() {
 		return false
 	}
 
-	// If the decision was waiting for a node that has been removed since, recording the flags again brings it about.
+	// The settings may be undecided because the cluster was waiting for the flags of a node that has since been removed.
+	// Recording the same flags again then triggers the decision.
 	othersAreMissing := slices.ContainsFunc(n.Nodes(), func(member model.Node) bool {
 		_, found := n.records.RecordedFlags(member.ID)
 		return !found
@@ -175,6 +179,6 @@ func (n *node) mustRecordFlags() bool {
 
 // hasLegacyMember reports whether a member last started with version 0.1.0.
 func (n *node) hasLegacyMember() bool {
-	records, _ := n.records.Nodes() // a state that can't be read stops the node
+	records, _ := n.records.Nodes() // The error can be ignored, because an unreadable state stops the node.
 	return slices.ContainsFunc(records, model.Node.IsLegacy)
 }

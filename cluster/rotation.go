@@ -13,18 +13,23 @@ import (
 	"pier/internal/model"
 )
 
-// rotationAdapter implements rotation.Cluster.
+// rotationAdapter adapts a Cluster to the rotation.Cluster interface, where its exported methods are documented.
 type rotationAdapter struct{ *Cluster }
 
 func newRotator(c *Cluster) *rotation.Rotator {
-	return rotation.New(rotation.Config{
-		Secrets: c.cfg.Secrets, File: c.cfg.SecretFile, Grace: secretGrace,
-		Interval: max(c.cfg.RaftTimeout/2, 50*time.Millisecond), Logger: c.cfg.Logger,
+	cfg := rotation.Config{
+		Secrets:  c.cfg.Secrets,
+		File:     c.cfg.SecretFile,
+		Grace:    secretGrace,
+		Interval: max(c.cfg.RaftTimeout/2, 50*time.Millisecond),
+		Logger:   c.cfg.Logger,
 		LogFault: func(message string, err error) { c.log.info(message, "", err) },
-	}, c.records, rotationAdapter{c})
+	}
+
+	return rotation.New(cfg, c.records, rotationAdapter{c})
 }
 
-// Rotator returns the part that replaces the cluster's secret.
+// Rotator returns the component that holds the cluster's secrets and rotates them.
 func (c *Cluster) Rotator() *rotation.Rotator { return c.rotator }
 
 func (a rotationAdapter) register(mux *http.ServeMux) {
@@ -32,16 +37,19 @@ func (a rotationAdapter) register(mux *http.ServeMux) {
 	handleLeading(mux, a.node, "rotate", a.rotator.Begin)
 }
 
-// serveSecret accepts a new secret from a member.
+// serveSecret receives the new secret that the leader distributes at the start of a rotation. Only members may send it.
 func (a rotationAdapter) serveSecret(w http.ResponseWriter, req *http.Request) {
-	secret, err := io.ReadAll(io.LimitReader(req.Body, 1<<10))
-	if _, member := a.raft.Server(peerOf(req.Context())); !member {
-		err = ErrNotMember
+	secret, readErr := io.ReadAll(io.LimitReader(req.Body, 1<<10))
+	if _, isMember := a.raft.Server(peerOf(req.Context())); !isMember {
+		writeError(w, http.StatusConflict, ErrNotMember)
+		return
 	}
-	if err == nil {
-		err = a.rotator.Accept(secret)
+	if readErr != nil {
+		writeError(w, http.StatusConflict, readErr)
+		return
 	}
-	if err != nil {
+
+	if err := a.rotator.Accept(secret); err != nil {
 		writeError(w, http.StatusConflict, err)
 	}
 }
@@ -62,21 +70,24 @@ func (a rotationAdapter) CallAccept(ctx context.Context, id model.NodeID, secret
 	if id == a.id {
 		return a.rotator.Accept(secret)
 	}
+
 	_, err := a.peers.send(ctx, id, "secret", secret)
 	return err
 }
 
 func (a rotationAdapter) Reports(ctx context.Context) []rotation.Member {
 	members := a.Members()
-	out := make([]rotation.Member, len(members))
-	parallel(members, func(i int, m Member) {
-		answer, err := a.report(ctx, m.ID)
+	reports := make([]rotation.Member, len(members))
+	parallel(members, func(i int, member Member) {
+		r, err := a.report(ctx, member.ID)
 		if err != nil {
-			answer = report{SecretFault: "it doesn't answer: " + rootCause(err).Error()}
+			r = report{SecretFault: "it doesn't answer: " + rootCause(err).Error()}
 		}
-		out[i] = rotation.Member{ID: m.ID, Name: m.Name, Secrets: answer.Secrets, Fault: answer.SecretFault}
+
+		reports[i] = rotation.Member{ID: member.ID, Name: member.Name, Secrets: r.Secrets, Fault: r.SecretFault}
 	})
-	return out
+
+	return reports
 }
 
 func (a rotationAdapter) PutAsLeader(
@@ -84,34 +95,43 @@ func (a rotationAdapter) PutAsLeader(
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, raftnet.ChangeTimeout)
 	defer cancel()
+
 	release, err := a.raft.HoldChanges(ctx)
 	if err != nil {
 		return fmt.Errorf("%w: %w", rotation.ErrNotReady, err)
 	}
 	defer release()
+
 	term := a.raft.CurrentTerm()
-	next, was, err := decide(ctx)
+	next, generation, err := decide(ctx)
 	if err != nil {
 		return err
 	}
+
+	// HoldChanges only holds back this node. If another node has been the leader since, the members may have changed.
 	if !a.raft.Leading() || a.raft.CurrentTerm() != term {
 		return errNotLeader
 	}
-	return a.records.PutRotation(context.WithValue(ctx, noForwardKey{}, true), next, was)
+
+	return a.records.PutRotation(context.WithValue(ctx, noForwardKey{}, true), next, generation)
 }
 
-func (a rotationAdapter) UseSecrets(list transport.Secrets) error {
-	err := a.gossip.SetKeys(list.GossipKeys())
-	if err == nil {
-		err = a.port.Swap(list)
+func (a rotationAdapter) UseSecrets(secrets transport.Secrets) error {
+	if err := a.gossip.SetKeys(secrets.GossipKeys()); err != nil {
+		return err
 	}
-	if err == nil && a.cfg.OnSecrets != nil {
-		err = a.cfg.OnSecrets(list)
+	if err := a.port.Swap(secrets); err != nil {
+		return err
 	}
-	return err
+
+	if a.cfg.OnSecrets == nil {
+		return nil
+	}
+	return a.cfg.OnSecrets(secrets)
 }
 
-// Reconnect lets requests in progress finish. Raft's connections are closed at once, and Raft retries.
+// Reconnect replaces the connections to other members. HTTP requests in flight are allowed to finish. Raft's
+// connections are closed immediately, because Raft retries by itself.
 func (a rotationAdapter) Reconnect() {
 	a.peers.bulk.rotate()
 	a.peers.control.rotate()

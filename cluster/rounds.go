@@ -11,60 +11,68 @@ import (
 )
 
 const (
-	// maxRounds bounds the rounds of reads in flight.
+	// maxRounds limits how many rounds of reads can be in flight at the same time.
 	maxRounds = 32
-	// Overlapping rounds begin a sixteenth of a round's duration apart, so a caller waits that long at most, and half of
-	// maxRounds are in flight. They begin at least minRoundGap apart: on a fast network, batching saves more time.
-	roundGaps   = maxRounds / 2
+	// roundGaps is the number of overlapping rounds that start within the duration of one round. A caller thus waits for
+	// at most a sixteenth of that duration before its own round starts, and about half of maxRounds are in flight.
+	roundGaps = maxRounds / 2
+	// minRoundGap is the minimum time between the starts of overlapping rounds. On a fast network, larger batches save
+	// more time than overlapping does.
 	minRoundGap = 2 * time.Millisecond
 )
 
-// roundBatcher answers many callers with one call of run, called a round. A caller waits for a round that begins after
-// its own call: the result of an earlier round may be too old. Slow rounds overlap, so that a caller needn't wait for
-// the end of one before its own begins.
+// roundBatcher lets many concurrent callers share one call of run, which is called a round.
+//
+// Unlike with singleflight, a caller never joins a round that has already started, because its result might be stale.
+// Slow rounds overlap, so that a caller doesn't have to wait for the previous round to finish before its own starts.
 type roundBatcher struct {
 	tasks *raftnet.Tasks
-	run   func() (uint64, error) // bounded in time
-	limit int                    // of rounds in flight
+	run   func() (uint64, error) // performs one round, and must enforce its own timeout
+	limit int                    // maximum number of rounds in flight
 
 	mu      sync.Mutex
-	next    *round // it has callers, and hasn't begun
-	running int    // goroutines in runAll
-	began   time.Time
-	took    time.Duration // by the last round that succeeded
-	timer   *time.Timer   // calls schedule
+	next    *round        // the round that is collecting callers and hasn't started yet, or nil
+	running int           // number of goroutines in runAll
+	began   time.Time     // when the most recent round started
+	took    time.Duration // duration of the last successful round
+	timer   *time.Timer   // calls schedule when the next round is due
 }
 
+// round is one call of roundBatcher.run. Its results, index and err, are valid once done is closed.
 type round struct {
 	done      chan struct{}
-	scheduled bool // a goroutine is about to run it
+	scheduled bool // whether a goroutine has claimed the round
 	index     uint64
 	err       error
 }
 
+// wait joins the next round and returns its result, or the context's error if ctx is canceled first.
 func (b *roundBatcher) wait(ctx context.Context) (uint64, error) {
 	b.mu.Lock()
-	mine := b.next
-	if mine == nil {
-		mine = &round{done: make(chan struct{})}
-		b.next = mine
+	joined := b.next
+	if joined == nil {
+		joined = &round{done: make(chan struct{})}
+		b.next = joined
 		b.schedule()
 	}
 	b.mu.Unlock()
+
 	select {
 	case <-ctx.Done():
 		return 0, ctx.Err()
-	case <-mine.done:
-		return mine.index, mine.err
+	case <-joined.done:
+		return joined.index, joined.err
 	}
 }
 
-// schedule starts a goroutine for the next round if that is due. The caller holds mu.
+// schedule starts the next round in a new goroutine if the round is due. The caller must hold b.mu.
 func (b *roundBatcher) schedule() {
 	if !b.claim() {
 		return
 	}
-	if !b.tasks.Go(b.runAll) {
+
+	started := b.tasks.Go(b.runAll)
+	if !started {
 		b.next.err = raft.ErrRaftShutdown
 		close(b.next.done)
 		b.next = nil
@@ -72,41 +80,56 @@ func (b *roundBatcher) schedule() {
 	}
 }
 
-// claim reports whether the caller must run the next round now. If the round is due later, claim sets the timer. The
-// caller holds mu.
+// claim reserves the next round and returns true if the caller must run it now. If the round isn't due yet, claim sets
+// a timer for it instead. The caller must hold b.mu.
 func (b *roundBatcher) claim() bool {
 	if b.next == nil || b.next.scheduled || b.running >= b.limit {
 		return false
 	}
+
 	if b.timer != nil {
 		b.timer.Stop()
 	}
-	if pause := max(minRoundGap, b.took/roundGaps) - time.Since(b.began); b.running > 0 && pause > 0 {
-		b.timer = time.AfterFunc(pause, func() {
+
+	gap := max(minRoundGap, b.took/roundGaps)
+	delay := gap - time.Since(b.began)
+	if b.running > 0 && delay > 0 {
+		b.timer = time.AfterFunc(delay, func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.schedule()
 		})
 		return false
 	}
+
 	b.next.scheduled = true
 	b.running++
 	return true
 }
 
-// runAll runs the round that was claimed, and then each round that is due when the one before it ends.
+// runAll runs the round that was just claimed, and keeps going for as long as another round is due right away.
 func (b *roundBatcher) runAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for claimed := true; claimed; claimed = b.claim() {
-		now, began := b.next, time.Now()
-		b.next, b.began = nil, began
+
+	for {
+		current := b.next
+		began := time.Now()
+		b.next = nil
+		b.began = began
+
 		b.mu.Unlock()
-		now.index, now.err = b.run()
-		close(now.done)
+		current.index, current.err = b.run()
+		close(current.done)
 		b.mu.Lock()
-		if b.running--; now.err == nil {
+
+		b.running--
+		if current.err == nil {
 			b.took = time.Since(began)
+		}
+
+		if !b.claim() {
+			return
 		}
 	}
 }

@@ -24,82 +24,109 @@ const (
 	headerTimeout   = 10 * time.Second
 )
 
-// sharedErrors are the errors that a caller on another node can recognize with errors.Is.
+// sharedErrors lists the errors that errors.Is can still match after an RPC has carried them to another node. Nodes
+// identify an error by its index in this list, so new errors must be added at the end.
 var sharedErrors = []error{
-	nil, errNotLeader, errRemoved, ErrNotMember, ErrOutdatedDisk, ErrWouldLoseQuorum, ErrLastCopy, ErrCantLead,
-	ErrNodeUnknown, rotation.ErrRotating, rotation.ErrNotReady, ErrTokenInvalid, ErrTokenExpired, ErrTokenUsed,
-	ErrCopied, ErrWouldStopPushes, ErrBadSetting, ErrDeparting,
+	nil,
+	errNotLeader,
+	errRemoved,
+	ErrNotMember,
+	ErrOutdatedDisk,
+	ErrWouldLoseQuorum,
+	ErrLastCopy,
+	ErrCantLead,
+	ErrNodeUnknown,
+	rotation.ErrRotating,
+	rotation.ErrNotReady,
+	ErrTokenInvalid,
+	ErrTokenExpired,
+	ErrTokenUsed,
+	ErrCopied,
+	ErrWouldStopPushes,
+	ErrBadSetting,
+	ErrDeparting,
 }
 
-// remoteError is an error of another node.
+// remoteError is the form in which an error is sent from one node to another.
 type remoteError struct {
 	Text string `json:"error"`
-	Kind int    `json:"kind,omitempty"` // index in sharedErrors
+	Kind int    `json:"kind,omitempty"` // the error's index in sharedErrors, or 0 if it isn't listed
 }
 
 func newRemoteError(err error) *remoteError {
-	e := &remoteError{Text: err.Error()}
+	remote := &remoteError{Text: err.Error()}
 	for i, shared := range sharedErrors {
 		if shared != nil && errors.Is(err, shared) {
-			e.Kind = i
+			remote.Kind = i
 		}
 	}
-	return e
+
+	return remote
 }
 
 func (e *remoteError) Error() string { return e.Text }
 
-// Is reports whether the other node's error was the target.
+// Is reports whether the original error on the other node matched target.
 func (e *remoteError) Is(target error) bool {
 	return e.Kind > 0 && e.Kind < len(sharedErrors) && target == sharedErrors[e.Kind]
 }
 
-// handle registers a call that other members make. fn gets the ID of the calling node. The input and the answer are
-// JSON. The input is the query of the URL, since a request without a body takes one packet less.
+// handle registers fn as the handler of the RPC with the given name. fn receives the ID of the calling node.
+//
+// Requests and responses are encoded as JSON. A message without a body takes one packet less, so the request travels in
+// the URL's query string, and an empty response isn't encoded at all.
 func handle[In, Out any](
-	mux *http.ServeMux, name string, fn func(ctx context.Context, from model.NodeID, in In) (Out, error),
+	mux *http.ServeMux, name string, fn func(ctx context.Context, from model.NodeID, request In) (Out, error),
 ) {
 	mux.HandleFunc("POST /cluster/"+name, func(w http.ResponseWriter, r *http.Request) {
-		var in In
-		text, err := url.QueryUnescape(r.URL.RawQuery)
-		if err == nil {
-			err = json.Unmarshal([]byte(text), &in)
-		}
+		query, err := url.QueryUnescape(r.URL.RawQuery)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		out, err := fn(r.Context(), peerOf(r.Context()), in)
+
+		var request In
+		if err := json.Unmarshal([]byte(query), &request); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+
+		response, err := fn(r.Context(), peerOf(r.Context()), request)
 		if err != nil {
 			writeError(w, http.StatusConflict, err)
 			return
 		}
-		if _, empty := any(out).(struct{}); !empty { // an answer without a body takes one packet less
-			_ = json.NewEncoder(w).Encode(out)
+
+		if _, empty := any(response).(struct{}); !empty {
+			_ = json.NewEncoder(w).Encode(response)
 		}
 	})
 }
 
-// handleLeading registers a call that only the leader answers, and only to members.
+// handleLeading registers an RPC that is rejected unless this node is the leader and the caller is a member.
 func handleLeading[In any](mux *http.ServeMux, n *node, name string, fn func(context.Context, In) error) {
-	handle(mux, name, func(ctx context.Context, from model.NodeID, in In) (struct{}, error) {
+	handle(mux, name, func(ctx context.Context, from model.NodeID, request In) (struct{}, error) {
 		if err := n.checkLeading(from); err != nil {
 			return struct{}{}, err
 		}
-		return struct{}{}, fn(ctx, in)
+
+		return struct{}{}, fn(ctx, request)
 	})
 }
 
-// atLeader calls fn if this node leads. Otherwise it sends the call with this name to the leader.
-func atLeader[In any](ctx context.Context, n *node, name string, in In, fn func(context.Context, In) error) error {
+// atLeader runs a request on the leader. It calls fn directly if this node is the leader, and sends the RPC with the
+// given name to the leader otherwise.
+func atLeader[In any](ctx context.Context, n *node, name string, request In, fn func(context.Context, In) error) error {
 	if n.raft.Leading() {
-		return fn(ctx, in)
+		return fn(ctx, request)
 	}
+
 	leader, ok := n.raft.Leader()
 	if !ok || leader == n.id {
 		return fmt.Errorf("%w, and knows no leader", errNotLeader)
 	}
-	return n.peers.call(ctx, leader, name, in, nil)
+
+	return n.peers.call(ctx, leader, name, request, nil)
 }
 
 func writeError(w http.ResponseWriter, status int, err error) {
@@ -107,76 +134,99 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	_ = json.NewEncoder(w).Encode(newRemoteError(err))
 }
 
-// peers calls other members over the cluster port.
+// peers is the client for requests to other members over the cluster port.
 type peers struct {
 	port        *transport.Port
 	dialTimeout time.Duration
 	address     func(model.NodeID) (string, error)
-	removed     func(by model.NodeID) // called when a member says that this node was removed
+	removed     func(by model.NodeID) // called when a member responds that this node was removed
 	dialFailed  func(to model.NodeID) // called when a connection to a member can't be opened
-	bulk        *rotatingTransport    // blobs and relayed requests, which may fill a link
-	control     *rotatingTransport    // the calls of this package, which must not wait behind them
+
+	// bulk carries blobs and relayed requests, which can saturate a link. control carries this package's RPCs on separate
+	// connections, so that they don't queue behind that traffic.
+	bulk    *rotatingTransport
+	control *rotatingTransport
 }
 
-// RoundTrip sends a request to a member. The URL's host is the member's ID. If req.Close is set, the request gets its
-// own HTTP/1.1 connection. For a large answer, that takes less processor time than HTTP/2.
+// RoundTrip sends a request to the member whose ID is the host of the URL. If req.Close is set, the request gets a
+// dedicated HTTP/1.1 connection, which needs less CPU time than HTTP/2 for a large response.
 func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Close {
-		return (&http.Transport{DialContext: p.dial, DisableKeepAlives: true}).RoundTrip(req)
+		dedicated := &http.Transport{DialContext: p.dial, DisableKeepAlives: true}
+		return dedicated.RoundTrip(req)
 	}
+
 	return p.bulk.RoundTrip(req)
 }
 
-// call calls a member. It decodes the answer into out, unless that is nil.
-func (p *peers) call(ctx context.Context, id model.NodeID, name string, in, out any) error {
-	return callJSON(name, in, out, func(name string) ([]byte, error) { return p.send(ctx, id, name, nil) })
+// call sends an RPC to a member and decodes the result into response. A nil response discards the result.
+func (p *peers) call(ctx context.Context, id model.NodeID, name string, request, response any) error {
+	return callJSON(name, request, response, func(path string) ([]byte, error) {
+		return p.send(ctx, id, path, nil)
+	})
 }
 
-// send is like call, but takes and returns raw bytes.
-func (p *peers) send(ctx context.Context, id model.NodeID, name string, body []byte) ([]byte, error) {
-	answer, err := post(ctx, p.control, "http://"+string(id)+"/cluster/"+name, body)
+// send posts raw bytes to a path under /cluster/ on a member, and returns the response body. It returns ErrNotMember if
+// the member responds that this node was removed.
+func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []byte) ([]byte, error) {
+	response, err := post(ctx, p.control, "http://"+string(id)+"/cluster/"+path, body)
 	if errors.Is(err, errRemoved) {
 		p.removed(id)
-		err = fmt.Errorf("%w (says %s)", ErrNotMember, id)
+		return nil, fmt.Errorf("%w (says %s)", ErrNotMember, id)
 	}
-	return answer, err
+
+	return response, err
 }
 
-// callAddress calls the node at an address. Before a node is a member, it doesn't know the IDs of others.
-func (p *peers) callAddress(ctx context.Context, address, name string, in, out any) error {
-	t := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
+// callAddress sends an RPC to whichever node listens at address. A node needs this before it has joined, when it
+// doesn't know the IDs of the other nodes yet.
+func (p *peers) callAddress(ctx context.Context, address, name string, request, response any) error {
+	client := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return p.port.Dial(ctx, transport.ProtoPeer, "", address)
 	})
-	// CloseIdleConnections doesn't close the connection of a canceled call that is still ending. This timeout does.
-	t.IdleConnTimeout = time.Second
-	defer t.CloseIdleConnections()
-	return callJSON(name, in, out, func(name string) ([]byte, error) {
-		return post(ctx, t, "http://peer/cluster/"+name, nil)
+
+	// CloseIdleConnections misses the connection of a canceled request that is still being torn down. The short idle
+	// timeout closes that connection later.
+	client.IdleConnTimeout = time.Second
+	defer client.CloseIdleConnections()
+
+	return callJSON(name, request, response, func(path string) ([]byte, error) {
+		return post(ctx, client, "http://peer/cluster/"+path, nil)
 	})
 }
 
-func callJSON(name string, in, out any, send func(name string) ([]byte, error)) error {
-	input, err := json.Marshal(in)
+// callJSON encodes an RPC as a path with a query string, passes that to send, and decodes the result into response.
+func callJSON(name string, request, response any, send func(path string) ([]byte, error)) error {
+	query, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	answer, err := send(name + "?" + url.QueryEscape(string(input)))
-	if err != nil || out == nil {
+
+	body, err := send(name + "?" + url.QueryEscape(string(query)))
+	if err != nil {
 		return err
 	}
-	return json.Unmarshal(answer, out)
+
+	if response == nil {
+		return nil
+	}
+	return json.Unmarshal(body, response)
 }
 
-func post(ctx context.Context, t http.RoundTripper, url string, body []byte) ([]byte, error) {
+// post sends a POST request and returns the response body. An error from the RPC's handler is returned as a
+// *remoteError.
+func post(ctx context.Context, client http.RoundTripper, url string, body []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	resp, err := t.RoundTrip(req)
+
+	resp, err := client.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	if err != nil {
 		return nil, err
@@ -184,51 +234,68 @@ func post(ctx context.Context, t http.RoundTripper, url string, body []byte) ([]
 	if resp.StatusCode == http.StatusOK {
 		return data, nil
 	}
-	refused := new(remoteError)
-	if err := json.Unmarshal(data, refused); err != nil || refused.Text == "" {
+
+	remote := new(remoteError)
+	if err := json.Unmarshal(data, remote); err != nil || remote.Text == "" {
 		return nil, fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(data))
 	}
-	return nil, refused
+
+	return nil, remote
 }
 
-// dial connects to the node whose ID is the host of address.
-func (p *peers) dial(ctx context.Context, _, address string) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(address)
+// dial connects to the member whose ID is the host part of hostPort.
+func (p *peers) dial(ctx context.Context, _, hostPort string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(hostPort)
 	if err != nil {
 		return nil, err
 	}
-	at, err := p.address(model.NodeID(host))
+
+	id := model.NodeID(host)
+	address, err := p.address(id)
 	if err != nil {
 		return nil, err
 	}
-	// A handshake that began while the link was broken never gets an answer, even when the link works again. So end it
-	// soon, and let the caller dial again.
+
+	// A handshake that started while the link was down never completes, even after the link recovers. A short timeout
+	// lets the caller dial again soon.
 	ctx, cancel := context.WithTimeout(ctx, p.dialTimeout)
 	defer cancel()
-	conn, err := p.port.Dial(ctx, transport.ProtoPeer, model.NodeID(host), at)
+
+	conn, err := p.port.Dial(ctx, transport.ProtoPeer, id, address)
 	if err != nil {
-		p.dialFailed(model.NodeID(host))
+		p.dialFailed(id)
+		return nil, err
 	}
-	return conn, err
+
+	return conn, nil
 }
 
-// newHTTPTransport speaks HTTP/2 over connections that the port has encrypted.
+// newHTTPTransport returns an HTTP/2 transport that uses dial. The transport adds no TLS of its own, because the
+// connections of the cluster port are already encrypted.
 func newHTTPTransport(dial func(ctx context.Context, network, address string) (net.Conn, error)) *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
+
 	return &http.Transport{
-		Protocols: protocols, DialContext: dial, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 4,
-		ExpectContinueTimeout: time.Minute, // a relayed request may wait for another request to the same upload
+		Protocols:           protocols,
+		DialContext:         dial,
+		IdleConnTimeout:     30 * time.Second,
+		MaxIdleConnsPerHost: 4,
+		// A relayed request may have to wait for an earlier request to the same upload.
+		ExpectContinueTimeout: time.Minute,
 		HTTP2: &http.HTTP2Config{
-			SendPingTimeout: 3 * time.Second, PingTimeout: 3 * time.Second,
-			MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,
-			MaxReadFrameSize: 1 << 20, // frames of 16 KiB, the default, take a fifth more processor time
+			SendPingTimeout:               3 * time.Second,
+			PingTimeout:                   3 * time.Second,
+			MaxReceiveBufferPerStream:     4 << 20,
+			MaxReceiveBufferPerConnection: 16 << 20,
+			// The default frame size of 16 KiB costs 20% more CPU time.
+			MaxReadFrameSize: 1 << 20,
 		},
 	}
 }
 
-// rotatingTransport can replace its connections by new ones. Requests in progress finish on the old ones, which close
-// when they have been idle.
+// rotatingTransport is an HTTP transport that can switch to new connections after the cluster secret has changed.
+// Requests in flight finish on the old connections, which are closed once they are idle.
 type rotatingTransport struct {
 	create  func() *http.Transport
 	current atomic.Pointer[http.Transport]
@@ -240,25 +307,31 @@ func newRotatingTransport(create func() *http.Transport) *rotatingTransport {
 	return t
 }
 
-// RoundTrip sends a request over a current connection.
+// RoundTrip sends a request over the current set of connections.
 func (t *rotatingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return t.current.Load().RoundTrip(req)
 }
 
-func (t *rotatingTransport) rotate() { t.current.Swap(t.create()).CloseIdleConnections() }
+// rotate makes all later requests use new connections.
+func (t *rotatingTransport) rotate() {
+	old := t.current.Swap(t.create())
+	old.CloseIdleConnections()
+}
 
+// peerKey is the context key for the ID of the node that sent a request.
 type peerKey struct{}
 
-// peerOf returns the node that sent a request over the peer protocol.
+// peerOf returns the ID of the node that sent the request to which ctx belongs.
 func peerOf(ctx context.Context) model.NodeID {
 	id, _ := ctx.Value(peerKey{}).(model.NodeID)
 	return id
 }
 
-// plainListener hides the TLS of its connections. net/http accepts HTTP/2 over TLS only if ALPN has selected "h2", and
-// here ALPN selects a protocol of the port.
+// plainListener makes TLS connections look unencrypted to net/http. That package serves HTTP/2 over TLS only if ALPN
+// negotiated "h2", but the cluster port uses ALPN to select its own protocols.
 type plainListener struct{ net.Listener }
 
+// plainConn is a connection accepted by a plainListener, along with the node ID from the peer's certificate.
 type plainConn struct {
 	net.Conn
 	peer model.NodeID
@@ -269,32 +342,42 @@ func (l plainListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id, _ := transport.PeerID(conn)
 	return plainConn{Conn: conn, peer: id}, nil
 }
 
-// servePeers answers other nodes until ctx ends.
+// servePeers serves HTTP requests from other nodes until ctx is canceled.
 func (c *Cluster) servePeers(ctx context.Context, handler http.Handler) error {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	protocols.SetHTTP1(true)
+
 	server := &http.Server{
-		Handler: c.refuseRemoved(handler), Protocols: protocols, ReadHeaderTimeout: headerTimeout,
-		ErrorLog: slog.NewLogLogger(c.cfg.Logger.With("part", "peer").Handler(), slog.LevelDebug),
+		Handler:           c.refuseRemoved(handler),
+		Protocols:         protocols,
+		ReadHeaderTimeout: headerTimeout,
+		ErrorLog:          slog.NewLogLogger(c.cfg.Logger.With("part", "peer").Handler(), slog.LevelDebug),
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: 1000, MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,
-			// A node that relays an upload allocates a buffer of this size, up to 512 KiB. The default is 1 MiB.
+			MaxConcurrentStreams:          1000,
+			MaxReceiveBufferPerStream:     4 << 20,
+			MaxReceiveBufferPerConnection: 16 << 20,
+			// A node that relays an upload allocates a buffer of one frame, up to 512 KiB. Frames are therefore kept well
+			// below the default of 1 MiB.
 			MaxReadFrameSize: 128 << 10,
 		},
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, conn.(plainConn).peer)
 		},
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
+
 	err := server.Serve(plainListener{c.port.Listener(transport.ProtoPeer)})
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) {
 		return nil
 	}
+
 	return err
 }

@@ -12,51 +12,79 @@ import (
 	"pier/internal/wait"
 )
 
-// checkOnlyCluster returns an error if this recovered node finds another cluster, at an address in Join or at a former
-// peer: some clients would reach one cluster, and some the other. If several recovered nodes start together, only one
-// continues: a node that has already run since its recovery, or else the node with the lowest ID.
+// checkOnlyCluster guards a recovered node against split brain, in which some clients reach one cluster and some reach
+// another. It returns an error if it finds a second cluster at an address in Config.Join or at a former peer.
 func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
-	own, others := b.identity.get(), slices.Clone(b.cfg.Join)
-	// Look for the former cluster only from the old address. A recovered node at a new address may be a test of a
-	// backup while the real cluster runs.
+	own := b.identity.get()
+	addresses := slices.Clone(b.cfg.Join)
+
+	// The former peers are checked only if this node still has its old address. At a new address, the operator may be
+	// testing a backup while the real cluster keeps running.
 	if slices.Contains(own.Peers, b.advertise) {
-		others = append(others, own.Peers...)
+		addresses = append(addresses, own.Peers...)
 	}
-	others = slices.DeleteFunc(others, func(a string) bool { return a == b.advertise })
-	for end := time.Now().Add(3 * b.cfg.RaftTimeout); len(others) > 0 && time.Now().Before(end); {
-		for _, g := range b.greet(ctx, others) {
-			err := b.checkRival(own, g)
-			// This prevents later starts: if the other cluster were down for a moment then, this node wouldn't find it.
-			if errors.Is(err, ErrOtherCluster) && !own.wasMember() {
-				err = errors.Join(err, b.identity.update(func(id *identity) { id.advance(eventLeft) }))
-			}
-			if err != nil {
-				return err
-			}
+	addresses = slices.DeleteFunc(addresses, func(address string) bool { return address == b.advertise })
+
+	deadline := time.Now().Add(3 * b.cfg.RaftTimeout)
+	for len(addresses) > 0 && time.Now().Before(deadline) {
+		if err := b.checkRivals(ctx, own, addresses); err != nil {
+			return err
 		}
 		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
+
 	if own.wasMember() {
 		return nil
 	}
+
 	return b.identity.update(func(id *identity) { id.Members = map[model.NodeID]bool{b.id: true} })
 }
 
-// checkRival returns an error if this recovered node must not run beside the node that it has greeted.
-func (b *bootstrap) checkRival(own identity, g greeting) error {
-	_, member := b.raft.Server(g.ID)
-	first := g.WasMember && !own.wasMember() || g.WasMember == own.wasMember() && g.ID < b.id
-	switch {
-	case g.ID == b.id && g.Nonce != own.Boot.Nonce && (g.Serves || g.Nonce < own.Boot.Nonce):
-		return fmt.Errorf("%s has the same identity: %w", g.place(), ErrCopied)
-	case !member && (g.Serves || g.Formed && g.Phase == phaseRecovered && first):
-		return fmt.Errorf("%s: %w", g.place(), ErrOtherCluster)
-	// A node without peers was restored from a backup on a new machine, and has a new secret. So it can't ask the node
-	// at this address whether the cluster of the backup still runs. A recovered node has kept the secret, and can ask.
-	case len(own.Peers) == 0 && !own.wasMember() && errors.Is(g.err, transport.ErrOtherSecret):
-		return fmt.Errorf("%s: %w", g.place(), ErrSecretDiffers)
+// checkRivals contacts each address once, and returns an error if a node there conflicts with this recovered node.
+func (b *bootstrap) checkRivals(ctx context.Context, own identity, addresses []string) error {
+	for _, other := range b.greet(ctx, addresses) {
+		err := b.checkRival(own, other)
+		if errors.Is(err, ErrOtherCluster) && !own.wasMember() {
+			// Block later starts too. They would miss the other cluster if it happened to be down at that moment.
+			updateErr := b.identity.update(func(id *identity) { id.advance(eventLeft) })
+			return errors.Join(err, updateErr)
+		}
+		if err != nil {
+			return err
+		}
 	}
+
+	return nil
+}
+
+// checkRival returns an error if this recovered node must not run at the same time as the other node.
+func (b *bootstrap) checkRival(own identity, other greeting) error {
+	isClone := other.ID == b.id && other.Nonce != own.Boot.Nonce
+	if isClone && (other.Serves || other.Nonce < own.Boot.Nonce) {
+		return fmt.Errorf("%s has the same identity: %w", other.place(), ErrCopied)
+	}
+
+	// If several recovered nodes start together, only one may continue. A node that has already run since its recovery
+	// wins. If that doesn't decide it, the lowest ID wins.
+	otherWins := other.ID < b.id
+	if other.WasMember != own.wasMember() {
+		otherWins = other.WasMember
+	}
+
+	_, isMember := b.raft.Server(other.ID)
+	isWinningRecovery := other.Formed && other.Phase == phaseRecovered && otherWins
+	if !isMember && (other.Serves || isWinningRecovery) {
+		return fmt.Errorf("%s: %w", other.place(), ErrOtherCluster)
+	}
+
+	// A node that was restored from a backup onto a new machine has no peers and a new secret. Unlike a node that was
+	// recovered in place, it can't ask the other node whether the original cluster is still running.
+	restoredOnNewMachine := len(own.Peers) == 0 && !own.wasMember()
+	if restoredOnNewMachine && errors.Is(other.err, transport.ErrOtherSecret) {
+		return fmt.Errorf("%s: %w", other.place(), ErrSecretDiffers)
+	}
+
 	return nil
 }

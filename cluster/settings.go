@@ -7,6 +7,7 @@ import (
 	"pier/internal/model"
 )
 
+// addLater is the advice for a single node that was started with a flag that only works in a larger cluster.
 const addLater = "start it without that setting, and add the setting when it is in a cluster with other nodes; " +
 	"a new node can also start with --join and the cluster's secret"
 
@@ -15,48 +16,58 @@ var (
 	errAloneAsCache    = errors.New("this node is alone, so with --capacity 0 no node would store images; " + addLater)
 )
 
-// checkSettings returns an error if this node's settings would leave its cluster without a node that may vote, or
-// with too few nodes for the copies of a blob. It knows only what this node knew when it stopped.
+// checkSettings returns an error if starting with this node's settings would leave the cluster without any voter, or
+// with too few storage nodes for the replicas of a blob. It relies on what this node knew when it last stopped.
 func (b *bootstrap) checkSettings() error {
 	servers := b.raft.Servers()
-	if len(servers) == 0 && !b.formsAlone() { // see tryFormOrJoin
-		return nil
+	if len(servers) == 0 && !b.formsAlone() {
+		return nil // The peers aren't known yet. checkCanForm checks the settings when a cluster is formed.
 	}
+
 	nodes, err := b.records.Nodes()
 	if err != nil {
 		return err
 	}
+
 	records := make(map[model.NodeID]model.Node)
 	for _, n := range nodes {
 		records[n.ID] = n
 	}
-	others, mayVote, storing := 0, 0, 0
-	for _, s := range servers {
-		if model.NodeID(s.ID) == b.id {
+
+	var peers, votingPeers, storagePeers int
+	for _, server := range servers {
+		id := model.NodeID(server.ID)
+		if id == b.id {
 			continue
 		}
-		others++
-		record := records[model.NodeID(s.ID)]
-		if !record.NonVoter {
-			mayVote++
+
+		peers++
+		if !records[id].NonVoter {
+			votingPeers++
 		}
-		if record.Capacity > 0 {
-			storing++
+		if records[id].Capacity > 0 {
+			storagePeers++
 		}
 	}
-	// A node that is a cache already may always start: it serves pulls, and its absence would repair nothing.
+
+	// A node that was already a cache node may start even if storage nodes are lacking. It serves pulls, and keeping it
+	// down wouldn't fix anything.
 	becomesCache := b.cfg.Capacity == 0 && records[b.id].Capacity > 0
-	switch need := max(1, b.Replication().Replicas); {
-	case b.cfg.NonVoter && others == 0:
+	replicas := max(1, b.Replication().Replicas)
+
+	switch {
+	case b.cfg.NonVoter && peers == 0:
 		return errAloneAsNonVoter
-	case b.cfg.Capacity == 0 && others == 0:
+	case b.cfg.Capacity == 0 && peers == 0:
 		return errAloneAsCache
-	case b.cfg.NonVoter && mayVote == 0:
+	case b.cfg.NonVoter && votingPeers == 0:
 		return errors.New("all other nodes run with --voter=false, so this node must vote; " +
 			"start it without that setting, and let another node vote first")
-	case becomesCache && storing < need:
+	case becomesCache && storagePeers < replicas:
 		return fmt.Errorf("with --capacity 0, only %d other nodes would have a capacity, and each blob needs %d; "+
-			"start this node without that setting, and first add a node or run `pier cluster set --replicas`", storing, need)
+			"start this node without that setting, and first add a node or run `pier cluster set --replicas`",
+			storagePeers, replicas)
 	}
+
 	return nil
 }

@@ -15,70 +15,80 @@ import (
 	"pier/internal/model"
 )
 
-// Status describes the cluster, as this node and its peers see it.
+// Status describes the cluster as seen from this node, including what the other members report about themselves.
 type Status struct {
 	ClusterID string
-	Name      string
+	Name      string // the name of the node that collected the status
 	Leader    model.NodeID
 	Term      uint64
-	Quorum    bool
+	Quorum    bool // whether this node can reach a working majority of the voters
 	Healthy   bool
 	Problems  []string // why the cluster isn't healthy, as sentences for the operator
 	Outlook
-	// Settings are the replication settings in use. Unless SettingsDecided is true, they come from this node's flags.
+
+	// Settings are the replication settings in effect. Unless SettingsDecided is true, they come from this node's flags.
 	Settings        model.Replication
 	SettingsDecided bool
 	Nodes           []NodeStatus
 
 	now     scenario
-	lagging bool // other nodes have applied changes that this node can't get now
+	lagging bool // whether other nodes have applied changes that this node currently can't get
 }
 
-// NodeStatus describes one member. Version and the fields after Member are its own answer, or empty.
+// NodeStatus describes one member. The fields that the member reports itself, including Version, are empty if it didn't
+// respond.
 type NodeStatus struct {
 	Member
 	AppliedIndex uint64
 	Figures
-	Started   time.Time
-	NotVoting string // why a voter takes no part in elections
-	// WaitingFor says what a drain, leave or removal of this member is waiting for, on whichever node it runs.
+	Started time.Time
+	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
+	NotVoting string
+	// WaitingFor says what a drain, leave or removal of this member is waiting for, whichever node is running it.
 	WaitingFor string
 
-	waits   map[model.NodeID]string // see report.Waits
-	answers bool
-	fit     bool // the member answers, is ready, and may vote
+	waits   map[model.NodeID]string // what the departures that this member coordinates are waiting for
+	answers bool                    // whether the member responded to the status request
+	fit     bool                    // whether the member responded, is ready, and is allowed to vote
 }
 
-// report is a node's answer about itself.
+// report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
 type report struct {
 	AppliedIndex uint64
-	Figures      Figures // only in the answer to "figures"
+	Figures      Figures // filled in only by the "figures" RPC
 	Version      string
 	Started      time.Time
-	Member       bool     // it is ready, votes when asked, and was not removed
-	NotVoting    string   // see node.NotVoting
-	Secrets      []string // fingerprints, in use
-	SecretFault  string   // what keeps it from following the rotation of the secret
+	Member       bool     // whether the node is ready, is able to vote, and hasn't been removed
+	NotVoting    string   // why the node takes no part in elections, or ""
+	Secrets      []string // fingerprints of the cluster secrets that the node uses
+	SecretFault  string   // why the node can't follow the rotation of the secret, or ""
 
-	WaitsForSpace bool // it can't apply entries, since its disk is full
-	DiskSlow      bool // see disk.Load
+	WaitsForSpace bool // whether the node has stopped applying entries because its disk is full
+	DiskSlow      bool // whether a recent write took a second or more
 	DiskHangs     bool
 	Leads         bool
-	LastIndex     uint64 // of its log
+	LastIndex     uint64 // index of the last entry in the node's Raft log
 	Traits        traits
 
-	// Waits says what the departures that run on the node are waiting for. It is only in the answer to "figures".
+	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
+	// filled in only by the "figures" RPC.
 	Waits map[model.NodeID]string `json:",omitempty"`
 }
 
-// hasLog reports whether a member has nearly all committed entries.
-func (r report) hasLog(commit uint64) bool { return r.AppliedIndex+raftnet.MaxAppend >= commit }
+// hasLog reports whether the member is at most one batch of entries behind commitIndex.
+func (r report) hasLog(commitIndex uint64) bool {
+	return r.AppliedIndex+raftnet.MaxAppend >= commitIndex
+}
 
-// caughtUp reports whether a member has the log, and would vote if asked.
-func (r report) caughtUp(commit uint64) bool { return r.Member && r.hasLog(commit) }
+// caughtUp reports whether the member has nearly all committed entries and is ready to vote.
+func (r report) caughtUp(commitIndex uint64) bool {
+	return r.Member && r.hasLog(commitIndex)
+}
 
 func (n *node) register(mux *http.ServeMux) {
-	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) { return n.ownReport(), nil })
+	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) {
+		return n.ownReport(), nil
+	})
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
 		return n.reportWithStats(ctx, n.id)
 	})
@@ -86,69 +96,89 @@ func (n *node) register(mux *http.ServeMux) {
 
 func (n *node) ownReport() report {
 	r := report{
-		AppliedIndex: n.state.AppliedIndex(), Version: n.cfg.Version, Started: n.started,
-		Member: isClosed(n.ready) && n.Voting() && !n.identity.isRemoved(), Secrets: n.rotator.Secrets().Fingerprints(),
-		WaitsForSpace: n.state.WaitsForSpace(), NotVoting: n.NotVoting(), LastIndex: n.raft.LastIndex(),
-		DiskSlow: n.cfg.Disk.Load().Slow, DiskHangs: n.cfg.Disk.Hang() != nil, Leads: n.raft.Leading(),
-		Traits: n.cfg.traits(),
+		AppliedIndex:  n.state.AppliedIndex(),
+		Version:       n.cfg.Version,
+		Started:       n.started,
+		Member:        n.IsReady() && n.Voting() && !n.identity.isRemoved() && n.cfg.Disk.Failure() == nil,
+		Secrets:       n.rotator.Secrets().Fingerprints(),
+		WaitsForSpace: n.state.WaitsForSpace(),
+		NotVoting:     n.NotVoting(),
+		LastIndex:     n.raft.LastIndex(),
+		DiskSlow:      n.cfg.Disk.Load().Slow,
+		DiskHangs:     n.cfg.Disk.Hang() != nil,
+		Leads:         n.raft.Leading(),
+		Traits:        n.cfg.traits(),
 	}
-	r.Member = r.Member && n.cfg.Disk.Failure() == nil
+
 	if err := n.rotator.Fault(); err != nil {
 		r.SecretFault = err.Error()
 	}
+
 	return r
 }
 
-// report returns a member's answer about itself.
+// report asks a member, which may be this node, to describe itself.
 func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	if id == n.id {
 		return n.ownReport(), nil
 	}
+
 	var r report
 	err := n.peers.call(ctx, id, "status", struct{}{}, &r)
 	return r, err
 }
 
-// reportWithStats is report for a status. Figures may have to probe the disk, so regular questions leave them out.
-func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (r report, err error) {
-	if id != n.id {
-		err = n.peers.call(ctx, id, "figures", struct{}{}, &r)
-		return r, err
+// reportWithStats is like report, but includes the member's statistics. Collecting them may require probing the disk,
+// which is why the periodic health checks leave them out.
+func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, error) {
+	if id == n.id {
+		r := n.ownReport()
+		r.Figures = n.cfg.Figures()
+		r.Waits = n.waits.all()
+		return r, nil
 	}
-	r = n.ownReport()
-	r.Figures = n.cfg.Figures()
-	r.Waits = n.waits.all()
-	return r, nil
+
+	var r report
+	err := n.peers.call(ctx, id, "figures", struct{}{}, &r)
+	return r, err
 }
 
-// Strangers returns addresses where this node looks for its cluster and finds something else: a node of another cluster
-// that takes pushes, or a node with another secret.
+// Strangers probes the addresses at which this node expects its peers, and returns those where it finds a foreign node.
+// clusters lists the nodes that accept pushes as part of a different cluster, and secrets lists the nodes that have a
+// different cluster secret. It takes up to two seconds.
 func (c *Cluster) Strangers(ctx context.Context) (clusters, secrets []string) {
-	nonce := c.identity.get().Boot.Nonce
-	for _, g := range c.bootstrap.greet(ctx, c.bootstrap.seeds()) {
-		_, member := c.raft.Server(g.ID)
-		if clone := g.ID == c.id && g.Nonce != nonce; g.Serves && (!member || clone) {
+	ownNonce := c.identity.get().Boot.Nonce
+	greetings := c.bootstrap.greet(ctx, c.bootstrap.seeds())
+
+	for _, g := range greetings {
+		_, isMember := c.raft.Server(g.ID)
+		isClone := g.ID == c.id && g.Nonce != ownNonce
+		if g.Serves && (!isMember || isClone) {
 			clusters = append(clusters, g.place())
 		}
+
 		if errors.Is(g.err, transport.ErrOtherSecret) {
 			secrets = append(secrets, g.place())
 		}
 	}
+
 	return clusters, secrets
 }
 
-// UDPUnreachable returns the members that answer by TCP and not by UDP. It takes up to three seconds.
+// UDPUnreachable returns the members that respond over TCP but not over UDP. It takes up to three seconds.
 func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return slices.DeleteFunc(c.gossip.UDPUnreachable(), func(id model.NodeID) bool {
+
+	isDown := func(id model.NodeID) bool {
 		_, err := c.report(ctx, id)
-		return err != nil // it is down, which is another problem
-	})
+		return err != nil
+	}
+	return slices.DeleteFunc(c.gossip.UDPUnreachable(), isDown)
 }
 
-// Status asks every member about itself and its replicas, for a few seconds at most. Quorum says whether this node
-// reaches a working majority. The only errors are those of reading the local state.
+// Status asks every member about itself and its replicas, which takes a few seconds at most. Unreachable members and a
+// lost quorum are reported in the result. Status returns an error only if the local state can't be read.
 func (m *membership) Status(ctx context.Context) (Status, error) {
 	id, err := m.records.ClusterID()
 	if err != nil {
@@ -156,13 +186,15 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	}
 
 	status := m.askMembers(ctx)
-	if !slices.EqualFunc(status.Nodes, m.Members(), NodeStatus.hasDutiesOf) { // this node has only just caught up
+	if !slices.EqualFunc(status.Nodes, m.Members(), NodeStatus.hasDutiesOf) {
+		// This node caught up while it was asking, so the member list that it used is stale.
 		status = m.askMembers(ctx)
 	}
 
 	status.ClusterID = id
 	status.now.census = m.replicas.Census(ctx, status.now.layout, status.backlogs())
-	if status.lagging { // the census covers only the pushes that this node knows of
+	if status.lagging {
+		// The census covers only the pushes that this node knows about, so it can't vouch for any node.
 		status.now.census.Unconfirmed = slices.Sorted(maps.Keys(status.now.health))
 	}
 	status.summarize()
@@ -170,13 +202,14 @@ func (m *membership) Status(ctx context.Context) (Status, error) {
 	return status, nil
 }
 
-// hasDutiesOf reports whether the status describes a member with the same vote and the same share of the blobs.
+// hasDutiesOf reports whether n and m describe the same node, and agree on everything that affects voting and the
+// placement of blobs.
 func (n NodeStatus) hasDutiesOf(m Member) bool {
 	sameShare := n.Zone == m.Zone && n.Capacity == m.Capacity && n.Away == m.Away && n.Draining == m.Draining
 	return n.ID == m.ID && n.Votes == m.Votes && sameShare
 }
 
-// askMembers returns the part of the status that needs no census.
+// askMembers builds a partial status from the members' own reports. It doesn't check where the replicas are.
 func (m *membership) askMembers(ctx context.Context) Status {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -208,7 +241,7 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	return status
 }
 
-// backlogs returns what each node that answers has yet to fetch.
+// backlogs returns, for each node that responded, how many blobs it still has to fetch.
 func (s Status) backlogs() map[model.NodeID]model.Backlog {
 	backlogs := make(map[model.NodeID]model.Backlog)
 	for _, n := range s.Nodes {
@@ -220,31 +253,40 @@ func (s Status) backlogs() map[model.NodeID]model.Backlog {
 	return backlogs
 }
 
-func (n *node) statusOf(ctx context.Context, m Member) NodeStatus {
-	s := NodeStatus{Member: m}
-	s.Version = ""
-	if m.ID == n.id {
-		s.Cluster = n.advertise // after a recovery, the configuration has no address yet
+// statusOf asks a member for its report, and corrects the member's gossip state according to whether it responds.
+func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
+	status := NodeStatus{Member: member}
+	status.Version = ""
+	if member.ID == n.id {
+		status.Cluster = n.advertise // Right after a recovery, the configuration has only a placeholder address.
 	}
-	r, err := n.reportWithStats(ctx, m.ID)
+
+	r, err := n.reportWithStats(ctx, member.ID)
 	if err != nil {
-		if _, heard := n.gossip.Hint(m.ID); !heard {
-			s.State = gossip.Dead
-		} else if s.State == gossip.Alive {
-			s.State = gossip.Suspect
+		if _, heard := n.gossip.Hint(member.ID); !heard {
+			status.State = gossip.Dead
+		} else if status.State == gossip.Alive {
+			status.State = gossip.Suspect
 		}
-		return s
+		return status
 	}
-	s.State, s.answers, s.fit = gossip.Alive, true, r.Member
-	s.waits = r.Waits
-	if m.Role == "voter" {
-		s.NotVoting = r.NotVoting
+
+	status.State = gossip.Alive
+	status.answers = true
+	status.fit = r.Member
+	status.waits = r.Waits
+	status.AppliedIndex = r.AppliedIndex
+	status.Figures = r.Figures
+	status.Version = r.Version
+	status.Started = r.Started
+	if member.Role == "voter" {
+		status.NotVoting = r.NotVoting
 	}
-	s.AppliedIndex, s.Figures, s.Version, s.Started = r.AppliedIndex, r.Figures, r.Version, r.Started
-	return s
+
+	return status
 }
 
-// summarize sets the Outlook and the health from what the nodes have answered.
+// summarize derives the Outlook, Problems and Healthy fields from the members' reports.
 func (s *Status) summarize() {
 	free := make(map[model.NodeID]int64)
 	for _, n := range s.Nodes {
@@ -254,7 +296,7 @@ func (s *Status) summarize() {
 	}
 
 	s.Outlook = s.now.outlook(free)
-	if !s.Quorum { // nodes may all answer, and still have no leader
+	if !s.Quorum { // The cluster can be without a leader even though all nodes respond.
 		s.CanFail = -1
 	}
 

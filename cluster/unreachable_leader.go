@@ -10,30 +10,35 @@ import (
 	"pier/internal/wait"
 )
 
-// leaderProbes is how many calls in a row a leader must fail to answer before a voter counts it as unreachable.
+// leaderProbes is the number of consecutive pings that the leader must miss before a voter considers it unreachable.
 const leaderProbes = 4
 
-// leaderWatch replaces a leader that accepts no connections. Raft doesn't notice that, since the leader opens all of
-// Raft's connections itself.
+// leaderWatch replaces a leader that doesn't accept incoming connections, and so can't receive forwarded commands. Raft
+// doesn't notice this failure, because the leader opens all of Raft's connections itself.
 type leaderWatch struct {
 	*node
-	failed chan model.NodeID // a leader that this node has failed to connect to
+	failed chan model.NodeID // receives the leader's ID when this node fails to connect to it
 }
 
 func (w *leaderWatch) register(mux *http.ServeMux) {
-	handle(mux, "ping", func(context.Context, model.NodeID, struct{}) (struct{}, error) { return struct{}{}, nil })
+	handle(mux, "ping", func(context.Context, model.NodeID, struct{}) (struct{}, error) {
+		return struct{}{}, nil
+	})
 	handle(mux, "supports", func(ctx context.Context, from, leader model.NodeID) (bool, error) {
 		return w.supports(ctx, from, leader), nil
 	})
 }
 
-// dialFailed notes that this node couldn't connect to a member. It doesn't block.
+// dialFailed is called when this node can't connect to a member. If that member is the leader, it triggers a check in
+// the background. It never blocks.
 func (w *leaderWatch) dialFailed(id model.NodeID) {
-	if leader, _ := w.raft.Leader(); leader == id {
-		select {
-		case w.failed <- id:
-		default:
-		}
+	if leader, _ := w.raft.Leader(); leader != id {
+		return
+	}
+
+	select {
+	case w.failed <- id:
+	default:
 	}
 }
 
@@ -52,46 +57,64 @@ func (w *leaderWatch) run(ctx context.Context) error {
 	}
 }
 
-// hasMajority reports whether a majority of the voters, with this node, supports this node against the leader.
+// hasMajority reports whether a majority of the voters, including this node, agree that this node should replace the
+// leader.
 func (w *leaderWatch) hasMajority(ctx context.Context, leader model.NodeID) bool {
+	// With fewer than three voters, an election can't be won without the leader.
 	voters := votersOf(w.raft.Servers())
-	if len(voters) < 3 || !slices.Contains(voters, w.id) { // with two voters, no election works without the leader
+	if len(voters) < 3 || !slices.Contains(voters, w.id) {
 		return false
 	}
+
+	// The poll is canceled as soon as it is lost, or when the leader changes.
 	ctx, cancel := w.raft.WhileLeads(ctx, leader)
 	defer cancel()
+
 	var against atomic.Int64
 	parallel(voters, func(_ int, id model.NodeID) {
 		var supports bool
 		if id == w.id {
 			supports = w.supports(ctx, w.id, leader)
 		} else if id != leader {
-			_ = w.peers.call(ctx, id, "supports", leader, &supports) // no answer is no support
+			// A voter that doesn't respond counts as being against the replacement.
+			_ = w.peers.call(ctx, id, "supports", leader, &supports)
 		}
-		if !supports && (id == w.id || 2*int(against.Add(1)) >= len(voters)) {
+		if supports {
+			return
+		}
+
+		opponents := int(against.Add(1))
+		if id == w.id || 2*opponents >= len(voters) {
 			cancel()
 		}
 	})
+
 	return ctx.Err() == nil
 }
 
-// supports reports whether this node reaches the candidate but not the leader. If the candidate weren't checked, two
-// nodes that accept no connections would replace each other for ever.
+// supports reports whether this node can reach the candidate but not the leader. Without the check of the candidate,
+// two nodes that both reject incoming connections would keep replacing each other.
 func (w *leaderWatch) supports(ctx context.Context, candidate, leader model.NodeID) bool {
 	for range leaderProbes {
-		if w.reaches(ctx, leader) || wait.Sleep(ctx, w.cfg.RaftTimeout) != nil {
+		if w.reaches(ctx, leader) {
+			return false
+		}
+		if err := wait.Sleep(ctx, w.cfg.RaftTimeout); err != nil {
 			return false
 		}
 	}
+
 	return w.Voting() && w.reaches(ctx, candidate)
 }
 
-// reaches reports whether a member answers a call that needs no disk.
+// reaches reports whether a member responds to a ping. A ping doesn't touch the disk, so a slow disk can't delay it.
 func (w *leaderWatch) reaches(ctx context.Context, id model.NodeID) bool {
 	if id == w.id {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, w.raft.RPCTimeout())
 	defer cancel()
+
 	return w.peers.call(ctx, id, "ping", struct{}{}, nil) == nil
 }

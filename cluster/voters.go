@@ -9,7 +9,8 @@ import (
 	"pier/internal/model"
 )
 
-// traits are the settings of a node that decide whether it votes. The zero value is a node without such settings.
+// traits are the settings that determine whether a node should vote. The zero value describes an ordinary storage node
+// without a zone.
 type traits struct {
 	Zone     string `json:",omitempty"`
 	Cache    bool   `json:",omitempty"`
@@ -17,51 +18,57 @@ type traits struct {
 }
 
 func traitsOf(record model.Node) traits {
-	return traits{record.Zone, record.Capacity == 0, record.NonVoter}
+	return traits{Zone: record.Zone, Cache: record.Capacity == 0, NonVoter: record.NonVoter}
 }
 
-func (c Config) traits() traits { return traits{c.Zone, c.Capacity == 0, c.NonVoter} }
+func (c Config) traits() traits {
+	return traits{Zone: c.Zone, Cache: c.Capacity == 0, NonVoter: c.NonVoter}
+}
 
-// rank orders the candidates for leadership; the lowest is the best.
+// rank says how suitable a node is as the leader. A lower rank is better.
 func (t traits) rank() int {
 	switch {
 	case t.NonVoter:
 		return 2
 	case t.Cache:
 		return 1
+	default:
+		return 0
 	}
-	return 0
 }
 
-// memberHealth is what the leader knows of a member.
+// memberHealth is what the leader knows about a member when it decides who should vote.
 type memberHealth struct {
 	traits
 	id          model.NodeID
 	voter       bool
 	self        bool
-	address     string // in Raft's configuration; a placeholder if another node has taken it
-	lastAddress string // the address at which the member last started, if it is recorded
-	alive       bool
-	aliveFor    time.Duration
-	deadFor     time.Duration
-	hasLog      bool // it has nearly all committed entries
-	caughtUp    bool // it has the log, and would vote if asked
-	recorded    bool // it has a record in the state
-	away        bool
-	draining    bool
-	eligible    bool // it should have a vote if one is free, see markEligible
+	address     string // the address in the Raft configuration; a placeholder if another node has taken it over
+	lastAddress string // the address at which the member last started, or "" if it has no record
+
+	alive    bool
+	aliveFor time.Duration
+	deadFor  time.Duration
+
+	hasLog   bool // whether the member has applied nearly all committed entries
+	caughtUp bool // whether the member has the log and is also ready to vote
+	recorded bool // whether the member has a record in the replicated state
+	away     bool // whether the member is marked as down for longer than the repair delay
+	draining bool
+	eligible bool // whether the member qualifies as a voter; set by markEligible
 }
 
-// action changes the cluster for one member.
+// action is a change that the leader makes to one member.
 type action struct {
-	kind string // promote, demote, resign, retire, away, back
+	kind string // "promote", "demote", "resign", "retire", "away" or "back"
 	id   model.NodeID
 }
 
-// decide returns the next action for what the leader sees. To move a vote, it first promotes a node, and then demotes
-// another one, so that there are never too few voters. It moves the vote of a dead voter, of a voter that isn't
-// eligible, and of a voter in a zone with too many. A demoted node stays a member, since it may only be restarting. A
-// dead member is removed ("retire") when a node with an empty disk has taken its address.
+// decide returns the next action that the leader should take, or false if there is nothing to do.
+//
+// A voter is replaced if it is dead, isn't eligible, or is in a zone with too many voters. Its successor is promoted
+// before it is demoted, so that there are never too few voters. A demoted node remains a member, because it may only be
+// restarting. A dead member is removed ("retired") only after a node with an empty disk has taken over its address.
 func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.Duration) (action, bool) {
 	v := newVoterSet(members, maxVoters, voterDelay)
 	dead := slices.DeleteFunc(slices.Clone(v.members), func(m memberHealth) bool { return m.self || !v.isDead(m) })
@@ -85,132 +92,189 @@ func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.
 	if next, ok := markAway(members, repairDelay); ok {
 		return next, true
 	}
+
 	m, ok := v.nextToDemote()
-	switch {
-	case !ok:
+	if !ok {
 		return action{}, false
-	case m.self:
-		return action{"resign", m.id}, true // the next leader demotes it
 	}
+	if m.self {
+		return action{"resign", m.id}, true // The leader steps down, and its successor demotes it.
+	}
+
 	return action{"demote", m.id}, true
 }
 
-// voterSet compares the voters with those that the cluster should have.
+// voterSet summarizes the current voters, so that they can be compared with the voters that the cluster should have.
 type voterSet struct {
 	members []memberHealth
-	delay   time.Duration // see voterDelay
-	limit   int           // see voterLimit
+	delay   time.Duration // how long a member must be alive to gain a vote, or dead to lose it
+	limit   int           // how many voters the cluster should have; see voterLimit
 
-	voters    int            // that are eligible
-	live      int            // those of them that aren't dead
-	inZone    map[string]int // the live ones by zone
-	maxInZone int            // the highest number in inZone
-	settled   bool           // all voters are alive, and their settings are known
+	voters    int            // number of eligible voters
+	live      int            // number of eligible voters that aren't dead
+	inZone    map[string]int // number of live eligible voters in each zone
+	maxInZone int            // the largest value in inZone
+	settled   bool           // whether all voters are alive and have recorded their settings
 }
 
 func newVoterSet(members []memberHealth, maxVoters int, delay time.Duration) voterSet {
-	v := voterSet{members: markEligible(members, delay), delay: delay, inZone: make(map[string]int), settled: true}
+	v := voterSet{
+		members: markEligible(members, delay),
+		delay:   delay,
+		inZone:  make(map[string]int),
+		settled: true,
+	}
 	v.limit = voterLimit(v.members, maxVoters)
+
 	for _, m := range v.members {
-		v.settled = v.settled && (!m.voter || m.alive && m.recorded)
-		if !m.voter || !m.eligible {
+		if !m.voter {
 			continue
 		}
-		if v.voters++; !v.isDead(m) {
+		if !m.alive || !m.recorded {
+			v.settled = false
+		}
+		if !m.eligible {
+			continue
+		}
+
+		v.voters++
+		if !v.isDead(m) {
 			v.live++
 			v.inZone[m.zone()]++
 			v.maxInZone = max(v.maxInZone, v.inZone[m.zone()])
 		}
 	}
+
 	return v
 }
 
 func (v voterSet) isDead(m memberHealth) bool { return m.deadFor > v.delay }
 
-// zone returns the member's zone. A member without one is a zone of its own.
+// zone returns the member's zone. A member without a configured zone counts as a zone of its own.
 func (m memberHealth) zone() string {
 	if m.Zone == "" {
 		return "/" + string(m.id)
 	}
+
 	return m.Zone
 }
 
-// nextToPromote returns a member that should get a vote now. It prefers the zone with the fewest voters.
-func (v voterSet) nextToPromote() (best memberHealth, ok bool) {
-	urgent := v.voters < v.limit && (v.voters < 3 || v.voters%2 == 0) // the number should be odd, and at least three
+// nextToPromote returns a member that should become a voter now. It prefers the zone with the fewest voters.
+func (v voterSet) nextToPromote() (best memberHealth, found bool) {
 	for _, m := range v.members {
-		if m.voter || !m.eligible || !m.alive || !m.caughtUp || m.draining {
-			continue
-		}
-		if replacesVoter(v.members, m) {
+		isCandidate := !m.voter && m.eligible && m.alive && m.caughtUp && !m.draining
+		if !isCandidate || replacesVoter(v.members, m) || !v.promotionIsDue(m) {
 			continue
 		}
 
-		// Each such move lowers the sum of the squares of inZone, so votes never move back and forth.
-		spreads := v.settled && v.voters == v.limit && v.inZone[m.zone()]+1 < v.maxInZone
-		due := urgent || m.aliveFor >= v.delay && (v.live < v.limit || spreads)
-		if due && (!ok || v.inZone[m.zone()] < v.inZone[best.zone()]) {
-			best, ok = m, true
+		if !found || v.inZone[m.zone()] < v.inZone[best.zone()] {
+			best = m
+			found = true
 		}
 	}
-	return best, ok
+
+	return best, found
+}
+
+// promotionIsDue reports whether the cluster would benefit from making the candidate a voter now.
+func (v voterSet) promotionIsDue(candidate memberHealth) bool {
+	// The number of voters should be odd and at least three. Until it is, candidates don't have to wait.
+	urgent := v.voters < v.limit && (v.voters < 3 || v.voters%2 == 0)
+	if urgent {
+		return true
+	}
+	if candidate.aliveFor < v.delay {
+		return false
+	}
+
+	// A vote moves only to a zone that has at least two voters fewer than the fullest zone. Each such move lowers the sum
+	// of the squared voter counts, so votes never move back and forth.
+	balancesZones := v.settled && v.voters == v.limit && v.inZone[candidate.zone()]+1 < v.maxInZone
+	return v.live < v.limit || balancesZones
 }
 
 // nextToDemote returns a live voter that should lose its vote now.
 func (v voterSet) nextToDemote() (memberHealth, bool) {
+	tooManyVoters := v.settled && v.voters > v.limit
+
 	for _, m := range v.members {
-		unwanted := m.NonVoter || v.settled && !m.eligible
-		crowded := v.settled && v.voters > v.limit && v.maxInZone > 1 && v.inZone[m.zone()] == v.maxInZone && !m.self
-		if m.voter && (unwanted || crowded) && v.canSpare(m) {
+		unwanted := m.NonVoter || (v.settled && !m.eligible)
+		inFullestZone := v.maxInZone > 1 && v.inZone[m.zone()] == v.maxInZone
+		surplus := tooManyVoters && inFullestZone && !m.self
+
+		if m.voter && (unwanted || surplus) && v.canSpare(m) {
 			return m, true
 		}
 	}
+
 	return memberHealth{}, false
 }
 
-// canSpare reports whether most of the other voters are alive and not drained, and one of those is eligible.
+// canSpare reports whether the cluster can do without a voter. A majority of the remaining voters must be alive and not
+// drained, and at least one of those must be eligible, so that it can be the leader.
 func (v voterSet) canSpare(voter memberHealth) bool {
-	others, alive, successor := 0, 0, false
+	var remaining, available int
+	hasEligible := false
 	for _, m := range v.members {
 		if !m.voter || m.id == voter.id {
 			continue
 		}
 
-		others++
+		remaining++
 		if m.alive && !m.draining {
-			alive, successor = alive+1, successor || m.eligible
+			available++
+			hasEligible = hasEligible || m.eligible
 		}
 	}
-	return successor && 2*alive > others
+
+	return hasEligible && 2*available > remaining
 }
 
-// markEligible returns a copy of members in which eligible is set. A cache is eligible only as a tiebreaker, or if no
-// other node may vote: it is often far away or switched off.
+// markEligible returns a copy of members with the eligible field filled in. Cache nodes are often far away or switched
+// off, so a cache node is eligible only as a tiebreaker, or if no storage node may vote.
 func markEligible(members []memberHealth, delay time.Duration) []memberHealth {
 	members = slices.Clone(members)
-	hasStorage := slices.ContainsFunc(members, func(m memberHealth) bool { return !m.NonVoter && !m.Cache })
+
+	storageMayVote := slices.ContainsFunc(members, func(m memberHealth) bool { return !m.NonVoter && !m.Cache })
 	for i, m := range members {
-		members[i].eligible = !m.NonVoter && (!m.Cache || !hasStorage)
+		members[i].eligible = !m.NonVoter && (!m.Cache || !storageMayVote)
 	}
-	// Two nodes, or two zones, need a third vote from elsewhere to survive the loss of one.
-	nodes, zones := countEligible(members)
-	breaksTie := func(m memberHealth) bool {
-		return !m.eligible && !m.NonVoter && (nodes == 2 && len(zones) == 1 || len(zones) == 2 && zones[m.zone()] == 0)
+
+	if i := findTiebreaker(members, delay); i >= 0 {
+		members[i].eligible = true
 	}
-	for _, prefer := range []func(memberHealth) bool{
-		func(m memberHealth) bool { return m.voter && m.deadFor <= delay },
-		func(m memberHealth) bool { return m.alive && !m.draining },
-		func(m memberHealth) bool { return m.voter },
-	} {
-		if i := slices.IndexFunc(members, func(m memberHealth) bool { return breaksTie(m) && prefer(m) }); i >= 0 {
-			members[i].eligible = true
-			break
-		}
-	}
+
 	return members
 }
 
-// countEligible counts the eligible members, in all and by zone.
+// findTiebreaker returns the index of a cache node that should vote as a tiebreaker, or -1. A cluster of two nodes or
+// two zones needs a third vote from elsewhere to tolerate the loss of either one.
+func findTiebreaker(members []memberHealth, delay time.Duration) int {
+	nodes, zones := countEligible(members)
+	breaksTie := func(m memberHealth) bool {
+		isThirdNode := nodes == 2 && len(zones) == 1
+		isThirdZone := len(zones) == 2 && zones[m.zone()] == 0
+		return !m.eligible && !m.NonVoter && (isThirdNode || isThirdZone)
+	}
+
+	// The current tiebreaker keeps its vote, unless it is dead and a live node can take over.
+	preferences := []func(memberHealth) bool{
+		func(m memberHealth) bool { return m.voter && m.deadFor <= delay },
+		func(m memberHealth) bool { return m.alive && !m.draining },
+		func(m memberHealth) bool { return m.voter },
+	}
+	for _, preferred := range preferences {
+		for i, m := range members {
+			if breaksTie(m) && preferred(m) {
+				return i
+			}
+		}
+	}
+
+	return -1
+}
+
+// countEligible returns the number of eligible members, both in total and per zone.
 func countEligible(members []memberHealth) (nodes int, zones map[string]int) {
 	zones = make(map[string]int)
 	for _, m := range members {
@@ -219,32 +283,38 @@ func countEligible(members []memberHealth) (nodes int, zones map[string]int) {
 			zones[m.zone()]++
 		}
 	}
+
 	return nodes, zones
 }
 
-// voterLimit returns how many members should vote. That is maxVoters, unless one zone would then have half of the
-// votes, and fewer voters avoid that. For example, of four nodes in three zones only three vote.
+// voterLimit returns how many members should vote. That is normally maxVoters, but it is less if that keeps any single
+// zone from holding half of the votes. For example, with four nodes in three zones, only three nodes vote.
 func voterLimit(members []memberHealth, maxVoters int) int {
 	nodes, zones := countEligible(members)
-	largest := 0
-	for _, n := range zones {
-		largest = max(largest, n)
+
+	largestZone := 0
+	for _, size := range zones {
+		largestZone = max(largestZone, size)
 	}
-	if len(zones) < 3 || maxVoters < 3 || largest == 1 {
+	if len(zones) < 3 || maxVoters < 3 || largestZone == 1 {
 		return maxVoters
 	}
-	for limit := min(nodes, maxVoters); ; limit-- { // ends at three voters, one in each of three zones
-		seats := 0
-		for _, n := range zones {
-			seats += min(n, (limit-1)/2)
+
+	// The loop ends at a limit of three at the latest, because each of three zones can supply one voter.
+	for limit := min(nodes, maxVoters); ; limit-- {
+		maxPerZone := (limit - 1) / 2
+		available := 0
+		for _, size := range zones {
+			available += min(size, maxPerZone)
 		}
-		if seats >= limit {
+
+		if available >= limit {
 			return limit
 		}
 	}
 }
 
-// firstVoters returns the voters of a new cluster. The first of the nodes forms it, so it always votes.
+// firstVoters chooses the voters of a new cluster. nodes[0] is the node that forms the cluster, so it always votes.
 func firstVoters(nodes []hello, maxVoters int) map[model.NodeID]bool {
 	var members []memberHealth
 	for i, n := range nodes {
@@ -254,7 +324,7 @@ func firstVoters(nodes []hello, maxVoters int) map[model.NodeID]bool {
 	return votersAfterPromotions(members, maxVoters)
 }
 
-// votersAfterPromotions returns the members that vote once the leader has made all promotions that are due.
+// votersAfterPromotions returns the members that will be voters once the leader has made all pending promotions.
 func votersAfterPromotions(members []memberHealth, maxVoters int) map[model.NodeID]bool {
 	members = slices.Clone(members)
 	for {
@@ -277,8 +347,8 @@ func votersAfterPromotions(members []memberHealth, maxVoters int) map[model.Node
 	return voters
 }
 
-// expectedHealth predicts, without asking other nodes, what the leader will see once its delays have passed and the
-// live members have caught up.
+// expectedHealth predicts how the leader will see the members once voterDelay has passed and the live members have
+// caught up. It uses only local information.
 func (n *node) expectedHealth() []memberHealth {
 	records := make(map[model.NodeID]model.Node)
 	for _, record := range n.Nodes() {
@@ -291,9 +361,16 @@ func (n *node) expectedHealth() []memberHealth {
 		id := model.NodeID(server.ID)
 		record := records[id]
 		members[i] = memberHealth{
-			traits: traitsOf(record), id: id, self: id == n.id, voter: server.Suffrage == raft.Voter,
-			address: string(server.Address), lastAddress: record.Cluster,
-			alive: record.Up, caughtUp: record.Up, recorded: true, draining: record.Draining,
+			traits:      traitsOf(record),
+			id:          id,
+			self:        id == n.id,
+			voter:       server.Suffrage == raft.Voter,
+			address:     string(server.Address),
+			lastAddress: record.Cluster,
+			alive:       record.Up,
+			caughtUp:    record.Up,
+			recorded:    true,
+			draining:    record.Draining,
 		}
 		if !record.Up {
 			members[i].deadFor = voterDelay
