@@ -1,17 +1,20 @@
-// Package raftlog stores the Raft log and votes in a bbolt file, and the newest entries in a journal beside it. It
-// works around what hashicorp/raft v1.7.3 does when that fails.
+// Package raftlog is the durable storage for Raft's log and votes. It keeps them in a bbolt file, except for the newest
+// entries, which go to a faster journal next to that file. Start reading at Store in log.go; journal.go describes the
+// journal's format.
 //
-// After the disk has refused a write, the log takes no more until the process starts again: after a failed fsync the
-// contents of the files are unknown. The node then neither votes nor leads. A damaged file ends the process. A full or
-// slow disk does neither.
+// Once the disk has rejected a write, the log accepts no more writes until the process restarts, because the contents
+// of a file are unknown after a failed fsync. The node can then neither vote nor lead. A damaged file stops the
+// process. A disk that is merely full or slow causes neither of these.
 //
-// "Until" says when a workaround in log.go can be removed. Those without an issue number have no known upstream report:
+// Store works around the following problems in hashicorp/raft v1.7.3. Those without an issue number have no known
+// upstream report.
 //
-//   - IsMonotonic: a follower that keeps a conflicting entry gets snapshots for ever. Until issue 697 is fixed.
-//   - GetLog: a leader that lacks the snapshot's entry sends snapshots for ever. Until Raft asks the snapshot store
-//     for the entry's term.
-//   - GetLog, Set: Raft panics when these fail. Until it returns their errors.
-//   - StoreLogs: after a failed write, Raft still counts deleted entries as its last ones. Issue 163 names this, and
-//     was closed without a fix. Until appendEntries reads the last entry again.
-//   - SetTerm: a new log can't be given a term. Until Raft exports its key.
+//   - IsMonotonic: a follower that keeps a conflicting entry is sent snapshots forever. Needed until issue 697 is
+//     fixed.
+//   - GetLog: a leader whose log lacks the snapshot's last entry sends snapshots forever. Needed until Raft asks the
+//     snapshot store for that entry's term.
+//   - GetLog and Set: Raft panics if these methods fail. Needed until Raft returns their errors.
+//   - StoreLogs: after a failed write, Raft still treats deleted entries as the end of its log. Issue 163 describes
+//     this, but was closed without a fix. Needed until appendEntries reads the last entry again.
+//   - SetTerm: there is no way to set the term of a new log. Needed until Raft exports the key of the term.
 package raftlog

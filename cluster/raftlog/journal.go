@@ -20,129 +20,187 @@ import (
 	"pier/internal/disk"
 )
 
-// bbolt needs several writes and two syncs for each append. So new entries are first appended to a journal, which needs
-// one of each. They move to bbolt together when the journal is full.
+// An append to bbolt takes several writes and two fsyncs. New entries therefore go to a journal first, which takes one
+// write and one fsync. When the journal is full, all its entries move to bbolt in a single transaction.
 //
-// The journal is a file of a fixed size. Each append is a record that begins at a new block. It has the journal's ID,
-// the length and the checksum of its entries, and the entries. A record replaces earlier entries from its first index
-// on. The valid ID is in the bbolt file, so a new ID empties the journal.
+// The journal is a file of fixed size. Each append becomes one record, which starts at a block boundary:
+//
+//	journal ID (8 bytes) | length of body (4 bytes) | CRC-32 of body (4 bytes) | body (the entries, as MessagePack)
+//
+// A record supersedes any earlier entries from its first index on. Only records with the current journal ID are valid.
+// That ID is stored in the bbolt file, so changing it there empties the journal.
 
 const (
-	// JournalSuffix is appended to the log's path to name its journal.
+	// JournalSuffix is appended to the path of a log to form the path of its journal.
 	JournalSuffix = "-journal"
-	journalSize   = 1 << 20
-	blockSize     = 4 << 10
-	idSize        = 8
-	headerSize    = idSize + 4 + 4
-	keyJournalID  = "JournalID"
+
+	journalSize = 1 << 20
+	blockSize   = 4 << 10
+
+	idSize         = 8
+	lengthOffset   = idSize
+	checksumOffset = lengthOffset + 4
+	headerSize     = checksumOffset + 4
+
+	keyJournalID = "JournalID"
 )
 
-// journaled is a bbolt log with a journal for its newest entries. Safe for concurrent use.
+// journaled is a log in bbolt whose newest entries are kept in a journal. It is safe for concurrent use.
 type journaled struct {
 	db     *raftboltdb.BoltStore
 	file   *os.File
-	damage error // what load found
-	torn   bool  // load dropped the last record
+	damage error // the damage that was found when the journal was opened, if any
+	torn   bool  // whether an invalid last record was dropped when the journal was opened
 
 	writing sync.Mutex
-	ready   bool // for appends, see prepare
+	ready   bool // whether the file has been prepared for appends
 	id      []byte
-	end     int // where the next record begins
+	end     int // the file offset at which the next record will be written
 
 	mu      sync.RWMutex
-	entries []*raft.Log // in the journal; changed only with both locks
+	entries []*raft.Log // the entries in the journal; changing them requires both writing and mu
 }
 
-// openJournal reads the journal of a log. It writes nothing, since the disk may be full.
-func openJournal(db *raftboltdb.BoltStore, path string) (j *journaled, err error) {
-	j = &journaled{db: db}
-	if j.id, err = db.Get([]byte(keyJournalID)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+// openJournal opens and reads the journal of a log. It writes no data, because the disk may be full.
+func openJournal(db *raftboltdb.BoltStore, path string) (*journaled, error) {
+	id, err := db.Get([]byte(keyJournalID))
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, err
 	}
-	if j.file, err = os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600); err != nil || j.id == nil {
-		return j, err
+
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
 	}
-	if err := boltfile.DropPageCache(j.file); err != nil {
-		return nil, errors.Join(err, j.file.Close())
+
+	j := &journaled{db: db, file: file, id: id}
+	if id == nil {
+		return j, nil // The journal has never been used. The first append prepares it.
 	}
+
+	if err := boltfile.DropPageCache(file); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+
 	if err := j.load(); err != nil {
 		j.damage = &boltfile.DamagedError{Path: path, Reason: err}
 	}
 	j.ready = j.damage == nil
+
 	return j, nil
 }
 
-// load reads the records up to the first invalid one. If another record begins after that one, it was synced and
-// acknowledged, and load returns an error. If none does, a power cut has probably torn it before it was acknowledged,
-// and load drops it. Nor can load notice that the last records have become zeros. In both cases Store.Whole notices the
-// loss if the state has the entries.
+// load reads the journal's records up to the first invalid one.
+//
+// If another record follows the invalid one, the invalid record must have been synced and acknowledged, and load
+// returns an error. Otherwise a power failure probably tore it before it was acknowledged, and load drops it.
+//
+// This means that load can't detect damage to the last record, or trailing records that have turned into zeros.
+// Store.CheckComplete still notices both losses if the state has applied the lost entries.
 func (j *journaled) load() error {
 	data := make([]byte, journalSize)
-	n, err := j.file.ReadAt(data, 0)
-	for at := 0; at < n; at += blockSize {
-		if !slices.Equal(data[at:at+idSize], j.id) {
+	n, readErr := j.file.ReadAt(data, 0)
+
+	for offset := 0; offset < n; offset += blockSize {
+		startsRecord := slices.Equal(data[offset:offset+idSize], j.id)
+		if !startsRecord {
 			continue
 		}
-		logs, size := decodeRecord(data[at:])
-		if at != j.end {
+
+		if offset != j.end {
 			j.torn = false
 			return fmt.Errorf("the record at byte %d is invalid", j.end)
 		}
-		if j.torn = len(logs) == 0; j.torn {
+
+		entries, size := decodeRecord(data[offset:])
+		j.torn = len(entries) == 0
+		if j.torn {
 			continue
 		}
-		replaced := func(l *raft.Log) bool { return l.Index >= logs[0].Index }
-		j.entries, j.end = append(slices.DeleteFunc(j.entries, replaced), logs...), at+size
+
+		superseded := func(entry *raft.Log) bool { return entry.Index >= entries[0].Index }
+		j.entries = append(slices.DeleteFunc(j.entries, superseded), entries...)
+		j.end = offset + size
 	}
-	if err != nil {
-		return fmt.Errorf("after %d of %d bytes: %w", n, journalSize, err)
+
+	if readErr != nil {
+		return fmt.Errorf("after %d of %d bytes: %w", n, journalSize, readErr)
 	}
+
 	return nil
 }
 
-// encodeRecord returns a record without its ID.
-func encodeRecord(logs []*raft.Log) ([]byte, error) {
-	body, err := msgpack.Marshal(logs)
+// encodeRecord encodes entries as a journal record. It leaves the journal ID blank for the caller to fill in.
+func encodeRecord(entries []*raft.Log) ([]byte, error) {
+	body, err := msgpack.Marshal(entries)
+	if err != nil {
+		return nil, err
+	}
+
 	record := make([]byte, recordSize(len(body)))
-	binary.BigEndian.PutUint32(record[idSize:], uint32(len(body)))
-	binary.BigEndian.PutUint32(record[idSize+4:], crc32.ChecksumIEEE(body))
+	binary.BigEndian.PutUint32(record[lengthOffset:], uint32(len(body)))
+	binary.BigEndian.PutUint32(record[checksumOffset:], crc32.ChecksumIEEE(body))
 	copy(record[headerSize:], body)
-	return record, err
+
+	return record, nil
 }
 
-// decodeRecord returns the entries and the size of the record at the start of data. An invalid one has no entries.
-func decodeRecord(data []byte) (logs []*raft.Log, size int) {
-	length, body := binary.BigEndian.Uint32(data[idSize:]), data[headerSize:]
-	if length > uint32(len(body)) || crc32.ChecksumIEEE(body[:length]) != binary.BigEndian.Uint32(data[idSize+4:]) ||
-		msgpack.Unmarshal(body[:length], &logs) != nil {
+// decodeRecord decodes the record at the start of data, and returns its entries and its size in bytes. If the record is
+// invalid, it returns no entries.
+func decodeRecord(data []byte) (entries []*raft.Log, size int) {
+	length := binary.BigEndian.Uint32(data[lengthOffset:])
+	rest := data[headerSize:]
+	if length > uint32(len(rest)) {
 		return nil, 0
 	}
-	return logs, recordSize(int(length))
+
+	body := rest[:length]
+	if crc32.ChecksumIEEE(body) != binary.BigEndian.Uint32(data[checksumOffset:]) {
+		return nil, 0
+	}
+
+	if err := msgpack.Unmarshal(body, &entries); err != nil {
+		return nil, 0
+	}
+
+	return entries, recordSize(len(body))
 }
 
-func recordSize(length int) int { return (headerSize + length + blockSize - 1) / blockSize * blockSize }
+// recordSize returns the size of a record with the given body length, rounded up to whole blocks.
+func recordSize(bodyLength int) int {
+	blocks := (headerSize + bodyLength + blockSize - 1) / blockSize
+	return blocks * blockSize
+}
 
-// append appends entries, durably.
-func (j *journaled) append(logs []*raft.Log) error {
-	record, err := encodeRecord(logs)
-	if err != nil || len(logs) == 0 {
+// append durably appends entries to the log. A batch that is larger than the whole journal goes directly to bbolt.
+func (j *journaled) append(entries []*raft.Log) error {
+	if len(entries) == 0 {
+		return nil
+	}
+
+	record, err := encodeRecord(entries)
+	if err != nil {
 		return err
 	}
+
 	j.writing.Lock()
 	defer j.writing.Unlock()
+
 	if !j.ready {
 		if err := j.prepare(); err != nil {
 			return err
 		}
 	}
+
 	if j.end+len(record) > journalSize {
 		if err := j.checkpoint(); err != nil {
 			return err
 		}
 	}
 	if len(record) > journalSize {
-		return j.db.StoreLogs(logs)
+		return j.db.StoreLogs(entries)
 	}
+
 	copy(record, j.id)
 	if _, err := j.file.WriteAt(record, int64(j.end)); err != nil {
 		return err
@@ -150,64 +208,85 @@ func (j *journaled) append(logs []*raft.Log) error {
 	if err := boltfile.SyncData(j.file); err != nil {
 		return err
 	}
+
 	j.end += len(record)
-	j.setEntries(append(j.entries, logs...))
+	j.setEntries(append(j.entries, entries...))
 	return nil
 }
 
-// prepare fills a new or damaged journal with zeros after its valid records. Later syncs then don't have to record the
-// file's growth.
+// prepare readies a new or damaged journal for appends by filling everything after its valid records with zeros. The
+// file then has its final size, so later syncs don't have to update its metadata.
 func (j *journaled) prepare() error {
-	if _, err := j.file.WriteAt(make([]byte, journalSize-j.end), int64(j.end)); err != nil {
+	zeros := make([]byte, journalSize-j.end)
+	if _, err := j.file.WriteAt(zeros, int64(j.end)); err != nil {
 		return err
 	}
-	err := errors.Join(boltfile.DropPageCache(j.file), disk.SyncDir(filepath.Dir(j.file.Name())))
-	if err == nil && j.id == nil {
-		err = j.reset()
+
+	fileErr := boltfile.DropPageCache(j.file)
+	dirErr := disk.SyncDir(filepath.Dir(j.file.Name()))
+	if err := errors.Join(fileErr, dirErr); err != nil {
+		return err
 	}
-	j.ready = err == nil
-	return err
+
+	if j.id == nil {
+		if err := j.reset(); err != nil {
+			return err
+		}
+	}
+
+	j.ready = true
+	return nil
 }
 
-// checkpoint moves the journal's entries to bbolt. If it is interrupted, both files have them.
+// checkpoint moves the journal's entries to bbolt. A crash in between loses nothing, but may leave the entries in both
+// files.
 func (j *journaled) checkpoint() error {
 	if j.end == 0 {
 		return nil
 	}
+
 	if err := j.db.StoreLogs(j.entries); err != nil {
 		return err
 	}
+
 	return j.reset()
 }
 
-// reset empties the journal. Its blocks keep old bytes that clients have sent, so clients must not know the new ID.
+// reset empties the journal by giving it a new ID. The ID must be unpredictable: the file still contains old data that
+// clients sent, and a client that knew the next ID could make that data look like a valid record.
 func (j *journaled) reset() error {
 	id := make([]byte, idSize)
-	_, _ = rand.Read(id) // never fails
+	_, _ = rand.Read(id) // rand.Read is documented never to fail.
 	if err := j.db.Set([]byte(keyJournalID), id); err != nil {
 		return err
 	}
-	j.id, j.end = id, 0
+
+	j.id = id
+	j.end = 0
 	j.setEntries(nil)
 	return nil
 }
 
-// deleteRange deletes entries from the front or from the end. It needs no more disk space than bbolt does. If the
-// journal keeps some of its entries, a restart may undo the deletion of its others. Raft allows that: it deletes from
-// the end only to append other entries, and their record makes the deletion durable.
+// deleteRange deletes entries from the start or the end of the log. It needs no disk space beyond what bbolt needs.
+//
+// If only some of the journal's entries are deleted, they may reappear after a restart. Raft tolerates that: it deletes
+// from the end only in order to append other entries, and the record of those entries makes the deletion durable.
 func (j *journaled) deleteRange(first, last uint64) error {
 	j.writing.Lock()
 	defer j.writing.Unlock()
-	deleted := func(l *raft.Log) bool { return first <= l.Index && l.Index <= last }
-	kept := slices.DeleteFunc(slices.Clone(j.entries), deleted)
+
+	inRange := func(entry *raft.Log) bool { return first <= entry.Index && entry.Index <= last }
+	kept := slices.DeleteFunc(slices.Clone(j.entries), inRange)
 	if len(kept) == 0 && j.end > 0 {
 		if err := j.reset(); err != nil {
 			return err
 		}
 	}
+
 	if err := j.db.DeleteRange(first, last); err != nil {
 		return err
 	}
+
 	j.setEntries(kept)
 	return nil
 }
@@ -218,54 +297,62 @@ func (j *journaled) setEntries(entries []*raft.Log) {
 	j.entries = entries
 }
 
-// newest returns the entries in the journal. Call it before reading bbolt, since they may move there at any time.
+// newest returns the entries in the journal. Readers must call it before they read bbolt, or they could miss entries
+// that a concurrent checkpoint moves.
 func (j *journaled) newest() []*raft.Log {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	return j.entries
 }
 
-// get reads an entry.
-func (j *journaled) get(index uint64, l *raft.Log) error {
-	newest, byIndex := j.newest(), func(l *raft.Log, index uint64) int { return cmp.Compare(l.Index, index) }
-	if i, ok := slices.BinarySearchFunc(newest, index, byIndex); ok {
-		*l = *newest[i]
-		return nil
+// get reads an entry from the journal or, if it isn't there, from bbolt.
+func (j *journaled) get(index uint64, entry *raft.Log) error {
+	newest := j.newest()
+	i, found := slices.BinarySearchFunc(newest, index, func(entry *raft.Log, index uint64) int {
+		return cmp.Compare(entry.Index, index)
+	})
+	if !found {
+		return j.db.GetLog(index, entry)
 	}
-	return j.db.GetLog(index, l)
+
+	*entry = *newest[i]
+	return nil
 }
 
-// FirstIndex returns the index of the first entry, or 0 if there is none.
+// FirstIndex returns the index of the first entry, or 0 if the log is empty. It fails if bbolt can't be read.
 func (j *journaled) FirstIndex() (uint64, error) {
 	newest := j.newest()
 	first, err := j.db.FirstIndex()
 	if first == 0 && len(newest) > 0 {
 		first = newest[0].Index
 	}
+
 	return first, err
 }
 
-// LastIndex returns the index of the last entry, or 0 if there is none.
+// LastIndex returns the index of the last entry, or 0 if the log is empty. It fails if bbolt can't be read.
 func (j *journaled) LastIndex() (uint64, error) {
 	newest := j.newest()
 	last, err := j.db.LastIndex()
 	if len(newest) > 0 {
 		last = max(last, newest[len(newest)-1].Index)
 	}
+
 	return last, err
 }
 
-// Damage returns a *boltfile.DamagedError if the journal was damaged when the log was opened, or nil. The log ends
-// before the damage.
+// Damage returns a *boltfile.DamagedError if Open found the journal damaged, and nil otherwise. All entries from the
+// damaged record on are lost.
 func (j *journaled) Damage() error { return j.damage }
 
-// Torn reports whether the journal's last record was invalid when the log was opened. The log ends before that record.
+// Torn reports whether Open dropped an invalid last record from the journal, which is typical after a power failure.
 func (j *journaled) Torn() bool { return j.torn }
 
-// Close closes both files.
+// Close closes the journal and the bbolt file, and returns any error from bbolt.
 func (j *journaled) Close() error {
 	j.writing.Lock()
 	defer j.writing.Unlock()
-	_ = j.file.Close() // all writes were synced
+
+	_ = j.file.Close() // An error here can't lose data, because every write has been synced.
 	return j.db.Close()
 }

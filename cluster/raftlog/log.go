@@ -23,187 +23,251 @@ import (
 	"pier/internal/disk"
 )
 
-// ErrOverwritten means that the leader replaces entries that this node has applied. Raft never does that to committed
-// entries.
+// ErrOverwritten means that the leader tried to replace entries that this node has already applied. In a healthy
+// cluster that can't happen, because Raft never replaces committed entries.
 var ErrOverwritten = errors.New("the leader's log contradicts an entry that this node has applied")
 
-// Config says where the log is, and what to do when its disk fails.
+// Config says where the log is stored, and how to handle disk failures. Only Path and Snapshot are required.
 type Config struct {
 	Path string
-	// Disk is told of each write, and of a write that the disk refuses. It may be nil.
-	Disk  *disk.Disk
-	Fatal func(error) // called once, for an error that must end the process; nil while the node is stopped
-	// Snapshot returns the index and term of the last entry that is durable in the state's own file.
+	// Disk is informed of every write, and of any write that the disk rejects.
+	Disk *disk.Disk
+	// Fatal is called at most once, with an error after which the process must exit. Tools that open the log of a stopped
+	// node leave it nil, and get such errors as return values.
+	Fatal func(error)
+	// Snapshot returns the index and term of the last entry that the state machine has durably applied.
 	Snapshot func() (index, term uint64)
-	// Leads reports whether this node leads. It may be nil.
+	// Leads reports whether this node is the leader.
 	Leads func() bool
-	// Stored is called with the index and size of each entry: by Open for those in the log, and after each write. It
-	// may be nil.
+	// Stored is called with the index and the size in bytes of every entry: during Open for the existing entries, and
+	// after each write for the new ones.
 	Stored func(index uint64, size int)
-	// MakeRoom is called when a write finds the disk full. It reports whether to try again. If wait is set, it blocks
-	// until there may be room, and returns false only when the process ends.
+	// MakeRoom is called when a write fails because the disk is full, and reports whether to retry the write. If wait is
+	// true, it must block until there may be free space, and may return false only when the process is exiting.
 	MakeRoom func(wait bool) bool
-	// BeforeWrite is called before each write, and may be nil. Tests imitate a disk that hangs or fails in it.
+	// BeforeWrite is called before each write. Tests use it to simulate a disk that hangs or fails.
 	BeforeWrite func() error
 }
 
-// Store is Raft's log store and stable store. Safe for concurrent use.
+// Store implements raft.LogStore and raft.StableStore. It is safe for concurrent use.
 type Store struct {
 	*journaled
 	cfg         Config
 	once        sync.Once
-	tailDeleted atomic.Bool // entries were deleted from the end, and none were written since
+	tailDeleted atomic.Bool // whether entries were deleted from the end of the log since the last append
 }
 
-// Remove removes the files of a log that isn't open. Missing files are no error.
+// Remove deletes the log at path and its journal. The log must not be open. It isn't an error if the files don't exist.
 func Remove(path string) error {
 	for _, name := range []string{path, path + JournalSuffix} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// Open opens the log, or creates it. It returns a *boltfile.DamagedError if the log is damaged. For a damaged journal,
-// see Damage.
+// Open opens the log, and creates it if it doesn't exist. It returns a *boltfile.DamagedError if the bbolt file is
+// damaged. A damaged journal doesn't make Open fail; the Damage method reports it instead.
 func Open(cfg Config) (*Store, error) {
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(filepath.Dir(cfg.Path), nil))
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
 	}
-	options := &bolt.Options{Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType}
-	err := boltfile.Check(cfg.Path, options)
-	if err == nil {
-		err = reportStored(cfg, options)
-	}
-	var b *raftboltdb.BoltStore
-	if err == nil {
-		err = boltfile.Guard(cfg.Path, func() (err error) {
-			b, err = raftboltdb.New(raftboltdb.Options{
-				Path: cfg.Path, MsgpackUseNewTimeFormat: true, BoltOptions: options,
-			})
-			return err
-		})
-	}
+
+	db, err := openBolt(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open the raft log: %w", err)
 	}
-	j, err := openJournal(b, cfg.Path+JournalSuffix)
+
+	journal, err := openJournal(db, cfg.Path+JournalSuffix)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open the raft log's journal: %w", err), b.Close())
+		return nil, errors.Join(fmt.Errorf("open the raft log's journal: %w", err), db.Close())
 	}
-	s := &Store{journaled: j, cfg: cfg}
-	s.reportNew(j.newest())
+
+	s := &Store{journaled: journal, cfg: cfg}
+	s.reportNew(journal.newest())
+
 	if cfg.Fatal != nil {
 		if err := s.checkUnapplied(); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}
+
 	return s, nil
 }
 
-// checkUnapplied reads the entries that the state lacks, and the last one. Raft reads them when it starts, and can't
-// handle an error then.
-func (s *Store) checkUnapplied() error {
-	first, err := s.FirstIndex()
-	last, lastErr := s.LastIndex()
-	applied, _ := s.cfg.Snapshot()
-	err = errors.Join(err, lastErr)
-	for i := min(max(first, applied+1), last); i > 0 && i <= last && err == nil; i++ {
-		err = s.read(i, new(raft.Log))
+// openBolt checks the log's bbolt file for damage, reports its entries to cfg.Stored, and opens it.
+func openBolt(cfg Config) (*raftboltdb.BoltStore, error) {
+	options := &bolt.Options{Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType}
+	if err := boltfile.Check(cfg.Path, options); err != nil {
+		return nil, err
 	}
-	return err
+
+	if err := reportStored(cfg, options); err != nil {
+		return nil, err
+	}
+
+	var db *raftboltdb.BoltStore
+	err := boltfile.Guard(cfg.Path, func() (err error) {
+		db, err = raftboltdb.New(raftboltdb.Options{
+			Path:                    cfg.Path,
+			MsgpackUseNewTimeFormat: true,
+			BoltOptions:             options,
+		})
+		return err
+	})
+	return db, err
 }
 
-// keyReplaced is the key in the stable store for the index of the last snapshot that replaced the whole log.
+// bounds returns the indexes of the first and the last entry in the log. Both are 0 if the log is empty.
+func (s *Store) bounds() (first, last uint64, err error) {
+	first, firstErr := s.FirstIndex()
+	last, lastErr := s.LastIndex()
+	return first, last, errors.Join(firstErr, lastErr)
+}
+
+// checkUnapplied verifies that the last entry and all unapplied entries are readable. Raft reads these entries when it
+// starts, and can't handle an error at that point.
+func (s *Store) checkUnapplied() error {
+	first, last, err := s.bounds()
+	if err != nil {
+		return err
+	}
+	if last == 0 {
+		return nil
+	}
+
+	applied, _ := s.cfg.Snapshot()
+	firstUnapplied := max(first, applied+1)
+	for index := min(firstUnapplied, last); index <= last; index++ {
+		if err := s.read(index, new(raft.Log)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// keyReplaced is the stable store's key for the index of the last snapshot that replaced the entire log.
 const keyReplaced = "SnapshotReplacedLog"
 
-// CheckComplete reports whether the log seems to have all entries and votes that were written to it. It may shorten the log.
+// CheckComplete reports whether the log appears to still have all entries and votes that were written to it. If the log
+// ends before the state's last applied entry, CheckComplete also empties it. It fails if the log can't be read or
+// emptied.
 func (s *Store) CheckComplete() (bool, error) {
 	term, err := s.GetUint64([]byte(keyTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, err
 	}
-	oldVotes := slices.ContainsFunc(s.newest(), func(l *raft.Log) bool { return l.Term > term }) // bbolt's file is a copy
-	reaches, err := s.reachesState()
-	return reaches && !oldVotes && s.Damage() == nil, err
+
+	// If the journal has entries from after the stored term, the bbolt file must have been replaced by an old copy.
+	lostVotes := slices.ContainsFunc(s.newest(), func(entry *raft.Log) bool { return entry.Term > term })
+
+	reachesState, err := s.reachesState()
+	return reachesState && !lostVotes && s.Damage() == nil, err
 }
 
-// reachesState reports whether the log has all entries up to the state's index, or was replaced by a snapshot. If
-// entries are lost, it also deletes the rest of the log, since new entries would leave a gap in it. With a gap, a
-// leader would send followers the no-op that GetLog returns for the snapshot's index, instead of the real entry.
+// reachesState reports whether the log either extends to the state's last applied entry, or was replaced by a snapshot.
+//
+// If the log ends too early, reachesState deletes what is left of it, because appending new entries would leave a gap.
+// A leader with such a gap would send its followers the no-op that GetLog makes up, instead of the real entry.
 func (s *Store) reachesState() (bool, error) {
-	first, err := s.FirstIndex()
-	last, lastErr := s.LastIndex()
-	applied, _ := s.cfg.Snapshot()
-	if err != nil || lastErr != nil || last >= applied && !s.contradictsState() {
-		return true, errors.Join(err, lastErr)
+	first, last, err := s.bounds()
+	if err != nil {
+		return false, err
 	}
-	replaced, err := s.GetUint64([]byte(keyReplaced))
+
+	applied, _ := s.cfg.Snapshot()
+	if last >= applied && !s.contradictsState() {
+		return true, nil
+	}
+
+	replacedAt, err := s.GetUint64([]byte(keyReplaced))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return false, err
 	}
-	return replaced == applied, s.write("empty the raft log", false, func() error {
-		return s.deleteRange(first, last)
-	})
+
+	err = s.write("empty the raft log", false, func() error { return s.deleteRange(first, last) })
+	return replacedAt == applied, err
 }
 
-// contradictsState reports whether a dropped record had replaced entries, and the state has applied the replacement.
-// The journal then has the replaced entries again.
+// contradictsState reports whether the log and the state disagree about the last applied entry. That happens if a torn
+// journal record had overwritten earlier entries: dropping the record brings those entries back, although the state
+// has applied their replacements.
 func (s *Store) contradictsState() bool {
+	if !s.Torn() {
+		return false
+	}
+
 	applied, term := s.cfg.Snapshot()
-	var l raft.Log
-	return s.Torn() && s.read(applied, &l) == nil && l.Term != term
+	var entry raft.Log
+	err := s.read(applied, &entry)
+	return err == nil && entry.Term != term
 }
 
-// reportStored calls Stored for each entry. raft-boltdb doesn't give access to its file, so reportStored reads the file
-// before raft-boltdb opens it.
+// reportStored calls cfg.Stored for each entry in the bbolt file. It must run before raft-boltdb opens the file,
+// because that library doesn't give access to its database.
 func reportStored(cfg Config, options *bolt.Options) error {
-	info, err := os.Stat(cfg.Path)
-	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 || cfg.Stored == nil {
+	if cfg.Stored == nil {
 		return nil
 	}
-	if err != nil {
+
+	info, err := os.Stat(cfg.Path)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return nil
+	case err != nil:
 		return err
+	case info.Size() == 0:
+		return nil
 	}
+
 	return boltfile.View(cfg.Path, options.Timeout, func(tx *bolt.Tx) error {
-		logs := tx.Bucket([]byte("logs")) // raft-boltdb's name
-		if logs == nil {
+		entries := tx.Bucket([]byte("logs")) // raft-boltdb stores the entries in this bucket.
+		if entries == nil {
 			return nil
 		}
-		return logs.ForEach(func(k, v []byte) error {
-			cfg.Stored(binary.BigEndian.Uint64(k), len(v))
+
+		return entries.ForEach(func(key, value []byte) error {
+			cfg.Stored(binary.BigEndian.Uint64(key), len(value))
 			return nil
 		})
 	})
 }
 
-// write runs a write. On a full disk it tries again while MakeRoom reports true. Once the disk has refused a write,
-// this and all later calls return a *disk.FaultError. Any other failure is fatal.
-func (s *Store) write(what string, wait bool, write func() error) error {
+// write calls do, which writes to the log, and handles its failure. If the disk is full, it retries for as long as
+// Config.MakeRoom returns true. If the disk rejects the write, this call and all later ones return a *disk.FaultError.
+// Any other failure is fatal.
+func (s *Store) write(operation string, waitForSpace bool, do func() error) error {
+	attempt := func() error {
+		if s.cfg.BeforeWrite != nil {
+			if err := s.cfg.BeforeWrite(); err != nil {
+				return err
+			}
+		}
+		return boltfile.Guard(s.cfg.Path, do)
+	}
+
 	for {
 		if err := s.cfg.Disk.Failure(); err != nil {
 			return err
 		}
-		err := s.cfg.Disk.Do(0, func() error {
-			if s.cfg.BeforeWrite != nil {
-				if err := s.cfg.BeforeWrite(); err != nil {
-					return err
-				}
-			}
-			return boltfile.Guard(s.cfg.Path, write)
-		})
+
+		err := s.cfg.Disk.Do(0, attempt)
 		if err == nil {
 			return nil
 		}
-		switch err = fmt.Errorf("%s: %w", what, err); {
+
+		err = fmt.Errorf("%s: %w", operation, err)
+		switch {
 		case boltfile.IsFull(err):
-			if !s.cfg.MakeRoom(wait) {
+			if !s.cfg.MakeRoom(waitForSpace) {
 				return err
 			}
 		case boltfile.IsFault(err):
-			s.cfg.Disk.Fail(err)
+			s.cfg.Disk.Fail(err) // The next iteration returns the recorded failure.
 		default:
 			s.die(err)
 			return err
@@ -211,68 +275,79 @@ func (s *Store) write(what string, wait bool, write func() error) error {
 	}
 }
 
-// Failed reports whether the disk has refused a write, so that the log takes no more.
+// Failed reports whether the disk has rejected a write, after which the log is read-only.
 func (s *Store) Failed() bool { return s.cfg.Disk.Failure() != nil }
 
+// die passes the first fatal error to Config.Fatal.
 func (s *Store) die(err error) {
 	if s.cfg.Fatal != nil {
 		s.once.Do(func() { s.cfg.Fatal(err) })
 	}
 }
 
-// StoreLog writes one entry, durably.
-func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+// StoreLog durably appends one entry. It returns the same errors as StoreLogs.
+func (s *Store) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs writes entries, durably. On a full disk it fails: a follower then refuses them, and a leader steps down.
-func (s *Store) StoreLogs(l []*raft.Log) error {
-	for _, entry := range l {
-		if len(entry.Extensions) == 0 { // else the leader has added the checksum
+// StoreLogs durably appends entries. It fails if the disk is full, and returns a *disk.FaultError once the disk has
+// rejected a write. After an error, a follower rejects the entries and a leader steps down.
+func (s *Store) StoreLogs(entries []*raft.Log) error {
+	// Entries that were replicated from the leader already carry the leader's checksum.
+	for _, entry := range entries {
+		if len(entry.Extensions) == 0 {
 			entry.Extensions = checksum(entry)
 		}
 	}
-	err := s.write("write the raft log", false, func() error { return s.append(l) })
-	if err != nil && s.tailDeleted.Load() && !s.Failed() {
-		// Raft still counts the deleted entries as its last ones (hashicorp/raft v1.7.3, appendEntries).
-		s.die(err)
-	}
+
+	err := s.write("write the raft log", false, func() error { return s.append(entries) })
 	if err != nil {
+		// If these entries were meant to replace deleted ones, the node can't continue. Raft would still treat the deleted
+		// entries as the end of its log (hashicorp/raft v1.7.3, appendEntries).
+		if s.tailDeleted.Load() && !s.Failed() {
+			s.die(err)
+		}
 		return err
 	}
+
 	s.tailDeleted.Store(false)
-	s.reportNew(l)
+	s.reportNew(entries)
 	return nil
 }
 
-func (s *Store) reportNew(l []*raft.Log) {
-	for _, entry := range l {
-		if s.cfg.Stored != nil {
-			s.cfg.Stored(entry.Index, len(entry.Data))
-		}
+// reportNew calls Config.Stored for each of the entries.
+func (s *Store) reportNew(entries []*raft.Log) {
+	if s.cfg.Stored == nil {
+		return
+	}
+
+	for _, entry := range entries {
+		s.cfg.Stored(entry.Index, len(entry.Data))
 	}
 }
 
-// DeleteRange deletes entries from the front after a snapshot, or from the end when a leader replaces them. From the
-// front, it deletes only entries that the state covers: Raft's snapshot index may be a few no-ops higher than the
-// state's. Replacing applied entries is fatal, and returns ErrOverwritten.
+// DeleteRange deletes the entries from first to last, inclusive. Raft deletes from the start of the log after a
+// snapshot, and from the end when a leader replaces uncommitted entries. An attempt to replace applied entries is
+// fatal, and returns ErrOverwritten.
 func (s *Store) DeleteRange(first, last uint64) error {
-	front, err := s.FirstIndex()
-	end, endErr := s.LastIndex()
-	if err := errors.Join(err, endErr); err != nil {
+	logStart, logEnd, err := s.bounds()
+	if err != nil {
 		return err
 	}
+
 	applied, _ := s.cfg.Snapshot()
 	switch {
 	case first > applied:
-		s.tailDeleted.Store(last >= end)
-	case first > front:
+		s.tailDeleted.Store(last >= logEnd)
+	case first > logStart:
 		err := fmt.Errorf("entry %d: %w", first, ErrOverwritten)
 		s.die(err)
 		return err
 	default:
+		// Raft's snapshot index can be a few no-ops ahead of the state. Keep the entries that the state doesn't cover.
 		last = min(last, applied)
 	}
+
 	return s.write("shorten the raft log", false, func() error {
-		if last == end {
+		if last == logEnd {
 			if err := s.db.SetUint64([]byte(keyReplaced), applied); err != nil {
 				return err
 			}
@@ -281,74 +356,107 @@ func (s *Store) DeleteRange(first, last uint64) error {
 	})
 }
 
-// Get reads a vote. It returns raftboltdb.ErrKeyNotFound if there is none.
-func (s *Store) Get(k []byte) ([]byte, error) { return s.db.Get(k) }
+// Get returns a value from the stable store, where Raft keeps its vote. It returns raftboltdb.ErrKeyNotFound if the key
+// has never been set.
+func (s *Store) Get(key []byte) ([]byte, error) { return s.db.Get(key) }
 
-// GetUint64 reads a term. It returns raftboltdb.ErrKeyNotFound if there is none.
-func (s *Store) GetUint64(k []byte) (uint64, error) { return s.db.GetUint64(k) }
+// GetUint64 returns a number from the stable store, such as the current term. It returns raftboltdb.ErrKeyNotFound if
+// the key has never been set.
+func (s *Store) GetUint64(key []byte) (uint64, error) { return s.db.GetUint64(key) }
 
-// Set writes a vote or a term, durably. Raft panics when that fails, so Set waits for room on a full disk.
-func (s *Store) Set(k, v []byte) error {
-	return s.write("write the raft vote", true, func() error { return s.db.Set(k, v) })
+// Set durably writes a value to the stable store. Raft panics if that fails, so Set waits for free space when the disk
+// is full. It returns a *disk.FaultError once the disk has rejected a write.
+func (s *Store) Set(key, value []byte) error {
+	return s.write("write the raft vote", true, func() error { return s.db.Set(key, value) })
 }
 
-// SetUint64 writes a vote or a term, durably, as Set does. After the disk has failed, it drops Raft's current term
-// without an error, at which Raft would panic. That is safe, since the node can store neither votes nor entries.
-func (s *Store) SetUint64(k []byte, v uint64) error {
-	err := s.write("write the raft term", true, func() error { return s.db.SetUint64(k, v) })
-	if s.Failed() && s.cfg.Fatal != nil && string(k) == keyTerm {
+// SetUint64 is like Set, but writes a number.
+//
+// After a disk failure, it silently discards updates of the current term, because an error would make Raft panic. That
+// is safe, since the node can no longer store votes or entries either.
+func (s *Store) SetUint64(key []byte, value uint64) error {
+	err := s.write("write the raft term", true, func() error { return s.db.SetUint64(key, value) })
+
+	nodeIsRunning := s.cfg.Fatal != nil
+	if s.Failed() && nodeIsRunning && string(key) == keyTerm {
 		return nil
 	}
+
 	return err
 }
 
-// keyTerm is Raft's private key for its current term.
+// keyTerm is the unexported key under which hashicorp/raft stores its current term.
 const keyTerm = "CurrentTerm"
 
-// SetTerm writes the term with which Raft starts. The library has no call for that.
+// SetTerm sets the term in which Raft will start, for which the library has no API. It fails like SetUint64.
 func (s *Store) SetTerm(term uint64) error { return s.SetUint64([]byte(keyTerm), term) }
 
-// IsMonotonic makes Raft delete the whole log when it installs a snapshot, so that the log has no gaps. A follower
-// that kept a conflicting entry would get snapshots for ever (hashicorp/raft issue 697).
+// IsMonotonic returns true, which makes Raft delete the entire log when it installs a snapshot instead of leaving a
+// gap. A follower that kept a conflicting entry would be sent snapshots forever (hashicorp/raft issue 697).
 func (s *Store) IsMonotonic() bool { return true }
 
-func checksum(l *raft.Log) []byte {
-	head := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{byte(l.Type)}, l.Term), l.Index)
+// checksum returns the CRC-32C of an entry's type, term, index and data. It is stored in the entry's Extensions field.
+func checksum(entry *raft.Log) []byte {
+	header := []byte{byte(entry.Type)}
+	header = binary.BigEndian.AppendUint64(header, entry.Term)
+	header = binary.BigEndian.AppendUint64(header, entry.Index)
+
 	table := crc32.MakeTable(crc32.Castagnoli)
-	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(head, table), table, l.Data))
+	sum := crc32.Checksum(header, table)
+	sum = crc32.Update(sum, table, entry.Data)
+
+	return binary.BigEndian.AppendUint32(nil, sum)
 }
 
-// read reads an entry. If it was changed, read returns a *boltfile.DamagedError.
-func (s *Store) read(index uint64, l *raft.Log) error {
-	err := boltfile.Guard(s.cfg.Path, func() error { return s.get(index, l) })
-	if err == nil && !bytes.Equal(l.Extensions, checksum(l)) {
-		err = errors.New("it has a wrong checksum")
-	}
-	if err == nil || errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
+// read reads an entry and verifies its checksum. It returns a *boltfile.DamagedError if the entry is corrupt.
+func (s *Store) read(index uint64, entry *raft.Log) error {
+	err := boltfile.Guard(s.cfg.Path, func() error { return s.get(index, entry) })
+	if errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
 		return err
 	}
-	return &boltfile.DamagedError{Path: s.cfg.Path, Reason: fmt.Errorf("entry %d: %w", index, err)}
+	if err != nil {
+		return s.damagedEntry(index, err)
+	}
+
+	if !bytes.Equal(entry.Extensions, checksum(entry)) {
+		return s.damagedEntry(index, errors.New("it has a wrong checksum"))
+	}
+
+	return nil
 }
 
-// GetLog reads an entry. If the entry at the snapshot's index is gone, GetLog returns a no-op of the snapshot's term: a
-// leader that doesn't know that term would send snapshots for ever (hashicorp/raft v1.7.3, setPreviousLog). It returns
-// raft.ErrLogNotFound for any other missing entry. If Config.Fatal is nil, it returns a *boltfile.DamagedError for a
-// damaged entry.
-func (s *Store) GetLog(index uint64, l *raft.Log) error {
-	err := s.read(index, l)
-	if damaged := new(boltfile.DamagedError); errors.As(err, &damaged) && s.cfg.Fatal != nil {
-		if applied, _ := s.cfg.Snapshot(); index <= applied && s.cfg.Leads != nil && s.cfg.Leads() {
-			return raft.ErrLogNotFound // Raft then sends a snapshot, which includes the entry
+func (s *Store) damagedEntry(index uint64, cause error) error {
+	return &boltfile.DamagedError{Path: s.cfg.Path, Reason: fmt.Errorf("entry %d: %w", index, cause)}
+}
+
+// GetLog reads the entry at index into entry. It returns raft.ErrLogNotFound if there is no such entry.
+//
+// As an exception, it makes up a no-op with the snapshot's term if the entry at the snapshot's index is gone. A leader
+// that can't look up that term would send snapshots forever (hashicorp/raft v1.7.3, setPreviousLog).
+//
+// A damaged entry is fatal, unless this node is the leader and can send a snapshot instead. If Config.Fatal is nil,
+// GetLog returns a *boltfile.DamagedError.
+func (s *Store) GetLog(index uint64, entry *raft.Log) error {
+	err := s.read(index, entry)
+
+	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged && s.cfg.Fatal != nil {
+		applied, _ := s.cfg.Snapshot()
+		if index <= applied && s.cfg.Leads != nil && s.cfg.Leads() {
+			return raft.ErrLogNotFound // Raft then sends the follower a snapshot, which covers the damaged entry.
 		}
+
+		// Block forever. Returning the error would make Raft panic before the process could report the damage.
 		s.die(err)
-		select {} // Raft would panic at an error before the process reports the damage
+		select {}
 	}
-	if !errors.Is(err, raft.ErrLogNotFound) {
-		return err
+
+	if errors.Is(err, raft.ErrLogNotFound) {
+		applied, term := s.cfg.Snapshot()
+		if index == applied && term > 0 {
+			*entry = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
+			return nil
+		}
 	}
-	if applied, term := s.cfg.Snapshot(); index == applied && term > 0 {
-		*l = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
-		return nil
-	}
+
 	return err
 }
