@@ -1,32 +1,41 @@
-// Package raftnet runs hashicorp/raft v1.7.3 over the cluster port, and works around its defects and limits. "Until"
-// says when a workaround can be removed. Those without an issue number have no known upstream report:
+// Package raftnet runs hashicorp/raft v1.7.3 over the cluster port, and works around the library's defects and limits.
+// It makes no decisions about members or data. Start reading at Raft in raft.go, which wraps the library, and then at
+// Transport in transport.go, which filters its messages.
 //
-//   - pipeline.go: an append may wait for ever after a refused one. Until issue 612 is fixed.
-//   - pipeline.go: an idle leader wakes 500 times a second for each follower. Issue 28 explains that this is
-//     intended. Until Raft waits for commits itself.
-//   - futures.go: a future may hang when the leader changes. Until issue 498 is fixed.
-//   - futures.go: futures that are queued at a shutdown are never answered. Until issue 498 is fixed.
-//   - futures.go, transport.go: Raft blocks when its queue of entries to apply is full. Until it no longer waits for
-//     the state.
-//   - changes.go: after a transfer has timed out, the next one may hang, and the node then refuses all changes as
-//     leader. Until issue 696 is fixed.
-//   - transport.go: a heartbeat may be handled after a shutdown. Until issue 717 is fixed.
-//   - transport.go: a follower may commit entries of an earlier leader. Until it commits only up to the last new entry.
-//   - transport.go: after failures a peer gets no entries for up to ten seconds. Until that limit can be set, as pull
-//     request 256 proposed.
-//   - transport.go: a leader that hangs while it sends a snapshot keeps the follower from voting. Until Raft reads with
-//     a deadline.
-//   - leader_exit.go: Raft waits for a timeout also when the leader's process has ended. Until it watches connections.
-//   - leader_exit.go: Raft keeps a leader that accepts no connections. Package cluster detects that, and calls Replace.
-//     Until followers check their own connections to the leader.
-//   - stream.go: a large batch never arrives over a slow link. Until the timeout counts only time without progress.
-//   - stream.go: Raft dials an outdated address if it has no current one. Until it returns the error instead.
-//   - log_size.go, log_cache.go, transport.go: the log, its cache and an append are bounded by their number of entries.
-//     Until sizes can be set.
-//   - raft.go: GetConfiguration includes uncommitted changes, and has no index. Until it returns the committed one.
-//   - raft.go: after a kill during BootstrapCluster, Raft refuses to try again. Until it writes everything at once.
-//   - raft.go: a leader sends up to ten heartbeats per timeout. Until their interval can be set (pull request 256).
-//   - raft.go: Shutdown hangs with the disk under the log. Until it takes a timeout.
+// The list below names each problem, the file that works around it, and when the workaround can go. Problems without an
+// issue number have no known upstream report. The workarounds for the log store are in package raftlog.
 //
-// Package raftlog has the workarounds for the log store. raftnet decides nothing about members or data.
+//   - pipeline.go: after a rejected append, the next one may block forever. Needed until issue 612 is fixed.
+//   - pipeline.go: an idle leader wakes up 500 times a second for each follower, which is intended according to issue
+//     28. Needed until Raft waits for commits instead of polling.
+//   - futures.go: a future may hang when the leader changes. Needed until issue 498 is fixed.
+//   - futures.go: futures that are still queued at shutdown never complete. Needed until issue 498 is fixed.
+//   - futures.go, transport.go: Raft blocks when its apply queue is full. Needed until Raft no longer waits for the
+//     state machine.
+//   - changes.go: after a leadership transfer has timed out, the next one may hang, and the node then rejects all
+//     changes whenever it is the leader. Needed until issue 696 is fixed.
+//   - transport.go: a heartbeat may be handled after shutdown. Needed until issue 717 is fixed.
+//   - transport.go: a follower may commit stale entries from an earlier leader. Needed until followers commit only up
+//     to the last entry of the append.
+//   - transport.go: after failures, Raft backs off and sends a peer no entries for up to ten seconds. Needed until the
+//     backoff is configurable, as pull request 256 proposed.
+//   - transport.go: a leader that hangs while sending a snapshot keeps the follower from voting. Needed until Raft
+//     reads snapshots with a deadline.
+//   - leader_exit.go: Raft waits for a timeout even when the leader's process has exited. Needed until Raft watches its
+//     connections.
+//   - leader_exit.go: Raft keeps a leader that accepts no connections. Package cluster detects that and calls Replace.
+//     Needed until followers check that they can connect to the leader.
+//   - stream.go: a large batch of entries always times out on a slow link. Needed until the timeout counts only time
+//     without progress.
+//   - stream.go: Raft falls back to a stale address if looking up the current one fails. Needed until Raft returns the
+//     error instead.
+//   - log_size.go, log_cache.go, transport.go: the log, its cache and each append are limited only by their number of
+//     entries. Needed until limits in bytes are configurable.
+//   - raft.go: GetConfiguration includes uncommitted changes, and returns no index. Needed until Raft exposes the
+//     committed configuration.
+//   - raft.go: if the process is killed during BootstrapCluster, Raft refuses to bootstrap again. Needed until
+//     BootstrapCluster writes atomically.
+//   - raft.go: a leader sends up to ten heartbeats per timeout. Needed until the interval is configurable (pull request
+//     256).
+//   - raft.go: Shutdown hangs if the log's disk hangs. Needed until Shutdown takes a timeout.
 package raftnet

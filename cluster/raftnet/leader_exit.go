@@ -3,7 +3,6 @@ package raftnet
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"syscall"
 	"time"
@@ -14,7 +13,8 @@ import (
 	"pier/internal/model"
 )
 
-// memberConn is a connection from another member.
+// memberConn is an incoming Raft connection. If it came from the leader, closing it triggers a check of whether the
+// leader's process has exited.
 type memberConn struct {
 	*progressConn
 	raft *Raft
@@ -26,70 +26,88 @@ func (c memberConn) Close() error {
 	return c.progressConn.Close()
 }
 
-// replaceIfExited starts an election if the leader's process has ended. When a process ends, its host closes its
-// connections and refuses new ones. Raft alone would wait for one to two timeouts. If the leader still runs, the
-// election is needless, but no data is lost.
-func (r *Raft) replaceIfExited(leader model.NodeID) {
+// replaceIfExited starts an election if the given node is the leader and its process has exited. The host of such a
+// process closes its connections and refuses new ones, which can be detected much sooner than the one to two timeouts
+// that Raft would wait. A false alarm causes an unnecessary election, but loses no data.
+func (r *Raft) replaceIfExited(id model.NodeID) {
 	<-r.started
-	if !r.leads(leader) || !r.replacing.TryLock() {
+	if !r.leads(id) {
+		return
+	}
+
+	if !r.replacing.TryLock() {
 		return
 	}
 	defer r.replacing.Unlock()
-	if r.refuses(leader) {
-		r.Replace(leader)
+
+	if r.refuses(id) {
+		r.Replace(id)
 	}
 }
 
-// Replace starts an election, in which the other voters take part even if they get the leader's heartbeats. It first
-// waits for this node's turn, and does nothing if another node leads by then.
+// Replace starts an election to replace the given leader. The other voters take part even if they are still receiving
+// that leader's heartbeats.
+//
+// Simultaneous candidates could split the vote, so the voters take turns in the order of their IDs. Replace blocks
+// until it is this node's turn, and does nothing if there is a new leader by then.
 func (r *Raft) Replace(leader model.NodeID) {
-	var voters []raft.ServerID
-	for _, s := range r.Servers() {
-		if s.Suffrage == raft.Voter && s.ID != raft.ServerID(leader) {
-			voters = append(voters, s.ID)
+	var candidates []raft.ServerID
+	for _, server := range r.Servers() {
+		if server.Suffrage == raft.Voter && server.ID != raft.ServerID(leader) {
+			candidates = append(candidates, server.ID)
 		}
 	}
-	slices.Sort(voters)
-	turn := slices.Index(voters, r.id) // one candidate after the other, since two could split the votes
+
+	slices.Sort(candidates)
+	turn := slices.Index(candidates, r.id)
 	if turn < 0 {
 		return
 	}
+
 	select {
 	case <-r.Transport.canceled:
 		return
 	case <-time.After(time.Duration(turn) * r.cfg.Timeout / 2):
 	}
-	if _, known := r.Leader(); (!known || r.leads(leader)) && r.Transport.VotesFrom() != nil {
+
+	_, hasLeader := r.Leader()
+	alreadyReplaced := hasLeader && !r.leads(leader)
+	if !alreadyReplaced && r.Transport.VotesFrom() != nil {
 		r.Transport.ElectNow()
 	}
 }
 
+// leads reports whether the given node is the current leader.
 func (r *Raft) leads(id model.NodeID) bool {
 	if r.Raft == nil {
 		return false
 	}
-	leader, known := r.Leader()
-	return known && leader == id
+
+	leader, ok := r.Leader()
+	return ok && leader == id
 }
 
-// refuses reports whether a member's host refuses connections to it. While a process ends, its port may be open for a
-// moment longer than its connections.
+// refuses reports whether connecting to a member fails with "connection refused". It retries after other errors for one
+// Raft timeout, because an exiting process may keep its listener open slightly longer than its connections.
 func (r *Raft) refuses(id model.NodeID) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), r.cfg.Timeout)
 	defer cancel()
+
 	for ctx.Err() == nil {
 		address, err := r.cfg.Address(id)
 		if err != nil {
 			return false
 		}
-		var conn net.Conn
-		if conn, err = r.port.Dial(ctx, transport.ProtoRaft, id, address); err == nil {
+
+		conn, err := r.port.Dial(ctx, transport.ProtoRaft, id, address)
+		if err == nil {
 			_ = conn.Close()
 			return false
 		}
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return true
 		}
+
 		select {
 		case <-r.Transport.canceled:
 			return false
@@ -97,5 +115,6 @@ func (r *Raft) refuses(id model.NodeID) bool {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
+
 	return false
 }

@@ -10,16 +10,17 @@ import (
 	"pier/internal/wait"
 )
 
-// logSizeTracker counts the bytes of the log, so that it can be bounded by bytes: a hundred thousand manifests of 4 MiB
-// would be 400 GB. The size of the log's file is no measure, since it never shrinks.
+// logSizeTracker counts the bytes appended to the log, so that the log can be limited by size. Limiting the number of
+// entries isn't enough: 100,000 manifests of 4 MiB would take 400 GB. The size of the log file can't be used instead,
+// because the file never shrinks.
 type logSizeTracker struct {
 	mu    sync.Mutex
-	last  uint64 // newest entry that was counted
-	total int64
-	marks []mark // one for about every markBytes
+	last  uint64 // index of the newest entry that has been counted
+	total int64  // total size of all counted entries, including those deleted since
+	marks []mark // samples of the running total, taken about every markBytes
 }
 
-// mark is the total size in bytes of the entries up to an index.
+// mark records the total size in bytes of all entries up to an index.
 type mark struct {
 	index uint64
 	total int64
@@ -30,12 +31,15 @@ const markBytes = 64 << 10
 func (t *logSizeTracker) add(index uint64, size int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if index <= t.last {
-		return // a leader has replaced the entry
+		return // The entry replaces one that has already been counted.
 	}
+
 	t.last = index
 	t.total += int64(size)
-	if n := len(t.marks); n == 0 || t.total-t.marks[n-1].total >= markBytes {
+
+	if len(t.marks) == 0 || t.total-t.marks[len(t.marks)-1].total >= markBytes {
 		t.marks = append(t.marks, mark{index, t.total})
 	}
 }
@@ -46,44 +50,60 @@ func (t *logSizeTracker) bytes() int64 {
 	return t.total
 }
 
-// entriesFor returns how many of the newest entries add up to about bytes, and forgets older marks. all is true if the
-// whole log is smaller.
+// entriesFor returns how many of the newest entries, counting back from the index last, add up to roughly the given
+// number of bytes. If the whole log is smaller than that, all is true instead. It discards marks that are now too old.
 func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, all bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i := sort.Search(len(t.marks), func(i int) bool { return t.marks[i].total > t.total-bytes })
+
+	cutoff := t.total - bytes
+	i := sort.Search(len(t.marks), func(i int) bool { return t.marks[i].total > cutoff })
 	if i == 0 || i == len(t.marks) {
 		return 0, true
 	}
+
 	t.marks = append(t.marks[:0], t.marks[i-1:]...)
-	if from := t.marks[0].index; from < last {
-		return last - from, false
+	if oldest := t.marks[0].index; oldest < last {
+		return last - oldest, false
 	}
+
 	return 1, false
 }
 
-// watchLogSize keeps the log near TrailingBytes. Raft shortens the log only when it takes a snapshot. That costs
-// little here, since the state's file is its own snapshot. So watchLogSize takes a snapshot whenever the log has grown
-// by a quarter of TrailingBytes.
+// watchLogSize keeps the size of the log close to Config.TrailingBytes until ctx is canceled.
+//
+// Raft truncates the log only when it takes a snapshot, so watchLogSize requests one whenever the log has grown by a
+// quarter of the limit. That is cheap, because the state file is its own snapshot.
 func (r *Raft) watchLogSize(ctx context.Context) error {
-	trailing, snapshotAt := r.cfg.TrailingLogs, int64(0)
+	trailingLogs := r.cfg.TrailingLogs
+	var bytesAtSnapshot int64
+
 	wait.Every(ctx, snapshotInterval/10, func() {
-		keep, all := r.size.entriesFor(r.cfg.TrailingBytes, r.LastIndex())
-		if keep = min(keep, r.cfg.TrailingLogs); all {
-			keep = r.cfg.TrailingLogs
-		}
-		if keep != trailing {
-			trailing = keep
-			if err := r.reconfigure(func(cfg *raft.ReloadableConfig) { cfg.TrailingLogs = keep }); err != nil {
+		if keep := r.entriesToKeep(); keep != trailingLogs {
+			trailingLogs = keep
+			err := r.reconfigure(func(cfg *raft.ReloadableConfig) { cfg.TrailingLogs = keep })
+			if err != nil {
 				r.cfg.Logger.Warn("can't change how much of the raft log is kept", "err", err)
 			}
 		}
-		if total := r.size.bytes(); total-snapshotAt > r.cfg.TrailingBytes/4 {
-			snapshotAt = total
+
+		if total := r.size.bytes(); total-bytesAtSnapshot > r.cfg.TrailingBytes/4 {
+			bytesAtSnapshot = total
 			if err := r.Await(ctx, r.Snapshot()); err != nil {
 				r.cfg.Logger.Debug("can't shorten the raft log yet", "err", err)
 			}
 		}
 	})
+
 	return nil
+}
+
+// entriesToKeep returns how many entries may stay after a snapshot, given both TrailingLogs and TrailingBytes.
+func (r *Raft) entriesToKeep() uint64 {
+	entries, all := r.size.entriesFor(r.cfg.TrailingBytes, r.LastIndex())
+	if all {
+		return r.cfg.TrailingLogs
+	}
+
+	return min(entries, r.cfg.TrailingLogs)
 }

@@ -10,28 +10,31 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// newLogger passes the library's messages on. Its levels are too high for an operator: errors become info, the rest
-// debug.
-func newLogger(l *slog.Logger) hclog.Logger {
-	h := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Info, Output: io.Discard})
-	h.RegisterSink(slogSink{l})
-	return h
+// newLogger returns an hclog.Logger that forwards Raft's messages to logger. The library's levels would alarm operators
+// needlessly, so its errors are logged at the info level, and everything else at the debug level.
+func newLogger(logger *slog.Logger) hclog.Logger {
+	adapter := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Info, Output: io.Discard})
+	adapter.RegisterSink(slogSink{logger})
+	return adapter
 }
 
-type slogSink struct{ l *slog.Logger }
+// slogSink is an hclog.SinkAdapter that writes to a slog.Logger.
+type slogSink struct{ logger *slog.Logger }
 
-func (s slogSink) Accept(name string, level hclog.Level, msg string, args ...any) {
-	to := slog.LevelDebug
-	if level >= hclog.Error {
-		to = slog.LevelInfo
+func (s slogSink) Accept(name string, raftLevel hclog.Level, msg string, args ...any) {
+	level := slog.LevelDebug
+	if raftLevel >= hclog.Error {
+		level = slog.LevelInfo
 	}
+
 	args = slices.Clone(args)
-	for i, a := range args {
-		switch a.(type) {
+	for i, arg := range args {
+		switch arg.(type) {
 		case error, string, fmt.Stringer:
 		default:
-			args[i] = fmt.Sprint(a)
+			args[i] = fmt.Sprint(arg)
 		}
 	}
-	s.l.With("part", name).Log(context.Background(), to, msg, args...)
+
+	s.logger.With("part", name).Log(context.Background(), level, msg, args...)
 }

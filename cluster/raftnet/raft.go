@@ -18,59 +18,67 @@ import (
 	"pier/internal/model"
 )
 
-// MaxAppend is the maximum number of entries that a follower gets at once.
+// MaxAppend is the maximum number of entries that the leader sends to a follower in one request.
 const MaxAppend = 512
 
 const (
-	// minRPCTimeout is the minimum of RPCTimeout. It is short, so that Raft soon dials again when a broken link works
-	// again.
+	// minRPCTimeout is the lower bound of RPCTimeout. It is short so that Raft reconnects soon after a link recovers.
 	minRPCTimeout = 3 * time.Second
-	// commitTimeout is the longest time after a commit until the leader tells the followers.
+	// commitTimeout is how long the leader may wait before it tells the followers about a commit.
 	commitTimeout = 2 * time.Millisecond
-	poolPerPeer   = 3
-	// Raft checks once in each snapshotInterval whether the log has grown by snapshotThreshold entries.
+	// poolPerPeer is the number of idle connections that Raft keeps open to each peer.
+	poolPerPeer = 3
+
+	// Every snapshotInterval, Raft takes a snapshot if the log has grown by at least snapshotThreshold entries.
 	snapshotInterval  = 30 * time.Second
 	snapshotThreshold = 8192
-	// hangTimeout bounds the wait for a disk or a call of Raft that may hang.
+
+	// hangTimeout limits the wait for a disk operation or a call into Raft that might never return.
 	hangTimeout = 5 * time.Second
 )
 
-// State is what Raft applies entries to. Its file is its own snapshot.
+// State is the state machine to which Raft applies committed entries. It is durable, and serves as its own snapshot.
 type State interface {
 	raft.BatchingFSM
 	raft.ConfigurationStore
+
+	// Snapshots returns a snapshot store whose newest snapshot is the state itself.
 	Snapshots() raft.SnapshotStore
-	// AppliedIndex is the index of the last command or configuration that was applied. Raft's own no-ops don't count.
+	// AppliedIndex returns the index of the last applied command or configuration. Raft's internal no-ops don't count.
 	AppliedIndex() uint64
-	// WaitsForSpace reports whether entries aren't applied because the disk is full.
+	// WaitsForSpace reports whether the state has stopped applying entries because the disk is full.
 	WaitsForSpace() bool
 }
 
-// Config is what Raft needs of its node.
+// Config holds the settings and dependencies of a Raft instance.
 type Config struct {
-	Log     raftlog.Config // Path, Disk, Fatal and MakeRoom
-	State   State
-	Timeout time.Duration // heartbeat and election
+	// Log configures the log store. Open fills in its Snapshot, Stored and Leads fields.
+	Log   raftlog.Config
+	State State
+	// Timeout is both the heartbeat timeout and the election timeout.
+	Timeout time.Duration
 
-	TrailingLogs  uint64 // entries kept behind a snapshot
+	// TrailingLogs and TrailingBytes limit the number and total size of the entries that are kept after a snapshot.
+	TrailingLogs  uint64
 	TrailingBytes int64
 
-	// Address returns where a member is now.
+	// Address returns the current host:port address of a member.
 	Address func(id model.NodeID) (string, error)
-	// Answers reports whether a member answers calls other than Raft's.
+	// Answers reports whether a member responds to requests outside of Raft.
 	Answers func(id model.NodeID) bool
 	Logger  *slog.Logger
 }
 
-// Raft is this node's hashicorp/raft with its log and transport. It has a method for each thing that the cluster needs
-// from the library. Safe for concurrent use.
+// Raft bundles this node's hashicorp/raft instance with its log and its transport, and adds the methods that package
+// cluster needs. Call Open, Start and Run to bring it up, and Shutdown, Wait and Close to stop it. Once started, it is
+// safe for concurrent use.
 type Raft struct {
-	*raft.Raft // nil until Start
+	*raft.Raft // nil until Start is called
 	Log        *raftlog.Store
 	Transport  *Transport
-	// LeaderChange is notified when another node leads, or none, and when Raft ends.
+	// LeaderChange is notified when the leader changes or is lost, and when Raft shuts down.
 	LeaderChange Signal
-	// Tasks are the goroutines that Wait waits for.
+	// Tasks tracks the goroutines that must finish before the log is closed; see Wait.
 	Tasks Tasks
 
 	cfg      Config
@@ -80,30 +88,32 @@ type Raft struct {
 	size     logSizeTracker
 	written  lastIndex
 	started  chan struct{} // closed when Start returns
-	ended    chan struct{} // closed when Raft has ended: it answers no more futures
-	hung     atomic.Bool   // the disk under the log hangs, and Raft with it
-	changing chan struct{} // holds a token during a membership change or transfer
+	ended    chan struct{} // closed when Raft has shut down and will complete no more futures
+	hung     atomic.Bool   // whether Shutdown timed out because the log's disk hangs
+	changing chan struct{} // a lock that is held during a membership change or a leadership transfer
 	triggers transferTriggers
 
-	reloading   sync.Mutex   // see reconfigure
-	replacing   sync.Mutex   // see replaceIfExited
-	leaderLost  atomic.Int64 // when, in nanoseconds since 1970
-	settledTerm atomic.Uint64
+	reloading   sync.Mutex    // serializes calls of reconfigure
+	replacing   sync.Mutex    // held while replaceIfExited probes or replaces the leader
+	leaderLost  atomic.Int64  // when this node last lost its leader, as Unix time in nanoseconds
+	settledTerm atomic.Uint64 // the last term for which SettleTerm succeeded
 }
 
-// Open opens the log. Raft starts with Start. It returns a *boltfile.DamagedError if the log is damaged.
+// Open opens the Raft log, but doesn't start Raft yet. It returns a *boltfile.DamagedError if the log is damaged.
 func Open(cfg Config) (*Raft, error) {
 	r := &Raft{
-		cfg: cfg, started: make(chan struct{}), ended: make(chan struct{}),
+		cfg:      cfg,
+		started:  make(chan struct{}),
+		ended:    make(chan struct{}),
 		changing: make(chan struct{}, 1),
 	}
 	r.leaderLost.Store(time.Now().UnixNano())
+
 	cfg.Log.Snapshot = r.durable
 	cfg.Log.Stored = func(index uint64, size int) {
 		r.size.add(index, size)
 		r.written.set(index)
 	}
-	var err error
 	cfg.Log.Leads = func() bool {
 		select {
 		case <-r.started:
@@ -112,105 +122,146 @@ func Open(cfg Config) (*Raft, error) {
 			return false
 		}
 	}
-	if r.Log, err = raftlog.Open(cfg.Log); err != nil {
+
+	log, err := raftlog.Open(cfg.Log)
+	if err != nil {
 		return nil, err
 	}
-	r.cache = &logCache{Store: r.Log}
+
+	r.Log = log
+	r.cache = &logCache{Store: log}
 	return r, nil
 }
 
-// Ended returns a channel that closes when Raft has ended.
+// Ended returns a channel that is closed when Raft has shut down.
 func (r *Raft) Ended() <-chan struct{} { return r.ended }
 
-// durable returns the index and term of the state's newest snapshot, which is the state itself.
+// durable returns the index and term of the last entry that the state has durably applied.
 func (r *Raft) durable() (index, term uint64) {
-	list, err := r.cfg.State.Snapshots().List()
-	if err != nil || len(list) == 0 {
+	snapshots, err := r.cfg.State.Snapshots().List()
+	if err != nil || len(snapshots) == 0 {
 		return 0, 0
 	}
-	return list[0].Index, list[0].Term
+
+	return snapshots[0].Index, snapshots[0].Term
 }
 
-// HasExistingState reports whether the log or the state has entries.
+// HasExistingState reports whether this node has any Raft data: a term, log entries or applied state. It fails if that
+// data can't be read.
 func (r *Raft) HasExistingState() (bool, error) {
-	used, err := raft.HasExistingState(r.cache, r.Log, r.cfg.State.Snapshots())
+	exists, err := raft.HasExistingState(r.cache, r.Log, r.cfg.State.Snapshots())
 	if err != nil {
 		return false, fmt.Errorf("read the raft log: %w", err)
 	}
-	return used, nil
+
+	return exists, nil
 }
 
 func (r *Raft) raftConfig(id model.NodeID) *raft.Config {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(id)
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout = r.cfg.Timeout, r.cfg.Timeout
-	cfg.LeaderLeaseTimeout = r.cfg.Timeout * 3 / 4 // almost twice the longest pause between heartbeats
+	cfg.ShutdownOnRemove = false // A removed node keeps running, so that it can report its removal.
+	cfg.NoLegacyTelemetry = true
+	cfg.Logger = newLogger(r.cfg.Logger)
+
+	cfg.HeartbeatTimeout = r.cfg.Timeout
+	cfg.ElectionTimeout = r.cfg.Timeout
+	cfg.LeaderLeaseTimeout = r.cfg.Timeout * 3 / 4 // This is almost twice the longest gap between heartbeats.
+
 	cfg.CommitTimeout = commitTimeout
 	cfg.MaxAppendEntries = MaxAppend
 	cfg.BatchApplyCh = true
+
 	cfg.TrailingLogs = r.cfg.TrailingLogs
 	cfg.SnapshotInterval = snapshotInterval
 	cfg.SnapshotThreshold = min(snapshotThreshold, r.cfg.TrailingLogs)
-	cfg.NoSnapshotRestoreOnStart = true // the state file is never older than its own snapshot
-	cfg.ShutdownOnRemove = false        // a removed node must be able to report its removal
-	cfg.NoLegacyTelemetry = true
-	cfg.Logger = newLogger(r.cfg.Logger)
+	cfg.NoSnapshotRestoreOnStart = true // The state file is the snapshot, so there is nothing to restore.
+
 	return cfg
 }
 
-// Bootstrap stores the first configuration. A process that is killed meanwhile may leave a log with a term and no
-// configuration, which Raft would refuse for ever (hashicorp/raft v1.7.3, BootstrapCluster). Bootstrap returns
-// raft.ErrCantBootstrap if this node is in a cluster already.
+// Bootstrap stores the initial configuration of a new cluster. It returns raft.ErrCantBootstrap if this node is already
+// in a cluster.
 func (r *Raft) Bootstrap(servers []raft.Server) error {
+	// A process that was killed during an earlier attempt may have stored a term but no configuration. Raft would then
+	// refuse to bootstrap forever (hashicorp/raft v1.7.3, BootstrapCluster).
 	if r.LastIndex() == 0 && r.CurrentTerm() == 1 {
 		if err := r.Log.SetTerm(0); err != nil {
 			return err
 		}
 	}
+
 	return r.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
 }
 
-// Start starts Raft on a port.
+// Start starts Raft as the server with the given ID, communicating over port. The node takes no part in elections until
+// Transport.AllowVotes is called. Start fails if Raft rejects its settings or can't load its stored state.
 func (r *Raft) Start(id model.NodeID, port *transport.Port) error {
-	defer close(r.started) // Raft's goroutines begin before r.Raft is set
-	r.id, r.port = raft.ServerID(id), port
+	// NewRaft starts goroutines before r.Raft is assigned, so callbacks that use r.Raft wait for this channel.
+	defer close(r.started)
+
+	r.id = raft.ServerID(id)
+	r.port = port
 	cfg := r.raftConfig(id)
-	r.Transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: addresses{r}, Stream: &stream{Listener: port.Listener(transport.ProtoRaft), raft: r},
-		MaxPool: poolPerPeer, MaxRPCsInFlight: 2, Timeout: r.RPCTimeout(),
-		Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
-	}), newPipelines(&r.written, r.cfg.Timeout))
-	r.Transport.tasks, r.Transport.state, r.Transport.failed = &r.Tasks, r.cfg.State, r.Log.Failed
-	r.Transport.retryInterval = min(r.cfg.Timeout/4, 250*time.Millisecond)
-	r.Transport.answers, r.Transport.drop = r.cfg.Answers, port.Drop
-	r.Transport.idleTimeout = r.RPCTimeout()
-	r.Transport.leads = func(id model.NodeID, term uint64) bool {
-		<-r.started
-		_, member := r.Server(id)
-		return member && r.Leading() && r.CurrentTerm() == term
-	}
+	r.setUpTransport(cfg)
+
 	var err error
 	r.Raft, err = raft.NewRaft(cfg, r.cfg.State, r.cache, r.Log, r.cfg.State.Snapshots(), r.Transport)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
-	// The observer runs in Raft's own goroutine and must not block.
-	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
-		if now, ok := o.Data.(raft.LeaderObservation); ok {
-			if now.LeaderID == "" {
-				r.leaderLost.Store(time.Now().UnixNano())
-			}
-			r.LeaderChange.Notify()
-		}
-		if peer, ok := o.Data.(raft.PeerObservation); ok {
-			r.triggers.observe(o.Raft, peer)
-		}
-		return false
-	}))
+
+	r.RegisterObserver(raft.NewObserver(nil, false, r.observe))
 	return nil
 }
 
-// Run carries Raft's messages and bounds its log until ctx ends.
+// setUpTransport creates r.Transport on top of the cluster port.
+func (r *Raft) setUpTransport(cfg *raft.Config) {
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		ServerAddressProvider:   addresses{r},
+		Stream:                  &stream{Listener: r.port.Listener(transport.ProtoRaft), raft: r},
+		MaxPool:                 poolPerPeer,
+		MaxRPCsInFlight:         2,
+		Timeout:                 r.RPCTimeout(),
+		Logger:                  cfg.Logger,
+		MsgpackUseNewTimeFormat: true,
+	})
+
+	t := newTransport(network, newPipelines(&r.written, r.cfg.Timeout))
+	t.tasks = &r.Tasks
+	t.state = r.cfg.State
+	t.failed = r.Log.Failed
+	t.answers = r.cfg.Answers
+	t.drop = r.port.Drop
+	t.retryInterval = min(r.cfg.Timeout/4, 250*time.Millisecond)
+	t.idleTimeout = r.RPCTimeout()
+	t.leads = func(id model.NodeID, term uint64) bool {
+		<-r.started
+		_, isMember := r.Server(id)
+		return isMember && r.Leading() && r.CurrentTerm() == term
+	}
+
+	r.Transport = t
+}
+
+// observe reacts to changes of the leader and of the peers. It is registered as an observer's filter, so it runs in
+// Raft's own goroutine and must not block. It always returns false, because the observer has no channel.
+func (r *Raft) observe(observation *raft.Observation) bool {
+	switch change := observation.Data.(type) {
+	case raft.LeaderObservation:
+		if change.LeaderID == "" {
+			r.leaderLost.Store(time.Now().UnixNano())
+		}
+		r.LeaderChange.Notify()
+	case raft.PeerObservation:
+		r.triggers.observe(observation.Raft, change)
+	}
+
+	return false
+}
+
+// Run delivers incoming messages to Raft and keeps the log within its size limit, until ctx is canceled. It fails only
+// if Raft rejects a change to its timeouts.
 func (r *Raft) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.Transport.run(ctx) })
@@ -219,43 +270,50 @@ func (r *Raft) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// slowHeartbeats halves the number of heartbeats that this node sends as leader. By default, Raft sends each follower
-// five to ten heartbeats per election timeout, which was most of an idle leader's work.
+// slowHeartbeats doubles the timeouts while this node is the leader, which halves the number of heartbeats that it
+// sends. Raft sends each follower five to ten heartbeats per timeout, and that is most of an idle leader's work.
 func (r *Raft) slowHeartbeats(ctx context.Context) error {
-	for led := false; ; {
-		change := r.LeaderChange.Wait()
-		if leads := r.Leading(); leads != led {
-			led = leads
+	wasLeading := false
+	for {
+		leaderChanged := r.LeaderChange.Wait()
+
+		if leading := r.Leading(); leading != wasLeading {
+			wasLeading = leading
 			timeout := r.cfg.Timeout
-			if leads {
+			if leading {
 				timeout *= 2
 			}
+
 			err := r.reconfigure(func(cfg *raft.ReloadableConfig) {
-				cfg.HeartbeatTimeout, cfg.ElectionTimeout = timeout, timeout
+				cfg.HeartbeatTimeout = timeout
+				cfg.ElectionTimeout = timeout
 			})
 			if err != nil {
 				return err
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-change:
+		case <-leaderChanged:
 		}
 	}
 }
 
-// reconfigure changes some of Raft's settings. ReloadConfig replaces all, so concurrent calls would undo each other.
+// reconfigure changes some of Raft's settings at run time. It holds a lock because ReloadConfig replaces all settings
+// at once, so concurrent changes would overwrite each other.
 func (r *Raft) reconfigure(change func(*raft.ReloadableConfig)) error {
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
+
 	cfg := r.ReloadableConfig()
 	change(&cfg)
 	return r.ReloadConfig(cfg)
 }
 
-// Shutdown stops Raft; a second call does nothing. When the disk under the log hangs, Raft hangs too. Shutdown then
-// returns an error without waiting longer, so that the process can end.
+// Shutdown stops Raft. Calling it again afterwards does nothing. If the log's disk hangs, Raft can't stop; Shutdown
+// then returns an error after five seconds, so that the process can still exit.
 func (r *Raft) Shutdown() error {
 	select {
 	case <-r.ended:
@@ -263,14 +321,18 @@ func (r *Raft) Shutdown() error {
 	default:
 	}
 	defer close(r.ended)
+
 	if r.Raft == nil {
 		return nil
 	}
+
 	r.Transport.cancelRetries()
-	done := make(chan error, 1)
-	stopped := r.Raft.Shutdown()
-	go func() { done <- stopped.Error() }()
+	future := r.Raft.Shutdown()
 	defer r.LeaderChange.Notify()
+
+	done := make(chan error, 1)
+	go func() { done <- future.Error() }()
+
 	select {
 	case err := <-done:
 		return err
@@ -280,20 +342,23 @@ func (r *Raft) Shutdown() error {
 	}
 }
 
-// Wait waits for the tasks, after Shutdown. It gives up on calls of Raft that hang.
+// Wait waits for the goroutines in r.Tasks to finish. Call it after Shutdown. It gives up after five seconds, in case a
+// task is stuck in a call into Raft.
 func (r *Raft) Wait() {
-	tasks := r.Tasks.Close()
+	tasksDone := r.Tasks.Close()
 	if r.hung.Load() {
 		return
 	}
+
 	select {
-	case <-tasks:
+	case <-tasksDone:
 	case <-time.After(hangTimeout):
 		r.cfg.Logger.Warn("a call to raft hangs; stopping anyway")
 	}
 }
 
-// Close stops Raft if it runs, and closes its transport and log.
+// Close stops Raft if it is still running, and closes its transport and its log. If the disk hangs, Close leaves the
+// log open instead of blocking.
 func (r *Raft) Close() {
 	_ = r.Shutdown()
 	if r.Transport != nil {
@@ -302,85 +367,98 @@ func (r *Raft) Close() {
 	if r.hung.Load() {
 		return
 	}
+
 	closed := make(chan error, 1)
 	go func() { closed <- r.Log.Close() }()
+
 	select {
 	case <-closed:
-	case <-time.After(hangTimeout): // the disk hangs, though Raft has ended
+	case <-time.After(hangTimeout): // The disk can hang even though Raft has shut down cleanly.
 	}
 }
 
-// RPCTimeout is how long a call between nodes may make no progress.
+// RPCTimeout returns how long a request to another node may go without making progress before it fails.
 func (r *Raft) RPCTimeout() time.Duration { return max(minRPCTimeout, 3*r.cfg.Timeout) }
 
-// Leader returns the node that leads, as far as this node knows.
+// Leader returns the ID of the current leader, or false if this node doesn't know of a leader.
 func (r *Raft) Leader() (model.NodeID, bool) {
 	_, id := r.LeaderWithID()
 	return model.NodeID(id), id != ""
 }
 
-// Leading reports whether this node leads.
+// Leading reports whether this node is the leader.
 func (r *Raft) Leading() bool { return r.State() == raft.Leader }
 
-// WhileLeads returns a context that ends when the leader is no longer the given one. A call to a leader that has gone
-// silent may hang for seconds after another one was elected.
+// WhileLeads returns a context that is canceled as soon as the given node is no longer the leader. Without it, a
+// request to an unresponsive leader could hang for seconds after a new leader has been elected.
 func (r *Raft) WhileLeads(ctx context.Context, leader model.NodeID) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
+
 	go func() {
 		defer cancel()
 		for {
-			change := r.LeaderChange.Wait()
-			if now, _ := r.Leader(); now != leader {
+			leaderChanged := r.LeaderChange.Wait()
+			if current, _ := r.Leader(); current != leader {
 				return
 			}
+
 			select {
-			case <-change:
+			case <-leaderChanged:
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
+
 	return ctx, cancel
 }
 
-// Leaderless returns for how long no leader has been known; 0 when one is.
+// Leaderless returns how long this node has been without a leader, or 0 if it currently has one.
 func (r *Raft) Leaderless() time.Duration {
-	if _, known := r.Leader(); known {
+	if _, hasLeader := r.Leader(); hasLeader {
 		return 0
 	}
+
 	return time.Since(time.Unix(0, r.leaderLost.Load()))
 }
 
-// Committed returns the last committed configuration and its index. Raft refuses a change that names an older index.
-// GetConfiguration never returns the index (hashicorp/raft v1.7.3).
+// Committed returns the servers in the last committed configuration, and that configuration's log index. Passing the
+// index to a membership change makes Raft reject the change if the configuration has changed since.
+//
+// Both come from the state, because GetConfiguration never returns the index (hashicorp/raft v1.7.3).
 func (r *Raft) Committed() (servers []raft.Server, index uint64) {
-	list, err := r.cfg.State.Snapshots().List()
-	if err != nil || len(list) == 0 {
+	snapshots, err := r.cfg.State.Snapshots().List()
+	if err != nil || len(snapshots) == 0 {
 		return nil, 0
 	}
-	return list[0].Configuration.Servers, list[0].ConfigurationIndex
+
+	return snapshots[0].Configuration.Servers, snapshots[0].ConfigurationIndex
 }
 
-// Servers returns the configuration, which may include a change that isn't committed yet.
+// Servers returns the servers in the latest configuration, which may not be committed yet. The slice is a copy, so the
+// caller may modify it.
 func (r *Raft) Servers() []raft.Server {
-	f := r.GetConfiguration()
-	if f.Error() != nil {
+	future := r.GetConfiguration()
+	if future.Error() != nil {
 		return nil
 	}
-	return slices.Clone(f.Configuration().Servers) // the library's own slice must not be changed
+
+	return slices.Clone(future.Configuration().Servers)
 }
 
-// Server returns a member of the configuration.
+// Server looks up a node in the latest configuration. It returns false if the node isn't a member.
 func (r *Raft) Server(id model.NodeID) (raft.Server, bool) {
-	servers := r.Servers()
-	i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
-	if i < 0 {
-		return raft.Server{}, false
+	for _, server := range r.Servers() {
+		if server.ID == raft.ServerID(id) {
+			return server, true
+		}
 	}
-	return servers[i], true
+
+	return raft.Server{}, false
 }
 
-// LastPosition returns the term and the last entry of this node's log.
+// LastPosition returns this node's current term, and the term and index of its last log entry. It fails if that entry
+// can't be read.
 func (r *Raft) LastPosition() (Position, error) {
 	var last raft.Log
 	if index := r.LastIndex(); index > 0 {
@@ -388,44 +466,53 @@ func (r *Raft) LastPosition() (Position, error) {
 			return Position{}, err
 		}
 	}
+
 	return Position{Term: r.CurrentTerm(), LastTerm: last.Term, LastIndex: last.Index}, nil
 }
 
-// SettleTerm waits, once per term, until an entry of the term is committed and applied. Until then a new leader doesn't
-// know what the leader before it has committed. SettleTerm returns raft.ErrLeadershipLost if the term has ended.
+// SettleTerm waits until the leader has committed and applied an entry of the given term. Until then, a new leader
+// doesn't know which entries its predecessor committed. After the first success in a term, it returns immediately.
+//
+// SettleTerm returns raft.ErrLeadershipLost if the term is over, and also fails if the disk is full.
 func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	if r.settledTerm.Load() == term {
 		return nil
 	}
-	if r.cfg.State.WaitsForSpace() { // barriers would fill Raft's queue of entries to apply
+
+	// While nothing is being applied, barriers would only fill up Raft's apply queue.
+	if r.cfg.State.WaitsForSpace() {
 		return errors.New("the leader's disk is full")
 	}
+
 	if err := r.Await(ctx, r.Barrier(hangTimeout)); err != nil {
 		return err
 	}
 	if r.CurrentTerm() != term {
 		return raft.ErrLeadershipLost
 	}
+
 	r.settledTerm.Store(term)
 	return nil
 }
 
-// LastVisible returns the newest command or configuration at or before index. Raft doesn't pass no-ops and barriers to
-// the state, so a wait for their index might never end.
+// LastVisible converts a commit index into an index that a reader can wait for the state to reach. That is the index of
+// the newest command or configuration at or before it, or the state's applied index if that is higher.
 //
-// If an entry is no longer in the log, a snapshot has replaced it meanwhile. The state holds all entries that a
-// snapshot covers, so the state's current index is enough. Raft's own AppliedIndex can't be used: it moves before
-// entries are applied.
+// Raft doesn't pass no-ops and barriers to the state, so waiting for the commit index itself might take forever. Raft's
+// own AppliedIndex is no alternative, because it advances before the entries are actually applied.
 func (r *Raft) LastVisible(index uint64) uint64 {
 	applied := r.cfg.State.AppliedIndex()
 	for i := index; i > applied; i-- {
-		var l raft.Log
-		if err := r.cache.GetLog(i, &l); err != nil {
+		var entry raft.Log
+		if err := r.cache.GetLog(i, &entry); err != nil {
+			// A snapshot has replaced the entry in the meantime, so the state already includes it.
 			return r.cfg.State.AppliedIndex()
 		}
-		if l.Type == raft.LogCommand || l.Type == raft.LogConfiguration {
+
+		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration {
 			return i
 		}
 	}
+
 	return applied
 }

@@ -14,21 +14,25 @@ import (
 	"pier/internal/model"
 )
 
-const idSeparator = "@" // between a node's ID and its address
+// idSeparator separates the two parts of a Raft address of the form "ID@host:port".
+const idSeparator = "@"
 
-// addresses returns a member's current address with its ID, so that a connection fails if another node is there.
+// addresses implements raft.ServerAddressProvider. It returns addresses of the form "ID@host:port", so that stream.Dial
+// can verify that it has reached the right node.
 type addresses struct{ r *Raft }
 
 func (a addresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	<-a.r.started
+
 	address, err := a.r.cfg.Address(model.NodeID(id))
 	if err != nil {
 		return "", err
 	}
+
 	return raft.ServerAddress(string(id) + idSeparator + address), nil
 }
 
-// stream carries Raft's connections over the cluster port.
+// stream implements raft.StreamLayer on top of the cluster port.
 type stream struct {
 	net.Listener
 	raft *Raft
@@ -39,61 +43,72 @@ func (s *stream) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	from, _ := transport.PeerID(conn)
-	return memberConn{&progressConn{Conn: conn}, s.raft, from}, nil
+	return memberConn{progressConn: &progressConn{Conn: conn}, raft: s.raft, from: from}, nil
 }
 
-// Dial refuses an address without an ID. Raft uses such an address from its configuration when ServerAddr fails.
-// Another node may answer there, and its answers would count as the member's.
+// Dial connects to an address of the form "ID@host:port". It fails for an address without an ID, which Raft takes from
+// its configuration when ServerAddr fails. A different node may be listening there by now, and Raft would mistake that
+// node's responses for the member's.
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
 	id, hostPort, found := strings.Cut(string(address), idSeparator)
 	if !found || id == "" {
 		return nil, fmt.Errorf("no address is known for the server that was at %s", address)
 	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+
 	conn, err := s.raft.port.Dial(ctx, transport.ProtoRaft, model.NodeID(id), hostPort)
 	if err != nil {
 		return nil, err
 	}
+
 	return &progressConn{Conn: conn}, nil
 }
 
-// writeChunk is small enough for a slow link to move it before the deadline.
+// writeChunk is the number of bytes after which progressConn extends its deadline. It is small enough for a slow link
+// to transfer within one timeout.
 const writeChunk = 64 << 10
 
-// progressConn turns the deadline for a whole call into a limit for the time without progress. A batch of large
-// commands may take minutes over a slow link, and would never arrive if each try ended after the same few seconds.
+// progressConn turns Raft's deadline for an entire RPC into an idle timeout. A batch of large commands can take minutes
+// on a slow link, and would never arrive if every attempt were cut off after a few seconds.
 type progressConn struct {
 	net.Conn
-	timeout atomic.Int64 // nanoseconds without progress; 0 is no limit
+	timeout atomic.Int64 // the idle timeout in nanoseconds, or 0 for no timeout
 }
 
-func (c *progressConn) SetDeadline(t time.Time) error {
-	if t.IsZero() {
-		c.timeout.Store(0)
-		return c.Conn.SetDeadline(t)
+func (c *progressConn) SetDeadline(deadline time.Time) error {
+	var timeout time.Duration
+	if !deadline.IsZero() {
+		timeout = time.Until(deadline)
 	}
-	c.timeout.Store(int64(time.Until(t)))
-	return c.Conn.SetDeadline(t)
+
+	c.timeout.Store(int64(timeout))
+	return c.Conn.SetDeadline(deadline)
 }
 
-func (c *progressConn) SetWriteDeadline(t time.Time) error { return c.SetDeadline(t) }
+func (c *progressConn) SetWriteDeadline(deadline time.Time) error { return c.SetDeadline(deadline) }
 
-// Write extends both deadlines after each chunk: the answer can't come before the request is complete.
+// Write writes p in chunks, and extends the deadline after each one. It extends the read deadline too, because the
+// response can't arrive before the whole request has been sent.
 func (c *progressConn) Write(p []byte) (int, error) {
 	written := 0
 	for written < len(p) {
-		n, err := c.Conn.Write(p[written:min(len(p), written+writeChunk)])
+		chunkEnd := min(len(p), written+writeChunk)
+		n, err := c.Conn.Write(p[written:chunkEnd])
 		written += n
 		if err != nil {
 			return written, err
 		}
-		if timeout := c.timeout.Load(); timeout > 0 {
-			if err := c.Conn.SetDeadline(time.Now().Add(time.Duration(timeout))); err != nil {
+
+		if timeout := time.Duration(c.timeout.Load()); timeout > 0 {
+			if err := c.Conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 				return written, err
 			}
 		}
 	}
+
 	return written, nil
 }

@@ -16,32 +16,45 @@ import (
 
 var errNotVoting = errors.New("this node takes no part in this election: its disk may have forgotten votes and entries")
 
-// Position is a place in Raft's history: a term, and the last entry of a log.
-type Position struct{ Term, LastTerm, LastIndex uint64 }
-
-// Covers reports whether a log that ends with the given entry is at least as new as the log of p.
-func (p Position) Covers(lastTerm, lastIndex uint64) bool {
-	return lastTerm > p.LastTerm || lastTerm == p.LastTerm && lastIndex >= p.LastIndex
+// Position describes how far a node has advanced in Raft.
+type Position struct {
+	Term      uint64 // the node's current term
+	LastTerm  uint64 // the term of the last entry in the node's log
+	LastIndex uint64 // the index of the last entry in the node's log
 }
 
-// Transport carries Raft's messages. It keeps a node out of elections until AllowVotes, since a disk that is an old
-// copy has forgotten votes and entries, and would help to elect a leader that lacks acknowledged entries. The node may
-// always append entries.
+// Covers reports whether a log that ends with the given term and index is at least as up to date as the log at p, by
+// the rule that Raft uses in elections.
+func (p Position) Covers(lastTerm, lastIndex uint64) bool {
+	if lastTerm != p.LastTerm {
+		return lastTerm > p.LastTerm
+	}
+
+	return lastIndex >= p.LastIndex
+}
+
+// Transport wraps Raft's network transport, and keeps this node out of elections until AllowVotes is called. A node
+// whose disk is an old copy has forgotten votes and entries, and could help to elect a leader that lacks acknowledged
+// entries. The node still receives entries from the leader while it isn't allowed to vote.
 type Transport struct {
 	*raft.NetworkTransport
 	inbound   chan raft.RPC
-	votesFrom atomic.Pointer[Position] // nil while this node doesn't vote
+	votesFrom atomic.Pointer[Position] // nil while this node isn't allowed to vote
 	pipelines *pipelines
 	tasks     *Tasks
 	state     State
-	failed    func() bool // the log takes no more writes
 
-	// leads reports whether this node still leads in a term, and id is a member.
-	leads         func(id model.NodeID, term uint64) bool
-	answers       func(id model.NodeID) bool
-	drop          func(id model.NodeID) // closes the connections with a node
-	retryInterval time.Duration         // between tries to reach a silent peer
-	idleTimeout   time.Duration         // after which a snapshot that is being received is given up
+	// failed reports whether the log has become read-only after a disk failure.
+	failed func() bool
+	// leads reports whether this node is still the leader in the given term, and the given peer is still a member.
+	leads func(id model.NodeID, term uint64) bool
+	// answers reports whether a peer responds to requests outside of Raft.
+	answers func(id model.NodeID) bool
+	// drop closes all connections with a peer.
+	drop func(id model.NodeID)
+
+	retryInterval time.Duration // the delay between attempts to reach an unresponsive peer
+	idleTimeout   time.Duration // how long an incoming snapshot may stall before it is aborted
 
 	canceled  chan struct{} // closed by cancelRetries
 	closed    chan struct{}
@@ -49,41 +62,47 @@ type Transport struct {
 	closeOnce sync.Once
 }
 
-func newTransport(t *raft.NetworkTransport, p *pipelines) *Transport {
+func newTransport(network *raft.NetworkTransport, pipelines *pipelines) *Transport {
 	return &Transport{
-		NetworkTransport: t, pipelines: p, inbound: make(chan raft.RPC), failed: func() bool { return false },
-		canceled: make(chan struct{}), closed: make(chan struct{}),
+		NetworkTransport: network,
+		pipelines:        pipelines,
+		inbound:          make(chan raft.RPC),
+		failed:           func() bool { return false },
+		canceled:         make(chan struct{}),
+		closed:           make(chan struct{}),
 	}
 }
 
-// AllowVotes lets this node take part in elections for terms after from.Term, if the candidate's log is at least as new
-// as that of from.
+// AllowVotes lets this node take part in elections, but only in terms after from.Term, and only for candidates whose
+// log is at least as up to date as the log that from describes.
 func (t *Transport) AllowVotes(from Position) { t.votesFrom.Store(&from) }
 
-// DenyVotes keeps this node out of elections.
+// DenyVotes keeps this node out of elections until the next call of AllowVotes.
 func (t *Transport) DenyVotes() { t.votesFrom.Store(nil) }
 
-// VotesFrom returns the position of AllowVotes, or nil while this node doesn't vote.
+// VotesFrom returns the position that was passed to AllowVotes, or nil while this node isn't allowed to vote.
 func (t *Transport) VotesFrom() *Position { return t.votesFrom.Load() }
 
-// allows reports whether a message may come in or go out.
-func (t *Transport) allows(command any) bool {
+// allows reports whether this node may send or receive a message. Only messages about elections are restricted.
+func (t *Transport) allows(message any) bool {
 	from := t.votesFrom.Load()
-	if t.failed() {
-		from = nil
-	}
-	switch r := command.(type) {
+	mayVote := !t.failed() && from != nil
+
+	switch request := message.(type) {
 	case *raft.RequestVoteRequest:
-		return from != nil && r.Term > from.Term && from.Covers(r.LastLogTerm, r.LastLogIndex)
-	case *raft.RequestPreVoteRequest: // it doesn't bind a node to a term
-		return from != nil && from.Covers(r.LastLogTerm, r.LastLogIndex)
+		return mayVote && request.Term > from.Term && from.Covers(request.LastLogTerm, request.LastLogIndex)
+	case *raft.RequestPreVoteRequest:
+		// A pre-vote isn't binding, so it is allowed even in a term in which this node may already have voted.
+		return mayVote && from.Covers(request.LastLogTerm, request.LastLogIndex)
 	case *raft.TimeoutNowRequest:
-		return from != nil
+		return mayVote
+	default:
+		return true
 	}
-	return true
 }
 
-// cancelRetries ends the appends that wait for silent peers. It must come before Raft's shutdown, which waits for them.
+// cancelRetries aborts all appends that are waiting for unresponsive peers. It must be called before Raft is shut down,
+// because the shutdown waits for those appends.
 func (t *Transport) cancelRetries() {
 	t.cancel.Do(func() {
 		close(t.canceled)
@@ -97,41 +116,53 @@ func (t *Transport) close() {
 	_ = t.NetworkTransport.Close()
 }
 
-// AppendEntries tries again while a peer is silent, without telling Raft. After failures Raft waits up to ten seconds,
-// and a node that comes back meanwhile would get heartbeats only: it would know the leader and miss acknowledged
-// entries. Heartbeats fail at once, since the leader's lease depends on them.
+// AppendEntries sends entries to a follower. While the follower is unreachable, it keeps retrying instead of returning
+// the error, until this node loses leadership, the follower is removed or Raft shuts down.
+//
+// After errors, Raft would back off for up to ten seconds. A follower that came back during that time would receive
+// only heartbeats, so it would know the leader but lack acknowledged entries. Heartbeats themselves aren't retried,
+// because the leader's lease depends on their timing.
 func (t *Transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	heartbeat := len(args.Entries) == 0 && summaryOf(args) == appendSummary{term: args.Term}
+	isHeartbeat := len(args.Entries) == 0 && summaryOf(args) == appendSummary{term: args.Term}
 	limitSize(args)
+
 	for {
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
-		if err == nil || heartbeat || !t.leads(model.NodeID(id), args.Term) || !t.waitRetry() {
+		if err == nil {
+			return nil
+		}
+
+		if isHeartbeat || !t.leads(model.NodeID(id), args.Term) {
+			return err
+		}
+		if !t.waitRetry() {
 			return err
 		}
 	}
 }
 
-// maxAppendBytes bounds the entries that a follower gets at once. A larger entry is sent alone. The follower takes
-// several times as much memory while it stores them.
+// maxAppendBytes limits the total size of the entries in one append, because the follower needs several times as much
+// memory to store them. An entry that exceeds the limit is sent on its own.
 const maxAppendBytes = 8 << 20
 
-// limitSize cuts an append to maxAppendBytes. Raft itself counts entries only. After the call, Raft looks in the
-// request for the last entry that was sent, and continues after it (hashicorp/raft v1.7.3, replicateTo and
-// pipelineSend; until it can limit bytes).
-func limitSize(a *raft.AppendEntriesRequest) {
+// limitSize truncates an append to maxAppendBytes, since Raft can limit only the number of entries. No entries are
+// skipped: after sending, Raft looks at the request to find the last entry sent, and continues from there
+// (hashicorp/raft v1.7.3, replicateTo and pipelineSend).
+func limitSize(request *raft.AppendEntriesRequest) {
 	size := 0
-	for i, e := range a.Entries {
-		if size += len(e.Data); size > maxAppendBytes && i > 0 {
-			clear(a.Entries[i:])
-			a.Entries = a.Entries[:i]
+	for i, entry := range request.Entries {
+		size += len(entry.Data)
+		if size > maxAppendBytes && i > 0 {
+			clear(request.Entries[i:])
+			request.Entries = request.Entries[:i]
 			return
 		}
 	}
 }
 
-// waitRetry waits before another try. It reports false when there should be none.
+// waitRetry sleeps until the next attempt is due. It returns false if retries have been canceled.
 func (t *Transport) waitRetry() bool {
 	select {
 	case <-t.canceled:
@@ -141,128 +172,163 @@ func (t *Transport) waitRetry() bool {
 	}
 }
 
-// InstallSnapshot delays its error until the peer answers again, or this node no longer leads. Otherwise Raft would
-// copy the whole state for each try, and wait up to ten seconds between tries. After a failure the copy is closed at
-// once, since the next try needs a newer one.
+// InstallSnapshot sends a snapshot to a follower. If that fails, it doesn't return the error until the follower
+// responds again or this node loses leadership. Otherwise Raft would copy the entire state for each futile attempt, and
+// back off for up to ten seconds in between.
 func (t *Transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,
 ) error {
 	err := t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
-	if snapshot, ok := data.(io.Closer); ok && err != nil {
+	if err == nil {
+		return nil
+	}
+
+	// Release the snapshot before waiting, since the next attempt will use a newer one anyway.
+	if snapshot, ok := data.(io.Closer); ok {
 		_ = snapshot.Close()
 	}
-	for err != nil && t.leads(model.NodeID(id), args.Term) && !t.answers(model.NodeID(id)) && t.waitRetry() {
+
+	follower := model.NodeID(id)
+	for t.leads(follower, args.Term) && !t.answers(follower) {
+		if !t.waitRetry() {
+			break
+		}
 	}
+
 	return err
 }
 
-// run passes inbound messages to Raft, or refuses them.
+// run passes incoming messages on to Raft, except those that this node must reject. It returns when ctx is canceled or
+// the transport is closed.
 func (t *Transport) run(ctx context.Context) error {
 	for {
+		var rpc raft.RPC
 		select {
+		case rpc = <-t.NetworkTransport.Consumer():
 		case <-ctx.Done():
 			return nil
 		case <-t.closed:
 			return nil
-		case rpc := <-t.NetworkTransport.Consumer():
-			if t.failed() { // heartbeats take another way, so the node still knows its leader
-				rpc.Respond(nil, disk.ErrFaulty)
-				continue
-			}
-			if !t.allows(rpc.Command) {
-				rpc.Respond(nil, errNotVoting)
-				continue
-			}
-			switch r := rpc.Command.(type) {
-			case *raft.InstallSnapshotRequest:
-				rpc.Reader = snapshotReader{rpc.Reader, t.idleTimeout, func() { t.drop(model.NodeID(r.ID)) }}
-			case *raft.AppendEntriesRequest:
-				// Later entries in this log may come from an earlier leader, and must not count as committed
-				// (hashicorp/raft v1.7.3, appendEntries).
-				r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
-				// Raft stops answering and voting when its queue of entries to apply is full. The leader sends its
-				// commit index again soon.
-				if t.state.WaitsForSpace() {
-					r.LeaderCommitIndex = min(r.LeaderCommitIndex, t.state.AppliedIndex())
-				}
-			}
-			select {
-			case t.inbound <- rpc:
-			case <-ctx.Done():
-				return nil
-			case <-t.closed:
-				return nil
-			}
+		}
+
+		// Heartbeats bypass this loop, so a node with a failed disk still knows who the leader is.
+		if t.failed() {
+			rpc.Respond(nil, disk.ErrFaulty)
+			continue
+		}
+		if !t.allows(rpc.Command) {
+			rpc.Respond(nil, errNotVoting)
+			continue
+		}
+
+		switch request := rpc.Command.(type) {
+		case *raft.InstallSnapshotRequest:
+			disconnect := func() { t.drop(model.NodeID(request.ID)) }
+			rpc.Reader = snapshotReader{Reader: rpc.Reader, idleTimeout: t.idleTimeout, giveUp: disconnect}
+		case *raft.AppendEntriesRequest:
+			t.limitCommitIndex(request)
+		}
+
+		select {
+		case t.inbound <- rpc:
+		case <-ctx.Done():
+			return nil
+		case <-t.closed:
+			return nil
 		}
 	}
 }
 
-// snapshotReader reads a snapshot from the leader's connection, and gives up when no byte arrives for a while. Raft
-// handles no other message until it has read the snapshot (hashicorp/raft v1.7.3, installSnapshot). So if the leader
-// hangs meanwhile, this node couldn't vote for another one.
-type snapshotReader struct {
-	io.Reader
-	idleTimeout time.Duration
-	giveUp      func() // closes the connection
-}
+// limitCommitIndex lowers the commit index of an incoming append to what this node can safely apply.
+func (t *Transport) limitCommitIndex(request *raft.AppendEntriesRequest) {
+	// Any entries in this node's log beyond the append may stem from an earlier leader, and must not be committed
+	// (hashicorp/raft v1.7.3, appendEntries).
+	lastConfirmed := request.PrevLogEntry + uint64(len(request.Entries))
+	request.LeaderCommitIndex = min(request.LeaderCommitIndex, lastConfirmed)
 
-func (r snapshotReader) Read(p []byte) (int, error) {
-	defer time.AfterFunc(r.idleTimeout, r.giveUp).Stop()
-	return r.Reader.Read(p)
-}
-
-// ElectNow makes Raft start an election at once, without waiting for a timeout.
-func (t *Transport) ElectNow() {
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
-	select {
-	case t.inbound <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
-	case <-t.canceled: // Raft reads no more messages
+	// On a full disk, more commits would fill Raft's apply queue, and Raft would then stop responding and voting. Nothing
+	// is lost, because the leader soon sends its commit index again.
+	if t.state.WaitsForSpace() {
+		request.LeaderCommitIndex = min(request.LeaderCommitIndex, t.state.AppliedIndex())
 	}
 }
 
-// SetHeartbeatHandler counts each heartbeat as a task until it is answered, so that the log stays open until then.
-// Raft's shutdown doesn't wait for heartbeats, and its handler panics if it must write a newer term to a closed log
-// (hashicorp/raft v1.7.3, processHeartbeat; issue 717).
-func (t *Transport) SetHeartbeatHandler(answer func(raft.RPC)) {
+// snapshotReader reads a snapshot from the leader's connection, and aborts if no data arrives for idleTimeout. Raft
+// handles no other message while it reads a snapshot (hashicorp/raft v1.7.3, installSnapshot). Without the timeout, a
+// hanging leader would keep this node from voting for a new one.
+type snapshotReader struct {
+	io.Reader
+	idleTimeout time.Duration
+	giveUp      func() // closes the connection, which unblocks Read
+}
+
+func (r snapshotReader) Read(p []byte) (int, error) {
+	timer := time.AfterFunc(r.idleTimeout, r.giveUp)
+	defer timer.Stop()
+
+	return r.Reader.Read(p)
+}
+
+// ElectNow makes this node start an election immediately, without waiting for the election timeout.
+func (t *Transport) ElectNow() {
+	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+
+	select {
+	case t.inbound <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
+	case <-t.canceled: // Raft is shutting down and won't read any more messages.
+	}
+}
+
+// SetHeartbeatHandler installs Raft's handler for heartbeats, and tracks each call as a task so that the log stays open
+// until the call returns. Raft's shutdown doesn't wait for the handler, which panics if it has to write a newer term to
+// a closed log (hashicorp/raft v1.7.3, processHeartbeat; issue 717).
+func (t *Transport) SetHeartbeatHandler(handler func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		if !t.tasks.Enter() {
 			rpc.Respond(nil, raft.ErrRaftShutdown)
 			return
 		}
 		defer t.tasks.Leave()
-		answer(rpc)
+
+		handler(rpc)
 	})
 }
 
-// Consumer returns the messages that Raft gets.
+// Consumer returns the channel from which Raft reads the incoming messages that the transport has let through.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.inbound }
 
-// AppendEntriesPipeline opens a pipeline that can't block for ever.
+// AppendEntriesPipeline opens a replication pipeline to a follower, wrapped so that it can't block forever. It fails if
+// the follower is unreachable, and returns raft.ErrPipelineShutdown during shutdown.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
+	pipeline, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	return t.pipelines.add(p)
+
+	return t.pipelines.add(pipeline)
 }
 
-// RequestVote asks for a vote, if this node takes part in elections.
+// RequestVote asks a peer for its vote. It fails without sending anything if this node may not take part in the
+// election; see AllowVotes.
 func (t *Transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	if !t.allows(args) {
 		return errNotVoting
 	}
+
 	return t.NetworkTransport.RequestVote(id, target, args, resp)
 }
 
-// RequestPreVote asks whether a vote would be given, if this node takes part in elections.
+// RequestPreVote asks a peer whether it would vote for this node. It fails without sending anything if this node may
+// not take part in the election; see AllowVotes.
 func (t *Transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
 	if !t.allows(args) {
 		return errNotVoting
 	}
+
 	return t.NetworkTransport.RequestPreVote(id, target, args, resp)
 }
