@@ -3,11 +3,9 @@ package transport
 import (
 	"crypto/ed25519"
 	"crypto/rand"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"math/big"
@@ -17,146 +15,195 @@ import (
 	"pier/internal/model"
 )
 
-// Certificates don't expire, so that a wrong clock can't split a cluster. They become invalid when the secret is
-// replaced.
+// Certificates effectively never expire, so that a wrong clock can't split a cluster. They become invalid only when
+// the cluster's secret is rotated.
 var (
 	notBefore = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 	notAfter  = time.Date(2120, 1, 1, 0, 0, 0, 0, time.UTC)
 )
 
+// authority returns the self-signed CA certificate and the CA key that are derived from a cluster secret.
 func authority(secret []byte) (*x509.Certificate, ed25519.PrivateKey, error) {
 	key := caKey(secret)
-	t := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "pier cluster"},
-		NotBefore: notBefore, NotAfter: notAfter,
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	template := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "pier cluster"},
+		NotBefore:             notBefore,
+		NotAfter:              notAfter,
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
+
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		return nil, nil, fmt.Errorf("make the cluster's certificate authority: %w", err)
 	}
+
 	cert, err := x509.ParseCertificate(der)
 	return cert, key, err
 }
 
-// issue returns a certificate for a node. Its only name is the node's ID. The chain includes the CA, which invites pin.
+// issue creates a key and a certificate for a node, with the node's ID as the only name. The chain includes the CA
+// certificate, so that a joining node can check it against the fingerprint in its invite.
 func issue(id model.NodeID, secret []byte) (tls.Certificate, error) {
 	ca, caKey, err := authority(secret)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	pub, key, err := ed25519.GenerateKey(rand.Reader)
+
+	publicKey, privateKey, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
+
+	maxSerial := new(big.Int).Lsh(big.NewInt(1), 120)
+	serial, err := rand.Int(rand.Reader, maxSerial)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	t := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: string(id)}, DNSNames: []string{string(id)},
-		NotBefore: notBefore, NotAfter: notAfter, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+
+	template := &x509.Certificate{
+		SerialNumber: serial,
+		Subject:      pkix.Name{CommonName: string(id)},
+		DNSNames:     []string{string(id)},
+		NotBefore:    notBefore,
+		NotAfter:     notAfter,
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	der, err := x509.CreateCertificate(rand.Reader, t, ca, pub, caKey)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca, publicKey, caKey)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("make the node's certificate: %w", err)
 	}
-	return tls.Certificate{Certificate: [][]byte{der, ca.Raw}, PrivateKey: key}, nil
+
+	return tls.Certificate{Certificate: [][]byte{der, ca.Raw}, PrivateKey: privateKey}, nil
 }
 
-// trust is the certificate of this node, and what it accepts from others.
+// trust holds this node's TLS certificate and the CAs that it accepts from its peers. It is immutable.
 type trust struct {
 	cert        tls.Certificate
 	roots       *x509.CertPool
-	authorities map[string]*x509.Certificate // by the fingerprints of their secrets
-	ownSigner   string                       // fingerprint of the secret that signed cert
+	authorities map[string]*x509.Certificate // the CAs in roots, keyed by the fingerprint of their secret
+	ownSigner   string                       // the fingerprint of the secret whose CA signed cert
 }
 
 func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 	if len(secrets) == 0 {
 		return nil, errors.New("there is no cluster secret")
 	}
-	t := &trust{
-		roots: x509.NewCertPool(), authorities: make(map[string]*x509.Certificate), ownSigner: Fingerprint(secrets[0]),
+
+	cert, err := issue(id, secrets[0])
+	if err != nil {
+		return nil, err
 	}
-	for _, s := range secrets {
-		ca, _, err := authority(s)
+
+	t := &trust{
+		cert:        cert,
+		roots:       x509.NewCertPool(),
+		authorities: make(map[string]*x509.Certificate),
+		ownSigner:   Fingerprint(secrets[0]),
+	}
+	for _, secret := range secrets {
+		ca, _, err := authority(secret)
 		if err != nil {
 			return nil, err
 		}
+
 		t.roots.AddCert(ca)
-		t.authorities[Fingerprint(s)] = ca
+		t.authorities[Fingerprint(secret)] = ca
 	}
-	var err error
-	t.cert, err = issue(id, secrets[0])
-	return t, err
+
+	return t, nil
 }
 
-// verify checks a peer's certificate against the CAs. Each process makes its own CA certificate for a secret, but
-// always with the same key, so the signatures match.
+// verify returns a function that checks a peer's certificate against the accepted CAs. Every process creates its own CA
+// certificate for a secret, but always with the same key, so each can verify what the others have signed.
 func (t *trust) verify(usage x509.ExtKeyUsage) func(tls.ConnectionState) error {
-	return func(s tls.ConnectionState) error {
-		if len(s.PeerCertificates) == 0 {
+	return func(state tls.ConnectionState) error {
+		if len(state.PeerCertificates) == 0 {
 			return errors.New("the peer has no certificate")
 		}
-		_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
-			Roots: t.roots, KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: notBefore.AddDate(1, 0, 0),
+
+		_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{
+			Roots:       t.roots,
+			KeyUsages:   []x509.ExtKeyUsage{usage},
+			CurrentTime: notBefore.AddDate(1, 0, 0), // A fixed time makes the check independent of the clock.
 		})
 		if err != nil {
 			return fmt.Errorf("%w (%v)", ErrOtherSecret, err)
 		}
+
 		return nil
 	}
 }
 
-// signer returns the fingerprint of the secret that a verified peer's certificate was signed with, or "" for a peer
-// without one.
-func (t *trust) signer(s tls.ConnectionState) string {
-	if len(s.PeerCertificates) == 0 {
+// signer returns the fingerprint of the secret whose CA signed the peer's certificate, or "" if the peer presented no
+// certificate from an accepted CA.
+func (t *trust) signer(state tls.ConnectionState) string {
+	if len(state.PeerCertificates) == 0 {
 		return ""
 	}
+
 	for fingerprint, ca := range t.authorities {
-		if s.PeerCertificates[0].CheckSignatureFrom(ca) == nil {
+		if state.PeerCertificates[0].CheckSignatureFrom(ca) == nil {
 			return fingerprint
 		}
 	}
+
 	return ""
 }
 
-// accepts reports whether this node still accepts the secrets of both sides of a connection, see tracked.under.
-func (t *trust) accepts(under [2]string) bool {
-	return t.authorities[under[0]] != nil && (under[1] == "" || t.authorities[under[1]] != nil)
+// accepts reports whether the secrets that authenticated the two sides of a connection are both still valid. The peer's
+// fingerprint is empty on a join connection, where the peer has no certificate.
+func (t *trust) accepts(signers [2]string) bool {
+	own, peer := signers[0], signers[1]
+	return t.authorities[own] != nil && (peer == "" || t.authorities[peer] != nil)
 }
 
+// server returns the TLS configuration for incoming connections. It requires a client certificate, unless the client
+// asks for the join protocol and nothing else.
 func (t *trust) server() *tls.Config {
-	base := &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{t.cert}, NextProtos: protocols,
-		ClientAuth: tls.RequireAnyClientCert, VerifyConnection: t.verify(x509.ExtKeyUsageClientAuth),
+	config := &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		Certificates:           []tls.Certificate{t.cert},
+		NextProtos:             protocols,
+		ClientAuth:             tls.RequireAnyClientCert,
+		VerifyConnection:       t.verify(x509.ExtKeyUsageClientAuth),
 		SessionTicketsDisabled: true,
 	}
-	base.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		if len(h.SupportedProtos) != 1 || h.SupportedProtos[0] != ProtoJoin {
+
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		onlyJoin := len(hello.SupportedProtos) == 1 && hello.SupportedProtos[0] == ProtoJoin
+		if !onlyJoin {
 			return nil, nil
 		}
-		join := base.Clone()
+
+		join := config.Clone()
 		join.NextProtos = []string{ProtoJoin}
-		join.GetConfigForClient, join.ClientAuth, join.VerifyConnection = nil, tls.NoClientCert, nil
+		join.GetConfigForClient = nil
+		join.ClientAuth = tls.NoClientCert
+		join.VerifyConnection = nil
 		return join, nil
 	}
-	return base
+
+	return config
 }
 
+// client returns the TLS configuration for a connection to the node with the given ID, or to any node if id is empty.
 func (t *trust) client(proto string, id model.NodeID) *tls.Config {
 	verify := t.verify(x509.ExtKeyUsageServerAuth)
+
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{t.cert}, NextProtos: []string{proto},
-		InsecureSkipVerify: true, // VerifyConnection checks the certificate and the ID in it
-		VerifyConnection: func(s tls.ConnectionState) error {
-			if err := verify(s); err != nil {
+		MinVersion:         tls.VersionTLS13,
+		Certificates:       []tls.Certificate{t.cert},
+		NextProtos:         []string{proto},
+		InsecureSkipVerify: true, // VerifyConnection checks the certificate and the node ID instead.
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if err := verify(state); err != nil {
 				return err
 			}
-			if got := nameOf(s); id != "" && got != id {
+			if got := nameOf(state); id != "" && got != id {
 				return fmt.Errorf("%w: wanted %s, got %s", errOtherNode, id, got)
 			}
 			return nil
@@ -164,39 +211,46 @@ func (t *trust) client(proto string, id model.NodeID) *tls.Config {
 	}
 }
 
-func nameOf(s tls.ConnectionState) model.NodeID {
-	if len(s.PeerCertificates) == 0 || len(s.PeerCertificates[0].DNSNames) != 1 {
+// nameOf returns the node ID in the peer's certificate, or "" if there is none.
+func nameOf(state tls.ConnectionState) model.NodeID {
+	if len(state.PeerCertificates) == 0 || len(state.PeerCertificates[0].DNSNames) != 1 {
 		return ""
 	}
-	return model.NodeID(s.PeerCertificates[0].DNSNames[0])
+
+	return model.NodeID(state.PeerCertificates[0].DNSNames[0])
 }
 
-// pinned accepts only a server whose CA has the fingerprint. It sends no certificate.
+// pinned returns the TLS configuration for redeeming an invite. It sends no client certificate, and accepts only a
+// server whose CA has the given fingerprint.
 func pinned(fingerprint string) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{ProtoJoin},
-		InsecureSkipVerify: true, // VerifyConnection checks the pinned CA
-		VerifyConnection: func(s tls.ConnectionState) error {
-			if len(s.PeerCertificates) != 2 {
+		MinVersion:         tls.VersionTLS13,
+		NextProtos:         []string{ProtoJoin},
+		InsecureSkipVerify: true, // VerifyConnection checks the certificate against the pinned CA instead.
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if len(state.PeerCertificates) != 2 {
 				return errors.New("this address isn't the cluster port of a Pier node")
 			}
-			leaf, ca := s.PeerCertificates[0], s.PeerCertificates[1]
+
+			leaf, ca := state.PeerCertificates[0], state.PeerCertificates[1]
 			key, ok := ca.PublicKey.(ed25519.PublicKey)
-			sum := sha256.Sum256(key)
-			if !ok || base64.RawURLEncoding.EncodeToString(sum[:]) != fingerprint {
+			if !ok || keyFingerprint(key) != fingerprint {
 				return errors.New("the invite is for another cluster, or the cluster's secret was replaced since")
 			}
+
 			return leaf.CheckSignatureFrom(ca)
 		},
 	}
 }
 
-// PeerID returns the node at the other end of a connection, by its certificate.
-func PeerID(c net.Conn) (model.NodeID, bool) {
-	t, ok := c.(interface{ ConnectionState() tls.ConnectionState })
+// PeerID returns the ID of the node at the other end of a connection, taken from its certificate. It returns false if
+// conn isn't a TLS connection or the peer presented no node certificate.
+func PeerID(conn net.Conn) (model.NodeID, bool) {
+	tlsConn, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
 	if !ok {
 		return "", false
 	}
-	id := nameOf(t.ConnectionState())
+
+	id := nameOf(tlsConn.ConnectionState())
 	return id, id != ""
 }

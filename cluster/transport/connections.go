@@ -9,53 +9,69 @@ import (
 	"pier/internal/model"
 )
 
-// trackedConn is a connection that the port can close.
+// trackedConn is a connection that is registered with its Port, so that the port can close it when the peer is removed
+// or a secret is dropped.
 type trackedConn struct {
 	*tls.Conn
 	port  *Port
 	id    model.NodeID
 	proto string
-	// signers has the fingerprints of the secrets that signed this node's and the peer's certificate.
+	// signers holds the fingerprints of the secrets behind this node's certificate and the peer's, in that order.
 	signers [2]string
 	writing sync.Mutex
 }
 
-// track registers a connection whose handshake used t. It closes the connection if a secret was dropped meanwhile.
-func (p *Port) track(c *tls.Conn, id model.NodeID, t *trust) net.Conn {
-	state := c.ConnectionState()
+// track registers a connection that has completed its handshake with the given credentials. If one of its secrets was
+// dropped or the port was closed during the handshake, the returned connection is already closed.
+func (p *Port) track(conn *tls.Conn, id model.NodeID, credentials *trust) net.Conn {
+	state := conn.ConnectionState()
 	if id == "" {
 		id = nameOf(state)
 	}
-	k := &trackedConn{Conn: c, port: p, id: id, proto: state.NegotiatedProtocol, signers: [2]string{t.ownSigner, t.signer(state)}}
-	p.mu.Lock()
-	p.conns[k] = struct{}{}
-	known := p.trust.accepts(k.signers)
-	p.mu.Unlock()
-	if !known || p.running.Err() != nil {
-		_ = k.Close()
+
+	tracked := &trackedConn{
+		Conn:    conn,
+		port:    p,
+		id:      id,
+		proto:   state.NegotiatedProtocol,
+		signers: [2]string{credentials.ownSigner, credentials.signer(state)},
 	}
-	return k
+
+	p.mu.Lock()
+	p.conns[tracked] = struct{}{}
+	stillTrusted := p.trust.accepts(tracked.signers)
+	p.mu.Unlock()
+
+	if !stillTrusted || p.running.Err() != nil {
+		_ = tracked.Close()
+	}
+
+	return tracked
 }
 
-// Close closes the connection at once. A TLS close message could wait for a dead peer.
+// Close closes the underlying TCP connection directly. Sending a TLS close_notify alert could block on a dead peer.
 func (t *trackedConn) Close() error {
 	t.port.mu.Lock()
 	delete(t.port.conns, t)
 	t.port.mu.Unlock()
+
 	return t.NetConn().Close()
 }
 
-// protocolListener is one protocol's net.Listener.
+// protocolListener is a net.Listener for the incoming connections of one ALPN protocol.
 type protocolListener struct {
 	addr    net.Addr
 	conns   chan net.Conn
-	running context.Context // until this listener or the port is closed
+	running context.Context // canceled when this listener or the port is closed
 	stop    context.CancelFunc
 }
 
-// Listener returns the listener of a protocol.
+// Listener returns the listener for one of the port's protocols, such as ProtoRaft. Its connections have already
+// completed the TLS handshake.
 func (p *Port) Listener(proto string) net.Listener { return p.listeners[proto] }
 
+// offer queues a connection for Accept, and blocks while the queue is full. If the listener is closed in the meantime,
+// it closes the connection.
 func (l *protocolListener) offer(c net.Conn) {
 	select {
 	case l.conns <- c:

@@ -11,48 +11,58 @@ import (
 )
 
 const (
-	handshakeTimeout  = 10 * time.Second
-	maxHandshakes     = 256      // or a 16th of the file descriptors; one address gets half
-	maxHandshakeBytes = 16 << 10 // bytes that a peer may send; nodes send 3 KiB
+	handshakeTimeout = 10 * time.Second
+	// maxHandshakes limits the number of incoming handshakes in progress. The limit is lower if it would take more than a
+	// sixteenth of the process's file descriptors. A single source address may use half of it.
+	maxHandshakes = 256
+	// maxHandshakeBytes limits how much a peer may send during the handshake. Real nodes send about 3 KiB.
+	maxHandshakeBytes = 16 << 10
 )
 
-// admitHandshake reserves a slot for the handshake of raw. If none is free, it closes the oldest connection of the
-// address that has most. It doesn't wait. It must be called in the order in which connections arrive, or old
-// connections could displace a newer one.
+// admitHandshake reserves a handshake slot for a new connection, without blocking. If no slot is free, it closes the
+// oldest connection of the source address that holds the most slots. Connections must be admitted in the order in which
+// they arrive, or an old connection could displace a newer one.
 func (p *Port) admitHandshake(raw net.Conn) (*limits.Permit, error) {
-	from, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
-	return p.handshakes.Acquire(p.running, limits.SourceKey(from), 1, limits.NewConn(raw))
+	host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
+	return p.handshakes.Acquire(p.running, limits.SourceKey(host), 1, limits.NewConn(raw))
 }
 
-// handshake does the TLS handshake and passes the connection to the listener of its protocol.
-func (p *Port) handshake(raw net.Conn, lease *limits.Permit) {
+// handshake performs the server side of the TLS handshake, releases the handshake slot, and passes the connection to
+// the listener for the negotiated protocol.
+func (p *Port) handshake(raw net.Conn, permit *limits.Permit) {
 	ctx, cancel := context.WithTimeout(p.running, handshakeTimeout)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	t := p.trusted()
+	stopTimeout := context.AfterFunc(ctx, func() { _ = raw.Close() })
+
+	trust := p.trusted()
 	limited := limits.NewBoundedConn(raw, maxHandshakeBytes)
-	c := tls.Server(&batchConn{Conn: limited}, t.server())
-	err := c.HandshakeContext(ctx)
+	conn := tls.Server(&batchConn{Conn: limited}, trust.server())
+	err := conn.HandshakeContext(ctx)
 	limited.Allow(math.MaxInt64)
-	lease.Release()
-	if !stop() || err != nil {
+	permit.Release()
+
+	aborted := !stopTimeout()
+	if aborted || err != nil {
 		_ = raw.Close()
 		p.logRefusal(raw.RemoteAddr(), "", err)
 		return
 	}
-	proto := c.ConnectionState().NegotiatedProtocol
-	id := nameOf(c.ConnectionState())
-	l := p.listeners[proto]
-	if l == nil {
-		_ = c.Close()
+
+	proto := conn.ConnectionState().NegotiatedProtocol
+	listener := p.listeners[proto]
+	if listener == nil {
+		_ = conn.Close()
 		return
 	}
+
+	id := nameOf(conn.ConnectionState())
 	if proto != ProtoJoin && p.cfg.Admit != nil {
 		if err := p.cfg.Admit(proto, id); err != nil {
-			_ = c.Close()
+			_ = conn.Close()
 			p.logRefusal(raw.RemoteAddr(), id, err)
 			return
 		}
 	}
-	l.offer(p.track(c, id, t))
+
+	listener.offer(p.track(conn, id, trust))
 }

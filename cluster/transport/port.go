@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -22,29 +21,35 @@ import (
 	"pier/internal/wait"
 )
 
-// The protocols of the port, by their ALPN names.
+// These are the ALPN names of the protocols that share the cluster port.
 const (
-	ProtoRaft   = "raft"
-	ProtoPeer   = "peer"
-	ProtoGossip = "gossip"
-	ProtoJoin   = "join"
+	ProtoRaft   = "raft"   // Raft's own RPCs
+	ProtoPeer   = "peer"   // HTTP requests between nodes
+	ProtoGossip = "gossip" // the TCP streams of memberlist
+	ProtoJoin   = "join"   // requests from new nodes that redeem an invite
 )
 
 var protocols = []string{ProtoRaft, ProtoPeer, ProtoGossip, ProtoJoin}
 
-// ErrOtherSecret means that the other side's certificate doesn't come from this cluster's secret.
+// ErrOtherSecret means that the peer's certificate wasn't issued under any of this node's cluster secrets.
 var ErrOtherSecret = errors.New("it has another cluster secret")
 
-// errOtherNode means that another node than the expected one answered at an address.
+// errOtherNode means that the node at an address has a different ID than the caller expected.
 var errOtherNode = errors.New("another node answers at this address")
 
 const (
-	refusalLogInterval = 10 * time.Minute // between log messages about refused connections
-	backlog            = 64
-	fallbackDelay      = 250 * time.Millisecond // until the next address of a name is tried too, as in RFC 8305
+	// refusalLogInterval is the minimum time between two log messages about rejected connections.
+	refusalLogInterval = 10 * time.Minute
+	// backlog is the number of established connections per protocol that can be queued for Accept.
+	backlog = 64
+	// fallbackDelay is how long a dial waits before it also tries the host's next IP address, as in RFC 8305.
+	fallbackDelay = 250 * time.Millisecond
+	// bindAttempts is how many random port numbers are tried in order to find one that is free for both TCP and UDP.
+	bindAttempts = 20
 )
 
-// Network opens connections. Tests use a Network with faults instead of System.
+// Network opens sockets and looks up host names. Production code uses System; tests substitute a network that can
+// inject faults.
 type Network interface {
 	Listen(address string) (net.Listener, error)
 	ListenPacket(address string) (net.PacketConn, error)
@@ -52,143 +57,178 @@ type Network interface {
 	Lookup(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// System returns the machine's own network.
+// System returns the Network that uses the operating system's sockets and DNS resolver.
 func System() Network { return system{} }
 
 type system struct{}
 
-func (system) Listen(a string) (net.Listener, error)         { return net.Listen("tcp", a) }
-func (system) ListenPacket(a string) (net.PacketConn, error) { return net.ListenPacket("udp", a) }
-func (system) Dial(ctx context.Context, a string) (net.Conn, error) {
-	d := net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: net.KeepAliveConfig{
-		Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3, // as fast as the pings of HTTP/2
-	}}
-	return d.DialContext(ctx, "tcp", a)
+func (system) Listen(address string) (net.Listener, error) {
+	return net.Listen("tcp", address)
+}
+
+func (system) ListenPacket(address string) (net.PacketConn, error) {
+	return net.ListenPacket("udp", address)
+}
+
+func (system) Dial(ctx context.Context, address string) (net.Conn, error) {
+	dialer := net.Dialer{
+		Timeout: handshakeTimeout,
+		// These settings detect a dead peer as quickly as the HTTP/2 pings between nodes do.
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3},
+	}
+
+	return dialer.DialContext(ctx, "tcp", address)
 }
 
 func (system) Lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
-// Config describes the port of a node.
+// Config holds the settings of a node's cluster port.
 type Config struct {
 	ID      model.NodeID
-	Listen  string
+	Listen  string // the host:port address to bind
 	Secrets Secrets
 	Network Network
-	// Resolver finds the addresses of names. If it is nil, the port has one of its own, without a file.
+	// Resolver resolves host names. If it is nil, the port creates one that remembers addresses only in memory.
 	Resolver *Resolver
 	Logger   *slog.Logger
-	// Admit is called after the handshake of an inbound connection, and returns an error to refuse it. nil admits all.
+	// Admit is called after the TLS handshake of an incoming connection, and rejects the connection by returning an error.
+	// It isn't called for ProtoJoin. If it is nil, every node that has the secret is admitted.
 	Admit func(proto string, id model.NodeID) error
 }
 
-// Port listens on TCP and UDP, with the same port number. Safe for concurrent use.
+// Port is a node's cluster port. It listens for TCP and UDP on the same port number, and dials other nodes. It is safe
+// for concurrent use.
 type Port struct {
 	cfg        Config
 	tcp        net.Listener
 	udp        net.PacketConn
-	listeners  map[string]*protocolListener // by protocol
-	running    context.Context              // until Close
+	listeners  map[string]*protocolListener // keyed by ALPN protocol name
+	running    context.Context              // canceled by Close
 	stop       context.CancelFunc
-	refused    rate.Sometimes // limits log messages
-	handshakes limits.Pool    // connections during their handshake
-	batches    sync.Pool      // of *bufio.Writer
+	refused    rate.Sometimes // rate-limits the log messages about rejected connections
+	handshakes limits.Pool    // limits the number of incoming TLS handshakes in progress
+	batches    sync.Pool      // reusable *bufio.Writer buffers for large writes
 
 	mu    sync.Mutex
 	trust *trust
 	conns map[*trackedConn]struct{}
 }
 
-// New binds TCP and UDP to the same port number. For 0 it finds one that is free on both.
+// New binds a TCP and a UDP socket to cfg.Listen. If the port number is 0, it picks one that is free for both. It fails
+// if cfg.Secrets is empty or the address can't be bound. Connections are accepted once Run is called.
 func New(cfg Config) (*Port, error) {
-	t, err := newTrust(cfg.ID, cfg.Secrets)
+	trust, err := newTrust(cfg.ID, cfg.Secrets)
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Port{
-		cfg: cfg, trust: t,
-		listeners: make(map[string]*protocolListener), conns: make(map[*trackedConn]struct{}),
+		cfg:        cfg,
+		trust:      trust,
+		listeners:  make(map[string]*protocolListener),
+		conns:      make(map[*trackedConn]struct{}),
 		refused:    rate.Sometimes{Interval: refusalLogInterval},
 		handshakes: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
 	}
 	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
 	p.running, p.stop = context.WithCancel(context.Background())
+
 	if cfg.Resolver == nil {
 		p.cfg.Resolver = NewResolver(cfg.Network, "")
 		context.AfterFunc(p.running, p.cfg.Resolver.Close)
 	}
-	p.tcp, err = p.cfg.Resolver.Bind(cfg.Listen, func(address string) (tcp net.Listener, err error) {
-		tcp, p.udp, err = bind(cfg.Network, address)
+
+	p.tcp, err = p.cfg.Resolver.Bind(cfg.Listen, func(address string) (net.Listener, error) {
+		tcp, udp, err := bind(cfg.Network, address)
+		p.udp = udp
 		return tcp, err
 	})
 	if err != nil {
 		p.stop()
 		return nil, err
 	}
+
 	for _, proto := range protocols {
-		l := &protocolListener{addr: p.tcp.Addr(), conns: make(chan net.Conn, backlog)}
-		l.running, l.stop = context.WithCancel(p.running)
-		p.listeners[proto] = l
+		listener := &protocolListener{addr: p.tcp.Addr(), conns: make(chan net.Conn, backlog)}
+		listener.running, listener.stop = context.WithCancel(p.running)
+		p.listeners[proto] = listener
 	}
+
 	return p, nil
 }
 
-func bind(n Network, address string) (net.Listener, net.PacketConn, error) {
-	host, number, err := net.SplitHostPort(address)
+// bind opens a TCP listener and a UDP socket with the same port number.
+func bind(network Network, address string) (net.Listener, net.PacketConn, error) {
+	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, nil, fmt.Errorf("cluster address %q: %w", address, err)
 	}
+
+	attempts := 1
+	if port == "0" {
+		attempts = bindAttempts
+	}
+
 	var udpErr error
-	for range 20 {
-		tcp, err := n.Listen(address)
+	for range attempts {
+		tcp, err := network.Listen(address)
 		if err != nil {
 			return nil, nil, fmt.Errorf("listen for the cluster: %w", err)
 		}
-		bound := tcp.Addr().(*net.TCPAddr).Port
-		udp, err := n.ListenPacket(net.JoinHostPort(host, strconv.Itoa(bound)))
+
+		boundPort := tcp.Addr().(*net.TCPAddr).Port
+		udp, err := network.ListenPacket(net.JoinHostPort(host, strconv.Itoa(boundPort)))
 		if err == nil {
 			return tcp, udp, nil
 		}
+
 		_ = tcp.Close()
-		if udpErr = err; number != "0" {
-			break
-		}
+		udpErr = err
 	}
+
 	return nil, nil, fmt.Errorf("listen for the cluster's gossip: %w", udpErr)
 }
 
-// Addr returns the bound address.
+// Addr returns the host:port address to which the port is bound.
 func (p *Port) Addr() string { return p.tcp.Addr().String() }
 
-// Resolver returns the resolver that the port dials with.
+// Resolver returns the resolver that the port uses for host names.
 func (p *Port) Resolver() *Resolver { return p.cfg.Resolver }
 
-// Packets returns the UDP side.
+// Packets returns the port's UDP socket, which carries gossip.
 func (p *Port) Packets() net.PacketConn { return p.udp }
 
-// Run accepts connections until ctx ends or Close is called. When it returns, its goroutines have ended.
+// Run accepts connections until ctx is canceled or Close is called, and then waits for its goroutines to exit. It logs
+// and retries errors from Accept, and always returns nil.
 func (p *Port) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, p.Close)
 	defer stop()
-	var shakes sync.WaitGroup
-	defer shakes.Wait()
+
+	var handshakes sync.WaitGroup
+	defer handshakes.Wait()
+
 	for {
-		c, err := p.tcp.Accept()
-		if err == nil {
-			if lease, err := p.admitHandshake(c); err != nil {
-				_ = c.Close()
-				p.logRefusal(c.RemoteAddr(), "", err)
-			} else {
-				shakes.Go(func() { p.handshake(c, lease) })
+		conn, err := p.tcp.Accept()
+		if err != nil {
+			if p.running.Err() != nil {
+				return nil
 			}
+
+			p.cfg.Logger.Warn("the cluster port can't accept a connection", "err", err)
+			_ = wait.Sleep(p.running, 100*time.Millisecond)
 			continue
 		}
-		if p.running.Err() != nil {
-			return nil
+
+		permit, err := p.admitHandshake(conn)
+		if err != nil {
+			_ = conn.Close()
+			p.logRefusal(conn.RemoteAddr(), "", err)
+			continue
 		}
-		p.cfg.Logger.Warn("the cluster port can't accept a connection", "err", err)
-		_ = wait.Sleep(p.running, 100*time.Millisecond)
+
+		handshakes.Go(func() { p.handshake(conn, permit) })
 	}
 }
 
@@ -198,43 +238,56 @@ func (p *Port) logRefusal(from net.Addr, id model.NodeID, err error) {
 	})
 }
 
-// Dial connects to a member. With an empty id it accepts any member at the address. It returns ErrOtherSecret if the
-// node there has another cluster secret.
+// Dial opens a TLS connection for the given protocol to the node at a host:port address. It fails if that node doesn't
+// have the given ID; an empty ID accepts any node. It returns ErrOtherSecret if the node has a different cluster
+// secret.
 func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	defer context.AfterFunc(p.running, cancel)()
+
+	stop := context.AfterFunc(p.running, cancel)
+	defer stop()
+
 	routes, err := p.cfg.Resolver.Routes(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	conn, at, err := dialFirst(ctx, routes, func(ctx context.Context, to string) (net.Conn, error) {
-		return p.dial(ctx, proto, id, to)
+
+	conn, ip, err := dialFirst(ctx, routes, func(ctx context.Context, route string) (net.Conn, error) {
+		return p.dial(ctx, proto, id, route)
 	})
-	if err == nil {
-		p.cfg.Resolver.confirm(address, at)
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+
+	p.cfg.Resolver.confirm(address, ip)
+	return conn, nil
 }
 
-// dialFirst returns the first connection that opens. It tries the next route when one fails or takes long. If all fail,
-// it returns the error of the first route.
+// dialFirst dials the routes in order, and returns the first successful connection and its IP address. It starts on the
+// next route as soon as the previous one has failed or has taken fallbackDelay. If all routes fail, it returns the
+// error of the first one.
 func dialFirst(
 	ctx context.Context, routes []netip.AddrPort, dial func(context.Context, string) (net.Conn, error),
-) (conn net.Conn, at netip.Addr, err error) {
+) (net.Conn, netip.Addr, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conns, errs := make([]net.Conn, len(routes)), make([]error, len(routes))
+
+	conns := make([]net.Conn, len(routes))
+	errs := make([]error, len(routes))
+
 	var dials sync.WaitGroup
 	for i, route := range routes {
 		failed := make(chan struct{})
 		dials.Go(func() {
-			if conns[i], errs[i] = dial(ctx, route.String()); errs[i] == nil {
-				cancel()
-			} else {
+			conns[i], errs[i] = dial(ctx, route.String())
+			if errs[i] != nil {
 				close(failed)
+				return
 			}
+			cancel()
 		})
+
 		select {
 		case <-failed:
 		case <-time.After(fallbackDelay):
@@ -245,95 +298,120 @@ func dialFirst(
 		}
 	}
 	dials.Wait()
-	err = errs[0]
-	for i, c := range conns {
-		if c != nil && conn == nil {
-			conn, at, err = c, routes[i].Addr(), nil
-		} else if c != nil {
-			_ = c.Close()
+
+	winner := slices.IndexFunc(conns, func(conn net.Conn) bool { return conn != nil })
+	if winner < 0 {
+		return nil, netip.Addr{}, errs[0]
+	}
+
+	// Other dials may have succeeded before they noticed the cancellation.
+	for _, conn := range conns[winner+1:] {
+		if conn != nil {
+			_ = conn.Close()
 		}
 	}
-	return conn, at, err
+
+	return conns[winner], routes[winner].Addr(), nil
 }
 
-// dial connects to a member at an IP address.
+// dial connects to a single resolved address and performs the TLS handshake.
 func (p *Port) dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	raw, err := p.cfg.Network.Dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	t := p.trusted()
-	c := tls.Client(&batchConn{Conn: raw}, t.client(proto, id))
-	if err := c.HandshakeContext(ctx); err != nil {
+
+	trust := p.trusted()
+	conn := tls.Client(&batchConn{Conn: raw}, trust.client(proto, id))
+	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
 	}
-	return p.track(c, id, t), nil
+
+	return p.track(conn, id, trust), nil
 }
 
-// DialJoin connects to a cluster to redeem an invite. It fails if the cluster's secret has another fingerprint.
-func DialJoin(ctx context.Context, n Network, address, fingerprint string) (net.Conn, error) {
-	raw, err := n.Dial(ctx, address)
+// DialJoin connects to a cluster member in order to redeem an invite, which doesn't require the cluster's secret. It
+// fails unless the member's certificate was issued under the secret with the given fingerprint.
+func DialJoin(ctx context.Context, network Network, address, fingerprint string) (net.Conn, error) {
+	raw, err := network.Dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(raw, pinned(fingerprint))
-	if err := c.HandshakeContext(ctx); err != nil {
+
+	conn := tls.Client(raw, pinned(fingerprint))
+	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
 	}
-	return c, nil
+
+	return conn, nil
 }
 
-// Drop closes every connection with a node.
+// Drop closes all incoming and outgoing connections with the given node.
 func (p *Port) Drop(id model.NodeID) {
 	p.closeConns(func(c *trackedConn) bool { return c.id == id })
 }
 
+// trusted returns the TLS credentials for new connections.
 func (p *Port) trusted() *trust {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.trust
 }
 
-// Swap replaces the secrets for all further handshakes. It closes the connections that use a dropped secret.
+// Swap replaces the secrets for all future handshakes, and closes the connections that were authenticated with a secret
+// that is no longer in the list. It fails if secrets is empty.
 func (p *Port) Swap(secrets Secrets) error {
-	t, err := newTrust(p.cfg.ID, secrets)
+	trust, err := newTrust(p.cfg.ID, secrets)
 	if err != nil {
 		return err
 	}
+
 	p.mu.Lock()
-	p.trust = t
+	p.trust = trust
 	p.mu.Unlock()
-	p.closeConns(func(c *trackedConn) bool { return !t.accepts(c.signers) })
+
+	p.closeConns(func(c *trackedConn) bool { return !trust.accepts(c.signers) })
 	return nil
 }
 
-// Renew closes the connections of a protocol that don't use the first secret on both sides. New connections use it.
+// Renew closes the connections of a protocol on which either side was authenticated with a secret other than the
+// current signing secret. The nodes then reconnect with the current one.
 func (p *Port) Renew(proto string) {
-	first := p.trusted().ownSigner
-	p.closeConns(func(c *trackedConn) bool { return c.proto == proto && c.signers != [2]string{first, first} })
+	current := p.trusted().ownSigner
+	p.closeConns(func(c *trackedConn) bool { return c.proto == proto && c.signers != [2]string{current, current} })
 }
 
-// ConnectionsUsing returns the number of open connections that use a secret.
+// ConnectionsUsing returns the number of open connections on which either side was authenticated with the secret that
+// has the given fingerprint.
 func (p *Port) ConnectionsUsing(fingerprint string) int {
-	return len(p.open(func(c *trackedConn) bool { return slices.Contains(c.signers[:], fingerprint) }))
+	usesSecret := func(c *trackedConn) bool { return slices.Contains(c.signers[:], fingerprint) }
+	return len(p.open(usesSecret))
 }
 
-// open returns the open connections that match.
+// open returns the open connections for which match returns true.
 func (p *Port) open(match func(*trackedConn) bool) []*trackedConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(p.conns)), func(c *trackedConn) bool { return !match(c) })
+
+	var matching []*trackedConn
+	for conn := range p.conns {
+		if match(conn) {
+			matching = append(matching, conn)
+		}
+	}
+
+	return matching
 }
 
 func (p *Port) closeConns(match func(*trackedConn) bool) {
-	for _, c := range p.open(match) {
-		_ = c.Close()
+	for _, conn := range p.open(match) {
+		_ = conn.Close()
 	}
 }
 
-// Close closes the port and all its connections. Run then returns.
+// Close closes the port's sockets and all its connections, which makes Run return.
 func (p *Port) Close() {
 	p.stop()
 	_ = p.tcp.Close()

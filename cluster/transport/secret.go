@@ -16,65 +16,75 @@ import (
 	"pier/internal/disk"
 )
 
+// secretSize is the length of a generated secret, in bytes.
 const secretSize = 32
 
-// MinSecret is the minimum number of bytes in a secret.
+// MinSecret is the minimum length of a secret, in bytes.
 const MinSecret = 16
 
-// Secrets are the cluster's secrets. The first signs and encrypts, all verify, so that the secret can be replaced while
-// the cluster runs.
+// Secrets is the list of a cluster's shared secrets. The first is used to sign and encrypt, and all of them are
+// accepted for verification. This allows the secret to be rotated while the cluster is running.
 type Secrets [][]byte
 
-// NewSecret returns a random secret.
+// NewSecret returns a new random cluster secret of 32 bytes.
 func NewSecret() []byte {
-	b := make([]byte, secretSize)
-	_, _ = rand.Read(b) // never fails, by its documentation
-	return b
+	secret := make([]byte, secretSize)
+	_, _ = rand.Read(secret) // rand.Read is documented never to fail.
+	return secret
 }
 
-// LoadSecrets reads a file with one base64 secret a line, the newest first. It returns fs.ErrNotExist if there is no
-// such file.
+// LoadSecrets reads a file with one base64-encoded secret per line, the signing secret first. It skips blank lines and
+// lines that start with "#". It returns fs.ErrNotExist if the file doesn't exist, and also fails if the file has an
+// invalid line or no secret at all.
 func LoadSecrets(path string) (Secrets, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	var out Secrets
+
+	var secrets Secrets
 	for line := range bytes.Lines(data) {
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
+
 		secret, err := base64.StdEncoding.DecodeString(string(line))
 		if err != nil || len(secret) < MinSecret {
-			const text = "%s: each line must have at least %d bytes in base64 (`openssl rand -base64 32` makes them)"
-			return nil, fmt.Errorf(text, path, MinSecret)
+			return nil, fmt.Errorf("%s: each line must have at least %d bytes in base64 "+
+				"(`openssl rand -base64 32` makes them)", path, MinSecret)
 		}
-		out = append(out, secret)
+		secrets = append(secrets, secret)
 	}
-	if len(out) == 0 {
+
+	if len(secrets) == 0 {
 		return nil, fmt.Errorf("%s has no secret", path)
 	}
-	return out, nil
+
+	return secrets, nil
 }
 
-// SaveSecrets replaces the file durably and as a whole. A new file is readable by its owner only. An existing one keeps
-// its mode and, if possible, its owner.
+// SaveSecrets atomically and durably replaces the secret file at path. A new file is readable only by its owner. An
+// existing file keeps its mode and, if possible, its owner. SaveSecrets fails if the file's directory isn't writable.
 func SaveSecrets(path string, secrets Secrets) error {
-	if real, err := filepath.EvalSymlinks(path); err == nil {
-		path = real // replace the target, not the link
+	// If path is a symbolic link, replace the file that it points to and keep the link.
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
 	}
-	var b bytes.Buffer
-	for _, s := range secrets {
-		fmt.Fprintln(&b, base64.StdEncoding.EncodeToString(s))
+
+	var content bytes.Buffer
+	for _, secret := range secrets {
+		fmt.Fprintln(&content, base64.StdEncoding.EncodeToString(secret))
 	}
+
 	return disk.WriteSharedFile(path, func(f *os.File) error {
-		_, err := f.Write(b.Bytes())
+		_, err := f.Write(content.Bytes())
 		return errors.Join(err, copyMode(f, path))
 	})
 }
 
-// copyMode gives f the mode of the file at path and, if allowed, its owner and group.
+// copyMode gives f the permissions of the file at path and, if allowed, its owner and group. It does nothing if there
+// is no file at path.
 func copyMode(f *os.File, path string) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -83,64 +93,79 @@ func copyMode(f *os.File, path string) error {
 	if err != nil {
 		return err
 	}
-	if was, ok := info.Sys().(*syscall.Stat_t); ok {
-		_ = f.Chown(int(was.Uid), int(was.Gid)) // only root may change the owner
+
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		_ = f.Chown(int(stat.Uid), int(stat.Gid)) // This may fail, because only root can change a file's owner.
 	}
+
 	return f.Chmod(info.Mode().Perm())
 }
 
-// derive returns a key for one purpose. A fixed salt is fine, since secrets are random.
+// derive derives a 32-byte key for the given purpose from a secret, using HKDF-SHA256. A fixed salt is safe, because
+// secrets are random.
 func derive(secret []byte, purpose string) []byte {
-	k, err := hkdf.Key(sha256.New, secret, []byte("pier"), purpose, 32)
+	key, err := hkdf.Key(sha256.New, secret, []byte("pier"), purpose, 32)
 	if err != nil {
-		panic(err) // only for lengths that HKDF doesn't support
+		panic(err) // HKDF fails only for unsupported key lengths.
 	}
-	return k
+
+	return key
 }
 
+// caKey derives the private key of the CA that signs the nodes' certificates.
 func caKey(secret []byte) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(derive(secret, "certificate authority"))
 }
 
-// derive returns each secret's key for one purpose.
+// derive derives one key for the given purpose from each secret, in the order of the secrets.
 func (s Secrets) derive(purpose string) [][]byte {
-	out := make([][]byte, 0, len(s))
+	keys := make([][]byte, 0, len(s))
 	for _, secret := range s {
-		out = append(out, derive(secret, purpose))
+		keys = append(keys, derive(secret, purpose))
 	}
-	return out
+
+	return keys
 }
 
-// GossipKeys returns the keys for gossip. The first one encrypts.
+// GossipKeys returns one 32-byte gossip key per secret. The first key is used for encryption, and all for decryption.
 func (s Secrets) GossipKeys() [][]byte { return s.derive("gossip") }
 
-// TokenSeeds returns the seeds of the keys for clients' tokens. The first one signs.
+// TokenSeeds returns one 32-byte seed per secret for the keys that sign clients' access tokens. New tokens are signed
+// with the key from the first seed.
 func (s Secrets) TokenSeeds() [][]byte { return s.derive("client tokens") }
 
-// AuthoritySeeds returns the seeds of the CAs for certificates that clients see. The first one signs.
+// AuthoritySeeds returns one 32-byte seed per secret for the CAs behind the certificates that nodes present to clients.
+// New certificates are signed by the CA from the first seed.
 func (s Secrets) AuthoritySeeds() [][]byte { return s.derive("client certificate authority") }
 
-// Fingerprint identifies a secret by the public key of its CA. It may be published.
+// Fingerprint returns an identifier for a secret that is safe to publish. It is the SHA-256 hash of the public key of
+// the secret's CA, encoded as base64url.
 func Fingerprint(secret []byte) string {
-	sum := sha256.Sum256(caKey(secret).Public().(ed25519.PublicKey))
+	return keyFingerprint(caKey(secret).Public().(ed25519.PublicKey))
+}
+
+func keyFingerprint(key ed25519.PublicKey) string {
+	sum := sha256.Sum256(key)
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// Fingerprints returns the fingerprints in the same order.
+// Fingerprints returns the fingerprint of each secret, in the order of the secrets.
 func (s Secrets) Fingerprints() []string {
-	out := make([]string, 0, len(s))
+	fingerprints := make([]string, 0, len(s))
 	for _, secret := range s {
-		out = append(out, Fingerprint(secret))
+		fingerprints = append(fingerprints, Fingerprint(secret))
 	}
-	return out
+
+	return fingerprints
 }
 
-// Find returns the secret with a fingerprint.
+// Find returns the secret with the given fingerprint, or false if it isn't in the list.
 func (s Secrets) Find(fingerprint string) ([]byte, bool) {
 	for _, secret := range s {
 		if Fingerprint(secret) == fingerprint {
 			return secret, true
 		}
 	}
+
 	return nil, false
 }
