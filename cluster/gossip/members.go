@@ -17,41 +17,41 @@ import (
 	"pier/internal/model"
 )
 
-// The states of a member.
+// These are the states that a member can be in.
 const (
 	Alive   = "alive"
-	Suspect = "suspect"
-	Dead    = "dead"
-	Left    = "left"
+	Suspect = "suspect" // It is unclear whether the member is alive.
+	Dead    = "dead"    // The member has stopped responding.
+	Left    = "left"    // The member announced that it was shutting down.
 )
 
-// Config has this node's settings for gossip.
+// Config holds this node's gossip settings.
 type Config struct {
 	ID        model.NodeID
 	Meta      Meta
 	Port      *transport.Port
-	Advertise string   // host:port where others reach the port
-	Keys      [][]byte // the first encrypts, all decrypt
+	Advertise string   // the host:port address at which other nodes reach Port
+	Keys      [][]byte // the encryption keys; the first is used to encrypt, and all are tried to decrypt
 	Logger    *slog.Logger
 }
 
-// Meta is what other nodes learn of a node. Encoded it has at most 512 bytes.
+// Meta is the metadata that a node announces to its peers. Its JSON encoding must fit in 512 bytes.
 type Meta struct {
 	Name    string `json:"n"`
 	API     string `json:"a"`
 	Cluster string `json:"c"`
-	// Leaving is set when the node is about to leave. memberlist v0.6.0 doesn't tell NotifyLeave whether a node has left
-	// or is silent. This is needed until it sets Node.State.
+	// Leaving is set just before the node shuts down gracefully. It is needed because memberlist v0.6.0 doesn't set
+	// Node.State for NotifyLeave, which therefore can't tell a node that has left from one that has stopped responding.
 	Leaving bool `json:"l,omitempty"`
 }
 
-// Hint is what gossip last said of a member.
+// Hint is the latest information that gossip has about a member. It may be out of date.
 type Hint struct {
 	Meta
 	State string
 }
 
-// Members are the nodes that this node has heard of. Safe for concurrent use.
+// Members takes part in gossip, and keeps track of the nodes that it has heard of. It is safe for concurrent use.
 type Members struct {
 	id     model.NodeID
 	own    *ownMeta
@@ -61,150 +61,184 @@ type Members struct {
 	once   sync.Once
 	killed chan struct{}
 
-	ending chan struct{} // holds a token during Leave and Shutdown: Leave after Shutdown panics (memberlist v0.6.0)
+	// ending is a lock that serializes Leave and Kill, and guards ended. memberlist v0.6.0 panics if it is told to leave
+	// after it has been shut down.
+	ending chan struct{}
 	ended  bool
 
 	mu    sync.Mutex
 	hints map[model.NodeID]Hint
 }
 
-// New starts gossip.
+// New starts gossiping on cfg.Port. The node knows no peers until Join is called or a peer contacts it. New fails if
+// cfg.Meta is too large, or if memberlist rejects the keys or the advertised address.
 func New(cfg Config) (*Members, error) {
 	own := &ownMeta{Meta: cfg.Meta}
 	meta, err := own.encode(true)
 	if err != nil || len(meta) > memberlist.MetaMaxSize {
 		return nil, fmt.Errorf("the node's name and addresses are too long for gossip: %d bytes", len(meta))
 	}
-	m := &Members{
-		id: cfg.ID, own: own, hints: make(map[model.NodeID]Hint),
-		killed: make(chan struct{}), ending: make(chan struct{}, 1),
-	}
-	if m.keys, err = memberlist.NewKeyring(cfg.Keys, cfg.Keys[0]); err != nil {
+
+	keys, err := memberlist.NewKeyring(cfg.Keys, cfg.Keys[0])
+	if err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
+
+	m := &Members{
+		id:     cfg.ID,
+		own:    own,
+		keys:   keys,
+		hints:  make(map[model.NodeID]Hint),
+		killed: make(chan struct{}),
+		ending: make(chan struct{}, 1),
+	}
 	m.wire = newWire(cfg.Port, cfg.Advertise, m.Hint)
+
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = string(cfg.ID)
 	conf.Transport = m.wire
-	conf.Keyring = m.keys
+	conf.Keyring = keys
 	conf.Delegate = own
 	conf.Events = m
 	conf.DeadNodeReclaimTime = time.Second
 	conf.TCPTimeout = 5 * time.Second
-	conf.EnableCompression = false // the packets are tiny, and each would allocate a table of 64 KiB
+	conf.EnableCompression = false // The packets are tiny, and compressing each one would allocate 64 KiB.
 	conf.Logger = slog.NewLogLogger(cfg.Logger.With("part", "gossip").Handler(), slog.LevelDebug)
-	if m.list, err = memberlist.Create(conf); err != nil {
+
+	m.list, err = memberlist.Create(conf)
+	if err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
+
 	return m, nil
 }
 
-// SetKeys replaces the keys. The first encrypts, all decrypt. Keys are removed from the end of the ring: memberlist
-// v0.6.0 shifts the keys after a removed one, even while another goroutine reads them.
+// SetKeys replaces the encryption keys. The first key is used to encrypt, and all are tried to decrypt. It fails if a
+// key isn't a valid AES key.
 func (m *Members) SetKeys(keys [][]byte) error {
-	for _, k := range keys {
-		if err := m.keys.AddKey(k); err != nil {
+	for _, key := range keys {
+		if err := m.keys.AddKey(key); err != nil {
 			return fmt.Errorf("add a gossip key: %w", err)
 		}
 	}
+
 	if err := m.keys.UseKey(keys[0]); err != nil {
 		return fmt.Errorf("use a gossip key: %w", err)
 	}
-	for _, k := range slices.Backward(m.keys.GetKeys()) {
-		if slices.ContainsFunc(keys, func(wanted []byte) bool { return bytes.Equal(wanted, k) }) {
+
+	// Remove old keys from the end of the keyring first. memberlist v0.6.0 shifts the keys that follow a removed key in
+	// place, even while another goroutine is reading them.
+	for _, installed := range slices.Backward(m.keys.GetKeys()) {
+		wanted := slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, installed) })
+		if wanted {
 			continue
 		}
-		if err := m.keys.RemoveKey(k); err != nil {
+
+		if err := m.keys.RemoveKey(installed); err != nil {
 			return fmt.Errorf("remove a gossip key: %w", err)
 		}
 	}
+
 	return nil
 }
 
-// Keys returns the keys. The first one encrypts.
+// Keys returns the installed encryption keys, starting with the one that is used to encrypt.
 func (m *Members) Keys() [][]byte { return m.keys.GetKeys() }
 
-// Run waits until ctx ends, and kills gossip then.
+// Run blocks until Kill is called or ctx is canceled, in which case it calls Kill itself. Its error is always nil.
 func (m *Members) Run(ctx context.Context) error {
 	select {
 	case <-m.killed:
 	case <-ctx.Done():
 		m.Kill()
 	}
+
 	return nil
 }
 
-// Leave tells the others that this node leaves. It takes at most a second and a half. Call Kill afterwards.
+// Leave tells the other nodes that this node is shutting down, which takes at most 1.5 seconds. Call Kill afterwards.
 func (m *Members) Leave() {
 	m.ending <- struct{}{}
 	defer func() { <-m.ending }()
-	if !m.ended {
-		m.own.leaving.Store(true)
-		_ = m.list.UpdateNode(time.Second / 2)
-		_ = m.list.Leave(time.Second)
+
+	if m.ended {
+		return
 	}
+
+	m.own.leaving.Store(true)
+	_ = m.list.UpdateNode(time.Second / 2)
+	_ = m.list.Leave(time.Second)
 }
 
-// Kill ends gossip without telling the others.
+// Kill stops gossiping without notifying the other nodes. It is safe to call more than once.
 func (m *Members) Kill() {
 	m.once.Do(func() {
 		close(m.killed)
 		m.wire.close()
 	})
+
 	m.ending <- struct{}{}
 	defer func() { <-m.ending }()
+
 	m.ended = true
 	_ = m.list.Shutdown()
 }
 
-// Join contacts nodes at cluster addresses. It gives memberlist only IP addresses, since memberlist would wait for DNS.
+// Join exchanges gossip with the nodes at the given host:port addresses, and ignores those that it can't reach. It
+// resolves host names itself, because memberlist would block on DNS.
 func (m *Members) Join(addresses []string) {
 	ctx, cancel := context.WithTimeout(m.wire.ctx, time.Second)
 	defer cancel()
-	var ips []string
+
+	var resolved []string
 	for _, address := range addresses {
 		routes, _ := m.wire.port.Resolver().Routes(ctx, address)
 		for _, route := range routes {
-			ips = append(ips, route.String())
+			resolved = append(resolved, route.String())
 		}
 	}
-	if slices.Sort(ips); len(ips) > 0 {
-		_, _ = m.list.Join(slices.Compact(ips))
+	if len(resolved) == 0 {
+		return
 	}
+
+	slices.Sort(resolved)
+	_, _ = m.list.Join(slices.Compact(resolved))
 }
 
-// Alone reports whether this node knows no other live one.
+// Alone reports whether gossip knows of no live node other than this one.
 func (m *Members) Alone() bool { return m.list.NumMembers() < 2 }
 
-// Hint returns what gossip last said of a member, if it has heard of it.
+// Hint returns the latest gossip about a member, or false if this node has never heard of that member.
 func (m *Members) Hint(id model.NodeID) (Hint, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	h, ok := m.hints[id]
-	return h, ok
+
+	hint, ok := m.hints[id]
+	return hint, ok
 }
 
-// NotifyJoin is called by memberlist, under its lock, when a member is alive.
-func (m *Members) NotifyJoin(n *memberlist.Node) { m.set(n, Alive) }
+// NotifyJoin records that a member has joined or is alive again. memberlist calls it while holding its own lock.
+func (m *Members) NotifyJoin(node *memberlist.Node) { m.set(node, Alive) }
 
-// NotifyUpdate is called by memberlist, under its lock, when a member's name or addresses have changed.
-func (m *Members) NotifyUpdate(n *memberlist.Node) { m.set(n, Alive) }
+// NotifyUpdate records a member's changed name or addresses. memberlist calls it while holding its own lock.
+func (m *Members) NotifyUpdate(node *memberlist.Node) { m.set(node, Alive) }
 
-// NotifyLeave is called by memberlist, under its lock, when a member has left or is silent.
-func (m *Members) NotifyLeave(n *memberlist.Node) { m.set(n, Dead) }
+// NotifyLeave records that a member has left or stopped responding. memberlist calls it while holding its own lock.
+func (m *Members) NotifyLeave(node *memberlist.Node) { m.set(node, Dead) }
 
-func (m *Members) set(n *memberlist.Node, state string) {
-	h := Hint{State: state}
-	_ = json.Unmarshal(n.Meta, &h.Meta)
-	if state == Dead && h.Leaving {
-		h.State = Left
+func (m *Members) set(node *memberlist.Node, state string) {
+	hint := Hint{State: state}
+	_ = json.Unmarshal(node.Meta, &hint.Meta)
+	if state == Dead && hint.Leaving {
+		hint.State = Left
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.hints[model.NodeID(n.Name)] = h
+	m.hints[model.NodeID(node.Name)] = hint
 }
 
-// ownMeta is the Meta of this node, as memberlist's Delegate.
+// ownMeta implements memberlist.Delegate. It supplies this node's metadata, and ignores all other callbacks.
 type ownMeta struct {
 	Meta
 	leaving atomic.Bool
@@ -217,7 +251,7 @@ func (m *ownMeta) encode(leaving bool) ([]byte, error) {
 }
 
 func (m *ownMeta) NodeMeta(int) []byte {
-	data, _ := m.encode(m.leaving.Load()) // New has checked it
+	data, _ := m.encode(m.leaving.Load()) // New has already checked that the metadata can be encoded.
 	return data
 }
 

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -16,31 +17,37 @@ import (
 
 const (
 	maxPacket = 65536
-	// encryptedPacket is the first byte of every packet that a member sends: the version of the encryption. memberlist
-	// v0.6.0 doesn't authenticate this byte. If an attacker replays a packet with version 0, memberlist takes the last
-	// byte as the length of padding, and panics. So packets with other versions are dropped. This is needed until
-	// memberlist's pkcs7decode checks the length.
+
+	// encryptedPacket is the encryption version that members send as the first byte of every packet. Packets with any
+	// other version are dropped, because memberlist v0.6.0 doesn't authenticate this byte. If an attacker replayed a
+	// packet with version 0, memberlist would read its last byte as a padding length and panic. The filter can be removed
+	// once memberlist's pkcs7decode checks that length.
 	encryptedPacket = 1
 )
 
-// wire is memberlist's transport: packets use the port's UDP side, streams its gossip protocol.
+// wire implements memberlist's transport on top of the cluster port. Packets use the port's UDP socket, and streams use
+// TLS connections with the gossip protocol.
 type wire struct {
 	port      *transport.Port
 	advertise string
 	hint      func(model.NodeID) (Hint, bool)
 	packets   chan *memberlist.Packet
 	streams   chan net.Conn
-	ctx       context.Context // ends with close
+	ctx       context.Context // canceled by close
 	cancel    context.CancelFunc
 	readers   sync.WaitGroup
 }
 
 func newWire(port *transport.Port, advertise string, hint func(model.NodeID) (Hint, bool)) *wire {
 	w := &wire{
-		port: port, advertise: advertise, hint: hint,
-		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
+		port:      port,
+		advertise: advertise,
+		hint:      hint,
+		packets:   make(chan *memberlist.Packet),
+		streams:   make(chan net.Conn),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
+
 	w.readers.Go(w.readPackets)
 	w.readers.Go(w.acceptStreams)
 	return w
@@ -53,6 +60,7 @@ func (w *wire) close() {
 	w.readers.Wait()
 }
 
+// readPackets passes incoming UDP packets to memberlist until the transport is closed.
 func (w *wire) readPackets() {
 	buf := make([]byte, maxPacket)
 	for {
@@ -63,90 +71,102 @@ func (w *wire) readPackets() {
 		if err != nil || n == 0 || buf[0] != encryptedPacket {
 			continue
 		}
-		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
+
+		packet := &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}
 		select {
-		case w.packets <- p:
+		case w.packets <- packet:
 		case <-w.ctx.Done():
 			return
 		}
 	}
 }
 
+// acceptStreams passes incoming gossip connections to memberlist until the transport is closed.
 func (w *wire) acceptStreams() {
-	lis := w.port.Listener(transport.ProtoGossip)
+	listener := w.port.Listener(transport.ProtoGossip)
 	for {
-		c, err := lis.Accept()
+		conn, err := listener.Accept()
 		if err != nil {
 			return
 		}
+
 		select {
-		case w.streams <- c:
+		case w.streams <- conn:
 		case <-w.ctx.Done():
-			_ = c.Close()
+			_ = conn.Close()
 			return
 		}
 	}
 }
 
-// FinalAdvertiseAddr returns the IP address that memberlist needs. For a name it returns the loopback address, and
-// other nodes use the name, see locate. So the start doesn't wait for DNS, and gossip follows a name that changes.
+// FinalAdvertiseAddr returns the IP address and port that memberlist announces for this node.
+//
+// If the node advertises a host name, the loopback address stands in for it, and peers use the name from the node's
+// metadata instead; see locate. That way startup doesn't wait for DNS, and gossip keeps working when the name's address
+// changes.
 func (w *wire) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	host, number, err := net.SplitHostPort(w.advertise)
+	host, portText, err := net.SplitHostPort(w.advertise)
 	if err != nil {
 		return nil, 0, err
 	}
-	port, err := strconv.Atoi(number)
+
+	port, err := strconv.Atoi(portText)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	if ip := net.ParseIP(host); ip != nil && !ip.IsUnspecified() {
 		return ip, port, nil
 	}
 	return net.IPv4(127, 0, 0, 1), port, nil
 }
 
-// WriteTo sends a packet.
-func (w *wire) WriteTo(b []byte, address string) (time.Time, error) {
+// WriteTo sends a UDP packet to a host:port address, and returns the time at which it was sent.
+func (w *wire) WriteTo(packet []byte, address string) (time.Time, error) {
 	to, err := w.port.Resolver().Route(address)
 	if err != nil {
 		return time.Time{}, err
 	}
-	_, err = w.port.Packets().WriteTo(b, net.UDPAddrFromAddrPort(to))
+
+	_, err = w.port.Packets().WriteTo(packet, net.UDPAddrFromAddrPort(to))
 	return time.Now(), err
 }
 
-// WriteToAddress sends a packet to a member.
-func (w *wire) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
-	return w.WriteTo(b, w.locate(to))
+// WriteToAddress sends a UDP packet to a member, and returns the time at which it was sent.
+func (w *wire) WriteToAddress(packet []byte, to memberlist.Address) (time.Time, error) {
+	return w.WriteTo(packet, w.locate(to))
 }
 
-// DialAddressTimeout opens a stream to a member.
+// DialAddressTimeout opens a gossip connection to a member.
 func (w *wire) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	return w.DialTimeout(w.locate(to), timeout)
 }
 
-// locate returns the address of a member. If the member has given memberlist a loopback address, locate returns the
-// address in its Meta, which may be a name.
+// locate returns the address at which to reach a member. A loopback address may only stand in for a host name, so it is
+// replaced by the address in the member's metadata.
 func (w *wire) locate(to memberlist.Address) string {
 	host, _, _ := net.SplitHostPort(to.Addr)
-	if h, ok := w.hint(model.NodeID(to.Name)); ok && h.Cluster != "" && net.ParseIP(host).IsLoopback() {
-		return h.Cluster
+	hint, ok := w.hint(model.NodeID(to.Name))
+	if ok && hint.Cluster != "" && net.ParseIP(host).IsLoopback() {
+		return hint.Cluster
 	}
+
 	return to.Addr
 }
 
-// PacketCh returns the packets that arrive.
+// PacketCh returns the channel from which memberlist reads incoming UDP packets.
 func (w *wire) PacketCh() <-chan *memberlist.Packet { return w.packets }
 
-// DialTimeout opens a stream to the member at an address.
+// DialTimeout opens a gossip connection to whichever member listens at a host:port address.
 func (w *wire) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, timeout)
 	defer cancel()
+
 	return w.port.Dial(ctx, transport.ProtoGossip, "", address)
 }
 
-// StreamCh returns the streams that other members open.
+// StreamCh returns the channel from which memberlist reads incoming gossip connections.
 func (w *wire) StreamCh() <-chan net.Conn { return w.streams }
 
-// Shutdown does nothing: close ends the transport.
+// Shutdown does nothing, because Members.Kill closes the transport before it shuts memberlist down.
 func (w *wire) Shutdown() error { return nil }
