@@ -1,7 +1,6 @@
 package rotation
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,63 +15,73 @@ import (
 	"pier/internal/wait"
 )
 
-// reportTimeout bounds the wait for members that don't answer.
+// reportTimeout limits how long the Rotator waits for other members to respond.
 const reportTimeout = 2 * time.Second
 
-// Store keeps the rotation in the replicated state.
+// Store keeps the rotation's State in the replicated state.
 type Store interface {
-	// Rotation returns the local state's rotation and its generation, which is 0 when there was none yet.
-	Rotation() (State, uint64, error)
-	// PutRotation replaces the rotation if the stored generation equals was, and returns ErrRotating otherwise.
-	PutRotation(ctx context.Context, next State, was uint64) error
+	// Rotation returns this node's copy of the State and its generation, which changes with every update. The generation
+	// is 0 if the secret has never been rotated.
+	Rotation() (state State, generation uint64, err error)
+	// PutRotation replaces the State if it still has the given generation, and returns ErrRotating otherwise.
+	PutRotation(ctx context.Context, next State, generation uint64) error
 }
 
-// Cluster is what a Rotator needs from its node.
+// Cluster is the part of a cluster node that a Rotator depends on.
 type Cluster interface {
 	// ReadIndex waits until the local state is up to date.
 	ReadIndex(ctx context.Context) error
-	// MembershipError returns an error if this node was removed.
+	// MembershipError returns an error if this node was removed from the cluster.
 	MembershipError() error
-	// Leading reports whether this node leads.
+	// Leading reports whether this node is the leader.
 	Leading() bool
-	// Standalone reports whether this node is the only member, or was recovered.
+	// Standalone reports whether this node is the only member, or has just been recovered.
 	Standalone() bool
-	// CallBegin calls Begin on the leader, again if the leader changes. It passes on ErrRotating and ErrNotReady.
+
+	// CallBegin calls Rotator.Begin on the leader, and retries if the leader changes. It returns ErrRotating and
+	// ErrNotReady without retrying.
 	CallBegin(ctx context.Context, request Request) error
-	// CallAccept calls Accept on a member.
+	// CallAccept calls Rotator.Accept on the given member.
 	CallAccept(ctx context.Context, id model.NodeID, secret []byte) error
-	// Reports asks all members for their secrets and faults. It doesn't set Done.
+	// Reports asks all members which secrets they use, and whether they have a problem. It leaves Member.Done unset.
 	Reports(ctx context.Context) []Member
-	// PutAsLeader stores the result of decide, unless this node has stopped leading. The members don't change
-	// meanwhile. It returns ErrNotReady if a change of members takes too long.
-	PutAsLeader(ctx context.Context, decide func(context.Context) (next State, was uint64, err error)) error
-	// UseSecrets gives secrets to all parts of the node that derive keys from them.
+
+	// PutAsLeader calls decide and stores the State that it returns, while holding back all membership changes. It fails
+	// if this node loses leadership, and returns ErrNotReady if a membership change in progress takes too long.
+	PutAsLeader(ctx context.Context, decide func(context.Context) (next State, generation uint64, err error)) error
+
+	// UseSecrets passes new secrets to all components of the node that derive keys from them.
 	UseSecrets(transport.Secrets) error
-	// Reconnect replaces the connections to other members.
+	// Reconnect replaces the connections to other members with connections that use the current secret.
 	Reconnect()
 }
 
-// Config has the settings of a Rotator.
+// Config holds the settings of a Rotator.
 type Config struct {
-	Secrets  transport.Secrets // as File has them
-	File     string
-	Grace    time.Duration // an old secret is accepted at least for this long after all nodes use the new one
-	Interval time.Duration // between two looks at the state
+	// Secrets are the node's secrets at startup, as read from File.
+	Secrets transport.Secrets
+	// File is the path of the node's secret file.
+	File string
+	// Grace is the minimum time for which an old secret stays valid after all nodes have switched to the new one.
+	Grace time.Duration
+	// Interval is how often Run checks the replicated state.
+	Interval time.Duration
 	Logger   *slog.Logger
-	LogFault func(message string, err error) // is called in each interval while a fault lasts
+	// LogFault logs a problem. It is called at every check while the problem lasts, so it should suppress repetitions.
+	LogFault func(message string, err error)
 }
 
-// Rotator holds the secrets of a node, and takes part in their rotation. Safe for concurrent use.
+// Rotator holds a node's secrets, and takes part in rotating them. It is safe for concurrent use.
 type Rotator struct {
 	cfg      Config
 	store    Store
 	cluster  Cluster
-	changing sync.Mutex // held while the secrets on this node change
+	changing sync.Mutex // serializes changes to this node's secrets
 	inUse    atomic.Pointer[transport.Secrets]
 	fault    atomic.Pointer[error]
 }
 
-// New returns a Rotator that uses cfg.Secrets.
+// New returns a Rotator that starts out with cfg.Secrets. It follows rotations once Run is called.
 func New(cfg Config, store Store, cluster Cluster) *Rotator {
 	r := &Rotator{cfg: cfg, store: store, cluster: cluster}
 	r.inUse.Store(&cfg.Secrets)
@@ -80,303 +89,379 @@ func New(cfg Config, store Store, cluster Cluster) *Rotator {
 	return r
 }
 
-// Secrets returns the secrets that this node uses. The first signs and encrypts, all verify.
+// Secrets returns the secrets that this node currently accepts, starting with the one that it signs with.
 func (r *Rotator) Secrets() transport.Secrets { return *r.inUse.Load() }
 
-// Fault returns the error that keeps this node from following the rotation, or nil.
+// Fault returns the error that keeps this node from following the current rotation, or nil if there is none.
 func (r *Rotator) Fault() error { return *r.fault.Load() }
 
-// State returns the rotation in the local state, and its generation. Before the first rotation, the result names this
-// node's secret, which all members have.
+// State returns this node's copy of the rotation state, and its generation. If the secret has never been rotated, the
+// result lists only this node's secret, which all members share. It fails if the local state can't be read.
 func (r *Rotator) State() (State, uint64, error) {
-	now, generation, err := r.store.Rotation()
-	if len(now.Secrets) == 0 {
-		now.Secrets = []WantedSecret{{Fingerprint: transport.Fingerprint(r.Secrets()[0])}}
+	state, generation, err := r.store.Rotation()
+	if len(state.Secrets) == 0 {
+		state.Secrets = []WantedSecret{{Fingerprint: transport.Fingerprint(r.Secrets()[0])}}
 	}
-	return now, generation, err
+
+	return state, generation, err
 }
 
-// Request starts a rotation. Begun identifies it, so that a repeated request doesn't start another one.
+// Request asks the leader to start a rotation.
 type Request struct {
-	Keep  time.Duration
-	Begun int64 // in milliseconds since 1970
+	// Keep is how long the old secrets should stay valid after all nodes have switched to the new one.
+	Keep time.Duration
+	// Begun is the time of the request, as Unix time in milliseconds. It also identifies the request, so that a retry
+	// doesn't start a second rotation.
+	Begun int64
 }
 
-// Rotate makes a new secret and starts to use it. When all nodes use it, they still accept the older secrets for the
-// duration keep, and at least for Config.Grace. It returns ErrRotating while the nodes switch to the secret of another
-// rotation. It returns ErrNotReady if a member isn't ready, or if too many old secrets are still valid.
+// Rotate starts a rotation to a new random secret, and returns without waiting for it to finish. After all nodes have
+// switched, they accept the old secrets for the duration keep, or for Config.Grace if that is longer.
+//
+// Rotate returns ErrRotating if the nodes are still switching to the secret of an earlier rotation. It returns
+// ErrNotReady if a member isn't ready, or if too many old secrets are still valid.
 func (r *Rotator) Rotate(ctx context.Context, keep time.Duration) error {
 	request := Request{Keep: keep, Begun: time.Now().UnixMilli()}
-	err := r.cluster.CallBegin(ctx, request)
-	if failed := r.cluster.ReadIndex(ctx); failed != nil {
-		return cmp.Or(err, failed)
+	beginErr := r.cluster.CallBegin(ctx, request)
+
+	// Check the outcome even after an error. The rotation may have started, with the response lost and the retry rejected.
+	if err := r.cluster.ReadIndex(ctx); err != nil {
+		if beginErr != nil {
+			return beginErr
+		}
+		return err
 	}
-	if now, _, _ := r.State(); now.Begun == request.Begun {
-		return nil // it began, even if the answer was lost and a second try was refused
+
+	if state, _, _ := r.State(); state.Begun == request.Begun {
+		return nil
 	}
-	return err
+
+	return beginErr
 }
 
-// Begin starts a rotation on the leader. It returns ErrRotating or ErrNotReady, as Rotate does.
+// Begin is the part of Rotate that runs on the leader. It generates the new secret, distributes it, and records the
+// first step. Like Rotate, it returns ErrRotating or ErrNotReady if the rotation can't start.
 func (r *Rotator) Begin(ctx context.Context, request Request) error {
-	return r.advance(ctx, func(now State, members []Member) (State, error) {
-		if now.Step == StepRoll || now.Begun == request.Begun {
-			return now, ErrRotating
+	return r.advance(ctx, func(state State, members []Member) (State, error) {
+		if state.Step == StepRoll || state.Begun == request.Begun {
+			return state, ErrRotating
 		}
-		if len(now.Secrets) >= maxSecrets {
-			return now, fmt.Errorf("%w: too many old secrets are still valid; run `pier cluster secret drop`", ErrNotReady)
+		if len(state.Secrets) >= maxSecrets {
+			return state, fmt.Errorf("%w: too many old secrets are still valid; run `pier cluster secret drop`",
+				ErrNotReady)
 		}
+
 		secret := transport.NewSecret()
-		now.Secrets = append([]WantedSecret{{Fingerprint: transport.Fingerprint(secret)}}, now.Secrets...)
-		now.Step, now.Begun = StepRoll, request.Begun
-		now.Keep = max(request.Keep, r.cfg.Grace).Milliseconds()
-		return now, r.distribute(ctx, members, secret)
+		if err := r.distribute(ctx, members, secret); err != nil {
+			return state, err
+		}
+
+		state.Secrets = append([]WantedSecret{{Fingerprint: transport.Fingerprint(secret)}}, state.Secrets...)
+		state.Step = StepRoll
+		state.Begun = request.Begun
+		state.Keep = max(request.Keep, r.cfg.Grace).Milliseconds()
+		return state, nil
 	})
 }
 
-// advance calls decide with the current rotation, and stores the rotation that decide returns. It returns an error if a
-// member hasn't followed the current rotation, or if this node stops leading. The members don't change meanwhile.
-// CheckJoin refuses a node that joins later without the secrets that it needs.
-func (r *Rotator) advance(ctx context.Context, decide func(now State, members []Member) (State, error)) error {
+// advance calls decide with the current state, and stores the state that it returns. It fails if a member hasn't
+// finished the current step, or if this node loses leadership.
+//
+// No node can miss the step: membership changes are held back while advance runs, and CheckJoin rejects any node that
+// tries to join later without the required secrets.
+func (r *Rotator) advance(ctx context.Context, decide func(state State, members []Member) (State, error)) error {
 	return r.cluster.PutAsLeader(ctx, func(ctx context.Context) (State, uint64, error) {
 		if err := r.cluster.ReadIndex(ctx); err != nil {
 			return State{}, 0, err
 		}
-		now, generation, err := r.State()
+
+		state, generation, err := r.State()
 		if err != nil {
 			return State{}, 0, err
 		}
-		members := r.askMembers(ctx, now)
+
+		members := r.askMembers(ctx, state)
 		if err := checkAllDone(members); err != nil {
 			return State{}, 0, err
 		}
-		next, err := decide(now, members)
+
+		next, err := decide(state, members)
 		return next, generation, err
 	})
 }
 
-// checkAllDone returns an error if a member hasn't followed the rotation.
+// checkAllDone returns ErrNotReady, with a line for each such member, if any members haven't finished the current step.
 func checkAllDone(members []Member) error {
 	var faults []error
-	for _, m := range members {
-		if !m.Done {
-			faults = append(faults, fmt.Errorf("%s: %s", m.Name, m.Fault))
+	for _, member := range members {
+		if !member.Done {
+			faults = append(faults, fmt.Errorf("%s: %s", member.Name, member.Fault))
 		}
 	}
-	if faults == nil {
+	if len(faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w; repair these nodes, or remove them with `pier cluster remove`:\n%w", ErrNotReady,
-		errors.Join(faults...))
+
+	return fmt.Errorf("%w; repair these nodes, or remove them with `pier cluster remove`:\n%w",
+		ErrNotReady, errors.Join(faults...))
 }
 
-// distribute gives a new secret to all members, so that every member accepts it before any member uses it. If the
-// rotation fails after that, the unused secret does no harm, and the next rotation drops it.
+// distribute sends a new secret to all members, so that every member accepts it before any member signs with it. If the
+// rotation fails afterwards, the unused secret does no harm, and the next rotation discards it.
 func (r *Rotator) distribute(ctx context.Context, members []Member, secret []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	var calls sync.WaitGroup
-	for i, m := range members {
+	for i, member := range members {
 		calls.Go(func() {
-			if err := r.cluster.CallAccept(ctx, m.ID, secret); err != nil {
-				members[i].Done, members[i].Fault = false, err.Error()
+			if err := r.cluster.CallAccept(ctx, member.ID, secret); err != nil {
+				members[i].Done = false
+				members[i].Fault = err.Error()
 			}
 		})
 	}
 	calls.Wait()
+
 	return checkAllDone(members)
 }
 
-// Accept adds a new secret after all others. It drops no secret, since another leader may have distributed one a moment
-// ago.
+// Accept makes this node accept a new secret, without signing with it yet. It keeps all existing secrets, even unused
+// ones, because another leader may have just distributed one of them. It fails if the secret is too short or the secret
+// file can't be written.
 func (r *Rotator) Accept(secret []byte) error {
 	if len(secret) < transport.MinSecret {
 		return errors.New("the new secret is too short")
 	}
+
 	r.changing.Lock()
 	defer r.changing.Unlock()
+
 	return r.use(append(slices.Clone(r.Secrets()), secret))
 }
 
-// Drop drops the old secrets after Config.Grace. It returns ErrSecretAlone if there are none, and ErrRotating if the
-// rotation was changed at the same time.
+// Drop shortens the remaining lifetime of the old secrets to Config.Grace. It returns ErrSecretAlone if there are no
+// old secrets, and ErrRotating if the rotation state was changed concurrently.
 func (r *Rotator) Drop(ctx context.Context) error {
 	if err := r.cluster.ReadIndex(ctx); err != nil {
 		return err
 	}
-	now, generation, err := r.State()
+
+	state, generation, err := r.State()
 	if err != nil {
 		return err
 	}
-	if len(now.Secrets) < 2 {
+	if len(state.Secrets) < 2 {
 		return ErrSecretAlone
 	}
-	now.Secrets = slices.Clone(now.Secrets)
-	now.Keep = r.cfg.Grace.Milliseconds()
-	if now.Step != StepRoll {
-		now.expireOld(time.Now().Add(r.cfg.Grace))
+
+	// During StepRoll some nodes still sign with an old secret, so the grace period starts only with the next step.
+	state.Secrets = slices.Clone(state.Secrets)
+	state.Keep = r.cfg.Grace.Milliseconds()
+	if state.Step != StepRoll {
+		state.expireOld(time.Now().Add(r.cfg.Grace))
 	}
-	return r.store.PutRotation(ctx, now, generation)
+
+	return r.store.PutRotation(ctx, state, generation)
 }
 
-// Run follows the rotation in the state until ctx ends. It waits until the state is up to date: a node that replays its
-// log finds older rotations there, which don't name the newest secret. Until then, the others accept this node's
-// secrets.
+// Run keeps this node's secrets in line with the replicated state until ctx is canceled. On the leader, it also starts
+// each step of a rotation when it is due. Run logs errors and retries, and always returns nil.
 func (r *Rotator) Run(ctx context.Context) error {
-	upToDate := false
-	var followed uint64 // generation
-	var asked time.Time
+	var (
+		caughtUp           bool
+		followedGeneration uint64
+		lastStepAttempt    time.Time
+	)
+
 	wait.Every(ctx, r.cfg.Interval, func() {
-		upToDate = upToDate || r.cluster.ReadIndex(ctx) == nil
-		if !upToDate || r.cluster.MembershipError() != nil {
+		// A node that is still replaying its log would see old rotations, which don't list the newest secret. Waiting is
+		// safe, because the other members accept this node's secrets in the meantime.
+		if !caughtUp {
+			caughtUp = r.cluster.ReadIndex(ctx) == nil
+		}
+		if !caughtUp || r.cluster.MembershipError() != nil {
 			return
 		}
-		now, generation, err := r.State()
-		if r.lostSecret(now) {
-			now = startWith(r.Secrets())
-			err = r.store.PutRotation(ctx, now, generation)
-		} else if err == nil {
-			err = r.follow(now)
-		}
+
+		state, generation, err := r.reconcile(ctx)
 		r.fault.Store(&err)
 		if err != nil {
 			r.cfg.LogFault("can't follow the rotation of the cluster's secret", err)
 			return
 		}
-		if generation != followed && now.Step != StepRoll {
-			r.cluster.Reconnect() // the connections use the old secret
+
+		if generation != followedGeneration && state.Step != StepRoll {
+			r.cluster.Reconnect() // The open connections may have been authenticated with an old secret.
 		}
-		followed = generation
-		if _, due := now.next(time.Now()); due && r.cluster.Leading() && time.Since(asked) > r.cfg.Interval {
-			asked = time.Now()
-			if err := r.startStep(ctx, now); err != nil {
+		followedGeneration = generation
+
+		_, stepIsDue := state.next(time.Now())
+		if stepIsDue && r.cluster.Leading() && time.Since(lastStepAttempt) > r.cfg.Interval {
+			lastStepAttempt = time.Now()
+			if err := r.startStep(ctx, state); err != nil {
 				r.cfg.LogFault("the rotation of the cluster's secret can't go on yet", err)
 			}
 		}
 	})
+
 	return nil
 }
 
-// startStep starts the next step if every member has finished the current one.
-func (r *Rotator) startStep(ctx context.Context, now State) error {
-	// Ask the members before advance, which blocks membership changes: the operator must be able to remove a member
-	// that doesn't answer.
-	if err := checkAllDone(r.askMembers(ctx, now)); err != nil {
+// reconcile makes this node's secrets and the replicated state agree. It normally changes the secrets, but a standalone
+// node that can't do so overwrites the state instead. It returns the resulting state and the generation that it read.
+func (r *Rotator) reconcile(ctx context.Context) (State, uint64, error) {
+	state, generation, err := r.State()
+	if r.lostSecret(state) {
+		state = startWith(r.Secrets())
+		return state, generation, r.store.PutRotation(ctx, state, generation)
+	}
+	if err != nil {
+		return state, generation, err
+	}
+
+	return state, generation, r.follow(state)
+}
+
+// startStep starts the next step of the rotation if every member has finished the current one.
+func (r *Rotator) startStep(ctx context.Context, state State) error {
+	// advance makes the same check, but blocks membership changes while it waits. Checking here first lets the operator
+	// remove a member that doesn't respond.
+	if err := checkAllDone(r.askMembers(ctx, state)); err != nil {
 		return err
 	}
-	return r.advance(ctx, func(now State, _ []Member) (State, error) {
-		next, due := now.next(time.Now())
+
+	return r.advance(ctx, func(latest State, _ []Member) (State, error) {
+		next, due := latest.next(time.Now())
 		if !due {
-			return now, ErrRotating // another leader was faster
+			return latest, ErrRotating // Another leader has already started the step.
 		}
 		return next, nil
 	})
 }
 
-// follow makes this node use the secrets of a rotation.
-func (r *Rotator) follow(now State) error {
+// follow makes this node use the secrets that state lists.
+func (r *Rotator) follow(state State) error {
 	r.changing.Lock()
 	defer r.changing.Unlock()
-	if now.SatisfiedBy(r.Secrets().Fingerprints()) {
+
+	if state.SatisfiedBy(r.Secrets().Fingerprints()) {
 		return nil
 	}
-	list, err := now.selectFrom(r.Secrets())
-	if err == nil {
-		err = r.use(list)
-	}
-	if err == nil {
-		signs := now.Secrets[0].Fingerprint
-		r.cfg.Logger.Info("the cluster's secrets have changed", "step", now.Step, "signs", signs, "accepted", len(list))
-	}
-	return err
-}
 
-// use stores secrets and puts them in use. It writes the file first: if the node crashes at any point, the other nodes
-// accept the secrets in its file.
-func (r *Rotator) use(list transport.Secrets) error {
-	if err := transport.SaveSecrets(r.cfg.File, list); err != nil {
-		const text = "its secret file %s can't be replaced (%w); " +
-			"put it in a directory where the node can write, and don't mount it as a single file"
-		return fmt.Errorf(text, r.cfg.File, err)
+	secrets, err := state.selectFrom(r.Secrets())
+	if err != nil {
+		return err
 	}
-	if err := r.cluster.UseSecrets(list); err != nil {
-		return fmt.Errorf("use the new secrets: %w", err)
+	if err := r.use(secrets); err != nil {
+		return err
 	}
-	r.inUse.Store(&list)
+
+	r.cfg.Logger.Info("the cluster's secrets have changed",
+		"step", state.Step, "signs", state.Secrets[0].Fingerprint, "accepted", len(secrets))
 	return nil
 }
 
-// lostSecret reports whether the secrets of a single or recovered node don't match the state. No other node can supply
-// them, so it keeps its own.
-func (r *Rotator) lostSecret(now State) bool {
-	return r.cluster.Standalone() && !now.isCurrent(r.Secrets())
+// use saves secrets to the secret file and then starts using them. In this order, a node that crashes at any point
+// restarts with secrets that the other nodes accept. The caller must hold r.changing.
+func (r *Rotator) use(secrets transport.Secrets) error {
+	if err := transport.SaveSecrets(r.cfg.File, secrets); err != nil {
+		return fmt.Errorf("its secret file %s can't be replaced (%w); "+
+			"put it in a directory where the node can write, and don't mount it as a single file", r.cfg.File, err)
+	}
+
+	if err := r.cluster.UseSecrets(secrets); err != nil {
+		return fmt.Errorf("use the new secrets: %w", err)
+	}
+
+	r.inUse.Store(&secrets)
+	return nil
 }
 
-// CheckJoin returns ErrRotating if a new node lacks one of the cluster's secrets. The node couldn't get that
-// secret later: a secret is sent only when its rotation begins. If self is set, this node is changing its address.
+// lostSecret reports whether this is a standalone node whose secrets don't match the state. No other node can supply
+// the missing secrets, so such a node carries on with the ones that it has.
+func (r *Rotator) lostSecret(state State) bool {
+	return r.cluster.Standalone() && !state.isCurrent(r.Secrets())
+}
+
+// CheckJoin returns ErrRotating if a joining node, whose secrets have the given fingerprints, lacks one of the
+// cluster's secrets. The node could never get that secret later, because a secret is distributed only when its rotation
+// begins. self is true if the request comes from this node, to change its own address.
 func (r *Rotator) CheckJoin(self bool, fingerprints []string) error {
-	now, _, err := r.State()
-	if !self && r.lostSecret(now) {
-		return ErrRotating // until Run has replaced the rotation
+	state, _, err := r.State()
+	if !self && r.lostSecret(state) {
+		return ErrRotating // The join can be retried once Run has recorded this node's own secrets in the state.
 	}
-	for _, s := range now.Secrets {
-		if err == nil && !slices.Contains(fingerprints, s.Fingerprint) {
-			const text = "%w; the new node lacks a secret: give it a new invite or a member's secret file"
-			err = fmt.Errorf(text, ErrRotating)
+	if err != nil {
+		return err
+	}
+
+	for _, secret := range state.Secrets {
+		if !slices.Contains(fingerprints, secret.Fingerprint) {
+			return fmt.Errorf("%w; the new node lacks a secret: give it a new invite or a member's secret file",
+				ErrRotating)
 		}
 	}
-	return err
+
+	return nil
 }
 
-// SecretsForInvite returns the secrets that an invited node gets. It returns ErrRotating while some members don't use
-// the newest one, so that an invite from before the rotation can't give a node the new secret.
+// SecretsForInvite returns the secrets to hand to an invited node. It returns ErrRotating while members are still
+// switching to a new secret, so that an invite from before the rotation can't be used to obtain that secret.
 func (r *Rotator) SecretsForInvite() (transport.Secrets, error) {
-	now, _, err := r.State()
+	state, _, err := r.State()
 	if err != nil {
 		return nil, err
 	}
-	if now.Step == StepRoll || !now.SatisfiedBy(r.Secrets().Fingerprints()) {
+
+	if state.Step == StepRoll || !state.SatisfiedBy(r.Secrets().Fingerprints()) {
 		return nil, ErrRotating
 	}
-	return now.selectFrom(r.Secrets())
+
+	return state.selectFrom(r.Secrets())
 }
 
-// Status says how far a rotation is.
+// Status describes the progress of a rotation across the cluster.
 type Status struct {
 	State
-	Waits bool // the next step waits for the nodes that aren't done
+	Waits bool // whether the next step is due, and only waits for all nodes to finish the current one
 	Nodes []Member
 }
 
-// Member says whether a member has followed the rotation.
+// Member describes the progress of a rotation on one member.
 type Member struct {
 	ID      model.NodeID
 	Name    string
-	Done    bool
-	Secrets []string // fingerprints, in use; none if the member doesn't answer
-	Fault   string
+	Done    bool     // whether the member has finished the current step
+	Secrets []string // fingerprints of the member's secrets; empty if it didn't respond
+	Fault   string   // what keeps the member from finishing the step, if anything
 }
 
-// Status returns the rotation, and how far every member has followed it. It takes at most two seconds.
+// Status returns the rotation state and the progress of every member. It waits at most two seconds for the members, and
+// fails only if the local state can't be read.
 func (r *Rotator) Status(ctx context.Context) (Status, error) {
-	now, _, err := r.State()
+	state, _, err := r.State()
 	if err != nil {
 		return Status{}, err
 	}
-	_, waits := now.next(time.Now())
-	return Status{State: now, Waits: waits, Nodes: r.askMembers(ctx, now)}, nil
+
+	_, stepIsDue := state.next(time.Now())
+	return Status{State: state, Waits: stepIsDue, Nodes: r.askMembers(ctx, state)}, nil
 }
 
-// askMembers asks every member how far it has followed a rotation.
-func (r *Rotator) askMembers(ctx context.Context, now State) []Member {
+// askMembers asks every member for its secrets, and marks those members as done whose secrets satisfy state.
+func (r *Rotator) askMembers(ctx context.Context, state State) []Member {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	members := r.cluster.Reports(ctx)
 	for i := range members {
-		m := &members[i]
-		if m.Done = now.SatisfiedBy(m.Secrets); !m.Done {
-			m.Fault = cmp.Or(m.Fault, "it uses other secrets")
+		member := &members[i]
+		member.Done = state.SatisfiedBy(member.Secrets)
+		if !member.Done && member.Fault == "" {
+			member.Fault = "it uses other secrets"
 		}
 	}
+
 	return members
 }

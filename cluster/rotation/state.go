@@ -9,121 +9,160 @@ import (
 	"pier/cluster/transport"
 )
 
-// The steps of a rotation. Each begins when every member has finished the one before.
+// These are the steps of a rotation. Each step begins when every member has finished the previous one.
 const (
-	StepRoll = "roll" // all members use the new secret
-	StepKeep = "keep" // older secrets are accepted until they expire
-	StepDone = "done" // the older secrets are dropped
+	StepRoll = "roll" // The members switch to signing with the new secret.
+	StepKeep = "keep" // The members keep accepting the old secrets until those expire.
+	StepDone = "done" // The members drop the old secrets.
 )
 
 const (
-	// maxSecrets bounds the accepted secrets: with each of them, the certificate chain for clients gets longer.
+	// maxSecrets limits how many secrets can be valid at once, because each one lengthens the certificate chain that nodes
+	// present to clients.
 	maxSecrets = 4
-	// maxDropped bounds the fingerprints of dropped secrets. Only a node that joins with an old secret file needs them.
+	// maxDropped limits how many fingerprints of dropped secrets are remembered. They only matter to a node that joins
+	// with an old secret file.
 	maxDropped = 32
+	// maxTokenLifetime is the longest time for which a login token, which is signed with a secret, can be valid.
+	maxTokenLifetime = 30 * 24 * time.Hour
 )
 
-// Errors that callers can recognize with errors.Is.
 var (
+	// ErrRotating means that the operation conflicts with a rotation that is in progress.
 	ErrRotating = errors.New("the cluster's secret is being replaced; " +
 		"try again when `pier cluster secret status` reports that all nodes use the new one")
+	// ErrSecretAlone is returned by Drop if the cluster has only its current secret.
 	ErrSecretAlone = errors.New("there is no old secret to drop")
-	// ErrNotReady comes with the reasons, such as the members that don't answer.
+	// ErrNotReady means that a rotation can't start or advance. It is wrapped with the reason, such as a list of the
+	// members that don't respond.
 	ErrNotReady = errors.New("the cluster's secret can't be replaced now")
 )
 
-// State is the replicated state of the cluster's secrets. It has their fingerprints, never a secret.
+// State is the replicated record of which secrets the members should use. It identifies secrets only by fingerprint.
 type State struct {
-	Step  string `json:"step"`
-	Begun int64  `json:"begun"` // in milliseconds since 1970
-	// Secrets are in the order of each member's file: the first signs and encrypts, all verify.
+	Step string `json:"step"`
+	// Begun is when the latest rotation was requested, as Unix time in milliseconds.
+	Begun int64 `json:"begun"`
+	// Secrets lists the valid secrets in the order in which members store them. The first is used to sign and encrypt.
 	Secrets []WantedSecret `json:"secrets"`
-	// Dropped are the fingerprints of secrets that members must forget.
+	// Dropped holds the fingerprints of expired secrets, which members must delete.
 	Dropped []string `json:"dropped,omitempty"`
-	// Keep is how long older secrets are accepted after all members use the new one, in milliseconds.
+	// Keep is how long old secrets stay valid after all members have switched to the new one, in milliseconds.
 	Keep int64 `json:"keep"`
 }
 
-// WantedSecret is a secret that members accept.
+// WantedSecret identifies a secret that all members should accept.
 type WantedSecret struct {
 	Fingerprint string `json:"fingerprint"`
-	Until       int64  `json:"until,omitempty"` // in milliseconds since 1970; 0 if it has no end yet
+	// Until is when the secret expires, as Unix time in milliseconds. It is 0 if no expiry has been set.
+	Until int64 `json:"until,omitempty"`
 }
 
-// SatisfiedBy reports whether a node with these secrets has nothing to change. The node may also have a secret that the
-// rotation doesn't name yet: the next rotation is stored only after all members have its secret.
-func (r State) SatisfiedBy(fingerprints []string) bool {
-	return len(fingerprints) > 0 && fingerprints[0] == r.Secrets[0].Fingerprint &&
-		!slices.ContainsFunc(r.Dropped, func(d string) bool { return slices.Contains(fingerprints, d) })
+// SatisfiedBy reports whether a node whose secrets have these fingerprints is up to date: it signs with the right
+// secret, and has none of the dropped ones. Additional secrets are allowed, because the secret of the next rotation is
+// distributed before the state mentions it.
+func (s State) SatisfiedBy(fingerprints []string) bool {
+	if len(fingerprints) == 0 || fingerprints[0] != s.Secrets[0].Fingerprint {
+		return false
+	}
+
+	for _, dropped := range s.Dropped {
+		if slices.Contains(fingerprints, dropped) {
+			return false
+		}
+	}
+
+	return true
 }
 
-// selectFrom returns those of a node's secrets that the rotation names, in its order. It returns an error if the node
-// lacks one of them.
-func (r State) selectFrom(have transport.Secrets) (transport.Secrets, error) {
-	var out transport.Secrets
-	for _, s := range r.Secrets {
-		secret, ok := have.Find(s.Fingerprint)
+// selectFrom picks the secrets that the state lists from a node's own secrets, and returns them in the state's order.
+// It fails if the node lacks one of them.
+func (s State) selectFrom(own transport.Secrets) (transport.Secrets, error) {
+	var selected transport.Secrets
+	for _, wanted := range s.Secrets {
+		secret, ok := own.Find(wanted.Fingerprint)
 		if !ok {
-			return nil, fmt.Errorf("this node lacks the secret %s; copy another node's secret file", s.Fingerprint)
+			return nil, fmt.Errorf("this node lacks the secret %s; copy another node's secret file", wanted.Fingerprint)
 		}
-		out = append(out, secret)
+		selected = append(selected, secret)
 	}
-	return out, nil
+
+	return selected, nil
 }
 
-// isCurrent reports whether a node with these secrets can follow the rotation in its state. It can't if the node has
-// lost a secret, or if the state is older than the node's first secret.
-func (r State) isCurrent(own transport.Secrets) bool {
-	wanted, _ := r.selectFrom(own)
-	_, ok := wanted.Find(transport.Fingerprint(own[0]))
-	return ok
+// isCurrent reports whether the state is consistent with a node's own secrets. It isn't if the node has lost one of the
+// listed secrets, or if the state predates the secret that the node signs with.
+func (s State) isCurrent(own transport.Secrets) bool {
+	selected, err := s.selectFrom(own)
+	if err != nil {
+		return false
+	}
+
+	_, listsSigningSecret := selected.Find(transport.Fingerprint(own[0]))
+	return listsSigningSecret
 }
 
-// startWith returns the rotation of a node that goes on with its own secrets. All except the first expire after 30
-// days, the longest lifetime of a login.
+// startWith returns a new State that adopts a node's own secrets. All but the first expire after maxTokenLifetime.
 func startWith(own transport.Secrets) State {
-	r := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: (30 * 24 * time.Hour).Milliseconds()}
-	for _, f := range own.Fingerprints() {
-		r.Secrets = append(r.Secrets, WantedSecret{Fingerprint: f})
+	state := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: maxTokenLifetime.Milliseconds()}
+	for _, fingerprint := range own.Fingerprints() {
+		state.Secrets = append(state.Secrets, WantedSecret{Fingerprint: fingerprint})
 	}
-	return r
+
+	return state
 }
 
-// next returns the rotation after the next step, or false if that step isn't due. The caller checks that every member
-// has finished the current step.
-func (r State) next(now time.Time) (State, bool) {
-	r.Secrets, r.Dropped = slices.Clone(r.Secrets), slices.Clone(r.Dropped)
-	switch r.Step {
+// next returns the state after the rotation's next step, or false if no step is due at the given time. The caller must
+// check that every member has finished the current step.
+func (s State) next(now time.Time) (State, bool) {
+	s.Secrets = slices.Clone(s.Secrets)
+	s.Dropped = slices.Clone(s.Dropped)
+
+	switch s.Step {
 	case StepRoll:
-		r.expireOld(now.Add(time.Duration(r.Keep) * time.Millisecond))
-		r.Step = StepKeep
+		s.expireOld(now.Add(time.Duration(s.Keep) * time.Millisecond))
+		s.Step = StepKeep
+		return s, true
+
 	case StepKeep:
-		before := len(r.Secrets)
-		r.Secrets = slices.DeleteFunc(r.Secrets, func(s WantedSecret) bool {
-			expired := s.Until != 0 && s.Until <= now.UnixMilli()
-			if expired {
-				r.Dropped = append(r.Dropped, s.Fingerprint)
-			}
-			return expired
-		})
-		if len(r.Secrets) == before && before > 1 {
-			return r, false
+		droppedAny := s.dropExpired(now)
+		if !droppedAny && len(s.Secrets) > 1 {
+			return s, false
 		}
-		r.Dropped = r.Dropped[max(0, len(r.Dropped)-maxDropped):]
-		if len(r.Secrets) == 1 {
-			r.Step = StepDone
+
+		s.Dropped = s.Dropped[max(0, len(s.Dropped)-maxDropped):]
+		if len(s.Secrets) == 1 {
+			s.Step = StepDone
 		}
+		return s, true
+
 	default:
-		return r, false
+		return s, false
 	}
-	return r, true
 }
 
-// expireOld makes all secrets except the first expire at the given time, unless they expire earlier.
-func (r *State) expireOld(at time.Time) {
-	for i := range r.Secrets {
-		if s := &r.Secrets[i]; i > 0 && (s.Until == 0 || s.Until > at.UnixMilli()) {
-			s.Until = at.UnixMilli()
+// dropExpired moves the expired secrets from s.Secrets to s.Dropped, and reports whether there were any.
+func (s *State) dropExpired(now time.Time) (droppedAny bool) {
+	expired := func(secret WantedSecret) bool { return secret.Until != 0 && secret.Until <= now.UnixMilli() }
+
+	for _, secret := range s.Secrets {
+		if expired(secret) {
+			s.Dropped = append(s.Dropped, secret.Fingerprint)
+			droppedAny = true
+		}
+	}
+
+	s.Secrets = slices.DeleteFunc(s.Secrets, expired)
+	return droppedAny
+}
+
+// expireOld makes all secrets except the first expire at the deadline, unless they already expire sooner.
+func (s *State) expireOld(deadline time.Time) {
+	until := deadline.UnixMilli()
+	for i := 1; i < len(s.Secrets); i++ {
+		secret := &s.Secrets[i]
+		if secret.Until == 0 || secret.Until > until {
+			secret.Until = until
 		}
 	}
 }
