@@ -1,4 +1,4 @@
-// Package records keeps what the cluster knows about itself in the replicated state: its nodes, its invites, its ID,
-// and the rotation of its secret. Package cluster doesn't know the commands of fsm; it uses this package through
-// cluster.Metadata.
+// Package records stores the cluster's own metadata in the replicated state: its ID, nodes, invites and replication
+// settings, and the progress of secret rotation. It exists so that package cluster doesn't have to know the commands of
+// package fsm. Start reading at Records, which implements cluster.Metadata.
 package records

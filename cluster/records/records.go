@@ -13,59 +13,79 @@ import (
 	"pier/internal/model"
 )
 
-// Log proposes commands. images.Proposer implements it.
+// Log commits commands to the replicated log. It is implemented by images.Proposer.
 type Log interface {
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
 }
 
-// Records implements cluster.Metadata. Methods with a context return model.ErrUnavailable if no leader decides in time.
+// Records implements cluster.Metadata on top of package fsm. The methods that take a context propose a command, and
+// return model.ErrUnavailable if no leader commits it in time. The other methods read the local state.
 type Records struct {
 	State *fsm.State
 	Log   Log
-	// DefaultCapacity says that this node's capacity is derived from its disk's size, see fsm.BootNode.
+	// DefaultCapacity is true if this node's capacity wasn't configured, but derived from the size of its disk.
 	DefaultCapacity bool
-	// Booted is called when the state has recorded a start of this node. Boot returns its error.
+	// Booted is called after this node's start has been recorded. If it fails, Boot returns its error.
 	Booted func(context.Context) error
 }
 
-// Boot records a start of this node. It returns cluster.ErrOutdatedDisk if the state knows a later one.
-func (r Records) Boot(ctx context.Context, n model.Node) error {
+// Boot records that this node has started, and then calls r.Booted. It returns cluster.ErrOutdatedDisk if the state
+// already has a later start of this node.
+func (r Records) Boot(ctx context.Context, node model.Node) error {
 	_, err := r.Log.Propose(ctx, fsm.BootNode{
-		ID: n.ID, Name: n.Name, API: n.API, Cluster: n.Cluster, Version: n.Version, Epoch: n.Epoch, Nonce: n.Nonce,
-		Level: fsm.Level, Zone: n.Zone, Capacity: n.Capacity, DefaultCapacity: r.DefaultCapacity, NonVoter: n.NonVoter,
+		ID:              node.ID,
+		Name:            node.Name,
+		API:             node.API,
+		Cluster:         node.Cluster,
+		Version:         node.Version,
+		Epoch:           node.Epoch,
+		Nonce:           node.Nonce,
+		Level:           fsm.Level,
+		Zone:            node.Zone,
+		Capacity:        node.Capacity,
+		DefaultCapacity: r.DefaultCapacity,
+		NonVoter:        node.NonVoter,
 	})
-	if _, used := errors.AsType[*fsm.EpochError](err); used || errors.Is(err, fsm.ErrStale) {
+
+	_, epochReused := errors.AsType[*fsm.EpochError](err)
+	if epochReused || errors.Is(err, fsm.ErrStale) {
 		return cluster.ErrOutdatedDisk
 	}
 	if err != nil {
 		return err
 	}
+
 	return r.Booted(ctx)
 }
 
-// Nodes lists the nodes that have started in this cluster.
+// Nodes returns the records of the nodes that have started in this cluster. It fails if the state can't be read.
 func (r Records) Nodes() ([]model.Node, error) { return r.State.Nodes() }
 
-// Forget removes the record of a node.
+// Forget deletes the record of a node. It returns model.ErrUnavailable if no leader commits the change in time.
 func (r Records) Forget(ctx context.Context, id model.NodeID) error {
 	_, err := r.Log.Propose(ctx, fsm.ForgetNode{ID: id})
 	return err
 }
 
-// Mark records whether a node is away or draining.
+// Mark records whether a node is away (down for longer than the repair delay), and whether it is drained. It returns
+// model.ErrUnavailable if no leader commits the change in time.
 func (r Records) Mark(ctx context.Context, id model.NodeID, away, draining bool) error {
 	_, err := r.Log.Propose(ctx, fsm.MarkNode{ID: id, Away: away, Draining: draining})
 	return err
 }
 
-// CreateInvite stores the hash of an invite's key.
+// CreateInvite stores the hash of an invite's key, along with its expiry time and who created it. It returns
+// model.ErrUnavailable if no leader commits the change in time.
 func (r Records) CreateInvite(ctx context.Context, hash []byte, expires time.Time, by model.Inviter) error {
-	lifetime := uint64(max(time.Until(expires).Milliseconds(), 0)) // the leader's clock may differ
+	// The command carries a duration instead of a time, because the leader's clock may differ from this node's.
+	lifetime := uint64(max(time.Until(expires).Milliseconds(), 0))
+
 	_, err := r.Log.Propose(ctx, fsm.CreateInvite{Hash: hash, Lifetime: lifetime, By: by})
 	return err
 }
 
-// RedeemInvite uses an invite up. The errors are cluster.ErrTokenExpired and cluster.ErrTokenUsed.
+// RedeemInvite consumes an invite, so that it can't be used again. It returns cluster.ErrTokenExpired if the invite has
+// expired, and cluster.ErrTokenUsed if it is unknown or has already been used.
 func (r Records) RedeemInvite(ctx context.Context, hash []byte) error {
 	_, err := r.Log.Propose(ctx, fsm.RedeemInvite{Hash: hash})
 	switch {
@@ -74,65 +94,76 @@ func (r Records) RedeemInvite(ctx context.Context, hash []byte) error {
 	case errors.Is(err, fsm.ErrInviteUnknown):
 		return cluster.ErrTokenUsed
 	}
+
 	return err
 }
 
-// Invited reports whether an invite is open.
+// Invited reports whether an unused invite with this hash exists. It fails if the state can't be read.
 func (r Records) Invited(hash []byte) (bool, error) { return r.State.HasInvite(hash) }
 
-// rotationName names the only document of kind rotation.
+// rotationName is the name of the document that stores the progress of secret rotation.
 const rotationName = "secret"
 
-// Rotation returns the progress of the secret's rotation, and its generation.
+// Rotation returns the progress of secret rotation and the generation of that record, or zero values if the secret has
+// never been rotated. It fails if the record can't be read or decoded.
 func (r Records) Rotation() (rotation.State, uint64, error) {
-	var out rotation.State
-	d, found, err := r.State.Document(fsm.KindRotation, rotationName)
+	doc, found, err := r.State.Document(fsm.KindRotation, rotationName)
 	if err != nil || !found {
-		return out, 0, err
+		return rotation.State{}, 0, err
 	}
-	if err := json.Unmarshal(d.Body, &out); err != nil {
-		return out, 0, fmt.Errorf("read the progress of the secret rotation: %w", err)
+
+	var state rotation.State
+	if err := json.Unmarshal(doc.Body, &state); err != nil {
+		return state, 0, fmt.Errorf("read the progress of the secret rotation: %w", err)
 	}
-	return out, d.Generation, nil
+
+	return state, doc.Generation, nil
 }
 
-// PutRotation stores the progress. It returns rotation.ErrRotating if its generation is no longer was.
-func (r Records) PutRotation(ctx context.Context, next rotation.State, was uint64) error {
+// PutRotation stores the progress of secret rotation, provided that the stored record still has the given generation.
+// Otherwise it returns rotation.ErrRotating.
+func (r Records) PutRotation(ctx context.Context, next rotation.State, generation uint64) error {
 	body, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
+
 	doc := fsm.Document{Kind: fsm.KindRotation, Name: rotationName, Body: body}
-	if _, err = r.Log.Propose(ctx, fsm.PutDocument{Document: doc, Expected: was}); fsm.IsDocumentConflict(err) {
+	_, err = r.Log.Propose(ctx, fsm.PutDocument{Document: doc, Expected: generation})
+	if fsm.IsDocumentConflict(err) {
 		return rotation.ErrRotating
 	}
+
 	return err
 }
 
-// SetClusterID gives the cluster its ID, unless it has one.
+// SetClusterID sets the ID of the cluster, unless it already has one. It returns model.ErrUnavailable if no leader
+// commits the change in time.
 func (r Records) SetClusterID(ctx context.Context, id string) error {
 	_, err := r.Log.Propose(ctx, fsm.SetSetting{Key: fsm.SettingClusterID, Value: id})
 	return err
 }
 
-// ClusterID returns the ID of the cluster, or "" if it has none yet.
+// ClusterID returns the ID of the cluster, or "" if it hasn't been set yet. It fails if the state can't be read.
 func (r Records) ClusterID() (string, error) { return r.State.Setting(fsm.SettingClusterID) }
 
-// Replication returns the cluster's replication settings, or false if it has none yet.
+// Replication returns the cluster's replication settings, or false if they haven't been decided yet.
 func (r Records) Replication() (model.Replication, bool) { return r.State.Replication() }
 
-// SetReplication replaces the cluster's replication settings.
+// SetReplication replaces the cluster's replication settings. It returns model.ErrUnavailable if no leader commits the
+// change in time.
 func (r Records) SetReplication(ctx context.Context, settings model.Replication) error {
 	_, err := r.Log.Propose(ctx, fsm.SetReplication{Settings: settings})
 	return err
 }
 
-// RecordedFlags returns the flags that a node has last recorded, or false if it has recorded none.
+// RecordedFlags returns the replication flags that a node recorded last, or false if it has never recorded any.
 func (r Records) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool) {
 	return r.State.RecordedFlags(id)
 }
 
-// RecordFlags records a node's flags, see fsm.RecordFlags.
+// RecordFlags records a node's --replicas and --write-quorum flags, which may change the cluster's settings; see
+// fsm.RecordFlags. It returns model.ErrUnavailable if no leader commits the change in time.
 func (r Records) RecordFlags(
 	ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool,
 ) error {
