@@ -26,10 +26,11 @@ import (
 	"pier/test/kit/wait"
 )
 
+// testTimeout is how long a test waits for anything before it fails.
 const testTimeout = time.Minute
 
-// testCluster is a set of nodes with one secret on one network. The tests use unexported parts of Cluster, so they
-// can't import package harness, which imports this package.
+// testCluster is a set of nodes that share a secret and an in-memory network. The tests can't use package harness
+// instead: they need unexported parts of this package, which harness imports.
 type testCluster struct {
 	t        testing.TB
 	secrets  transport.Secrets
@@ -38,25 +39,24 @@ type testCluster struct {
 	nodes    []*testNode
 
 	raftTimeout time.Duration
-	// cfg changes the settings of all nodes. The cfg of a node comes after it.
+	// cfg, if set, edits the Config of every node. A node's own cfg function is applied afterwards.
 	cfg func(*Config)
-	// proposing is called before a step of a rotation is proposed, and proposed after it.
+	// proposing and proposed are hooks that run before and after a step of a secret rotation is proposed.
 	proposing atomic.Pointer[func(next rotation.State) error]
 	proposed  atomic.Pointer[func(next rotation.State)]
 }
 
 func newTestCluster(t testing.TB) *testCluster {
-	h := &testCluster{
+	return &testCluster{
 		t:           t,
 		secrets:     transport.Secrets{transport.NewSecret()},
 		net:         faultnet.New(),
 		replicas:    &fakeReplicas{only: map[model.NodeID][]digest.Digest{}},
 		raftTimeout: time.Second,
 	}
-	return h
 }
 
-// testNode is a node. Its disk survives restarts.
+// testNode is one node of a testCluster. It keeps its data directory and its state across restarts.
 type testNode struct {
 	testCluster *testCluster
 	t           testing.TB
@@ -66,8 +66,8 @@ type testNode struct {
 	cfg         func(*Config)
 	secrets     transport.Secrets
 	state       *mapState
-	logReleased atomic.Pointer[chan struct{}] // see hangLog
-	readOnly    atomic.Bool                   // the disk refuses writes to the log
+	logReleased atomic.Pointer[chan struct{}] // if set, writes to the Raft log block until the channel is closed
+	readOnly    atomic.Bool                   // if true, writes to the Raft log fail as on a read-only disk
 
 	cluster *Cluster
 	cancel  context.CancelFunc
@@ -75,29 +75,41 @@ type testNode struct {
 	fatal   chan error
 }
 
-// newNode returns a node with a port of its own. It isn't started.
+// newNode adds a node with its own address and data directory, but doesn't start it. edit may be nil.
 func (h *testCluster) newNode(edit func(*Config)) *testNode {
 	h.t.Helper()
+
 	m := &testNode{
-		testCluster: h, t: h.t, name: fmt.Sprintf("n%d", len(h.nodes)+1), dir: h.t.TempDir(), address: h.net.Address(),
-		cfg: edit, state: newMapState(), secrets: h.secrets,
+		testCluster: h,
+		t:           h.t,
+		name:        fmt.Sprintf("n%d", len(h.nodes)+1),
+		dir:         h.t.TempDir(),
+		address:     h.net.Address(),
+		cfg:         edit,
+		state:       newMapState(),
+		secrets:     h.secrets,
 	}
+
 	h.nodes = append(h.nodes, m)
 	h.t.Cleanup(m.stop)
 	return m
 }
 
-// newNodes returns n nodes that form a cluster when they are started.
+// newNodes adds n nodes that form a cluster together when they are started.
 func (h *testCluster) newNodes(n int) []*testNode {
 	var addresses []string
-	out := make([]*testNode, 0, n)
-	for range n {
-		out = append(out, h.newNode(func(c *Config) { c.Join, c.BootstrapExpect = addresses, n }))
+	joinAll := func(c *Config) {
+		c.Join = addresses
+		c.BootstrapExpect = n
 	}
-	for _, m := range out {
-		addresses = append(addresses, m.address)
+
+	nodes := make([]*testNode, n)
+	for i := range nodes {
+		nodes[i] = h.newNode(joinAll)
+		addresses = append(addresses, nodes[i].address)
 	}
-	return out
+
+	return nodes
 }
 
 // startNodes starts n nodes and waits until all are ready.
@@ -108,24 +120,28 @@ func (h *testCluster) startNodes(n int) []*testNode {
 	return out
 }
 
-// startWithoutTimeouts starts n nodes and elects a leader. No timeout causes another election.
+// startWithoutTimeouts starts n nodes and elects a leader. Their Raft timeout is so long that no further election
+// happens unless the test causes it.
 func (h *testCluster) startWithoutTimeouts(n int) []*testNode {
 	h.t.Helper()
+
 	h.raftTimeout = 10 * testTimeout
 	nodes := h.newNodes(n)
 	for _, m := range nodes {
 		m.start()
-		h.t.Cleanup(m.kill) // a transfer of leadership would have no timeout either
+		h.t.Cleanup(m.kill) // A graceful stop transfers leadership, which could wait for the long timeout.
 	}
+
 	eventually(h.t, func() error {
 		for _, m := range nodes {
-			if len(m.cluster.raft.Servers()) > 0 && m.cluster.Voting() {
+			if m.cluster.inCluster() && m.cluster.Voting() {
 				m.cluster.raft.Transport.ElectNow()
 				return nil
 			}
 		}
 		return errors.New("no node has formed the cluster")
 	})
+
 	for _, m := range nodes {
 		m.waitReady()
 	}
@@ -143,19 +159,29 @@ func startAll(nodes ...*testNode) {
 	}
 }
 
+// config returns the Config for the node's next start. Set PIER_TEST_LOG to see the node's debug log.
 func (m *testNode) config() Config {
 	level := slog.LevelError
 	if os.Getenv("PIER_TEST_LOG") != "" {
 		level = slog.LevelDebug
 	}
+	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+
 	cfg := Config{
-		DataDir: m.dir, Name: m.name, Listen: m.address, API: "api-" + m.name, Secrets: m.secrets,
-		Network: m.testCluster.net.Of(m.name), RaftTimeout: m.testCluster.raftTimeout, beforeLogWrite: m.waitForLog,
-		PeerHandler: http.NotFoundHandler(), Figures: func() Figures { return Figures{} }, MakeRoom: func(bool) bool {
-			return false
-		},
-		Version: "test", Capacity: 1 << 30,
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.name),
+		DataDir:        m.dir,
+		Name:           m.name,
+		Listen:         m.address,
+		API:            "api-" + m.name,
+		Secrets:        m.secrets,
+		Network:        m.testCluster.net.Of(m.name),
+		RaftTimeout:    m.testCluster.raftTimeout,
+		beforeLogWrite: m.waitForLog,
+		PeerHandler:    http.NotFoundHandler(),
+		Figures:        func() Figures { return Figures{} },
+		MakeRoom:       func(bool) bool { return false },
+		Version:        "test",
+		Capacity:       1 << 30,
+		Logger:         logger.With("node", m.name),
 		Fatal: func(err error) {
 			select {
 			case m.fatal <- err:
@@ -163,14 +189,18 @@ func (m *testNode) config() Config {
 			}
 		},
 	}
+
 	for _, edit := range []func(*Config){m.testCluster.cfg, m.cfg} {
 		if edit != nil {
 			edit(&cfg)
 		}
 	}
+
+	// After a rotation, the node restarts with the secrets in its file.
 	if stored, err := transport.LoadSecrets(m.secretFile(cfg)); err == nil {
 		cfg.Secrets = stored
 	}
+
 	return cfg
 }
 
@@ -186,24 +216,29 @@ func (m *testNode) open() error {
 	if err != nil {
 		return err
 	}
+
 	records.cluster = c
 	m.cluster = c
 	return nil
 }
 
+// start runs the node in the background, without waiting until it is ready.
 func (m *testNode) start() {
 	m.t.Helper()
 	if err := m.open(); err != nil {
 		m.t.Fatal(err)
 	}
-	var ctx context.Context
-	ctx, m.cancel = context.WithCancel(context.Background())
-	m.done = make(chan error, 1)
-	c, done := m.cluster, m.done
+
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	m.cancel = cancel
+	m.done = done
+
+	c := m.cluster
 	go func() { done <- c.Run(ctx) }()
 }
 
-// waitReady waits until the node is ready.
+// waitReady waits until the node is ready, and fails the test if the node exits or takes too long.
 func (m *testNode) waitReady() {
 	m.t.Helper()
 	select {
@@ -216,22 +251,25 @@ func (m *testNode) waitReady() {
 	}
 }
 
-// stop stops the node if it runs.
+// stop shuts the node down gracefully. It does nothing if the node isn't running.
 func (m *testNode) stop() { m.end(func() { m.cancel() }) }
 
 // kill stops the node as a power cut would.
 func (m *testNode) kill() { m.end(func() { m.cluster.Kill() }) }
 
-func (m *testNode) end(how func()) {
+// end calls interrupt to make Run return, waits for that, and closes the node.
+func (m *testNode) end(interrupt func()) {
 	if m.cluster == nil {
 		return
 	}
-	how()
+
+	interrupt()
 	select {
 	case <-m.done:
 	case <-time.After(testTimeout):
 		m.t.Errorf("%s doesn't stop", m.name)
 	}
+
 	m.cancel()
 	m.cluster.Close()
 	m.cluster = nil
@@ -239,30 +277,34 @@ func (m *testNode) end(how func()) {
 
 // wipe gives a stopped node an empty disk.
 func (m *testNode) wipe() {
-	m.dir, m.state = m.t.TempDir(), newMapState()
+	m.dir = m.t.TempDir()
+	m.state = newMapState()
 }
 
-// saveDisk copies a node's disk, also while the node runs.
+// saveDisk returns a copy of the node's data directory and of its state. The node may be running.
 func (m *testNode) saveDisk() (dir string, state *mapState) {
 	m.t.Helper()
-	dir = m.t.TempDir()
-	err := os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(m.dir))
-	for errors.Is(err, fs.ErrNotExist) { // the node has renamed a file meanwhile
-		err = errors.Join(os.RemoveAll(filepath.Join(dir, "copy")), os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(m.dir)))
+
+	dir = filepath.Join(m.t.TempDir(), "copy")
+	err := os.CopyFS(dir, os.DirFS(m.dir))
+	for errors.Is(err, fs.ErrNotExist) { // The node renamed a file during the copy, so start over.
+		err = errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(m.dir)))
 	}
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	return filepath.Join(dir, "copy"), m.state.clone()
+
+	return dir, m.state.clone()
 }
 
-// hangLog lets every write to the node's log hang until release is called.
+// hangLog makes every write to the node's Raft log block until release is called.
 func (m *testNode) hangLog() (release func()) {
 	released := make(chan struct{})
 	m.logReleased.Store(&released)
 	return sync.OnceFunc(func() { close(released) })
 }
 
+// waitForLog runs before each write to the Raft log, and injects the faults of hangLog and readOnly.
 func (m *testNode) waitForLog() error {
 	if released := m.logReleased.Load(); released != nil {
 		<-*released
@@ -287,7 +329,7 @@ func (m *testNode) mustPut(key, value string) {
 	}
 }
 
-// get is a linearizable read.
+// get returns the value of a key, using a linearizable read.
 func (m *testNode) get(key string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
@@ -297,7 +339,7 @@ func (m *testNode) get(key string) (string, error) {
 	return m.state.value(key), nil
 }
 
-// mustGet reads as soon as there is a majority. The first value must be right.
+// mustGet retries get until it succeeds, and fails the test unless the first value that it reads is want.
 func (m *testNode) mustGet(key, want string) {
 	m.t.Helper()
 	eventually(m.t, func() error {
@@ -315,7 +357,7 @@ func eventually(t testing.TB, check func() error) {
 	wait.Until(t, testTimeout, t.Name(), check)
 }
 
-// leader waits until one of the nodes leads, and returns it.
+// leader waits until one of the nodes is the leader, and returns that node.
 func leader(t testing.TB, nodes []*testNode) *testNode {
 	t.Helper()
 	var found *testNode
@@ -331,6 +373,7 @@ func leader(t testing.TB, nodes []*testNode) *testNode {
 	return found
 }
 
+// others returns a copy of nodes without the nodes listed in but.
 func others(nodes []*testNode, but ...*testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(m *testNode) bool { return slices.Contains(but, m) })
 }

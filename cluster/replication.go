@@ -162,8 +162,8 @@ func (n *node) mustRecordFlags() bool {
 		return false
 	}
 
-	// A node that replaces a member waits until that member is removed. The old member's flags would otherwise still count,
-	// and could hide that all current nodes agree.
+	// A node that replaces a member waits until that member is removed. The old member's flags would otherwise still
+	// count, and could hide that all current nodes agree.
 	if n.hasLegacyMember() || n.hasPredecessor() || n.identity.isRemoved() {
 		return false
 	}

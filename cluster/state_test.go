@@ -34,12 +34,13 @@ type mapState struct {
 	room     atomic.Pointer[chan struct{}] // if set, entries wait until it is closed, as on a full disk
 }
 
+// document is the content of a mapState, and also the format of its snapshots.
 type document struct {
 	Index, Term uint64
 	Config      []byte
 	ConfigIndex uint64
 	Values      map[string]string
-	Done        map[string][]byte // answers by command ID
+	Done        map[string][]byte // the result of each applied command by its ID, to detect duplicates
 	Nodes       map[model.NodeID]model.Node
 	Invites     map[string]time.Time
 	ClusterID   string
@@ -47,6 +48,7 @@ type document struct {
 	RotatedAt   uint64
 }
 
+// received is a snapshot that has arrived from the leader, but hasn't been restored yet.
 type received struct {
 	meta raft.SnapshotMeta
 	body []byte
@@ -59,7 +61,7 @@ func newMapState() *mapState {
 	}}
 }
 
-// clone returns a copy.
+// clone returns a deep copy of the state.
 func (s *mapState) clone() *mapState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,6 +73,7 @@ func (s *mapState) clone() *mapState {
 	return out
 }
 
+// command is a change to a mapState. Op selects the operation, and determines which other fields are used.
 type command struct {
 	ID, Op, Key, Value string
 	Node               model.Node
@@ -125,16 +128,19 @@ func (s *mapState) apply(l *raft.Log) []byte {
 }
 
 func (s *mapState) change(c command, l *raft.Log) reply {
-	switch d := &s.data; c.Op {
+	d := &s.data
+
+	switch c.Op {
 	case "put":
 		old := d.Values[c.Key]
 		d.Values[c.Key] = c.Value
 		return reply{Value: old}
-	case "add": // not idempotent by itself: shows commands that were applied twice
+	case "add": // This operation isn't idempotent, so it reveals commands that were applied twice.
 		d.Values[c.Key] += c.Value
 	case "boot":
 		known, ok := d.Nodes[c.Node.ID]
-		if ok && (c.Node.Epoch < known.Epoch || c.Node.Epoch == known.Epoch && known.Nonce != c.Node.Nonce) {
+		reusesEpoch := c.Node.Epoch == known.Epoch && known.Nonce != c.Node.Nonce
+		if ok && (c.Node.Epoch < known.Epoch || reusesEpoch) {
 			return reply{Err: "epoch"}
 		}
 		c.Node.Away, c.Node.Draining = known.Away, known.Draining
@@ -204,13 +210,14 @@ func (s *mapState) value(key string) string {
 	return s.data.Values[key]
 }
 
-// tries returns the number of applied commands that use an invite.
+// tries returns how many attempts to redeem an invite have gone through the Raft log.
 func (s *mapState) tries() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.redeems
 }
 
+// nothing is an empty raft.FSMSnapshot. There is nothing to persist, because the state is its own snapshot.
 type nothing struct{}
 
 func (nothing) Persist(sink raft.SnapshotSink) error { return sink.Close() }
@@ -310,7 +317,7 @@ func (k *sink) Close() error {
 	return nil
 }
 
-// mapRecords is the Metadata of a mapState.
+// mapRecords implements Metadata on top of a mapState.
 type mapRecords struct {
 	state   *mapState
 	cluster *Cluster
@@ -329,14 +336,17 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	raw, _, err := to.Propose(ctx, data)
 	if err != nil {
 		return "", err
 	}
+
 	var a reply
 	if err := json.Unmarshal(raw, &a); err != nil {
 		return "", err
 	}
+
 	switch a.Err {
 	case "":
 		return a.Value, nil
@@ -385,7 +395,9 @@ func (r *mapRecords) PutRotation(ctx context.Context, next rotation.State, was u
 		}
 	}
 	err := r.do(ctx, command{Op: "rotation", Rotation: next, Was: was})
-	if h := r.member.testCluster.proposed.Load(); h != nil { // also after an error: the step may have been applied
+
+	// The hook runs even after an error, because the step may still have been applied.
+	if h := r.member.testCluster.proposed.Load(); h != nil {
 		(*h)(next)
 	}
 	return err
@@ -421,7 +433,7 @@ func (r *mapRecords) RecordFlags(context.Context, model.NodeID, model.Replicatio
 	return errors.ErrUnsupported
 }
 
-// fakeReplicas lists the blobs that only one node holds.
+// fakeReplicas is a ReplicaChecker for which tests declare the blobs that exist on only one node.
 type fakeReplicas struct {
 	mu   sync.Mutex
 	only map[model.NodeID][]digest.Digest
@@ -450,7 +462,7 @@ func (g *fakeReplicas) SetLeaving(leaving bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.leaving = leaving
-	if leaving && g.late > 0 { // a blob arrives between the two looks at them
+	if leaving && g.late > 0 { // Simulate a push that arrives between the two checks of handOver.
 		g.late--
 		g.only["late"] = nil
 	} else if !leaving {
