@@ -175,8 +175,8 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 	}
 
 	if silent := silentIn(greetings, b.cfg.BootstrapExpect); len(silent) > 0 {
-		return fmt.Errorf("no answer from %s; a new cluster needs all nodes in the setting join, "+
-			"and each must listen there (--cluster-listen)", strings.Join(silent, ", "))
+		return fmt.Errorf("no answer from %s; forming a new cluster requires all nodes listed in --join, "+
+			"so check that each is running and listens on that address (--cluster-listen)", strings.Join(silent, ", "))
 	}
 
 	all := append(slices.Clone(others), greeting{hello: b.hello(), at: b.advertise})
@@ -202,15 +202,15 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 func (b *bootstrap) checkCanForm(all []greeting) error {
 	for _, g := range all {
 		if !g.MayForm {
-			return fmt.Errorf("the node at %s was reset and knows no cluster; "+
+			return fmt.Errorf("the node at %s was reset and knows no cluster to join; "+
 				"let it join one with `pier cluster join`, "+
 				"or stop it and get its images back with `pier cluster recover`", g.at)
 		}
 	}
 
 	if len(all) != b.cfg.BootstrapExpect {
-		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in join); "+
-			"to form a new cluster, join must lead to all its nodes, and bootstrap-expect must be their number",
+		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in --join); "+
+			"to form a new cluster, list all its nodes in --join, and set --bootstrap-expect to their number",
 			b.cfg.BootstrapExpect, len(all))
 	}
 
@@ -301,7 +301,7 @@ func (b *bootstrap) requestVote(ctx context.Context, other greeting) (hello, err
 	}
 
 	if response.ID != other.ID {
-		return hello{}, errors.New("another node answers there now")
+		return hello{}, errors.New("a different node is now running at that address")
 	}
 
 	return response, nil

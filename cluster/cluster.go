@@ -173,7 +173,7 @@ func (n *node) beginBoot(id *identity) error {
 	// A node that has entries but has lost its identity would get a new ID, and then wait forever to become a member.
 	hasEntries := lastIndex > 0 || n.state.AppliedIndex() > 0
 	if hasEntries && id.File == "" {
-		return fmt.Errorf("the node's identity %s is missing: restore it, or, %s", identityFile, Repair)
+		return fmt.Errorf("the node's identity file %s is missing: restore it, or, %s", identityFile, Repair)
 	}
 
 	id.chooseID(hasEntries)
@@ -278,7 +278,7 @@ func (n *node) storeBoot() error {
 	err := n.identity.save()
 	if boltfile.IsFull(err) {
 		// A node must be able to start on a full disk. At its next start, the others will find its disk outdated.
-		n.cfg.Logger.Warn("the disk has no room for this node's identity", "err", err)
+		n.cfg.Logger.Warn("can't save this node's identity file because the disk is full", "err", err)
 		return nil
 	}
 

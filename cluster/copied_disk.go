@@ -35,5 +35,5 @@ func (n *node) checkCopied(ctx context.Context, id model.NodeID, boots bootHisto
 		return nil // The old and the new address lead to the same process.
 	}
 
-	return fmt.Errorf("%s has the same identity: %w", oldAddress, ErrCopied)
+	return fmt.Errorf("the node at %s has the same identity: %w", oldAddress, ErrCopied)
 }

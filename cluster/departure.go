@@ -175,7 +175,7 @@ func (s scenario) checkPushes() error {
 		return fmt.Errorf("%w: %d of %s would be left, and a majority is %d",
 			ErrWouldLoseQuorum, electing, english.Plural(voters, "voter", ""), voters/2+1)
 	case s.layout.RefusesPushes():
-		return fmt.Errorf("%w: too few nodes would have a capacity, so add one first", ErrWouldStopPushes)
+		return fmt.Errorf("%w: too few storage nodes would remain; add a node with a capacity first", ErrWouldStopPushes)
 	case len(writable) < s.layout.Quorum():
 		return fmt.Errorf("%w: a push waits for %s, and only %s could store it", ErrWouldStopPushes,
 			english.Plural(s.layout.Quorum(), "replica", ""), english.Plural(len(writable), "node", ""))

@@ -84,12 +84,12 @@ func (w *diskWatch) handleHang(ctx context.Context) {
 
 	switch {
 	case !othersHaveMajority:
-		w.warn("the disk hangs; pushes wait until it answers", hang)
+		w.warn("the disk hangs; pushes are blocked until it responds", hang)
 	case w.raft.Leading():
 		w.warn("the disk hangs, so another node has to lead", hang)
 		w.requestTakeOver(ctx, writers[0])
 	case diskIsDead:
-		w.cfg.Fatal(fmt.Errorf("%w, and no other write ends either; %s", hang, disk.Remedy(hang)))
+		w.cfg.Fatal(fmt.Errorf("%w, and the disk has not completed any other write either; %s", hang, disk.Remedy(hang)))
 	default:
 		w.warn("the disk hangs; the other nodes go on without this one", hang)
 	}

@@ -103,7 +103,7 @@ func (m *membership) cancelReservation(ctx context.Context, id model.NodeID, was
 	}
 
 	if err := m.records.Mark(context.WithoutCancel(ctx), id, m.recordOf(id).Away, false); err != nil {
-		return fmt.Errorf("%w; the node may still be drained, which `pier cluster undrain` ends", cause)
+		return fmt.Errorf("%w; the node may still be drained; run `pier cluster undrain` to undo that", cause)
 	}
 
 	return cause
@@ -189,7 +189,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		}
 
 		if stalled && d.Force {
-			m.cfg.Logger.Warn("going on by force although blobs have too few replicas on other nodes",
+			m.cfg.Logger.Warn("continuing as forced, although some blobs have too few replicas on other nodes",
 				"peer", id, "blobs", result.stranded.Blobs, "examples", result.stranded.Examples)
 			return nil
 		}

@@ -9,11 +9,11 @@ import (
 
 // StartAnew tells the operator how to bring back a node whose data directory can no longer be used. It is meant to be
 // appended to an error message.
-const StartAnew = "stop it, run `pier cluster rejoin` with its data directory, and start it; " +
+const StartAnew = "stop the node, run `pier cluster rejoin` with its data directory, and start it; " +
 	"it joins its cluster again as a new node"
 
 // Repair tells the operator what to do when a node's identity file or Raft log is damaged.
-const Repair = "if most nodes of its cluster run, " + StartAnew + "; if not, run `pier cluster recover`"
+const Repair = "if a majority of the cluster's nodes are running, " + StartAnew + "; if not, run `pier cluster recover`"
 
 // These errors mean that this node can't serve a read or commit a command.
 var (
@@ -32,13 +32,13 @@ var (
 		"run `pier cluster rejoin` on one of them")
 
 	// ErrFoundedAlone means that a single-node registry that holds data was configured to join other nodes; see Dissolve.
-	ErrFoundedAlone = errors.New("this node has founded a registry alone, " +
+	ErrFoundedAlone = errors.New("this node was set up as a standalone registry, " +
 		"and can't join other nodes (--join) without losing its repositories, users or policies; " +
 		"to keep them, start it without --join and --bootstrap-expect, and let the others join it; " +
 		"to give them up, empty its data directory except for cluster.secret")
 
 	// ErrOtherCluster means that a recovered or restored node found a running cluster among its peers.
-	ErrOtherCluster = errors.New("another cluster runs there, " +
+	ErrOtherCluster = errors.New("another cluster is running at that address, " +
 		"and this recovered or restored node would form a second one with different images; " +
 		"to join that cluster and lose the images that only this node has, " +
 		"run `pier cluster rejoin` with its data directory; " +
@@ -47,7 +47,7 @@ var (
 
 	// ErrSecretDiffers means that a node restored from a backup found a peer with a different secret. Without that secret,
 	// it can't ask whether the peer belongs to a running cluster.
-	ErrSecretDiffers = errors.New("the node there has another cluster secret than this restored node; " +
+	ErrSecretDiffers = errors.New("the node at that address has a different cluster secret than this restored node; " +
 		"copy that node's cluster.secret to this node's data directory, and start this node again")
 
 	// ErrNewCluster means that a node that was reset has joined a different cluster than the one it came from.
@@ -85,8 +85,8 @@ var (
 	ErrOwnInvite    = errors.New("the invite names this node's own address; " +
 		"run `pier cluster join` on the new node; if this is the new node, " +
 		"restart the other one with --cluster-listen and --cluster-advertise, and make a new invite")
-	ErrTokenUsed = errors.New("the invite is unknown or was used, revoked, or ended with its maker's login; " +
-		"make a new one with `pier cluster invite`")
+	ErrTokenUsed = errors.New("the invite is unknown, used or revoked, " +
+		"or its creator's credentials are no longer valid; make a new one with `pier cluster invite`")
 )
 
 var (
@@ -98,9 +98,9 @@ var (
 
 // unreachable returns the error for a node that can't be reached at the address that it advertises.
 func unreachable(address string) error {
-	return fmt.Errorf("a node advertises %s, which doesn't lead to it from here; "+
-		"machines may have the same host name; "+
-		"restart each node with its own --cluster-advertise, at which the others reach it", address)
+	return fmt.Errorf("a node advertises %s, but can't be reached at that address from here; "+
+		"several machines may have the same host name; "+
+		"restart each node with a --cluster-advertise address at which the others can reach it", address)
 }
 
 // BehindError means that this node can reach a majority, but hasn't applied all acknowledged commands yet. It matches

@@ -234,7 +234,7 @@ func redeem(ctx context.Context, network transport.Network, address string, invi
 
 	var reply joinReply
 	if err := json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&reply); err != nil {
-		return reply, fmt.Errorf("read the answer: %w", err)
+		return reply, fmt.Errorf("read the response to the join request: %w", err)
 	}
 	if reply.Refused != nil {
 		return reply, reply.Refused

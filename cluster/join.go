@@ -171,7 +171,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, joiner memberInfo) err
 	if !isMember && joiner.Member {
 		committed, _ := m.raft.Committed()
 		if containsServer(committed, joiner.ID) {
-			return errors.New("the node is being removed, which may still be undone")
+			return errors.New("the node can't join while its removal from the cluster is pending")
 		}
 		return fmt.Errorf("%s: %w", joiner.ID, ErrNotMember)
 	}

@@ -114,7 +114,7 @@ func (n *node) JoinFault() error {
 // waiting for instead.
 func (n *node) aloneError() error {
 	if fault := n.JoinFault(); fault != nil {
-		return &model.UnavailableError{Reason: "this node is in no cluster yet: " + fault.Error()}
+		return &model.UnavailableError{Reason: "this node has not joined a cluster yet: " + fault.Error()}
 	}
 
 	return ErrNoQuorum

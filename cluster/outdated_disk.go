@@ -31,7 +31,8 @@ import (
 //  3. Rule 2 is lifted once the node has applied the record of its current boot. That record follows all lost entries
 //     in the log, so the node has them again, and Raft's own comparison of logs is enough.
 
-// These are the reasons why a disk can be outdated. Operators see them after the node's name in the status.
+// These are the reasons why a disk can be outdated. They are stored in the identity file, and the status shows them
+// after "NAME does not vote:".
 const (
 	faultCopied     = "its files were replaced by copies, or its Raft log was lost"
 	faultDamaged    = "the journal of its Raft log is damaged"
@@ -307,7 +308,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		}
 
 		if ctx.Err() == nil {
-			v.cfg.Logger.Debug("this node's start isn't recorded yet", "err", err)
+			v.cfg.Logger.Debug("the cluster has not recorded this node's start yet", "err", err)
 		}
 		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
@@ -351,7 +352,7 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 				return 0, v.aloneError()
 			}
 			return 0, &model.UnavailableError{
-				Reason:     "this node's start isn't recorded yet",
+				Reason:     "the cluster has not recorded this node's start yet",
 				RetryAfter: 2 * v.cfg.RaftTimeout,
 			}
 		}

@@ -87,7 +87,7 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 			if f.Alone() {
 				return nil, 0, ErrNoQuorum
 			}
-			reason := fmt.Sprintf("no leader took the change within %s (%v)", proposeTimeout, err)
+			reason := fmt.Sprintf("no leader committed the change within %s (%v)", proposeTimeout, err)
 			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.cfg.RaftTimeout}
 		case <-f.raft.Ended():
 			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
@@ -118,7 +118,7 @@ func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64
 
 	const indexSize = 8
 	if len(response) < indexSize {
-		return nil, 0, fmt.Errorf("the leader's answer has %d bytes", len(response))
+		return nil, 0, fmt.Errorf("the leader's response is too short (%d bytes)", len(response))
 	}
 
 	return response[indexSize:], binary.BigEndian.Uint64(response), nil

@@ -266,7 +266,7 @@ func (r *reader) serveIndex(ctx context.Context, from model.NodeID, term uint64)
 // serveTerm confirms the leader's term. It fails if this node is in a different term or isn't allowed to vote.
 func (r *reader) serveTerm(_ context.Context, _ model.NodeID, term uint64) (struct{}, error) {
 	if r.votingTerm() != term {
-		return struct{}{}, errors.New("this node is in another term")
+		return struct{}{}, errors.New("this node is in a different Raft term, or is not allowed to vote yet")
 	}
 
 	return struct{}{}, nil

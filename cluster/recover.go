@@ -184,7 +184,7 @@ func resetLog(dir string, term uint64) error {
 	}
 
 	if err := errors.Join(log.SetTerm(term), log.Close()); err != nil {
-		return fmt.Errorf("begin a new raft log: %w", err)
+		return fmt.Errorf("create a new raft log: %w", err)
 	}
 
 	return nil

@@ -81,7 +81,7 @@ func (a rotationAdapter) Reports(ctx context.Context) []rotation.Member {
 	parallel(members, func(i int, member Member) {
 		r, err := a.report(ctx, member.ID)
 		if err != nil {
-			r = report{SecretFault: "it doesn't answer: " + rootCause(err).Error()}
+			r = report{SecretFault: "the node doesn't answer: " + rootCause(err).Error()}
 		}
 
 		reports[i] = rotation.Member{ID: member.ID, Name: member.Name, Secrets: r.Secrets, Fault: r.SecretFault}

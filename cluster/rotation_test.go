@@ -356,7 +356,7 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 		rest := others(nodes, gone)
 		id := gone.cluster.ID()
 		h.rotateWithout(gone, nodes)
-		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": it doesn't answer") {
+		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": the node doesn't answer") {
 			t.Errorf("another rotation without one of the members: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -487,7 +487,7 @@ func TestRotationNeedsAllMembers(t *testing.T) {
 		rest := others(nodes, away)
 		away.kill()
 		err := rest[0].rotate(0)
-		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": it doesn't answer") {
+		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": the node doesn't answer") {
 			t.Errorf("without %s: %v", away.name, err)
 		}
 		for _, m := range rest {
@@ -510,7 +510,7 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 		nodes := h.startNodes(3)
 		h.waitConnected(nodes)
 		err := nodes[0].rotate(0)
-		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": its secret file") {
+		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": the node's secret file") {
 			t.Fatalf("the rotation began: %v", err)
 		}
 		rotator := nodes[0].cluster.rotator

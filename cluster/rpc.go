@@ -123,7 +123,7 @@ func atLeader[In any](ctx context.Context, n *node, name string, request In, fn 
 
 	leader, ok := n.raft.Leader()
 	if !ok || leader == n.id {
-		return fmt.Errorf("%w, and knows no leader", errNotLeader)
+		return fmt.Errorf("%w, and doesn't know which node is", errNotLeader)
 	}
 
 	return n.peers.call(ctx, leader, name, request, nil)
@@ -172,7 +172,7 @@ func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []b
 	response, err := post(ctx, p.control, "http://"+string(id)+"/cluster/"+path, body)
 	if errors.Is(err, errRemoved) {
 		p.removed(id)
-		return nil, fmt.Errorf("%w (says %s)", ErrNotMember, id)
+		return nil, fmt.Errorf("%w (reported by node %s)", ErrNotMember, id)
 	}
 
 	return response, err

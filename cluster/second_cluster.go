@@ -63,7 +63,7 @@ func (b *bootstrap) checkRivals(ctx context.Context, own identity, addresses []s
 func (b *bootstrap) checkRival(own identity, other greeting) error {
 	isClone := other.ID == b.id && other.Nonce != own.Boot.Nonce
 	if isClone && (other.Serves || other.Nonce < own.Boot.Nonce) {
-		return fmt.Errorf("%s has the same identity: %w", other.place(), ErrCopied)
+		return fmt.Errorf("the node at %s has the same identity: %w", other.place(), ErrCopied)
 	}
 
 	// If several recovered nodes start together, only one may continue. A node that has already run since its recovery

@@ -56,7 +56,7 @@ func (b *bootstrap) rememberAddresses(ctx context.Context) error {
 			lastRefresh = time.Now()
 			names := b.unresolved(ctx)
 			if len(names) > 0 && ctx.Err() == nil {
-				b.cfg.Logger.Warn("names don't resolve; using the addresses that they had", "names", names)
+				b.cfg.Logger.Warn("DNS can't resolve some host names; using their last known addresses", "names", names)
 			}
 		}
 

@@ -64,7 +64,7 @@ func (b *bootstrap) checkSettings() error {
 		return errors.New("all other nodes run with --voter=false, so this node must vote; " +
 			"start it without that setting, and let another node vote first")
 	case becomesCache && storagePeers < replicas:
-		return fmt.Errorf("with --capacity 0, only %d other nodes would have a capacity, and each blob needs %d; "+
+		return fmt.Errorf("with --capacity 0, only %d storage nodes would remain, but each blob needs %d replicas; "+
 			"start this node without that setting, and first add a node or run `pier cluster set --replicas`",
 			storagePeers, replicas)
 	}

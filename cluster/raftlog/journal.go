@@ -124,7 +124,7 @@ func (j *journaled) load() error {
 	}
 
 	if readErr != nil {
-		return fmt.Errorf("after %d of %d bytes: %w", n, journalSize, readErr)
+		return fmt.Errorf("could read only %d of the journal's %d bytes: %w", n, journalSize, readErr)
 	}
 
 	return nil

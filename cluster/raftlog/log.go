@@ -419,7 +419,7 @@ func (s *Store) read(index uint64, entry *raft.Log) error {
 	}
 
 	if !bytes.Equal(entry.Extensions, checksum(entry)) {
-		return s.damagedEntry(index, errors.New("it has a wrong checksum"))
+		return s.damagedEntry(index, errors.New("checksum mismatch"))
 	}
 
 	return nil

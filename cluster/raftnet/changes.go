@@ -58,7 +58,7 @@ func (r *Raft) Change(ctx context.Context, begin func() raft.Future) error {
 		release()
 	})
 
-	return errors.New("the membership change takes too long")
+	return errors.New("timed out waiting for the membership change")
 }
 
 // HoldChanges waits until no membership change or leadership transfer is in progress on this node, and blocks new ones

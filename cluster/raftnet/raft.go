@@ -338,7 +338,7 @@ func (r *Raft) Shutdown() error {
 		return err
 	case <-time.After(hangTimeout):
 		r.hung.Store(true)
-		return errors.New("a write to the raft log hangs; stopping without it")
+		return errors.New("a write to the raft log hangs; shutting down without waiting for it")
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"pier/internal/model"
 )
 
-var errNotVoting = errors.New("this node takes no part in this election: its disk may have forgotten votes and entries")
+var errNotVoting = errors.New("this node can't vote in this election: its disk may have lost votes or log entries")
 
 // Position describes how far a node has advanced in Raft.
 type Position struct {

@@ -300,7 +300,7 @@ func (r *Rotator) Run(ctx context.Context) error {
 		if stepIsDue && r.cluster.Leading() && time.Since(lastStepAttempt) > r.cfg.Interval {
 			lastStepAttempt = time.Now()
 			if err := r.startStep(ctx, state); err != nil {
-				r.cfg.LogFault("the rotation of the cluster's secret can't go on yet", err)
+				r.cfg.LogFault("the rotation of the cluster's secret can't continue yet", err)
 			}
 		}
 	})
@@ -366,7 +366,7 @@ func (r *Rotator) follow(state State) error {
 // restarts with secrets that the other nodes accept. The caller must hold r.changing.
 func (r *Rotator) use(secrets transport.Secrets) error {
 	if err := transport.SaveSecrets(r.cfg.File, secrets); err != nil {
-		return fmt.Errorf("its secret file %s can't be replaced (%w); "+
+		return fmt.Errorf("the node's secret file %s can't be replaced (%w); "+
 			"put it in a directory where the node can write, and don't mount it as a single file", r.cfg.File, err)
 	}
 
@@ -459,7 +459,7 @@ func (r *Rotator) askMembers(ctx context.Context, state State) []Member {
 		member := &members[i]
 		member.Done = state.SatisfiedBy(member.Secrets)
 		if !member.Done && member.Fault == "" {
-			member.Fault = "it uses other secrets"
+			member.Fault = "the node has not switched to the cluster's current secrets"
 		}
 	}
 

@@ -37,7 +37,7 @@ func authority(secret []byte) (*x509.Certificate, ed25519.PrivateKey, error) {
 
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the cluster's certificate authority: %w", err)
+		return nil, nil, fmt.Errorf("create the cluster's certificate authority: %w", err)
 	}
 
 	cert, err := x509.ParseCertificate(der)
@@ -74,7 +74,7 @@ func issue(id model.NodeID, secret []byte) (tls.Certificate, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, ca, publicKey, caKey)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("make the node's certificate: %w", err)
+		return tls.Certificate{}, fmt.Errorf("create the node's certificate: %w", err)
 	}
 
 	return tls.Certificate{Certificate: [][]byte{der, ca.Raw}, PrivateKey: privateKey}, nil

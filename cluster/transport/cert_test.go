@@ -148,7 +148,8 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 					t.Fatalf("it is under %q", under)
 				}
 			}
-			if b.ConnectionsUsing(Fingerprint(one)) != 20 || b.ConnectionsUsing(Fingerprint(two)) != 20 || b.ConnectionsUsing("another") != 0 {
+			if b.ConnectionsUsing(Fingerprint(one)) != 20 || b.ConnectionsUsing(Fingerprint(two)) != 20 ||
+				b.ConnectionsUsing("another") != 0 {
 				t.Errorf(
 					"under the one %d, the other %d, none %d",
 					b.ConnectionsUsing(Fingerprint(one)),

@@ -32,7 +32,7 @@ const (
 var protocols = []string{ProtoRaft, ProtoPeer, ProtoGossip, ProtoJoin}
 
 // ErrOtherSecret means that the peer's certificate wasn't issued under any of this node's cluster secrets.
-var ErrOtherSecret = errors.New("it has another cluster secret")
+var ErrOtherSecret = errors.New("the peer has a different cluster secret")
 
 // errOtherNode means that the node at an address has a different ID than the caller expected.
 var errOtherNode = errors.New("another node answers at this address")
@@ -175,7 +175,7 @@ func bind(network Network, address string) (net.Listener, net.PacketConn, error)
 	for range attempts {
 		tcp, err := network.Listen(address)
 		if err != nil {
-			return nil, nil, fmt.Errorf("listen for the cluster: %w", err)
+			return nil, nil, fmt.Errorf("listen on the cluster port (TCP): %w", err)
 		}
 
 		boundPort := tcp.Addr().(*net.TCPAddr).Port
@@ -188,7 +188,7 @@ func bind(network Network, address string) (net.Listener, net.PacketConn, error)
 		udpErr = err
 	}
 
-	return nil, nil, fmt.Errorf("listen for the cluster's gossip: %w", udpErr)
+	return nil, nil, fmt.Errorf("listen on the cluster port (UDP): %w", udpErr)
 }
 
 // Addr returns the host:port address to which the port is bound.

@@ -51,8 +51,8 @@ func LoadSecrets(path string) (Secrets, error) {
 
 		secret, err := base64.StdEncoding.DecodeString(string(line))
 		if err != nil || len(secret) < MinSecret {
-			return nil, fmt.Errorf("%s: each line must have at least %d bytes in base64 "+
-				"(`openssl rand -base64 32` makes them)", path, MinSecret)
+			return nil, fmt.Errorf("%s: each line must be a secret of at least %d bytes in base64 "+
+				"(`openssl rand -base64 32` generates one)", path, MinSecret)
 		}
 		secrets = append(secrets, secret)
 	}
