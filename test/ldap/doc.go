@@ -1,6 +1,6 @@
-// Package ldap runs slapd, Debian's LDAP server, for tests of logins by users of a directory. Each test starts its own
-// process on loopback, with TLS and its own CA, and can change its entries and make it fail.
+// Package ldap tests LDAP logins against a real OpenLDAP server, Debian's slapd. Each test calls [Start] to get its own
+// server on the loopback interface, with TLS and its own CA. The test can then change entries and make the server fail.
 //
-// The tests have the build tag slapd, since `go test ./...` needs only Go. They fail if slapd isn't installed, and
-// never use a server that is already running.
+// The tests have the build tag slapd, so that `go test ./...` needs nothing but Go. They fail if slapd isn't installed,
+// and never use a server that is already running.
 package ldap

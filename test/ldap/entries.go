@@ -6,53 +6,60 @@ import (
 	"github.com/go-ldap/ldap/v3"
 )
 
-// Add adds an entry. Each part is an object class, or an attribute as NAME=VALUE.
+// Add creates a directory entry. Each part is either an object class or an attribute in the form NAME=VALUE.
 func (s *Server) Add(dn string, parts ...string) {
 	s.t.Helper()
-	r := ldap.NewAddRequest(dn, nil)
-	values := map[string][]string{}
+
+	attributes := map[string][]string{}
 	for _, part := range parts {
-		name, value, ok := strings.Cut(part, "=")
-		if !ok {
+		name, value, isAttribute := strings.Cut(part, "=")
+		if !isAttribute {
 			name, value = "objectClass", part
 		}
-		values[name] = append(values[name], value)
+		attributes[name] = append(attributes[name], value)
 	}
-	for name, all := range values {
-		r.Attribute(name, all)
+
+	request := ldap.NewAddRequest(dn, nil)
+	for name, values := range attributes {
+		request.Attribute(name, values)
 	}
-	s.Do(func(conn *ldap.Conn) error { return conn.Add(r) })
+	s.Do(func(conn *ldap.Conn) error { return conn.Add(request) })
 }
 
-// Person adds a person with a password, and with more attributes as NAME=VALUE. It returns the DN.
-func (s *Server) Person(uid, password string, more ...string) string {
+// Person creates a user below People, and returns its DN. Additional attributes have the form NAME=VALUE.
+func (s *Server) Person(uid, password string, attributes ...string) string {
 	s.t.Helper()
+
 	dn := "uid=" + uid + "," + People
-	s.Add(dn, append([]string{"inetOrgPerson", "cn=" + uid, "sn=" + uid, "userPassword=" + password}, more...)...)
+	parts := []string{"inetOrgPerson", "cn=" + uid, "sn=" + uid, "userPassword=" + password}
+	s.Add(dn, append(parts, attributes...)...)
 	return dn
 }
 
-// Group adds a group with the DNs of its members, and returns its own DN.
+// Group creates a group below Groups, and returns its DN. The members are given by their DNs.
 func (s *Server) Group(cn string, members ...string) string {
 	s.t.Helper()
-	dn := "cn=" + cn + "," + Groups
+
 	parts := []string{"groupOfNames"}
-	for _, m := range members {
-		parts = append(parts, "member="+m)
+	for _, member := range members {
+		parts = append(parts, "member="+member)
 	}
+
+	dn := "cn=" + cn + "," + Groups
 	s.Add(dn, parts...)
 	return dn
 }
 
-// Set replaces the values of an attribute. Without values, it removes the attribute.
+// Set replaces the values of an entry's attribute. Pass no values to remove the attribute.
 func (s *Server) Set(dn, name string, values ...string) {
 	s.t.Helper()
-	r := ldap.NewModifyRequest(dn, nil)
-	r.Replace(name, values)
-	s.Do(func(conn *ldap.Conn) error { return conn.Modify(r) })
+
+	request := ldap.NewModifyRequest(dn, nil)
+	request.Replace(name, values)
+	s.Do(func(conn *ldap.Conn) error { return conn.Modify(request) })
 }
 
-// Remove deletes an entry.
+// Remove deletes a directory entry.
 func (s *Server) Remove(dn string) {
 	s.t.Helper()
 	s.Do(func(conn *ldap.Conn) error { return conn.Del(ldap.NewDelRequest(dn, nil)) })

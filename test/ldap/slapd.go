@@ -26,33 +26,41 @@ import (
 	"pier/test/kit/ports"
 )
 
-// The entries that every directory of these tests has.
+// Start creates these entries in every directory.
 const (
-	Base    = "dc=example,dc=org"
-	People  = "ou=people," + Base
-	Groups  = "ou=groups," + Base
-	Service = "cn=pier," + Base // may search for people
+	Base   = "dc=example,dc=org"
+	People = "ou=people," + Base
+	Groups = "ou=groups," + Base
+
+	// Service is the account with which Pier searches for users, and Secret is its password.
+	Service = "cn=pier," + Base
 	Secret  = "the service's own password"
 
 	root         = "cn=root," + Base
 	rootPassword = "root of the directory"
-	timeout      = 30 * time.Second
 )
 
-// Server is a running slapd.
+// timeout is how long slapd may take to start or to stop.
+const timeout = 30 * time.Second
+
+// Server is a slapd process that belongs to one test. Its methods fail the test when something goes wrong.
 type Server struct {
-	t       testing.TB
-	dir     string
-	binary  string
-	CA      string // PEM
-	plain   string // host:port of ldap://, and of ldaps://
+	// CA is the PEM-encoded certificate of the CA that issued the server's certificate.
+	CA string
+
+	t      testing.TB
+	dir    string
+	binary string
+	// plain and secured are the host:port addresses for ldap:// and for ldaps://.
+	plain   string
 	secured string
-	output  *output
-	cmd     *exec.Cmd
-	ended   chan struct{}
+
+	output *output
+	cmd    *exec.Cmd
+	ended  chan struct{}
 }
 
-// output keeps the output of slapd, to show it if a test fails.
+// output collects what slapd prints, so that a failing test can show it.
 type output struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -84,7 +92,7 @@ argsfile %[1]s/args
 TLSCACertificateFile %[1]s/ca.pem
 TLSCertificateFile %[1]s/cert.pem
 TLSCertificateKeyFile %[1]s/key.pem
-# a bind with a name and without a password succeeds, as it does at many servers
+# Like many real servers, accept a bind that has a name but no password.
 allow bind_anon_dn
 database mdb
 directory %[1]s/db
@@ -100,26 +108,31 @@ overlay ppolicy
 ppolicy_default "cn=policy,%[2]s"
 `
 
-// Start runs a slapd until the test ends.
+// Start runs a new slapd with the base entries, and stops it when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
+
 	const installed = "/usr/sbin/slapd"
 	if _, err := os.Stat(installed); errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("there is no %s: these tests need Debian's package slapd (apt-get install slapd, or .ci/run tools)",
 			installed)
 	}
+
 	s := &Server{t: t, dir: t.TempDir(), output: &output{}, plain: ports.Address(t), secured: ports.Address(t)}
-	// Run a copy: Debian's AppArmor profile doesn't let the installed program read the test's files.
+
+	// Debian's AppArmor profile doesn't let the installed binary read the test's files, so run a copy. The copy is made by
+	// cp rather than by this process: a child that another test starts could inherit our open file, and a binary can't
+	// be executed while it is open for writing.
 	s.binary = filepath.Join(s.dir, "slapd")
-	// cp makes it, since a program can't run while it is open for writing, and a process that another test starts at this
-	// moment would inherit an open file.
 	s.must(exec.Command("cp", installed, s.binary).Run())
+
 	s.must(os.Mkdir(filepath.Join(s.dir, "db"), 0o700))
 	s.writeCertificates()
-	s.must(os.WriteFile(filepath.Join(s.dir, "slapd.conf"),
-		fmt.Appendf(nil, config, s.dir, Base, root, rootPassword, Service), 0o600))
+	s.writeFile("slapd.conf", fmt.Appendf(nil, config, s.dir, Base, root, rootPassword, Service))
+
 	t.Cleanup(s.Stop)
 	s.Run()
+
 	s.Add(Base, "dcObject", "organization", "o=example")
 	s.Add(People, "organizationalUnit")
 	s.Add(Groups, "organizationalUnit")
@@ -135,23 +148,26 @@ func (s *Server) must(err error) {
 	}
 }
 
-// writeCertificates creates a CA, and the server's certificate for loopback.
+// writeCertificates creates a CA, and issues the server's certificate for 127.0.0.1 and localhost.
 func (s *Server) writeCertificates() {
 	seed := make([]byte, 32)
-	_, _ = rand.Read(seed) // never fails
+	_, _ = rand.Read(seed) // crypto/rand.Read never fails.
 	ca, err := certs.NewCA(seed)
 	s.must(err)
+	s.CA = string(ca.PEM())
+
 	cert, err := ca.Issue([]string{"127.0.0.1", "localhost"}, time.Now())
 	s.must(err)
 	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	s.must(err)
-	s.CA = string(ca.PEM())
-	for name, data := range map[string][]byte{
-		"ca.pem": ca.PEM(), "cert.pem": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]}),
-		"key.pem": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
-	} {
-		s.must(os.WriteFile(filepath.Join(s.dir, name), data, 0o600))
-	}
+
+	s.writeFile("ca.pem", ca.PEM())
+	s.writeFile("cert.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]}))
+	s.writeFile("key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+}
+
+func (s *Server) writeFile(name string, data []byte) {
+	s.must(os.WriteFile(filepath.Join(s.dir, name), data, 0o600))
 }
 
 // URL returns the ldaps:// address.
@@ -160,42 +176,55 @@ func (s *Server) URL() string { return "ldaps://" + s.secured }
 // Plain returns the ldap:// address, which also supports StartTLS.
 func (s *Server) Plain() string { return "ldap://" + s.plain }
 
-// Run starts the server. After Stop, it has the same entries as before.
+// Run starts the slapd process, and waits until it accepts logins. Call it after Stop to restart the server with the
+// same entries.
 func (s *Server) Run() {
 	s.t.Helper()
+
 	cmd := exec.Command(s.binary, "-d", "0", "-f", filepath.Join(s.dir, "slapd.conf"), "-h", s.Plain()+" "+s.URL())
-	cmd.Stdout, cmd.Stderr = s.output, s.output
+	cmd.Stdout = s.output
+	cmd.Stderr = s.output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	s.must(cmd.Start())
+
 	ended := make(chan struct{})
-	s.cmd, s.ended = cmd, ended
 	go func() {
 		_ = cmd.Wait()
 		close(ended)
 	}()
+	s.cmd = cmd
+	s.ended = ended
+
+	s.must(s.waitReady())
+}
+
+func (s *Server) waitReady() error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
+
 	for {
 		conn, err := s.dial()
 		if err == nil {
 			_ = conn.Close()
-			return
+			return nil
 		}
+
 		select {
-		case <-ended:
-			s.must(errors.New("slapd has ended"))
+		case <-s.ended:
+			return errors.New("slapd has ended")
 		case <-ctx.Done():
-			s.must(fmt.Errorf("slapd doesn't answer: %w", err))
+			return fmt.Errorf("slapd doesn't answer: %w", err)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
 
-// Stop stops the server.
+// Stop terminates the slapd process, if it is running, and waits for it to exit.
 func (s *Server) Stop() {
 	if s.cmd == nil {
 		return
 	}
+
 	_ = s.cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-s.ended:
@@ -206,14 +235,17 @@ func (s *Server) Stop() {
 	s.cmd = nil
 }
 
+// dial connects to the server over TLS, and binds as the directory's administrator.
 func (s *Server) dial() (*ldap.Conn, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(s.CA))
-	conn, err := ldap.DialURL(s.URL(),
-		ldap.DialWithTLSConfig(&tls.Config{RootCAs: roots, ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}))
+	tlsConfig := &tls.Config{RootCAs: roots, ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}
+
+	conn, err := ldap.DialURL(s.URL(), ldap.DialWithTLSConfig(tlsConfig))
 	if err != nil {
 		return nil, err
 	}
+
 	if err := conn.Bind(root, rootPassword); err != nil {
 		_ = conn.Close()
 		return nil, err
@@ -221,7 +253,7 @@ func (s *Server) dial() (*ldap.Conn, error) {
 	return conn, nil
 }
 
-// Do changes entries as the directory's own root.
+// Do calls change with a connection that is bound as the directory's administrator, and fails the test on an error.
 func (s *Server) Do(change func(conn *ldap.Conn) error) {
 	s.t.Helper()
 	conn, err := s.dial()
@@ -230,7 +262,7 @@ func (s *Server) Do(change func(conn *ldap.Conn) error) {
 	s.must(change(conn))
 }
 
-// Proxy forwards connections to the server's ldaps:// port, until the test makes it hang.
+// Proxy forwards TCP connections to the server's ldaps:// port. A test can use it to simulate a server that hangs.
 type Proxy struct {
 	URL string
 
@@ -246,6 +278,7 @@ func (s *Server) Proxy() *Proxy {
 	s.t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	s.must(err)
+
 	p := &Proxy{URL: "ldaps://" + lis.Addr().String(), lis: lis, open: map[net.Conn]bool{}}
 	p.work.Go(func() {
 		for {
@@ -256,12 +289,13 @@ func (s *Server) Proxy() *Proxy {
 			p.work.Go(func() { p.forward(conn, s.secured) })
 		}
 	})
+
 	s.t.Cleanup(p.Close)
 	return p
 }
 
-// Stick makes the proxy accept connections without forwarding anything, or forward again. It closes all open
-// connections.
+// Stick closes all open connections. If stuck is true, the proxy then accepts new connections but never responds. If it
+// is false, the proxy forwards them again.
 func (p *Proxy) Stick(stuck bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -278,6 +312,7 @@ func (p *Proxy) Close() {
 	p.work.Wait()
 }
 
+// track remembers a connection so that Stick can close it, and reports whether the proxy is stuck.
 func (p *Proxy) track(c net.Conn) (stuck bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -292,20 +327,28 @@ func (p *Proxy) drop(c net.Conn) {
 	_ = c.Close()
 }
 
-func (p *Proxy) forward(conn net.Conn, to string) {
+func (p *Proxy) forward(conn net.Conn, address string) {
+	stuck := p.track(conn)
 	defer p.drop(conn)
-	if p.track(conn) {
-		_, _ = io.Copy(io.Discard, conn) // until the client gives up
+	if stuck {
+		_, _ = io.Copy(io.Discard, conn) // Stay silent until the client gives up.
 		return
 	}
-	server, err := net.Dial("tcp", to)
+
+	server, err := net.Dial("tcp", address)
 	if err != nil {
 		return
 	}
-	defer p.drop(server)
 	p.track(server)
-	var both sync.WaitGroup
-	both.Go(func() { _, _ = io.Copy(server, conn); _ = server.Close() })
-	both.Go(func() { _, _ = io.Copy(conn, server); _ = conn.Close() })
-	both.Wait()
+	defer p.drop(server)
+
+	var directions sync.WaitGroup
+	directions.Go(func() { copyAndClose(server, conn) })
+	directions.Go(func() { copyAndClose(conn, server) })
+	directions.Wait()
+}
+
+func copyAndClose(dst, src net.Conn) {
+	_, _ = io.Copy(dst, src)
+	_ = dst.Close()
 }
