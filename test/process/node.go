@@ -19,34 +19,39 @@ import (
 	"pier/api/client"
 )
 
-// startMark begins the part of a log that belongs to one start.
+// startMark is written to a node's log file at each start, so that Log can find the output of the latest one.
 const startMark = "--- start "
 
-// Node is a process that can be stopped and started again. Its methods are safe for concurrent use.
+// Node is a `pier serve` process that can be stopped and started again. Its methods are safe for concurrent use.
 type Node struct {
 	Name    string
 	DataDir string
 	URL     string
-	// Args are the flags of pier serve for the next start.
+	// Args are additional flags of `pier serve`. Changes take effect at the next start.
 	Args []string
 
-	enter   []string // the command line before the program
-	serve   []string // the command line between the program and Args
+	// The node's command line is enter, binary, serve and Args, in this order. enter switches to the node's network
+	// namespace, if it has one.
+	enter   []string
+	serve   []string
 	logPath string
 	client  *http.Client
 
-	mu      sync.Mutex
-	binary  string
-	last    *run // nil before the first start
+	mu     sync.Mutex
+	binary string
+	// last is the most recent process, or nil before the first start.
+	last    *run
 	crashes []string
 }
 
-// run is the process of one start.
+// run is one process of a node, from its start until it exits.
 type run struct {
-	cmd      *exec.Cmd
-	ended    chan struct{}
-	err      error // the result of Wait; read it after ended is closed
-	expected bool  // its end is no crash
+	cmd *exec.Cmd
+	// ended is closed when the process has exited. After that, err holds the result of cmd.Wait.
+	ended chan struct{}
+	err   error
+	// expected is set if the test has caused or announced the exit, which then isn't reported as a crash.
+	expected bool
 	killed   bool
 }
 
@@ -62,77 +67,95 @@ func (r *run) running() bool {
 	}
 }
 
-// Start starts the node unless it is running, and appends to its log file. It doesn't wait until the node is ready.
+// Start starts the node unless it is already running, and doesn't wait until it is ready. The node's output is appended
+// to its log file. Start fails if that file can't be opened or the binary can't be executed.
 func (n *Node) Start() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.last.running() {
 		return nil
 	}
+
 	log, err := os.OpenFile(n.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return fmt.Errorf("open %s's log: %w", n.Name, err)
 	}
 	defer func() { _ = log.Close() }()
 	fmt.Fprintf(log, "%s%s\n", startMark, time.Now().Format(time.TimeOnly))
-	line := slices.Concat(n.enter, []string{n.binary}, n.serve, n.Args)
-	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Stdout, cmd.Stderr = log, log
+
+	argv := slices.Concat(n.enter, []string{n.binary}, n.serve, n.Args)
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = deathSignal()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	r := &run{cmd: cmd, ended: make(chan struct{})}
-	n.last = r
-	go func() {
-		r.err = cmd.Wait()
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if !r.expected {
-			n.crashes = append(n.crashes, fmt.Sprintf("%s ended by itself: %v: %s", n.Name, r.err, n.LastLines(2)))
-		}
-		close(r.ended)
-	}()
+
+	n.last = &run{cmd: cmd, ended: make(chan struct{})}
+	go n.monitor(n.last)
 	return nil
 }
 
-// SetBinary sets the program for the next start and for commands.
+// monitor waits for a process to exit, and records a crash if the exit was unexpected.
+func (n *Node) monitor(r *run) {
+	r.err = r.cmd.Wait()
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if !r.expected {
+		n.crashes = append(n.crashes, fmt.Sprintf("%s ended by itself: %v: %s", n.Name, r.err, n.LastLines(2)))
+	}
+	close(r.ended)
+}
+
+// SetBinary changes the binary that the next Start and all later commands use. It doesn't affect the running process.
 func (n *Node) SetBinary(path string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.binary = path
 }
 
-// PID returns the process ID of the last start.
+// PID returns the ID of the node's most recent process. The node must have been started.
 func (n *Node) PID() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.last.cmd.Process.Pid
 }
 
-// Signal sends a signal to the node, if it is running.
+// Signal sends a signal to the node. It fails only if the node is running and the signal can't be delivered.
 func (n *Node) Signal(s syscall.Signal) error {
 	_, err := n.signal(s)
 	return err
 }
 
-// signal also returns the last run. It returns nil if the node was killed before, or never started.
+// signal sends a signal to the node's most recent process, and returns that process so that the caller can wait for it.
+// It returns nil if the node was never started, or has already been killed.
 func (n *Node) signal(s syscall.Signal) (*run, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	r := n.last
-	if r == nil || r.killed && !r.running() {
+	if r == nil || (r.killed && !r.running()) {
 		return nil, nil
 	}
-	r.killed = r.killed || s == syscall.SIGKILL
-	r.expected = r.expected || r.killed || s == syscall.SIGTERM
+
+	if s == syscall.SIGKILL {
+		r.killed = true
+	}
+	if s == syscall.SIGKILL || s == syscall.SIGTERM {
+		r.expected = true
+	}
+
 	if err := r.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return nil, fmt.Errorf("signal %s: %w", n.Name, err)
 	}
 	return r, nil
 }
 
-// Kill ends the node with SIGKILL, if it is running, and waits for it.
+// Kill sends SIGKILL if the node is running, and waits for it to exit. It fails if the signal can't be delivered.
 func (n *Node) Kill() error {
 	r, err := n.signal(syscall.SIGKILL)
 	if r != nil {
@@ -141,13 +164,14 @@ func (n *Node) Kill() error {
 	return err
 }
 
-// Stop sends SIGTERM and waits up to 20 s. It returns an error if the node doesn't end in that time, or has failed now
-// or earlier. After Kill it does nothing.
+// Stop sends SIGTERM, and kills the node if it hasn't exited after 20 seconds. It returns an error in that case, or if
+// the process has exited with a failure, even before the call. After Kill, Stop does nothing.
 func (n *Node) Stop() error {
 	r, err := n.signal(syscall.SIGTERM)
 	if r == nil {
 		return err
 	}
+
 	select {
 	case <-r.ended:
 		if r.err != nil {
@@ -159,14 +183,16 @@ func (n *Node) Stop() error {
 	}
 }
 
-// ExpectEnd declares that the node ends or has ended for a known reason, so that TakeCrashes doesn't report it.
+// ExpectEnd declares that the node has exited or will exit for a known reason, so that TakeCrashes doesn't report it.
 func (n *Node) ExpectEnd() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.last.expected, n.crashes = true, nil
+
+	n.last.expected = true
+	n.crashes = nil
 }
 
-// TakeCrashes describes each time that the node has ended by itself since the last call.
+// TakeCrashes returns a description of each unexpected exit of the node since the previous call.
 func (n *Node) TakeCrashes() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -175,13 +201,14 @@ func (n *Node) TakeCrashes() []string {
 	return out
 }
 
-// Log returns what the node has printed since its last start.
+// Log returns what the node has printed since its most recent start.
 func (n *Node) Log() string {
-	log, _ := os.ReadFile(n.logPath) // a node that never started has printed nothing
-	return string(log[max(0, bytes.LastIndex(log, []byte(startMark))):])
+	log, _ := os.ReadFile(n.logPath) // The file is missing if the node was never started.
+	start := max(0, bytes.LastIndex(log, []byte(startMark)))
+	return string(log[start:])
 }
 
-// LastLines returns the last lines of Log as one line.
+// LastLines returns the last count lines of the node's log, joined by " | " for use in an error message.
 func (n *Node) LastLines(count int) string {
 	lines := strings.Split(strings.TrimSpace(n.Log()), "\n")
 	return strings.Join(lines[max(0, len(lines)-count):], " | ")
@@ -193,12 +220,13 @@ func (n *Node) Pier(ctx context.Context, args ...string) (string, error) {
 	return n.PierWithInput(ctx, "", args...)
 }
 
-// PierWithInput is Pier with a text on the standard input.
+// PierWithInput is like Pier and returns the same errors, but passes input to the command's standard input.
 func (n *Node) PierWithInput(ctx context.Context, input string, args ...string) (string, error) {
 	n.mu.Lock()
 	cmd := exec.CommandContext(ctx, n.binary, append(args, "--data-dir", n.DataDir)...)
 	n.mu.Unlock()
 	cmd.Stdin = strings.NewReader(input)
+
 	out, err := cmd.Output()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -207,11 +235,14 @@ func (n *Node) PierWithInput(ctx context.Context, input string, args ...string) 
 	return strings.TrimSpace(string(out)), err
 }
 
-// Status returns what pier cluster status prints. If the cluster isn't healthy, it also returns an error.
+// Status returns the output of `pier cluster status`. If the cluster isn't healthy, it returns both the status and an
+// error.
 func (n *Node) Status(ctx context.Context) (client.Status, error) {
-	var s client.Status
-	out, err := n.Pier(ctx, "cluster", "status", "-o", "json")
-	return s, errors.Join(err, json.Unmarshal([]byte(out), &s))
+	out, commandErr := n.Pier(ctx, "cluster", "status", "-o", "json")
+
+	var status client.Status
+	decodeErr := json.Unmarshal([]byte(out), &status)
+	return status, errors.Join(commandErr, decodeErr)
 }
 
 // WaitEnd waits until the process ends by itself. It returns an error if the process fails or ctx ends first.
@@ -219,6 +250,7 @@ func (n *Node) WaitEnd(ctx context.Context) error {
 	n.mu.Lock()
 	r := n.last
 	n.mu.Unlock()
+
 	select {
 	case <-r.ended:
 		return r.err
@@ -227,7 +259,7 @@ func (n *Node) WaitEnd(ctx context.Context) error {
 	}
 }
 
-// CheckReady returns nil if the node accepts pushes, and otherwise the reason.
+// CheckReady returns nil if the node accepts pushes, and otherwise an error that says why it doesn't.
 func (n *Node) CheckReady(ctx context.Context) error { return n.probe(ctx, "/readyz?for=push") }
 
 // WaitReady waits until the node accepts pushes. If ctx ends first, the error contains the reason why the node isn't
@@ -239,7 +271,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	return nil
 }
 
-// WaitUp waits until the node answers requests, even if it isn't ready.
+// WaitUp waits until the node responds to requests, even if it isn't ready yet. It fails if ctx ends first.
 func (n *Node) WaitUp(ctx context.Context) error {
 	return poll(ctx, func() error { return n.probe(ctx, "/healthz") })
 }
@@ -249,31 +281,35 @@ func (n *Node) probe(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
+
 	resp, err := n.client.Do(req)
 	if err != nil {
 		return fmt.Errorf("%s doesn't answer: %w", n.Name, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(resp.Body) // only for the message
+		body, _ := io.ReadAll(resp.Body) // A partial body is good enough for the error message.
 		return fmt.Errorf("%s answers %s with %s: %s", n.Name, path, resp.Status, bytes.TrimSpace(body))
 	}
 	return nil
 }
 
-// poll calls f until it returns nil. If ctx ends first, the error contains the last one from f.
-func poll(ctx context.Context, f func() error) error {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
+// poll calls check every 50 ms until it returns nil. If ctx ends first, the result includes the last error of check.
+func poll(ctx context.Context, check func() error) error {
+	ticker := time.NewTicker(50 * time.Millisecond)
+	defer ticker.Stop()
+
 	for {
-		err := f()
+		err := check()
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), err)
-		case <-tick.C:
+		case <-ticker.C:
 		}
 	}
 }
