@@ -1,6 +1,6 @@
-// Package pebble runs Pebble, Let's Encrypt's test server, in the test process, and tests Pier against it: real orders,
-// challenges over real connections, and real but short-lived certificates.
+// Package pebble tests Pier's ACME client against Pebble, the test server of Let's Encrypt. Pebble runs inside the test
+// process, but its orders, challenges and short-lived certificates are real. Start reading at [Start].
 //
-// The server reaches every host name at one address. From there its challenge requests are forwarded to the nodes that
-// a test chooses, in turn. Pebble opens its own sockets, so the tests run on the real clock.
+// For Pebble, every host name resolves to 127.0.0.1, where a [Forwarder] distributes the challenge requests among the
+// nodes that the test chooses. Pebble opens real sockets, so the tests run on the real clock.
 package pebble

@@ -24,13 +24,15 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Server is an ACME server.
+// Server is a running ACME server. Its methods are safe for concurrent use.
 type Server struct {
-	// Directory is its URL, and CAFile the certificate to verify its connections.
-	Directory, CAFile string
-	// Roots verify the certificates that it issues.
+	// Directory is the URL of the ACME directory.
+	Directory string
+	// CAFile is the path of the certificate that clients must trust to connect to Directory.
+	CAFile string
+	// Roots holds the root CA of the certificates that the server issues.
 	Roots *x509.CertPool
-	// TLS and HTTP forward its tls-alpn-01 and http-01 requests to nodes.
+	// TLS and HTTP forward the server's tls-alpn-01 and http-01 challenge requests to nodes.
 	TLS, HTTP *Forwarder
 
 	http   *httptest.Server
@@ -38,29 +40,33 @@ type Server struct {
 	orders atomic.Int64
 }
 
-// Start runs a server that issues certificates with the given lifetime. It ends with the test.
+// Start runs an ACME server until the test ends. The certificates that it issues have the given lifetime.
 func Start(t testing.TB, lifetime time.Duration) *Server {
 	t.Helper()
-	quiet := log.New(io.Discard, "", 0)
 	s := &Server{TLS: newForwarder(t), HTTP: newForwarder(t), Roots: x509.NewCertPool()}
+
+	quiet := log.New(io.Discard, "", 0)
 	memory := db.NewMemoryStore()
 	profiles := map[string]ca.Profile{"default": {ValidityPeriod: uint64(lifetime / time.Second)}}
 	issuer := ca.New(quiet, memory, "", "ecdsa", 0, 1, profiles)
 	validator := va.New(quiet, s.HTTP.port(), s.TLS.port(), false, resolver(t), memory)
 	frontend := wfe.New(quiet, memory, validator, issuer, []string{"pebble.test"}, false, false, 1, 1)
+
 	s.http = httptest.NewTLSServer(s.countOrders(frontend.Handler()))
 	t.Cleanup(s.http.Close)
 	s.Directory = s.http.URL + wfe.DirectoryPath
+
 	s.CAFile = filepath.Join(t.TempDir(), "acme-ca.pem")
 	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.http.Certificate().Raw})
 	if err := os.WriteFile(s.CAFile, certificate, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Roots.AppendCertsFromPEM(issuer.GetRootCert(0).PEM())
 	return s
 }
 
-// countOrders counts orders, and breaks every connection while the server is down.
+// countOrders is the middleware that counts new orders. While the server is down, it aborts every request instead.
 func (s *Server) countOrders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.down.Load() {
@@ -73,7 +79,8 @@ func (s *Server) countOrders(next http.Handler) http.Handler {
 	})
 }
 
-// createdCounter counts the answers 201. Pebble refuses some requests on purpose, so that clients learn to repeat them.
+// createdCounter counts the responses with status 201. Counting requests would be wrong, because Pebble deliberately
+// rejects some of them to make sure that clients retry.
 type createdCounter struct {
 	http.ResponseWriter
 	created *atomic.Int64
@@ -89,10 +96,10 @@ func (c *createdCounter) WriteHeader(status int) {
 // SetDown makes the server unreachable, or reachable again.
 func (s *Server) SetDown(down bool) { s.down.Store(down) }
 
-// Orders returns the number of orders so far.
+// Orders returns how many certificate orders the server has accepted.
 func (s *Server) Orders() int { return int(s.orders.Load()) }
 
-// Forwarder forwards connections to its targets in turn.
+// Forwarder is a TCP proxy that distributes connections among its targets round-robin. It is safe for concurrent use.
 type Forwarder struct {
 	lis net.Listener
 
@@ -108,6 +115,7 @@ func newForwarder(t testing.TB) *Forwarder {
 		t.Fatal(err)
 	}
 	f := &Forwarder{lis: lis}
+
 	var running sync.WaitGroup
 	running.Go(func() { f.accept(&running) })
 	t.Cleanup(func() {
@@ -119,27 +127,30 @@ func newForwarder(t testing.TB) *Forwarder {
 
 func (f *Forwarder) port() int { return f.lis.Addr().(*net.TCPAddr).Port }
 
-// SetTargets replaces the targets.
+// SetTargets replaces the host:port addresses that connections are forwarded to, and resets the list that Used returns.
 func (f *Forwarder) SetTargets(addresses ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.targets, f.used = addresses, nil
+
+	f.targets = addresses
+	f.used = nil
 }
 
-// AddTarget adds a target.
+// AddTarget adds a host:port address to those that connections are forwarded to.
 func (f *Forwarder) AddTarget(address string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.targets = append(f.targets, address)
 }
 
-// Used returns the targets of the connections since SetTargets.
+// Used returns the target of each connection since the last call of SetTargets, in order.
 func (f *Forwarder) Used() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.used)
 }
 
+// next chooses the target for a new connection. It returns "" if there are no targets.
 func (f *Forwarder) next() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -157,45 +168,53 @@ func (f *Forwarder) accept(running *sync.WaitGroup) {
 		if err != nil {
 			return
 		}
+
 		out, err := net.Dial("tcp", f.next())
 		if err != nil {
 			_ = in.Close()
 			continue
 		}
-		for _, pair := range [][2]net.Conn{{in, out}, {out, in}} {
-			running.Go(func() {
-				_, _ = io.Copy(pair[1], pair[0])
-				_ = pair[0].Close()
-				_ = pair[1].Close()
-			})
-		}
+
+		running.Go(func() { copyAndClose(out, in) })
+		running.Go(func() { copyAndClose(in, out) })
 	}
 }
 
-// resolver runs a DNS server that resolves every name to this machine.
+func copyAndClose(dst, src net.Conn) {
+	_, _ = io.Copy(dst, src)
+	_ = src.Close()
+	_ = dst.Close()
+}
+
+// resolver starts a DNS server that resolves every name to 127.0.0.1, and returns the server's address.
 func resolver(t testing.TB) string {
 	t.Helper()
+
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &dns.Server{Listener: lis, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
-		a := new(dns.Msg)
-		a.SetReply(q)
-		if q.Question[0].Qtype == dns.TypeA {
-			header := dns.RR_Header{Name: q.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
-			a.Answer = []dns.RR{&dns.A{Hdr: header, A: net.IPv4(127, 0, 0, 1)}}
-		}
-		_ = w.WriteMsg(a)
-	})}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_ = server.ActivateAndServe()
-	}()
+	server := &dns.Server{Listener: lis, Handler: dns.HandlerFunc(resolveToLoopback)}
+
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.ActivateAndServe() })
 	t.Cleanup(func() {
 		_ = server.Shutdown()
-		<-done
+		serving.Wait()
 	})
+
 	return lis.Addr().String()
+}
+
+func resolveToLoopback(w dns.ResponseWriter, query *dns.Msg) {
+	reply := new(dns.Msg)
+	reply.SetReply(query)
+
+	question := query.Question[0]
+	if question.Qtype == dns.TypeA {
+		header := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
+		reply.Answer = []dns.RR{&dns.A{Hdr: header, A: net.IPv4(127, 0, 0, 1)}}
+	}
+
+	_ = w.WriteMsg(reply)
 }
