@@ -1,20 +1,20 @@
-// Command conformance runs the official conformance suite of the OCI distribution spec against Pier, with nothing
-// disabled. It fails on every failure, skip and disabled test.
+// Command conformance runs the official conformance suite of the OCI distribution specification against Pier. It fails
+// if any test fails, is skipped or is disabled, apart from two exceptions that suite.go explains.
 //
-//	go run ./test/conformance                          all scenarios, versions 1.1 and dev
-//	go run ./test/conformance -scenario three -version dev
-//	go run ./test/conformance -registry 127.0.0.1:5000 a registry that runs already
+//	go run ./test/conformance                               # all scenarios, for versions 1.1 and dev of the spec
+//	go run ./test/conformance -scenario three -version dev  # one scenario and one version
+//	go run ./test/conformance -registry 127.0.0.1:5000      # a registry that is already running
 //
-// The scenarios are:
+// The scenarios, which are in scenario.go, are:
 //   - one: a single node.
 //   - three: three nodes behind a proxy that sends every request to a random node.
-//   - secure: the same with HTTPS and access control, as a user with only the rights that the suite needs.
+//   - secure: the same with HTTPS and access control. The suite's user has only the permissions that it needs.
 //   - kill: three nodes behind the proxy, while the leader is killed and restarted every ten seconds. Here the proxy
-//     repeats requests that were answered with 503, and no others.
+//     retries a request after a 503, but after no other error.
 //
-// Nodes are processes of the built program, so a killed node really dies.
+// The nodes are processes of the pier binary, so a killed node really dies.
 //
-// The suite is built with go install at a pinned version below .build/, outside this module's requirements. A failed
-// run leaves its logs and reports in its own directory below .build/conformance/. This is a command and not a Go test
-// because the first run needs the module proxy.
+// A pinned version of the suite is installed below .build/, so it isn't a dependency of this module. The first run
+// therefore needs the Go module proxy, which is why this is a command and not a Go test. A failed run leaves its logs
+// and reports in a directory below .build/conformance/.
 package main

@@ -52,15 +52,19 @@ func parse(args []string) (options, error) {
 	flags.DurationVar(&o.killInterval, "every", 10*time.Second, "how often the kill scenario kills the leader")
 	flags.DurationVar(&o.downtime, "dead", 3*time.Second, "how long a killed leader stays dead")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "limit for everything")
+
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
-	o.scenarios, o.versions = strings.Split(*scenarios, ","), strings.Split(*versions, ",")
+
+	o.versions = strings.Split(*versions, ",")
+	o.scenarios = strings.Split(*scenarios, ",")
 	for _, s := range o.scenarios {
 		if !slices.Contains([]string{"one", "three", "secure", "kill"}, s) {
 			return o, fmt.Errorf("there is no scenario %q", s)
 		}
 	}
+
 	work, err := filepath.Abs(o.work)
 	if err != nil {
 		return o, fmt.Errorf("find the work directory: %w", err)
@@ -74,25 +78,32 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	s, err := buildSuite(ctx, o.work)
 	if err != nil {
 		return err
 	}
-	if s.runDir, err = os.MkdirTemp(filepath.Dir(filepath.Dir(s.program)), "run-"); err != nil {
+
+	s.runDir, err = os.MkdirTemp(filepath.Join(o.work, "conformance"), "run-")
+	if err != nil {
 		return fmt.Errorf("make a directory for this run: %w", err)
 	}
+
 	if err := runAll(ctx, s, o); err != nil {
 		return fmt.Errorf("%w\nlogs and reports: %s", err, s.runDir)
 	}
 	return os.RemoveAll(s.runDir)
 }
 
+// runAll runs the selected scenarios, or tests an existing registry if the options name one.
 func runAll(ctx context.Context, s suite, o options) error {
 	if o.registry != "" {
 		return runVersions(ctx, s, o, "registry", o.registry)
 	}
+
 	if o.binary == "" {
 		binary, err := process.Build(ctx, s.runDir)
 		if err != nil {
@@ -100,30 +111,36 @@ func runAll(ctx context.Context, s suite, o options) error {
 		}
 		o.binary = binary
 	}
-	faults := make([]error, len(o.scenarios)+1)
-	var group sync.WaitGroup
+
+	errs := make([]error, len(o.scenarios))
+	var parallel sync.WaitGroup
 	for i, name := range o.scenarios {
-		if name == "kill" {
-			continue
+		if name != "kill" {
+			parallel.Go(func() { errs[i] = runScenario(ctx, s, o, name) })
 		}
-		group.Go(func() { faults[i] = runScenario(ctx, s, o, name) })
 	}
-	group.Wait()
-	// The kill scenario runs alone: others would slow down its elections.
+	parallel.Wait()
+
+	// The kill scenario runs alone, because the load of the others would slow down its elections.
 	if slices.Contains(o.scenarios, "kill") {
-		faults[len(o.scenarios)] = runScenario(ctx, s, o, "kill")
+		errs = append(errs, runScenario(ctx, s, o, "kill"))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// runVersions runs the suite once for each version against one address.
-func runVersions(ctx context.Context, s suite, o options, name, registry string, env ...string) error {
-	var faults []error
+// runVersions runs the suite against a registry, once for each selected version of the spec.
+func runVersions(ctx context.Context, s suite, o options, scenario, registry string, env ...string) error {
+	var errs []error
 	for _, version := range o.versions {
-		if err := s.once(ctx,
-			runConfig{name: name, version: version, registry: registry, env: env, accessControl: name == "secure"}); err != nil {
-			faults = append(faults, err)
+		cfg := runConfig{
+			name:          scenario,
+			version:       version,
+			registry:      registry,
+			env:           env,
+			accessControl: scenario == "secure",
 		}
+		errs = append(errs, s.once(ctx, cfg))
 	}
-	return errors.Join(faults...)
+
+	return errors.Join(errs...)
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/xml"
 	"errors"
@@ -21,102 +20,129 @@ const (
 	suiteVersion = "v0.0.0-20260831232431-97274622c111"
 )
 
-// suite is the built official program, and the directory of this run for data and reports.
+// suite is the compiled conformance suite.
 type suite struct {
 	program string
-	runDir  string
+	// runDir holds the nodes' data and the reports of this run.
+	runDir string
 }
 
-// buildSuite builds the official suite, unless this version of it was built before.
-func buildSuite(ctx context.Context, work string) (suite, error) {
-	dir := filepath.Join(work, "conformance", suiteVersion)
+// buildSuite installs the pinned version of the suite below workDir, unless it is already there.
+func buildSuite(ctx context.Context, workDir string) (suite, error) {
+	dir := filepath.Join(workDir, "conformance", suiteVersion)
 	s := suite{program: filepath.Join(dir, "conformance")}
 	if _, err := os.Stat(s.program); err == nil {
 		return s, nil
 	}
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return s, fmt.Errorf("make the suite's directory: %w", err)
 	}
-	return s, command(ctx, []string{"GOBIN=" + dir, "GOFLAGS="}, "go", "install", suiteModule+"@"+suiteVersion)
+
+	env := []string{"GOBIN=" + dir, "GOFLAGS="}
+	return s, command(ctx, env, "go", "install", suiteModule+"@"+suiteVersion)
 }
 
 func command(ctx context.Context, env []string, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %w", name, strings.Join(args, " "), err)
 	}
 	return nil
 }
 
-// runConfig is one run of the suite.
+// runConfig describes one run of the suite.
 type runConfig struct {
-	name          string // of the scenario, for reports
-	version       string // of the spec
-	registry      string // host:port
-	round         int    // makes the repositories of repeated runs different
+	// name is the scenario's name, which labels the reports.
+	name string
+	// version is the version of the distribution spec to test.
+	version string
+	// registry is the host:port that the suite connects to.
+	registry string
+	// round is part of the repository names, so that repeated runs don't share repositories.
+	round int
+	// env holds additional environment variables, which override the defaults.
 	env           []string
-	accessControl bool // access control is on
+	accessControl bool
 }
 
-// once runs the suite once and checks its report.
+// environment returns the environment variables that configure the suite for this run.
+func (r runConfig) environment(resultsDir string) []string {
+	repo := fmt.Sprintf("conformance/%s-%s-%d", r.name, strings.ReplaceAll(r.version, ".", "-"), r.round)
+	defaults := []string{
+		"OCI_REGISTRY=" + r.registry,
+		"OCI_TLS=disabled",
+		"OCI_VERSION=" + r.version,
+		"OCI_RESULTS_DIR=" + resultsDir,
+		"OCI_REPO1=" + repo + "/one",
+		"OCI_REPO2=" + repo + "/two",
+
+		// Some of these tests are off by default for version 1.1 of the spec.
+		"OCI_API_BLOBS_UPLOAD_CANCEL=true",
+		"OCI_API_MANIFESTS_TAG_PARAM=true",
+		"OCI_API_BLOBS_DIGEST_HEADER=true",
+		"OCI_API_MANIFESTS_DIGEST_HEADER=true",
+	}
+
+	return slices.Concat(plainEnvironment(), defaults, r.env)
+}
+
+// once runs the suite once, prints its outcome, and returns an error unless everything ran and passed.
 func (s suite) once(ctx context.Context, r runConfig) error {
-	results := filepath.Join(s.runDir, r.name+"-"+r.version)
-	if err := os.MkdirAll(results, 0o755); err != nil {
+	resultsDir := filepath.Join(s.runDir, r.name+"-"+r.version)
+	if err := os.MkdirAll(resultsDir, 0o755); err != nil {
 		return fmt.Errorf("make the report's directory: %w", err)
 	}
-	repo := fmt.Sprintf("conformance/%s-%s-%d", r.name, strings.ReplaceAll(r.version, ".", "-"), r.round)
+
 	cmd := exec.CommandContext(ctx, s.program)
-	cmd.Dir = results
-	cmd.Env = append(plainEnvironment(),
-		"OCI_REGISTRY="+r.registry, "OCI_TLS=disabled", "OCI_VERSION="+r.version, "OCI_RESULTS_DIR="+results,
-		"OCI_REPO1="+repo+"/one", "OCI_REPO2="+repo+"/two",
-		// Some of these are off by default in version 1.1 of the spec.
-		"OCI_API_BLOBS_UPLOAD_CANCEL=true", "OCI_API_MANIFESTS_TAG_PARAM=true",
-		"OCI_API_BLOBS_DIGEST_HEADER=true", "OCI_API_MANIFESTS_DIGEST_HEADER=true")
-	cmd.Env = append(cmd.Env, r.env...)
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Dir = resultsDir
+	cmd.Env = r.environment(resultsDir)
+
 	began := time.Now()
-	runErr := cmd.Run()
-	if err := os.WriteFile(filepath.Join(results, "output.txt"), out.Bytes(), 0o644); err != nil {
+	output, runErr := cmd.CombinedOutput()
+	if err := os.WriteFile(filepath.Join(resultsDir, "output.txt"), output, 0o644); err != nil {
 		return fmt.Errorf("keep the suite's output: %w", err)
 	}
-	v, err := readReport(filepath.Join(results, "junit.xml"), r.accessControl)
-	err = errors.Join(err, checkSummary(filepath.Join(results, "results.yaml"), r.accessControl))
-	skipped := v.skipped + v.expectedSkips
-	fmt.Printf("%-6s %-4s round %-3d %4d passed, %d failed, %d skipped, %d disabled  %.1f s\n",
-		r.name, r.version, r.round, v.passed, v.failed, skipped, v.disabled, time.Since(began).Seconds())
-	for i, f := range v.problems {
-		if i == maxShown {
-			fmt.Printf("    and %d more\n", len(v.problems)-maxShown)
-			break
-		}
-		fmt.Println("   ", strings.ReplaceAll(f, "\n", " | "))
-	}
-	if err := errors.Join(runErr, err); err != nil {
-		return fmt.Errorf("%s, version %s (report: %s): %w", r.name, r.version, results, err)
+
+	result, reportErr := readReport(filepath.Join(resultsDir, "junit.xml"), r.accessControl)
+	summaryErr := checkSummary(filepath.Join(resultsDir, "results.yaml"), r.accessControl)
+	result.print(r, time.Since(began))
+
+	if err := errors.Join(runErr, reportErr, summaryErr); err != nil {
+		return fmt.Errorf("%s, version %s (report: %s): %w", r.name, r.version, resultsDir, err)
 	}
 	return nil
 }
 
-// plainEnvironment returns the environment without the suite's variables, which could disable tests.
+// plainEnvironment returns this process's environment without the OCI_ variables, which could disable tests.
 func plainEnvironment() []string {
-	var env []string
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "OCI_") {
-			env = append(env, v)
-		}
-	}
-	return env
+	return slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "OCI_") })
 }
 
-// outcome is what a report says.
+// outcome summarizes the suite's JUnit report.
 type outcome struct {
 	passed, failed, skipped, disabled int
-	expectedSkips                     int // skipped because a token is valid for only one repository
-	problems                          []string
+	// expectedSkips counts the skips that anonymousMountTest explains. They aren't included in skipped.
+	expectedSkips int
+	// problems describes each other test that didn't pass.
+	problems []string
+}
+
+func (o outcome) print(r runConfig, took time.Duration) {
+	fmt.Printf("%-6s %-4s round %-3d %4d passed, %d failed, %d skipped, %d disabled  %.1f s\n",
+		r.name, r.version, r.round, o.passed, o.failed, o.skipped+o.expectedSkips, o.disabled, took.Seconds())
+
+	for i, problem := range o.problems {
+		if i == maxShown {
+			fmt.Printf("    and %d more\n", len(o.problems)-maxShown)
+			break
+		}
+		fmt.Println("   ", strings.ReplaceAll(problem, "\n", " | "))
+	}
 }
 
 type junitReport struct {
@@ -132,83 +158,99 @@ type junitReport struct {
 	} `xml:"testsuite>testcase"`
 }
 
-// maxShown is how many faults are printed at most. The report has all of them.
+// maxShown limits how many failed tests are printed. The report on disk has all of them.
 const maxShown = 20
 
-// minimumTests detects a broken run: the suite has many more tests, and a broken run reports far fewer.
+// minimumTests is the number of tests that must pass. A complete run has many more, and a broken run far fewer.
 const minimumTests = 300
 
-// anonymousMountTest is part of the names of tests that mount a blob without naming its repository. With access control, the
-// suite's token is valid for one repository only, so Pier can't take the blob from another one. It answers 202, which
-// the spec allows, and the suite skips these tests.
+// anonymousMountTest is part of the names of the tests that mount a blob without naming its source repository. With
+// access control, the suite's token is valid for one repository only, so Pier can't take the blob from another one. It
+// responds with 202, which the spec allows, and the suite skips these tests.
 const anonymousMountTest = "mount anonymous"
 
-// readReport reads the report. It returns an error unless everything ran and passed.
-func readReport(path string, closed bool) (outcome, error) {
+// readReport parses the suite's JUnit report. It also returns an error unless every test ran and passed.
+func readReport(path string, accessControl bool) (outcome, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return outcome{}, fmt.Errorf("the suite left no report: %w", err)
 	}
+
 	var report junitReport
 	if err := xml.Unmarshal(data, &report); err != nil {
 		return outcome{}, fmt.Errorf("read the suite's report: %w", err)
 	}
-	v := outcome{failed: report.Failures + report.Errors, skipped: report.Skipped, disabled: report.Disabled}
-	v.passed = report.Tests - v.failed - v.skipped - v.disabled
-	for _, c := range report.Cases {
-		if closed && c.Status == "skipped" && strings.Contains(c.Name, anonymousMountTest) {
-			v.skipped--
-			v.expectedSkips++
-		} else if c.Status != "passed" {
-			v.problems = append(v.problems, fmt.Sprintf("%s: %s: %s", c.Status, c.Name, strings.TrimSpace(c.Out)))
+
+	result := outcome{failed: report.Failures + report.Errors, skipped: report.Skipped, disabled: report.Disabled}
+	result.passed = report.Tests - result.failed - result.skipped - result.disabled
+
+	for _, test := range report.Cases {
+		maySkip := accessControl && strings.Contains(test.Name, anonymousMountTest)
+		switch {
+		case maySkip && test.Status == "skipped":
+			result.skipped--
+			result.expectedSkips++
+		case test.Status != "passed":
+			problem := fmt.Sprintf("%s: %s: %s", test.Status, test.Name, strings.TrimSpace(test.Out))
+			result.problems = append(result.problems, problem)
 		}
 	}
+
+	return result, result.check(accessControl)
+}
+
+func (o outcome) check(accessControl bool) error {
 	switch {
-	case v.failed+v.skipped+v.disabled > 0 || len(v.problems) > 0:
-		return v, fmt.Errorf("%d failed, %d skipped, %d disabled", v.failed, v.skipped, v.disabled)
-	case v.passed < minimumTests:
-		return v, fmt.Errorf("only %d tests ran", v.passed)
-	case closed && v.expectedSkips == 0:
-		return v, errors.New("a blob was mounted from a repository that the token isn't valid for")
+	case o.failed+o.skipped+o.disabled > 0 || len(o.problems) > 0:
+		return fmt.Errorf("%d failed, %d skipped, %d disabled", o.failed, o.skipped, o.disabled)
+	case o.passed < minimumTests:
+		return fmt.Errorf("only %d tests ran", o.passed)
+	case accessControl && o.expectedSkips == 0:
+		return errors.New("a blob was mounted from a repository that the token isn't valid for")
 	}
-	return v, nil
+	return nil
 }
 
 const (
-	// summaryAPIs and summaryData are the numbers of lines in the suite's summary if everything was tested.
+	// summaryAPIs and summaryData are how many APIs and kinds of data the summary lists after a complete run.
 	summaryAPIs = 28
 	summaryData = 24
-	// sparseLine is the line for manifests that refer to content that was not pushed. The spec lets a registry refuse them,
-	// and Pier does (see the tests of api). The suite skips them by default in every version.
+
+	// sparseLine is the summary's entry for manifests that refer to content that wasn't pushed. The spec lets a registry
+	// reject them, as Pier does by default, and the suite skips these tests in every version.
 	sparseLine = "Sparse Manifests"
-	// anonymousMountLine is the summary's line for the tests that narrow describes.
+	// anonymousMountLine is the summary's entry for the tests that anonymousMountTest describes.
 	anonymousMountLine = "Blob anonymous mount"
 )
 
-// checkSummary checks the summary's result for each API and each kind of data. Only the summary shows what was
-// disabled: the test report doesn't list tests that never ran.
-func checkSummary(path string, closed bool) error {
+// checkSummary checks that the suite's summary shows a pass for each API and each kind of data. Only the summary
+// reveals disabled features, because the JUnit report doesn't list tests that never ran.
+func checkSummary(path string, accessControl bool) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("the suite left no summary: %w", err)
 	}
+
 	var summary struct{ APIs, Data map[string]string }
 	if err := yaml.Unmarshal(data, &summary); err != nil {
 		return fmt.Errorf("read the suite's summary: %w", err)
 	}
-	var faults []string
-	for _, part := range []map[string]string{summary.APIs, summary.Data} {
-		for name, status := range part {
-			if status != "Pass" && name != sparseLine && !(closed && name == anonymousMountLine && status == "Skip") {
-				faults = append(faults, name+": "+status)
+
+	var problems []string
+	for _, section := range []map[string]string{summary.APIs, summary.Data} {
+		for name, status := range section {
+			expectedSkip := accessControl && name == anonymousMountLine && status == "Skip"
+			if status != "Pass" && name != sparseLine && !expectedSkip {
+				problems = append(problems, name+": "+status)
 			}
 		}
 	}
-	slices.Sort(faults)
-	switch {
-	case len(faults) > 0:
-		return errors.New(strings.Join(faults, ", "))
-	case len(summary.APIs) < summaryAPIs || len(summary.Data) < summaryData:
+	if len(problems) > 0 {
+		slices.Sort(problems)
+		return errors.New(strings.Join(problems, ", "))
+	}
+
+	if len(summary.APIs) < summaryAPIs || len(summary.Data) < summaryData {
 		return fmt.Errorf("only %d APIs and %d kinds of data were tested", len(summary.APIs), len(summary.Data))
 	}
 	return nil
