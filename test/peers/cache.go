@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,97 +18,144 @@ import (
 	"pier/test/kit/ports"
 )
 
-// cachePrograms are Pier and distribution, each as a cache of the registry at a URL.
-func cachePrograms(pier, url string) []program {
-	all := programs(pier, "", 1)[:2]
-	all[1].name, all[1].readOnly = "proxy", true
-	all[1].start = strings.Replace(all[1].start, "version: 0.1,", "version: 0.1, proxy: {remoteurl: '"+url+"'},", 1)
-	return all
+// imageSet describes count images, each of which has the given number of layers of layerSize bytes.
+type imageSet struct{ count, layers, layerSize int }
+
+// imageSets are what the cache and import benchmarks transfer: many small images, and a few large ones.
+var imageSets = []imageSet{
+	{count: 100, layers: 5, layerSize: 256 << 10},
+	{count: 8, layers: 3, layerSize: 32 << 20},
 }
 
-// runCache compares pulls through Pier and through distribution's proxy mode. Another distribution is the upstream.
-func runCache(ctx context.Context, pier, dir string, rounds, share int) error {
+// proxyProgram returns distribution, configured as a pull-through cache of the registry at url.
+func proxyProgram(url string) program {
+	p := distributionProgram()
+	p.name = "proxy"
+	p.readOnly = true
+	p.start = strings.Replace(p.start, "version: 0.1,", "version: 0.1, proxy: {remoteurl: '"+url+"'},", 1)
+	return p
+}
+
+// runCache compares Pier's pull-through cache with distribution's proxy mode. A second instance of distribution is the
+// upstream of both.
+func runCache(ctx context.Context, binary, dir string, rounds, divisor int) error {
 	var claim ports.Claim
 	defer claim.Release()
-	origin, err := start(ctx, programs(pier, "", 1)[1], dir, &claim)
+
+	origin, err := start(ctx, distributionProgram(), dir, &claim)
 	if err != nil {
 		return err
 	}
-	var servers []*server
-	for _, p := range cachePrograms(pier, origin.url()) {
-		s, err := start(ctx, p, dir, &claim)
-		if err != nil {
-			return err
-		}
-		servers = append(servers, s)
-	}
-	if _, err := servers[0].command(ctx, "", "upstream", "add", origin.url(), "--as", "hub"); err != nil {
+	pier, err := start(ctx, pierProgram("pier", binary, 1), dir, &claim)
+	if err != nil {
 		return err
 	}
-	beside, pushed := make([]row, 4), make([]row, 2)
+	proxy, err := start(ctx, proxyProgram(origin.url()), dir, &claim)
+	if err != nil {
+		return err
+	}
+
+	if _, err := pier.command(ctx, "", "upstream", "add", origin.url(), "--as", "hub"); err != nil {
+		return err
+	}
+
+	b := cacheBenchmark{origin: origin, pier: pier, proxy: proxy}
 	for round := range rounds {
-		for i, kind := range []struct{ count, layers, size int }{{100, 5, 256 << 10}, {8, 3, 32 << 20}} {
-			name := fmt.Sprintf("round%d-%d", round, i)
-			push, pull := imageWork(max(kind.count/share, 1), kind.layers, kind.size)
-			copied, own := repository{servers[0], "hub/" + name}, repository{servers[0], "own/" + name}
-			pair := []repository{copied, {servers[1], name}}
-			warm := pull
-			warm.count *= 10
-			if _, err := push.run(repository{origin, name}); err != nil {
-				return err
-			}
-			err := errors.Join(beside[2*i].add("cold: "+pull.name, pull, round, pair...),
-				beside[2*i+1].add("warm: "+pull.name, warm, round, pair...))
-			if err == nil {
-				_, err = push.run(own)
-			}
-			if err := errors.Join(err, pushed[i].add(pull.name, warm, round, copied, own)); err != nil {
+		for i, set := range imageSets {
+			push, pull := imageWork(set, divisor)
+			if err := b.measure(fmt.Sprintf("round%d-%d", round, i), round, push, pull); err != nil {
 				return err
 			}
 		}
 	}
-	printTable(servers, beside)
-	printTable([]*server{{program: program{name: "cached"}}, {program: program{name: "pushed"}}}, pushed)
-	return passLargeLayer(ctx, pier, dir, &claim, 5e9/int64(share))
+
+	b.againstProxy.print(pier.name, proxy.name)
+	b.againstPushed.print("cached", "pushed")
+	return passLargeLayer(ctx, binary, dir, &claim, 5e9/int64(divisor))
 }
 
-// imageWork returns the work that pushes new images, and the work that pulls them by their tags.
-func imageWork(count, perImage, size int) (push, pull work) {
-	layers := newLayers(count*perImage, size)
-	blobs, manifests := make([][]blob, count), make([]blob, count)
-	for i := range count {
-		blobs[i] = append([]blob{newConfig(rand.Text())}, layers[i*perImage:][:perImage]...)
-		manifests[i] = newManifest("", blobs[i])
-	}
-	push = work{"push", count, 1, func(r repository, i int) (err error) {
-		for _, b := range blobs[i] {
-			err = errors.Join(err, r.push(b))
-		}
-		return errors.Join(err, r.pushManifest(fmt.Sprint(i), manifests[i]))
-	}}
-	pull = work{fmt.Sprintf("%d × %d KiB, MB/s", perImage, size>>10), count, float64(perImage*size) / 1e6, nil}
-	pull.do = func(r repository, i int) error {
-		err := r.pullManifest(fmt.Sprint(i%count), manifests[i%count])
-		for _, b := range blobs[i%count] {
-			err = errors.Join(err, r.pull(b))
-		}
+type cacheBenchmark struct {
+	origin, pier, proxy *server
+
+	// againstProxy compares the two caches. againstPushed compares pulls from Pier's warm cache with pulls of the same
+	// images after they were pushed to Pier.
+	againstProxy, againstPushed table
+}
+
+// measure pushes images to a new repository at the origin, and pulls them through cold and then warm caches.
+func (b *cacheBenchmark) measure(repo string, round int, push, pull work) error {
+	if _, err := push.run(repository{b.origin, repo}); err != nil {
 		return err
+	}
+
+	mirrored := repository{b.pier, "hub/" + repo}
+	proxied := repository{b.proxy, repo}
+	if err := b.againstProxy.measure("cold: "+pull.name, pull, round, mirrored, proxied); err != nil {
+		return err
+	}
+
+	warm := pull
+	warm.count *= 10
+	if err := b.againstProxy.measure("warm: "+pull.name, warm, round, mirrored, proxied); err != nil {
+		return err
+	}
+
+	pushed := repository{b.pier, "own/" + repo}
+	if _, err := push.run(pushed); err != nil {
+		return err
+	}
+	return b.againstPushed.measure(pull.name, warm, round, mirrored, pushed)
+}
+
+// imageWork generates new images, and returns the work that pushes them and the work that pulls them by tag. The number
+// of images is set.count divided by divisor.
+func imageWork(set imageSet, divisor int) (push, pull work) {
+	count := max(set.count/divisor, 1)
+
+	var blobs [][]blob
+	var manifests []blob
+	for layers := range slices.Chunk(newLayers(count*set.layers, set.layerSize), set.layers) {
+		parts := append([]blob{newConfig(rand.Text())}, layers...)
+		blobs = append(blobs, parts)
+		manifests = append(manifests, newManifest("", parts))
+	}
+
+	push = work{
+		name:  "push",
+		count: count,
+		units: 1,
+		do: func(r repository, i int) error {
+			return r.pushImage(fmt.Sprint(i), manifests[i], blobs[i])
+		},
+	}
+	pull = work{
+		name:  fmt.Sprintf("%d × %d KiB, MB/s", set.layers, set.layerSize>>10),
+		count: count,
+		units: float64(set.layers*set.layerSize) / 1e6,
+		do: func(r repository, i int) error {
+			i %= count
+			return r.pullImage(fmt.Sprint(i), manifests[i], blobs[i])
+		},
 	}
 	return push, pull
 }
 
-// passLargeLayer pulls one layer of zeros through a new node, and prints the node's peak memory.
-func passLargeLayer(ctx context.Context, pier, dir string, claim *ports.Claim, size int64) error {
+// passLargeLayer pulls an all-zero layer of size bytes through the cache of a new node, and prints how long that took
+// and the node's peak memory use.
+func passLargeLayer(ctx context.Context, binary, dir string, claim *ports.Claim, size int64) error {
 	zeros, err := os.Open("/dev/zero")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = zeros.Close() }()
-	layer := blob{}
+
+	var layer blob
 	layer.Size = size
-	if layer.Digest, err = digest.FromReader(bufio.NewReaderSize(io.LimitReader(zeros, size), 1<<20)); err != nil {
+	layer.Digest, err = digest.FromReader(bufio.NewReaderSize(io.LimitReader(zeros, size), 1<<20))
+	if err != nil {
 		return err
 	}
+
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "/blobs/") {
 			w.Header().Set("Content-Type", "application/octet-stream")
@@ -116,20 +163,22 @@ func passLargeLayer(ctx context.Context, pier, dir string, claim *ports.Claim, s
 		}
 	}))
 	defer origin.Close()
-	p := programs(pier, "", 1)[0]
-	p.name = "large"
-	s, err := start(ctx, p, dir, claim)
+
+	pier, err := start(ctx, pierProgram("large", binary, 1), dir, claim)
 	if err != nil {
 		return err
 	}
-	if _, err := s.command(ctx, "", "upstream", "add", origin.URL, "--as", "hub"); err != nil {
+	if _, err := pier.command(ctx, "", "upstream", "add", origin.URL, "--as", "hub"); err != nil {
 		return err
 	}
+
+	repo := repository{pier, "hub/model"}
 	began := time.Now()
-	if err := (repository{s, "hub/model"}).pull(layer); err != nil {
+	if err := repo.pull(layer); err != nil {
 		return err
 	}
-	peak, err := s.peakMemory()
+
+	peak, err := pier.peakMemory()
 	fmt.Printf("\nA layer of %.1f GB passed in %.1f s. The node's peak memory was %d MB.\n",
 		float64(size)/1e9, time.Since(began).Seconds(), peak/1e6)
 	return err

@@ -2,9 +2,7 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -56,31 +54,37 @@ func newManifest(note string, blobs []blob) blob {
 	return blob{Blob: manifest.Build()}
 }
 
-// repository is a repository on a server.
+// repository is a client for one repository on a server.
 type repository struct {
 	*server
 	name string
 }
 
-// push uploads a blob in two requests to one node.
+// push uploads a blob with a POST and a PUT request to the same node.
 func (r repository) push(b blob) error { return r.pushVia(b, "") }
 
-// pushVia sends the second request to the node with this URL, unless it is empty.
-func (r repository) pushVia(b blob, node string) error {
+// pushVia starts an upload at the next node, and sends the blob's content to the node at nodeURL. If nodeURL is empty,
+// the content goes to the node that started the upload.
+func (r repository) pushVia(b blob, nodeURL string) error {
 	resp, _, err := r.do(http.MethodPost, r.url()+"/v2/"+r.name+"/blobs/uploads/", blob{}, http.StatusAccepted)
 	if err != nil {
 		return err
 	}
-	to, err := resp.Location()
+
+	location, err := resp.Location()
 	if err != nil {
 		return err
 	}
-	query := to.Query()
+
+	query := location.Query()
 	query.Set("digest", b.Digest.String())
-	to.RawQuery = query.Encode()
-	to.Host = cmp.Or(strings.TrimPrefix(node, "http://"), to.Host)
+	location.RawQuery = query.Encode()
+	if nodeURL != "" {
+		location.Host = strings.TrimPrefix(nodeURL, "http://")
+	}
+
 	b.MediaType = "application/octet-stream"
-	_, _, err = r.do(http.MethodPut, to.String(), b, http.StatusCreated)
+	_, _, err = r.do(http.MethodPut, location.String(), b, http.StatusCreated)
 	return err
 }
 
@@ -91,31 +95,50 @@ func (r repository) pushManifest(tag string, m blob) error {
 
 func (r repository) pull(b blob) error { return r.get("blobs/"+b.Digest.String(), b) }
 
-// pullManifest pulls by a tag or a digest.
+// pullManifest downloads the manifest m by a reference, which is a tag or a digest.
 func (r repository) pullManifest(reference string, m blob) error {
 	return r.get("manifests/"+reference, m)
 }
 
+// get downloads a blob or manifest, and checks its size but not its content.
 func (r repository) get(path string, want blob) error {
-	_, n, err := r.do(http.MethodGet, r.url()+"/v2/"+r.name+"/"+path, blob{}, http.StatusOK)
-	if err == nil && n != want.Size {
-		err = fmt.Errorf("%s: %s has %d bytes instead of %d", r.server.name, path, n, want.Size)
+	_, size, err := r.do(http.MethodGet, r.url()+"/v2/"+r.name+"/"+path, blob{}, http.StatusOK)
+	if err != nil {
+		return err
 	}
-	return err
+
+	if size != want.Size {
+		return fmt.Errorf("%s: %s has %d bytes instead of %d", r.server.name, path, size, want.Size)
+	}
+	return nil
 }
 
-// pushAndPull pushes and pulls a whole image.
+// pushAndPull pushes an image with the given layers, and then pulls all of it.
 func (r repository) pushAndPull(tag string, layers []blob) error {
 	blobs := append([]blob{newConfig(tag)}, layers...)
-	m := newManifest("", blobs)
+	manifest := newManifest("", blobs)
+
+	if err := r.pushImage(tag, manifest, blobs); err != nil {
+		return err
+	}
+	return r.pullImage(tag, manifest, blobs)
+}
+
+func (r repository) pushImage(tag string, manifest blob, blobs []blob) error {
 	for _, b := range blobs {
 		if err := r.push(b); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(r.pushManifest(tag, m), r.pullManifest(tag, m)); err != nil {
+
+	return r.pushManifest(tag, manifest)
+}
+
+func (r repository) pullImage(tag string, manifest blob, blobs []blob) error {
+	if err := r.pullManifest(tag, manifest); err != nil {
 		return err
 	}
+
 	for _, b := range blobs {
 		if err := r.pull(b); err != nil {
 			return err
@@ -124,12 +147,14 @@ func (r repository) pushAndPull(tag string, layers []blob) error {
 	return nil
 }
 
-// do sends a request, and returns the answer and the length of its body. Another status than the given one is an error.
+// do sends a request, discards the response body, and returns the response and the body's size in bytes. It returns an
+// error unless the response has the given status.
 func (s *server) do(method, url string, body blob, status int) (*http.Response, int64, error) {
 	req, err := http.NewRequest(method, url, body.reader())
 	if err != nil {
 		return nil, 0, err
 	}
+
 	req.ContentLength = body.Size
 	if body.Size == 0 {
 		req.Body = http.NoBody
@@ -139,16 +164,21 @@ func (s *server) do(method, url string, body blob, status int) (*http.Response, 
 	if s.credentials != nil {
 		req.SetBasicAuth(s.credentials.name, s.credentials.password)
 	}
+
 	resp, err := s.http.Do(req)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != status {
 		text, _ := io.ReadAll(resp.Body)
 		return nil, 0, fmt.Errorf("%s: %s %s: %s: %s", s.name, method, url, resp.Status, text)
 	}
-	discard := struct{ io.Writer }{io.Discard} // without its ReadFrom, which has a small buffer
-	n, err := io.CopyBuffer(discard, resp.Body, make([]byte, min(max(resp.ContentLength, 512), 256<<10)))
-	return resp, n, err
+
+	// The wrapper hides io.Discard's ReadFrom method, which would use its own small buffer instead of ours.
+	discard := struct{ io.Writer }{io.Discard}
+	buffer := make([]byte, min(max(resp.ContentLength, 512), 256<<10))
+	size, err := io.CopyBuffer(discard, resp.Body, buffer)
+	return resp, size, err
 }

@@ -1,15 +1,18 @@
-// Command peers measures one node of Pier beside other registries, and prints a table with ratios.
+// Command peers benchmarks Pier against other registries or against an earlier build, and prints a table of the results
+// and their ratios.
 //
-//	make bench-peers                                 compares with distribution, and with zot and olareg if installed
-//	make bench-fleet                                 lets up to 1,000 machines pull at once, also from distribution
-//	make bench-cache                                 pulls through Pier and through distribution's proxy mode
-//	make bench-import                                copies repositories with pier import and with skopeo sync
-//	go run ./test/peers -quick -rounds 1             checks this program in seconds
-//	go run ./test/peers -old PROGRAM                 compares bin/pier with an earlier build
-//	go run ./test/peers -old PROGRAM -webhooks       does so with ten webhooks, and measures their delay
-//	go run ./test/peers -old PROGRAM -nodes 3        does so with three nodes
+//	make bench-peers                            # against distribution, and against zot and olareg if installed
+//	make bench-fleet                            # up to 1,000 machines pull at once, from Pier and from distribution
+//	make bench-cache                            # the pull-through cache against distribution's proxy mode
+//	make bench-import                           # pier import against skopeo sync
+//	go run ./test/peers -quick -rounds 1        # a smoke test of this program, which takes seconds
+//	go run ./test/peers -old BINARY             # bin/pier against an earlier build
+//	go run ./test/peers -old BINARY -webhooks   # the same with ten webhooks, and their delivery delay
+//	go run ./test/peers -old BINARY -nodes 3    # the same with clusters of three nodes
 //
-// All servers run at the same time with their default settings, and do the same work in turn. Each has a journaled ext4
-// file system of its own in a private mount namespace. The kernel removes it when the server ends, even if this program
-// is killed. It needs Linux, root and e2fsprogs.
+// All servers run at the same time with their default settings, and take turns doing the same work. Each has its own
+// journaled ext4 file system in a private mount namespace, which the kernel removes when the server exits, even if this
+// program is killed. The program needs Linux, root and e2fsprogs.
+//
+// Start reading in work.go, which defines what each row of the table measures.
 package main

@@ -10,53 +10,79 @@ import (
 	"pier/test/kit/ports"
 )
 
-// runImport compares `pier import` with `skopeo sync`. Both copy a repository from distribution to one node of Pier.
-// Each gets new images in each round.
-func runImport(ctx context.Context, pier, dir string, rounds, share int) error {
+// runImport compares `pier import` with `skopeo sync`. Both copy a repository from distribution to a single Pier node.
+func runImport(ctx context.Context, binary, dir string, rounds, divisor int) error {
 	var claim ports.Claim
 	defer claim.Release()
-	to, err := start(ctx, programs(pier, "", 1)[0], dir, &claim)
+
+	pier, err := start(ctx, pierProgram("pier", binary, 1), dir, &claim)
 	if err != nil {
 		return err
 	}
-	origin, err := start(ctx, programs(pier, "", 1)[1], dir, &claim)
+	origin, err := start(ctx, distributionProgram(), dir, &claim)
 	if err != nil {
 		return err
 	}
-	host := func(s *server) string { return strings.TrimPrefix(s.url(), "http://") }
-	copyRepository := func(r repository, _ int) error {
-		cmd := exec.CommandContext(ctx, to.binary, "import", origin.url(), r.name, "--server", to.url())
-		if path.Dir(r.name) == "skopeo" {
-			cmd = exec.CommandContext(ctx, "skopeo", "sync", "--all", "--preserve-digests", "--src", "docker", "--dest",
-				"docker", "--src-tls-verify=false", "--dest-tls-verify=false", host(origin)+"/"+r.name, host(to)+"/skopeo")
-		}
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", cmd, err, out)
-		}
-		return nil
-	}
-	rows := make([]row, 4)
+
+	b := importBenchmark{origin: origin, pier: pier, divisor: divisor}
 	for round := range rounds {
-		for i, kind := range []struct{ count, layers, size int }{{100, 5, 256 << 10}, {8, 3, 32 << 20}} {
-			var pair []repository
-			var pull work
-			for _, tool := range []string{"pier", "skopeo"} {
-				var push work
-				push, pull = imageWork(max(kind.count/share, 1), kind.layers, kind.size)
-				name := fmt.Sprintf("%s/round%d-%d", tool, round, i)
-				if _, err := push.run(repository{origin, name}); err != nil {
-					return err
-				}
-				pair = append(pair, repository{to, name})
-			}
-			w := work{pull.name, 1, pull.units * float64(pull.count), copyRepository}
-			for j, when := range []string{"first: ", "again: "} {
-				if err := rows[2*i+j].add(when+w.name, w, round, pair...); err != nil {
-					return err
-				}
+		for i, set := range imageSets {
+			if err := b.measure(ctx, fmt.Sprintf("round%d-%d", round, i), round, set); err != nil {
+				return err
 			}
 		}
 	}
-	printTable([]*server{{program: program{name: "pier import"}}, {program: program{name: "skopeo sync"}}}, rows)
+
+	b.results.print("pier import", "skopeo sync")
+	return nil
+}
+
+type importBenchmark struct {
+	origin, pier *server
+	divisor      int
+	results      table
+}
+
+// measure pushes new images to the origin for each tool, and lets the tool copy them twice. The second time, the
+// destination already has everything.
+func (b *importBenchmark) measure(ctx context.Context, repo string, round int, set imageSet) error {
+	transfer := work{
+		count: 1,
+		do:    func(r repository, _ int) error { return b.copyRepository(ctx, r.name) },
+	}
+
+	var destinations []repository
+	for _, tool := range []string{"pier", "skopeo"} {
+		name := tool + "/" + repo
+		push, pull := imageWork(set, b.divisor)
+		if _, err := push.run(repository{b.origin, name}); err != nil {
+			return err
+		}
+
+		destinations = append(destinations, repository{b.pier, name})
+		transfer.name = pull.name
+		transfer.units = pull.units * float64(pull.count)
+	}
+
+	if err := b.results.measure("first: "+transfer.name, transfer, round, destinations...); err != nil {
+		return err
+	}
+	return b.results.measure("again: "+transfer.name, transfer, round, destinations...)
+}
+
+// copyRepository copies a repository from the origin to Pier. The first component of its name selects the tool.
+func (b *importBenchmark) copyRepository(ctx context.Context, name string) error {
+	cmd := exec.CommandContext(ctx, b.pier.binary, "import", b.origin.url(), name, "--server", b.pier.url())
+	if path.Dir(name) == "skopeo" {
+		source := strings.TrimPrefix(b.origin.url(), "http://") + "/" + name
+		destination := strings.TrimPrefix(b.pier.url(), "http://") + "/skopeo"
+		cmd = exec.CommandContext(ctx, "skopeo", "sync", "--all", "--preserve-digests",
+			"--src", "docker", "--dest", "docker", "--src-tls-verify=false", "--dest-tls-verify=false",
+			source, destination)
+	}
+
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd, err, out)
+	}
 	return nil
 }

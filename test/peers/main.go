@@ -19,6 +19,18 @@ import (
 )
 
 func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	stop()
+
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "peers:", err)
+		os.Exit(1)
+	}
+}
+
+// run parses the flags, and runs the benchmark that they select.
+func run(ctx context.Context) error {
 	pier := flag.String("pier", "bin/pier", "the program to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
 	nodes := flag.Int("nodes", 1, "with -old: measure clusters of so many nodes, each in one process")
@@ -30,58 +42,73 @@ func main() {
 	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
 	hooks := flag.Bool("webhooks", false, "with -old: give the new build ten webhooks")
 	flag.Parse()
-	share := 1
+
+	// Every benchmark divides its amount of work by divisor.
+	divisor := 1
 	if *quick {
-		share = 50
+		divisor = 50
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	work, err := filepath.Abs(*dir)
-	if err == nil {
-		err = os.MkdirAll(work, 0o755)
-	}
-	if err == nil && *fleet {
-		err = runFleets(ctx, *pier, work, share)
-	} else if err == nil && *hooks && *old != "" {
-		err = runWebhooks(ctx, programs(*pier, *old, 1), work, *rounds, share)
-	} else if err == nil && *cache {
-		err = runCache(ctx, *pier, work, *rounds, share)
-	} else if err == nil && *imports {
-		err = runImport(ctx, *pier, work, *rounds, share)
-	} else if err == nil {
-		err = run(ctx, programs(*pier, *old, *nodes), work, *rounds, share)
-	}
-	stop()
+
+	workDir, err := filepath.Abs(*dir)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "peers:", err)
-		os.Exit(1)
+		return err
+	}
+	if err := os.MkdirAll(workDir, 0o755); err != nil {
+		return err
+	}
+
+	switch {
+	case *fleet:
+		return runFleets(ctx, *pier, workDir, divisor)
+	case *hooks && *old != "":
+		return runWebhooks(ctx, programs(*pier, *old, 1), workDir, *rounds, divisor)
+	case *cache:
+		return runCache(ctx, *pier, workDir, *rounds, divisor)
+	case *imports:
+		return runImport(ctx, *pier, workDir, *rounds, divisor)
+	default:
+		return runThroughput(ctx, programs(*pier, *old, *nodes), workDir, *rounds, divisor)
 	}
 }
 
-// roundsPerDisk is after how many rounds the servers start again with empty disks. Three nodes write 5 GB in a round.
+// roundsPerDisk is the number of rounds after which the servers are restarted with empty disks. Three nodes write 5 GB
+// per round, so more rounds would fill a disk.
 const roundsPerDisk = 3
 
-func run(ctx context.Context, all []program, dir string, rounds, share int) error {
+// runThroughput is the default benchmark. It compares how fast the programs accept pushes and serve pulls.
+func runThroughput(ctx context.Context, all []program, dir string, rounds, divisor int) error {
 	var claim ports.Claim
 	defer claim.Release()
-	var servers []*server
-	var rows []row
-	for first := 0; first < rounds; first += roundsPerDisk {
-		running, stop := context.WithCancel(ctx)
-		var err error
-		if servers, err = startAll(running, all, dir, &claim); err == nil {
-			newRound := func() []work { return newWork(share, len(servers[0].urls) > 1) }
-			rows, err = compare(rows, servers, min(roundsPerDisk, rounds-first), newRound)
+
+	var results table
+	var columns []string
+	runOnNewDisks := func(rounds int) error {
+		ctx, stopServers := context.WithCancel(ctx)
+		defer stopServers()
+
+		servers, err := startAll(ctx, all, dir, &claim)
+		if err != nil {
+			return err
 		}
-		if stop(); err != nil {
+		columns = names(servers)
+
+		isCluster := len(servers[0].urls) > 1
+		return results.compare(servers, rounds, func() []work { return newWork(divisor, isCluster) })
+	}
+
+	for done := 0; done < rounds; done += roundsPerDisk {
+		if err := runOnNewDisks(min(roundsPerDisk, rounds-done)); err != nil {
 			return err
 		}
 	}
-	printTable(servers, rows)
+
+	results.print(columns...)
 	return nil
 }
 
-// startAll starts the programs that are installed.
-func startAll(ctx context.Context, all []program, dir string, claim *ports.Claim) (servers []*server, err error) {
+// startAll starts the programs, and skips those that aren't installed. It fails if fewer than two remain.
+func startAll(ctx context.Context, all []program, dir string, claim *ports.Claim) ([]*server, error) {
+	var servers []*server
 	for _, p := range all {
 		s, err := start(ctx, p, dir, claim)
 		if errors.Is(err, exec.ErrNotFound) {
@@ -93,85 +120,118 @@ func startAll(ctx context.Context, all []program, dir string, claim *ports.Claim
 		}
 		servers = append(servers, s)
 	}
+
 	if len(servers) < 2 {
 		return nil, errors.New("there is no other registry to compare with; run make bench-peers")
 	}
 	return servers, nil
 }
 
-// compare lets all servers do new work in each round, and adds the results to the rows.
-func compare(rows []row, servers []*server, rounds int, newRound func() []work) ([]row, error) {
+func names(servers []*server) []string {
+	var all []string
+	for _, s := range servers {
+		all = append(all, s.name)
+	}
+	return all
+}
+
+// table collects the results of a benchmark, with a row for each kind of work and a column for each server. The first
+// column is Pier. The zero value is an empty table.
+type table struct{ rows []row }
+
+type row struct {
+	name string
+	// results is indexed by column, and then by round.
+	results [][]result
+}
+
+// compare measures all servers for a number of rounds. It calls newRound for each round, so that each has new content.
+func (t *table) compare(servers []*server, rounds int, newRound func() []work) error {
 	for round := range rounds {
 		var repos []repository
 		for _, s := range servers {
 			repos = append(repos, repository{s, fmt.Sprintf("bench/round%d", round)})
 		}
-		for i, w := range newRound() {
-			if i == len(rows) {
-				rows = append(rows, row{})
-			}
-			if err := rows[i].add(w.name, w, round, repos...); err != nil {
-				return nil, err
+
+		for _, w := range newRound() {
+			if err := t.measure(w.name, w, round, repos...); err != nil {
+				return err
 			}
 		}
 	}
-	return rows, nil
-}
 
-// row has the results of each server in each round. The first server is Pier.
-type row struct {
-	name    string
-	results [][]result
-}
-
-// add does the work in each repository, and adds the results to the row. Another one goes first in each round.
-func (r *row) add(name string, w work, round int, all ...repository) error {
-	if r.name = name; r.results == nil {
-		r.results = make([][]result, len(all))
-	}
-	for j := range all {
-		at := (round + j) % len(all)
-		result, err := w.run(all[at])
-		if err != nil {
-			return err
-		}
-		r.results[at] = append(r.results[at], result)
-	}
 	return nil
 }
 
-func printTable(servers []*server, rows []row) {
-	fmt.Printf("\n| %-35s |", fmt.Sprintf("%d processors, %d clients", runtime.NumCPU(), clients))
-	for _, s := range servers {
-		fmt.Printf(" %12s |", s.name)
+// measure does the work in each repository, one for each column, and adds the results to the named row. For fairness, a
+// different repository goes first in each round.
+func (t *table) measure(name string, w work, round int, repos ...repository) error {
+	index := slices.IndexFunc(t.rows, func(r row) bool { return r.name == name })
+	if index < 0 {
+		index = len(t.rows)
+		t.rows = append(t.rows, row{name: name, results: make([][]result, len(repos))})
 	}
-	fmt.Printf(" ratio | CPU ratio | CPU ms |\n|---|%s\n", strings.Repeat("---:|", len(servers)+3))
-	for _, r := range rows {
-		fmt.Printf("| %-35s |", r.name)
-		best, most := 0, 0.0
-		for i, results := range r.results {
-			rate := median(len(results), func(n int) float64 { return results[n].rate })
-			fmt.Printf(" %12.0f |", rate)
-			if i > 0 && rate > most {
-				best, most = i, rate
-			}
+	r := &t.rows[index]
+
+	for i := range repos {
+		column := (round + i) % len(repos)
+		result, err := w.run(repos[column])
+		if err != nil {
+			return err
 		}
-		pier, peer := r.results[0], r.results[best]
-		fmt.Printf(" %5.2f | %9.2f | %6.1f |\n",
-			median(len(pier), func(n int) float64 { return pier[n].rate / peer[n].rate }),
-			median(len(pier), func(n int) float64 { return float64(pier[n].cpu) / float64(peer[n].cpu) }),
-			median(len(pier), func(n int) float64 { return float64(pier[n].cpu) / float64(time.Millisecond) }))
+		r.results[column] = append(r.results[column], result)
 	}
+
+	return nil
+}
+
+// print writes the table as Markdown, with the given column headings.
+func (t *table) print(columns ...string) {
+	fmt.Printf("\n| %-35s |", fmt.Sprintf("%d processors, %d clients", runtime.NumCPU(), clients))
+	for _, column := range columns {
+		fmt.Printf(" %12s |", column)
+	}
+	fmt.Printf(" ratio | CPU ratio | CPU ms |\n|---|%s\n", strings.Repeat("---:|", len(columns)+3))
+
+	for _, r := range t.rows {
+		r.print()
+	}
+
 	fmt.Println("\nMedians of all rounds. The ratios are Pier's speed and processor time over those of the fastest\n" +
 		"other server in the row. The last column is Pier's processor time for an operation, until it has nothing\n" +
 		"left to do.")
 }
 
-func median(n int, value func(int) float64) float64 {
-	all := make([]float64, n)
-	for i := range all {
-		all[i] = value(i)
+// print writes the median rate of each server, and then compares Pier with the fastest of the others.
+func (r row) print() {
+	fmt.Printf("| %-35s |", r.name)
+
+	var fastestPeer int
+	var fastestRate float64
+	for column, results := range r.results {
+		rate := median(len(results), func(round int) float64 { return results[round].rate })
+		fmt.Printf(" %12.0f |", rate)
+
+		if column > 0 && rate > fastestRate {
+			fastestPeer = column
+			fastestRate = rate
+		}
 	}
-	slices.Sort(all)
-	return all[n/2]
+
+	pier, peer := r.results[0], r.results[fastestPeer]
+	speedRatio := median(len(pier), func(round int) float64 { return pier[round].rate / peer[round].rate })
+	cpuRatio := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(peer[round].cpu) })
+	cpuMillis := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(time.Millisecond) })
+	fmt.Printf(" %5.2f | %9.2f | %6.1f |\n", speedRatio, cpuRatio, cpuMillis)
+}
+
+// median returns the median of value over all rounds. Of two middle values, it returns the larger one.
+func median(rounds int, value func(round int) float64) float64 {
+	values := make([]float64, rounds)
+	for round := range values {
+		values[round] = value(round)
+	}
+
+	slices.Sort(values)
+	return values[rounds/2]
 }

@@ -20,35 +20,37 @@ import (
 	"pier/test/kit/ports"
 )
 
-// program is a registry. The shell runs start in an empty directory; $ADDR is 127.0.0.1:$PORT, and $KEYS is
-// the directory of the logs.
+// program describes how to run a registry.
 type program struct {
-	name, binary, start string
-	nodes               int            // on successive ports
-	roots               *x509.CertPool // nil without HTTPS
-	credentials         *credentials   // nil if the registry is open
-	readOnly            bool           // it takes no pushes
+	name, binary string
+	// start is a shell script that starts the registry in an empty directory. It can use $BINARY, $PORT, $ADDR (which is
+	// 127.0.0.1:$PORT) and $KEYS (the directory with the logs and TLS keys).
+	start string
+	// nodes is the number of nodes that the script starts. They listen on consecutive ports, beginning with $PORT.
+	nodes int
+	// roots verifies the registry's certificate. It is nil if the registry serves plain HTTP.
+	roots *x509.CertPool
+	// credentials is nil if the registry requires no authentication.
+	credentials *credentials
+	// readOnly is set if the registry doesn't accept pushes.
+	readOnly bool
 }
 
 type credentials struct{ name, password string }
 
-// programs returns Pier and what to compare it with: an old build of Pier, or else the other registries.
+// programs returns Pier, followed by what to compare it with: the earlier build old, or the other registries if old is
+// empty.
 func programs(pier, old string, nodes int) []program {
-	serve := `exec "$BINARY" serve --data-dir data --listen $ADDR --cluster-listen 127.0.0.1:0`
-	if nodes > 1 {
-		serve = fmt.Sprintf(`exec "$BINARY" dev --data-dir data --port $PORT --nodes %d`, nodes)
-	}
+	current := pierProgram("pier", pier, nodes)
 	if old != "" {
-		return []program{
-			{name: "pier", binary: pier, start: serve, nodes: nodes}, {name: "old", binary: old, start: serve, nodes: nodes},
-		}
+		return []program{current, pierProgram("old", old, nodes)}
 	}
+
+	// The other registries have a single address, so Pier gets its requests at a single node too.
+	current.nodes = 1
 	return []program{
-		{name: "pier", binary: pier, start: serve, nodes: 1},
-		{name: "distribution", binary: "registry", nodes: 1, start: `
-			echo "{version: 0.1, http: {addr: $ADDR}," \
-				"storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: data}}}" >config
-			OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`},
+		current,
+		distributionProgram(),
 		{name: "zot", binary: "zot", nodes: 1, start: `
 			echo '{"storage": {"rootDirectory": "data"}, "http": {"address": "127.0.0.1", "port": "'$PORT'"}}' >config.json
 			exec "$BINARY" serve config.json`},
@@ -56,9 +58,25 @@ func programs(pier, old string, nodes int) []program {
 	}
 }
 
-// newDisk mounts a new file system at $DISK. The kernel frees the loop device and the image's space when the mount
-// ends. Without direct I/O, each write to the disk would be copied to the page cache a second time, as no real disk
-// does it.
+func pierProgram(name, binary string, nodes int) program {
+	script := `exec "$BINARY" serve --data-dir data --listen $ADDR --cluster-listen 127.0.0.1:0`
+	if nodes > 1 {
+		script = fmt.Sprintf(`exec "$BINARY" dev --data-dir data --port $PORT --nodes %d`, nodes)
+	}
+
+	return program{name: name, binary: binary, start: script, nodes: nodes}
+}
+
+func distributionProgram() program {
+	return program{name: "distribution", binary: "registry", nodes: 1, start: `
+		echo "{version: 0.1, http: {addr: $ADDR}," \
+			"storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: data}}}" >config
+		OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`}
+}
+
+// newDisk is a shell script that mounts a new file system at $DISK. The kernel frees the loop device and the disk image
+// when the mount disappears. The loop device uses direct I/O, because otherwise every write would pass through the page
+// cache twice, which doesn't happen with a real disk.
 const newDisk = `
 	set -e
 	mkdir -p "$DISK"
@@ -74,82 +92,116 @@ const newDisk = `
 // server is a running registry.
 type server struct {
 	program
-	urls []string // of its nodes
+
+	// urls holds the base URL of each node, and next is the counter with which url rotates through them.
+	urls []string
 	next atomic.Uint32
-	disk string // seen from outside its mount namespace
+	// disk is the path at which this process can reach the file system in the server's mount namespace.
+	disk string
 	pid  int
 	http *http.Client
 }
 
-// url returns the URL of another node for each call.
+// url returns the base URL of one of the server's nodes, round-robin.
 func (s *server) url() string { return s.urls[int(s.next.Add(1))%len(s.urls)] }
 
-// start starts a registry and waits until it accepts uploads. The registry ends with ctx.
+// start runs a registry on a new disk, and waits until it is ready. The registry is killed when ctx ends. If it isn't
+// installed, the error wraps exec.ErrNotFound.
 func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*server, error) {
 	binary, err := exec.LookPath(p.binary)
 	if err != nil {
 		return nil, err
 	}
-	if binary, err = filepath.Abs(binary); err != nil {
-		return nil, err
-	}
-	p.binary = binary
-	port, err := claim.Take(1, 2, 3, 4, 5, 6) // for up to seven nodes
+	p.binary, err = filepath.Abs(binary)
 	if err != nil {
 		return nil, err
 	}
+
+	port, err := claim.Take(1, 2, 3, 4, 5, 6) // Reserve consecutive ports for up to seven nodes.
+	if err != nil {
+		return nil, err
+	}
+
 	disk := filepath.Join(dir, p.name)
 	log, err := os.Create(disk + ".log")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
+
 	cmd := exec.CommandContext(ctx, "sh", "-c", newDisk+p.start)
-	cmd.Env = append(os.Environ(), "DISK="+disk, "KEYS="+dir, "BINARY="+binary, fmt.Sprintf("PORT=%d", port),
-		fmt.Sprintf("ADDR=127.0.0.1:%d", port))
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Env = append(os.Environ(),
+		"DISK="+disk,
+		"KEYS="+dir,
+		"BINARY="+p.binary,
+		fmt.Sprintf("PORT=%d", port),
+		fmt.Sprintf("ADDR=127.0.0.1:%d", port),
+	)
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s as root: %w", p.name, err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	s := &server{
-		program: p, pid: cmd.Process.Pid,
-		disk: filepath.Join("/proc", fmt.Sprint(cmd.Process.Pid), "root", disk),
-		http: &http.Client{Transport: &http.Transport{
-			MaxIdleConnsPerHost: 8 * clients, TLSClientConfig: &tls.Config{RootCAs: p.roots},
-		}},
+
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+
+	s := newServer(p, cmd.Process.Pid, port, disk)
+	if err := s.waitReady(ctx, exited); err != nil {
+		return nil, fmt.Errorf("%w; see %s", err, log.Name())
 	}
+	return s, nil
+}
+
+func newServer(p program, pid, firstPort int, disk string) *server {
+	transport := &http.Transport{MaxIdleConnsPerHost: 8 * clients, TLSClientConfig: &tls.Config{RootCAs: p.roots}}
+	s := &server{
+		program: p,
+		pid:     pid,
+		disk:    filepath.Join("/proc", fmt.Sprint(pid), "root", disk),
+		http:    &http.Client{Transport: transport},
+	}
+
 	scheme := "http"
 	if p.roots != nil {
 		scheme = "https"
 	}
 	for i := range p.nodes {
-		s.urls = append(s.urls, fmt.Sprintf("%s://127.0.0.1:%d", scheme, port+i))
+		s.urls = append(s.urls, fmt.Sprintf("%s://127.0.0.1:%d", scheme, firstPort+i))
 	}
+	return s
+}
+
+// waitReady polls the server until it accepts uploads or, if it is read-only, until it responds.
+func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
 	for {
-		_, _, err := s.do(http.MethodPost, s.url()+"/v2/ready/blobs/uploads/", blob{}, http.StatusAccepted)
-		if p.readOnly {
+		var err error
+		if s.readOnly {
 			_, _, err = s.do(http.MethodGet, s.url()+"/v2/", blob{}, http.StatusOK)
+		} else {
+			_, _, err = s.do(http.MethodPost, s.url()+"/v2/ready/blobs/uploads/", blob{}, http.StatusAccepted)
 		}
 		if err == nil {
-			return s, nil
+			return nil
 		}
+
 		select {
-		case end := <-ended:
-			return nil, fmt.Errorf("%s ended: %v; see %s", p.name, end, log.Name())
+		case status := <-exited:
+			return fmt.Errorf("%s ended: %v", s.name, status)
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%s isn't ready: %w; see %s", p.name, err, log.Name())
+			return fmt.Errorf("%s isn't ready: %w", s.name, err)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }
 
-// command runs a command of Pier on the server's machine, and returns its output.
+// command runs a pier command against the server's data directory, with input on stdin, and returns its output.
 func (s *server) command(ctx context.Context, input string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, s.binary, append(args, "--data-dir", "data")...)
-	cmd.Dir, cmd.Stdin = s.disk, strings.NewReader(input)
+	cmd.Dir = s.disk
+	cmd.Stdin = strings.NewReader(input)
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("pier %s: %w: %s", strings.Join(args, " "), err, out)
@@ -157,7 +209,7 @@ func (s *server) command(ctx context.Context, input string, args ...string) (str
 	return string(out), nil
 }
 
-// flush writes what the server left in memory, so that the next server doesn't wait for it.
+// flush syncs the server's file system, so that its pending writes don't slow down the server that is measured next.
 func (s *server) flush() error {
 	disk, err := os.Open(s.disk)
 	if err != nil {
@@ -167,33 +219,50 @@ func (s *server) flush() error {
 	return unix.Syncfs(int(disk.Fd()))
 }
 
-// cpu returns the processor time that the server has used.
+// cpu returns the CPU time that the server has used so far.
 func (s *server) cpu() (time.Duration, error) {
+	// This is how clock_getcpuclockid(3) computes the ID of a process's CPU clock.
+	clock := int32(^s.pid<<3 | 2)
+
 	var t unix.Timespec
-	err := unix.ClockGettime(int32(^s.pid<<3|2), &t) // as clock_getcpuclockid(3) does
+	err := unix.ClockGettime(clock, &t)
 	return time.Duration(t.Nano()), err
 }
 
-// peakMemory returns the most bytes of memory that the server has had.
+// peakMemory returns the server's peak resident memory in bytes.
 func (s *server) peakMemory() (int64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pid))
 	if err != nil {
 		return 0, err
 	}
+
+	line := regexp.MustCompile(`VmHWM:.*`).Find(status)
 	var kibibytes int64
-	_, err = fmt.Sscanf(string(regexp.MustCompile(`VmHWM:.*`).Find(status)), "VmHWM: %d", &kibibytes)
+	_, err = fmt.Sscanf(string(line), "VmHWM: %d", &kibibytes)
 	return kibibytes << 10, err
 }
 
-// settledCPU waits until the server has nothing left to do, such as copying layers to other nodes, and returns cpu.
+// settledCPU waits until the server has finished its background work, such as replicating layers, and then returns its
+// total CPU time. The server counts as idle when it uses less than 5% of a core.
 func (s *server) settledCPU() (time.Duration, error) {
 	const interval = 100 * time.Millisecond
-	last, err := s.cpu()
-	for range time.Tick(interval) {
-		before := last
-		if last, err = s.cpu(); err != nil || last-before < interval/20 {
-			break
-		}
+
+	previous, err := s.cpu()
+	if err != nil {
+		return 0, err
 	}
-	return last, err
+
+	ticks := time.Tick(interval)
+	for {
+		<-ticks
+		current, err := s.cpu()
+		if err != nil {
+			return 0, err
+		}
+
+		if current-previous < interval/20 {
+			return current, nil
+		}
+		previous = current
+	}
 }

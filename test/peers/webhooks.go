@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -15,14 +14,15 @@ import (
 	"pier/test/kit/ports"
 )
 
-// webhooks is how many webhooks get each push.
+// webhooks is the number of webhooks that are notified of each push.
 const webhooks = 10
 
-// runWebhooks compares a build that has webhooks with an old one that has none, and then measures how soon a push is
-// delivered. The receiver shares the processors with the servers.
-func runWebhooks(ctx context.Context, all []program, dir string, rounds, share int) error {
+// runWebhooks compares a build that has webhooks configured with an earlier build that has none, and then measures how
+// long the delivery of a push event takes. The receiver competes with the servers for CPU time.
+func runWebhooks(ctx context.Context, all []program, dir string, rounds, divisor int) error {
 	var claim ports.Claim
 	defer claim.Release()
+
 	var servers []*server
 	for _, p := range all {
 		s, err := start(ctx, p, dir, &claim)
@@ -31,55 +31,90 @@ func runWebhooks(ctx context.Context, all []program, dir string, rounds, share i
 		}
 		servers = append(servers, s)
 	}
-	var mu sync.Mutex
-	arrived := map[string]time.Time{} // by tag: the last of its deliveries
-	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		var e struct{ Data struct{ Tag string } }
-		_ = json.NewDecoder(r.Body).Decode(&e) // a tag that doesn't arrive is an error below
-		mu.Lock()
-		defer mu.Unlock()
-		arrived[e.Data.Tag] = time.Now()
-	}))
-	defer receiver.Close()
+	pier := servers[0]
+
+	events := &receiver{arrived: map[string]time.Time{}}
+	endpoint := httptest.NewServer(events)
+	defer endpoint.Close()
+
 	for i := range webhooks {
-		_, err := servers[0].command(ctx, "", "webhook", "add", fmt.Sprint("w", i), receiver.URL, "--registry", "bench")
+		_, err := pier.command(ctx, "", "webhook", "add", fmt.Sprint("w", i), endpoint.URL, "--registry", "bench")
 		if err != nil {
 			return err
 		}
 	}
-	rows, err := compare(nil, servers, rounds, func() []work {
-		return slices.DeleteFunc(newWork(share, false), func(w work) bool { return strings.Contains(w.name, "MiB") })
-	})
+
+	// Layers cause no events, so leave out the work that transfers nothing else.
+	onlyLayers := func(w work) bool { return strings.Contains(w.name, "MiB") }
+	newRound := func() []work { return slices.DeleteFunc(newWork(divisor, false), onlyLayers) }
+
+	var results table
+	if err := results.compare(servers, rounds, newRound); err != nil {
+		return err
+	}
+	results.print(names(servers)...)
+
+	acknowledged, err := pushTags(repository{pier, "bench/delay"}, 500/divisor)
 	if err != nil {
 		return err
 	}
-	printTable(servers, rows)
 
-	r, answered := repository{servers[0], "bench/delay"}, map[string]time.Time{}
-	config := newConfig("delay")
-	err = r.push(config)
-	for i := 0; i < 500/share && err == nil; i++ {
-		tag := fmt.Sprint("delay", i)
-		err = r.pushManifest(tag, newManifest(tag, []blob{config}))
-		answered[tag] = time.Now()
-		<-time.After(time.Duration(i%20) * time.Millisecond)
+	// Once the server is idle, it has delivered all events.
+	if _, err := pier.settledCPU(); err != nil {
+		return err
 	}
-	if _, settleErr := r.settledCPU(); err != nil || settleErr != nil {
-		return errors.Join(err, settleErr)
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	return printDelays(answered, arrived)
+	return events.printDelays(acknowledged)
 }
 
-func printDelays(answered, arrived map[string]time.Time) error {
+// pushTags pushes count tags at varying intervals, and returns the time at which each push was acknowledged.
+func pushTags(repo repository, count int) (map[string]time.Time, error) {
+	config := newConfig("delay")
+	if err := repo.push(config); err != nil {
+		return nil, err
+	}
+
+	acknowledged := map[string]time.Time{}
+	for i := range count {
+		tag := fmt.Sprint("delay", i)
+		if err := repo.pushManifest(tag, newManifest(tag, []blob{config})); err != nil {
+			return nil, err
+		}
+
+		acknowledged[tag] = time.Now()
+		<-time.After(time.Duration(i%20) * time.Millisecond)
+	}
+
+	return acknowledged, nil
+}
+
+// receiver is the endpoint of all webhooks. It records when the latest event for each tag arrived.
+type receiver struct {
+	mu      sync.Mutex
+	arrived map[string]time.Time
+}
+
+func (r *receiver) ServeHTTP(_ http.ResponseWriter, req *http.Request) {
+	var event struct{ Data struct{ Tag string } }
+	_ = json.NewDecoder(req.Body).Decode(&event) // If this fails, printDelays reports the tag as missing.
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.arrived[event.Data.Tag] = time.Now()
+}
+
+func (r *receiver) printDelays(acknowledged map[string]time.Time) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
 	var delays []time.Duration
-	for tag, at := range answered {
-		if arrived[tag].IsZero() {
+	for tag, pushed := range acknowledged {
+		arrived, ok := r.arrived[tag]
+		if !ok {
 			return fmt.Errorf("the push of %s wasn't delivered", tag)
 		}
-		delays = append(delays, arrived[tag].Sub(at).Round(time.Millisecond))
+		delays = append(delays, arrived.Sub(pushed).Round(time.Millisecond))
 	}
+
 	slices.Sort(delays)
 	fmt.Printf("\nFrom a push's answer to the last of its %d deliveries: median %s, p99 %s.\n",
 		webhooks, delays[len(delays)/2], delays[len(delays)*99/100])

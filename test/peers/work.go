@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -9,117 +10,222 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clients is the number of concurrent clients.
+// clients is the default number of concurrent clients.
 const clients = 8
 
-// manyAtOnce is the row that has 64 clients.
-const manyAtOnce = "write manifests, 64 at once /s"
+const (
+	smallLayerSize = 1 << 20
+	largeLayerSize = 32 << 20
+	largeLayerMB   = largeLayerSize / 1e6
+	layersPerImage = 5
+)
 
-// work is what a row of the table measures.
+// work describes the operations that one row of the table measures.
 type work struct {
-	name  string
-	count int     // operations in a round
-	units float64 // images or megabytes in an operation
-	do    func(r repository, i int) error
+	name string
+	// count is the number of operations in a round.
+	count int
+	// units is what one operation adds to the reported rate: 1 to count operations, or its size in MB.
+	units float64
+	// clients overrides the default number of concurrent clients, unless it is 0.
+	clients int
+	// do performs the ith operation. It is called concurrently.
+	do func(r repository, i int) error
 }
 
-// newWork returns the work of one round, divided by share. Later rows use what earlier ones pushed.
-func newWork(share int, cluster bool) []work {
-	small, large := newLayers(400/share, 1<<20), newLayers(max(16/share, 1), 32<<20)
-	const perImage = 5
-	layers := newLayers(100/share*perImage, 64<<10)
-	first := append([]blob{newConfig("image0")}, layers[:perImage]...) // pushed with the first image
-	manifests := make([]blob, 1500/share)
-	for i := range manifests {
-		manifests[i] = newManifest(fmt.Sprint(i), first)
+// newWork returns the work of one round, with the number of operations divided by divisor. The work must be done in
+// order, because later rows use what earlier ones have pushed.
+func newWork(divisor int, isCluster bool) []work {
+	layers := newLayers(100/divisor*layersPerImage, 64<<10)
+	images := work{
+		name:  "push and pull images of 5 layers /s",
+		count: len(layers) / layersPerImage,
+		units: 1,
+		do: func(r repository, i int) error {
+			return r.pushAndPull(fmt.Sprintf("image%d", i), layers[i*layersPerImage:][:layersPerImage])
+		},
 	}
-	tag := func(i int) (string, blob) { i %= len(manifests); return fmt.Sprintf("v%d", i), manifests[i] }
-	all := []work{
-		{"push 1 MiB layers /s", len(small), 1, func(r repository, i int) error { return r.push(small[i]) }},
-		{"pull 1 MiB layers /s", 3000 / share, 1, func(r repository, i int) error { return r.pull(small[i%len(small)]) }},
-		{"push 32 MiB layers MB/s", len(large), 32 << 20 / 1e6, func(r repository, i int) error { return r.push(large[i]) }},
-		{"pull 32 MiB layers MB/s", 100 / share, 32 << 20 / 1e6, func(r repository, i int) error {
-			return r.pull(large[i%len(large)])
-		}},
-		{"push and pull images of 5 layers /s", len(layers) / perImage, 1, func(r repository, i int) error {
-			return r.pushAndPull(fmt.Sprintf("image%d", i), layers[i*perImage:][:perImage])
-		}},
-		{"write manifests /s", len(manifests), 1, func(r repository, i int) error { return r.pushManifest(tag(i)) }},
-		{"read tags /s", 10000 / share, 1, func(r repository, i int) error { return r.pullManifest(tag(i)) }},
-		{"read manifests by digest /s", 10000 / share, 1, func(r repository, i int) error {
-			_, m := tag(i)
-			return r.pullManifest(m.Digest.String(), m)
-		}},
-	}
-	if cluster {
-		relayed, more := newLayers(max(16/share, 1), 32<<20), make([]blob, 4800/share)
-		for i := range more {
-			more[i] = newManifest(fmt.Sprint("more", i), first)
-		}
-		all = append(all,
-			work{"push 32 MiB through two nodes MB/s", len(relayed), 32 << 20 / 1e6, func(r repository, i int) error {
-				return r.pushVia(relayed[i], r.url())
-			}},
-			work{manyAtOnce, len(more), 1, func(r repository, i int) error {
-				return r.pushManifest(fmt.Sprint("more", i), more[i])
-			}})
+
+	// All further manifests refer to the blobs of the first image, so they need no uploads of their own.
+	firstImage := append([]blob{newConfig("image0")}, layers[:layersPerImage]...)
+
+	all := append(layerWork(divisor), images)
+	all = append(all, manifestWork(divisor, firstImage)...)
+	if isCluster {
+		all = append(all, clusterWork(divisor, firstImage)...)
 	}
 	return all
 }
 
-// result is how fast a server was.
-type result struct {
-	rate float64       // units per second
-	cpu  time.Duration // the server's processor time per operation
+// layerWork pushes and pulls small and large layers.
+func layerWork(divisor int) []work {
+	small := newLayers(400/divisor, smallLayerSize)
+	large := newLayers(max(16/divisor, 1), largeLayerSize)
+
+	return []work{
+		{
+			name:  "push 1 MiB layers /s",
+			count: len(small),
+			units: 1,
+			do:    func(r repository, i int) error { return r.push(small[i]) },
+		},
+		{
+			name:  "pull 1 MiB layers /s",
+			count: 3000 / divisor,
+			units: 1,
+			do:    func(r repository, i int) error { return r.pull(small[i%len(small)]) },
+		},
+		{
+			name:  "push 32 MiB layers MB/s",
+			count: len(large),
+			units: largeLayerMB,
+			do:    func(r repository, i int) error { return r.push(large[i]) },
+		},
+		{
+			name:  "pull 32 MiB layers MB/s",
+			count: 100 / divisor,
+			units: largeLayerMB,
+			do:    func(r repository, i int) error { return r.pull(large[i%len(large)]) },
+		},
+	}
 }
 
-// touchMemory uses as much memory as a row needs, and frees it. A virtual machine returns free memory to its host, and
-// the first use of a page then takes longer than writing it. That would slow down some servers, and not others.
+// manifestWork pushes and pulls manifests that refer to the given blobs.
+func manifestWork(divisor int, blobs []blob) []work {
+	manifests := make([]blob, 1500/divisor)
+	for i := range manifests {
+		manifests[i] = newManifest(fmt.Sprint(i), blobs)
+	}
+
+	tagged := func(i int) (tag string, manifest blob) {
+		i %= len(manifests)
+		return fmt.Sprintf("v%d", i), manifests[i]
+	}
+
+	return []work{
+		{
+			name:  "write manifests /s",
+			count: len(manifests),
+			units: 1,
+			do:    func(r repository, i int) error { return r.pushManifest(tagged(i)) },
+		},
+		{
+			name:  "read tags /s",
+			count: 10000 / divisor,
+			units: 1,
+			do:    func(r repository, i int) error { return r.pullManifest(tagged(i)) },
+		},
+		{
+			name:  "read manifests by digest /s",
+			count: 10000 / divisor,
+			units: 1,
+			do: func(r repository, i int) error {
+				_, manifest := tagged(i)
+				return r.pullManifest(manifest.Digest.String(), manifest)
+			},
+		},
+	}
+}
+
+// clusterWork is the additional work for clusters: uploads that one node relays to another, and many concurrent writes.
+func clusterWork(divisor int, blobs []blob) []work {
+	relayed := newLayers(max(16/divisor, 1), largeLayerSize)
+
+	manifests := make([]blob, 4800/divisor)
+	for i := range manifests {
+		manifests[i] = newManifest(fmt.Sprint("more", i), blobs)
+	}
+
+	return []work{
+		{
+			name:  "push 32 MiB through two nodes MB/s",
+			count: len(relayed),
+			units: largeLayerMB,
+			do:    func(r repository, i int) error { return r.pushVia(relayed[i], r.url()) },
+		},
+		{
+			name:    "write manifests, 64 at once /s",
+			count:   len(manifests),
+			units:   1,
+			clients: 64,
+			do:      func(r repository, i int) error { return r.pushManifest(fmt.Sprint("more", i), manifests[i]) },
+		},
+	}
+}
+
+// result is one server's measurement for one round of work.
+type result struct {
+	// rate is the throughput in work.units per second.
+	rate float64
+	// cpu is the server's CPU time per operation.
+	cpu time.Duration
+}
+
+// touchMemory writes to as much memory as a measurement needs, and frees it again. A virtual machine returns free
+// memory to its host, and getting a page back takes longer than writing to it. Without this warm-up, that cost would
+// hit some servers and not others.
 func touchMemory() error {
 	memory, err := unix.Mmap(-1, 0, 3<<30, unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
 		return err
 	}
-	_ = unix.Madvise(memory, unix.MADV_HUGEPAGE) // the cache of files uses large pages too
+
+	_ = unix.Madvise(memory, unix.MADV_HUGEPAGE) // Ask for huge pages, because the page cache uses them too.
 	for i := 0; i < len(memory); i += unix.Getpagesize() {
 		memory[i] = 1
 	}
+
 	return unix.Munmap(memory)
 }
 
-// run does the work in a repository and measures it.
+// run does the work in a repository, and measures the server's throughput and CPU time.
 func (w work) run(r repository) (result, error) {
 	if err := touchMemory(); err != nil {
 		return result{}, err
 	}
-	before, err := r.cpu()
+
+	cpuBefore, err := r.cpu()
 	if err != nil {
 		return result{}, err
 	}
+
 	started := time.Now()
-	var next atomic.Int64
-	var all errgroup.Group
-	n := clients
-	if w.name == manyAtOnce {
-		n = 64
-	}
-	for range n {
-		all.Go(func() error {
-			for i := int(next.Add(1)) - 1; i < w.count; i = int(next.Add(1)) - 1 {
-				if err := w.do(r, i); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	if err := all.Wait(); err != nil {
+	if err := w.doAll(r); err != nil {
 		return result{}, err
 	}
 	took := time.Since(started)
-	after, err := r.settledCPU()
+
+	cpuAfter, err := r.settledCPU()
 	if err != nil {
 		return result{}, err
 	}
-	return result{float64(w.count) * w.units / took.Seconds(), (after - before) / time.Duration(w.count)}, r.flush()
+
+	measured := result{
+		rate: float64(w.count) * w.units / took.Seconds(),
+		cpu:  (cpuAfter - cpuBefore) / time.Duration(w.count),
+	}
+	return measured, r.flush()
+}
+
+// doAll shares the operations among concurrent clients, and waits for them.
+func (w work) doAll(r repository) error {
+	var taken atomic.Int64
+	runClient := func() error {
+		for {
+			i := int(taken.Add(1)) - 1
+			if i >= w.count {
+				return nil
+			}
+
+			if err := w.do(r, i); err != nil {
+				return err
+			}
+		}
+	}
+
+	var group errgroup.Group
+	for range cmp.Or(w.clients, clients) {
+		group.Go(runClient)
+	}
+	return group.Wait()
 }
