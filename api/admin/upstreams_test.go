@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -51,7 +52,8 @@ func TestUpstreamInMetricsAndDoctor(t *testing.T) {
 		for range 3 {
 			f.Want(f.Do("GET", "/v2/hub/app/manifests/1", nil, f.As("root")), 200, "")
 		}
-		want(client.LevelOK, "hits_total 2", "misses_total 1", "hit_bytes_total 68", "remaining_pulls 76", "up 1")
+		hitBytes := fmt.Sprint("hit_bytes_total ", 2*len(apitest.EmptyIndex()))
+		want(client.LevelOK, "hits_total 2", "misses_total 1", hitBytes, "remaining_pulls 76", "up 1")
 
 		status.Store(429) // it still passes a test
 		f.Want(f.Do("GET", "/v2/hub/app/manifests/2", nil, f.As("root")), 503, apierr.Unavailable)
