@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// readyTime is how soon after the last fault every node must take pushes.
-	readyTime = 30 * time.Second
-	// levelTime is how soon all nodes must have the same state and blobs. Links to blobs that are lost are dropped after a
+	// readyTimeout is how soon after the last fault every node must take pushes.
+	readyTimeout = 30 * time.Second
+	// convergeTimeout is how soon all nodes must have the same state and blobs. Links to blobs that are lost are dropped after a
 	// minute.
-	levelTime = 3 * time.Minute
+	convergeTimeout = 3 * time.Minute
 )
 
 // settle ends all faults and waits until the cluster is whole. It returns false when the rest can't be checked.
@@ -43,32 +43,32 @@ func (w *workload) settle() bool {
 		if err == nil {
 			break
 		}
-		if took := time.Since(began); took > readyTime && !late {
+		if took := time.Since(began); took > readyTimeout && !late {
 			late = true
-			w.violate("not ready within %s of the last fault: %v", readyTime, err)
-		} else if took > 4*readyTime {
-			w.violate("and not within %s: %v", 4*readyTime, err)
+			w.violate("not ready within %s of the last fault: %v", readyTimeout, err)
+		} else if took > 4*readyTimeout {
+			w.violate("and not within %s: %v", 4*readyTimeout, err)
 			return false
 		}
 	}
 	for _, x := range c.nodes {
-		b := w.blob()
+		b := w.randomBlob()
 		a := upload(func() *node { return x }, "chaos/probe", b)
-		if a.ok(201) {
+		if a.hasStatus(201) {
 			a = x.putManifest("chaos/probe", "p", manifestOf(fmt.Sprint(w.seed.Add(1)), b))
 		}
-		if !a.ok(201) {
+		if !a.hasStatus(201) {
 			w.violate("%s is ready and takes no push: %s", x.Name, a)
 		}
 	}
-	return w.level(levelTime)
+	return w.converge(convergeTimeout)
 }
 
-// level waits until all nodes have applied the same commands and lack no blob.
-func (w *workload) level(within time.Duration) bool {
+// converge waits until all nodes have applied the same commands and lack no blob.
+func (w *workload) converge(within time.Duration) bool {
 	began := time.Now()
 	for same := 0; ; w.cluster.pause(300 * time.Millisecond) {
-		why := w.uneven()
+		why := w.divergence()
 		if same++; why != "" {
 			same = 0
 		}
@@ -84,8 +84,8 @@ func (w *workload) level(within time.Duration) bool {
 	}
 }
 
-// uneven says what the nodes still have to catch up on.
-func (w *workload) uneven() string {
+// divergence says what the nodes still have to catch up on.
+func (w *workload) divergence() string {
 	s, err := w.cluster.nodes[0].status()
 	if len(s.Nodes) != len(w.cluster.nodes) {
 		return fmt.Sprintf("%d members, %+v, %v", len(s.Nodes), s.Nodes, err)
@@ -133,7 +133,7 @@ func (w *workload) check(all bool) {
 	readers.Wait()
 	w.checkLeftovers()
 	if w.cluster.hasZones() {
-		w.checkCopies(false)
+		w.checkReplicas(false)
 	}
 	report("checked in %s: %d images are there, %d are deleted",
 		time.Since(began).Round(time.Millisecond), present, deleted)
@@ -148,7 +148,7 @@ func (w *workload) checkLists() {
 	for _, p := range paths {
 		var first string
 		for i, x := range w.cluster.nodes {
-			a := x.do(requestTime, "GET", p, nil)
+			a := x.do(requestTimeout, "GET", p, nil)
 			if i == 0 {
 				first = string(a.body)
 			} else if string(a.body) != first {
@@ -171,11 +171,11 @@ func (w *workload) checkTags() {
 	undecided, operations := 0, 0
 	for _, h := range open {
 		for _, x := range w.cluster.nodes {
-			if _, ok := w.readTag(x, h, requestTime); !ok {
+			if _, ok := w.readTag(x, h, requestTimeout); !ok {
 				w.violate("%s can't read %s:%s though all is well", x.Name, h.repo, h.tag)
 			}
 		}
-		fault, decided := h.check(requestTime)
+		fault, decided := h.check(requestTimeout)
 		if fault != "" {
 			w.violate("%s", fault)
 		}
@@ -192,11 +192,11 @@ func (w *workload) checkTags() {
 func (w *workload) checkImage(img *trackedImage, again bool) {
 	present := img.acknowledged && !img.deleting
 	for _, x := range w.cluster.nodes {
-		a := x.getManifest(requestTime, img.repo, img.digest.String())
+		a := x.getManifest(requestTimeout, img.repo, img.digest.String())
 		switch {
 		case present && !a.serves(img.digest):
 			w.violate("LOST: %s lacks the acknowledged manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
-		case img.deleted && !a.ok(404):
+		case img.deleted && !a.hasStatus(404):
 			w.violate("REVIVED: %s has the deleted manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
 		}
 		if img.checked && !again {
@@ -204,7 +204,7 @@ func (w *workload) checkImage(img *trackedImage, again bool) {
 		}
 		for _, b := range img.blobs {
 			if img.blobsDeleted && !img.shared {
-				if a := x.getBlob(requestTime, img.repo, b.digest); !a.ok(404) {
+				if a := x.getBlob(requestTimeout, img.repo, b.digest); !a.hasStatus(404) {
 					w.violate("REVIVED: %s has the deleted blob %s of %s: %s", x.Name, b.digest, img.repo, a)
 				}
 			} else if present {
@@ -225,12 +225,12 @@ func (w *workload) checkBlob(x *node, img *trackedImage, d digest.Digest) {
 	if err != nil && w.cluster.hasZones() && rand.IntN(10) > 0 {
 		return
 	}
-	if a := x.getBlob(2*requestTime, img.repo, d); !a.serves(d) {
+	if a := x.getBlob(2*requestTimeout, img.repo, d); !a.serves(d) {
 		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s", x.Name, d, img.digest, img.repo, err, a)
 	}
 	// Another image's check may have found the damage, and then the node fetches the blob just now.
-	for began := time.Now(); w.cluster.replicas == 0 && err != nil && !x.hasCopy(d); {
-		if w.cluster.pause(100 * time.Millisecond); time.Since(began) > readyTime {
+	for began := time.Now(); w.cluster.replicas == 0 && err != nil && !x.hasReplica(d); {
+		if w.cluster.pause(100 * time.Millisecond); time.Since(began) > readyTimeout {
 			w.violate("%s has no copy of %s, though status says that it lacks none", x.Name, d)
 			return
 		}

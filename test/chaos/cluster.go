@@ -63,7 +63,7 @@ func enterNamespace(name string) error {
 	// The mounts are private too: a container that starts meanwhile would copy them and keep the disks busy.
 	args := append([]string{unshare, "-m", "--propagation", "private", "nsenter", "--net=/var/run/netns/" + hub, self},
 		os.Args[1:]...)
-	return syscall.Exec(unshare, args, append(os.Environ(), inside+"="+name))
+	return syscall.Exec(unshare, args, append(os.Environ(), insideEnv+"="+name))
 }
 
 // newCluster sets the nodes up and returns once all take pushes.
@@ -121,12 +121,12 @@ func (c *cluster) add(i, megabytes int) error {
 		return err
 	}
 	x := &node{
-		cluster: c, namespace: namespace, ip: ip, image: filepath.Join(c.dir, name+".img"), mount: filepath.Join(c.dir, name),
+		cluster: c, namespace: namespace, ip: ip, diskImage: filepath.Join(c.dir, name+".img"), mount: filepath.Join(c.dir, name),
 	}
 	c.nodes = append(c.nodes, x)
 	_ = os.Remove(filepath.Join(c.dir, name+".log")) // of the case before
 	if err := shell("mkdir -p %[1]s && rm -f %[2]s && truncate -s %[3]dM %[2]s && mkfs.ext4 -q -F -m 0 %[2]s",
-		x.mount, x.image, megabytes); err != nil {
+		x.mount, x.diskImage, megabytes); err != nil {
 		return err
 	}
 	return x.mountDisk()
@@ -137,7 +137,7 @@ func (c *cluster) cut(from, to *node) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cuts[[2]*node{from, to}] = true
-	return c.filter()
+	return c.applyCuts()
 }
 
 func (c *cluster) heal() error {
@@ -147,7 +147,7 @@ func (c *cluster) heal() error {
 		return nil
 	}
 	clear(c.cuts)
-	return c.filter()
+	return c.applyCuts()
 }
 
 func (c *cluster) isolate(x *node) error {
@@ -160,8 +160,8 @@ func (c *cluster) isolate(x *node) error {
 	return err
 }
 
-// filter puts the cuts in force. The caller has the lock.
-func (c *cluster) filter() error {
+// applyCuts puts the cuts in force. The caller has the lock.
+func (c *cluster) applyCuts() error {
 	for _, to := range c.nodes {
 		var drops []string
 		for _, from := range c.nodes {
@@ -190,7 +190,7 @@ func (c *cluster) close(keep bool) {
 			report("%v", err)
 		}
 		if !keep {
-			_ = shell("rm -rf %s %s", x.image, x.mount)
+			_ = shell("rm -rf %s %s", x.diskImage, x.mount)
 		}
 	}
 }
@@ -207,7 +207,7 @@ func (c *cluster) pause(d time.Duration) {
 
 func (x *node) mountDisk() error {
 	// noauto_da_alloc: as on XFS, a rename without fsync may lose the file's content
-	return shell("mount -o loop,noauto_da_alloc %s %s", x.image, x.mount)
+	return shell("mount -o loop,noauto_da_alloc %s %s", x.diskImage, x.mount)
 }
 
 func (x *node) unmountDisk() error {

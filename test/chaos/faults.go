@@ -19,17 +19,17 @@ import (
 type fault struct {
 	name   string
 	weight int
-	// alone: the cluster must be whole before and after it, since a disk is lost or a push must succeed.
-	alone bool
-	do    func(w *workload) error
+	// needsHealthy: the cluster must be whole before and after it, since a disk is lost or a push must succeed.
+	needsHealthy bool
+	do           func(w *workload) error
 }
 
 func faults() []fault {
 	return []fault{
-		{"kill one", 4, false, killed(1)},
-		{"kill two", 3, false, killed(2)},
-		{"kill all", 3, false, killed(0)},
-		{"kill one again and again", 2, false, killedOften},
+		{"kill one", 4, false, killNodes(1)},
+		{"kill two", 3, false, killNodes(2)},
+		{"kill all", 3, false, killNodes(0)},
+		{"kill one again and again", 2, false, killRepeatedly},
 		{"kill the leader", 3, false, func(w *workload) error {
 			x := w.leader()
 			err := x.Kill()
@@ -37,28 +37,28 @@ func faults() []fault {
 			return errors.Join(err, x.Start())
 		}},
 		{"restart one", 2, false, func(w *workload) error { x := w.pick(); return errors.Join(x.Stop(), x.Start()) }},
-		{"pause one", 3, false, paused(1)},
-		{"pause two", 2, false, paused(2)},
-		{"pause the leader again and again", 2, false, pausedOften},
-		{"cut one off", 4, false, func(w *workload) error { return w.severed(w.cluster.isolate(w.pick())) }},
-		{"cut the leader off", 3, false, func(w *workload) error { return w.severed(w.cluster.isolate(w.leader())) }},
+		{"pause one", 3, false, pauseNodes(1)},
+		{"pause two", 2, false, pauseNodes(2)},
+		{"pause the leader again and again", 2, false, pauseLeaderRepeatedly},
+		{"cut one off", 4, false, func(w *workload) error { return w.healLater(w.cluster.isolate(w.pick())) }},
+		{"cut the leader off", 3, false, func(w *workload) error { return w.healLater(w.cluster.isolate(w.leader())) }},
 		{"one-way cuts", 4, false, func(w *workload) error {
 			var err error
 			for range 1 + rand.IntN(3) {
 				v := w.some(2)
 				err = errors.Join(err, w.cluster.cut(v[0], v[1]))
 			}
-			return w.severed(err)
+			return w.healLater(err)
 		}},
 		{"cut two from each other", 2, false, func(w *workload) error {
 			v := w.some(2)
-			return w.severed(errors.Join(w.cluster.cut(v[0], v[1]), w.cluster.cut(v[1], v[0])))
+			return w.healLater(errors.Join(w.cluster.cut(v[0], v[1]), w.cluster.cut(v[1], v[0])))
 		}},
-		{"transfer leadership", 2, false, transferred},
+		{"transfer leadership", 2, false, transferLeadership},
 		{"power cut at one", 4, false, powerCut(1)},
 		{"power cut at all", 5, false, powerCut(0)},
-		{"power cut during a collection", 3, false, collected},
-		{"drain and stop one", 3, false, drained},
+		{"power cut during a collection", 3, false, powerCutDuringGC},
+		{"drain and stop one", 3, false, drainAndRestart},
 		{"rotten blobs", 3, false, func(w *workload) error { return w.rot(w.pick(), 5) }},
 		{"full disk at one", 2, false, fullDisks(1)},
 		{"full disks at all", 2, false, fullDisks(0)},
@@ -95,7 +95,7 @@ func (w *workload) some(n int) []*node {
 // leader returns the leader, or any node if the cluster elects none.
 func (w *workload) leader() *node {
 	c := w.cluster
-	ctx, cancel := context.WithTimeout(c.ctx, readyTime)
+	ctx, cancel := context.WithTimeout(c.ctx, readyTimeout)
 	defer cancel()
 	n, err := c.processes.Leader(ctx)
 	if err != nil {
@@ -117,7 +117,7 @@ func each(nodes []*node, do func(*node) error) error {
 	return all
 }
 
-func killed(n int) func(*workload) error {
+func killNodes(n int) func(*workload) error {
 	return func(w *workload) error {
 		v := w.some(n)
 		err := each(v, (*node).Kill)
@@ -126,7 +126,7 @@ func killed(n int) func(*workload) error {
 	}
 }
 
-func killedOften(w *workload) error {
+func killRepeatedly(w *workload) error {
 	x := w.pick()
 	var err error
 	for range 6 {
@@ -136,7 +136,7 @@ func killedOften(w *workload) error {
 	return err
 }
 
-func paused(n int) func(*workload) error {
+func pauseNodes(n int) func(*workload) error {
 	return func(w *workload) error {
 		v := w.some(n)
 		err := each(v, (*node).freeze)
@@ -145,7 +145,7 @@ func paused(n int) func(*workload) error {
 	}
 }
 
-func pausedOften(w *workload) error {
+func pauseLeaderRepeatedly(w *workload) error {
 	x := w.leader()
 	var err error
 	for range 15 {
@@ -157,13 +157,13 @@ func pausedOften(w *workload) error {
 	return err
 }
 
-// severed leaves the network cut for a while.
-func (w *workload) severed(err error) error {
+// healLater leaves the network cut for a while.
+func (w *workload) healLater(err error) error {
 	w.wait(time.Second, 8*time.Second)
 	return errors.Join(err, w.cluster.heal())
 }
 
-func transferred(w *workload) error {
+func transferLeadership(w *workload) error {
 	var err error
 	for range 4 {
 		_, failed := w.pick().pier("cluster", "transfer")
@@ -180,8 +180,8 @@ func powerCut(n int) func(*workload) error {
 	}
 }
 
-// collected cuts the power while nodes remove the files of deleted images.
-func collected(w *workload) error {
+// powerCutDuringGC cuts the power while nodes remove the files of deleted images.
+func powerCutDuringGC(w *workload) error {
 	x, v := w.pick(), w.some(1+rand.IntN(2))
 	done := make(chan struct{})
 	go func() {
@@ -194,7 +194,7 @@ func collected(w *workload) error {
 	return err
 }
 
-func drained(w *workload) error {
+func drainAndRestart(w *workload) error {
 	v := w.some(2)
 	_, err := v[1].pier("cluster", "drain", v[0].Name)
 	if err != nil {
@@ -237,7 +237,7 @@ func fill(path string) error {
 // rot changes a byte in some blobs of one node.
 func (w *workload) rot(x *node, n int) error {
 	for range n {
-		img := w.present()
+		img := w.pickPresent()
 		if img == nil {
 			return nil
 		}
@@ -285,13 +285,13 @@ func (w *workload) chaos(o options) {
 	end := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
 	whole := true
 	for round := 1; time.Now().Before(end) && w.cluster.ctx.Err() == nil; round++ {
-		w.during(o.clients, func() {
+		w.underLoad(o.clients, func() {
 			w.cluster.pause(time.Second)
 			for i := 0; i < o.round && time.Now().Before(end) && w.cluster.ctx.Err() == nil; i++ {
 				f := pool[rand.IntN(len(pool))]
 				report("round %d: %s", round, f.name)
 				counts[f.name]++
-				if !w.strike(f) {
+				if !w.inject(f) {
 					return
 				}
 				w.wait(0, 3*time.Second)
@@ -308,7 +308,7 @@ func (w *workload) chaos(o options) {
 		hook.check()
 	}
 	if whole && o.zones {
-		w.checkCopies(true)
+		w.checkReplicas(true)
 		w.checkFollowed()
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
@@ -316,20 +316,20 @@ func (w *workload) chaos(o options) {
 	}
 }
 
-// strike lets a fault happen. The clients rest before and after a disk is lost, until the cluster is whole.
-func (w *workload) strike(f fault) bool {
+// inject lets a fault happen. The clients rest before and after a disk is lost, until the cluster is whole.
+func (w *workload) inject(f fault) bool {
 	whole := func() bool {
-		w.rest.Lock()
-		defer w.rest.Unlock()
+		w.clientGate.Lock()
+		defer w.clientGate.Unlock()
 		return w.settle()
 	}
-	if f.alone && !whole() {
+	if f.needsHealthy && !whole() {
 		return false
 	}
 	if err := f.do(w); err != nil {
 		report("  %s: %v", f.name, err)
 	}
-	return !f.alone || whole()
+	return !f.needsHealthy || whole()
 }
 
 // choose returns the faults whose names contain one of the words, as often as their weights say.
@@ -365,14 +365,14 @@ func (w *workload) put(x *node, repo, tag string, sizes ...int) (*trackedImage, 
 	img := &trackedImage{repo: repo, tag: tag}
 	for _, n := range append([]int{500}, sizes...) {
 		b := newBlob(w.seed.Add(1), n)
-		if a := upload(func() *node { return x }, repo, b); !a.ok(201) {
+		if a := upload(func() *node { return x }, repo, b); !a.hasStatus(201) {
 			return nil, fmt.Errorf("upload to %s: %s", x.Name, a)
 		}
 		img.blobs = append(img.blobs, b)
 	}
 	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
 	img.digest = digest.FromBytes(body)
-	if a := x.putManifest(repo, tag, body); !a.ok(201) {
+	if a := x.putManifest(repo, tag, body); !a.hasStatus(201) {
 		return nil, fmt.Errorf("push to %s: %s", x.Name, a)
 	}
 	img.acknowledged = true

@@ -32,10 +32,10 @@ type input struct {
 type outcome byte
 
 const (
-	pending   outcome = iota
-	answered          // with success, or a plain no
-	unsure            // it may have had its effect, or may have it later
-	discarded         // it had no effect, or its answer proves nothing
+	pending       outcome = iota
+	completed             // with success, or a plain no
+	indeterminate         // it may have had its effect, or may have it later
+	discarded             // it had no effect, or its answer proves nothing
 )
 
 type operation struct {
@@ -49,10 +49,10 @@ type operation struct {
 type history struct {
 	repo, tag string
 
-	mu          sync.Mutex
-	operations  []*operation
-	unsureCount int
-	closed      bool // it was checked; later operations don't count
+	mu                 sync.Mutex
+	operations         []*operation
+	indeterminateCount int
+	closed             bool // it was checked; later operations don't count
 }
 
 func (h *history) begin(now int64, kind opKind, value string) *operation {
@@ -69,13 +69,13 @@ func (h *history) set(op *operation, now int64, result string, o outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	op.returnedAt, op.result, op.outcome = now, result, o
-	if o == unsure {
-		h.unsureCount++
+	if o == indeterminate {
+		h.indeterminateCount++
 	}
 }
 
-func (h *history) end(op *operation, now int64, result string) { h.set(op, now, result, answered) }
-func (h *history) endUnsure(op *operation)                     { h.set(op, math.MaxInt64, "?", unsure) }
+func (h *history) end(op *operation, now int64, result string) { h.set(op, now, result, completed) }
+func (h *history) endIndeterminate(op *operation)              { h.set(op, math.MaxInt64, "?", indeterminate) }
 func (h *history) discard(op *operation)                       { h.set(op, 0, "", discarded) }
 
 func (h *history) length() int {
@@ -88,7 +88,7 @@ func (h *history) length() int {
 func (h *history) usable() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return !h.closed && len(h.operations) < maxHistory && h.unsureCount < 8
+	return !h.closed && len(h.operations) < maxHistory && h.indeterminateCount < 8
 }
 
 func (h *history) close() {
@@ -119,17 +119,19 @@ func register() porcupine.Model {
 	}
 }
 
-// proving returns the operations that prove something. A push without an answer that no client ever read isn't missed.
-func (h *history) proving() []porcupine.Operation {
+// checkable returns the operations that prove something. A push without an answer that no client ever read isn't missed.
+func (h *history) checkable() []porcupine.Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	seen := map[string]bool{}
 	for _, op := range h.operations {
-		if op.in.kind == opRead && op.outcome == answered {
+		if op.in.kind == opRead && op.outcome == completed {
 			seen[op.result] = true
 		}
 	}
-	unread := func(op *operation) bool { return op.in.kind == opPush && op.outcome == unsure && !seen[op.in.value] }
+	unread := func(op *operation) bool {
+		return op.in.kind == opPush && op.outcome == indeterminate && !seen[op.in.value]
+	}
 	loose := false
 	for _, op := range h.operations {
 		loose = loose || unread(op)
@@ -149,7 +151,7 @@ func (h *history) proving() []porcupine.Operation {
 
 // check says what is wrong with the history; decided is false when the time didn't suffice.
 func (h *history) check(within time.Duration) (fault string, decided bool) {
-	all := h.proving()
+	all := h.checkable()
 	switch porcupine.CheckOperationsTimeout(register(), all, within) {
 	case porcupine.Ok:
 		return "", true
@@ -157,7 +159,7 @@ func (h *history) check(within time.Duration) (fault string, decided bool) {
 		return "", false
 	}
 	var lines []string
-	short := shortest(all)
+	short := shortestFailingPrefix(all)
 	for _, op := range short[max(0, len(short)-14):] {
 		returned := "never"
 		if op.Return != math.MaxInt64 {
@@ -170,8 +172,8 @@ func (h *history) check(within time.Duration) (fault string, decided bool) {
 	return fmt.Sprintf("%s:%s isn't linearizable:\n%s", h.repo, h.tag, strings.Join(lines, "\n")), true
 }
 
-// shortest is the shortest beginning of a history that fails: it says more than the whole.
-func shortest(all []porcupine.Operation) []porcupine.Operation {
+// shortestFailingPrefix is the shortest beginning of a history that fails: it says more than the whole.
+func shortestFailingPrefix(all []porcupine.Operation) []porcupine.Operation {
 	for n := range all {
 		var part []porcupine.Operation
 		end := all[n].Call

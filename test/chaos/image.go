@@ -21,10 +21,10 @@ import (
 	"pier/test/kit/image"
 )
 
-// requestTime bounds a request that waits for nothing but its node, pushTime a manifest, which also waits for copies.
+// requestTimeout bounds a request that waits for nothing but its node, pushTimeout a manifest, which also waits for copies.
 const (
-	requestTime = 10 * time.Second
-	pushTime    = 35 * time.Second
+	requestTimeout = 10 * time.Second
+	pushTimeout    = 35 * time.Second
 )
 
 // blob names content that can be made again from its seed.
@@ -66,10 +66,10 @@ func (b blob) describe(mediaType string) v1.Descriptor {
 	return v1.Descriptor{MediaType: mediaType, Digest: b.digest, Size: int64(b.size)}
 }
 
-func (a answer) ok(code int) bool { return a.err == nil && a.code == code }
+func (a response) hasStatus(code int) bool { return a.err == nil && a.code == code }
 
-// unsure reports whether a refused request may still have its effect, now or later.
-func (a answer) unsure() bool {
+// indeterminate reports whether a refused request may still have its effect, now or later.
+func (a response) indeterminate() bool {
 	if a.err != nil {
 		var dial *net.OpError
 		return !(errors.As(a.err, &dial) && dial.Op == "dial")
@@ -89,7 +89,7 @@ func (a answer) unsure() bool {
 	return a.code >= 500 || bytes.Contains(a.body, []byte("BLOB_UPLOAD_"))
 }
 
-func (a answer) String() string {
+func (a response) String() string {
 	if a.err != nil {
 		return a.err.Error()
 	}
@@ -100,17 +100,17 @@ func (a answer) String() string {
 }
 
 // upload sends a blob in chunks, each request to a node that pick returns.
-func upload(pick func() *node, repo string, b blob) answer {
+func upload(pick func() *node, repo string, b blob) response {
 	data := content(b.seed, b.size)
-	a := pick().do(requestTime, http.MethodPost, "/v2/"+repo+"/blobs/uploads/", nil)
-	if !a.ok(http.StatusAccepted) {
+	a := pick().do(requestTimeout, http.MethodPost, "/v2/"+repo+"/blobs/uploads/", nil)
+	if !a.hasStatus(http.StatusAccepted) {
 		return a
 	}
 	location := a.header.Get("Location")
 	for at := 0; len(data) > 0 && rand.IntN(3) > 0; {
 		n := 1 + rand.IntN(len(data))
-		a = pick().do(requestTime, http.MethodPatch, location, data[:n], "Content-Range", fmt.Sprintf("%d-%d", at, at+n-1))
-		if !a.ok(http.StatusAccepted) {
+		a = pick().do(requestTimeout, http.MethodPatch, location, data[:n], "Content-Range", fmt.Sprintf("%d-%d", at, at+n-1))
+		if !a.hasStatus(http.StatusAccepted) {
 			return a
 		}
 		at, data = at+n, data[n:]
@@ -118,30 +118,30 @@ func upload(pick func() *node, repo string, b blob) answer {
 	return pick().do(15*time.Second, http.MethodPut, location+"?digest="+b.digest.String(), data)
 }
 
-func (x *node) mountBlob(repo, from string, b blob) answer {
-	return x.do(requestTime, http.MethodPost,
+func (x *node) mountBlob(repo, from string, b blob) response {
+	return x.do(requestTimeout, http.MethodPost,
 		"/v2/"+repo+"/blobs/uploads/?mount="+b.digest.String()+"&from="+url.QueryEscape(from), nil)
 }
 
-func (x *node) putManifest(repo, tag string, body []byte) answer {
-	return x.do(pushTime, http.MethodPut, "/v2/"+repo+"/manifests/"+tag, body, "Content-Type", fsm.TypeOCIManifest)
+func (x *node) putManifest(repo, tag string, body []byte) response {
+	return x.do(pushTimeout, http.MethodPut, "/v2/"+repo+"/manifests/"+tag, body, "Content-Type", fsm.TypeOCIManifest)
 }
 
-func (x *node) getManifest(within time.Duration, repo, reference string) answer {
+func (x *node) getManifest(within time.Duration, repo, reference string) response {
 	return x.do(within, http.MethodGet, "/v2/"+repo+"/manifests/"+reference, nil)
 }
 
-func (x *node) getBlob(within time.Duration, repo string, d digest.Digest) answer {
+func (x *node) getBlob(within time.Duration, repo string, d digest.Digest) response {
 	return x.do(within, http.MethodGet, "/v2/"+repo+"/blobs/"+d.String(), nil)
 }
 
-func (x *node) delete(repo, what string) answer {
+func (x *node) delete(repo, what string) response {
 	return x.do(15*time.Second, http.MethodDelete, "/v2/"+repo+"/"+what, nil)
 }
 
 // serves reports whether the answer is the content of the digest.
-func (a answer) serves(d digest.Digest) bool {
-	return a.ok(http.StatusOK) && digest.FromBytes(a.body) == d
+func (a response) serves(d digest.Digest) bool {
+	return a.hasStatus(http.StatusOK) && digest.FromBytes(a.body) == d
 }
 
 // blobFile is where the node keeps a blob.
@@ -152,8 +152,8 @@ func (x *node) hasFile(d digest.Digest) bool {
 	return err == nil
 }
 
-// hasCopy reports whether the node has a blob's file, and no mark in cached/ says that the blob is only cached.
-func (x *node) hasCopy(d digest.Digest) bool {
+// hasReplica reports whether the node has a blob's file, and no mark in cached/ says that the blob is only cached.
+func (x *node) hasReplica(d digest.Digest) bool {
 	_, err := os.Stat(filepath.Join(x.DataDir, "cached", d.Algorithm().String()+"-"+d.Encoded()))
 	return err != nil && x.hasFile(d)
 }

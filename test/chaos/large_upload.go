@@ -61,7 +61,7 @@ func (w *workload) breakLargeUpload(killOrigin bool) error {
 		_ = end() // the kill may break it
 	}
 	err = <-killed
-	deadline := time.Now().Add(2 * readyTime)
+	deadline := time.Now().Add(2 * readyTimeout)
 	failed := w.retry(deadline, end)
 	if failed == nil && !cancels {
 		w.largeImages++
@@ -79,16 +79,16 @@ func (w *workload) beginLarge(u *largeUpload) (follower *node, err error) {
 	for _, x := range w.cluster.nodes {
 		old = append(old, x.followed()...)
 	}
-	a := u.origin.do(requestTime, http.MethodPost, "/v2/"+largeRepo+"/blobs/uploads/", nil)
-	if a.ok(http.StatusAccepted) {
+	a := u.origin.do(requestTimeout, http.MethodPost, "/v2/"+largeRepo+"/blobs/uploads/", nil)
+	if a.hasStatus(http.StatusAccepted) {
 		u.location = a.header.Get("Location")
-		a = u.origin.do(pushTime, http.MethodPatch, u.location, u.data[:largeHead])
+		a = u.origin.do(pushTimeout, http.MethodPatch, u.location, u.data[:largeHead])
 	}
-	if !a.ok(http.StatusAccepted) {
+	if !a.hasStatus(http.StatusAccepted) {
 		return nil, fmt.Errorf("upload to %s: %s", u.origin.Name, a)
 	}
 	isNew := func(file string) bool { return !slices.Contains(old, file) }
-	err = w.retry(time.Now().Add(readyTime), func() error {
+	err = w.retry(time.Now().Add(readyTimeout), func() error {
 		for _, follower = range w.some(len(w.cluster.nodes)) {
 			if slices.ContainsFunc(follower.followed(), isNew) {
 				return nil
@@ -105,28 +105,28 @@ func (w *workload) beginLarge(u *largeUpload) (follower *node, err error) {
 // finish sends the bytes that the origin lacks, and commits the upload. It does nothing if the blob is there.
 func (u *largeUpload) finish() error {
 	x, d := u.origin, u.blob.digest.String()
-	if x.do(requestTime, http.MethodHead, "/v2/"+largeRepo+"/blobs/"+d, nil).ok(http.StatusOK) {
+	if x.do(requestTimeout, http.MethodHead, "/v2/"+largeRepo+"/blobs/"+d, nil).hasStatus(http.StatusOK) {
 		return nil
 	}
-	a := x.do(requestTime, http.MethodGet, u.location, nil)
-	if a.ok(http.StatusNotFound) && x.hasFile(u.blob.digest) { // the origin died between the commit and the link
+	a := x.do(requestTimeout, http.MethodGet, u.location, nil)
+	if a.hasStatus(http.StatusNotFound) && x.hasFile(u.blob.digest) { // the origin died between the commit and the link
 		a = upload(func() *node { return x }, largeRepo, u.blob)
-	} else if a.ok(http.StatusNoContent) {
+	} else if a.hasStatus(http.StatusNoContent) {
 		last, err := strconv.Atoi(strings.TrimPrefix(a.header.Get("Range"), "0-"))
 		if err != nil || last < largeHead-1 || last >= largeSize {
 			return fmt.Errorf("%d bytes were accepted, and the upload has %q", largeHead, a.header.Get("Range"))
 		}
-		a = x.do(pushTime, http.MethodPut, u.location+"?digest="+d, u.data[last+1:])
+		a = x.do(pushTimeout, http.MethodPut, u.location+"?digest="+d, u.data[last+1:])
 	}
-	if !a.ok(http.StatusCreated) {
+	if !a.hasStatus(http.StatusCreated) {
 		return fmt.Errorf("finish the upload: %s", a)
 	}
 	return nil
 }
 
 func (u *largeUpload) cancel() error {
-	a := u.origin.do(requestTime, http.MethodDelete, u.location, nil)
-	if !a.ok(http.StatusNoContent) && !a.ok(http.StatusNotFound) {
+	a := u.origin.do(requestTimeout, http.MethodDelete, u.location, nil)
+	if !a.hasStatus(http.StatusNoContent) && !a.hasStatus(http.StatusNotFound) {
 		return fmt.Errorf("cancel the upload: %s", a)
 	}
 	return nil
@@ -134,14 +134,14 @@ func (u *largeUpload) cancel() error {
 
 // putLarge pushes an image with the upload's blob as its layer.
 func (w *workload) putLarge(u *largeUpload) error {
-	img := &trackedImage{repo: largeRepo, blobs: []blob{w.blob(), u.blob}, acknowledged: true}
+	img := &trackedImage{repo: largeRepo, blobs: []blob{w.randomBlob(), u.blob}, acknowledged: true}
 	body := manifestOf("", img.blobs...)
 	img.digest = digest.FromBytes(body)
 	a := upload(func() *node { return u.origin }, largeRepo, img.blobs[0])
-	if a.ok(http.StatusCreated) {
+	if a.hasStatus(http.StatusCreated) {
 		a = u.origin.putManifest(largeRepo, fmt.Sprint("l", u.blob.seed), body)
 	}
-	if !a.ok(http.StatusCreated) {
+	if !a.hasStatus(http.StatusCreated) {
 		return fmt.Errorf("push the image: %s", a)
 	}
 	w.keep(img)

@@ -55,12 +55,12 @@ func parseOptions() options {
 	return o
 }
 
-// inside is the environment variable that names the run. It is set in the run's network namespace.
-const inside = "PIER_TEST_CHAOS"
+// insideEnv is the environment variable that names the run. It is set in the run's network namespace.
+const insideEnv = "PIER_TEST_CHAOS"
 
 func main() {
 	o := parseOptions()
-	if os.Getenv(inside) != o.name {
+	if os.Getenv(insideEnv) != o.name {
 		fmt.Fprintln(os.Stderr, enterNamespace(o.name))
 		os.Exit(2)
 	}

@@ -16,11 +16,11 @@ import (
 
 // node is a process with its namespace and its disk. It has a method for each fault and request.
 type node struct {
-	*process.Node // nil until the cluster has started
-	cluster       *cluster
-	namespace, ip string
-	image, mount  string
-	zone          string // empty in a cluster without zones
+	*process.Node    // nil until the cluster has started
+	cluster          *cluster
+	namespace, ip    string
+	diskImage, mount string
+	zone             string // empty in a cluster without zones
 }
 
 // panicked returns the first line of a Go panic since the last start.
@@ -65,29 +65,29 @@ func (x *node) ready(within time.Duration) error {
 	return x.WaitReady(ctx)
 }
 
-// answer is what came of a request.
-type answer struct {
+// response is what came of a request.
+type response struct {
 	code   int
 	body   []byte
 	header http.Header
 	err    error
 }
 
-func (x *node) do(within time.Duration, method, path string, body []byte, header ...string) answer {
+func (x *node) do(within time.Duration, method, path string, body []byte, header ...string) response {
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, within)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, x.URL+path, bytes.NewReader(body))
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
 	resp, err := x.cluster.client.Do(req)
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	defer func() { _ = resp.Body.Close() }()
 	got, err := io.ReadAll(resp.Body)
-	return answer{code: resp.StatusCode, body: got, header: resp.Header, err: err}
+	return response{code: resp.StatusCode, body: got, header: resp.Header, err: err}
 }

@@ -82,7 +82,7 @@ func (r *receiver) check() {
 		if complete && equal {
 			break
 		}
-		if w.cluster.pause(500 * time.Millisecond); time.Since(began) > levelTime {
+		if w.cluster.pause(500 * time.Millisecond); time.Since(began) > convergeTimeout {
 			w.violate("the events give %d tags, which aren't the registry's %d", known, len(tags))
 			return
 		}
@@ -101,8 +101,8 @@ func (r *receiver) check() {
 func (r *receiver) registryTags() (map[string]digest.Digest, bool) {
 	x, tags := r.w.pick(), map[string]digest.Digest{}
 	get := func(path string, into any) bool {
-		a := x.do(requestTime, http.MethodGet, path, nil)
-		return a.ok(200) && json.Unmarshal(a.body, into) == nil
+		a := x.do(requestTimeout, http.MethodGet, path, nil)
+		return a.hasStatus(200) && json.Unmarshal(a.body, into) == nil
 	}
 	var catalog struct{ Repositories []string }
 	hooks, err := x.pier("webhook", "ls", "-o", "json")

@@ -47,8 +47,8 @@ func (w *workload) others(but ...*node) []*node {
 	return slices.DeleteFunc(slices.Clone(w.cluster.nodes), func(x *node) bool { return slices.Contains(but, x) })
 }
 
-// copyOf is the name of a copy of the node's data directory on the same disk.
-func (x *node) copyOf() string { return x.mount + "/copy" }
+// snapshotDir is the name of a copy of the node's data directory on the same disk.
+func (x *node) snapshotDir() string { return x.mount + "/copy" }
 
 // outdatedDisk restores a node from a copy that was made while it ran, as snapshots of volumes are. Since then it has
 // acknowledged a push. With its help no node may be elected that lacks the push.
@@ -56,10 +56,10 @@ func outdatedDisk(w *workload) {
 	leader := w.leader()
 	rest := w.others(leader)
 	restored, absent := rest[0], rest[1]
-	if _, err := w.put(leader, "team/app", "latest", 1000); !w.must(err) || !w.level(readyTime) {
+	if _, err := w.put(leader, "team/app", "latest", 1000); !w.must(err) || !w.converge(readyTimeout) {
 		return
 	}
-	if !w.must(errors.Join(restored.freeze(), shell("cp -a %s %s", restored.DataDir, restored.copyOf()), restored.thaw(),
+	if !w.must(errors.Join(restored.freeze(), shell("cp -a %s %s", restored.DataDir, restored.snapshotDir()), restored.thaw(),
 		absent.Kill())) {
 		return
 	}
@@ -68,7 +68,7 @@ func outdatedDisk(w *workload) {
 		return
 	}
 	w.must(errors.Join(leader.Kill(), restored.Kill(),
-		shell("rm -rf %[1]s && cp -a %[2]s %[1]s", restored.DataDir, restored.copyOf())))
+		shell("rm -rf %[1]s && cp -a %[2]s %[1]s", restored.DataDir, restored.snapshotDir())))
 	w.must(errors.Join(restored.Start(), absent.Start()))
 	report("%s is back with the copy, %s as it was; %s is still down", restored.Name, absent.Name, leader.Name)
 	for _, x := range []*node{restored, absent} {
@@ -80,7 +80,7 @@ func outdatedDisk(w *workload) {
 	w.settle()
 	for _, x := range w.cluster.nodes {
 		for _, reference := range []string{"latest", latest.digest.String()} {
-			if a := x.getManifest(requestTime, "team/app", reference); !a.serves(latest.digest) {
+			if a := x.getManifest(requestTimeout, "team/app", reference); !a.serves(latest.digest) {
 				w.violate("LOST: %s: the push that was acknowledged last, by %.19s: %s", x.Name, reference, a)
 			}
 		}
@@ -94,7 +94,7 @@ func lostLog(w *workload) {
 		leader := w.leader()
 		forgetful, absent := w.others(leader)[0], w.others(leader)[1]
 		w.must(absent.Kill())
-		w.during(16, func() {
+		w.underLoad(16, func() {
 			w.cluster.pause(3 * time.Second)
 			w.must(each([]*node{leader, forgetful}, (*node).Kill))
 		})
@@ -129,7 +129,7 @@ func cutAndTear(w *workload) (again bool) {
 	if !w.must(err) {
 		return false
 	}
-	w.during(8, func() {
+	w.underLoad(8, func() {
 		w.cluster.pause(3 * time.Second)
 		w.must(each(w.cluster.nodes, (*node).cutPower))
 	})
@@ -142,7 +142,7 @@ func cutAndTear(w *workload) (again bool) {
 			w.violate("two of three nodes run, and %s takes no pushes: %v", x.Name, err)
 			return false
 		}
-		if a := x.getManifest(requestTime, "team/app", "before"); !a.serves(before.digest) {
+		if a := x.getManifest(requestTimeout, "team/app", "before"); !a.serves(before.digest) {
 			w.violate("LOST: %s: a push from before the power cut: %s", x.Name, a)
 		}
 		_, err := w.put(x, "team/app", "after", 1000)
@@ -184,11 +184,11 @@ func (x *node) tearJournal() error {
 func rottenBlob(w *workload) {
 	x := w.cluster.nodes[1]
 	img, err := w.put(w.cluster.nodes[0], "team/app", "1", 300_000)
-	if !w.must(err) || !w.level(readyTime) {
+	if !w.must(err) || !w.converge(readyTimeout) {
 		return
 	}
 	b := img.blobs[1]
-	if a := x.getBlob(requestTime, "team/app", b.digest); !a.serves(b.digest) {
+	if a := x.getBlob(requestTimeout, "team/app", b.digest); !a.serves(b.digest) {
 		w.violate("not served: %s", a)
 		return
 	}
@@ -196,12 +196,12 @@ func rottenBlob(w *workload) {
 		return
 	}
 	for range 5 {
-		if a := x.getBlob(requestTime, "team/app", b.digest); a.ok(200) && !a.serves(b.digest) {
+		if a := x.getBlob(requestTimeout, "team/app", b.digest); a.hasStatus(200) && !a.serves(b.digest) {
 			w.violate("%s serves damaged bytes: %d of them", x.Name, len(a.body))
 		}
 		w.cluster.pause(time.Second)
 	}
-	if a := x.getBlob(requestTime, "team/app", b.digest); !a.serves(b.digest) {
+	if a := x.getBlob(requestTimeout, "team/app", b.digest); !a.serves(b.digest) {
 		w.violate("%s hasn't healed the blob: %s", x.Name, a)
 	}
 }
@@ -211,7 +211,7 @@ func (x *node) rotSector(file string, content []byte) error {
 	if err := shell("sync -f %s", x.mount); err != nil {
 		return err
 	}
-	disk, err := os.ReadFile(x.image)
+	disk, err := os.ReadFile(x.diskImage)
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (x *node) rotSector(file string, content []byte) error {
 	if at < 0 {
 		return errors.New("the content isn't on the disk")
 	}
-	if err := flipByte(x.image, int64(at)); err != nil {
+	if err := flipByte(x.diskImage, int64(at)); err != nil {
 		return err
 	}
 	cached, err := os.Open(file)
@@ -236,11 +236,11 @@ func (x *node) rotSector(file string, content []byte) error {
 
 func rottenState(w *workload) {
 	img, err := w.put(w.cluster.nodes[0], "team/app", "1", 1000)
-	if !w.must(err) || !w.level(readyTime) {
+	if !w.must(err) || !w.converge(readyTimeout) {
 		return
 	}
 	x := w.leader()
-	body := x.getManifest(requestTime, "team/app", "1").body
+	body := x.getManifest(requestTimeout, "team/app", "1").body
 	w.must(x.Kill())
 	file := x.DataDir + "/state.db"
 	data, err := os.ReadFile(file)
@@ -251,7 +251,7 @@ func rottenState(w *workload) {
 	if bytes.Equal(changed, data) {
 		w.violate("the manifest isn't in the state file as it was pushed")
 	}
-	w.must(errors.Join(os.WriteFile(file, changed, 0o600), x.Start(), x.ready(readyTime)))
+	w.must(errors.Join(os.WriteFile(file, changed, 0o600), x.Start(), x.ready(readyTimeout)))
 	_, err = x.pier("cluster", "transfer", x.Name)
 	victim := w.others(x)[0]
 	w.must(errors.Join(err, victim.wipe()))
@@ -260,7 +260,7 @@ func rottenState(w *workload) {
 	}
 	for _, y := range []*node{x, victim} {
 		for _, reference := range []string{"1", img.digest.String()} {
-			if a := y.getManifest(requestTime, "team/app", reference); !a.serves(img.digest) {
+			if a := y.getManifest(requestTimeout, "team/app", reference); !a.serves(img.digest) {
 				w.violate("%s serves %.19s as %s; the manifest was damaged on %s", y.Name, reference, a, x.Name)
 			}
 		}
@@ -269,7 +269,7 @@ func rottenState(w *workload) {
 
 // longPause stops nodes for longer than a write to the log may take.
 func longPause(w *workload) {
-	w.during(12, func() {
+	w.underLoad(12, func() {
 		for i := range 4 {
 			paused := w.cluster.nodes
 			if i%2 == 0 {
@@ -303,7 +303,7 @@ func fullOfManifests(w *workload) {
 	for i := 0; refused < 20 && i < 200; i++ {
 		a := w.cluster.nodes[i%3].putManifest("team/app", fmt.Sprint("big", i),
 			manifestOf(fmt.Sprint(i, padding), img.blobs...))
-		if a.ok(201) {
+		if a.hasStatus(201) {
 			accepted++
 		} else {
 			refused++
@@ -313,14 +313,14 @@ func fullOfManifests(w *workload) {
 	w.checkCrashes()
 	w.must(errors.Join(each(w.cluster.nodes, (*node).Stop), each(w.cluster.nodes, (*node).Start)))
 	for _, y := range w.cluster.nodes {
-		for a := (answer{}); !a.serves(img.blobs[1].digest); w.cluster.pause(200 * time.Millisecond) {
-			if a = y.getBlob(requestTime, "team/app", img.blobs[1].digest); time.Since(w.began) > 5*time.Minute {
+		for a := (response{}); !a.serves(img.blobs[1].digest); w.cluster.pause(200 * time.Millisecond) {
+			if a = y.getBlob(requestTimeout, "team/app", img.blobs[1].digest); time.Since(w.began) > 5*time.Minute {
 				w.violate("restarted with a full disk, %s serves nothing: %s; %s", y.Name, a, y.LastLines(1))
 				break
 			}
 		}
 	}
-	if a := x.delete("team/app", "manifests/fill"); !a.ok(202) {
+	if a := x.delete("team/app", "manifests/fill"); !a.hasStatus(202) {
 		w.violate("an image can't be deleted from full disks: %s", a)
 	}
 }
@@ -328,13 +328,13 @@ func fullOfManifests(w *workload) {
 func lostBlob(w *workload) {
 	x := w.others(w.leader())[0]
 	b := newBlob(1, 20_000_000)
-	if a := upload(func() *node { return x }, "team/app", b); !a.ok(201) {
+	if a := upload(func() *node { return x }, "team/app", b); !a.hasStatus(201) {
 		w.violate("upload: %s", a)
 		return
 	}
 	w.must(x.wipe())
 	if w.settle() {
-		if a := x.do(requestTime, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); !a.ok(404) {
+		if a := x.do(requestTimeout, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); !a.hasStatus(404) {
 			w.violate("a blob without a copy: %s", a)
 		}
 	}
@@ -344,10 +344,10 @@ func lostBlob(w *workload) {
 // layers that a HEAD doesn't find, and the manifest. The image must survive another cut right after that.
 func halfPushed(w *workload) {
 	x := w.leader()
-	cut := func() bool { return w.must(powerCut(len(w.cluster.nodes))(w)) && w.must(x.ready(readyTime)) }
-	img := &trackedImage{repo: "team/app", blobs: []blob{w.blob(), w.blob(), w.blob()}}
+	cut := func() bool { return w.must(powerCut(len(w.cluster.nodes))(w)) && w.must(x.ready(readyTimeout)) }
+	img := &trackedImage{repo: "team/app", blobs: []blob{w.randomBlob(), w.randomBlob(), w.randomBlob()}}
 	for _, b := range img.blobs {
-		if a := upload(func() *node { return x }, img.repo, b); !a.ok(201) {
+		if a := upload(func() *node { return x }, img.repo, b); !a.hasStatus(201) {
 			w.violate("upload: %s", a)
 		}
 	}
@@ -355,19 +355,19 @@ func halfPushed(w *workload) {
 		return
 	}
 	for _, b := range img.blobs {
-		if a := x.do(pushTime, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); a.ok(404) {
+		if a := x.do(pushTimeout, "HEAD", "/v2/team/app/blobs/"+b.digest.String(), nil); a.hasStatus(404) {
 			report("a layer was lost, and is sent again")
-			w.uploadAgain(img, b)
+			w.uploadWithRetries(img, b)
 		}
 	}
-	if a := x.putManifest(img.repo, "v1", manifestOf("", img.blobs...)); !a.ok(201) {
+	if a := x.putManifest(img.repo, "v1", manifestOf("", img.blobs...)); !a.hasStatus(201) {
 		w.violate("the manifest after a power cut: %s", a)
 	}
 	if !cut() {
 		return
 	}
 	for _, b := range img.blobs {
-		if a := x.getBlob(pushTime, img.repo, b.digest); !a.serves(b.digest) {
+		if a := x.getBlob(pushTimeout, img.repo, b.digest); !a.serves(b.digest) {
 			w.violate("a layer of an acknowledged image: %s", a)
 		}
 	}
@@ -380,7 +380,7 @@ func newVoter(w *workload) {
 		return
 	}
 	back.ExpectEnd()
-	w.must(errors.Join(back.wipe(), back.ready(readyTime)))
+	w.must(errors.Join(back.wipe(), back.ready(readyTimeout)))
 	for healthy := false; !healthy; w.cluster.pause(100 * time.Millisecond) {
 		s, err := leader.status()
 		if healthy = err == nil && s.Healthy; time.Since(w.began) > 2*time.Minute {
@@ -405,7 +405,7 @@ func awayNodes(w *workload) {
 	w.must(each(away, (*node).Kill))
 	w.must(slow.Stop())
 	slow.Args = append(slow.Args, "--replication-rate", "1MB")
-	w.must(errors.Join(slow.Start(), slow.ready(readyTime)))
+	w.must(errors.Join(slow.Start(), slow.ready(readyTimeout)))
 	w.cluster.pause(15 * time.Second) // beyond --repair-delay
 	img, err := w.put(leader, "team/app", "1", 10_000_000)
 	if !w.must(err) {
@@ -414,7 +414,7 @@ func awayNodes(w *workload) {
 	layer := img.blobs[1].digest
 	var holders []*node
 	for _, x := range w.cluster.nodes {
-		if x.hasCopy(layer) && len(holders) < 2 {
+		if x.hasReplica(layer) && len(holders) < 2 {
 			holders = append(holders, x)
 		}
 	}
@@ -463,12 +463,12 @@ func brokenFiles(w *workload) {
 		return true
 	}
 	for _, b := range breakages() {
-		if !push(10) || !w.level(readyTime) {
+		if !push(10) || !w.converge(readyTimeout) {
 			return
 		}
-		w.must(errors.Join(x.Kill(), shell("rm -rf %[2]s && cp -a %[1]s %[2]s", x.DataDir, x.copyOf()), x.Start(),
-			x.ready(readyTime)))
-		if !push(10) || !w.level(readyTime) {
+		w.must(errors.Join(x.Kill(), shell("rm -rf %[2]s && cp -a %[1]s %[2]s", x.DataDir, x.snapshotDir()), x.Start(),
+			x.ready(readyTimeout)))
+		if !push(10) || !w.converge(readyTimeout) {
 			return
 		}
 		w.must(errors.Join(x.Kill(), shell("cd %s && %s", x.DataDir, b[1])))
@@ -491,7 +491,7 @@ func brokenFiles(w *workload) {
 			return
 		}
 		for _, img := range images {
-			if a := x.getManifest(requestTime, "team/app", img.digest.String()); !a.serves(img.digest) {
+			if a := x.getManifest(requestTimeout, "team/app", img.digest.String()); !a.serves(img.digest) {
 				w.violate("%s: LOST at %s: %s: %s", b[0], x.Name, img.digest, a)
 			}
 		}

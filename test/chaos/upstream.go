@@ -21,8 +21,8 @@ const (
 	upstreamAddress = "10.99.0.1:5100"
 	// cachedTags is the number of tags at the upstream. Each is in a repository of its own, so all nodes ask.
 	cachedTags = 6
-	// restTime is how long Pier may leave an upstream alone after a failure.
-	restTime = 35 * time.Second
+	// maxBackoff is how long Pier may leave an upstream alone after a failure.
+	maxBackoff = 35 * time.Second
 )
 
 // cache is an upstream that moves its tags, fails and lies, and the record of what clients have pulled through it.
@@ -70,7 +70,7 @@ func startCache(w *workload) (*cache, error) {
 
 // publish moves a tag to a new image.
 func (c *cache) publish(tag int) {
-	blobs := []blob{c.w.blob(), c.w.blob(), newBlob(c.w.seed.Add(1), 300_000+rand.IntN(300_000))}
+	blobs := []blob{c.w.randomBlob(), c.w.randomBlob(), newBlob(c.w.seed.Add(1), 300_000+rand.IntN(300_000))}
 	data := map[digest.Digest][]byte{}
 	for _, b := range blobs {
 		data[b.digest] = content(b.seed, b.size)
@@ -112,12 +112,12 @@ func (c *cache) pull(x *node, tag int) *trackedImage {
 	c.mu.Lock()
 	known := slices.ContainsFunc(c.published[tag], func(d digest.Digest) bool { return c.pulled[d] != nil })
 	c.mu.Unlock()
-	a := x.getManifest(pushTime, repo, "latest")
-	w.note("cached tag", a)
-	if a.ok(429) || known && a.ok(404) {
+	a := x.getManifest(pushTimeout, repo, "latest")
+	w.record("cached tag", a)
+	if a.hasStatus(429) || known && a.hasStatus(404) {
 		w.violate("%s answers %s for the cached tag of %s", x.Name, a, repo)
 	}
-	if !a.ok(200) {
+	if !a.hasStatus(200) {
 		return nil
 	}
 	img := &trackedImage{repo: repo, digest: digest.FromBytes(a.body), acknowledged: true}
@@ -130,11 +130,11 @@ func (c *cache) pull(x *node, tag int) *trackedImage {
 		return nil
 	}
 	for _, layer := range append(m.Layers, m.Config) {
-		a := x.getBlob(2*requestTime, repo, layer.Digest)
-		if w.note("cached blob", a); a.ok(429) || a.ok(200) && !a.serves(layer.Digest) {
+		a := x.getBlob(2*requestTimeout, repo, layer.Digest)
+		if w.record("cached blob", a); a.hasStatus(429) || a.hasStatus(200) && !a.serves(layer.Digest) {
 			w.violate("%s answers %s for the cached blob %s", x.Name, a, layer.Digest)
 		}
-		if !a.ok(200) {
+		if !a.hasStatus(200) {
 			return nil
 		}
 		img.blobs = append(img.blobs, blob{digest: layer.Digest})
@@ -158,12 +158,12 @@ func (c *cache) check() {
 			c.registry.Delete(cachedRepo(tag), img.digest.String()) // so not even a full disk may evict it
 			c.publish(tag)
 			tag++
-		} else if w.cluster.pause(300 * time.Millisecond); time.Since(began) > restTime+requestTime {
+		} else if w.cluster.pause(300 * time.Millisecond); time.Since(began) > maxBackoff+requestTimeout {
 			w.violate("the newest image of hub/%s doesn't arrive, although the upstream answers", cachedRepo(tag))
 			return
 		}
 	}
-	if !w.level(levelTime) {
+	if !w.converge(convergeTimeout) {
 		return
 	}
 	c.registry.Fail(upstream.Status(503, "Retry-After", "1"))

@@ -19,24 +19,24 @@ type trackedImage struct {
 	digest    digest.Digest
 	blobs     []blob
 
-	acknowledged bool // the manifest's PUT was answered with 201
-	replaced     bool // a later push to its tag was acknowledged
-	deleting     bool // a client has begun to delete it, or the tag that may point at it; so it may be there or not
-	deleted      bool // its deletion was answered with 202
-	blobsDeleted bool // and that of its blobs, which no other image uses
-	shared       bool // its blobs are in other images too
-	unsureBlobs  bool // a request about a blob had no answer, and may have its effect at any time
-	checked      bool
+	acknowledged       bool // the manifest's PUT was answered with 201
+	replaced           bool // a later push to its tag was acknowledged
+	deleting           bool // a client has begun to delete it, or the tag that may point at it; so it may be there or not
+	deleted            bool // its deletion was answered with 202
+	blobsDeleted       bool // and that of its blobs, which no other image uses
+	shared             bool // its blobs are in other images too
+	blobsIndeterminate bool // a request about a blob had no answer, and may have its effect at any time
+	checked            bool
 }
 
 // workload is the clients and the record of their answers. It has a method for each operation and check.
 type workload struct {
-	cluster  *cluster
-	began    time.Time
-	requests atomic.Int64
-	seed     atomic.Uint64
-	rest     sync.RWMutex // held for writing while the clients rest
-	cache    *cache       // nil if the cluster has no upstream
+	cluster    *cluster
+	began      time.Time
+	requests   atomic.Int64
+	seed       atomic.Uint64
+	clientGate sync.RWMutex // held for writing while the clients rest
+	cache      *cache       // nil if the cluster has no upstream
 	// largeImages counts the large uploads that were finished. Only faults use it.
 	largeImages int
 
@@ -84,8 +84,8 @@ func (w *workload) pick() *node { return w.cluster.nodes[rand.IntN(len(w.cluster
 
 func repoName(i int) string { return fmt.Sprintf("chaos/r%d", i) }
 
-// tag picks one that is in use.
-func (w *workload) tag() *history {
+// pickTag picks one that is in use.
+func (w *workload) pickTag() *history {
 	repo, slot := repoName(rand.IntN(repositories)), rand.IntN(tagsInUse)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -122,8 +122,8 @@ func (w *workload) run(n int, stop chan struct{}) {
 	clients.Wait()
 }
 
-// during runs n clients while do goes on.
-func (w *workload) during(n int, do func()) {
+// underLoad runs n clients while do goes on.
+func (w *workload) underLoad(n int, do func()) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() { w.run(n, stop); close(done) }()
 	do()
@@ -132,8 +132,8 @@ func (w *workload) during(n int, do func()) {
 }
 
 func (w *workload) step() {
-	w.rest.RLock()
-	defer w.rest.RUnlock()
+	w.clientGate.RLock()
+	defer w.clientGate.RUnlock()
 	if w.cache != nil && rand.IntN(10) == 0 {
 		w.cache.pull(w.pick(), rand.IntN(cachedTags))
 		return
@@ -142,7 +142,7 @@ func (w *workload) step() {
 	case p < 40:
 		w.push()
 	case p < 80:
-		w.readTag(w.pick(), w.tag(), requestTime)
+		w.readTag(w.pick(), w.pickTag(), requestTimeout)
 	case p < 92:
 		w.readDigest()
 	case p < 95:
@@ -154,8 +154,8 @@ func (w *workload) step() {
 	}
 }
 
-// note counts an answer that isn't a success. A 500 is a fault of the registry in any case.
-func (w *workload) note(what string, a answer) {
+// record counts an answer that isn't a success. A 500 is a fault of the registry in any case.
+func (w *workload) record(what string, a response) {
 	w.requests.Add(1)
 	if a.err == nil && a.code < 400 {
 		return
@@ -168,36 +168,36 @@ func (w *workload) note(what string, a answer) {
 	w.mu.Lock()
 	w.failures[fmt.Sprintf("%s: %.110s", what, s)]++
 	w.mu.Unlock()
-	if a.ok(500) {
+	if a.hasStatus(500) {
 		w.violate("%s was answered %s", what, a)
 	}
 }
 
-func (w *workload) blob() blob {
+func (w *workload) randomBlob() blob {
 	return newBlob(w.seed.Add(1), 1024<<rand.IntN(8)-rand.IntN(500))
 }
 
 // push sends an image. Every fourth one mounts a layer of another image.
 func (w *workload) push() {
-	h := w.tag()
+	h := w.pickTag()
 	img := &trackedImage{repo: h.repo, tag: h.tag}
 	mounted := false
-	if old := w.present(); old != nil && rand.IntN(4) == 0 {
+	if old := w.pickPresent(); old != nil && rand.IntN(4) == 0 {
 		layer := old.blobs[1]
 		w.mu.Lock()
 		old.shared, img.shared = true, true
 		w.mu.Unlock()
 		a := w.pick().mountBlob(h.repo, old.repo, layer)
-		if w.note("mount", a); a.unsure() {
+		if w.record("mount", a); a.indeterminate() {
 			return
 		}
-		mounted = a.ok(201)
-		img.blobs = []blob{w.blob(), layer}
+		mounted = a.hasStatus(201)
+		img.blobs = []blob{w.randomBlob(), layer}
 	} else {
-		img.blobs = []blob{w.blob(), w.blob(), w.blob()}
+		img.blobs = []blob{w.randomBlob(), w.randomBlob(), w.randomBlob()}
 	}
 	for i, b := range img.blobs {
-		if !(i == 1 && mounted) && !w.uploadAgain(img, b) {
+		if !(i == 1 && mounted) && !w.uploadWithRetries(img, b) {
 			return
 		}
 	}
@@ -209,9 +209,9 @@ func (w *workload) push() {
 	w.mu.Unlock()
 	op := h.begin(w.now(), opPush, img.digest.String())
 	a := w.pick().putManifest(h.repo, h.tag, body)
-	w.note("manifest", a)
+	w.record("manifest", a)
 	switch {
-	case a.ok(201):
+	case a.hasStatus(201):
 		w.mu.Lock()
 		img.acknowledged = true
 		for _, old := range earlier {
@@ -219,28 +219,28 @@ func (w *workload) push() {
 		}
 		w.mu.Unlock()
 		h.end(op, w.now(), "")
-	case a.unsure():
-		h.endUnsure(op)
+	case a.indeterminate():
+		h.endIndeterminate(op)
 	default:
 		h.discard(op)
 	}
 }
 
-// uploadAgain tries a blob three times, as clients do.
-func (w *workload) uploadAgain(img *trackedImage, b blob) bool {
+// uploadWithRetries tries a blob three times, as clients do.
+func (w *workload) uploadWithRetries(img *trackedImage, b blob) bool {
 	for range 3 {
 		a := upload(w.pick, img.repo, b)
-		w.note("upload", a)
-		if a.ok(201) {
+		w.record("upload", a)
+		if a.hasStatus(201) {
 			return true
 		}
-		img.unsureBlobs = img.unsureBlobs || a.unsure()
+		img.blobsIndeterminate = img.blobsIndeterminate || a.indeterminate()
 	}
 	return false
 }
 
-// present picks an image that must be there.
-func (w *workload) present() *trackedImage {
+// pickPresent picks an image that must be there.
+func (w *workload) pickPresent() *trackedImage {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for range min(20, len(w.images)) {
@@ -255,18 +255,18 @@ func (w *workload) present() *trackedImage {
 func (w *workload) readTag(x *node, h *history, within time.Duration) (string, bool) {
 	op := h.begin(w.now(), opRead, "")
 	a := x.getManifest(within, h.repo, h.tag)
-	w.note("read", a)
+	w.record("read", a)
 	stale := a.err == nil && a.header.Get("Warning") != ""
 	got := digest.FromBytes(a.body).String()
-	if a.ok(200) && got != a.header.Get("Docker-Content-Digest") {
+	if a.hasStatus(200) && got != a.header.Get("Docker-Content-Digest") {
 		w.violate("%s serves %s:%s with the bytes of %s as %s",
 			x.Name, h.repo, h.tag, got, a.header.Get("Docker-Content-Digest"))
 	}
 	switch {
-	case a.ok(200) && !stale:
+	case a.hasStatus(200) && !stale:
 		h.end(op, w.now(), got)
 		return got, true
-	case a.ok(404) && !stale:
+	case a.hasStatus(404) && !stale:
 		h.end(op, w.now(), "")
 		return "", true
 	case stale:
@@ -280,29 +280,29 @@ func (w *workload) readTag(x *node, h *history, within time.Duration) (string, b
 
 // readDigest reads what must be there. Whatever the fault, a node may answer 503, but never 404 and never other bytes.
 func (w *workload) readDigest() {
-	img := w.present()
+	img := w.pickPresent()
 	if img == nil {
 		return
 	}
 	x := w.pick()
-	a := x.getManifest(requestTime, img.repo, img.digest.String())
-	w.note("manifest by digest", a)
-	w.judge(x, img, img.digest, a)
+	a := x.getManifest(requestTimeout, img.repo, img.digest.String())
+	w.record("manifest by digest", a)
+	w.checkResponse(x, img, img.digest, a)
 	b := img.blobs[rand.IntN(len(img.blobs))]
 	x = w.pick()
-	a = x.getBlob(2*requestTime, img.repo, b.digest)
-	w.note("blob", a)
-	w.judge(x, img, b.digest, a)
+	a = x.getBlob(2*requestTimeout, img.repo, b.digest)
+	w.record("blob", a)
+	w.checkResponse(x, img, b.digest, a)
 }
 
-func (w *workload) judge(x *node, img *trackedImage, d digest.Digest, a answer) {
+func (w *workload) checkResponse(x *node, img *trackedImage, d digest.Digest, a response) {
 	w.mu.Lock()
 	deleting := img.deleting
 	w.mu.Unlock()
 	switch {
-	case a.ok(200) && !a.serves(d):
+	case a.hasStatus(200) && !a.serves(d):
 		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.Name, d, img.repo, len(a.body))
-	case a.ok(404) && !deleting:
+	case a.hasStatus(404) && !deleting:
 		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.Name, d, img.repo, a)
 	}
 }
@@ -316,7 +316,7 @@ func (w *workload) imagesOf(h *history) []*trackedImage {
 
 // deleteTag moves a tag to the trash. Emptying the trash then removes the tag's image.
 func (w *workload) deleteTag() {
-	h := w.tag()
+	h := w.pickTag()
 	w.mu.Lock()
 	w.deletions[h]++
 	for _, img := range w.imagesOf(h) {
@@ -325,18 +325,18 @@ func (w *workload) deleteTag() {
 	w.mu.Unlock()
 	op := h.begin(w.now(), opDelete, "")
 	a := w.pick().delete(h.repo, "manifests/"+h.tag)
-	if w.note("delete tag", a); a.ok(202) || a.ok(404) || !a.unsure() {
+	if w.record("delete tag", a); a.hasStatus(202) || a.hasStatus(404) || !a.indeterminate() {
 		w.mu.Lock()
 		w.deletions[h]--
 		w.mu.Unlock()
 	}
 	switch {
-	case a.ok(202):
+	case a.hasStatus(202):
 		h.end(op, w.now(), "was there")
-	case a.ok(404):
+	case a.hasStatus(404):
 		h.end(op, w.now(), "")
-	case a.unsure():
-		h.endUnsure(op)
+	case a.indeterminate():
+		h.endIndeterminate(op)
 	default:
 		h.discard(op)
 	}
@@ -344,7 +344,7 @@ func (w *workload) deleteTag() {
 
 // deleteManifest deletes an image by digest and returns it when that was acknowledged.
 func (w *workload) deleteManifest() *trackedImage {
-	img := w.present()
+	img := w.pickPresent()
 	if img == nil {
 		return nil
 	}
@@ -358,18 +358,18 @@ func (w *workload) deleteManifest() *trackedImage {
 	}
 	op := h.begin(w.now(), opDeleteManifest, img.digest.String())
 	a := w.pick().delete(img.repo, "manifests/"+img.digest.String())
-	w.note("delete manifest", a)
-	if a.ok(202) {
+	w.record("delete manifest", a)
+	if a.hasStatus(202) {
 		h.end(op, w.now(), "")
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		img.deleted = true
 		return img
 	}
-	if a.ok(404) {
+	if a.hasStatus(404) {
 		w.violate("%s of %s was acknowledged, and its deletion finds nothing: %s", img.digest, img.repo, a)
 	}
-	h.endUnsure(op)
+	h.endIndeterminate(op)
 	return nil
 }
 
@@ -380,14 +380,14 @@ func (w *workload) deleteImage() {
 		return
 	}
 	w.mu.Lock()
-	keep := img.shared || img.unsureBlobs
+	keep := img.shared || img.blobsIndeterminate
 	w.mu.Unlock()
 	if keep {
 		return
 	}
 	for _, b := range img.blobs {
 		a := w.pick().delete(img.repo, "blobs/"+b.digest.String())
-		if w.note("delete blob", a); !a.ok(202) {
+		if w.record("delete blob", a); !a.hasStatus(202) {
 			return
 		}
 	}

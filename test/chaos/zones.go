@@ -70,10 +70,10 @@ func lostZone(w *workload) {
 			return
 		}
 	}
-	if !w.level(readyTime) {
+	if !w.converge(readyTimeout) {
 		return
 	}
-	w.checkCopies(false)
+	w.checkReplicas(false)
 	w.must(w.destroyZone(w.leader().zone, 6))
 	w.checkCrashes()
 }
@@ -116,7 +116,7 @@ func (w *workload) destroyZone(name string, pushes int) error {
 		each(lost, func(x *node) error { return os.RemoveAll(x.DataDir) }))
 	rest, images := w.others(lost...), w.sample()
 	var readers sync.WaitGroup
-	deadline := time.Now().Add(readyTime)
+	deadline := time.Now().Add(readyTimeout)
 	for i, x := range rest {
 		readers.Go(func() {
 			for j := i; j < len(images); j += len(rest) {
@@ -126,7 +126,7 @@ func (w *workload) destroyZone(name string, pushes int) error {
 	}
 	readers.Wait()
 	x := oneOf(rest)
-	if failed := w.retry(time.Now().Add(readyTime), func() error { return w.putKept(x) }); failed != nil {
+	if failed := w.retry(time.Now().Add(readyTimeout), func() error { return w.putKept(x) }); failed != nil {
 		w.violate("without zone %s, %s takes no push: %v", name, x.Name, failed)
 	}
 	report("  read %d images without zone %s", len(images), name)
@@ -157,10 +157,10 @@ func (w *workload) retry(deadline time.Time, try func() error) error {
 // checkReadable pulls an image while a zone is gone. Until the deadline the node may fail, since the leader may be gone
 // too. It must never answer 404 or other bytes.
 func (w *workload) checkReadable(x *node, img *trackedImage, gone string, deadline time.Time) {
-	read := func(d digest.Digest, get func() answer) error {
+	read := func(d digest.Digest, get func() response) error {
 		return w.retry(deadline, func() error {
 			a := get()
-			w.judge(x, img, d, a)
+			w.checkResponse(x, img, d, a)
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			if img.deleting || a.serves(d) {
@@ -169,9 +169,9 @@ func (w *workload) checkReadable(x *node, img *trackedImage, gone string, deadli
 			return fmt.Errorf("%s: %s", d, a)
 		})
 	}
-	err := read(img.digest, func() answer { return x.getManifest(requestTime, img.repo, img.digest.String()) })
+	err := read(img.digest, func() response { return x.getManifest(requestTimeout, img.repo, img.digest.String()) })
 	for _, b := range img.blobs {
-		err = errors.Join(err, read(b.digest, func() answer { return x.getBlob(2*requestTime, img.repo, b.digest) }))
+		err = errors.Join(err, read(b.digest, func() response { return x.getBlob(2*requestTimeout, img.repo, b.digest) }))
 	}
 	if err != nil {
 		w.violate("LOST: without zone %s, %s can't serve the acknowledged %s of %s: %v",
@@ -213,16 +213,16 @@ func (w *workload) watchVoters() (stop func()) {
 	return func() { close(end); watcher.Wait() }
 }
 
-// checkCopies checks that each blob has a copy in each storing zone. With exact, it also waits until no blob has more
+// checkReplicas checks that each blob has a copy in each storing zone. With exact, it also waits until no blob has more
 // copies. The cluster must be level.
-func (w *workload) checkCopies(exact bool) {
+func (w *workload) checkReplicas(exact bool) {
 	images := w.acknowledged()
 	find := func(wrong func(zones []string) bool) error {
 		for _, img := range images {
 			for _, b := range img.blobs {
 				var names, zones []string
 				for _, x := range w.cluster.nodes {
-					if x.hasCopy(b.digest) {
+					if x.hasReplica(b.digest) {
 						names, zones = append(names, x.Name), append(zones, x.zone)
 					}
 				}
@@ -237,14 +237,14 @@ func (w *workload) checkCopies(exact bool) {
 		return slices.ContainsFunc(storingZones(), func(zone string) bool { return !slices.Contains(zones, zone) })
 	}
 	// The check before may have found a damaged file, which its node replaces just now.
-	if err := w.retry(time.Now().Add(readyTime), func() error { return find(lacksZone) }); err != nil {
+	if err := w.retry(time.Now().Add(readyTimeout), func() error { return find(lacksZone) }); err != nil {
 		w.violate("a zone lacks a copy, though status says that no node lacks one: %v", err)
 		return
 	}
 	surplus := func(zones []string) bool { return len(zones) > len(storingZones()) }
 	if exact {
-		if err := w.retry(time.Now().Add(levelTime), func() error { return find(surplus) }); err != nil {
-			w.violate("a surplus copy stays for %s: %v", levelTime, err)
+		if err := w.retry(time.Now().Add(convergeTimeout), func() error { return find(surplus) }); err != nil {
+			w.violate("a surplus copy stays for %s: %v", convergeTimeout, err)
 		}
 	}
 }
@@ -258,7 +258,7 @@ func (x *node) followed() []string {
 // checkFollowed waits until no node has a copy of an upload. All uploads have ended, so that takes at most the minute
 // for which a follower waits for a notice.
 func (w *workload) checkFollowed() {
-	err := w.retry(time.Now().Add(time.Minute+readyTime), func() error {
+	err := w.retry(time.Now().Add(time.Minute+readyTimeout), func() error {
 		for _, x := range w.cluster.nodes {
 			if left := x.followed(); len(left) > 0 {
 				return fmt.Errorf("%s has left %v", x.Name, left)
