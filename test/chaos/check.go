@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -16,243 +17,320 @@ import (
 )
 
 const (
-	// readyTimeout is how soon after the last fault every node must take pushes.
+	// readyTimeout is how soon after the last fault every node must accept pushes.
 	readyTimeout = 30 * time.Second
-	// convergeTimeout is how soon all nodes must have the same state and blobs. Links to blobs that are lost are dropped after a
-	// minute.
+	// convergeTimeout is how soon after the last fault all nodes must have the same state and all of their blobs. It
+	// allows for the minute that Pier waits before it drops the links to a lost blob.
 	convergeTimeout = 3 * time.Minute
 )
 
-// settle ends all faults and waits until the cluster is whole. It returns false when the rest can't be checked.
+// settle ends all faults, and waits until the cluster has fully recovered. It returns false if the cluster doesn't
+// recover, which makes further checks pointless.
 func (w *workload) settle() bool {
-	c := w.cluster
-	if err := c.heal(); err != nil {
+	if err := w.cluster.heal(); err != nil {
 		report("heal the network: %v", err)
 	}
-	for _, x := range c.nodes {
+	for _, x := range w.cluster.nodes {
 		if err := errors.Join(x.thaw(), x.Start()); err != nil {
 			report("start %s: %v", x.Name, err)
 		}
 	}
+
+	if !w.awaitReady() {
+		return false
+	}
+
+	for _, x := range w.cluster.nodes {
+		if resp := w.pushProbe(x); !resp.hasStatus(201) {
+			w.violate("%s is ready and takes no push: %s", x.Name, resp)
+		}
+	}
+
+	return w.converge(convergeTimeout)
+}
+
+// awaitReady waits until every node reports that it accepts pushes. It records a violation after readyTimeout, but
+// keeps waiting, and returns false only after four times as long.
+func (w *workload) awaitReady() bool {
+	c := w.cluster
 	began := time.Now()
-	for late := false; c.ctx.Err() == nil; c.pause(200 * time.Millisecond) {
+	reported := false
+
+	for c.ctx.Err() == nil {
 		var err error
 		for _, x := range c.nodes {
-			err = errors.Join(err, x.Start(), x.CheckReady(c.ctx)) // restart a process that ended, as a supervisor would
+			startErr := x.Start() // Restart a process that has exited, as a supervisor would.
+			err = errors.Join(err, startErr, x.CheckReady(c.ctx))
 		}
 		if err == nil {
 			break
 		}
-		if took := time.Since(began); took > readyTimeout && !late {
-			late = true
+
+		took := time.Since(began)
+		switch {
+		case took > readyTimeout && !reported:
+			reported = true
 			w.violate("not ready within %s of the last fault: %v", readyTimeout, err)
-		} else if took > 4*readyTimeout {
+		case took > 4*readyTimeout:
 			w.violate("and not within %s: %v", 4*readyTimeout, err)
 			return false
 		}
+
+		c.pause(200 * time.Millisecond)
 	}
-	for _, x := range c.nodes {
-		b := w.randomBlob()
-		a := upload(func() *node { return x }, "chaos/probe", b)
-		if a.hasStatus(201) {
-			a = x.putManifest("chaos/probe", "p", manifestOf(fmt.Sprint(w.seed.Add(1)), b))
-		}
-		if !a.hasStatus(201) {
-			w.violate("%s is ready and takes no push: %s", x.Name, a)
-		}
-	}
-	return w.converge(convergeTimeout)
+
+	return true
 }
 
-// converge waits until all nodes have applied the same commands and lack no blob.
-func (w *workload) converge(within time.Duration) bool {
+// pushProbe pushes a small image through a node, and returns the last response.
+func (w *workload) pushProbe(x *node) response {
+	config := w.randomBlob()
+	if resp := x.upload("chaos/probe", config); !resp.hasStatus(201) {
+		return resp
+	}
+
+	return x.putManifest("chaos/probe", "p", w.uniqueManifest(config))
+}
+
+// converge waits until all nodes have applied the same commands and have all of their blobs. After the timeout, it
+// records a violation and returns false.
+func (w *workload) converge(timeout time.Duration) bool {
+	// A node that has just started may not know yet which blobs it is missing, so one good status isn't enough.
+	const requiredStreak = 5
+
 	began := time.Now()
-	for same := 0; ; w.cluster.pause(300 * time.Millisecond) {
-		why := w.divergence()
-		if same++; why != "" {
-			same = 0
+	streak := 0
+	for {
+		difference := w.divergence()
+		if difference == "" {
+			streak++
+		} else {
+			streak = 0
 		}
+
 		switch {
-		case same == 5: // a node that has just started may not know yet what it lacks
+		case streak == requiredStreak:
 			return true
 		case w.cluster.ctx.Err() != nil:
 			return false
-		case time.Since(began) > within:
-			w.violate("the nodes differ %s after the last fault: %s", within, why)
+		case time.Since(began) > timeout:
+			w.violate("the nodes differ %s after the last fault: %s", timeout, difference)
 			return false
 		}
+
+		w.cluster.pause(300 * time.Millisecond)
 	}
 }
 
-// divergence says what the nodes still have to catch up on.
+// divergence describes the nodes' status if any node still has to catch up, and returns "" otherwise.
 func (w *workload) divergence() string {
-	s, err := w.cluster.nodes[0].status()
-	if len(s.Nodes) != len(w.cluster.nodes) {
-		return fmt.Sprintf("%d members, %+v, %v", len(s.Nodes), s.Nodes, err)
+	status, err := w.cluster.nodes[0].status()
+	if len(status.Nodes) != len(w.cluster.nodes) {
+		return fmt.Sprintf("%d members, %+v, %v", len(status.Nodes), status.Nodes, err)
 	}
-	voting := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Role == "nonvoter" })
+
+	votersSettled := !slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.Role == "nonvoter" })
 	if w.cluster.hasZones() {
-		voting = w.checkVoters(s)
+		votersSettled = w.checkVoters(status)
 	}
-	for _, n := range s.Nodes {
-		if n.AppliedIndex != s.Nodes[0].AppliedIndex || n.State != "alive" || !voting || n.BlobsMissing > 0 {
-			return fmt.Sprintf("%+v", s.Nodes)
-		}
+
+	isBehind := func(n client.NodeStatus) bool {
+		return n.AppliedIndex != status.Nodes[0].AppliedIndex || n.State != "alive" || n.BlobsMissing > 0
+	}
+	if !votersSettled || slices.ContainsFunc(status.Nodes, isBehind) {
+		return fmt.Sprintf("%+v", status.Nodes)
 	}
 	return ""
 }
 
-// check compares what every node serves with what was acknowledged. The clients must rest. Images that were checked
-// before are read again only with all.
-func (w *workload) check(all bool) {
+// check compares what every node serves with what the cluster has acknowledged. No clients may be running. The blobs of
+// images that an earlier call has checked are read again only if recheck is true.
+func (w *workload) check(recheck bool) {
 	began := time.Now()
 	w.checkLists()
 	w.checkTags()
+
 	w.mu.Lock()
 	images := slices.Concat(w.images, w.kept)
 	w.mu.Unlock()
-	next := make(chan *trackedImage)
+
+	queue := make(chan *trackedImage)
 	var readers sync.WaitGroup
 	for range 6 {
 		readers.Go(func() {
-			for img := range next {
-				w.checkImage(img, all)
+			for img := range queue {
+				w.checkImage(img, recheck)
 			}
 		})
 	}
-	present, deleted := 0, 0
+
+	var present, deleted int
 	for _, img := range images {
-		if img.acknowledged && !img.deleting {
+		if img.mustExist() {
 			present++
 		} else if img.deleted {
 			deleted++
 		}
-		next <- img
+		queue <- img
 	}
-	close(next)
+	close(queue)
 	readers.Wait()
+
 	w.checkLeftovers()
 	if w.cluster.hasZones() {
 		w.checkReplicas(false)
 	}
-	report("checked in %s: %d images are there, %d are deleted",
-		time.Since(began).Round(time.Millisecond), present, deleted)
+
+	took := time.Since(began).Round(time.Millisecond)
+	report("checked in %s: %d images are there, %d are deleted", took, present, deleted)
 }
 
-// checkLists compares the lists of all nodes.
+// checkLists checks that all nodes serve the same catalog and the same tag lists.
 func (w *workload) checkLists() {
 	paths := []string{"/v2/_catalog?n=1000"}
 	for i := range repositories {
 		paths = append(paths, "/v2/"+repoName(i)+"/tags/list?n=10000")
 	}
-	for _, p := range paths {
-		var first string
-		for i, x := range w.cluster.nodes {
-			a := x.do(requestTimeout, "GET", p, nil)
-			if i == 0 {
-				first = string(a.body)
-			} else if string(a.body) != first {
-				w.violate("%s of %s and %s differ: %.200s / %.200s", p, w.cluster.nodes[0].Name, x.Name, first, a.body)
+
+	first := w.cluster.nodes[0]
+	for _, path := range paths {
+		want := first.do(requestTimeout, "GET", path, nil).body
+		for _, x := range w.others(first) {
+			got := x.do(requestTimeout, "GET", path, nil).body
+			if !bytes.Equal(got, want) {
+				w.violate("%s of %s and %s differ: %.200s / %.200s", path, first.Name, x.Name, want, got)
 			}
 		}
 	}
 }
 
-// checkTags reads every tag in use at every node, and checks the histories.
+// checkTags reads every active tag from every node, and checks that each tag's history is linearizable.
 func (w *workload) checkTags() {
 	w.mu.Lock()
-	var open []*history
+	var active []*history
 	for _, h := range w.histories {
 		if h.length() > 0 {
-			open = append(open, h)
+			active = append(active, h)
 		}
 	}
 	w.mu.Unlock()
-	undecided, operations := 0, 0
-	for _, h := range open {
+
+	var undecided, operations int
+	for _, h := range active {
 		for _, x := range w.cluster.nodes {
-			if _, ok := w.readTag(x, h, requestTimeout); !ok {
+			if !w.readTag(x, h) {
 				w.violate("%s can't read %s:%s though all is well", x.Name, h.repo, h.tag)
 			}
 		}
-		fault, decided := h.check(requestTimeout)
-		if fault != "" {
-			w.violate("%s", fault)
+
+		violation, decided := h.check(requestTimeout)
+		if violation != "" {
+			w.violate("%s", violation)
 		}
-		if operations += h.length(); !decided {
+		if !decided {
 			undecided++
 		}
+
+		operations += h.length()
 		if !h.usable() {
 			h.close()
 		}
 	}
-	report("%d tags with %d operations are linearizable, %d undecided", len(open)-undecided, operations, undecided)
+
+	report("%d tags with %d operations are linearizable, %d undecided", len(active)-undecided, operations, undecided)
 }
 
-func (w *workload) checkImage(img *trackedImage, again bool) {
-	present := img.acknowledged && !img.deleting
+// checkImage checks that every node serves an acknowledged image, and that no node serves a deleted one. It checks the
+// image's blobs only the first time, unless recheck is true.
+func (w *workload) checkImage(img *trackedImage, recheck bool) {
 	for _, x := range w.cluster.nodes {
-		a := x.getManifest(requestTimeout, img.repo, img.digest.String())
+		resp := x.getManifest(requestTimeout, img.repo, img.digest.String())
 		switch {
-		case present && !a.serves(img.digest):
-			w.violate("LOST: %s lacks the acknowledged manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
-		case img.deleted && !a.hasStatus(404):
-			w.violate("REVIVED: %s has the deleted manifest %s of %s: %s", x.Name, img.digest, img.repo, a)
+		case img.mustExist() && !resp.serves(img.digest):
+			w.violate("LOST: %s lacks the acknowledged manifest %s of %s: %s", x.Name, img.digest, img.repo, resp)
+		case img.deleted && !resp.hasStatus(404):
+			w.violate("REVIVED: %s has the deleted manifest %s of %s: %s", x.Name, img.digest, img.repo, resp)
 		}
-		if img.checked && !again {
-			continue
-		}
-		for _, b := range img.blobs {
-			if img.blobsDeleted && !img.shared {
-				if a := x.getBlob(requestTimeout, img.repo, b.digest); !a.hasStatus(404) {
-					w.violate("REVIVED: %s has the deleted blob %s of %s: %s", x.Name, b.digest, img.repo, a)
-				}
-			} else if present {
-				w.checkBlob(x, img, b.digest)
-			}
+
+		if recheck || !img.checked {
+			w.checkBlobs(x, img)
 		}
 	}
+
 	img.checked = true
 }
 
-// checkBlob looks at a blob's file, and where that is damaged or absent, at what the node serves. In zones, it
-// asks for few of the absent blobs: the node then caches them, and caches everywhere would hide the loss of a zone.
+func (w *workload) checkBlobs(x *node, img *trackedImage) {
+	for _, b := range img.blobs {
+		switch {
+		case img.blobsDeleted && !img.shared:
+			if resp := x.getBlob(requestTimeout, img.repo, b.digest); !resp.hasStatus(404) {
+				w.violate("REVIVED: %s has the deleted blob %s of %s: %s", x.Name, b.digest, img.repo, resp)
+			}
+		case img.mustExist():
+			w.checkBlob(x, img, b.digest)
+		}
+	}
+}
+
+// checkBlob verifies a blob's file on a node. If the file is damaged or missing, the node must still serve the blob.
 func (w *workload) checkBlob(x *node, img *trackedImage, d digest.Digest) {
 	data, err := os.ReadFile(x.blobFile(d))
-	if err == nil && digest.FromBytes(data) == d {
+	missing := err != nil
+	if !missing && digest.FromBytes(data) == d {
 		return
 	}
-	if err != nil && w.cluster.hasZones() && rand.IntN(10) > 0 {
+
+	// With zones, request only a tenth of the missing blobs. The node caches what it serves, and cached blobs on every
+	// node would hide the loss of a zone.
+	if missing && w.cluster.hasZones() && rand.IntN(10) > 0 {
 		return
 	}
-	if a := x.getBlob(2*requestTimeout, img.repo, d); !a.serves(d) {
-		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s", x.Name, d, img.digest, img.repo, err, a)
+
+	if resp := x.getBlob(2*requestTimeout, img.repo, d); !resp.serves(d) {
+		w.violate("LOST: %s lacks the blob %s of the acknowledged %s in %s: %v, %s",
+			x.Name, d, img.digest, img.repo, err, resp)
 	}
-	// Another image's check may have found the damage, and then the node fetches the blob just now.
-	for began := time.Now(); w.cluster.replicas == 0 && err != nil && !x.hasReplica(d); {
-		if w.cluster.pause(100 * time.Millisecond); time.Since(began) > readyTimeout {
+
+	// If every node replicates every blob, the file may be missing only briefly: the check of another image may have
+	// revealed damage, and the node may be fetching the blob again right now.
+	if missing && w.cluster.replicas == 0 {
+		w.awaitReplica(x, d)
+	}
+}
+
+func (w *workload) awaitReplica(x *node, d digest.Digest) {
+	began := time.Now()
+	for !x.hasReplica(d) {
+		w.cluster.pause(100 * time.Millisecond)
+		if time.Since(began) > readyTimeout {
 			w.violate("%s has no copy of %s, though status says that it lacks none", x.Name, d)
 			return
 		}
 	}
 }
 
-// checkLeftovers looks for files that a crash may leave, and that must not stay.
+// checkLeftovers checks that the nodes have cleaned up the temporary files that a crash can leave behind.
 func (w *workload) checkLeftovers() {
+	// Some unfinished fetches are normal, because those of deleted blobs are removed only once an hour.
+	const maxFetches = 30
+
 	for _, x := range w.cluster.nodes {
 		fetches, _ := os.ReadDir(filepath.Join(x.DataDir, "fetches"))
-		if len(fetches) > 30 { // those of deleted blobs are swept once an hour
+		if len(fetches) > maxFetches {
 			w.violate("%s has %d unfinished fetches and lacks no blob", x.Name, len(fetches))
 		}
+
 		for _, pattern := range []string{"*.next", "*.received-*", "*.sent-*", "*.tmp"} {
-			if left, _ := filepath.Glob(filepath.Join(x.DataDir, pattern)); len(left) > 0 {
-				w.violate("%s has left %v", x.Name, left)
+			leftovers, _ := filepath.Glob(filepath.Join(x.DataDir, pattern))
+			if len(leftovers) > 0 {
+				w.violate("%s has left %v", x.Name, leftovers)
 			}
 		}
 	}
 }
 
-// checkCrashes reports processes that ended by themselves.
+// checkCrashes records a violation for each process that has exited unexpectedly.
 func (w *workload) checkCrashes() {
 	for _, x := range w.cluster.nodes {
 		for _, crash := range x.TakeCrashes() {

@@ -1,19 +1,23 @@
-// Command chaos runs a cluster of real Pier processes, puts load and faults on it, and checks that every acknowledged
-// push is there. Each node has a network namespace and an ext4 disk of its own. A fault can cut the disk's power.
-// Clients also pull through an upstream that comes and goes, and a webhook must learn of each change.
+// Command chaos runs a cluster of real Pier processes under load, injects faults, and checks that no acknowledged push
+// is lost. Each node has its own network namespace and its own ext4 disk, whose power a fault can cut. Clients also
+// pull through an unreliable upstream registry, and a webhook must be notified of every change.
 //
-//	go run ./test/chaos -minutes 10              random faults
-//	go run ./test/chaos -faults "power cut,wipe" only faults whose names contain one of these
-//	go run ./test/chaos -zones -minutes 10       seven nodes in zones, with more faults
-//	go run ./test/chaos -case outdated-disk      one constructed situation; -case all runs each
-//	go run ./test/chaos -without fsync           a build without fsync, in which the test must find lost pushes
+//	go run ./test/chaos -minutes 10               # random faults
+//	go run ./test/chaos -faults "power cut,wipe"  # only the faults whose names contain one of these texts
+//	go run ./test/chaos -zones -minutes 10        # seven nodes in zones, with additional faults
+//	go run ./test/chaos -case outdated-disk       # one scripted scenario; -case all runs every one
+//	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes
 //
-// With -zones, six nodes are in three zones with --replicas 3. The seventh is a cache that must never vote. Faults also
-// destroy a zone with its disks, and kill the origin or a follower of a large upload. While a zone is gone, the other
-// nodes must serve acknowledged images and take pushes. In the end, each blob must have exactly one copy in each zone,
-// and no node may have the copy of an upload. The build of -without zones must fail this, and the case lost-zone.
+// With -zones, six nodes run in three zones with --replicas 3, and the seventh is a cache node that must never vote.
+// Additional faults destroy a zone together with its disks, or kill a node in the middle of a large upload. While a
+// zone is gone, the other nodes must serve the acknowledged images and accept pushes. At the end, each blob must have
+// exactly one replica in each zone, and no partial copy of an upload may remain. A build made with `-without zones`
+// must fail these checks, and also the lost-zone scenario.
 //
-// It exits with 1 when a promise was broken and with 2 when the cluster could not be set up. It needs Linux, root,
+// The exit code is 1 if Pier broke a promise, and 2 if the cluster couldn't be set up. The program needs Linux, root,
 // iproute2, nftables, util-linux and e2fsprogs, and about 1.5 GB of memory for each node's disk. It doesn't touch the
-// machine's own network and ends by itself.
+// machine's own network, and exits by itself.
+//
+// Start reading at workload.chaos in faults.go. The clients are in workload.go, the checks in check.go, and the
+// scripted scenarios in scenarios.go.
 package main

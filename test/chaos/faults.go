@@ -10,349 +10,462 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 )
 
-// fault is something that goes wrong under load. It ends by itself, except for what settle repairs.
+// fault is something that goes wrong while the cluster is under load.
 type fault struct {
-	name   string
+	name string
+	// weight is how often the fault is chosen, relative to the others.
 	weight int
-	// needsHealthy: the cluster must be whole before and after it, since a disk is lost or a push must succeed.
+	// needsHealthy makes the cluster recover fully before and after the fault. Faults need this if they destroy a disk,
+	// or expect a push to succeed.
 	needsHealthy bool
-	do           func(w *workload) error
+	// do injects the fault and ends it again. It carries on after an error where it can, so that the fault doesn't linger.
+	do func(w *workload) error
 }
+
+// allNodes, when passed as a number of nodes, selects the whole cluster.
+const allNodes = 0
 
 func faults() []fault {
 	return []fault{
-		{"kill one", 4, false, killNodes(1)},
-		{"kill two", 3, false, killNodes(2)},
-		{"kill all", 3, false, killNodes(0)},
-		{"kill one again and again", 2, false, killRepeatedly},
-		{"kill the leader", 3, false, func(w *workload) error {
-			x := w.leader()
-			err := x.Kill()
-			w.wait(0, 5*time.Second)
-			return errors.Join(err, x.Start())
-		}},
-		{"restart one", 2, false, func(w *workload) error { x := w.pick(); return errors.Join(x.Stop(), x.Start()) }},
-		{"pause one", 3, false, pauseNodes(1)},
-		{"pause two", 2, false, pauseNodes(2)},
-		{"pause the leader again and again", 2, false, pauseLeaderRepeatedly},
-		{"cut one off", 4, false, func(w *workload) error { return w.healLater(w.cluster.isolate(w.pick())) }},
-		{"cut the leader off", 3, false, func(w *workload) error { return w.healLater(w.cluster.isolate(w.leader())) }},
-		{"one-way cuts", 4, false, func(w *workload) error {
-			var err error
-			for range 1 + rand.IntN(3) {
-				v := w.some(2)
-				err = errors.Join(err, w.cluster.cut(v[0], v[1]))
-			}
-			return w.healLater(err)
-		}},
-		{"cut two from each other", 2, false, func(w *workload) error {
-			v := w.some(2)
-			return w.healLater(errors.Join(w.cluster.cut(v[0], v[1]), w.cluster.cut(v[1], v[0])))
-		}},
-		{"transfer leadership", 2, false, transferLeadership},
-		{"power cut at one", 4, false, powerCut(1)},
-		{"power cut at all", 5, false, powerCut(0)},
-		{"power cut during a collection", 3, false, powerCutDuringGC},
-		{"drain and stop one", 3, false, drainAndRestart},
-		{"rotten blobs", 3, false, func(w *workload) error { return w.rot(w.pick(), 5) }},
-		{"full disk at one", 2, false, fullDisks(1)},
-		{"full disks at all", 2, false, fullDisks(0)},
-		{"slow disk at one", 2, false, slowDisks(1)},
-		{"slow disks at all", 2, false, slowDisks(0)},
-		{"hanging disk at the leader", 1, false, hangingDisk},
-		{"wipe one", 2, true, func(w *workload) error { return w.pick().wipe() }},
-		{"leave and come back", 2, true, func(w *workload) error {
-			x := w.pick()
-			if _, err := x.pier("cluster", "leave"); err != nil {
-				return err
-			}
-			x.ExpectEnd()
-			return x.wipe()
-		}},
+		{name: "kill one", weight: 4, do: killNodes(1)},
+		{name: "kill two", weight: 3, do: killNodes(2)},
+		{name: "kill all", weight: 3, do: killNodes(allNodes)},
+		{name: "kill one again and again", weight: 2, do: killRepeatedly},
+		{name: "kill the leader", weight: 3, do: killLeader},
+		{name: "restart one", weight: 2, do: restartNode},
+		{name: "pause one", weight: 3, do: pauseNodes(1)},
+		{name: "pause two", weight: 2, do: pauseNodes(2)},
+		{name: "pause the leader again and again", weight: 2, do: pauseLeaderRepeatedly},
+		{name: "cut one off", weight: 4, do: isolateNode},
+		{name: "cut the leader off", weight: 3, do: isolateLeader},
+		{name: "one-way cuts", weight: 4, do: cutOneWay},
+		{name: "cut two from each other", weight: 2, do: cutPair},
+		{name: "transfer leadership", weight: 2, do: transferLeadership},
+		{name: "power cut at one", weight: 4, do: powerCut(1)},
+		{name: "power cut at all", weight: 5, do: powerCut(allNodes)},
+		{name: "power cut during a collection", weight: 3, do: powerCutDuringGC},
+		{name: "drain and stop one", weight: 3, do: drainAndRestart},
+		{name: "rotten blobs", weight: 3, do: corruptBlobs},
+		{name: "full disk at one", weight: 2, do: fullDisks(1)},
+		{name: "full disks at all", weight: 2, do: fullDisks(allNodes)},
+		{name: "slow disk at one", weight: 2, do: slowDisks(1)},
+		{name: "slow disks at all", weight: 2, do: slowDisks(allNodes)},
+		{name: "hanging disk at the leader", weight: 1, do: hangingDisk},
+		{name: "wipe one", weight: 2, needsHealthy: true, do: wipeNode},
+		{name: "leave and come back", weight: 2, needsHealthy: true, do: leaveAndRejoin},
 	}
 }
 
-func (w *workload) wait(from, to time.Duration) { w.cluster.pause(from + rand.N(to-from)) }
+// wait sleeps for a random duration between shortest and longest.
+func (w *workload) wait(shortest, longest time.Duration) {
+	w.cluster.pause(shortest + rand.N(longest-shortest))
+}
 
-// some picks n nodes; 0 is all.
+// some returns n different nodes in random order, or the whole cluster if n is allNodes.
 func (w *workload) some(n int) []*node {
 	all := w.cluster.nodes
-	if n == 0 {
+	if n == allNodes {
 		return all
 	}
-	var out []*node
+
+	var chosen []*node
 	for _, i := range rand.Perm(len(all))[:n] {
-		out = append(out, all[i])
+		chosen = append(chosen, all[i])
 	}
-	return out
+	return chosen
 }
 
-// leader returns the leader, or any node if the cluster elects none.
+// leader returns the leader, or a random node if the cluster doesn't elect one within readyTimeout.
 func (w *workload) leader() *node {
 	c := w.cluster
 	ctx, cancel := context.WithTimeout(c.ctx, readyTimeout)
 	defer cancel()
-	n, err := c.processes.Leader(ctx)
+
+	leader, err := c.processes.Leader(ctx)
 	if err != nil {
 		return w.pick()
 	}
-	return c.nodes[slices.Index(c.processes.Nodes, n)]
+	return c.nodes[slices.Index(c.processes.Nodes, leader)]
 }
 
-// each does the same to several nodes at once.
+// each calls do for all nodes in parallel, and joins the errors.
 func each(nodes []*node, do func(*node) error) error {
-	errs := make(chan error, len(nodes))
-	for _, x := range nodes {
-		go func() { errs <- do(x) }()
+	errs := make([]error, len(nodes))
+	var calls sync.WaitGroup
+	for i, x := range nodes {
+		calls.Go(func() { errs[i] = do(x) })
 	}
-	var all error
-	for range nodes {
-		all = errors.Join(all, <-errs)
-	}
-	return all
+
+	calls.Wait()
+	return errors.Join(errs...)
 }
 
 func killNodes(n int) func(*workload) error {
 	return func(w *workload) error {
-		v := w.some(n)
-		err := each(v, (*node).Kill)
+		victims := w.some(n)
+		err := each(victims, (*node).Kill)
 		w.wait(0, 4*time.Second)
-		return errors.Join(err, each(v, (*node).Start))
+		return errors.Join(err, each(victims, (*node).Start))
 	}
 }
 
 func killRepeatedly(w *workload) error {
-	x := w.pick()
-	var err error
+	victim := w.pick()
+
+	var errs []error
 	for range 6 {
-		err = errors.Join(err, x.Kill(), x.Start())
+		errs = append(errs, victim.Kill())
+		errs = append(errs, victim.Start())
 		w.wait(0, 1500*time.Millisecond)
 	}
-	return err
+	return errors.Join(errs...)
+}
+
+func killLeader(w *workload) error {
+	leader := w.leader()
+	err := leader.Kill()
+	w.wait(0, 5*time.Second)
+	return errors.Join(err, leader.Start())
+}
+
+func restartNode(w *workload) error {
+	victim := w.pick()
+	err := victim.Stop()
+	return errors.Join(err, victim.Start())
 }
 
 func pauseNodes(n int) func(*workload) error {
 	return func(w *workload) error {
-		v := w.some(n)
-		err := each(v, (*node).freeze)
+		victims := w.some(n)
+		err := each(victims, (*node).freeze)
 		w.wait(100*time.Millisecond, 6*time.Second)
-		return errors.Join(err, each(v, (*node).thaw))
+		return errors.Join(err, each(victims, (*node).thaw))
 	}
 }
 
 func pauseLeaderRepeatedly(w *workload) error {
-	x := w.leader()
-	var err error
+	leader := w.leader()
+
+	var errs []error
 	for range 15 {
-		err = errors.Join(err, x.freeze())
+		errs = append(errs, leader.freeze())
 		w.wait(50*time.Millisecond, 900*time.Millisecond)
-		err = errors.Join(err, x.thaw())
+
+		errs = append(errs, leader.thaw())
 		w.wait(10*time.Millisecond, 200*time.Millisecond)
 	}
-	return err
+	return errors.Join(errs...)
 }
 
-// healLater leaves the network cut for a while.
-func (w *workload) healLater(err error) error {
+func isolateNode(w *workload) error {
+	err := w.cluster.isolate(w.pick())
+	return errors.Join(err, w.healLater())
+}
+
+func isolateLeader(w *workload) error {
+	err := w.cluster.isolate(w.leader())
+	return errors.Join(err, w.healLater())
+}
+
+func cutOneWay(w *workload) error {
+	var errs []error
+	for range 1 + rand.IntN(3) {
+		pair := w.some(2)
+		errs = append(errs, w.cluster.cut(pair[0], pair[1]))
+	}
+
+	errs = append(errs, w.healLater())
+	return errors.Join(errs...)
+}
+
+func cutPair(w *workload) error {
+	pair := w.some(2)
+	err := w.cluster.cutBothWays(pair[0], pair[1])
+	return errors.Join(err, w.healLater())
+}
+
+// healLater leaves the network partitioned for a few seconds, and then heals it.
+func (w *workload) healLater() error {
 	w.wait(time.Second, 8*time.Second)
-	return errors.Join(err, w.cluster.heal())
+	return w.cluster.heal()
 }
 
 func transferLeadership(w *workload) error {
-	var err error
+	var errs []error
 	for range 4 {
-		_, failed := w.pick().pier("cluster", "transfer")
-		err = errors.Join(err, failed)
+		_, err := w.pick().pier("cluster", "transfer")
+		errs = append(errs, err)
 		w.wait(100*time.Millisecond, time.Second)
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 func powerCut(n int) func(*workload) error {
-	return func(w *workload) error {
-		v := w.some(n)
-		return errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).Start))
-	}
+	return func(w *workload) error { return powerCycle(w.some(n)) }
 }
 
-// powerCutDuringGC cuts the power while nodes remove the files of deleted images.
+// powerCycle cuts the power of the nodes at the same moment, and then starts them again.
+func powerCycle(nodes []*node) error {
+	return errors.Join(
+		each(nodes, (*node).cutPower),
+		each(nodes, (*node).restorePower),
+		each(nodes, (*node).Start),
+	)
+}
+
+// powerCutDuringGC cuts the power of one or two nodes while garbage collection removes the files of deleted images.
 func powerCutDuringGC(w *workload) error {
-	x, v := w.pick(), w.some(1+rand.IntN(2))
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_, _ = x.pier("trash", "empty", "--yes") // it may have no power
-	}()
+	var collection sync.WaitGroup
+	defer collection.Wait()
+	collection.Go(func() {
+		_, _ = w.pick().pier("trash", "empty", "--yes") // The command fails if its own node loses power.
+	})
+
 	w.wait(0, 300*time.Millisecond)
-	err := errors.Join(each(v, (*node).cutPower), each(v, (*node).restorePower), each(v, (*node).Start))
-	<-done
-	return err
+	return powerCycle(w.some(1 + rand.IntN(2)))
 }
 
 func drainAndRestart(w *workload) error {
-	v := w.some(2)
-	_, err := v[1].pier("cluster", "drain", v[0].Name)
-	if err != nil {
+	pair := w.some(2)
+	victim, coordinator := pair[0], pair[1]
+	if _, err := coordinator.pier("cluster", "drain", victim.Name); err != nil {
 		return err
 	}
-	err = v[0].Stop()
+
+	stopErr := victim.Stop()
 	w.wait(0, 5*time.Second)
-	err = errors.Join(err, v[0].Start())
+
+	startErr := victim.Start()
 	w.wait(0, 5*time.Second)
-	_, failed := v[1].pier("cluster", "undrain", v[0].Name)
-	return errors.Join(err, failed)
+
+	_, undrainErr := coordinator.pier("cluster", "undrain", victim.Name)
+	return errors.Join(stopErr, startErr, undrainErr)
 }
 
 func fullDisks(n int) func(*workload) error {
 	return func(w *workload) error {
-		v := w.some(n)
-		err := each(v, func(x *node) error { return fill(filepath.Join(x.mount, "filler")) })
+		victims := w.some(n)
+		err := each(victims, (*node).fillDisk)
 		w.wait(2*time.Second, 6*time.Second)
-		return errors.Join(err, each(v, func(x *node) error {
-			// Without the sync, a power cut would bring the file back.
-			return errors.Join(os.Remove(filepath.Join(x.mount, "filler")), shell("sync -f %s", x.mount))
-		}))
+		return errors.Join(err, each(victims, (*node).freeDisk))
 	}
 }
 
-// fill takes all that is free of a disk.
-func fill(path string) error {
-	f, err := os.Create(path)
+// fillDisk writes a file that takes up all free space on the node's disk.
+func (x *node) fillDisk() error {
+	filler, err := os.Create(filepath.Join(x.mount, "filler"))
 	if err != nil {
 		return err
 	}
-	for piece := make([]byte, 1<<20); len(piece) >= 512; {
-		if _, err := f.Write(piece); err != nil {
-			piece = piece[:len(piece)/2]
+
+	// Write ever smaller chunks, until not even one sector fits.
+	chunk := make([]byte, 1<<20)
+	for len(chunk) >= 512 {
+		if _, err := filler.Write(chunk); err != nil {
+			chunk = chunk[:len(chunk)/2]
 		}
 	}
-	return f.Close()
+
+	return filler.Close()
 }
 
-// rot changes a byte in some blobs of one node.
-func (w *workload) rot(x *node, n int) error {
-	for range n {
+// freeDisk undoes fillDisk. It syncs the disk, because otherwise a later power cut would bring the filler file back.
+func (x *node) freeDisk() error {
+	err := os.Remove(filepath.Join(x.mount, "filler"))
+	return errors.Join(err, shell("sync -f %s", x.mount))
+}
+
+// corruptBlobs simulates bit rot in up to five blobs on one node.
+func corruptBlobs(w *workload) error {
+	victim := w.pick()
+	for range 5 {
 		img := w.pickPresent()
 		if img == nil {
 			return nil
 		}
-		b := img.blobs[rand.IntN(len(img.blobs))]
-		err := flipByte(x.blobFile(b.digest), int64(rand.IntN(b.size)))
-		if err != nil && !errors.Is(err, os.ErrNotExist) { // it isn't there yet, or was deleted
+
+		b := oneOf(img.blobs)
+		err := flipByte(victim.blobFile(b.digest), int64(rand.IntN(b.size)))
+		if errors.Is(err, os.ErrNotExist) {
+			continue // The blob hasn't reached this node, or has been deleted.
+		}
+		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-func flipByte(path string, at int64) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
+// flipByte inverts a random bit of the byte at the given offset in a file.
+func flipByte(path string, offset int64) error {
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	one := make([]byte, 1)
-	_, err = f.ReadAt(one, at)
-	if err == nil {
-		one[0] ^= 1 << rand.IntN(8)
-		_, err = f.WriteAt(one, at)
+
+	buf := make([]byte, 1)
+	if _, err := file.ReadAt(buf, offset); err != nil {
+		return errors.Join(err, file.Close())
 	}
-	return errors.Join(err, f.Close())
+
+	buf[0] ^= 1 << rand.IntN(8)
+	_, err = file.WriteAt(buf, offset)
+	return errors.Join(err, file.Close())
 }
 
-// chaos runs rounds of load with faults, and a check after each.
+func wipeNode(w *workload) error { return w.pick().wipe() }
+
+func leaveAndRejoin(w *workload) error {
+	victim := w.pick()
+	if _, err := victim.pier("cluster", "leave"); err != nil {
+		return err
+	}
+
+	victim.ExpectEnd()
+	return victim.wipe()
+}
+
+// chaos is the random test. In each round it injects a few faults under load, lets the cluster recover, and checks it.
 func (w *workload) chaos(o options) {
 	pool := choose(o.faults, o.zones)
 	if len(pool) == 0 {
 		w.must(fmt.Errorf("no fault has %q in its name; some need -zones", o.faults))
 		return
 	}
-	counts := map[string]int{}
+
 	var err error
-	if w.cache, err = startCache(w); !w.must(err) {
-		return
-	}
-	defer w.cache.stop()
-	hook, err := startReceiver(w)
+	w.cache, err = startCache(w)
 	if !w.must(err) {
 		return
 	}
-	defer hook.stop()
-	end := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
-	whole := true
-	for round := 1; time.Now().Before(end) && w.cluster.ctx.Err() == nil; round++ {
-		w.underLoad(o.clients, func() {
-			w.cluster.pause(time.Second)
-			for i := 0; i < o.round && time.Now().Before(end) && w.cluster.ctx.Err() == nil; i++ {
-				f := pool[rand.IntN(len(pool))]
-				report("round %d: %s", round, f.name)
-				counts[f.name]++
-				if !w.inject(f) {
-					return
-				}
-				w.wait(0, 3*time.Second)
-			}
-		})
-		whole = w.settle()
-		w.checkCrashes()
-		if !whole {
-			report("the rest can't be checked; the logs are in %s", w.cluster.dir)
-			break
-		}
-		w.check(!time.Now().Before(end))
-		w.cache.check()
-		hook.check()
+	defer w.cache.stop()
+
+	webhook, err := startReceiver(w)
+	if !w.must(err) {
+		return
 	}
-	if whole && o.zones {
+	defer webhook.stop()
+
+	plan := schedule{
+		pool:     pool,
+		perRound: o.round,
+		end:      time.Now().Add(time.Duration(o.minutes * float64(time.Minute))),
+		injected: map[string]int{},
+	}
+	defer plan.summary()
+
+	for round := 1; w.before(plan.end); round++ {
+		w.underLoad(o.clients, func() { plan.runRound(w, round) })
+
+		recovered := w.settle()
+		w.checkCrashes()
+		if !recovered {
+			report("the rest can't be checked; the logs are in %s", w.cluster.dir)
+			return
+		}
+
+		isLastRound := !time.Now().Before(plan.end)
+		w.check(isLastRound)
+		w.cache.check()
+		webhook.check()
+	}
+
+	if o.zones {
 		w.checkReplicas(true)
 		w.checkFollowed()
 	}
-	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		report("%4d × %s", counts[name], name)
+}
+
+// before reports whether the deadline is still ahead and the run hasn't been interrupted.
+func (w *workload) before(deadline time.Time) bool {
+	return time.Now().Before(deadline) && w.cluster.ctx.Err() == nil
+}
+
+// schedule draws random faults from a pool until the end of the run.
+type schedule struct {
+	pool     []fault
+	perRound int
+	end      time.Time
+	// injected counts how often each fault has been drawn, by name.
+	injected map[string]int
+}
+
+func (s *schedule) runRound(w *workload, round int) {
+	w.cluster.pause(time.Second)
+
+	for range s.perRound {
+		if !w.before(s.end) {
+			return
+		}
+
+		f := oneOf(s.pool)
+		report("round %d: %s", round, f.name)
+		s.injected[f.name]++
+		if !w.inject(f) {
+			return
+		}
+
+		w.wait(0, 3*time.Second)
 	}
 }
 
-// inject lets a fault happen. The clients rest before and after a disk is lost, until the cluster is whole.
-func (w *workload) inject(f fault) bool {
-	whole := func() bool {
-		w.clientGate.Lock()
-		defer w.clientGate.Unlock()
-		return w.settle()
+func (s *schedule) summary() {
+	for _, name := range slices.Sorted(maps.Keys(s.injected)) {
+		report("%4d × %s", s.injected[name], name)
 	}
-	if f.needsHealthy && !whole() {
+}
+
+// inject runs a fault. It returns false if the fault needs a healthy cluster, and the cluster fails to recover.
+func (w *workload) inject(f fault) bool {
+	if f.needsHealthy && !w.settleWithoutLoad() {
 		return false
 	}
+
 	if err := f.do(w); err != nil {
 		report("  %s: %v", f.name, err)
 	}
-	return !f.needsHealthy || whole()
+
+	if f.needsHealthy {
+		return w.settleWithoutLoad()
+	}
+	return true
 }
 
-// choose returns the faults whose names contain one of the words, as often as their weights say.
-func choose(words string, zones bool) []fault {
+// settleWithoutLoad is like settle, but pauses the clients meanwhile.
+func (w *workload) settleWithoutLoad() bool {
+	w.clientGate.Lock()
+	defer w.clientGate.Unlock()
+
+	return w.settle()
+}
+
+// choose returns the faults whose names contain one of the comma-separated texts in filter. Each fault is repeated
+// according to its weight. An empty filter matches all faults.
+func choose(filter string, zones bool) []fault {
 	all := faults()
 	if zones {
 		all = append(all, zoneFaults()...)
 	}
+
+	texts := strings.Split(filter, ",")
 	var pool []fault
 	for _, f := range all {
-		chosen := slices.ContainsFunc(strings.Split(words, ","), func(word string) bool {
-			return strings.Contains(f.name, word)
-		})
-		for range f.weight {
-			if chosen {
-				pool = append(pool, f)
-			}
+		matches := slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.name, text) })
+		if matches {
+			pool = append(pool, slices.Repeat([]fault{f}, f.weight)...)
 		}
 	}
 	return pool
 }
 
-// must reports an error that keeps a case from going on.
+// must records a violation if a step of a scenario has failed, and reports whether the step succeeded.
 func (w *workload) must(err error) bool {
 	if err != nil {
 		w.violate("the case can't go on: %v", err)
@@ -360,21 +473,26 @@ func (w *workload) must(err error) bool {
 	return err == nil
 }
 
-// put pushes an image through one node. Its sizes are those of the layers.
-func (w *workload) put(x *node, repo, tag string, sizes ...int) (*trackedImage, error) {
+// put pushes a new image through one node, with a layer for each size in bytes. It doesn't add the image to those that
+// check verifies.
+func (w *workload) put(x *node, repo, tag string, layerSizes ...int) (*trackedImage, error) {
+	const configSize = 500
+
 	img := &trackedImage{repo: repo, tag: tag}
-	for _, n := range append([]int{500}, sizes...) {
-		b := newBlob(w.seed.Add(1), n)
-		if a := upload(func() *node { return x }, repo, b); !a.hasStatus(201) {
-			return nil, fmt.Errorf("upload to %s: %s", x.Name, a)
+	for _, size := range append([]int{configSize}, layerSizes...) {
+		b := newBlob(w.seed.Add(1), size)
+		if resp := x.upload(repo, b); !resp.hasStatus(201) {
+			return nil, fmt.Errorf("upload to %s: %s", x.Name, resp)
 		}
 		img.blobs = append(img.blobs, b)
 	}
-	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
-	img.digest = digest.FromBytes(body)
-	if a := x.putManifest(repo, tag, body); !a.hasStatus(201) {
-		return nil, fmt.Errorf("push to %s: %s", x.Name, a)
+
+	manifest := w.uniqueManifest(img.blobs...)
+	if resp := x.putManifest(repo, tag, manifest); !resp.hasStatus(201) {
+		return nil, fmt.Errorf("push to %s: %s", x.Name, resp)
 	}
+
+	img.digest = digest.FromBytes(manifest)
 	img.acknowledged = true
 	return img, nil
 }

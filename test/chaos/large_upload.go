@@ -14,15 +14,18 @@ import (
 )
 
 const (
-	// largeHead is the first chunk of a large upload. It is above the default of blobsync.Config.LargeLayer, so other
-	// nodes begin to follow. largeSize is the whole.
-	largeHead, largeSize = 65 << 20, 72 << 20
-	// maxLargeImages is how many large uploads a run finishes. It cancels later ones, so that the disks don't fill.
+	// largeSize is the size of a large upload in bytes.
+	largeSize = 72 << 20
+	// largeHead is the size of a large upload's first chunk. It exceeds the default of blobsync.Config.LargeLayer, so
+	// other nodes start to copy the upload while it is still in progress.
+	largeHead = 65 << 20
+	// maxLargeImages is how many large uploads a run finishes. Later ones are canceled, so that the disks don't fill up.
 	maxLargeImages = 6
 	largeRepo      = "chaos/large"
 )
 
-// largeUpload is an upload that its client continues after a failure.
+// largeUpload is an upload that its client resumes after a failure. Its origin is the node that receives it from the
+// client, and its followers are the nodes that copy it from the origin while it is in progress.
 type largeUpload struct {
 	origin   *node
 	location string
@@ -30,13 +33,14 @@ type largeUpload struct {
 	blob     blob
 }
 
-// breakLargeUpload kills the origin or a follower of a large upload, while or just before the last chunk arrives. The
-// origin starts again at once, and a follower only after the push. The client must be able to finish the upload and
-// push its image. Some clients cancel the upload instead.
+// breakLargeUpload kills the origin or a follower of a large upload at about the time when the last chunk arrives. The
+// origin is restarted at once, and a follower only after the push. The client must be able to finish the upload and
+// push its image. Sometimes it cancels the upload instead.
 func (w *workload) breakLargeUpload(killOrigin bool) error {
 	u := &largeUpload{origin: w.pick(), blob: blob{seed: w.seed.Add(1), size: largeSize}}
 	u.data = content(u.blob.seed, largeSize)
 	u.blob.digest = digest.FromBytes(u.data)
+
 	victim, err := w.beginLarge(u)
 	if err != nil {
 		return errors.Join(err, u.cancel())
@@ -44,8 +48,10 @@ func (w *workload) breakLargeUpload(killOrigin bool) error {
 	if killOrigin {
 		victim = u.origin
 	}
+
 	cancels := w.largeImages >= maxLargeImages || rand.IntN(5) == 0
 	report("  the origin is %s; kill %s; the client cancels: %t", u.origin.Name, victim.Name, cancels)
+
 	killed := make(chan error, 1)
 	go func() {
 		w.wait(0, 150*time.Millisecond)
@@ -55,42 +61,36 @@ func (w *workload) breakLargeUpload(killOrigin bool) error {
 		}
 		killed <- err
 	}()
-	end := u.cancel
+
 	if !cancels {
-		end = u.finish
-		_ = end() // the kill may break it
+		_ = u.finish() // This attempt races with the kill, so it may fail.
 	}
-	err = <-killed
-	deadline := time.Now().Add(2 * readyTimeout)
-	failed := w.retry(deadline, end)
-	if failed == nil && !cancels {
-		w.largeImages++
-		failed = w.retry(deadline, func() error { return w.putLarge(u) })
+	killErr := <-killed
+
+	if err := w.endLarge(u, cancels); err != nil {
+		w.violate("a large upload to %s fails after %s was killed: %v", u.origin.Name, victim.Name, err)
 	}
-	if failed != nil {
-		w.violate("a large upload to %s fails after %s was killed: %v", u.origin.Name, victim.Name, failed)
-	}
-	return errors.Join(err, victim.Start())
+	return errors.Join(killErr, victim.Start())
 }
 
-// beginLarge sends the first chunk, and returns a node that follows the upload.
-func (w *workload) beginLarge(u *largeUpload) (follower *node, err error) {
-	var old []string
+// beginLarge starts the upload and sends its first chunk. It waits until another node has begun to copy the upload, and
+// returns that node.
+func (w *workload) beginLarge(u *largeUpload) (*node, error) {
+	var earlierCopies []string
 	for _, x := range w.cluster.nodes {
-		old = append(old, x.followed()...)
+		earlierCopies = append(earlierCopies, x.followed()...)
 	}
-	a := u.origin.do(requestTimeout, http.MethodPost, "/v2/"+largeRepo+"/blobs/uploads/", nil)
-	if a.hasStatus(http.StatusAccepted) {
-		u.location = a.header.Get("Location")
-		a = u.origin.do(pushTimeout, http.MethodPatch, u.location, u.data[:largeHead])
+	isNew := func(file string) bool { return !slices.Contains(earlierCopies, file) }
+
+	if resp := u.sendHead(); !resp.hasStatus(http.StatusAccepted) {
+		return nil, fmt.Errorf("upload to %s: %s", u.origin.Name, resp)
 	}
-	if !a.hasStatus(http.StatusAccepted) {
-		return nil, fmt.Errorf("upload to %s: %s", u.origin.Name, a)
-	}
-	isNew := func(file string) bool { return !slices.Contains(old, file) }
-	err = w.retry(time.Now().Add(readyTimeout), func() error {
-		for _, follower = range w.some(len(w.cluster.nodes)) {
-			if slices.ContainsFunc(follower.followed(), isNew) {
+
+	var follower *node
+	err := w.retry(time.Now().Add(readyTimeout), func() error {
+		for _, x := range w.some(len(w.cluster.nodes)) {
+			if slices.ContainsFunc(x.followed(), isNew) {
+				follower = x
 				return nil
 			}
 		}
@@ -98,52 +98,91 @@ func (w *workload) beginLarge(u *largeUpload) (follower *node, err error) {
 	})
 	if err != nil {
 		w.violate("no node follows a large upload to %s", u.origin.Name)
+		return nil, err
 	}
-	return follower, err
+
+	return follower, nil
 }
 
-// finish sends the bytes that the origin lacks, and commits the upload. It does nothing if the blob is there.
+// endLarge cancels the upload, or finishes it and pushes its image. It retries while the cluster recovers.
+func (w *workload) endLarge(u *largeUpload, cancels bool) error {
+	deadline := time.Now().Add(2 * readyTimeout)
+	if cancels {
+		return w.retry(deadline, u.cancel)
+	}
+
+	if err := w.retry(deadline, u.finish); err != nil {
+		return err
+	}
+
+	w.largeImages++
+	return w.retry(deadline, func() error { return w.putLarge(u) })
+}
+
+func (u *largeUpload) sendHead() response {
+	resp := u.origin.do(requestTimeout, http.MethodPost, "/v2/"+largeRepo+"/blobs/uploads/", nil)
+	if !resp.hasStatus(http.StatusAccepted) {
+		return resp
+	}
+
+	u.location = resp.header.Get("Location")
+	return u.origin.do(pushTimeout, http.MethodPatch, u.location, u.data[:largeHead])
+}
+
+// finish sends the bytes that the origin doesn't have yet, and commits the upload. It does nothing if the blob already
+// exists.
 func (u *largeUpload) finish() error {
-	x, d := u.origin, u.blob.digest.String()
-	if x.do(requestTimeout, http.MethodHead, "/v2/"+largeRepo+"/blobs/"+d, nil).hasStatus(http.StatusOK) {
+	if u.origin.headBlob(requestTimeout, largeRepo, u.blob.digest).hasStatus(http.StatusOK) {
 		return nil
 	}
-	a := x.do(requestTimeout, http.MethodGet, u.location, nil)
-	if a.hasStatus(http.StatusNotFound) && x.hasFile(u.blob.digest) { // the origin died between the commit and the link
-		a = upload(func() *node { return x }, largeRepo, u.blob)
-	} else if a.hasStatus(http.StatusNoContent) {
-		last, err := strconv.Atoi(strings.TrimPrefix(a.header.Get("Range"), "0-"))
-		if err != nil || last < largeHead-1 || last >= largeSize {
-			return fmt.Errorf("%d bytes were accepted, and the upload has %q", largeHead, a.header.Get("Range"))
+
+	resp := u.origin.do(requestTimeout, http.MethodGet, u.location, nil)
+	switch {
+	case resp.hasStatus(http.StatusNotFound) && u.origin.hasFile(u.blob.digest):
+		// The origin died after it stored the blob, but before it linked the blob to the repository. Start over.
+		resp = u.origin.upload(largeRepo, u.blob)
+
+	case resp.hasStatus(http.StatusNoContent):
+		received := resp.header.Get("Range")
+		lastByte, err := strconv.Atoi(strings.TrimPrefix(received, "0-"))
+		if err != nil || lastByte < largeHead-1 || lastByte >= largeSize {
+			return fmt.Errorf("%d bytes were accepted, and the upload has %q", largeHead, received)
 		}
-		a = x.do(pushTimeout, http.MethodPut, u.location+"?digest="+d, u.data[last+1:])
+		resp = u.origin.do(pushTimeout, http.MethodPut, u.location+"?digest="+u.blob.digest.String(), u.data[lastByte+1:])
 	}
-	if !a.hasStatus(http.StatusCreated) {
-		return fmt.Errorf("finish the upload: %s", a)
+
+	if !resp.hasStatus(http.StatusCreated) {
+		return fmt.Errorf("finish the upload: %s", resp)
 	}
 	return nil
 }
 
 func (u *largeUpload) cancel() error {
-	a := u.origin.do(requestTimeout, http.MethodDelete, u.location, nil)
-	if !a.hasStatus(http.StatusNoContent) && !a.hasStatus(http.StatusNotFound) {
-		return fmt.Errorf("cancel the upload: %s", a)
+	resp := u.origin.do(requestTimeout, http.MethodDelete, u.location, nil)
+	if !resp.hasStatus(http.StatusNoContent) && !resp.hasStatus(http.StatusNotFound) {
+		return fmt.Errorf("cancel the upload: %s", resp)
 	}
 	return nil
 }
 
 // putLarge pushes an image with the upload's blob as its layer.
 func (w *workload) putLarge(u *largeUpload) error {
-	img := &trackedImage{repo: largeRepo, blobs: []blob{w.randomBlob(), u.blob}, acknowledged: true}
-	body := manifestOf("", img.blobs...)
-	img.digest = digest.FromBytes(body)
-	a := upload(func() *node { return u.origin }, largeRepo, img.blobs[0])
-	if a.hasStatus(http.StatusCreated) {
-		a = u.origin.putManifest(largeRepo, fmt.Sprint("l", u.blob.seed), body)
+	config := w.randomBlob()
+	if resp := u.origin.upload(largeRepo, config); !resp.hasStatus(http.StatusCreated) {
+		return fmt.Errorf("push the image: %s", resp)
 	}
-	if !a.hasStatus(http.StatusCreated) {
-		return fmt.Errorf("push the image: %s", a)
+
+	manifest := manifestOf("", config, u.blob)
+	tag := fmt.Sprint("l", u.blob.seed)
+	if resp := u.origin.putManifest(largeRepo, tag, manifest); !resp.hasStatus(http.StatusCreated) {
+		return fmt.Errorf("push the image: %s", resp)
 	}
-	w.keep(img)
+
+	w.keep(&trackedImage{
+		repo:         largeRepo,
+		digest:       digest.FromBytes(manifest),
+		blobs:        []blob{config, u.blob},
+		acknowledged: true,
+	})
 	return nil
 }

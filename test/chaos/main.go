@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// options are the command line.
+// options holds the command-line flags, which parseOptions describes.
 type options struct {
 	pier     string
 	minutes  float64
@@ -34,6 +34,9 @@ type options struct {
 }
 
 func parseOptions() options {
+	scenarioNames := strings.Join(slices.Sorted(maps.Keys(scenarios())), ", ")
+	omissionNames := strings.Join(slices.Sorted(maps.Keys(omissions())), ", ")
+
 	var o options
 	flag.StringVar(&o.pier, "pier", "", "the program to test; empty: build it")
 	flag.Float64Var(&o.minutes, "minutes", 5, "how long faults go on")
@@ -43,19 +46,19 @@ func parseOptions() options {
 	flag.StringVar(&o.name, "name", "chaos", "prefix of the network namespaces, so that two runs can go on at once")
 	flag.StringVar(&o.dir, "dir", "/dev/shm", "where the disks are")
 	flag.StringVar(&o.faults, "faults", "", "only faults whose names contain one of these, separated by commas")
-	flag.StringVar(&o.scenario, "case", "",
-		"run constructed situations, separated by commas, or all: "+strings.Join(slices.Sorted(maps.Keys(scenarios())), ", "))
-	flag.StringVar(&o.without, "without", "", "leave something out of the program, to see this test fail: "+
-		strings.Join(slices.Sorted(maps.Keys(omissions())), ", "))
+	flag.StringVar(&o.scenario, "case", "", "run constructed situations, separated by commas, or all: "+scenarioNames)
+	flag.StringVar(&o.without, "without", "", "leave something out of the program, to see this test fail: "+omissionNames)
 	flag.IntVar(&o.replicas, "replicas", 0, "nodes that hold each blob; 0: all")
 	flag.BoolVar(&o.zones, "zones", false,
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disks")
+
 	flag.Parse()
 	return o
 }
 
-// insideEnv is the environment variable that names the run. It is set in the run's network namespace.
+// insideEnv is the environment variable that tells the re-executed program that it is already inside its network
+// namespace. Its value is the name of the run.
 const insideEnv = "PIER_TEST_CHAOS"
 
 func main() {
@@ -64,9 +67,11 @@ func main() {
 		fmt.Fprintln(os.Stderr, enterNamespace(o.name))
 		os.Exit(2)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	violations, err := run(ctx, o)
 	stop()
+
 	switch {
 	case err != nil:
 		fmt.Fprintln(os.Stderr, err)
@@ -76,69 +81,98 @@ func main() {
 	}
 }
 
-// report prints a line with the time.
+// report prints a line of progress, prefixed with the time of day.
 func report(format string, args ...any) {
 	fmt.Printf("%s %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// run runs what the options name and returns how many promises were broken.
+// run runs the random test or the selected scenarios, and returns the number of violations that it found.
 func run(ctx context.Context, o options) (int, error) {
 	dir := filepath.Join(o.dir, o.name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return 0, err
 	}
-	if o.pier != "" && o.without != "" {
-		return 0, errors.New("-without needs a build of its own: give no -pier")
-	}
-	if o.pier == "" {
-		o.pier = filepath.Join(dir, "pier")
-		if err := build(ctx, o.pier, o.without); err != nil {
-			return 0, err
-		}
-	}
-	program, err := filepath.Abs(o.pier)
+
+	binary, err := prepareBinary(ctx, o, dir)
 	if err != nil {
 		return 0, err
 	}
-	o.pier = program
-	if o.scenario == "" {
-		s := scenario{nodes: o.nodes, disk: 1500, run: func(w *workload) { w.chaos(o) }}
-		if o.zones {
-			s.nodes, s.disk = inZones, zonedDisk
-		}
-		return runOnce(ctx, o, dir, s)
+	o.pier = binary
+
+	if o.scenario != "" {
+		return runScenarios(ctx, o, dir)
 	}
+
+	random := scenario{nodes: o.nodes, disk: defaultDisk, run: func(w *workload) { w.chaos(o) }}
+	if o.zones {
+		random.nodes = inZones
+		random.disk = zonedDisk
+	}
+	return runOnce(ctx, o, dir, random)
+}
+
+// prepareBinary returns the absolute path of the binary to test. It builds one in dir unless the options name one.
+func prepareBinary(ctx context.Context, o options, dir string) (string, error) {
+	if o.pier != "" && o.without != "" {
+		return "", errors.New("-without needs a build of its own: give no -pier")
+	}
+	if o.pier != "" {
+		return filepath.Abs(o.pier)
+	}
+
+	binary := filepath.Join(dir, "pier")
+	if err := build(ctx, binary, o.without); err != nil {
+		return "", err
+	}
+	return filepath.Abs(binary)
+}
+
+// runScenarios runs the scenarios that the -case flag selects, and returns their total number of violations.
+func runScenarios(ctx context.Context, o options, dir string) (int, error) {
 	all := scenarios()
 	names := strings.Split(o.scenario, ",")
 	if o.scenario == "all" {
 		names = slices.Sorted(maps.Keys(all))
 	}
+
 	total := 0
 	for _, name := range names {
 		s, ok := all[name]
 		if !ok {
 			return total, fmt.Errorf("there is no case %q", name)
 		}
+
 		report("=== %s: %s", name, s.about)
-		n, err := runOnce(ctx, o, dir, s)
-		if kept := filepath.Join(dir, name); n > 0 && shell("mkdir -p %s && cp %s/*.log %[1]s", kept, dir) == nil {
-			report("the logs are in %s", kept) // the next case replaces the others
+		violations, err := runOnce(ctx, o, dir, s)
+		total += violations
+		if violations > 0 {
+			saveLogs(dir, name)
 		}
-		if total += n; err != nil || ctx.Err() != nil {
+
+		if err != nil || ctx.Err() != nil {
 			return total, err
 		}
 	}
+
 	return total, nil
 }
 
+// saveLogs copies the nodes' logs to a subdirectory, because the next scenario overwrites the originals.
+func saveLogs(dir, name string) {
+	saved := filepath.Join(dir, name)
+	if err := shell("mkdir -p %s && cp %s/*.log %[1]s", saved, dir); err == nil {
+		report("the logs are in %s", saved)
+	}
+}
+
+// runOnce runs a scenario on a new cluster, and returns the number of violations.
 func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error) {
 	c, err := newCluster(ctx, o, dir, s)
-	if c != nil {
-		defer c.close(o.keep)
-	}
+	defer c.close(o.keep)
 	if err != nil {
 		return 0, err
 	}
+
 	w := newWorkload(c)
 	if c.hasZones() {
 		stop := w.watchVoters()
@@ -147,14 +181,17 @@ func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error
 	} else {
 		s.run(w)
 	}
+
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
+
 	w.summary()
 	return len(w.violations), nil
 }
 
-// omission is a piece of the source that the test's promises rest on, and what stands in its place without it.
+// omission removes a safeguard from Pier's source by replacing the text old with new in a file. The test must then find
+// violations, which shows that its checks work.
 type omission struct{ file, old, new string }
 
 func omissions() map[string]omission {
@@ -168,39 +205,53 @@ func omissions() map[string]omission {
 	}
 }
 
-// build compiles the program of this module. The file that an omission changes is replaced for the compiler only.
-func build(ctx context.Context, to, without string) error {
-	args := []string{"build", "-o", to}
+// build compiles Pier to the path binary. If without isn't empty, it names the omission to apply.
+func build(ctx context.Context, binary, without string) error {
+	args := []string{"build", "-o", binary}
 	if without != "" {
-		om, ok := omissions()[without]
-		if !ok {
-			return fmt.Errorf("nothing named %q can be left out", without)
-		}
-		text, err := os.ReadFile(om.file)
+		overlay, err := writeOverlay(binary, without)
 		if err != nil {
-			return fmt.Errorf("run this in the module's root: %w", err)
-		}
-		changed := strings.Replace(string(text), om.old, om.new, 1)
-		if changed == string(text) {
-			return fmt.Errorf("%s has changed: correct the omission %q", om.file, without)
-		}
-		source, overlay := to+".go.txt", to+".overlay.json"
-		if err := os.WriteFile(source, []byte(changed), 0o600); err != nil {
-			return err
-		}
-		original, err := filepath.Abs(om.file)
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace":{%q:%q}}`, original, source), 0o600); err != nil {
 			return err
 		}
 		args = append(args, "-overlay", overlay)
 	}
+
 	cmd := exec.CommandContext(ctx, "go", append(args, "./cmd/pier")...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build pier: %w\n%s", err, out)
 	}
 	return nil
+}
+
+// writeOverlay applies the named omission to a copy of its source file, next to the binary. It returns the path of a
+// file for `go build -overlay` that substitutes the copy, so the source tree stays unchanged.
+func writeOverlay(binary, name string) (string, error) {
+	patch, ok := omissions()[name]
+	if !ok {
+		return "", fmt.Errorf("nothing named %q can be left out", name)
+	}
+
+	original, err := filepath.Abs(patch.file)
+	if err != nil {
+		return "", err
+	}
+	source, err := os.ReadFile(original)
+	if err != nil {
+		return "", fmt.Errorf("run this in the module's root: %w", err)
+	}
+
+	patched := strings.Replace(string(source), patch.old, patch.new, 1)
+	if patched == string(source) {
+		return "", fmt.Errorf("%s has changed: correct the omission %q", patch.file, name)
+	}
+
+	replacement := binary + ".go.txt"
+	if err := os.WriteFile(replacement, []byte(patched), 0o600); err != nil {
+		return "", err
+	}
+
+	overlay := binary + ".overlay.json"
+	mapping := fmt.Appendf(nil, `{"Replace":{%q:%q}}`, original, replacement)
+	return overlay, os.WriteFile(overlay, mapping, 0o600)
 }

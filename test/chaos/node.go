@@ -14,24 +14,29 @@ import (
 	"pier/test/process"
 )
 
-// node is a process with its namespace and its disk. It has a method for each fault and request.
+// node is a Pier process together with its network namespace and its disk.
 type node struct {
-	*process.Node    // nil until the cluster has started
-	cluster          *cluster
-	namespace, ip    string
+	// Node is nil until the cluster has started.
+	*process.Node
+
+	cluster       *cluster
+	namespace, ip string
+	// diskImage is the file that holds the node's file system, which is mounted at mount.
 	diskImage, mount string
-	zone             string // empty in a cluster without zones
+	// zone is empty in a cluster without zones.
+	zone string
 }
 
-// panicked returns the first line of a Go panic since the last start.
+// panicked returns the first line of a Go panic that the node has logged since its last start, or "" if there is none.
 func (x *node) panicked() string {
 	log := x.Log()
 	if !strings.Contains(log, "\ngoroutine ") {
 		return ""
 	}
+
 	for line := range strings.Lines(log) {
-		if strings.HasPrefix(line, "panic") || strings.HasPrefix(line, "fatal") ||
-			strings.Contains(line, "unexpected fault") {
+		isPanic := strings.HasPrefix(line, "panic") || strings.HasPrefix(line, "fatal")
+		if isPanic || strings.Contains(line, "unexpected fault") {
 			return strings.TrimSpace(line)
 		}
 	}
@@ -41,31 +46,40 @@ func (x *node) panicked() string {
 func (x *node) freeze() error { return x.Signal(syscall.SIGSTOP) }
 func (x *node) thaw() error   { return x.Signal(syscall.SIGCONT) }
 
-// wipe ends the node, empties its disk and starts it again.
-func (x *node) wipe() error { return errors.Join(x.Kill(), shell("rm -rf %s", x.DataDir), x.Start()) }
+// destroy kills the node and deletes its data directory.
+func (x *node) destroy() error {
+	err := x.Kill()
+	return errors.Join(err, shell("rm -rf %s", x.DataDir))
+}
 
-// pier is Pier with a time limit.
+// wipe kills the node, and starts it again without its data.
+func (x *node) wipe() error {
+	err := x.destroy()
+	return errors.Join(err, x.Start())
+}
+
+// pier runs a pier command on the node with a timeout of one minute, and returns its output.
 func (x *node) pier(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, time.Minute)
 	defer cancel()
 	return x.Pier(ctx, args...)
 }
 
-// status is Status with a time limit.
+// status asks the node for the cluster's status, with a timeout of one minute.
 func (x *node) status() (client.Status, error) {
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, time.Minute)
 	defer cancel()
 	return x.Status(ctx)
 }
 
-// ready is WaitReady with a time limit.
-func (x *node) ready(within time.Duration) error {
-	ctx, cancel := context.WithTimeout(x.cluster.ctx, within)
+// ready waits until the node accepts pushes, and returns an error after the timeout.
+func (x *node) ready(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(x.cluster.ctx, timeout)
 	defer cancel()
 	return x.WaitReady(ctx)
 }
 
-// response is what came of a request.
+// response is the result of an HTTP request. If err is set, no complete response has arrived.
 type response struct {
 	code   int
 	body   []byte
@@ -73,9 +87,11 @@ type response struct {
 	err    error
 }
 
-func (x *node) do(within time.Duration, method, path string, body []byte, header ...string) response {
-	ctx, cancel := context.WithTimeout(x.cluster.ctx, within)
+// do sends a request to the node, and reads the whole response. header holds alternating names and values.
+func (x *node) do(timeout time.Duration, method, path string, body []byte, header ...string) response {
+	ctx, cancel := context.WithTimeout(x.cluster.ctx, timeout)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, method, x.URL+path, bytes.NewReader(body))
 	if err != nil {
 		return response{err: err}
@@ -83,11 +99,13 @@ func (x *node) do(within time.Duration, method, path string, body []byte, header
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
+
 	resp, err := x.cluster.client.Do(req)
 	if err != nil {
 		return response{err: err}
 	}
 	defer func() { _ = resp.Body.Close() }()
-	got, err := io.ReadAll(resp.Body)
-	return response{code: resp.StatusCode, body: got, header: resp.Header, err: err}
+
+	data, err := io.ReadAll(resp.Body)
+	return response{code: resp.StatusCode, body: data, header: resp.Header, err: err}
 }

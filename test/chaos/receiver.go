@@ -15,98 +15,138 @@ import (
 
 const receiverAddress = "10.99.0.1:5101"
 
-// receiver is the server behind a webhook for all events. It replays them, and now and then fails.
+// receiver is the endpoint of a webhook that subscribes to all events. It reconstructs the registry's tags from the
+// events, and occasionally rejects a delivery to make Pier retry.
 type receiver struct {
 	w    *workload
 	stop func()
 
-	mu       sync.Mutex
-	last     uint64                   // the number of the newest event
-	tags     map[string]digest.Digest // by REPOSITORY:TAG
-	pushed   map[digest.Digest]bool
+	mu sync.Mutex
+	// last is the sequence number of the newest event.
+	last uint64
+	// tags maps "REPOSITORY:TAG" to the digest that the tag has according to the events.
+	tags map[string]digest.Digest
+	// pushed holds every digest that has appeared in an event.
+	pushed map[digest.Digest]bool
+	// repeated counts the duplicate deliveries.
 	repeated int
 }
 
-// startReceiver starts the server, and adds its webhook to a cluster that has no tags yet.
+// startReceiver starts the endpoint, and adds its webhook to the cluster. The cluster must not have any tags yet.
 func startReceiver(w *workload) (*receiver, error) {
 	listener, err := net.Listen("tcp", receiverAddress)
 	if err != nil {
 		return nil, err
 	}
+
 	r := &receiver{w: w, tags: map[string]digest.Digest{}, pushed: map[digest.Digest]bool{}}
 	server := &http.Server{Handler: r}
 	go func() { _ = server.Serve(listener) }()
 	r.stop = func() { _ = server.Close() }
+
 	_, err = w.pick().pier("webhook", "add", "all", "http://"+receiverAddress, "--type", "all", "--registry", "chaos")
 	if err != nil {
 		r.stop()
+		return nil, err
 	}
-	return r, err
+	return r, nil
 }
 
+// ServeHTTP applies one event. Events may be repeated, but must otherwise arrive in order and without gaps.
 func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	var e struct {
+	var event struct {
 		Subject string
 		Data    struct {
 			Sequence         uint64
 			Digest, Previous digest.Digest
 		}
 	}
-	if json.NewDecoder(req.Body).Decode(&e) != nil || rand.IntN(500) == 0 {
+	err := json.NewDecoder(req.Body).Decode(&event)
+	simulateFailure := rand.IntN(500) == 0
+	if err != nil || simulateFailure {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e.Data.Sequence <= r.last {
+
+	tag, change := event.Subject, event.Data
+	if change.Sequence <= r.last {
 		r.repeated++
 		return
 	}
-	if e.Data.Sequence != r.last+1 || r.tags[e.Subject] != e.Data.Previous {
-		r.w.violate("the event %+v follows the event %d, with the tag at %q", e, r.last, r.tags[e.Subject])
+	if change.Sequence != r.last+1 || change.Previous != r.tags[tag] {
+		r.w.violate("the event %+v follows the event %d, with the tag at %q", event, r.last, r.tags[tag])
 	}
-	r.last, r.tags[e.Subject], r.pushed[e.Data.Digest] = e.Data.Sequence, e.Data.Digest, true
-	if e.Data.Digest == "" {
-		delete(r.tags, e.Subject)
+
+	r.last = change.Sequence
+	r.pushed[change.Digest] = true
+	if change.Digest == "" {
+		delete(r.tags, tag)
+	} else {
+		r.tags[tag] = change.Digest
 	}
 }
 
-// check runs while the clients rest. The events must give exactly the registry's tags, and name each acknowledged push.
+// check verifies that the events add up to exactly the registry's tags, and that every acknowledged push has an event.
+// No clients may be running.
 func (r *receiver) check() {
-	w, began := r.w, time.Now()
-	for w.cluster.ctx.Err() == nil {
-		tags, complete := r.registryTags()
-		r.mu.Lock()
-		equal, known := maps.Equal(tags, r.tags), len(r.tags)
-		r.mu.Unlock()
-		if complete && equal {
-			break
-		}
-		if w.cluster.pause(500 * time.Millisecond); time.Since(began) > convergeTimeout {
-			w.violate("the events give %d tags, which aren't the registry's %d", known, len(tags))
-			return
-		}
+	if !r.awaitSameTags() {
+		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, img := range w.images {
+
+	for _, img := range r.w.images {
 		if img.acknowledged && !r.pushed[img.digest] {
-			w.violate("no event names the acknowledged push of %s to %s:%s", img.digest, img.repo, img.tag)
+			r.w.violate("no event names the acknowledged push of %s to %s:%s", img.digest, img.repo, img.tag)
 		}
 	}
 	report("%d events give the %d tags; %d came twice", r.last, len(r.tags), r.repeated)
 }
 
-// registryTags returns the tags of all repositories. It reports false unless the webhook has sent all its events.
-func (r *receiver) registryTags() (map[string]digest.Digest, bool) {
-	x, tags := r.w.pick(), map[string]digest.Digest{}
-	get := func(path string, into any) bool {
-		a := x.do(requestTimeout, http.MethodGet, path, nil)
-		return a.hasStatus(200) && json.Unmarshal(a.body, into) == nil
+// awaitSameTags waits until the reconstructed tags equal the registry's. After convergeTimeout, it records a violation
+// and returns false.
+func (r *receiver) awaitSameTags() bool {
+	began := time.Now()
+	for r.w.cluster.ctx.Err() == nil {
+		tags, complete := r.registryTags()
+
+		r.mu.Lock()
+		equal := maps.Equal(tags, r.tags)
+		reconstructed := len(r.tags)
+		r.mu.Unlock()
+		if complete && equal {
+			break
+		}
+
+		r.w.cluster.pause(500 * time.Millisecond)
+		if time.Since(began) > convergeTimeout {
+			r.w.violate("the events give %d tags, which aren't the registry's %d", reconstructed, len(tags))
+			return false
+		}
 	}
+
+	return true
+}
+
+// registryTags reads the tags of all repositories from a random node. complete is false if a request fails, or if the
+// webhook still has events to deliver.
+func (r *receiver) registryTags() (tags map[string]digest.Digest, complete bool) {
+	x := r.w.pick()
+	webhooks, err := x.pier("webhook", "ls", "-o", "json")
+	if err != nil || !strings.Contains(webhooks, `"waiting": 0`) {
+		return nil, false
+	}
+
 	var catalog struct{ Repositories []string }
-	hooks, err := x.pier("webhook", "ls", "-o", "json")
-	ok := err == nil && strings.Contains(hooks, `"waiting": 0`) && get("/v2/_catalog", &catalog)
+	if !x.getJSON("/v2/_catalog", &catalog) {
+		return nil, false
+	}
+
+	tags = map[string]digest.Digest{}
 	for _, repo := range catalog.Repositories {
 		var page struct {
 			Tags []struct {
@@ -114,10 +154,22 @@ func (r *receiver) registryTags() (map[string]digest.Digest, bool) {
 				Digest digest.Digest
 			}
 		}
-		ok = ok && get("/api/v1/tags?repository="+repo, &page)
-		for _, t := range page.Tags {
-			tags[repo+":"+t.Name] = t.Digest
+		if !x.getJSON("/api/v1/tags?repository="+repo, &page) {
+			return tags, false
+		}
+
+		for _, tag := range page.Tags {
+			tags[repo+":"+tag.Name] = tag.Digest
 		}
 	}
-	return tags, ok
+	return tags, true
+}
+
+// getJSON decodes the response to a GET request into value, and reports whether that succeeded.
+func (x *node) getJSON(path string, value any) bool {
+	resp := x.do(requestTimeout, http.MethodGet, path, nil)
+	if !resp.hasStatus(200) {
+		return false
+	}
+	return json.Unmarshal(resp.body, value) == nil
 }

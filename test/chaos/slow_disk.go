@@ -5,46 +5,47 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// The speed of a slow disk.
+// A slow disk is limited to this many written bytes and write operations per second.
 const (
-	slowBytes  = 4 << 20 // a second
-	slowWrites = 100     // a second
+	slowBytes  = 4 << 20
+	slowWrites = 100
 )
 
-// slowDisks slows some disks down while large layers arrive. No node may end.
+// slowDisks throttles the disks of n nodes while a large blob is uploaded. No node may exit because of that.
 func slowDisks(n int) func(*workload) error {
 	return func(w *workload) error {
-		v := w.some(n)
-		err := each(v, (*node).throttle)
-		large, done := w.seed.Add(1), make(chan struct{})
-		go func() {
-			defer close(done)
-			upload(func() *node { return v[0] }, "large", newBlob(large, 10*slowBytes)) // no image needs it
-		}()
+		victims := w.some(n)
+		err := each(victims, (*node).throttle)
+
+		// The upload only keeps the disk busy. No image uses the blob, so the result doesn't matter.
+		var uploading sync.WaitGroup
+		defer uploading.Wait()
+		uploading.Go(func() { victims[0].upload("large", newBlob(w.seed.Add(1), 10*slowBytes)) })
+
 		w.wait(10*time.Second, 15*time.Second)
-		err = errors.Join(err, each(v, (*node).unthrottle))
-		<-done
-		return err
+		return errors.Join(err, each(victims, (*node).unthrottle))
 	}
 }
 
-// hangingDisk lets every write of the leader hang for longer than it may lead with such a disk.
+// hangingDisk blocks all writes to the leader's disk for so long that the node has to give up the leadership.
 func hangingDisk(w *workload) error {
-	x := w.leader()
-	if err := shell("fsfreeze --freeze %s", x.mount); err != nil {
+	leader := w.leader()
+	if err := shell("fsfreeze --freeze %s", leader.mount); err != nil {
 		return err
 	}
+
 	w.wait(12*time.Second, 16*time.Second)
-	return shell("fsfreeze --unfreeze %s", x.mount)
+	return shell("fsfreeze --unfreeze %s", leader.mount)
 }
 
-// cgroups returns the root of the control groups that limit disks, and whether they have version 1.
+// cgroups returns the root of the cgroup hierarchy that limits disk I/O, and whether the system uses cgroup v1.
 func cgroups() (root string, v1 bool) {
 	if _, err := os.Stat("/sys/fs/cgroup/blkio"); err == nil {
 		return "/sys/fs/cgroup/blkio", true
@@ -52,20 +53,23 @@ func cgroups() (root string, v1 bool) {
 	return "/sys/fs/cgroup", false
 }
 
-// throttle moves the node's process to a control group that limits the writes to its disk.
+// throttle moves the node's process to a cgroup that limits the writes to its disk.
 func (x *node) throttle() error {
-	var st syscall.Stat_t
-	if err := syscall.Stat(x.mount, &st); err != nil {
+	var stat syscall.Stat_t
+	if err := syscall.Stat(x.mount, &stat); err != nil {
 		return err
 	}
-	device := fmt.Sprintf("%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev)))
+	device := fmt.Sprintf("%d:%d", unix.Major(uint64(stat.Dev)), unix.Minor(uint64(stat.Dev)))
+
 	root, v1 := cgroups()
-	limit := "echo %[2]s wbps=%[3]d wiops=%[4]d >io.max"
+	setLimits := fmt.Sprintf("echo %s wbps=%d wiops=%d >io.max", device, slowBytes, slowWrites)
 	if v1 {
-		limit = "echo %[2]s %[3]d >blkio.throttle.write_bps_device && echo %[2]s %[4]d >blkio.throttle.write_iops_device"
+		setLimits = fmt.Sprintf("echo %s %d >blkio.throttle.write_bps_device && ", device, slowBytes) +
+			fmt.Sprintf("echo %s %d >blkio.throttle.write_iops_device", device, slowWrites)
 	}
-	return shell("mkdir -p %[1]s && cd %[1]s && "+limit+" && echo %[5]d >cgroup.procs",
-		filepath.Join(root, x.namespace), device, slowBytes, slowWrites, x.PID())
+
+	group := filepath.Join(root, x.namespace)
+	return shell("mkdir -p %s && cd %s && %s && echo %d >cgroup.procs", group, group, setLimits, x.PID())
 }
 
 func (x *node) unthrottle() error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -13,83 +14,123 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// trackedImage is a push and what its client knows of it. The workload's lock guards the flags.
+// trackedImage is a pushed image, together with what the clients know about its fate. workload.mu guards its flags.
 type trackedImage struct {
 	repo, tag string
 	digest    digest.Digest
-	blobs     []blob
+	// blobs holds the configuration and the layers.
+	blobs []blob
 
-	acknowledged       bool // the manifest's PUT was answered with 201
-	replaced           bool // a later push to its tag was acknowledged
-	deleting           bool // a client has begun to delete it, or the tag that may point at it; so it may be there or not
-	deleted            bool // its deletion was answered with 202
-	blobsDeleted       bool // and that of its blobs, which no other image uses
-	shared             bool // its blobs are in other images too
-	blobsIndeterminate bool // a request about a blob had no answer, and may have its effect at any time
-	checked            bool
+	// acknowledged is set once the push of the manifest has succeeded.
+	acknowledged bool
+	// replaced is set once a later push to the same tag has succeeded.
+	replaced bool
+	// deleting is set once a client has begun to delete the image, or a tag that may point at it. From then on, the image
+	// may or may not exist.
+	deleting bool
+	// deleted is set once the deletion of the manifest has succeeded, and blobsDeleted once that of all its blobs has.
+	deleted      bool
+	blobsDeleted bool
+	// shared is set if another image uses one of the blobs too.
+	shared bool
+	// blobsIndeterminate is set if a failed upload of one of the blobs may still take effect at any time.
+	blobsIndeterminate bool
+	// checked is set once checkImage has examined the image.
+	checked bool
 }
 
-// workload is the clients and the record of their answers. It has a method for each operation and check.
+// mustExist reports whether the cluster is obliged to serve the image.
+func (img *trackedImage) mustExist() bool { return img.acknowledged && !img.deleting }
+
+// workload runs the clients, and records the responses that they get, so that the cluster can be checked against them.
 type workload struct {
-	cluster    *cluster
-	began      time.Time
-	requests   atomic.Int64
-	seed       atomic.Uint64
-	clientGate sync.RWMutex // held for writing while the clients rest
-	cache      *cache       // nil if the cluster has no upstream
-	// largeImages counts the large uploads that were finished. Only faults use it.
+	cluster  *cluster
+	began    time.Time
+	requests atomic.Int64
+	// seed is a counter that makes blobs, manifests and tags unique.
+	seed atomic.Uint64
+	// Each client operation holds a read lock on clientGate, so taking the write lock pauses all clients.
+	clientGate sync.RWMutex
+	// cache is nil if the cluster has no upstream.
+	cache *cache
+	// largeImages counts the finished large uploads. It needs no lock, because only faults use it.
 	largeImages int
 
-	mu         sync.Mutex
-	images     []*trackedImage
-	kept       []*trackedImage     // no client deletes them, and their tags have no history
-	histories  map[string]*history // by repo:tag
-	generation map[string]int      // by repo/slot: the tag in use
-	deletions  map[*history]int    // of a tag, that may still have their effect
+	mu sync.Mutex
+	// images holds the images that the clients have pushed. kept holds those that faults have pushed, which are never
+	// deleted and whose tags have no history.
+	images []*trackedImage
+	kept   []*trackedImage
+	// histories is keyed by "REPOSITORY:TAG".
+	histories map[string]*history
+	// generation numbers the current tag of each "REPOSITORY/SLOT"; see pickTag.
+	generation map[string]int
+	// deletions counts, for each tag, the deletions that may still take effect.
+	deletions map[*history]int
+
 	violations []string
-	kinds      map[string]int // violations by their text
-	failures   map[string]int
-	stale      int // answers with a Warning header
+	// kinds counts the violations by their format string, and failures counts the failed requests by their message.
+	kinds    map[string]int
+	failures map[string]int
+	// stale counts the responses whose Warning header said that a tag may be out of date.
+	stale int
 }
 
 const (
 	repositories = 4
-	tagsInUse    = 4 // of each repository
-	// maxHistory is when a tag is given up for a new one: longer histories take too long to check.
+	// tagsInUse is the number of tags in each repository that the clients work on at any time.
+	tagsInUse = 4
+	// maxHistory is the number of operations after which a tag is retired, because longer histories take too long to
+	// check.
 	maxHistory = 250
 )
 
 func newWorkload(c *cluster) *workload {
 	return &workload{
-		cluster: c, began: time.Now(), histories: map[string]*history{}, generation: map[string]int{},
-		failures: map[string]int{}, kinds: map[string]int{}, deletions: map[*history]int{},
+		cluster:    c,
+		began:      time.Now(),
+		histories:  map[string]*history{},
+		generation: map[string]int{},
+		deletions:  map[*history]int{},
+		kinds:      map[string]int{},
+		failures:   map[string]int{},
 	}
 }
 
-// violate records a broken promise. More than five of a kind say nothing new.
+// violate records and prints a broken promise. After five violations with the same format string, or once the run is
+// interrupted, it only counts them.
 func (w *workload) violate(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.kinds[format]++; w.kinds[format] > 5 || w.cluster.ctx.Err() != nil {
+
+	w.kinds[format]++
+	if w.kinds[format] > 5 || w.cluster.ctx.Err() != nil {
 		return
 	}
-	v := fmt.Sprintf(format, args...)
-	w.violations = append(w.violations, v)
-	report("VIOLATION %s", v)
+
+	violation := fmt.Sprintf(format, args...)
+	w.violations = append(w.violations, violation)
+	report("VIOLATION %s", violation)
 }
 
+// now returns the nanoseconds since the start of the run.
 func (w *workload) now() int64 { return int64(time.Since(w.began)) }
 
-func (w *workload) pick() *node { return w.cluster.nodes[rand.IntN(len(w.cluster.nodes))] }
+// pick returns a random node, which may be down.
+func (w *workload) pick() *node { return oneOf(w.cluster.nodes) }
 
 func repoName(i int) string { return fmt.Sprintf("chaos/r%d", i) }
 
-// pickTag picks one that is in use.
+// pickTag returns the history of a random active tag. Each repository has tagsInUse slots, whose tags are named
+// tSLOT.GENERATION. When a tag's history is full, its slot moves on to the next generation.
 func (w *workload) pickTag() *history {
-	repo, slot := repoName(rand.IntN(repositories)), rand.IntN(tagsInUse)
+	repo := repoName(rand.IntN(repositories))
+	slot := rand.IntN(tagsInUse)
+	key := fmt.Sprint(repo, "/", slot)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	key := fmt.Sprint(repo, "/", slot)
+
 	for {
 		tag := fmt.Sprintf("t%d.%d", slot, w.generation[key])
 		h := w.histories[repo+":"+tag]
@@ -97,6 +138,7 @@ func (w *workload) pickTag() *history {
 			h = &history{repo: repo, tag: tag}
 			w.histories[repo+":"+tag] = h
 		}
+
 		if h.usable() {
 			return h
 		}
@@ -104,306 +146,381 @@ func (w *workload) pickTag() *history {
 	}
 }
 
-// run keeps n clients busy until stop is closed.
-func (w *workload) run(n int, stop chan struct{}) {
+// underLoad calls do while n clients send random requests. It returns after the clients have finished their last
+// operations.
+func (w *workload) underLoad(n int, do func()) {
+	ctx, stop := context.WithCancel(w.cluster.ctx)
+
 	var clients sync.WaitGroup
 	for range n {
 		clients.Go(func() {
-			for w.cluster.ctx.Err() == nil {
-				select {
-				case <-stop:
-					return
-				default:
-					w.step()
-				}
+			for ctx.Err() == nil {
+				w.step()
 			}
 		})
 	}
+
+	do()
+	stop()
 	clients.Wait()
 }
 
-// underLoad runs n clients while do goes on.
-func (w *workload) underLoad(n int, do func()) {
-	stop, done := make(chan struct{}), make(chan struct{})
-	go func() { w.run(n, stop); close(done) }()
-	do()
-	close(stop)
-	<-done
-}
-
+// step performs one random client operation.
 func (w *workload) step() {
 	w.clientGate.RLock()
 	defer w.clientGate.RUnlock()
+
 	if w.cache != nil && rand.IntN(10) == 0 {
 		w.cache.pull(w.pick(), rand.IntN(cachedTags))
 		return
 	}
-	switch p := rand.IntN(100); {
-	case p < 40:
+
+	switch percent := rand.IntN(100); {
+	case percent < 40:
 		w.push()
-	case p < 80:
-		w.readTag(w.pick(), w.pickTag(), requestTimeout)
-	case p < 92:
+	case percent < 80:
+		w.readTag(w.pick(), w.pickTag())
+	case percent < 92:
 		w.readDigest()
-	case p < 95:
+	case percent < 95:
 		w.deleteTag()
-	case p < 98:
+	case percent < 98:
 		w.deleteManifest()
 	default:
 		w.deleteImage()
 	}
 }
 
-// record counts an answer that isn't a success. A 500 is a fault of the registry in any case.
-func (w *workload) record(what string, a response) {
+// record counts a request and its failure, if any, for the summary. A 500 is always a violation, whatever faults are
+// active.
+func (w *workload) record(action string, resp response) {
 	w.requests.Add(1)
-	if a.err == nil && a.code < 400 {
+	if resp.err == nil && resp.code < 400 {
 		return
 	}
-	s := a.String()
-	if a.err != nil {
-		w.cluster.pause(20 * time.Millisecond) // a dead node refuses faster than a live one serves
-		s = s[strings.LastIndex(s, ": ")+1:]
+
+	message := resp.String()
+	if resp.err != nil {
+		// A dead node refuses connections instantly, so without a pause the clients would spin.
+		w.cluster.pause(20 * time.Millisecond)
+		// Keep only the root cause, so that the same error for different URLs is counted together.
+		message = message[strings.LastIndex(message, ": ")+1:]
 	}
+
 	w.mu.Lock()
-	w.failures[fmt.Sprintf("%s: %.110s", what, s)]++
+	w.failures[fmt.Sprintf("%s: %.110s", action, message)]++
 	w.mu.Unlock()
-	if a.hasStatus(500) {
-		w.violate("%s was answered %s", what, a)
+
+	if resp.hasStatus(500) {
+		w.violate("%s was answered %s", action, resp)
 	}
 }
 
+// randomBlob returns a new blob of between about 0.5 and 128 KiB.
 func (w *workload) randomBlob() blob {
-	return newBlob(w.seed.Add(1), 1024<<rand.IntN(8)-rand.IntN(500))
+	size := (1024 << rand.IntN(8)) - rand.IntN(500)
+	return newBlob(w.seed.Add(1), size)
 }
 
-// push sends an image. Every fourth one mounts a layer of another image.
+// uniqueManifest is like manifestOf, but no two calls return the same manifest.
+func (w *workload) uniqueManifest(blobs ...blob) []byte {
+	return manifestOf(fmt.Sprint(w.seed.Add(1)), blobs...)
+}
+
+// push pushes a new image to a random tag.
 func (w *workload) push() {
 	h := w.pickTag()
 	img := &trackedImage{repo: h.repo, tag: h.tag}
-	mounted := false
-	if old := w.pickPresent(); old != nil && rand.IntN(4) == 0 {
-		layer := old.blobs[1]
-		w.mu.Lock()
-		old.shared, img.shared = true, true
-		w.mu.Unlock()
-		a := w.pick().mountBlob(h.repo, old.repo, layer)
-		if w.record("mount", a); a.indeterminate() {
-			return
-		}
-		mounted = a.hasStatus(201)
-		img.blobs = []blob{w.randomBlob(), layer}
-	} else {
-		img.blobs = []blob{w.randomBlob(), w.randomBlob(), w.randomBlob()}
+	if !w.pushBlobs(img) {
+		return
 	}
-	for i, b := range img.blobs {
-		if !(i == 1 && mounted) && !w.uploadWithRetries(img, b) {
-			return
-		}
-	}
-	body := manifestOf(fmt.Sprint(w.seed.Add(1)), img.blobs...)
-	img.digest = digest.FromBytes(body)
+
+	manifest := w.uniqueManifest(img.blobs...)
+	img.digest = digest.FromBytes(manifest)
+
 	w.mu.Lock()
-	earlier := slices.DeleteFunc(w.imagesOf(h), func(old *trackedImage) bool { return !old.acknowledged })
-	w.images, img.deleting = append(w.images, img), w.deletions[h] > 0
+	predecessors := slices.DeleteFunc(w.imagesOf(h), func(old *trackedImage) bool { return !old.acknowledged })
+	img.deleting = w.deletions[h] > 0
+	w.images = append(w.images, img)
 	w.mu.Unlock()
+
 	op := h.begin(w.now(), opPush, img.digest.String())
-	a := w.pick().putManifest(h.repo, h.tag, body)
-	w.record("manifest", a)
+	resp := w.pick().putManifest(h.repo, h.tag, manifest)
+	w.record("manifest", resp)
+
 	switch {
-	case a.hasStatus(201):
+	case resp.hasStatus(201):
 		w.mu.Lock()
 		img.acknowledged = true
-		for _, old := range earlier {
+		for _, old := range predecessors {
 			old.replaced = true
 		}
 		w.mu.Unlock()
 		h.end(op, w.now(), "")
-	case a.indeterminate():
+	case resp.indeterminate():
 		h.endIndeterminate(op)
 	default:
 		h.discard(op)
 	}
 }
 
-// uploadWithRetries tries a blob three times, as clients do.
+// pushBlobs chooses the blobs of a new image, pushes them, and reports whether that succeeded. One in four images
+// reuses a layer of an existing image.
+func (w *workload) pushBlobs(img *trackedImage) bool {
+	if base := w.pickPresent(); base != nil && rand.IntN(4) == 0 {
+		return w.pushSharedBlobs(img, base)
+	}
+
+	img.blobs = []blob{w.randomBlob(), w.randomBlob(), w.randomBlob()}
+	for _, b := range img.blobs {
+		if !w.uploadWithRetries(img, b) {
+			return false
+		}
+	}
+	return true
+}
+
+// pushSharedBlobs gives img a new configuration and the first layer of base. It tries to mount the layer, and uploads
+// it if the node declines.
+func (w *workload) pushSharedBlobs(img, base *trackedImage) bool {
+	w.mu.Lock()
+	base.shared = true
+	img.shared = true
+	w.mu.Unlock()
+
+	layer := base.blobs[1]
+	mount := w.pick().mountBlob(img.repo, base.repo, layer)
+	w.record("mount", mount)
+	if mount.indeterminate() {
+		return false
+	}
+
+	config := w.randomBlob()
+	img.blobs = []blob{config, layer}
+	if !w.uploadWithRetries(img, config) {
+		return false
+	}
+
+	if mount.hasStatus(201) {
+		return true
+	}
+	return w.uploadWithRetries(img, layer)
+}
+
+// uploadWithRetries makes up to three attempts to upload a blob, as real clients do, and reports whether one succeeded.
 func (w *workload) uploadWithRetries(img *trackedImage, b blob) bool {
 	for range 3 {
-		a := upload(w.pick, img.repo, b)
-		w.record("upload", a)
-		if a.hasStatus(201) {
+		resp := upload(w.pick, img.repo, b)
+		w.record("upload", resp)
+		if resp.hasStatus(201) {
 			return true
 		}
-		img.blobsIndeterminate = img.blobsIndeterminate || a.indeterminate()
+
+		if resp.indeterminate() {
+			img.blobsIndeterminate = true
+		}
 	}
 	return false
 }
 
-// pickPresent picks an image that must be there.
+// pickPresent returns a random image that must exist, or nil if it doesn't find one in a few attempts.
 func (w *workload) pickPresent() *trackedImage {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for range min(20, len(w.images)) {
-		if img := w.images[rand.IntN(len(w.images))]; img.acknowledged && !img.deleting {
+		if img := oneOf(w.images); img.mustExist() {
 			return img
 		}
 	}
 	return nil
 }
 
-// readTag returns the digest that a tag has at a node; ok when the node answers for it.
-func (w *workload) readTag(x *node, h *history, within time.Duration) (string, bool) {
+// readTag resolves a tag at a node, and adds the result to the tag's history. It returns false if the request fails, or
+// if the node warns that its response may be stale.
+func (w *workload) readTag(x *node, h *history) bool {
 	op := h.begin(w.now(), opRead, "")
-	a := x.getManifest(within, h.repo, h.tag)
-	w.record("read", a)
-	stale := a.err == nil && a.header.Get("Warning") != ""
-	got := digest.FromBytes(a.body).String()
-	if a.hasStatus(200) && got != a.header.Get("Docker-Content-Digest") {
-		w.violate("%s serves %s:%s with the bytes of %s as %s",
-			x.Name, h.repo, h.tag, got, a.header.Get("Docker-Content-Digest"))
+	resp := x.getManifest(requestTimeout, h.repo, h.tag)
+	w.record("read", resp)
+
+	actual := digest.FromBytes(resp.body).String()
+	claimed := resp.header.Get("Docker-Content-Digest")
+	if resp.hasStatus(200) && actual != claimed {
+		w.violate("%s serves %s:%s with the bytes of %s as %s", x.Name, h.repo, h.tag, actual, claimed)
 	}
+
+	stale := resp.err == nil && resp.header.Get("Warning") != ""
 	switch {
-	case a.hasStatus(200) && !stale:
-		h.end(op, w.now(), got)
-		return got, true
-	case a.hasStatus(404) && !stale:
-		h.end(op, w.now(), "")
-		return "", true
 	case stale:
 		w.mu.Lock()
 		w.stale++
 		w.mu.Unlock()
+	case resp.hasStatus(200):
+		h.end(op, w.now(), actual)
+		return true
+	case resp.hasStatus(404):
+		h.end(op, w.now(), "")
+		return true
 	}
+
 	h.discard(op)
-	return "", false
+	return false
 }
 
-// readDigest reads what must be there. Whatever the fault, a node may answer 503, but never 404 and never other bytes.
+// readDigest pulls the manifest and one blob of an image that must exist, each by digest and from a random node.
 func (w *workload) readDigest() {
 	img := w.pickPresent()
 	if img == nil {
 		return
 	}
+
 	x := w.pick()
-	a := x.getManifest(requestTimeout, img.repo, img.digest.String())
-	w.record("manifest by digest", a)
-	w.checkResponse(x, img, img.digest, a)
-	b := img.blobs[rand.IntN(len(img.blobs))]
+	resp := x.getManifest(requestTimeout, img.repo, img.digest.String())
+	w.record("manifest by digest", resp)
+	w.checkResponse(x, img, img.digest, resp)
+
+	b := oneOf(img.blobs)
 	x = w.pick()
-	a = x.getBlob(2*requestTimeout, img.repo, b.digest)
-	w.record("blob", a)
-	w.checkResponse(x, img, b.digest, a)
+	resp = x.getBlob(2*requestTimeout, img.repo, b.digest)
+	w.record("blob", resp)
+	w.checkResponse(x, img, b.digest, resp)
 }
 
-func (w *workload) checkResponse(x *node, img *trackedImage, d digest.Digest, a response) {
-	w.mu.Lock()
-	deleting := img.deleting
-	w.mu.Unlock()
+// checkResponse checks a node's response to a request for the part d of an acknowledged image. During a fault the node
+// may be unavailable, but it must never serve wrong bytes, nor respond with 404 unless the image is being deleted.
+func (w *workload) checkResponse(x *node, img *trackedImage, d digest.Digest, resp response) {
+	deleting := w.isDeleting(img)
+
 	switch {
-	case a.hasStatus(200) && !a.serves(d):
-		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.Name, d, img.repo, len(a.body))
-	case a.hasStatus(404) && !deleting:
-		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.Name, d, img.repo, a)
+	case resp.hasStatus(200) && !resp.serves(d):
+		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.Name, d, img.repo, len(resp.body))
+	case resp.hasStatus(404) && !deleting:
+		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.Name, d, img.repo, resp)
 	}
 }
 
-// imagesOf returns the images that a tag may point at. The caller holds mu.
+func (w *workload) isDeleting(img *trackedImage) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	return img.deleting
+}
+
+// imagesOf returns the images that a tag may currently point at. The caller must hold w.mu.
 func (w *workload) imagesOf(h *history) []*trackedImage {
 	return slices.DeleteFunc(slices.Clone(w.images), func(img *trackedImage) bool {
 		return img.replaced || img.tag != h.tag || img.repo != h.repo
 	})
 }
 
-// deleteTag moves a tag to the trash. Emptying the trash then removes the tag's image.
+// deleteTag moves a random tag to the trash. Emptying the trash later removes the tag's image too, so every image that
+// the tag may point at is marked as being deleted.
 func (w *workload) deleteTag() {
 	h := w.pickTag()
+
 	w.mu.Lock()
 	w.deletions[h]++
 	for _, img := range w.imagesOf(h) {
 		img.deleting = true
 	}
 	w.mu.Unlock()
+
 	op := h.begin(w.now(), opDelete, "")
-	a := w.pick().delete(h.repo, "manifests/"+h.tag)
-	if w.record("delete tag", a); a.hasStatus(202) || a.hasStatus(404) || !a.indeterminate() {
-		w.mu.Lock()
-		w.deletions[h]--
-		w.mu.Unlock()
-	}
+	resp := w.pick().delete(h.repo, "manifests/"+h.tag)
+	w.record("delete tag", resp)
+
 	switch {
-	case a.hasStatus(202):
+	case resp.hasStatus(202):
 		h.end(op, w.now(), "was there")
-	case a.hasStatus(404):
+	case resp.hasStatus(404):
 		h.end(op, w.now(), "")
-	case a.indeterminate():
+	case resp.indeterminate():
 		h.endIndeterminate(op)
+		return // The deletion stays counted, because it may still hit an image that is pushed later.
 	default:
 		h.discard(op)
 	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.deletions[h]--
 }
 
-// deleteManifest deletes an image by digest and returns it when that was acknowledged.
+// deleteManifest deletes the manifest of a random image by digest. It returns the image if that succeeded, and nil
+// otherwise.
 func (w *workload) deleteManifest() *trackedImage {
 	img := w.pickPresent()
 	if img == nil {
 		return nil
 	}
+
 	w.mu.Lock()
-	taken := img.deleting
+	alreadyDeleting := img.deleting
 	img.deleting = true
 	h := w.histories[img.repo+":"+img.tag]
 	w.mu.Unlock()
-	if taken {
+	if alreadyDeleting {
 		return nil
 	}
+
 	op := h.begin(w.now(), opDeleteManifest, img.digest.String())
-	a := w.pick().delete(img.repo, "manifests/"+img.digest.String())
-	w.record("delete manifest", a)
-	if a.hasStatus(202) {
-		h.end(op, w.now(), "")
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		img.deleted = true
-		return img
+	resp := w.pick().delete(img.repo, "manifests/"+img.digest.String())
+	w.record("delete manifest", resp)
+
+	if resp.hasStatus(404) {
+		w.violate("%s of %s was acknowledged, and its deletion finds nothing: %s", img.digest, img.repo, resp)
 	}
-	if a.hasStatus(404) {
-		w.violate("%s of %s was acknowledged, and its deletion finds nothing: %s", img.digest, img.repo, a)
+	if !resp.hasStatus(202) {
+		h.endIndeterminate(op)
+		return nil
 	}
-	h.endIndeterminate(op)
-	return nil
+	h.end(op, w.now(), "")
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	img.deleted = true
+	return img
 }
 
-// deleteImage deletes an image with its blobs.
+// deleteImage deletes the manifest of a random image, and then its blobs. It leaves the blobs alone if another image
+// uses them, or if a delayed upload could bring one back.
 func (w *workload) deleteImage() {
 	img := w.deleteManifest()
 	if img == nil {
 		return
 	}
+
 	w.mu.Lock()
-	keep := img.shared || img.blobsIndeterminate
+	keepBlobs := img.shared || img.blobsIndeterminate
 	w.mu.Unlock()
-	if keep {
+	if keepBlobs {
 		return
 	}
+
 	for _, b := range img.blobs {
-		a := w.pick().delete(img.repo, "blobs/"+b.digest.String())
-		if w.record("delete blob", a); !a.hasStatus(202) {
+		resp := w.pick().delete(img.repo, "blobs/"+b.digest.String())
+		w.record("delete blob", resp)
+		if !resp.hasStatus(202) {
 			return
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	img.blobsDeleted = true
 }
 
+// summary prints the 20 most frequent request failures, and the number of violations of each kind.
 func (w *workload) summary() {
 	report("%d requests, %d answers that were marked as perhaps outdated", w.requests.Load(), w.stale)
-	most := slices.SortedFunc(maps.Keys(w.failures), func(a, b string) int { return w.failures[b] - w.failures[a] })
-	for _, what := range most[:min(len(most), 20)] {
-		report("%5d × %s", w.failures[what], what)
+
+	byFrequency := slices.SortedFunc(maps.Keys(w.failures), func(a, b string) int { return w.failures[b] - w.failures[a] })
+	for _, failure := range byFrequency[:min(len(byFrequency), 20)] {
+		report("%5d × %s", w.failures[failure], failure)
 	}
+
 	report("%d violations", len(w.violations))
-	for kind, n := range w.kinds {
-		report("%5d × %.80s", n, kind)
+	for kind, count := range w.kinds {
+		report("%5d × %.80s", count, kind)
 	}
 }
