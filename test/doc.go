@@ -1,10 +1,11 @@
-// Package test contains the tests of Pier as a whole. The directories below it have the test harness, the tests of
-// Pier's promises, and the programs that drive real processes, containers and clients.
+// Package test checks the repository as a whole, so that reviewers don't have to. Its tests fail on a forbidden import,
+// a test that skips itself or sleeps on the real clock, a fuzz target without seeds, a broken link in the
+// documentation, a stored document without a golden file, or an invalid example in deploy. Start reading at
+// TestConventions.
 //
-// The tests in this directory read the module's source, and fail if it breaks a rule of CONTRIBUTING.md: a forbidden
-// import, a package without a comment, a global variable, a long function, or a test that sleeps or skips. So reviewers
-// don't have to check these rules.
+// The directories below this one hold the test suites for whole clusters, and the programs that drive real processes,
+// containers and clients. Their shared helpers are in kit.
 //
-// Code outside this directory must not import packages below it, except that tests may use
-// the packages that are listed as tools in conventions_test.go.
+// Production code must not import any package below this directory. imports_test.go says which of them the tests of
+// other packages may use.
 package test

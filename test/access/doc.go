@@ -1,4 +1,4 @@
-// Package access tests access control with real nodes: users, tokens, rights, certificates and the cluster's secret,
-// also while they change under load, and while nodes are down or cut off. It also searches logs, answers and files for
-// secrets.
+// Package access tests access control on clusters of real nodes. It covers users, tokens, permissions, certificates and
+// the cluster secret, including changes under load and while nodes are down or partitioned. It also searches logs,
+// responses and files for leaked secrets. Start reading in rights_test.go.
 package access

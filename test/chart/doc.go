@@ -1,4 +1,7 @@
-// Package chart tests deploy/chart without a Kubernetes. It renders the chart with the helm in the PATH, checks the
-// objects with Kubernetes' own libraries, and runs the pods with Docker. It is a module of its own, since these
-// libraries are large. `make test-chart` runs it; the flag -update rewrites deploy/kubernetes.yaml.
+// Package chart tests the Helm chart in deploy/chart without a Kubernetes cluster. It renders the chart with the helm
+// binary in the PATH, validates the objects with Kubernetes' own libraries, and runs the pods with Docker. Start
+// reading in render_test.go.
+//
+// The package is a separate module, because those libraries are large. Run it with `make test-chart`. The -update flag
+// regenerates deploy/kubernetes.yaml.
 package chart

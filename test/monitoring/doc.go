@@ -1,4 +1,9 @@
-// Package monitoring generates deploy/monitoring/dashboard.json and docs/metrics.md: run `go test ./test/monitoring
-// -update`. With the build tag docker, it also tests the alerts and the dashboard's queries with Debian's prometheus.
-// Grafana itself doesn't run in any test.
+// Package monitoring generates the Grafana dashboard in deploy/monitoring/dashboard.json and the reference page
+// docs/metrics.md, and tests that both are up to date. Start reading in dashboard_test.go. To regenerate the files,
+// run:
+//
+//	go test ./test/monitoring -update
+//
+// With the build tag docker, the package also tests the alerts and the dashboard's queries against Debian's Prometheus.
+// No test runs Grafana itself.
 package monitoring

@@ -1,4 +1,6 @@
-// Package safety tests that what Pier says about safety is true: the status, the approval of a stop or a removal, the
-// restart probe, and the replication settings that they rest on. Each test builds one dangerous situation on purpose.
-// Package simulation looks for others at random.
+// Package safety tests that Pier tells operators the truth about what is safe. It covers the cluster status, the
+// approval to stop or remove a node, the restart probe, and the replication settings that these depend on.
+//
+// Each test deliberately sets up one dangerous situation, whereas package simulation searches for such situations at
+// random. Start reading in status_test.go.
 package safety

@@ -1,5 +1,6 @@
 // Package simulation tests Pier's features in combination. It runs random operations and faults on a cluster of real
-// nodes in a bubble, and compares the cluster with a small model after every step.
+// nodes with a fake clock, and compares the cluster with a small model after every step. Start reading in
+// simulation_test.go.
 //
 // # A run
 //

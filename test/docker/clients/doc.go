@@ -1,17 +1,19 @@
-// Package clients tests common registry clients with a cluster of three Pier processes: each client pushes to one node
-// and gets the same bytes from another. Package docker tests Docker with an open registry.
+// Package clients tests common registry clients against a cluster of three Pier processes. Start reading at
+// TestClients, in which each client pushes to one node and must get the same bytes back from another. The parent
+// package covers Docker with a registry that requires no authentication.
 //
-// TestSecure does the same with access control and HTTPS. It begins with "Secure it" of docs/install.md,
-// typed as a person would. It runs in its own namespaces, with three machines and a client that has its own Docker
-// engine and containerd. So `pier ca install` can write to /etc, and nothing is left behind. The test's log contains
-// the clients' messages.
+// TestSecure repeats this with access control and HTTPS. It first follows the section "Secure it" of docs/install.md,
+// as a person would. It uses its own namespaces to simulate three servers and a client machine with its own Docker
+// engine and containerd, so `pier ca install` can write to /etc without leaving anything behind. The clients' output is
+// in the test's log.
 //
-// TestMoveIn and TestAirGap follow their pages of the manual, with distribution, cosign, Helm and Skopeo.
+// TestMoveIn and TestAirGap follow the manual's guides to migration and to air-gapped sites, with distribution, cosign,
+// Helm and Skopeo.
 //
-// TestMirror has namespaces as TestSecure does. Docker, containerd and Podman pull from a real distribution through
-// the cluster, with the files of `pier setup`.
+// TestMirror tests the pull-through cache, in namespaces like those of TestSecure. Docker, containerd and Podman use
+// the configuration files from `pier setup` to pull from a real distribution registry through the cluster.
 //
-// The tests have the build tag docker. They need root, skopeo, podman, containerd and iproute2 from the system, and the
-// programs that .ci/clients installs. To find out whether a client or Pier is at fault, set PIER_TEST_REGISTRIES to the
-// addresses of another registry (host:port, separated by commas). TestClients then uses that one.
+// The tests have the build tag docker. They need root, the system's skopeo, podman, containerd and iproute2, and the
+// programs that .ci/clients installs. To find out whether a client or Pier is at fault, run TestClients against another
+// registry by setting PIER_TEST_REGISTRIES to its addresses (host:port, separated by commas).
 package clients

@@ -1,25 +1,32 @@
-// Package manual runs the command blocks of the pages in docs, in their order, with real nodes and real clients.
+// Package manual tests the documentation. It runs the command blocks of each page in docs, in order, with real nodes
+// and real clients. Start reading in manual_test.go.
 //
-// Each page gets a machine of its own (testdata/machine.sh): namespaces with a copy-on-write root, a network without a
-// way out, and its own Docker engine. So the commands run as printed, and nothing is left on the host. Each command
-// must succeed. If the page shows output, the command must print those words in that order, apart from words with
-// digits, plural endings, and units of time and size.
+// Each page gets its own sandbox (testdata/machine.sh), with a copy-on-write root file system, an isolated network and
+// its own Docker engine. The commands can therefore run exactly as printed, and leave nothing on the host. Every
+// command must succeed. If the page shows output, the command must print those words in that order. The comparison
+// ignores words that contain digits, plural endings, and units of time and size.
 //
-// A block without a language is a command block. If its first line begins with "$ ", the lines without that are output.
-// Give other blocks a language, such as text. A comment on the line before a block makes an exception:
+// # Command blocks
+//
+// A code block without a language is a command block, so give all other blocks a language, such as text. If the first
+// line of a command block begins with "$ ", the lines without that prompt are the expected output. To make an
+// exception, put a comment on the line before the block:
 //
 //	<!-- not run: REASON -->                  the block doesn't run
-//	<!-- not run (kubectl, ssh): REASON -->   it runs with stand-ins for these programs
+//	<!-- not run (kubectl, ssh): REASON -->   the block runs with stubs for these programs
 //
-// The test lists the exceptions in docs/not-run.md. After you change one, run the test with -run NotRun -update.
+// docs/not-run.md lists the exceptions. After you change one, regenerate that page with -run NotRun -update.
 //
-// testdata/PAGE.sh creates what a page assumes, with the functions of testdata/shell.sh. Its beginning runs first. Each
-// further part has a heading, which names the next command that begins with TEXT:
+// # Setup scripts
 //
-//	#> before TEXT       the part runs before the command
-//	#> after TEXT        the part runs after the command
-//	#> fails TEXT        the same, and the command's exit code must not be 0
-//	#> background TEXT   the command doesn't end by itself; the part waits until it has done its work
+// testdata/PAGE.sh creates whatever a page takes for granted, using the functions in testdata/shell.sh. The beginning
+// of the script runs before the page. Each further section has a heading, which refers to the page's next command that
+// begins with TEXT:
+//
+//	#> before TEXT       the section runs before the command
+//	#> after TEXT        the section runs after the command
+//	#> fails TEXT        like after, but the command must exit with a non-zero code
+//	#> background TEXT   the command doesn't exit by itself; the section waits until it has done its work
 //
 // The tests have the build tag docker. They need root, Docker, curl, jq, openssl, skopeo, webhook, slapd, iproute2,
 // and the programs that .ci/clients installs.

@@ -1,3 +1,3 @@
-// Package receivers sends webhooks to a real program, Debian's webhook. Its tests need the build tag docker, as those
-// of the clients do.
+// Package receivers tests that Pier's webhooks work with a real receiver, the program in Debian's webhook package. The
+// test is in webhook_test.go. It has the build tag docker, like the other tests that need installed programs.
 package receivers
