@@ -1,13 +1,10 @@
 package test
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -19,188 +16,230 @@ import (
 	"testing"
 )
 
-// source is one parsed file.
+// source is a parsed Go file.
 type source struct {
-	path string // from the module's root, with slashes
+	// path is relative to the module's root, and uses forward slashes.
+	path string
+	// test is true for a _test.go file.
 	test bool
 	file *ast.File
 	fset *token.FileSet
 	text []byte
 }
 
-func (s source) line(p token.Pos) string { return s.path + ":" + strconv.Itoa(s.fset.Position(p).Line) }
+// line formats a position as "path:line".
+func (s source) line(pos token.Pos) string {
+	return s.path + ":" + strconv.Itoa(s.fset.Position(pos).Line)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+
+	text, err := os.ReadFile(name)
+	must(t, err)
+	return string(text)
+}
 
 func moduleRoot(t *testing.T) string {
 	t.Helper()
+
 	root, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return root
 }
 
-// sources parses every Go file of the module, files behind build tags included.
-func sources(t *testing.T, root string) []source {
+// findFiles returns the paths of the files below root that have the given extension. It skips hidden directories and
+// those named in skipDirs.
+func findFiles(t *testing.T, root, extension string, skipDirs ...string) []string {
 	t.Helper()
-	var all []source
-	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
+
+	var files []string
+	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && name != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "data") {
+
+		skip := strings.HasPrefix(entry.Name(), ".") || slices.Contains(skipDirs, entry.Name())
+		if entry.IsDir() && skip && name != root {
 			return filepath.SkipDir
 		}
-		if d.IsDir() || !strings.HasSuffix(name, ".go") {
-			return nil
+
+		if !entry.IsDir() && filepath.Ext(name) == extension {
+			files = append(files, name)
 		}
-		text, err := os.ReadFile(name)
-		if err != nil {
-			return err
-		}
-		fset := token.NewFileSet()
-		file, err := parser.ParseFile(fset, name, text, parser.ParseComments)
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(root, name)
-		if err != nil {
-			return err
-		}
-		all = append(all,
-			source{path: filepath.ToSlash(rel), test: strings.HasSuffix(name, "_test.go"), file: file, fset: fset, text: text})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
+
+	must(t, err)
+	return files
+}
+
+func parse(t *testing.T, name, text string) source {
+	t.Helper()
+
+	fset := token.NewFileSet()
+	file, err := parser.ParseFile(fset, name, text, parser.ParseComments)
+	must(t, err)
+
+	return source{path: name, test: strings.HasSuffix(name, "_test.go"), file: file, fset: fset, text: []byte(text)}
+}
+
+// sources parses every Go file of the module, regardless of build tags.
+func sources(t *testing.T, root string) []source {
+	t.Helper()
+
+	var all []source
+	for _, name := range findFiles(t, root, ".go", "testdata", "data") {
+		relative, err := filepath.Rel(root, name)
+		must(t, err)
+		all = append(all, parse(t, filepath.ToSlash(relative), readFile(t, name)))
 	}
+
 	if len(all) < 20 {
 		t.Fatalf("only %d Go files found below %s", len(all), root)
 	}
 	return all
 }
 
+// TestConventions applies the project's own rules to all Go files.
 func TestConventions(t *testing.T) {
 	root := moduleRoot(t)
 	all := sources(t, root)
+
 	check := func(name string, rule func([]source) []string) {
 		t.Run(name, func(t *testing.T) {
-			for _, fault := range rule(all) {
-				t.Error(fault)
+			for _, violation := range rule(all) {
+				t.Error(violation)
 			}
 		})
 	}
+
 	check("imports", importViolations)
 	check("tests", testViolations)
-	check("corpora", func(s []source) []string { return corpusViolations(root, s) })
+	check("corpora", func(all []source) []string { return corpusViolations(root, all) })
 }
 
-// TestBinaryHasNoTests checks that the program contains no package of test/.
+// TestBinaryHasNoTests checks that the pier binary doesn't depend on any package below test/.
 func TestBinaryHasNoTests(t *testing.T) {
-	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath", "./cmd/pier")
+	var stderr strings.Builder
+	cmd := exec.Command("go", "list", "-deps", "./cmd/pier")
 	cmd.Dir = moduleRoot(t)
+	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
-		var exit *exec.ExitError
-		if errors.As(err, &exit) {
-			t.Fatalf("go list: %v\n%s", err, exit.Stderr)
-		}
-		t.Fatal(err)
+		t.Fatalf("go list: %v\n%s", err, stderr.String())
 	}
-	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p struct{ ImportPath string }
-		err := dec.Decode(&p)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if strings.HasPrefix(p.ImportPath, "pier/test") {
-			t.Errorf("cmd/pier depends on %s", p.ImportPath)
+
+	for dependency := range strings.FieldsSeq(string(out)) {
+		if strings.HasPrefix(dependency, "pier/test") {
+			t.Errorf("cmd/pier depends on %s", dependency)
 		}
 	}
 }
 
-// calls returns the calls in s of the listed functions. The list maps import paths to function names.
-func calls(s source, list map[string][]string) []string {
-	names := map[string][]string{}
+// importNames returns the names under which the file imports a package. The result is empty if it doesn't import it.
+func (s source) importNames(importPath string) []string {
+	var names []string
 	for _, spec := range s.file.Imports {
-		full, err := strconv.Unquote(spec.Path.Value)
-		if err != nil || list[full] == nil {
+		if spec.Path.Value != strconv.Quote(importPath) {
 			continue
 		}
-		name := path.Base(full)
+
 		if spec.Name != nil {
-			name = spec.Name.Name
+			names = append(names, spec.Name.Name)
+		} else {
+			names = append(names, path.Base(importPath))
 		}
-		names[name] = list[full]
 	}
-	var found []string
-	ast.Inspect(s.file, func(n ast.Node) bool {
-		sel, ok := n.(*ast.SelectorExpr)
-		if !ok {
-			return true
-		}
-		x, ok := sel.X.(*ast.Ident)
-		if ok && slices.Contains(names[x.Name], sel.Sel.Name) {
-			found = append(found, s.line(n.Pos())+": "+x.Name+"."+sel.Sel.Name)
-		}
-		return true
-	})
-	return found
+	return names
 }
 
+// uses returns the "path:line" of each expression x.y in which x is one of the qualifiers and y is one of the names.
+func (s source) uses(qualifiers []string, names ...string) []string {
+	var lines []string
+	for node := range ast.Preorder(s.file) {
+		selector, ok := node.(*ast.SelectorExpr)
+		if !ok || !slices.Contains(names, selector.Sel.Name) {
+			continue
+		}
+
+		qualifier, ok := selector.X.(*ast.Ident)
+		if ok && slices.Contains(qualifiers, qualifier.Name) {
+			lines = append(lines, s.line(node.Pos()))
+		}
+	}
+	return lines
+}
+
+// testViolations finds test code that sleeps on the real clock, which makes it flaky, or that skips itself, which hides
+// that it doesn't run.
 func testViolations(all []source) []string {
-	var faults []string
+	var violations []string
 	for _, s := range all {
-		if !s.test && !strings.HasPrefix(s.path, "test/") {
+		isTestCode := s.test || strings.HasPrefix(s.path, "test/")
+		if !isTestCode {
 			continue
 		}
-		for _, c := range calls(s, map[string][]string{"time": {"Sleep"}}) {
-			if !usesBubbles(s) {
-				faults = append(faults, c+": outside a bubble, wait for a condition, not for a time")
+
+		if !usesBubbles(s) {
+			for _, line := range s.uses(s.importNames("time"), "Sleep") {
+				violations = append(violations, line+": time.Sleep: outside a bubble, wait for a condition, not for a time")
 			}
 		}
-		ast.Inspect(s.file, func(n ast.Node) bool {
-			sel, ok := n.(*ast.SelectorExpr)
-			if !ok || !slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
-				return true
-			}
-			if x, ok := sel.X.(*ast.Ident); ok && slices.Contains([]string{"t", "b", "f", "tb"}, x.Name) {
-				faults = append(faults, s.line(n.Pos())+": a test must not skip itself; use a build tag or make it run")
-			}
-			return true
-		})
+
+		for _, line := range s.uses([]string{"t", "b", "f", "tb"}, "Skip", "Skipf", "SkipNow") {
+			violations = append(violations, line+": a test must not skip itself; use a build tag or make it run")
+		}
 	}
-	return faults
+
+	return violations
 }
 
-// usesBubbles reports whether a file has tests on the fake clock.
+// usesBubbles reports whether a file has tests that run on the fake clock, where sleeping is harmless.
 func usesBubbles(s source) bool {
-	return slices.ContainsFunc(s.file.Imports, func(spec *ast.ImportSpec) bool {
-		return spec.Path.Value == `"pier/test/kit/bubble"` || spec.Path.Value == `"testing/synctest"`
-	})
+	return len(s.importNames("pier/test/kit/bubble")) > 0 || len(s.importNames("testing/synctest")) > 0
 }
 
+// corpusViolations finds fuzz targets that have no seed corpus in testdata/fuzz.
 func corpusViolations(root string, all []source) []string {
-	var faults []string
+	var violations []string
 	for _, s := range all {
-		if !s.test {
-			continue
-		}
-		for _, d := range s.file.Decls {
-			f, ok := d.(*ast.FuncDecl)
-			if !ok || !strings.HasPrefix(f.Name.Name, "Fuzz") || f.Recv != nil {
-				continue
-			}
-			dir := filepath.Join(root, filepath.FromSlash(path.Dir(s.path)), "testdata", "fuzz", f.Name.Name)
-			seeds, err := os.ReadDir(dir)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				faults = append(faults, err.Error())
-			} else if len(seeds) == 0 {
-				faults = append(faults, s.line(f.Pos())+": "+f.Name.Name+" has no seeds in testdata/fuzz/"+f.Name.Name)
+		for _, target := range s.fuzzTargets() {
+			name := target.Name.Name
+			corpus := filepath.Join(root, filepath.FromSlash(path.Dir(s.path)), "testdata", "fuzz", name)
+
+			seeds, err := os.ReadDir(corpus)
+			switch {
+			case err != nil && !errors.Is(err, fs.ErrNotExist):
+				violations = append(violations, err.Error())
+			case len(seeds) == 0:
+				violations = append(violations, s.line(target.Pos())+": "+name+" has no seeds in testdata/fuzz/"+name)
 			}
 		}
 	}
-	return faults
+
+	return violations
+}
+
+func (s source) fuzzTargets() []*ast.FuncDecl {
+	if !s.test {
+		return nil
+	}
+
+	var targets []*ast.FuncDecl
+	for _, decl := range s.file.Decls {
+		function, ok := decl.(*ast.FuncDecl)
+		if ok && function.Recv == nil && strings.HasPrefix(function.Name.Name, "Fuzz") {
+			targets = append(targets, function)
+		}
+	}
+	return targets
 }

@@ -8,9 +8,12 @@ import (
 	"testing"
 )
 
-// A new kind of document needs a call of golden.JSON with the name document-KIND, or document-KIND.VARIANT.
+// Every kind of document in package fsm must have its format pinned by a golden file. For a new kind, call golden.JSON
+// with the name document-KIND or document-KIND.VARIANT.
 func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
-	notJSON := []string{"paused", "project", "removed", "signer"} // test/upgrade covers these
+	// These kinds aren't stored as JSON, so test/upgrade covers them instead.
+	notJSON := []string{"paused", "project", "removed", "signer"}
+
 	declaration := regexp.MustCompile(`\bKind[A-Z]\w* += "([^"]+)"`)
 	root := moduleRoot(t)
 	all := sources(t, root)

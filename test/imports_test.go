@@ -8,12 +8,13 @@ import (
 	"testing"
 )
 
-// floors are the top-level directories. A package imports only from its own floor and from those after it.
+// floors are the layers of the architecture, from top to bottom. Each is a top-level directory. A package may import
+// only from its own layer and from lower ones.
 var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsync", "internal"}
 
-// arrows lists the packages of this module that each package may import; "*" means all. A package that isn't listed
-// follows the rule of the nearest directory above it that is. Without such a directory it may import nothing.
-// All packages outside internal may also import those inside it.
+// arrows lists the packages of this module that each package may import, where "*" allows all of them. A package
+// without an entry follows the entry of its nearest parent directory, and may import nothing if there is none. In
+// addition, every package outside internal may import the packages inside it.
 var arrows = map[string][]string{
 	"internal":           {"internal/wait"},
 	"fsm":                {},
@@ -111,21 +112,24 @@ var tools = []string{
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
 }
 
-// The table itself points down, so that no new line in it can turn an import round.
+// TestArrowsPointDown checks the table itself, so that a new entry can't allow an import from a higher layer.
 func TestArrowsPointDown(t *testing.T) {
-	floor := func(dir string) int {
+	depth := func(dir string) int {
 		top, _, _ := strings.Cut(dir, "/")
 		return slices.Index(floors, top)
 	}
+
 	for from, targets := range arrows {
 		for _, to := range targets {
-			if to != "*" && (floor(from) < 0 || floor(to) < floor(from)) {
+			pointsDown := depth(from) >= 0 && depth(to) >= depth(from)
+			if to != "*" && !pointsDown {
 				t.Errorf("%s may import %s, which isn't below it", from, to)
 			}
 		}
 	}
 }
 
+// allowed returns the entry of arrows that applies to the package in dir.
 func allowed(dir string) []string {
 	for d := dir; d != "."; d = path.Dir(d) {
 		if list, ok := arrows[d]; ok {
@@ -135,8 +139,7 @@ func allowed(dir string) []string {
 	return nil
 }
 
-// reachable adds all packages that the listed ones may import, directly or indirectly. A test may build its fixtures
-// with them.
+// reachable returns the listed packages, and all packages that they may import directly or indirectly.
 func reachable(list []string) []string {
 	out := slices.Clone(list)
 	for i := 0; i < len(out); i++ {
@@ -149,33 +152,56 @@ func reachable(list []string) []string {
 	return out
 }
 
+// allowedImports returns the packages that a file may import, apart from its own and those in internal.
+func (s source) allowedImports() []string {
+	dir := path.Dir(s.path)
+	if !s.test {
+		return allowed(dir)
+	}
+
+	isExternalTest := strings.HasSuffix(s.file.Name.Name, "_test")
+	switch {
+	case isExternalTest && strings.HasPrefix(s.path, "api/"):
+		// These tests send their requests through the whole API.
+		return slices.Concat(reachable([]string{"api"}), tools, []string{"test/kit/apitest"})
+	case isExternalTest && strings.HasPrefix(s.path, "images/"):
+		// These tests run whole nodes.
+		return []string{"*"}
+	default:
+		// A test may build its fixtures from the indirect dependencies of its package.
+		return slices.Concat(reachable(allowed(dir)), tools)
+	}
+}
+
+// mayImport reports whether a file may import a package of this module, which is given by its directory.
+func (s source) mayImport(target string) bool {
+	dir := path.Dir(s.path)
+	isShared := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
+	if isShared || target == dir {
+		return true
+	}
+
+	list := s.allowedImports()
+	return slices.Contains(list, "*") || slices.Contains(list, target)
+}
+
+// importViolations finds the imports that arrows doesn't allow.
 func importViolations(all []source) []string {
-	var faults []string
+	var violations []string
 	for _, s := range all {
-		dir := path.Dir(s.path)
 		for _, spec := range s.file.Imports {
-			name, err := strconv.Unquote(spec.Path.Value)
+			importPath, err := strconv.Unquote(spec.Path.Value)
 			if err != nil {
-				faults = append(faults, s.line(spec.Pos())+": "+err.Error())
+				violations = append(violations, s.line(spec.Pos())+": "+err.Error())
 				continue
 			}
-			target, ours := strings.CutPrefix(name, "pier/")
-			list := allowed(dir)
-			if s.test {
-				list = append(reachable(list), tools...)
+
+			target, inModule := strings.CutPrefix(importPath, "pier/")
+			if inModule && !s.mayImport(target) {
+				violations = append(violations, s.line(spec.Pos())+": "+path.Dir(s.path)+" may not import "+target)
 			}
-			if s.test && strings.HasPrefix(dir+"/", "api/") && strings.HasSuffix(s.file.Name.Name, "_test") {
-				list = append(reachable([]string{"api"}), append(tools, "test/kit/apitest")...) // they test through the whole API
-			}
-			if s.test && strings.HasPrefix(dir+"/", "images/") && strings.HasSuffix(s.file.Name.Name, "_test") {
-				list = []string{"*"} // they need whole nodes
-			}
-			leaf := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
-			if !ours || leaf || target == dir || slices.Contains(list, "*") || slices.Contains(list, target) {
-				continue
-			}
-			faults = append(faults, s.line(spec.Pos())+": "+dir+" may not import "+target)
 		}
 	}
-	return faults
+
+	return violations
 }

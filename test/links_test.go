@@ -1,7 +1,6 @@
 package test
 
 import (
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,55 +8,47 @@ import (
 	"testing"
 )
 
-// Each link between documents leads to a file and a heading that exist.
+// TestLinks checks that every relative link in a Markdown file leads to an existing file and heading.
 func TestLinks(t *testing.T) {
+	pages := findFiles(t, "..", ".md", "data")
+	if len(pages) == 0 {
+		t.Fatal("found no Markdown files")
+	}
+
 	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
-	for _, page := range documents(t) {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
-			target, anchor := page, m[2]
-			if m[1] != "" {
-				target = filepath.Join(filepath.Dir(page), m[1])
-			}
-			if _, err := os.Stat(target); err != nil {
-				t.Errorf("%s: %v", page, err)
-			} else if anchor != "" && !anchors(t, target)[anchor] {
-				t.Errorf("%s: %s has no heading #%s", page, target, anchor)
-			}
+	for _, page := range pages {
+		for _, match := range link.FindAllStringSubmatch(readFile(t, page), -1) {
+			checkLink(t, page, match[1], match[2])
 		}
 	}
 }
 
-// documents returns the paths of all Markdown files outside hidden directories and data directories.
-func documents(t *testing.T) (pages []string) {
-	err := filepath.WalkDir("..", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && name != ".." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "data") {
-			return filepath.SkipDir
-		}
-		if strings.HasSuffix(name, ".md") {
-			pages = append(pages, name)
-		}
-		return err
-	})
-	if err != nil || len(pages) == 0 {
-		t.Fatal("no documents:", err)
+// checkLink checks a link to file#anchor on a page. An empty file refers to the page itself.
+func checkLink(t *testing.T, page, file, anchor string) {
+	target := page
+	if file != "" {
+		target = filepath.Join(filepath.Dir(page), file)
 	}
-	return pages
+
+	if _, err := os.Stat(target); err != nil {
+		t.Errorf("%s: %v", page, err)
+		return
+	}
+
+	if anchor != "" && !anchors(t, target)[anchor] {
+		t.Errorf("%s: %s has no heading #%s", page, target, anchor)
+	}
 }
 
-// anchors returns the names by which links refer to the headings of a page.
+// anchors returns the URL fragments of a page's headings. For example, "Secure it" becomes "secure-it".
 func anchors(t *testing.T, page string) map[string]bool {
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	heading := regexp.MustCompile(`(?m)^#+ (.+)`)
 	punctuation := regexp.MustCompile(`[^\w -]`)
+
 	found := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)`).FindAllStringSubmatch(string(text), -1) {
-		found[strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = true
+	for _, match := range heading.FindAllStringSubmatch(readFile(t, page), -1) {
+		words := punctuation.ReplaceAllString(strings.ToLower(match[1]), "")
+		found[strings.ReplaceAll(words, " ", "-")] = true
 	}
 	return found
 }
