@@ -191,7 +191,7 @@ func testViolations(all []source) []string {
 
 		if !usesBubbles(s) {
 			for _, line := range s.uses(s.importNames("time"), "Sleep") {
-				violations = append(violations, line+": time.Sleep: outside a bubble, wait for a condition, not for a time")
+				violations = append(violations, line+": don't call time.Sleep on the real clock; use wait.Until or bubble.Test")
 			}
 		}
 

@@ -47,7 +47,7 @@ func TestExampleConfiguration(t *testing.T) {
 func TestUnitsSurviveNewSystemCalls(t *testing.T) {
 	units, _ := filepath.Glob(deployPath(t, "systemd/*.service"))
 	if len(units) == 0 {
-		t.Fatal("there are no units")
+		t.Fatal("found no systemd units in deploy/systemd")
 	}
 
 	for _, path := range units {
@@ -66,7 +66,7 @@ func TestUnitOverridesNothing(t *testing.T) {
 
 	override := regexp.MustCompile(`(?m)^(Environment.*|ExecStart=.*--.* --.*)`).FindString(unit)
 	if override != "" {
-		t.Errorf("the unit has %s", override)
+		t.Errorf("pier.service overrides the configuration file: %s", override)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestKubernetesExampleCanStart(t *testing.T) {
 
 	for _, c := range pods.Template.Spec.Containers {
 		if c.ImagePullPolicy != "IfNotPresent" {
-			t.Errorf("without another registry, the container %s doesn't start again", c.Name)
+			t.Errorf("container %s needs imagePullPolicy IfNotPresent to restart without a registry", c.Name)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func TestArrowsPointDown(t *testing.T) {
 		for _, to := range targets {
 			pointsDown := depth(from) >= 0 && depth(to) >= depth(from)
 			if to != "*" && !pointsDown {
-				t.Errorf("%s may import %s, which isn't below it", from, to)
+				t.Errorf("the table allows %s to import %s, which isn't in the same or a lower layer", from, to)
 			}
 		}
 	}

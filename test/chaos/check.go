@@ -42,7 +42,7 @@ func (w *workload) settle() bool {
 
 	for _, x := range w.cluster.nodes {
 		if resp := w.pushProbe(x); !resp.hasStatus(201) {
-			w.violate("%s is ready and takes no push: %s", x.Name, resp)
+			w.violate("%s is ready but rejects a push: %s", x.Name, resp)
 		}
 	}
 
@@ -70,9 +70,9 @@ func (w *workload) awaitReady() bool {
 		switch {
 		case took > readyTimeout && !reported:
 			reported = true
-			w.violate("not ready within %s of the last fault: %v", readyTimeout, err)
+			w.violate("the cluster isn't ready within %s of the last fault: %v", readyTimeout, err)
 		case took > 4*readyTimeout:
-			w.violate("and not within %s: %v", 4*readyTimeout, err)
+			w.violate("giving up: the cluster still isn't ready after %s: %v", 4*readyTimeout, err)
 			return false
 		}
 
@@ -114,7 +114,7 @@ func (w *workload) converge(timeout time.Duration) bool {
 		case w.cluster.ctx.Err() != nil:
 			return false
 		case time.Since(began) > timeout:
-			w.violate("the nodes differ %s after the last fault: %s", timeout, difference)
+			w.violate("the nodes still haven't converged %s after the last fault: %s", timeout, difference)
 			return false
 		}
 
@@ -182,7 +182,7 @@ func (w *workload) check(recheck bool) {
 	}
 
 	took := time.Since(began).Round(time.Millisecond)
-	report("checked in %s: %d images are there, %d are deleted", took, present, deleted)
+	report("checked in %s: %d images present, %d deleted", took, present, deleted)
 }
 
 // checkLists checks that all nodes serve the same catalog and the same tag lists.
@@ -198,7 +198,7 @@ func (w *workload) checkLists() {
 		for _, x := range w.others(first) {
 			got := x.do(requestTimeout, "GET", path, nil).body
 			if !bytes.Equal(got, want) {
-				w.violate("%s of %s and %s differ: %.200s / %.200s", path, first.Name, x.Name, want, got)
+				w.violate("GET %s differs between %s and %s: %.200s / %.200s", path, first.Name, x.Name, want, got)
 			}
 		}
 	}
@@ -219,7 +219,7 @@ func (w *workload) checkTags() {
 	for _, h := range active {
 		for _, x := range w.cluster.nodes {
 			if !w.readTag(x, h) {
-				w.violate("%s can't read %s:%s though all is well", x.Name, h.repo, h.tag)
+				w.violate("%s can't read %s:%s although no fault is active", x.Name, h.repo, h.tag)
 			}
 		}
 
@@ -304,7 +304,7 @@ func (w *workload) awaitReplica(x *node, d digest.Digest) {
 	for !x.hasReplica(d) {
 		w.cluster.pause(100 * time.Millisecond)
 		if time.Since(began) > readyTimeout {
-			w.violate("%s has no copy of %s, though status says that it lacks none", x.Name, d)
+			w.violate("%s has no replica of %s, although the status shows no missing blobs", x.Name, d)
 			return
 		}
 	}
@@ -318,13 +318,13 @@ func (w *workload) checkLeftovers() {
 	for _, x := range w.cluster.nodes {
 		fetches, _ := os.ReadDir(filepath.Join(x.DataDir, "fetches"))
 		if len(fetches) > maxFetches {
-			w.violate("%s has %d unfinished fetches and lacks no blob", x.Name, len(fetches))
+			w.violate("%s has %d unfinished fetches, although no blob is missing", x.Name, len(fetches))
 		}
 
 		for _, pattern := range []string{"*.next", "*.received-*", "*.sent-*", "*.tmp"} {
 			leftovers, _ := filepath.Glob(filepath.Join(x.DataDir, pattern))
 			if len(leftovers) > 0 {
-				w.violate("%s has left %v", x.Name, leftovers)
+				w.violate("%s has leftover files: %v", x.Name, leftovers)
 			}
 		}
 	}

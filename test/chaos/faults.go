@@ -367,7 +367,7 @@ func (w *workload) chaos(o options) {
 		recovered := w.settle()
 		w.checkCrashes()
 		if !recovered {
-			report("the rest can't be checked; the logs are in %s", w.cluster.dir)
+			report("the cluster didn't recover, so the remaining checks are skipped; the logs are in %s", w.cluster.dir)
 			return
 		}
 
@@ -468,7 +468,7 @@ func choose(filter string, zones bool) []fault {
 // must records a violation if a step of a scenario has failed, and reports whether the step succeeded.
 func (w *workload) must(err error) bool {
 	if err != nil {
-		w.violate("the case can't go on: %v", err)
+		w.violate("a step of the scenario failed: %v", err)
 	}
 	return err == nil
 }

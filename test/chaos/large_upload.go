@@ -94,10 +94,10 @@ func (w *workload) beginLarge(u *largeUpload) (*node, error) {
 				return nil
 			}
 		}
-		return errors.New("no follower")
+		return errors.New("no other node has started to copy the upload")
 	})
 	if err != nil {
-		w.violate("no node follows a large upload to %s", u.origin.Name)
+		w.violate("no node copies a large upload while %s receives it", u.origin.Name)
 		return nil, err
 	}
 
@@ -146,7 +146,7 @@ func (u *largeUpload) finish() error {
 		received := resp.header.Get("Range")
 		lastByte, err := strconv.Atoi(strings.TrimPrefix(received, "0-"))
 		if err != nil || lastByte < largeHead-1 || lastByte >= largeSize {
-			return fmt.Errorf("%d bytes were accepted, and the upload has %q", largeHead, received)
+			return fmt.Errorf("the node had accepted %d bytes, but reports the range %q", largeHead, received)
 		}
 		resp = u.origin.do(pushTimeout, http.MethodPut, u.location+"?digest="+u.blob.digest.String(), u.data[lastByte+1:])
 	}

@@ -38,20 +38,22 @@ func parseOptions() options {
 	omissionNames := strings.Join(slices.Sorted(maps.Keys(omissions())), ", ")
 
 	var o options
-	flag.StringVar(&o.pier, "pier", "", "the program to test; empty: build it")
-	flag.Float64Var(&o.minutes, "minutes", 5, "how long faults go on")
+	flag.StringVar(&o.pier, "pier", "", "path of the pier binary to test (default: build it)")
+	flag.Float64Var(&o.minutes, "minutes", 5, "how many minutes to inject faults for")
 	flag.IntVar(&o.clients, "clients", 8, "concurrent clients")
 	flag.IntVar(&o.nodes, "nodes", 3, "nodes in the cluster")
 	flag.IntVar(&o.round, "round", 5, "faults between two checks")
-	flag.StringVar(&o.name, "name", "chaos", "prefix of the network namespaces, so that two runs can go on at once")
-	flag.StringVar(&o.dir, "dir", "/dev/shm", "where the disks are")
-	flag.StringVar(&o.faults, "faults", "", "only faults whose names contain one of these, separated by commas")
-	flag.StringVar(&o.scenario, "case", "", "run constructed situations, separated by commas, or all: "+scenarioNames)
-	flag.StringVar(&o.without, "without", "", "leave something out of the program, to see this test fail: "+omissionNames)
-	flag.IntVar(&o.replicas, "replicas", 0, "nodes that hold each blob; 0: all")
+	flag.StringVar(&o.name, "name", "chaos", "prefix of the network namespaces, which must differ between concurrent runs")
+	flag.StringVar(&o.dir, "dir", "/dev/shm", "directory for disk images and logs")
+	flag.StringVar(&o.faults, "faults", "",
+		"inject only the faults whose names contain one of these comma-separated texts")
+	flag.StringVar(&o.scenario, "case", "", "comma-separated scenarios to run, or all: "+scenarioNames)
+	flag.StringVar(&o.without, "without", "",
+		"build Pier without a safeguard, to check that the test fails: "+omissionNames)
+	flag.IntVar(&o.replicas, "replicas", 0, "number of replicas of each blob (default: one on every node)")
 	flag.BoolVar(&o.zones, "zones", false,
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
-	flag.BoolVar(&o.keep, "keep", false, "keep the disks")
+	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run")
 
 	flag.Parse()
 	return o
@@ -114,7 +116,7 @@ func run(ctx context.Context, o options) (int, error) {
 // prepareBinary returns the absolute path of the binary to test. It builds one in dir unless the options name one.
 func prepareBinary(ctx context.Context, o options, dir string) (string, error) {
 	if o.pier != "" && o.without != "" {
-		return "", errors.New("-without needs a build of its own: give no -pier")
+		return "", errors.New("-without builds its own binary, so it can't be combined with -pier")
 	}
 	if o.pier != "" {
 		return filepath.Abs(o.pier)
@@ -139,7 +141,7 @@ func runScenarios(ctx context.Context, o options, dir string) (int, error) {
 	for _, name := range names {
 		s, ok := all[name]
 		if !ok {
-			return total, fmt.Errorf("there is no case %q", name)
+			return total, fmt.Errorf("unknown scenario %q; -help lists the values of -case", name)
 		}
 
 		report("=== %s: %s", name, s.about)
@@ -229,7 +231,7 @@ func build(ctx context.Context, binary, without string) error {
 func writeOverlay(binary, name string) (string, error) {
 	patch, ok := omissions()[name]
 	if !ok {
-		return "", fmt.Errorf("nothing named %q can be left out", name)
+		return "", fmt.Errorf("unknown safeguard %q; -help lists the values of -without", name)
 	}
 
 	original, err := filepath.Abs(patch.file)
@@ -238,12 +240,12 @@ func writeOverlay(binary, name string) (string, error) {
 	}
 	source, err := os.ReadFile(original)
 	if err != nil {
-		return "", fmt.Errorf("run this in the module's root: %w", err)
+		return "", fmt.Errorf("-without must run in the module's root directory: %w", err)
 	}
 
 	patched := strings.Replace(string(source), patch.old, patch.new, 1)
 	if patched == string(source) {
-		return "", fmt.Errorf("%s has changed: correct the omission %q", patch.file, name)
+		return "", fmt.Errorf("%s no longer has the code to patch; update %q in omissions()", patch.file, name)
 	}
 
 	replacement := binary + ".go.txt"

@@ -77,7 +77,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	if change.Sequence != r.last+1 || change.Previous != r.tags[tag] {
-		r.w.violate("the event %+v follows the event %d, with the tag at %q", event, r.last, r.tags[tag])
+		r.w.violate("unexpected event %+v: the last event was number %d, and the tag was at %q", event, r.last, r.tags[tag])
 	}
 
 	r.last = change.Sequence
@@ -101,10 +101,10 @@ func (r *receiver) check() {
 
 	for _, img := range r.w.images {
 		if img.acknowledged && !r.pushed[img.digest] {
-			r.w.violate("no event names the acknowledged push of %s to %s:%s", img.digest, img.repo, img.tag)
+			r.w.violate("no webhook event arrived for the acknowledged push of %s to %s:%s", img.digest, img.repo, img.tag)
 		}
 	}
-	report("%d events give the %d tags; %d came twice", r.last, len(r.tags), r.repeated)
+	report("%d events reproduce all %d tags; %d deliveries were duplicates", r.last, len(r.tags), r.repeated)
 }
 
 // awaitSameTags waits until the reconstructed tags equal the registry's. After convergeTimeout, it records a violation
@@ -124,7 +124,7 @@ func (r *receiver) awaitSameTags() bool {
 
 		r.w.cluster.pause(500 * time.Millisecond)
 		if time.Since(began) > convergeTimeout {
-			r.w.violate("the events give %d tags, which aren't the registry's %d", reconstructed, len(tags))
+			r.w.violate("the %d tags from webhook events differ from the registry's %d tags", reconstructed, len(tags))
 			return false
 		}
 	}

@@ -55,7 +55,7 @@ func scenarios() map[string]scenario {
 			run:   fullOfManifests,
 		},
 		"lost-blob": {
-			about: "the only copy of a blob is lost before others have it",
+			about: "the only replica of a blob is lost before others have it",
 			nodes: 3,
 			disk:  defaultDisk,
 			args:  []string{"--replication-rate", "1MB"},
@@ -124,11 +124,12 @@ func outdatedDisk(w *workload) {
 	w.must(replaceDir(restored.DataDir, restored.snapshotDir()))
 	w.must(restored.Start())
 	w.must(absent.Start())
-	report("%s is back with the copy, %s as it was; %s is still down", restored.Name, absent.Name, leader.Name)
+	report("%s restarted from its snapshot, and %s with its own data; %s is still down",
+		restored.Name, absent.Name, leader.Name)
 
 	for _, x := range []*node{restored, absent} {
 		if err := x.ready(15 * time.Second); err == nil {
-			w.violate("%s takes pushes, elected by a disk that has forgotten an acknowledged push", x.Name)
+			w.violate("%s accepts pushes, although the running nodes have forgotten an acknowledged push", x.Name)
 		}
 	}
 
@@ -138,7 +139,7 @@ func outdatedDisk(w *workload) {
 	for _, x := range w.cluster.nodes {
 		for _, reference := range []string{"latest", latest.digest.String()} {
 			if resp := x.getManifest(requestTimeout, "team/app", reference); !resp.serves(latest.digest) {
-				w.violate("LOST: %s: the push that was acknowledged last, by %.19s: %s", x.Name, reference, resp)
+				w.violate("LOST: %s doesn't serve the last acknowledged push as %.19s: %s", x.Name, reference, resp)
 			}
 		}
 	}
@@ -214,12 +215,12 @@ func cutAndTear(w *workload) (again bool) {
 	w.must(each(followers, (*node).Start))
 	for _, x := range followers {
 		if err := x.ready(time.Minute); err != nil {
-			w.violate("two of three nodes run, and %s takes no pushes: %v", x.Name, err)
+			w.violate("two of three nodes are running, but %s doesn't accept pushes: %v", x.Name, err)
 			return false
 		}
 
 		if resp := x.getManifest(requestTimeout, "team/app", "before"); !resp.serves(before.digest) {
-			w.violate("LOST: %s: a push from before the power cut: %s", x.Name, resp)
+			w.violate("LOST: %s doesn't serve a push from before the power cut: %s", x.Name, resp)
 		}
 
 		_, err := w.put(x, "team/app", "after", 1000)
@@ -286,7 +287,7 @@ func rottenBlob(w *workload) {
 	layer := img.blobs[1]
 	pull := func() response { return victim.getBlob(requestTimeout, "team/app", layer.digest) }
 	if resp := pull(); !resp.serves(layer.digest) {
-		w.violate("not served: %s", resp)
+		w.violate("the blob isn't served even before it is damaged: %s", resp)
 		return
 	}
 
@@ -297,13 +298,13 @@ func rottenBlob(w *workload) {
 
 	for range 5 {
 		if resp := pull(); resp.hasStatus(200) && !resp.serves(layer.digest) {
-			w.violate("%s serves damaged bytes: %d of them", victim.Name, len(resp.body))
+			w.violate("%s serves the damaged blob (%d bytes)", victim.Name, len(resp.body))
 		}
 		w.cluster.pause(time.Second)
 	}
 
 	if resp := pull(); !resp.serves(layer.digest) {
-		w.violate("%s hasn't healed the blob: %s", victim.Name, resp)
+		w.violate("%s hasn't repaired the blob: %s", victim.Name, resp)
 	}
 }
 
@@ -320,7 +321,7 @@ func (x *node) rotSector(path string, excerpt []byte) error {
 	}
 	offset := bytes.Index(disk, excerpt)
 	if offset < 0 {
-		return errors.New("the content isn't on the disk")
+		return errors.New("the bytes to corrupt weren't found in the disk image")
 	}
 
 	if err := flipByte(x.diskImage, int64(offset)); err != nil {
@@ -431,7 +432,7 @@ func fullOfManifests(w *workload) {
 		for !resp.serves(layer) {
 			resp = x.getBlob(requestTimeout, "team/app", layer)
 			if time.Since(w.began) > 5*time.Minute {
-				w.violate("restarted with a full disk, %s serves nothing: %s; %s", x.Name, resp, x.LastLines(1))
+				w.violate("%s doesn't serve pulls after a restart with a full disk: %s; %s", x.Name, resp, x.LastLines(1))
 				break
 			}
 			w.cluster.pause(200 * time.Millisecond)
@@ -467,7 +468,7 @@ func lostBlob(w *workload) {
 	victim := w.others(w.leader())[0]
 	b := newBlob(1, 20_000_000)
 	if resp := victim.upload("team/app", b); !resp.hasStatus(201) {
-		w.violate("upload: %s", resp)
+		w.violate("a blob upload failed: %s", resp)
 		return
 	}
 
@@ -477,7 +478,7 @@ func lostBlob(w *workload) {
 	}
 
 	if resp := victim.headBlob(requestTimeout, "team/app", b.digest); !resp.hasStatus(404) {
-		w.violate("a blob without a copy: %s", resp)
+		w.violate("want 404 for a blob whose only replica is lost, got %s", resp)
 	}
 }
 
@@ -493,7 +494,7 @@ func halfPushed(w *workload) {
 	img := &trackedImage{repo: "team/app", blobs: []blob{w.randomBlob(), w.randomBlob(), w.randomBlob()}}
 	for _, b := range img.blobs {
 		if resp := x.upload(img.repo, b); !resp.hasStatus(201) {
-			w.violate("upload: %s", resp)
+			w.violate("a blob upload failed: %s", resp)
 		}
 	}
 
@@ -508,7 +509,7 @@ func halfPushed(w *workload) {
 		}
 	}
 	if resp := x.putManifest(img.repo, "v1", manifestOf("", img.blobs...)); !resp.hasStatus(201) {
-		w.violate("the manifest after a power cut: %s", resp)
+		w.violate("the manifest push failed after a power cut: %s", resp)
 	}
 
 	if !cutPowerAndRecover() {
@@ -517,7 +518,7 @@ func halfPushed(w *workload) {
 
 	for _, b := range img.blobs {
 		if resp := x.getBlob(pushTimeout, img.repo, b.digest); !resp.serves(b.digest) {
-			w.violate("a layer of an acknowledged image: %s", resp)
+			w.violate("a layer of an acknowledged image isn't served after a power cut: %s", resp)
 		}
 	}
 }
@@ -550,7 +551,7 @@ func newVoter(w *workload) {
 
 	w.must(lost.destroy())
 	if err := leader.ready(time.Minute); err != nil {
-		w.violate("status said healthy, one of three disks is lost, and the cluster takes no pushes: %v", err)
+		w.violate("the status was healthy, but the loss of one of three disks stops pushes: %v", err)
 	}
 
 	w.must(lost.Start())
@@ -591,7 +592,7 @@ func awayNodes(w *workload) {
 
 	for _, x := range w.others(holders...) {
 		if err := x.ready(time.Minute); err != nil {
-			w.violate("a majority is there and takes no pushes: %v", err)
+			w.violate("a majority of the nodes is running, but doesn't accept pushes: %v", err)
 		}
 		if resp := x.getBlob(time.Minute, "team/app", layer); !resp.serves(layer) {
 			w.violate("LOST: %s lacks a layer of an acknowledged push: %s", x.Name, resp)
@@ -702,9 +703,9 @@ func (r *brokenFilesRun) restart(b breakage) {
 	victim.ExpectEnd()
 
 	if err != nil {
-		report("%s: %s refuses: %.400s", b.name, victim.Name, victim.LastLines(1))
+		report("%s: %s refuses to start: %.400s", b.name, victim.Name, victim.LastLines(1))
 		w.must(victim.wipe())
 		return
 	}
-	report("%s: %s goes on", b.name, victim.Name)
+	report("%s: %s has recovered", b.name, victim.Name)
 }

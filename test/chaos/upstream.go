@@ -68,7 +68,7 @@ func startCache(w *workload) (*cache, error) {
 		cancel()
 		_ = server.Close()
 		running.Wait()
-		report("%d whole pulls through an upstream with %d outages", c.pulls, c.outages)
+		report("%d complete pulls through an upstream with %d outages", c.pulls, c.outages)
 	}
 
 	if _, err := w.pick().pier("upstream", "add", "http://"+upstreamAddress, "--as", "hub", "--fresh", "1s"); err != nil {
@@ -141,7 +141,7 @@ func (c *cache) pull(x *node, tag int) *trackedImage {
 
 	forgotten := isCached && resp.hasStatus(404)
 	if forgotten || resp.hasStatus(429) {
-		c.w.violate("%s answers %s for the cached tag of %s", x.Name, resp, repo)
+		c.w.violate("%s responds with %s for the cached tag of %s", x.Name, resp, repo)
 	}
 	if !resp.hasStatus(200) {
 		return nil
@@ -178,7 +178,7 @@ func (c *cache) pullBlob(x *node, repo string, d digest.Digest) bool {
 
 	wrongBytes := resp.hasStatus(200) && !resp.serves(d)
 	if wrongBytes || resp.hasStatus(429) {
-		c.w.violate("%s answers %s for the cached blob %s", x.Name, resp, d)
+		c.w.violate("%s responds with %s for the cached blob %s", x.Name, resp, d)
 	}
 	return resp.hasStatus(200)
 }
@@ -222,7 +222,7 @@ func (c *cache) pullNewest(tag int, deadline time.Time) *trackedImage {
 
 		c.w.cluster.pause(300 * time.Millisecond)
 		if time.Now().After(deadline) {
-			c.w.violate("the newest image of hub/%s doesn't arrive, although the upstream answers", cachedRepo(tag))
+			c.w.violate("the newest image of hub/%s can't be pulled, although the upstream is up", cachedRepo(tag))
 			break
 		}
 	}
@@ -244,5 +244,5 @@ func (c *cache) checkWithoutUpstream() {
 	for _, img := range c.pulled {
 		c.w.checkImage(img, true)
 	}
-	report("%d cached images are there without the upstream", len(c.pulled))
+	report("%d cached images are served without the upstream", len(c.pulled))
 }

@@ -212,7 +212,7 @@ func (w *workload) record(action string, resp response) {
 	w.mu.Unlock()
 
 	if resp.hasStatus(500) {
-		w.violate("%s was answered %s", action, resp)
+		w.violate("a request (%s) failed with an internal error: %s", action, resp)
 	}
 }
 
@@ -346,7 +346,7 @@ func (w *workload) readTag(x *node, h *history) bool {
 	actual := digest.FromBytes(resp.body).String()
 	claimed := resp.header.Get("Docker-Content-Digest")
 	if resp.hasStatus(200) && actual != claimed {
-		w.violate("%s serves %s:%s with the bytes of %s as %s", x.Name, h.repo, h.tag, actual, claimed)
+		w.violate("%s serves %s:%s with the digest %s, but its header says %s", x.Name, h.repo, h.tag, actual, claimed)
 	}
 
 	stale := resp.err == nil && resp.header.Get("Warning") != ""
@@ -395,7 +395,7 @@ func (w *workload) checkResponse(x *node, img *trackedImage, d digest.Digest, re
 	case resp.hasStatus(200) && !resp.serves(d):
 		w.violate("%s serves wrong bytes as %s of %s: %d bytes", x.Name, d, img.repo, len(resp.body))
 	case resp.hasStatus(404) && !deleting:
-		w.violate("%s says that %s of %s, which was acknowledged, isn't there: %s", x.Name, d, img.repo, resp)
+		w.violate("%s can't find %s in %s, although its push was acknowledged: %s", x.Name, d, img.repo, resp)
 	}
 }
 
@@ -468,7 +468,7 @@ func (w *workload) deleteManifest() *trackedImage {
 	w.record("delete manifest", resp)
 
 	if resp.hasStatus(404) {
-		w.violate("%s of %s was acknowledged, and its deletion finds nothing: %s", img.digest, img.repo, resp)
+		w.violate("%s of %s was acknowledged, but wasn't found when a client deleted it: %s", img.digest, img.repo, resp)
 	}
 	if !resp.hasStatus(202) {
 		h.endIndeterminate(op)
@@ -512,7 +512,7 @@ func (w *workload) deleteImage() {
 
 // summary prints the 20 most frequent request failures, and the number of violations of each kind.
 func (w *workload) summary() {
-	report("%d requests, %d answers that were marked as perhaps outdated", w.requests.Load(), w.stale)
+	report("%d requests, %d responses with a warning that the tag may be stale", w.requests.Load(), w.stale)
 
 	byFrequency := slices.SortedFunc(maps.Keys(w.failures), func(a, b string) int { return w.failures[b] - w.failures[a] })
 	for _, failure := range byFrequency[:min(len(byFrequency), 20)] {

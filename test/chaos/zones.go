@@ -157,7 +157,7 @@ func (w *workload) checkSurvivors(survivors []*node, goneZone string) {
 	x := oneOf(survivors)
 	err := w.retry(time.Now().Add(readyTimeout), func() error { return w.putKept(x) })
 	if err != nil {
-		w.violate("without zone %s, %s takes no push: %v", goneZone, x.Name, err)
+		w.violate("without zone %s, %s doesn't accept pushes: %v", goneZone, x.Name, err)
 	}
 
 	report("  read %d images without zone %s", len(images), goneZone)
@@ -271,7 +271,7 @@ func (w *workload) checkReplicas(exact bool) {
 	// Retry for a while, because an earlier check may have revealed a damaged file that its node is still replacing.
 	err := w.retry(time.Now().Add(readyTimeout), func() error { return w.checkPlacement(images, coversAllZones) })
 	if err != nil {
-		w.violate("a zone lacks a copy, though status says that no node lacks one: %v", err)
+		w.violate("a zone lacks a replica, although the status shows no missing blobs: %v", err)
 		return
 	}
 
@@ -281,7 +281,7 @@ func (w *workload) checkReplicas(exact bool) {
 
 	err = w.retry(time.Now().Add(convergeTimeout), func() error { return w.checkPlacement(images, hasNoSurplus) })
 	if err != nil {
-		w.violate("a surplus copy stays for %s: %v", convergeTimeout, err)
+		w.violate("a surplus replica still exists after %s: %v", convergeTimeout, err)
 	}
 }
 
@@ -298,7 +298,7 @@ func (w *workload) checkPlacement(images []*trackedImage, valid func(zones []str
 			}
 
 			if !valid(zones) {
-				return fmt.Errorf("%s of %s has copies on %v, in the zones %v", b.digest, img.repo, names, zones)
+				return fmt.Errorf("%s of %s has replicas on %v, in the zones %v", b.digest, img.repo, names, zones)
 			}
 		}
 	}
@@ -329,13 +329,13 @@ func (w *workload) checkFollowed() {
 	err := w.retry(time.Now().Add(time.Minute+readyTimeout), func() error {
 		for _, x := range w.cluster.nodes {
 			if leftovers := x.followed(); len(leftovers) > 0 {
-				return fmt.Errorf("%s has left %v", x.Name, leftovers)
+				return fmt.Errorf("%s has leftover files: %v", x.Name, leftovers)
 			}
 		}
 		return nil
 	})
 
 	if err != nil {
-		w.violate("the copy of an upload stays: %v", err)
+		w.violate("a partial copy of a finished upload wasn't deleted: %v", err)
 	}
 }

@@ -43,15 +43,16 @@ func main() {
 func parse(args []string) (options, error) {
 	var o options
 	flags := flag.NewFlagSet("conformance", flag.ContinueOnError)
-	scenarios := flags.String("scenario", "one,three,secure,kill", "what to run, of: one, three, secure, kill")
-	versions := flags.String("version", "1.1,dev", "versions of the spec")
-	flags.StringVar(&o.registry, "registry", "", "host:port of a registry that runs already; no scenario is started then")
+	scenarios := flags.String("scenario", "one,three,secure,kill",
+		"comma-separated scenarios to run: one, three, secure, kill")
+	versions := flags.String("version", "1.1,dev", "comma-separated versions of the spec to test")
+	flags.StringVar(&o.registry, "registry", "", "host:port of a running registry to test instead of the scenarios")
 	flags.StringVar(&o.work, "work", ".build", "directory for programs, data and reports")
-	flags.StringVar(&o.binary, "pier", "", "the pier program; built when empty")
-	flags.IntVar(&o.kills, "kills", 3, "how many leaders the kill scenario kills at least, for each version")
+	flags.StringVar(&o.binary, "pier", "", "path of the pier binary (default: build it)")
+	flags.IntVar(&o.kills, "kills", 3, "minimum number of leaders that the kill scenario kills per version")
 	flags.DurationVar(&o.killInterval, "every", 10*time.Second, "how often the kill scenario kills the leader")
 	flags.DurationVar(&o.downtime, "dead", 3*time.Second, "how long a killed leader stays dead")
-	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "limit for everything")
+	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "timeout for the whole run")
 
 	if err := flags.Parse(args); err != nil {
 		return o, err
@@ -61,7 +62,7 @@ func parse(args []string) (options, error) {
 	o.scenarios = strings.Split(*scenarios, ",")
 	for _, s := range o.scenarios {
 		if !slices.Contains([]string{"one", "three", "secure", "kill"}, s) {
-			return o, fmt.Errorf("there is no scenario %q", s)
+			return o, fmt.Errorf("unknown scenario %q; choose from one, three, secure and kill", s)
 		}
 	}
 
@@ -89,7 +90,7 @@ func run(ctx context.Context, args []string) error {
 
 	s.runDir, err = os.MkdirTemp(filepath.Join(o.work, "conformance"), "run-")
 	if err != nil {
-		return fmt.Errorf("make a directory for this run: %w", err)
+		return fmt.Errorf("create a directory for this run: %w", err)
 	}
 
 	if err := runAll(ctx, s, o); err != nil {

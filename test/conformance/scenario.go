@@ -97,7 +97,7 @@ func withProxy(
 	fmt.Printf("%-6s proxy: %d requests, %v by node, %d retries, %d failed; the slowest took %.1f s: %s\n",
 		scenario, stats.Requests, stats.Backend, stats.Retries, stats.Failed, stats.Slowest.Seconds(), stats.Slow)
 	if stats.Failed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d requests got no answer from any node", stats.Failed))
+		err = errors.Join(err, fmt.Errorf("%d requests got no response from any node", stats.Failed))
 	}
 	return err
 }

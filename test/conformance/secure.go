@@ -62,7 +62,7 @@ func issueProxyCertificate(caFile string) (*tls.Certificate, error) {
 	}
 
 	if err := os.WriteFile(caFile, ca.PEM(), 0o600); err != nil {
-		return nil, fmt.Errorf("keep the proxy's authority: %w", err)
+		return nil, fmt.Errorf("save the proxy's CA certificate: %w", err)
 	}
 	return ca.Issue([]string{"127.0.0.1"}, time.Now())
 }
@@ -76,7 +76,7 @@ func createUsers(ctx context.Context, c *process.Cluster, dir string) error {
 
 	path := filepath.Join(dir, "users")
 	if err := os.WriteFile(path, []byte(secureUser+":"+string(hash)), 0o600); err != nil {
-		return fmt.Errorf("write the users: %w", err)
+		return fmt.Errorf("write the htpasswd file: %w", err)
 	}
 
 	if _, err := c.Nodes[0].PierWithInput(ctx, securePassword, "user", "add", "root", "--password-stdin"); err != nil {

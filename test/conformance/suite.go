@@ -36,7 +36,7 @@ func buildSuite(ctx context.Context, workDir string) (suite, error) {
 	}
 
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return s, fmt.Errorf("make the suite's directory: %w", err)
+		return s, fmt.Errorf("create the suite's directory: %w", err)
 	}
 
 	env := []string{"GOBIN=" + dir, "GOFLAGS="}
@@ -95,7 +95,7 @@ func (r runConfig) environment(resultsDir string) []string {
 func (s suite) once(ctx context.Context, r runConfig) error {
 	resultsDir := filepath.Join(s.runDir, r.name+"-"+r.version)
 	if err := os.MkdirAll(resultsDir, 0o755); err != nil {
-		return fmt.Errorf("make the report's directory: %w", err)
+		return fmt.Errorf("create the report's directory: %w", err)
 	}
 
 	cmd := exec.CommandContext(ctx, s.program)
@@ -105,7 +105,7 @@ func (s suite) once(ctx context.Context, r runConfig) error {
 	began := time.Now()
 	output, runErr := cmd.CombinedOutput()
 	if err := os.WriteFile(filepath.Join(resultsDir, "output.txt"), output, 0o644); err != nil {
-		return fmt.Errorf("keep the suite's output: %w", err)
+		return fmt.Errorf("save the suite's output: %w", err)
 	}
 
 	result, reportErr := readReport(filepath.Join(resultsDir, "junit.xml"), r.accessControl)
@@ -202,7 +202,7 @@ func readReport(path string, accessControl bool) (outcome, error) {
 func (o outcome) check(accessControl bool) error {
 	switch {
 	case o.failed+o.skipped+o.disabled > 0 || len(o.problems) > 0:
-		return fmt.Errorf("%d failed, %d skipped, %d disabled", o.failed, o.skipped, o.disabled)
+		return fmt.Errorf("%d tests failed, %d were skipped and %d were disabled", o.failed, o.skipped, o.disabled)
 	case o.passed < minimumTests:
 		return fmt.Errorf("only %d tests ran", o.passed)
 	case accessControl && o.expectedSkips == 0:

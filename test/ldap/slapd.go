@@ -211,9 +211,9 @@ func (s *Server) waitReady() error {
 
 		select {
 		case <-s.ended:
-			return errors.New("slapd has ended")
+			return errors.New("slapd exited during startup")
 		case <-ctx.Done():
-			return fmt.Errorf("slapd doesn't answer: %w", err)
+			return fmt.Errorf("timed out waiting for slapd to start: %w", err)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"pier/fsm"
 )
 
-var errUnauthorized = errors.New("401")
+var errUnauthorized = errors.New("401 Unauthorized")
 
 // machine is one client of a fleet, with its own connections. It pulls as containerd does, but never retries.
 type machine struct {

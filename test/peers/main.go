@@ -31,11 +31,11 @@ func main() {
 
 // run parses the flags, and runs the benchmark that they select.
 func run(ctx context.Context) error {
-	pier := flag.String("pier", "bin/pier", "the program to measure")
+	pier := flag.String("pier", "bin/pier", "path of the pier binary to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
-	nodes := flag.Int("nodes", 1, "with -old: measure clusters of so many nodes, each in one process")
-	dir := flag.String("dir", ".build/peers", "where the disks and logs are; a run needs up to 40 GB")
-	rounds := flag.Int("rounds", 3, "how often each server does everything")
+	nodes := flag.Int("nodes", 1, "with -old: measure clusters of this many nodes, each in one process")
+	dir := flag.String("dir", ".build/peers", "directory for disk images and logs; a run needs up to 40 GB")
+	rounds := flag.Int("rounds", 3, "how many times each measurement is repeated")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
@@ -112,7 +112,7 @@ func startAll(ctx context.Context, all []program, dir string, claim *ports.Claim
 	for _, p := range all {
 		s, err := start(ctx, p, dir, claim)
 		if errors.Is(err, exec.ErrNotFound) {
-			fmt.Printf("without %s: %v\n", p.name, err)
+			fmt.Printf("skipping %s: %v\n", p.name, err)
 			continue
 		}
 		if err != nil {
@@ -197,8 +197,8 @@ func (t *table) print(columns ...string) {
 		r.print()
 	}
 
-	fmt.Println("\nMedians of all rounds. The ratios are Pier's speed and processor time over those of the fastest\n" +
-		"other server in the row. The last column is Pier's processor time for an operation, until it has nothing\n" +
+	fmt.Println("\nMedians of all rounds. The ratios are Pier's speed and CPU time over those of the fastest\n" +
+		"other server in the row. The last column is Pier's CPU time for an operation, until it has nothing\n" +
 		"left to do.")
 }
 

@@ -141,7 +141,7 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s as root: %w", p.name, err)
+		return nil, fmt.Errorf("start %s (the benchmark must run as root): %w", p.name, err)
 	}
 
 	exited := make(chan error, 1)
@@ -188,7 +188,7 @@ func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
 
 		select {
 		case status := <-exited:
-			return fmt.Errorf("%s ended: %v", s.name, status)
+			return fmt.Errorf("%s exited during startup: %v", s.name, status)
 		case <-ctx.Done():
 			return fmt.Errorf("%s isn't ready: %w", s.name, err)
 		case <-time.After(100 * time.Millisecond):

@@ -110,13 +110,13 @@ func (r *receiver) printDelays(acknowledged map[string]time.Time) error {
 	for tag, pushed := range acknowledged {
 		arrived, ok := r.arrived[tag]
 		if !ok {
-			return fmt.Errorf("the push of %s wasn't delivered", tag)
+			return fmt.Errorf("no webhook event arrived for the push of tag %s", tag)
 		}
 		delays = append(delays, arrived.Sub(pushed).Round(time.Millisecond))
 	}
 
 	slices.Sort(delays)
-	fmt.Printf("\nFrom a push's answer to the last of its %d deliveries: median %s, p99 %s.\n",
+	fmt.Printf("\nFrom a push's response to the last of its %d deliveries: median %s, p99 %s.\n",
 		webhooks, delays[len(delays)/2], delays[len(delays)*99/100])
 	return nil
 }

@@ -63,7 +63,7 @@ type Cluster struct {
 // first, and then leaves no node running.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the cluster's directory: %w", err)
+		return nil, fmt.Errorf("create the cluster's directory: %w", err)
 	}
 
 	c := &Cluster{
@@ -113,7 +113,7 @@ func (c *Cluster) trust(ctx context.Context) error {
 
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(c.CA)) {
-		return fmt.Errorf("%s prints no certificate: %q", c.Nodes[0].Name, c.CA)
+		return fmt.Errorf("`pier ca` on %s printed no certificate: %q", c.Nodes[0].Name, c.CA)
 	}
 
 	c.client.Transport = &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}

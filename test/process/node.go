@@ -106,7 +106,7 @@ func (n *Node) monitor(r *run) {
 	defer n.mu.Unlock()
 
 	if !r.expected {
-		n.crashes = append(n.crashes, fmt.Sprintf("%s ended by itself: %v: %s", n.Name, r.err, n.LastLines(2)))
+		n.crashes = append(n.crashes, fmt.Sprintf("%s exited unexpectedly: %v: %s", n.Name, r.err, n.LastLines(2)))
 	}
 	close(r.ended)
 }
@@ -175,11 +175,11 @@ func (n *Node) Stop() error {
 	select {
 	case <-r.ended:
 		if r.err != nil {
-			return fmt.Errorf("%s ended badly: %w", n.Name, r.err)
+			return fmt.Errorf("%s exited with an error: %w", n.Name, r.err)
 		}
 		return nil
 	case <-time.After(20 * time.Second):
-		return errors.Join(fmt.Errorf("%s did not end within 20 s of SIGTERM", n.Name), n.Kill())
+		return errors.Join(fmt.Errorf("%s did not exit within 20 s of SIGTERM", n.Name), n.Kill())
 	}
 }
 
@@ -284,13 +284,13 @@ func (n *Node) probe(ctx context.Context, path string) error {
 
 	resp, err := n.client.Do(req)
 	if err != nil {
-		return fmt.Errorf("%s doesn't answer: %w", n.Name, err)
+		return fmt.Errorf("%s is unreachable: %w", n.Name, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 
 	if resp.StatusCode != http.StatusOK {
 		body, _ := io.ReadAll(resp.Body) // A partial body is good enough for the error message.
-		return fmt.Errorf("%s answers %s with %s: %s", n.Name, path, resp.Status, bytes.TrimSpace(body))
+		return fmt.Errorf("%s responded to %s with %s: %s", n.Name, path, resp.Status, bytes.TrimSpace(body))
 	}
 	return nil
 }

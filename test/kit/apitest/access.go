@@ -106,7 +106,7 @@ func (f *Fixture) Token(n *Node, name string, scopes ...string) string {
 
 	issued := f.IssuedToken(resp)
 	if issued.Token == "" || issued.Token != issued.AccessToken || issued.ExpiresIn < 60 {
-		f.Fatalf("the token's answer: %s", resp.Content)
+		f.Fatalf("invalid token response: %s", resp.Content)
 	}
 	return issued.Token
 }
@@ -159,7 +159,7 @@ func (f *Fixture) Doctor() map[string]string {
 		needsRemedy := finding.Level != client.LevelOK
 		hasRemedy := finding.Remedy != ""
 		if repeated || finding.Message == "" || needsRemedy != hasRemedy {
-			f.Errorf("%+v", finding)
+			f.Errorf("repeated or malformed finding: %+v", finding)
 		}
 
 		levels[key] = finding.Level

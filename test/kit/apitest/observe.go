@@ -58,7 +58,7 @@ func (f *Fixture) AwaitBusy(n int) {
 	f.Helper()
 	Eventually(f, func() error {
 		if busy := f.BusyRequests(); busy < n {
-			return fmt.Errorf("%d requests are under way", busy)
+			return fmt.Errorf("only %d requests are in flight", busy)
 		}
 		return nil
 	})
@@ -83,7 +83,7 @@ func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) 
 	clients.Go(func() { send("192.0.2.2", n) })
 	Eventually(f, func() error {
 		if got := log.Came.Load(); got < queued {
-			return fmt.Errorf("%d changes are in the queue", got)
+			return fmt.Errorf("only %d proposals have reached the log", got)
 		}
 		return nil
 	})
@@ -93,6 +93,6 @@ func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) 
 	synctest.Wait()
 
 	if got := log.Came.Load(); got != queued {
-		f.Errorf("%d changes are in the queue, want %d, one of them by the other client", got, queued)
+		f.Errorf("%d proposals have reached the log, want %d, including one from the second client", got, queued)
 	}
 }

@@ -64,7 +64,7 @@ func (v *validator) record(method, path string, status int, body []byte) {
 	defer v.mu.Unlock()
 
 	if err := v.validate(method, path, status, body); err != nil {
-		mismatch := fmt.Errorf("the answer %d to %s %s doesn't match openapi.json: %w", status, method, path, err)
+		mismatch := fmt.Errorf("the %d response to %s %s doesn't match openapi.json: %w", status, method, path, err)
 		v.mismatches = append(v.mismatches, mismatch)
 	}
 }
@@ -98,7 +98,7 @@ func (v *validator) schemaFor(method, path string, status int) (*jsonschema.Reso
 
 	text := string(documented.Content["application/json"].Schema)
 	if text == "" {
-		return nil, errors.New("it has no such answer")
+		return nil, errors.New("the document describes no JSON response with this status")
 	}
 
 	if v.compiled[text] == nil {

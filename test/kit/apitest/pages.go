@@ -44,7 +44,7 @@ func (f *Fixture) Seen(resp Answer, status int, texts ...string) Answer {
 		text, forbidden := strings.CutPrefix(text, "!")
 		found := strings.Contains(page, text)
 		if found == forbidden {
-			f.Errorf("%s: %q is there: %v\n%s", resp.Request.URL, text, found, main)
+			f.Errorf("%s: page contains %q: got %t, want %t\n%s", resp.Request.URL, text, found, !found, main)
 		}
 	}
 

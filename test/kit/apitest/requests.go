@@ -63,7 +63,7 @@ func (f *Fixture) DoOn(n *Node, method, path string, body any, headers ...string
 
 	content, err := io.ReadAll(resp.Body)
 	if err != nil {
-		f.Fatalf("%s %s: read the answer: %v", method, path, err)
+		f.Fatalf("%s %s: read the response: %v", method, path, err)
 	}
 	return Answer{resp, content}
 }
@@ -193,7 +193,7 @@ func ReadAll(t *testing.T, conn net.Conn) string {
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 	got, err := io.ReadAll(conn)
 	if err != nil && len(got) == 0 {
-		t.Fatalf("read the answer: %v", err)
+		t.Fatalf("read the response: %v", err)
 	}
 	return string(got)
 }
@@ -213,7 +213,7 @@ func (f *Fixture) Begin(n *Node, repo, query string) string {
 	location := resp.Header.Get("Location")
 	namesNode := strings.HasPrefix(location, uploads+string(n.ID)+".")
 	if !namesNode || strings.Contains(location, "?") {
-		f.Fatalf("Location is %q", location)
+		f.Fatalf("unexpected upload location %q", location)
 	}
 	return location
 }
@@ -223,7 +223,7 @@ func (f *Fixture) WantBlob(n *Node, repo string, content []byte, d digest.Digest
 	f.Helper()
 	got := f.Want(f.DoOn(n, "GET", "/v2/"+repo+"/blobs/"+d.String(), nil), 200, "")
 	if !bytes.Equal(got.Content, content) {
-		f.Fatalf("blob %s has other bytes", d)
+		f.Fatalf("the node serves the wrong content for blob %s", d)
 	}
 }
 

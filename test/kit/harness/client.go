@@ -163,10 +163,10 @@ func (c *Client) Pull(img Image) error {
 	}
 
 	if warning := resp.Header.Get("Warning"); warning != "" {
-		return fmt.Errorf("%s answered the tag with a warning: %s", c.name, warning)
+		return fmt.Errorf("%s served the tag with a warning: %s", c.name, warning)
 	}
 	if !bytes.Equal(body, img.Manifest) {
-		return fmt.Errorf("%s serves another manifest for %s: %.200s", c.name, img.Tag, body)
+		return fmt.Errorf("%s serves the wrong manifest for tag %s: %.200s", c.name, img.Tag, body)
 	}
 
 	return c.PullDigests(img)
@@ -194,7 +194,7 @@ func (c *Client) pullDigest(pathPrefix string, d digest.Digest, want []byte) err
 	}
 
 	if !bytes.Equal(got, want) {
-		return fmt.Errorf("%s serves other bytes under %s", c.name, d)
+		return fmt.Errorf("%s serves the wrong content for %s", c.name, d)
 	}
 	return nil
 }

@@ -381,7 +381,7 @@ func (x *Node) wait(action string) {
 			x.cluster.T.Logf("%s ended: %v", x.Name, err)
 		}
 	case <-time.After(waitTimeout):
-		x.cluster.T.Errorf("%s does not %s", x.Name, action)
+		x.cluster.T.Errorf("timed out waiting for %s to %s", x.Name, action)
 	}
 
 	// Give clients time to notice that their connections are closed.
@@ -495,7 +495,7 @@ func (c *Cluster) WaitReady() {
 		case err := <-x.done:
 			c.T.Fatalf("%s ended: %v", x.Name, err)
 		case <-time.After(waitTimeout):
-			c.T.Fatalf("%s does not become ready", x.Name)
+			c.T.Fatalf("timed out waiting for %s to become ready", x.Name)
 		}
 	}
 }
@@ -562,7 +562,7 @@ func (c *Cluster) Within(d time.Duration, what string, ok func() bool) {
 	c.T.Helper()
 	wait.Until(c.T, d+waitTimeout, what, func() error {
 		if !ok() {
-			return errors.New("it is still not true")
+			return errors.New("the condition is still false")
 		}
 		return nil
 	})

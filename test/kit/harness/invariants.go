@@ -35,7 +35,7 @@ func (c *Cluster) end() {
 	kills.Wait()
 }
 
-var errStatesDiffer = errors.New("two states at the same index differ")
+var errStatesDiffer = errors.New("two nodes have different states at the same log index")
 
 // checkInvariants fails the test if the running nodes violate one of these invariants:
 //   - Nodes that have applied the same log index have equal states.
@@ -134,7 +134,7 @@ func checkEqualStates(members []*Node) error {
 			return err
 		}
 		if index != wantIndex {
-			return fmt.Errorf("%s has applied %d, %s %d", x.Name, index, first.Name, wantIndex)
+			return fmt.Errorf("%s has applied the log up to index %d, but %s up to %d", x.Name, index, first.Name, wantIndex)
 		}
 
 		for key := range got {
@@ -143,7 +143,7 @@ func checkEqualStates(members []*Node) error {
 			}
 		}
 		if len(got) != len(want) {
-			return fmt.Errorf("%w: %s has %d keys, %s %d", errStatesDiffer, first.Name, len(want), x.Name, len(got))
+			return fmt.Errorf("%w: %s has %d keys, but %s has %d", errStatesDiffer, first.Name, len(want), x.Name, len(got))
 		}
 	}
 
@@ -160,7 +160,7 @@ func checkReplicas(members []*Node) error {
 
 		for _, blob := range wanted {
 			if x.holdsAll() && !x.Holds(blob.Digest) {
-				return fmt.Errorf("%s should have %s, but doesn't", x.Name, blob.Digest)
+				return fmt.Errorf("%s is missing its replica of blob %s", x.Name, blob.Digest)
 			}
 		}
 	}
@@ -274,7 +274,7 @@ func (x *Node) checkBlob(want digest.Digest) error {
 	}
 
 	if got != want {
-		return fmt.Errorf("%s has bytes of %s under %s", x.Name, got, want)
+		return fmt.Errorf("%s has a corrupt blob: its digest is %s, want %s", x.Name, got, want)
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func guard(port int, offsets []int) ([]net.Listener, error) {
 
 func guardOne(port int) (net.Listener, error) {
 	if port < lowest || port >= lowest+count {
-		return nil, fmt.Errorf("port %d is not for tests", port)
+		return nil, fmt.Errorf("port %d is outside the range for tests", port)
 	}
 
 	lis, err := net.Listen("tcp", address(port+count))
@@ -90,7 +90,7 @@ func guardOne(port int) (net.Listener, error) {
 
 	if inUse(address(port)) {
 		_ = lis.Close()
-		return nil, fmt.Errorf("another program has port %d", port)
+		return nil, fmt.Errorf("port %d is in use by another program", port)
 	}
 	return lis, nil
 }

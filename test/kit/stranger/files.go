@@ -62,7 +62,7 @@ func watch(t testing.TB, path string) {
 	t.Cleanup(func() {
 		got, err := os.ReadFile(path)
 		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("a stranger's file was changed: %s has %d bytes, and had %d; %v", path, len(got), len(want), err)
+			t.Errorf("a file that Pier doesn't own has changed: %s has %d bytes, had %d (%v)", path, len(got), len(want), err)
 		}
 	})
 }

@@ -24,7 +24,7 @@ func Until(t testing.TB, timeout time.Duration, what string, check func() error)
 
 		select {
 		case <-deadline.C:
-			t.Fatalf("%s: not within %s: %v", what, timeout, err)
+			t.Fatalf("%s: timed out after %s: %v", what, timeout, err)
 		case <-time.After(interval):
 			interval = min(2*interval, maxInterval)
 		}
