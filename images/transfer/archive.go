@@ -3,7 +3,6 @@ package transfer
 import (
 	"archive/tar"
 	"bufio"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -16,77 +15,89 @@ import (
 	"strings"
 )
 
+const gzipMagic = "\x1f\x8b"
+
+// To stop decompression bombs, an archive may expand to at most maxExpansion times its compressed size, plus
+// freeExpansion bytes. Real images expand about threefold.
 const (
-	gzipMagic = "\x1f\x8b"
-	// A compressed archive may grow to maxExpansion times its size, plus freeExpansion bytes. Images grow about threefold.
-	maxExpansion, freeExpansion = 100, 256 << 20
+	maxExpansion  = 100
+	freeExpansion = 256 << 20
 )
 
 var errTruncated = errors.New("the archive is cut short; copy it again")
 
-// archive is the files of a tar archive. They are read in place, so nothing is unpacked.
+// archive implements files for a tar archive. It reads the files in place, without unpacking them.
 type archive struct {
 	io.Closer
 	content io.ReaderAt
 	entries map[string]entry
 }
 
-// entry is a regular file, or a link to the entry target.
+// entry locates a regular file within an archive. For a link, target names the entry to read instead.
 type entry struct {
 	offset, size int64
 	target       string
 }
 
-// readArchive reads the headers of an archive. It refuses names and links that lead outside.
+// readArchive indexes the headers of an uncompressed archive. It refuses paths and links that escape the archive.
 func readArchive(content io.ReaderAt, size int64) (*archive, error) {
-	a := &archive{content: content, entries: make(map[string]entry), Closer: io.NopCloser(nil)}
+	a := &archive{Closer: io.NopCloser(nil), content: content, entries: make(map[string]entry)}
 	section := io.NewSectionReader(content, 0, size)
-	r := tar.NewReader(section)
-	for n := 0; ; n++ {
-		h, err := r.Next()
+	reader := tar.NewReader(section)
+
+	for count := 0; ; count++ {
+		header, err := reader.Next()
 		switch {
-		case err == io.EOF && n > 0:
-			return a, nil
-		case err != nil && n == 0:
+		case err != nil && count == 0:
 			return nil, errors.New("it is not a tar archive")
+		case err == io.EOF:
+			return a, nil
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			return nil, errTruncated
 		case err != nil:
 			return nil, fmt.Errorf("the archive is damaged: %w", err)
-		case n == maxEntries:
+		case count == maxEntries:
 			return nil, fmt.Errorf("the archive has more than %d files", maxEntries)
 		}
+
 		offset, _ := section.Seek(0, io.SeekCurrent)
-		if err := a.add(h, offset); err != nil {
+		if err := a.add(header, offset); err != nil {
 			return nil, err
 		}
 	}
 }
 
-func (a *archive) add(h *tar.Header, offset int64) error {
-	name, e := path.Clean(h.Name), entry{offset: offset, size: h.Size}
+// add records a link, or a regular file whose content begins at offset. It ignores other kinds of entries.
+func (a *archive) add(header *tar.Header, offset int64) error {
+	name := path.Clean(header.Name)
 	if !filepath.IsLocal(name) {
-		return fmt.Errorf("the archive has the name %.200q, which leads outside", h.Name)
+		return fmt.Errorf("the archive has the name %.200q, which leads outside", header.Name)
 	}
-	switch h.Typeflag {
+
+	var target string
+	switch header.Typeflag {
 	case tar.TypeReg:
-	case tar.TypeSymlink: // docker save links layers that it has twice
-		e.target = path.Join(path.Dir(name), h.Linkname)
+	case tar.TypeSymlink: // `docker save` writes a repeated layer as a link.
+		target = path.Join(path.Dir(name), header.Linkname)
 	case tar.TypeLink:
-		e.target = path.Clean(h.Linkname)
+		target = path.Clean(header.Linkname)
 	default:
 		return nil
 	}
-	if e.target != "" && (path.IsAbs(h.Linkname) || !filepath.IsLocal(e.target)) {
-		return fmt.Errorf("the archive has the link %.200q, which leads outside", h.Name)
+
+	if target != "" && (path.IsAbs(header.Linkname) || !filepath.IsLocal(target)) {
+		return fmt.Errorf("the archive has the link %.200q, which leads outside", header.Name)
 	}
-	if len(name) <= maxName && len(e.target) <= maxName { // no layout has longer names
-		e.target = strings.Clone(e.target) // a header can have a megabyte
-		a.entries[strings.Clone(name)] = e
+	if len(name) > maxName || len(target) > maxName {
+		return nil // No supported format uses paths this long.
 	}
+
+	// Clone the strings, so that they don't keep a header of up to a megabyte in memory.
+	a.entries[strings.Clone(name)] = entry{offset: offset, size: header.Size, target: strings.Clone(target)}
 	return nil
 }
 
+// open opens a file, following at most one link.
 func (a *archive) open(name string) (file, error) {
 	e, ok := a.entries[path.Clean(name)]
 	if ok && e.target != "" {
@@ -95,62 +106,104 @@ func (a *archive) open(name string) (file, error) {
 	if !ok || e.target != "" {
 		return file{}, fmt.Errorf("%.200s: %w", name, fs.ErrNotExist)
 	}
-	return file{ReadCloser: io.NopCloser(io.NewSectionReader(a.content, e.offset, e.size)), size: e.size}, nil
+
+	content := io.NewSectionReader(a.content, e.offset, e.size)
+	return file{ReadCloser: io.NopCloser(content), size: e.size}, nil
 }
 
-// openArchive reads an archive, which may be compressed with gzip. A compressed archive or a pipe is first copied to a
-// temporary file. The archive closes f, and so does an error.
-func openArchive(ctx context.Context, f *os.File) (a *archive, err error) {
-	in := bufio.NewReader(f)
-	magic, _ := in.Peek(len(gzipMagic))
+// openArchive opens a tar archive that may be compressed with gzip. It takes ownership of f, even if it fails.
+func openArchive(ctx context.Context, f *os.File) (*archive, error) {
+	f, err := makeSeekable(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+
 	info, err := f.Stat()
-	if err == nil && (string(magic) == gzipMagic || !info.Mode().IsRegular()) {
-		given := f
-		defer func() { _ = given.Close() }()
-		if f, err = spool(ctx, in, string(magic) == gzipMagic); err != nil {
-			return nil, err
-		}
-		info, err = f.Stat()
-	}
-	if err == nil {
-		a, err = readArchive(f, info.Size())
-	}
 	if err != nil {
 		_ = f.Close()
 		return nil, err
 	}
+
+	a, err := readArchive(f, info.Size())
+	if err != nil {
+		_ = f.Close()
+		return nil, err
+	}
+
 	a.Closer = f
 	return a, nil
 }
 
-// spool copies a stream to a temporary file without a name, which the system removes when the process ends.
+// makeSeekable returns f if it is an uncompressed regular file. Otherwise it closes f, and returns an uncompressed
+// temporary copy.
+func makeSeekable(ctx context.Context, f *os.File) (*os.File, error) {
+	info, err := f.Stat()
+	if err != nil {
+		_ = f.Close()
+		return nil, err
+	}
+
+	in := bufio.NewReader(f)
+	magic, _ := in.Peek(len(gzipMagic))
+	compressed := string(magic) == gzipMagic
+	if info.Mode().IsRegular() && !compressed {
+		return f, nil
+	}
+
+	defer func() { _ = f.Close() }()
+	return spool(ctx, in, compressed)
+}
+
+// spool copies a stream to a temporary file. The file is unlinked at once, so that it disappears with the process.
 func spool(ctx context.Context, in io.Reader, compressed bool) (*os.File, error) {
-	counter := &countingReader{Reader: in}
-	if in = counter; compressed {
-		var err error
-		if in, err = gzip.NewReader(counter); err != nil {
+	raw := &countingReader{Reader: in}
+
+	var content io.Reader = raw
+	if compressed {
+		decompressed, err := gzip.NewReader(raw)
+		if err != nil {
 			return nil, fmt.Errorf("the archive is damaged: %w", err)
 		}
+		content = decompressed
 	}
+
 	temp, err := os.CreateTemp("", "pier-import-")
 	if err != nil {
 		return nil, err
 	}
-	err = os.Remove(temp.Name())
-	for written := int64(0); err == nil; written += 1 << 20 {
-		_, err = io.CopyN(temp, in, 1<<20)
-		if err = cmp.Or(ctx.Err(), err); written > maxExpansion*counter.n+freeExpansion {
-			err = fmt.Errorf("it grows to more than %d times its size; if that is right, run gunzip first", maxExpansion)
+	if err := os.Remove(temp.Name()); err != nil {
+		_ = temp.Close()
+		return nil, err
+	}
+
+	if err := copyExpanding(ctx, temp, content, raw); err != nil {
+		_ = temp.Close()
+		if errors.Is(err, io.ErrUnexpectedEOF) {
+			return nil, errTruncated
+		}
+		return nil, fmt.Errorf("copy the archive to %s (TMPDIR): %w", os.TempDir(), err)
+	}
+	return temp, nil
+}
+
+// copyExpanding copies content to w. It fails if content grows far larger than the input that raw has counted.
+func copyExpanding(ctx context.Context, w io.Writer, content io.Reader, raw *countingReader) error {
+	const chunk = 1 << 20
+
+	for written := int64(0); ; written += chunk {
+		_, err := io.CopyN(w, content, chunk)
+
+		switch {
+		case written > maxExpansion*raw.n+freeExpansion:
+			return fmt.Errorf("it grows to more than %d times its size; if that is right, run gunzip first", maxExpansion)
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
 		}
 	}
-	if err == io.EOF {
-		return temp, nil
-	}
-	_ = temp.Close()
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, errTruncated
-	}
-	return nil, fmt.Errorf("copy the archive to %s (TMPDIR): %w", os.TempDir(), err)
 }
 
 type countingReader struct {

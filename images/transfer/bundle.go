@@ -20,68 +20,84 @@ const (
 	listVersion = 1
 )
 
-// bundleList is the file that makes an OCI layout a bundle.
+// bundleList is the content of pier-bundle.json, the file that turns an OCI layout into a bundle. Bundles can form a
+// series, in which each one omits what its predecessors have delivered.
 type bundleList struct {
 	Version int `json:"version"`
-	// delivery is what this bundle changes. Previous is the last earlier bundle that changed something.
+	// The embedded delivery lists the changes in this bundle.
 	delivery
+	// Previous lists the changes in the latest earlier bundle that had any.
 	Previous *delivery `json:"previous,omitempty"`
-	// Borrowed has the blobs that this bundle's images need, and that an earlier bundle has brought.
+	// Borrowed lists the blobs that this bundle's images need, but that an earlier bundle delivered.
 	Borrowed map[digest.Digest]origin `json:"borrowed,omitempty"`
-	// Repositories and Blobs are what the receiver has after this bundle. The next bundle leaves that out.
+	// Repositories and Blobs describe everything that the receiver has after this bundle, so that the next can omit it.
 	Repositories map[string]delivered     `json:"repositories"`
 	Blobs        map[digest.Digest]origin `json:"blobs"`
 }
 
-// delivery has the changed tags and the new referrers of a bundle, by repository and in the order of their age.
+// delivery names a bundle, and lists its changes for each repository: the changed tags, oldest first, and then the new
+// referrers.
 type delivery struct {
 	Name    string   `json:"name"`
 	Changes imageSet `json:"changes"`
 }
 
+// delivered describes what a series of bundles has delivered for one repository. Both lists of digests are sorted.
 type delivered struct {
 	Tags      map[string]digest.Digest `json:"tags"`
-	Manifests []digest.Digest          `json:"manifests"` // sorted
-	// Lacking has, sorted, what the manifests name and the repository doesn't have, such as foreign layers. The bundle
-	// may have that for another repository.
+	Manifests []digest.Digest          `json:"manifests"`
+	// Lacking lists content that the manifests reference but the repository doesn't have, such as foreign layers. An
+	// import must not add it, even if the bundle contains it for another repository.
 	Lacking []digest.Digest `json:"lacking,omitempty"`
 }
 
-// origin names the bundle that has a blob, and up to maxMounts repositories that have it after the import.
+// origin names the bundle that contains a blob, and up to maxMounts repositories from which the receiver can mount it.
 type origin struct {
 	Bundle       string   `json:"bundle"`
 	Repositories []string `json:"repositories"`
 }
 
-func readList(in files) (list bundleList, err error) {
-	if err = readJSON(in, listFile, &list); err == nil && list.Version != listVersion {
-		err = fmt.Errorf("it is a bundle of version %d; upgrade this pier to read it", list.Version)
+func readList(in files) (bundleList, error) {
+	var list bundleList
+	if err := readJSON(in, listFile, &list); err != nil {
+		return bundleList{}, err
 	}
-	return list, err
+
+	if list.Version != listVersion {
+		return bundleList{}, fmt.Errorf("it is a bundle of version %d; upgrade this pier to read it", list.Version)
+	}
+	return list, nil
 }
 
-// bundle is a file of Export. Its images are its changes.
+// bundle is a Source that reads a file written by Export. It lists only the images that the bundle changes.
 type bundle struct {
 	*ociLayout
 	list bundleList
 }
 
 func openBundle(in files) (Opened, error) {
-	l, _, err := readLayout(in)
+	layout, _, err := readLayout(in)
 	if err != nil {
 		return nil, err
 	}
+
 	list, err := readList(in)
-	l.imageSet = list.Changes
-	for _, images := range l.imageSet {
-		for n, i := range images {
-			_, images[n].Err = fsm.ParseDigest(string(i.Digest))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, images := range list.Changes {
+		for i, image := range images {
+			_, images[i].Err = fsm.ParseDigest(string(image.Digest))
 		}
 	}
-	return &bundle{l, list}, err
+
+	layout.imageSet = list.Changes
+	return &bundle{ociLayout: layout, list: list}, nil
 }
 
-// Images returns nothing for a repository without changes, so that the same patterns work for each bundle of a series.
+// Images returns an empty list rather than an error for a repository without changes, so that the same patterns work
+// for every bundle in a series.
 func (b *bundle) Images(_ context.Context, repo string) ([]Image, error) {
 	if _, known := b.list.Repositories[repo]; !known && b.imageSet[repo] == nil {
 		return nil, fs.ErrNotExist
@@ -89,7 +105,7 @@ func (b *bundle) Images(_ context.Context, repo string) ([]Image, error) {
 	return b.imageSet[repo], nil
 }
 
-// Referrers returns nothing: a referrer belongs only to the repositories that list it as a change.
+// Referrers returns nothing, because Images already lists the new referrers of each repository.
 func (b *bundle) Referrers(context.Context, string, digest.Digest) ([]digest.Digest, error) {
 	return nil, nil
 }
@@ -110,14 +126,16 @@ func (b *bundle) Blob(ctx context.Context, repo string, d digest.Digest) (io.Rea
 	if b.lacks(repo, d) {
 		return nil, 0, fs.ErrNotExist
 	}
+
 	content, size, err := b.ociLayout.Blob(ctx, repo, d)
 	if from, borrowed := b.list.Borrowed[d]; borrowed && errors.Is(err, fs.ErrNotExist) {
-		err = &borrowedBlobError{d, from.Bundle}
+		return nil, 0, &borrowedBlobError{blob: d, bundle: from.Bundle}
 	}
 	return content, size, err
 }
 
-// borrowedBlobError says that the destination lacks a blob of an earlier bundle.
+// borrowedBlobError means that a bundle omits a blob because an earlier bundle delivered it. Users see this error only
+// if the destination doesn't have the blob.
 type borrowedBlobError struct {
 	blob   digest.Digest
 	bundle string
@@ -130,9 +148,10 @@ func (e *borrowedBlobError) Error() string {
 
 func (e *borrowedBlobError) Unwrap() error { return fs.ErrNotExist }
 
-// OrderError refuses a bundle because its predecessor wasn't imported.
+// OrderError means that the incremental bundle named Bundle can't be imported before its predecessor, named Needs.
 type OrderError struct{ Bundle, Needs string }
 
+// Error tells the user which bundle to import first.
 func (e *OrderError) Error() string {
 	return fmt.Sprintf("%.200s has the changes since %.200s, and nothing of that bundle is here; import %.200[2]s first",
 		e.Bundle, e.Needs)
@@ -141,87 +160,124 @@ func (e *OrderError) Error() string {
 // ImportOptions control an Import.
 type ImportOptions struct {
 	Options
-	// AnyOrder imports a bundle also if its predecessor is missing.
+	// AnyOrder imports an incremental bundle even if its predecessor hasn't been imported.
 	AnyOrder bool
-	// Warn gets a sentence about a predecessor that is only partly there. It may be nil.
+	// Warn receives a message if the destination has only some of the predecessor's changes. It may be nil.
 	Warn func(text string)
 }
 
-// Import is Copy for a source from Open. For a bundle that comes out of order it changes nothing, and returns an
-// *OrderError.
+// Import copies images from a source that Open returned. It works like Copy, but also handles incremental bundles. If a
+// bundle's predecessor hasn't been imported, it changes nothing and returns an *OrderError.
 func Import(ctx context.Context, from Source, to Destination, o ImportOptions) (Result, error) {
-	b, isBundle := from.(*bundle)
-	if !isBundle {
-		return Copy(ctx, from, to, o.Options)
-	}
-	if err := b.checkOrder(ctx, to, o); err != nil {
-		return Result{}, err
-	}
-	o.Holders = func(d digest.Digest) (names []string) {
-		for _, repo := range b.list.Borrowed[d].Repositories {
-			if name, err := o.rename(repo); err == nil {
-				names = append(names, name)
-			}
+	if b, isBundle := from.(*bundle); isBundle {
+		if err := b.checkOrder(ctx, to, o); err != nil {
+			return Result{}, err
 		}
-		return names
+		o.Holders = func(d digest.Digest) []string { return b.holders(d, o.Selection) }
 	}
+
 	return Copy(ctx, from, to, o.Options)
 }
 
-// checkOrder looks for the predecessor's changes at the destination. The destination keeps no record of bundles, and a
-// policy may have deleted tags, so one change is enough. A bundle that was imported before may come again.
+// holders returns the destination repositories to which earlier bundles delivered a blob.
+func (b *bundle) holders(d digest.Digest, s Selection) []string {
+	var names []string
+	for _, repo := range b.list.Borrowed[d].Repositories {
+		if name, err := s.rename(repo); err == nil {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// checkOrder returns an *OrderError if the bundle's predecessor hasn't been imported. The destination keeps no record
+// of bundles, so this looks for the predecessor's changes. Finding one is enough, since a retention policy may have
+// deleted the others.
 func (b *bundle) checkOrder(ctx context.Context, to Destination, o ImportOptions) error {
 	previous := b.list.Previous
 	if previous == nil || o.AnyOrder {
 		return nil
 	}
+
 	found, total, err := previous.count(ctx, to, o.Selection)
-	if err != nil || found == total {
+	if err != nil {
 		return err
 	}
-	own, all, err := b.list.count(ctx, to, o.Selection)
-	switch {
-	case err != nil || own > 0 && own == all:
+	if found == total {
+		return nil
+	}
+
+	// If this bundle was imported before, its changes may have replaced those of its predecessor.
+	ownFound, ownTotal, err := b.list.count(ctx, to, o.Selection)
+	if err != nil {
 		return err
-	case found+own == 0:
+	}
+	if ownFound > 0 && ownFound == ownTotal {
+		return nil
+	}
+
+	if found == 0 && ownFound == 0 {
 		return &OrderError{Bundle: b.list.Name, Needs: previous.Name}
-	case o.Warn != nil:
+	}
+
+	if o.Warn != nil {
 		o.Warn(fmt.Sprintf("only %d of the %d changes of %.200s are here; import it again, unless the others were "+
 			"deleted or replaced here", found, total, previous.Name))
 	}
 	return nil
 }
 
-// count counts the selected changes, and those of them that the destination has.
+// count returns how many of the selected changes the destination has, and how many are selected in total.
 func (d *delivery) count(ctx context.Context, to Destination, s Selection) (found, total int, err error) {
 	for _, repo := range slices.Sorted(maps.Keys(d.Changes)) {
 		patterns := s.tagPatterns(repo)
-		name, err := s.rename(repo)
+		destName, err := s.rename(repo)
 		if err != nil || len(patterns) == 0 {
 			continue
 		}
-		tags, err := to.Tags(ctx, name)
+
+		selected := slices.DeleteFunc(slices.Clone(d.Changes[repo]), func(image Image) bool {
+			_, err := fsm.ParseDigest(string(image.Digest))
+			return err != nil || !pattern.MatchTag(image.Tag, patterns...)
+		})
+
+		present, err := countPresent(ctx, to, destName, selected)
 		if err != nil {
 			return 0, 0, err
 		}
-		there := make(map[string]digest.Digest)
-		for _, t := range tags {
-			there[t.Name] = t.Digest
+
+		found += present
+		total += len(selected)
+	}
+
+	return found, total, nil
+}
+
+// countPresent returns how many of the images a destination repository has. A tag must point at the same digest.
+func countPresent(ctx context.Context, to Destination, repo string, images []Image) (int, error) {
+	tags, err := to.Tags(ctx, repo)
+	if err != nil {
+		return 0, err
+	}
+
+	digests := make(map[string]digest.Digest)
+	for _, tag := range tags {
+		digests[tag.Name] = tag.Digest
+	}
+
+	count := 0
+	for _, image := range images {
+		present := digests[image.Tag] == image.Digest
+		if image.Tag == "" {
+			present, err = to.HasManifest(ctx, repo, image.Digest)
+			if err != nil {
+				return 0, err
+			}
 		}
-		for _, i := range d.Changes[repo] {
-			if _, err := fsm.ParseDigest(string(i.Digest)); err != nil || !pattern.MatchTag(i.Tag, patterns...) {
-				continue
-			}
-			has := there[i.Tag] == i.Digest
-			if i.Tag == "" {
-				if has, err = to.HasManifest(ctx, name, i.Digest); err != nil {
-					return 0, 0, err
-				}
-			}
-			if total++; has {
-				found++
-			}
+
+		if present {
+			count++
 		}
 	}
-	return found, total, nil
+	return count, nil
 }

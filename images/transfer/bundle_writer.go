@@ -22,24 +22,24 @@ import (
 	"pier/internal/model"
 )
 
-// bundleWriter is the Destination that writes a bundle. It answers as the receiver of the earlier bundles would, except
-// that it asks for each manifest.
+// bundleWriter is the Destination that writes a bundle. It claims to have the tags and blobs that earlier bundles have
+// delivered, so that the transfer sends only what is new.
 type bundleWriter struct {
 	file    *os.File // nil in a dry run
 	name    string
 	earlier bundleList
-	writing chan struct{} // holds a value while an entry is written
+	writing chan struct{} // a lock that is held while a blob is appended to the file
 
 	mu      sync.Mutex
 	written map[digest.Digest]bool
 	repos   map[string]*exportedRepository
 }
 
-// exportedRepository is what the writer has seen of a repository.
+// exportedRepository is the content of a source repository that the writer has seen so far.
 type exportedRepository struct {
-	manifests map[digest.Digest]exportedManifest
-	blobs     map[digest.Digest]bool // that the source has in this repository
-	tags      []Image                // that have changed
+	manifests   map[digest.Digest]exportedManifest
+	blobs       map[digest.Digest]bool
+	changedTags []Image
 }
 
 type exportedManifest struct {
@@ -51,33 +51,47 @@ type exportedManifest struct {
 
 func newBundleWriter(f *os.File, name string, earlier bundleList) (*bundleWriter, error) {
 	w := &bundleWriter{
-		file: f, name: name, earlier: earlier, writing: make(chan struct{}, 1),
-		written: make(map[digest.Digest]bool), repos: make(map[string]*exportedRepository),
+		file:    f,
+		name:    name,
+		earlier: earlier,
+		writing: make(chan struct{}, 1),
+		written: make(map[digest.Digest]bool),
+		repos:   make(map[string]*exportedRepository),
 	}
 	return w, w.writeJSON(v1.ImageLayoutFile, v1.ImageLayout{Version: v1.ImageLayoutVersion})
 }
 
-func (w *bundleWriter) Tags(_ context.Context, repo string) (all []model.Tag, _ error) {
+// Tags returns the tags that earlier bundles have delivered. It also registers the repository, since a transfer calls
+// Tags before any other method.
+func (w *bundleWriter) Tags(_ context.Context, repo string) ([]model.Tag, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.repos[repo] = &exportedRepository{
-		manifests: make(map[digest.Digest]exportedManifest), blobs: make(map[digest.Digest]bool),
+		manifests: make(map[digest.Digest]exportedManifest),
+		blobs:     make(map[digest.Digest]bool),
 	}
-	for tag, d := range w.earlier.Repositories[repo].Tags {
-		all = append(all, model.Tag{Name: tag, Digest: d})
+
+	var tags []model.Tag
+	for name, d := range w.earlier.Repositories[repo].Tags {
+		tags = append(tags, model.Tag{Name: name, Digest: d})
 	}
-	return all, nil
+	return tags, nil
 }
 
+// HasBlob reports whether this bundle or an earlier one contains a blob. It also notes that the source repository has
+// the blob, which a thorough transfer has just checked.
 func (w *bundleWriter) HasBlob(_ context.Context, repo string, d digest.Digest) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.repos[repo].blobs[d] = true
+
 	_, delivered := w.earlier.Blobs[d]
 	return delivered || w.written[d], nil
 }
 
-func (w *bundleWriter) has(d digest.Digest) bool {
+func (w *bundleWriter) isWritten(d digest.Digest) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.written[d]
@@ -86,6 +100,8 @@ func (w *bundleWriter) has(d digest.Digest) bool {
 func (w *bundleWriter) MountBlob(context.Context, string, string, digest.Digest) (bool, error) {
 	return false, nil
 }
+
+// HasManifest always reports false, so that PushManifest sees every manifest that is still in use.
 func (w *bundleWriter) HasManifest(context.Context, string, digest.Digest) (bool, error) {
 	return false, nil
 }
@@ -93,41 +109,57 @@ func (w *bundleWriter) HasManifest(context.Context, string, digest.Digest) (bool
 func (w *bundleWriter) PushBlob(_ context.Context, _ string, b model.Blob, open func() (io.ReadCloser, error)) error {
 	w.writing <- struct{}{}
 	defer func() { <-w.writing }()
-	if w.has(b.Digest) {
+
+	if w.isWritten(b.Digest) {
 		return nil
 	}
+
 	if w.file != nil {
 		content, err := open()
 		if err != nil {
 			return err
 		}
 		defer func() { _ = content.Close() }()
+
 		if err := w.writeEntry(blobPath("", b.Digest), b, content); err != nil {
 			return err
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.written[b.Digest] = true
 	return nil
 }
 
-// PushManifest notes a manifest. It writes it if it gets a tag, or if no earlier bundle has it for this repository.
+// PushManifest records a manifest. The manifest is written to the file only if it gets a tag, or if no earlier bundle
+// has delivered it to this repository.
 func (w *bundleWriter) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
 	parsed, err := fsm.ParseManifest(m.MediaType, m.Body)
-	b := model.Blob{Digest: m.Digest, Size: int64(len(m.Body))}
-	if err == nil && (m.Tag != "" || !w.wasDelivered(repo, m.Digest)) {
-		err = w.PushBlob(ctx, repo, b, func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil })
-	}
 	if err != nil {
 		return err
 	}
+
+	if m.Tag != "" || !w.wasDelivered(repo, m.Digest) {
+		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil }
+		if err := w.PushBlob(ctx, repo, model.Blob{Digest: m.Digest, Size: parsed.Size}, open); err != nil {
+			return err
+		}
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	r := w.repos[repo]
-	r.manifests[m.Digest] = exportedManifest{m.MediaType, b.Size, parsed.Needs, parsed.Subject}
+	r.manifests[m.Digest] = exportedManifest{
+		mediaType: m.MediaType,
+		size:      parsed.Size,
+		needs:     parsed.Needs,
+		subject:   parsed.Subject,
+	}
 	if m.Tag != "" {
-		r.tags = append(r.tags, Image{Tag: m.Tag, Digest: m.Digest, Pushed: m.Pushed, Replaces: m.Replaces})
+		r.changedTags = append(r.changedTags, Image{Tag: m.Tag, Digest: m.Digest, Pushed: m.Pushed, Replaces: m.Replaces})
 	}
 	return nil
 }
@@ -137,111 +169,175 @@ func (w *bundleWriter) wasDelivered(repo string, d digest.Digest) bool {
 	return found
 }
 
-// writeEntry appends a file to the archive. If its bytes fail or are wrong, the archive stays as it was.
+// writeEntry appends a file to the archive. If that fails, it truncates the archive to its previous length.
 func (w *bundleWriter) writeEntry(name string, b model.Blob, content io.Reader) error {
 	start, err := w.file.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err
 	}
-	out, verifier := tar.NewWriter(w.file), b.Digest.Verifier()
-	err = out.WriteHeader(&tar.Header{Name: name, Size: b.Size, Mode: 0o644, ModTime: time.Now()})
-	if err == nil {
-		_, err = io.Copy(io.MultiWriter(out, verifier), content)
+
+	if err := writeVerified(tar.NewWriter(w.file), name, b, content); err != nil {
+		return errors.Join(err, w.file.Truncate(start))
 	}
-	if err == nil && !verifier.Verified() {
-		err = ErrWrongBytes
-	}
-	if err == nil {
-		return out.Flush()
-	}
-	return errors.Join(err, w.file.Truncate(start))
+	return nil
 }
 
+// writeVerified writes one tar entry. It returns ErrWrongBytes if the content doesn't match the blob's digest.
+func writeVerified(out *tar.Writer, name string, b model.Blob, content io.Reader) error {
+	header := &tar.Header{Name: name, Size: b.Size, Mode: 0o644, ModTime: time.Now()}
+	if err := out.WriteHeader(header); err != nil {
+		return err
+	}
+
+	verifier := b.Digest.Verifier()
+	if _, err := io.Copy(io.MultiWriter(out, verifier), content); err != nil {
+		return err
+	}
+	if !verifier.Verified() {
+		return ErrWrongBytes
+	}
+
+	return out.Flush()
+}
+
+// writeJSON appends a JSON file to the archive. It refuses a file that would be too large for an import to read.
 func (w *bundleWriter) writeJSON(name string, v any) error {
 	data, err := json.Marshal(v)
-	if err == nil {
-		err = checkJSONSize(data)
-	}
 	if err != nil {
+		return err
+	}
+	if err := checkJSONSize(data); err != nil {
 		return fmt.Errorf("the file %s would be too large, so export fewer repositories: %w", name, err)
 	}
+
 	if w.file == nil {
 		return nil
 	}
 	return w.writeEntry(name, model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data))}, bytes.NewReader(data))
 }
 
-// finish writes the lists, and completes the result. The index comes last, so that no reader accepts a truncated file.
+// finish writes pier-bundle.json and index.json, and sets out.After and out.Referrers. The index is written last, so
+// that no reader accepts a truncated archive.
 func (w *bundleWriter) finish(out *Exported) error {
-	list := bundleList{
-		Version: listVersion, delivery: delivery{Name: w.name, Changes: imageSet{}}, Previous: w.earlier.Previous,
-		Borrowed: map[digest.Digest]origin{}, Repositories: map[string]delivered{}, Blobs: map[digest.Digest]origin{},
-	}
-	if len(w.earlier.Changes) > 0 {
-		list.Previous = &w.earlier.delivery
-	}
-	if out.Referrers = 0; list.Previous != nil {
+	list := w.buildList()
+	if list.Previous != nil {
 		out.After = list.Previous.Name
 	}
-	top := index{SchemaVersion: 2, MediaType: v1.MediaTypeImageIndex, Manifests: []indexEntry{}}
-	for _, repo := range slices.Sorted(maps.Keys(w.repos)) {
-		w.addRepository(&list, repo)
-		for _, i := range list.Changes[repo] {
-			m := w.repos[repo].manifests[i.Digest]
-			e := indexEntry{MediaType: m.mediaType, Digest: i.Digest, Size: m.size}
-			if i.Tag != "" {
-				e.Annotations.Name = i.nameIn(repo)
-			} else {
-				out.Referrers++
-			}
-			top.Manifests = append(top.Manifests, e)
-		}
-	}
-	err := errors.Join(w.writeJSON(listFile, list), w.writeJSON(v1.ImageIndexFile, top))
-	if err != nil || w.file == nil {
+
+	top, referrers := w.buildIndex(list.Changes)
+	out.Referrers = referrers
+
+	if err := w.writeJSON(listFile, list); err != nil {
 		return err
+	}
+	if err := w.writeJSON(v1.ImageIndexFile, top); err != nil {
+		return err
+	}
+
+	if w.file == nil {
+		return nil
 	}
 	return tar.NewWriter(w.file).Close()
 }
 
-// addRepository adds a repository's changes to the list, and all that its tags and referrers lead to. Parts of failed
-// images may be in the file, but no import reads them, so they don't count as delivered.
-func (w *bundleWriter) addRepository(list *bundleList, repo string) {
-	r, tags := w.repos[repo], make(map[string]digest.Digest)
+func (w *bundleWriter) buildList() bundleList {
+	list := bundleList{
+		Version:      listVersion,
+		delivery:     delivery{Name: w.name, Changes: imageSet{}},
+		Previous:     w.earlier.Previous,
+		Borrowed:     map[digest.Digest]origin{},
+		Repositories: map[string]delivered{},
+		Blobs:        map[digest.Digest]origin{},
+	}
+	if len(w.earlier.Changes) > 0 {
+		list.Previous = &w.earlier.delivery
+	}
+
+	for _, repo := range slices.Sorted(maps.Keys(w.repos)) {
+		w.listContents(&list, repo)
+		w.listChanges(&list, repo)
+	}
+	return list
+}
+
+// buildIndex returns the content of index.json, and how many of its entries are referrers.
+func (w *bundleWriter) buildIndex(changes imageSet) (top index, referrers int) {
+	top = index{SchemaVersion: 2, MediaType: v1.MediaTypeImageIndex, Manifests: []indexEntry{}}
+
+	for _, repo := range slices.Sorted(maps.Keys(changes)) {
+		for _, image := range changes[repo] {
+			m := w.repos[repo].manifests[image.Digest]
+			entry := indexEntry{MediaType: m.mediaType, Digest: image.Digest, Size: m.size}
+
+			if image.Tag != "" {
+				entry.Annotations.Name = image.nameIn(repo)
+			} else {
+				referrers++
+			}
+			top.Manifests = append(top.Manifests, entry)
+		}
+	}
+
+	return top, referrers
+}
+
+// listContents records what the receiver will have in a repository: everything that its tags and referrers lead to.
+// Parts of failed images may be in the file too, but no import reads them, so they don't count as delivered.
+func (w *bundleWriter) listContents(list *bundleList, repo string) {
+	r := w.repos[repo]
+
+	tags := make(map[string]digest.Digest)
 	for tag, d := range w.earlier.Repositories[repo].Tags {
 		if _, inUse := r.manifests[d]; inUse {
 			tags[tag] = d
 		}
 	}
-	changes := r.tags
-	for _, i := range changes {
-		tags[i.Tag] = i.Digest
+	for _, image := range r.changedTags {
+		tags[image.Tag] = image.Digest
 	}
-	roots := slices.Collect(maps.Values(tags))
-	for _, d := range slices.Sorted(maps.Keys(r.manifests)) {
-		if subject := r.manifests[d].subject; subject != "" {
-			if roots = append(roots, d); !w.wasDelivered(repo, d) {
-				changes = append(changes, Image{Digest: d, Subject: subject})
-			}
-		}
-	}
+
+	roots := slices.AppendSeq(r.referrers(), maps.Values(tags))
 	manifests, blobs := r.reach(roots)
-	content := delivered{Tags: tags, Manifests: manifests}
+
+	var lacking []digest.Digest
 	for _, d := range blobs {
 		if !r.blobs[d] {
-			content.Lacking = append(content.Lacking, d)
+			lacking = append(lacking, d)
 			continue
 		}
-		holders := append(list.Blobs[d].Repositories, repo)
-		list.Blobs[d] = origin{cmp.Or(w.earlier.Blobs[d].Bundle, w.name), holders[:min(len(holders), maxMounts)]}
+
+		holders := list.Blobs[d].Repositories
+		if len(holders) < maxMounts {
+			holders = append(holders, repo)
+		}
+		list.Blobs[d] = origin{Bundle: cmp.Or(w.earlier.Blobs[d].Bundle, w.name), Repositories: holders}
 	}
-	slices.Sort(content.Lacking)
-	list.Repositories[repo] = content
-	roots = nil
-	for _, i := range changes {
-		roots, list.Changes[repo] = append(roots, i.Digest), changes
+	slices.Sort(lacking)
+
+	list.Repositories[repo] = delivered{Tags: tags, Manifests: manifests, Lacking: lacking}
+}
+
+// listChanges records a repository's changed tags and new referrers, and the blobs that they need from earlier bundles.
+func (w *bundleWriter) listChanges(list *bundleList, repo string) {
+	r := w.repos[repo]
+
+	changes := slices.Clone(r.changedTags)
+	for _, d := range r.referrers() {
+		if !w.wasDelivered(repo, d) {
+			changes = append(changes, Image{Digest: d, Subject: r.manifests[d].subject})
+		}
 	}
-	_, blobs = r.reach(roots)
+	if len(changes) == 0 {
+		return
+	}
+	list.Changes[repo] = changes
+
+	var roots []digest.Digest
+	for _, image := range changes {
+		roots = append(roots, image.Digest)
+	}
+
+	_, blobs := r.reach(roots)
 	for _, d := range blobs {
 		if earlier, delivered := w.earlier.Blobs[d]; delivered {
 			list.Borrowed[d] = earlier
@@ -249,21 +345,40 @@ func (w *bundleWriter) addRepository(list *bundleList, repo string) {
 	}
 }
 
-// reach returns the manifests, sorted, and the blobs that some manifests lead to.
-func (r *exportedRepository) reach(from []digest.Digest) (manifests, blobs []digest.Digest) {
+// referrers returns the sorted digests of the manifests that have a subject.
+func (r *exportedRepository) referrers() []digest.Digest {
+	var digests []digest.Digest
+	for d, m := range r.manifests {
+		if m.subject != "" {
+			digests = append(digests, d)
+		}
+	}
+
+	slices.Sort(digests)
+	return digests
+}
+
+// reach returns all manifests and blobs that can be reached from the given manifests. The manifests are sorted.
+func (r *exportedRepository) reach(roots []digest.Digest) (manifests, blobs []digest.Digest) {
 	seen := make(map[digest.Digest]bool)
-	for n := 0; n < len(from); n++ {
-		d := from[n]
+	queue := slices.Clone(roots)
+
+	for len(queue) > 0 {
+		d := queue[0]
+		queue = queue[1:]
 		if seen[d] {
 			continue
 		}
 		seen[d] = true
+
 		if m, isManifest := r.manifests[d]; isManifest {
-			manifests, from = append(manifests, d), append(from, m.needs...)
+			manifests = append(manifests, d)
+			queue = append(queue, m.needs...)
 		} else {
 			blobs = append(blobs, d)
 		}
 	}
+
 	slices.Sort(manifests)
 	return manifests, blobs
 }

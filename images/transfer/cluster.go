@@ -12,7 +12,8 @@ import (
 	"pier/internal/model"
 )
 
-// Cluster is the registry that Export reads. Its errors are those of a Destination. *client.Client is a Cluster.
+// Cluster is the registry from which Export reads. *client.Client implements it. As with a Destination, an error should
+// have a StatusCode method if the registry responded.
 type Cluster interface {
 	Repositories(ctx context.Context) ([]string, error)
 	Tags(ctx context.Context, repo string) ([]model.Tag, error)
@@ -22,18 +23,23 @@ type Cluster interface {
 	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
 }
 
-// clusterSource makes a Source of a Cluster.
+// clusterSource adapts a Cluster to the Source interface.
 type clusterSource struct{ Cluster }
 
-func (c clusterSource) Images(ctx context.Context, repo string) (all []Image, err error) {
+func (c clusterSource) Images(ctx context.Context, repo string) ([]Image, error) {
 	tags, err := c.Tags(ctx, repo)
-	if err == nil && len(tags) == 0 {
+	if err != nil {
+		return nil, classify(err)
+	}
+	if len(tags) == 0 {
 		return nil, fs.ErrNotExist
 	}
-	for _, t := range slices.Backward(tags) {
-		all = append(all, Image{Tag: t.Name, Digest: t.Digest, Pushed: t.Pushed})
+
+	var images []Image
+	for _, tag := range slices.Backward(tags) {
+		images = append(images, Image{Tag: tag.Name, Digest: tag.Digest, Pushed: tag.Pushed})
 	}
-	return all, classify(err)
+	return images, nil
 }
 
 func (c clusterSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
@@ -51,13 +57,16 @@ func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Dige
 	if err == nil && !has {
 		return fs.ErrNotExist
 	}
-	if statusOf(err) >= http.StatusInternalServerError { // only the answer to a GET has the reason
-		var content io.ReadCloser
-		if content, _, err = c.PullBlob(ctx, repo, d); err == nil {
-			return content.Close()
-		}
+	if statusOf(err) < http.StatusInternalServerError {
+		return classifyPull(err)
 	}
-	return classifyPull(err)
+
+	// The response to a HEAD request has no body, so it takes a GET to learn the reason for a server error.
+	content, _, err := c.Blob(ctx, repo, d)
+	if err != nil {
+		return err
+	}
+	return content.Close()
 }
 
 func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
@@ -65,11 +74,15 @@ func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Dige
 	return all, classifyPull(err)
 }
 
-// classifyPull is judge for pulls. A node that answers with a status of 500 or more may only lack this content.
+// classifyPull is like classify, for errors from reading content. A server error isn't fatal here, because it may only
+// mean that this one blob or manifest is lost.
 func classifyPull(err error) error {
-	if status := statusOf(err); status == http.StatusNotFound {
+	status := statusOf(err)
+
+	switch {
+	case status == http.StatusNotFound:
 		return fs.ErrNotExist
-	} else if status >= http.StatusInternalServerError {
+	case status >= http.StatusInternalServerError:
 		return err
 	}
 	return classify(err)

@@ -15,19 +15,28 @@ import (
 	"pier/fsm"
 )
 
-// distribution is the directory of distribution (registry:2), which Harbor and GitLab use too. The format is described
-// in its registry/storage/paths.go. A repository has the content for which it has a file named link.
+// maxLinkFile bounds the size in bytes of a link file, which holds one digest.
+const maxLinkFile = 200
+
+// distribution is a Source that reads the storage directory of distribution (registry:2), which Harbor and GitLab use
+// too. All content is in one shared tree, and a repository owns the content for which it has a file named "link". The
+// format is described in distribution's registry/storage/paths.go.
 type distribution struct {
 	directory
-	top       string // has blobs and repositories
+	top       string // the directory that contains blobs/ and repositories/
 	referrers referrerCache
 }
 
-// openDistribution reports whether a directory is distribution's, or one of the levels above its blobs.
+// openDistribution looks for distribution's storage in dir and in the usual subdirectories, and reports whether it
+// found any.
 func openDistribution(dir directory) (*distribution, bool) {
+	has := func(name string) bool {
+		_, err := dir.Lstat(name)
+		return err == nil
+	}
+
 	for _, top := range []string{"docker/registry/v2", "registry/v2", "v2", "."} {
-		_, noRepositories := dir.Lstat(top + "/repositories")
-		if _, noBlobs := dir.Lstat(top + "/blobs"); noRepositories == nil && noBlobs == nil {
+		if has(top+"/repositories") && has(top+"/blobs") {
 			return &distribution{directory: dir, top: top}, true
 		}
 	}
@@ -39,73 +48,96 @@ func (s *distribution) path(repo string, below ...string) string {
 }
 
 func (s *distribution) Repositories(context.Context) ([]string, error) {
-	return s.findRepositories(s.path(""), func(name string) bool {
+	isRepository := func(name string) bool {
 		_, err := s.Lstat(s.path(name, "_manifests"))
 		return !errors.Is(err, fs.ErrNotExist)
-	}, func(name string) bool { return strings.HasPrefix(path.Base(name), "_") })
+	}
+	isInternal := func(name string) bool {
+		return strings.HasPrefix(path.Base(name), "_")
+	}
+
+	return s.findRepositories(s.path(""), isRepository, isInternal)
 }
 
-// Images returns the tags with the times of their link files.
-func (s *distribution) Images(_ context.Context, repo string) (all []Image, err error) {
+// Images returns a repository's tags. The modification time of a tag's link file serves as its push time.
+func (s *distribution) Images(_ context.Context, repo string) ([]Image, error) {
 	tags, err := s.list(s.path(repo, "_manifests/tags"))
-	for _, tag := range tags {
-		i := Image{Tag: tag.Name()}
-		i.Digest, i.Pushed, i.Err = s.readLink(s.path(repo, "_manifests/tags", i.Tag, "current/link"))
-		if !errors.Is(i.Err, fs.ErrNotExist) { // distribution doesn't serve such a tag either
-			all = append(all, i)
-		}
+	if err != nil {
+		return nil, err
 	}
-	sortByVersion(all)
-	return all, err
+
+	var images []Image
+	for _, tag := range tags {
+		d, pushed, err := s.readLink(s.path(repo, "_manifests/tags", tag.Name(), "current/link"))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // Distribution doesn't serve a tag without a link file either.
+		}
+		images = append(images, Image{Tag: tag.Name(), Digest: d, Pushed: pushed, Err: err})
+	}
+
+	sortByVersion(images)
+	return images, nil
 }
 
+// readLink returns the digest in a link file, and the file's modification time.
 func (s *distribution) readLink(name string) (digest.Digest, time.Time, error) {
-	text, changed, err := readFile(s, name, 200)
+	text, modTime, err := readFile(s, name, maxLinkFile)
 	if err != nil {
-		return "", changed, err
+		return "", modTime, err
 	}
+
 	d, err := fsm.ParseDigest(strings.TrimSpace(string(text)))
 	if err != nil {
-		err = fmt.Errorf("%s has no digest", name)
+		return "", modTime, fmt.Errorf("%s has no digest", name)
 	}
-	return d, changed, err
+	return d, modTime, nil
 }
 
-// data returns the file of a digest, if the repository has a link to it in the directory links.
-func (s *distribution) data(repo, links string, d digest.Digest) (string, error) {
-	algorithm := string(d.Algorithm())
-	d, _, err := s.readLink(s.path(repo, links, algorithm, d.Encoded(), "link")) // a SHA-512 links to a SHA-256
+// dataPath returns the path of the file that holds the content of d. It fails unless the repository has a link to that
+// content in its subdirectory linkDir.
+func (s *distribution) dataPath(repo, linkDir string, d digest.Digest) (string, error) {
+	// The target can differ from d, because content that was pushed by SHA-512 is stored under its SHA-256.
+	target, _, err := s.readLink(s.path(repo, linkDir, string(d.Algorithm()), d.Encoded(), "link"))
 	if err != nil {
 		return "", err
 	}
-	return path.Join(s.top, "blobs", string(d.Algorithm()), d.Encoded()[:2], d.Encoded(), "data"), nil
+
+	hex := target.Encoded()
+	return path.Join(s.top, "blobs", string(target.Algorithm()), hex[:2], hex, "data"), nil
 }
 
 func (s *distribution) Manifest(_ context.Context, repo, reference string) (string, []byte, error) {
-	name, err := s.data(repo, "_manifests/revisions", digest.Digest(reference))
+	name, err := s.dataPath(repo, "_manifests/revisions", digest.Digest(reference))
 	if err != nil {
 		return "", nil, err
 	}
+
 	body, _, err := readFile(s, name, fsm.MaxManifest)
 	return "", body, err
 }
 
 func (s *distribution) Blob(_ context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	name, err := s.data(repo, "_layers", d)
+	name, err := s.dataPath(repo, "_layers", d)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	f, err := s.open(name)
 	return f.ReadCloser, f.size, err
 }
 
-// Referrers finds referrers by reading all manifests of the repository, since distribution keeps no list of them.
+// Referrers reads all manifests of the repository once, because distribution keeps no index of referrers.
 func (s *distribution) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	return s.referrers.lookUp(ctx, s, repo, d, func() (all []digest.Digest, err error) {
+	return s.referrers.lookUp(ctx, s, repo, d, func() ([]digest.Digest, error) {
 		revisions, err := s.list(s.path(repo, "_manifests/revisions/sha256"))
-		for _, entry := range revisions {
-			all = append(all, digest.NewDigestFromEncoded(digest.SHA256, entry.Name()))
+		if err != nil {
+			return nil, err
 		}
-		return all, err
+
+		var manifests []digest.Digest
+		for _, entry := range revisions {
+			manifests = append(manifests, digest.NewDigestFromEncoded(digest.SHA256, entry.Name()))
+		}
+		return manifests, nil
 	})
 }

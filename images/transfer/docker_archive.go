@@ -22,21 +22,24 @@ import (
 const (
 	dockerListFile = "manifest.json"
 	zstdMagic      = "\x28\xb5\x2f\xfd"
-	// maxSaved bounds the images of a file, and maxSavedLayers the layers of an image. Docker allows 125 layers.
-	maxSaved, maxSavedLayers = 2000, 250
+
+	// maxDockerImages bounds the number of images in a `docker save` archive.
+	maxDockerImages = 2000
+	// maxDockerLayers bounds the number of layers in each of those images. Docker itself allows 125.
+	maxDockerLayers = 250
 )
 
-// dockerArchive is a file of `docker save` before version 25, or of `podman save`. It has no manifests, so they are
-// made here. The configuration keeps its bytes, and so the image keeps its ID.
+// dockerArchive is a Source that reads the output of `podman save`, or of `docker save` before Docker 25. That format
+// has no image manifests, so they are generated here. Each configuration keeps its bytes, so the image keeps its ID.
 type dockerArchive struct {
 	files
 	imageSet
-	manifests map[string][]byte
-	paths     map[digest.Digest]string // of blobs
-	hashed    map[string]digest.Digest // compressed layers, by their path
+	manifests map[string][]byte        // the generated manifests, by digest
+	paths     map[digest.Digest]string // the path of each blob in the archive
+	hashed    map[string]digest.Digest // the digest of each compressed layer, by path
 }
 
-// dockerImage is an entry of manifest.json.
+// dockerImage is an entry in manifest.json. Config and Layers are paths in the archive.
 type dockerImage struct {
 	Config           string
 	RepoTags, Layers []string
@@ -47,87 +50,136 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 	if err := readJSON(in, dockerListFile, &list); err != nil {
 		return nil, err
 	}
-	if len(list) > maxSaved {
-		return nil, fmt.Errorf("it has more than %d images", maxSaved)
+	if len(list) > maxDockerImages {
+		return nil, fmt.Errorf("it has more than %d images", maxDockerImages)
 	}
+
 	s := &dockerArchive{
-		files: in, imageSet: imageSet{}, manifests: make(map[string][]byte), paths: make(map[digest.Digest]string),
-		hashed: make(map[string]digest.Digest),
+		files:     in,
+		imageSet:  imageSet{},
+		manifests: make(map[string][]byte),
+		paths:     make(map[digest.Digest]string),
+		hashed:    make(map[string]digest.Digest),
 	}
+
 	for _, image := range list {
-		d, err := s.makeManifest(image)
+		d, imageErr := s.makeManifest(image)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		if len(image.RepoTags) == 0 && len(list) == 1 {
-			image.RepoTags = []string{"latest"}
-		} else if len(image.RepoTags) == 0 {
-			image.RepoTags, err = []string{"unnamed:" + path.Base(image.Config)}, errors.New("save this image by a name")
+
+		names := image.RepoTags
+		switch {
+		case len(names) == 0 && len(list) == 1:
+			names = []string{"latest"}
+		case len(names) == 0:
+			names = []string{"unnamed:" + path.Base(image.Config)}
+			imageErr = errors.New("save this image by a name")
 		}
-		for _, name := range image.RepoTags {
-			s.add(name, Image{Digest: d, Err: err}, fullNames)
+
+		for _, name := range names {
+			s.add(name, Image{Digest: d, Err: imageErr}, fullNames)
 		}
 	}
+
 	s.finish()
 	return s, nil
 }
 
+// makeManifest generates the OCI manifest for an image, and returns its digest.
 func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
-	data, _, err := readFile(s, image.Config, inspect.MaxConfig)
+	config, diffIDs, err := s.describeConfig(image)
 	if err != nil {
 		return "", err
 	}
-	id := digest.FromBytes(data)
-	claimed, unnamed := fsm.ParseDigest("sha256:" + strings.TrimPrefix(
-		strings.TrimSuffix(path.Base(image.Config), ".json"), "sha256:"))
-	if unnamed == nil && claimed != id {
-		return "", wrongBytes(claimed)
-	}
-	diffIDs, err := inspect.DiffIDs(data)
-	if err != nil || len(diffIDs) != len(image.Layers) || len(image.Layers) > maxSavedLayers {
-		return "", fmt.Errorf("its configuration %.200s is invalid, or lists other layers", image.Config)
-	}
-	s.paths[id] = image.Config
-	m := v1.Manifest{
-		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageManifest,
-		Config: v1.Descriptor{MediaType: v1.MediaTypeImageConfig, Digest: id, Size: int64(len(data))},
-		Layers: make([]v1.Descriptor, len(image.Layers)),
-	}
+
+	layers := make([]v1.Descriptor, len(image.Layers))
 	for i, name := range image.Layers {
-		if m.Layers[i], err = s.describeLayer(path.Clean(name), diffIDs[i]); err != nil {
+		layers[i], err = s.describeLayer(path.Clean(name), diffIDs[i])
+		if err != nil {
 			return "", err
 		}
 	}
-	body, err := json.Marshal(m)
+
+	body, err := json.Marshal(v1.Manifest{
+		Versioned: specs.Versioned{SchemaVersion: 2},
+		MediaType: v1.MediaTypeImageManifest,
+		Config:    config,
+		Layers:    layers,
+	})
+	if err != nil {
+		return "", err
+	}
+
 	d := digest.FromBytes(body)
 	s.manifests[string(d)] = body
-	return d, err
+	return d, nil
 }
 
-// describeLayer returns the descriptor of a layer's file. An uncompressed layer has the digest that the configuration
-// lists. Crane and Kaniko write compressed layers.
-func (s *dockerArchive) describeLayer(name string, diffID digest.Digest) (layer v1.Descriptor, err error) {
+// describeConfig returns the descriptor of an image's configuration, and the uncompressed digest of each layer.
+func (s *dockerArchive) describeConfig(image dockerImage) (v1.Descriptor, []digest.Digest, error) {
+	data, _, err := readFile(s, image.Config, inspect.MaxConfig)
+	if err != nil {
+		return v1.Descriptor{}, nil, err
+	}
+	id := digest.FromBytes(data)
+
+	// The file is usually named after its digest, as HEX.json or sha256:HEX, which lets us detect damage.
+	hex := strings.TrimSuffix(path.Base(image.Config), ".json")
+	hex = strings.TrimPrefix(hex, "sha256:")
+	if claimed, err := fsm.ParseDigest("sha256:" + hex); err == nil && claimed != id {
+		return v1.Descriptor{}, nil, wrongBytes(claimed)
+	}
+
+	diffIDs, err := inspect.DiffIDs(data)
+	if err != nil || len(diffIDs) != len(image.Layers) || len(image.Layers) > maxDockerLayers {
+		return v1.Descriptor{}, nil, fmt.Errorf("its configuration %.200s is invalid, or lists other layers", image.Config)
+	}
+
+	s.paths[id] = image.Config
+	return v1.Descriptor{MediaType: v1.MediaTypeImageConfig, Digest: id, Size: int64(len(data))}, diffIDs, nil
+}
+
+// describeLayer returns the descriptor of a layer file. The digest of an uncompressed layer is its diffID. Compressed
+// layers, which Crane and Kaniko write, have to be hashed.
+func (s *dockerArchive) describeLayer(name string, diffID digest.Digest) (v1.Descriptor, error) {
 	f, err := s.open(name)
 	if err != nil {
-		return layer, err
+		return v1.Descriptor{}, err
 	}
 	defer func() { _ = f.Close() }()
+
 	content := bufio.NewReader(f)
-	magic, _ := content.Peek(len(zstdMagic))
-	layer = v1.Descriptor{MediaType: v1.MediaTypeImageLayer, Size: f.size}
-	if strings.HasPrefix(string(magic), gzipMagic) {
-		layer.MediaType = v1.MediaTypeImageLayerGzip
-	} else if string(magic) == zstdMagic {
-		layer.MediaType = v1.MediaTypeImageLayerZstd
-	}
-	if layer.MediaType == v1.MediaTypeImageLayer {
+	layer := v1.Descriptor{MediaType: detectLayerType(content), Size: f.size}
+
+	switch {
+	case layer.MediaType == v1.MediaTypeImageLayer:
 		layer.Digest, err = fsm.ParseDigest(string(diffID))
-	} else if layer.Digest = s.hashed[name]; layer.Digest == "" {
+	case s.hashed[name] != "":
+		layer.Digest = s.hashed[name]
+	default:
 		layer.Digest, err = digest.FromReader(content)
 		s.hashed[name] = layer.Digest
 	}
+	if err != nil {
+		return v1.Descriptor{}, err
+	}
+
 	s.paths[layer.Digest] = name
-	return layer, err
+	return layer, nil
+}
+
+// detectLayerType derives a layer's media type from its first bytes, without consuming them.
+func detectLayerType(content *bufio.Reader) string {
+	magic, _ := content.Peek(len(zstdMagic))
+
+	switch {
+	case strings.HasPrefix(string(magic), gzipMagic):
+		return v1.MediaTypeImageLayerGzip
+	case string(magic) == zstdMagic:
+		return v1.MediaTypeImageLayerZstd
+	}
+	return v1.MediaTypeImageLayer
 }
 
 func (s *dockerArchive) Manifest(_ context.Context, _, reference string) (string, []byte, error) {

@@ -16,7 +16,8 @@ var (
 	ErrWrongBytes = errors.New("the source has wrong bytes")
 
 	// ErrTooManyManifests means that an image's graph of manifests is too large or too deeply nested to be copied.
-	ErrTooManyManifests = fmt.Errorf("the image has more than %d manifests and referrers, or more than %d levels of indexes",
+	ErrTooManyManifests = fmt.Errorf(
+		"the image has more than %d manifests and referrers, or more than %d levels of indexes",
 		maxManifests, inspect.MaxDepth)
 )
 

@@ -13,84 +13,114 @@ import (
 
 // ExportOptions control an Export.
 type ExportOptions struct {
-	// Patterns are as in Selection.
+	// Patterns select the repositories and tags to export; see Selection.Patterns.
 	Patterns []string
-	// Since is the path of an earlier bundle, or empty. What it and its predecessors have delivered is left out.
+	// Since is the path of an earlier bundle. If it is set, the new bundle omits what that bundle and its predecessors
+	// have delivered.
 	Since string
-	// DryRun counts, and writes no file.
+	// DryRun counts what would be exported, without writing a file.
 	DryRun bool
-	// Progress is as in Options.
+	// Progress is called after each step, by one goroutine at a time. It may be nil.
 	Progress func(Result)
 }
 
-// Exported describes a bundle. After is the bundle that has to be imported before it, or empty.
+// Exported describes the bundle that Export wrote.
 type Exported struct {
 	Result
+	// After names the bundle that has to be imported before this one, if there is any.
 	After string `json:"after,omitempty"`
 }
 
-// Export writes a bundle: an OCI layout in a tar archive, with a list of its changes. The file gets its name only when
-// it is complete. It may replace an older bundle, but no other file. Images that fail are left out, so the next bundle
-// tries them again.
-func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (out Exported, err error) {
+// Export writes a bundle: a tar archive with an OCI layout and a list of changes. The file appears only once it is
+// complete. Images that fail are listed in the result and left out, so that the next bundle tries them again.
+//
+// Export fails if no image can be exported, if the transfer ends early, or if the file exists and isn't a bundle.
+func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Exported, error) {
 	var earlier bundleList
 	if o.Since != "" {
-		if earlier, err = readListOf(ctx, o.Since); err != nil {
-			return out, err
+		var err error
+		earlier, err = readListOf(ctx, o.Since)
+		if err != nil {
+			return Exported{}, err
 		}
 	}
+
 	if err := checkReplaceable(ctx, file, o.Since); err != nil {
-		return out, err
+		return Exported{}, err
 	}
-	write := func(f *os.File) (err error) {
+
+	var exported Exported
+	write := func(f *os.File) error {
 		w, err := newBundleWriter(f, filepath.Base(file), earlier)
 		if err != nil {
 			return err
 		}
-		// Thorough shows the writer all that is still in use, so that its list doesn't grow with each bundle.
-		options := Options{
-			Selection: Selection{Patterns: o.Patterns}, Replace: true, Thorough: true, Progress: o.Progress,
-		}
-		if out.Result, err = Copy(ctx, clusterSource{from}, w, options); err != nil {
-			return err
-		}
-		if out.Failed > 0 && out.Added+out.Moved+out.Unchanged == 0 {
-			return fmt.Errorf("%s: %w", out.Failures[0].Image, out.Failures[0].Err)
-		}
-		return w.finish(&out)
+
+		exported, err = fillBundle(ctx, from, w, o)
+		return err
 	}
+
+	var err error
 	if o.DryRun {
 		err = write(nil)
-		return out, err
+	} else {
+		err = disk.WriteSharedFile(file, write)
 	}
-	err = disk.WriteSharedFile(file, write)
-	return out, err
+	return exported, err
 }
 
+// fillBundle copies the selected images into a bundle, and completes the bundle.
+func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOptions) (Exported, error) {
+	result, err := Copy(ctx, clusterSource{from}, w, Options{
+		Selection: Selection{Patterns: o.Patterns},
+		Replace:   true,
+		Progress:  o.Progress,
+		// The writer has to see everything that is still in use, so that it can drop the rest from the bundle's list.
+		Thorough: true,
+	})
+	exported := Exported{Result: result}
+	if err != nil {
+		return exported, err
+	}
+
+	succeeded := result.Added + result.Moved + result.Unchanged
+	if result.Failed > 0 && succeeded == 0 {
+		return exported, fmt.Errorf("%s: %w", result.Failures[0].Image, result.Failures[0].Err)
+	}
+
+	err = w.finish(&exported)
+	return exported, err
+}
+
+// readListOf reads the list of changes from the bundle at a path.
 func readListOf(ctx context.Context, name string) (bundleList, error) {
 	in, err := openFiles(ctx, name)
 	if err != nil {
 		return bundleList{}, err
 	}
 	defer func() { _ = in.Close() }()
+
 	list, err := readList(in)
 	if errors.Is(err, fs.ErrNotExist) {
-		return list, fmt.Errorf("%s is no bundle of `pier export`, or it is cut short", name)
-	} else if err != nil {
-		return list, fmt.Errorf("%s: %w", name, err)
+		return bundleList{}, fmt.Errorf("%s is no bundle of `pier export`, or it is cut short", name)
+	}
+	if err != nil {
+		return bundleList{}, fmt.Errorf("%s: %w", name, err)
 	}
 	return list, nil
 }
 
-// checkReplaceable returns an error if a file exists that an export must keep.
+// checkReplaceable returns an error if an export would overwrite its own predecessor, or a file that isn't a bundle.
 func checkReplaceable(ctx context.Context, file, since string) error {
 	info, err := os.Stat(file)
 	if err != nil {
-		return nil // writing the file reports other errors
+		return nil // Either the file doesn't exist, or writing it will report the problem.
 	}
+
 	if earlier, err := os.Stat(since); err == nil && os.SameFile(info, earlier) {
 		return fmt.Errorf("the new bundle needs %s, so it can't replace it; choose another name", since)
 	}
+
 	if info.Mode().IsRegular() {
 		if _, err := readListOf(ctx, file); err == nil {
 			return nil

@@ -13,16 +13,19 @@ import (
 )
 
 const (
-	// maxJSON bounds a file that lists images, in bytes, and maxValues its values. An empty object takes three bytes in
-	// the file, and a hundred in memory.
-	maxJSON, maxValues = 128 << 20, 2_000_000
-	// maxEntries bounds the files of an archive, and the entries of one directory.
+	// maxJSON bounds the size in bytes of a JSON file that lists images.
+	maxJSON = 128 << 20
+	// maxValues bounds the number of values in such a file, because an empty object takes three bytes in the file but a
+	// hundred in memory.
+	maxValues = 2_000_000
+	// maxEntries bounds the number of files in an archive, and of entries in a directory.
 	maxEntries = 500_000
-	// maxName bounds the name of a file in an archive, and of a directory.
+	// maxName bounds the length of a path in an archive or a directory.
 	maxName = 255
 )
 
-// files is a directory or an archive. Names have slashes. No name and no link leads outside.
+// files gives access to the files in a directory or an archive. Paths are separated by slashes, and neither paths nor
+// links can escape the root.
 type files interface {
 	open(name string) (file, error)
 	Close() error
@@ -32,7 +35,7 @@ type files interface {
 type file struct {
 	io.ReadCloser
 	size    int64
-	changed time.Time
+	modTime time.Time // zero in an archive
 }
 
 func exists(in files, name string) bool {
@@ -40,19 +43,21 @@ func exists(in files, name string) bool {
 	return err == nil && f.Close() == nil
 }
 
-// readFile reads a file of at most limit bytes.
-func readFile(in files, name string, limit int64) (data []byte, changed time.Time, err error) {
+// readFile returns a file's content and modification time. It fails if the file is larger than limit bytes.
+func readFile(in files, name string, limit int64) ([]byte, time.Time, error) {
 	f, err := in.open(name)
 	if err != nil {
-		return nil, changed, err
+		return nil, time.Time{}, err
 	}
 	defer func() { _ = f.Close() }()
+
 	if f.size > limit {
-		return nil, changed, fmt.Errorf("%.200s is larger than %d bytes", name, limit)
+		return nil, time.Time{}, fmt.Errorf("%.200s is larger than %d bytes", name, limit)
 	}
-	data = make([]byte, f.size)
+
+	data := make([]byte, f.size)
 	_, err = io.ReadFull(f, data)
-	return data, f.changed, err
+	return data, f.modTime, err
 }
 
 func readJSON(in files, name string, into any) error {
@@ -60,10 +65,11 @@ func readJSON(in files, name string, into any) error {
 	if err != nil {
 		return err
 	}
-	if err = checkJSONSize(data); err == nil {
-		err = json.Unmarshal(data, into)
+
+	if err := checkJSONSize(data); err != nil {
+		return fmt.Errorf("%.200s is invalid: %w", name, err)
 	}
-	if err != nil {
+	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("%.200s is invalid: %.200s", name, err)
 	}
 	return nil
@@ -76,7 +82,7 @@ func checkJSONSize(data []byte) error {
 	return nil
 }
 
-// directory is the files below a directory.
+// directory implements files for a directory on disk.
 type directory struct{ *os.Root }
 
 // openEntry opens a file or a directory. Without O_NONBLOCK, a named pipe would block the call.
@@ -89,65 +95,83 @@ func (d directory) open(name string) (file, error) {
 	if err != nil {
 		return file{}, err
 	}
+
 	info, err := f.Stat()
-	if err == nil && !info.Mode().IsRegular() {
-		err = fmt.Errorf("%.200s is not a regular file", name)
-	}
 	if err != nil {
 		_ = f.Close()
 		return file{}, err
 	}
-	return file{f, info.Size(), info.ModTime()}, nil
+	if !info.Mode().IsRegular() {
+		_ = f.Close()
+		return file{}, fmt.Errorf("%.200s is not a regular file", name)
+	}
+
+	return file{ReadCloser: f, size: info.Size(), modTime: info.ModTime()}, nil
 }
 
-// list returns the directories in a directory, and the links, which may lead to directories.
-func (d directory) list(name string) (found []fs.DirEntry, err error) {
+// list returns the subdirectories of a directory. It includes symbolic links, since they may lead to directories.
+func (d directory) list(name string) ([]fs.DirEntry, error) {
 	dir, err := d.openEntry(name)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = dir.Close() }()
+
+	var found []fs.DirEntry
 	for len(found) <= maxEntries {
 		page, err := dir.ReadDir(1000)
 		if err == io.EOF {
 			return found, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
+
 		for _, entry := range page {
 			if entry.Type()&(fs.ModeDir|fs.ModeSymlink) != 0 {
 				found = append(found, entry)
 			}
 		}
 	}
+
 	return nil, fmt.Errorf("%.200s has more than %d entries", name, maxEntries)
 }
 
-// findRepositories returns the directories below top that isRepository accepts, by their names below top. It doesn't
-// enter the directories that isInternal accepts. A link or an unreadable directory counts as a repository, so that the
-// attempt to read it reports the problem.
+// findRepositories searches the tree below top, and returns the relative paths that isRepository accepts. It skips the
+// directories that isInternal accepts. Links, overlong paths and unreadable directories count as repositories, so that
+// the transfer reports them as failures instead of silently leaving them out.
 func (d directory) findRepositories(top string, isRepository, isInternal func(name string) bool) ([]string, error) {
 	var found []string
 	queue := []string{""}
-	for n := 0; n < len(queue); n++ {
-		entries, err := d.list(top + "/" + queue[n])
-		if err != nil && n == 0 {
+
+	for next := 0; next < len(queue); next++ {
+		current := queue[next]
+		isTop := current == ""
+
+		entries, err := d.list(top + "/" + current)
+		if err != nil && isTop {
 			return nil, err
-		} else if n > 0 && (err != nil || isRepository(queue[n])) {
-			found = append(found, queue[n])
 		}
+		if !isTop && (err != nil || isRepository(current)) {
+			found = append(found, current)
+		}
+
 		for _, entry := range entries {
-			switch name := path.Join(queue[n], entry.Name()); {
+			name := path.Join(current, entry.Name())
+			switch {
 			case isInternal(name):
+				continue
 			case entry.IsDir() && len(name) <= maxName:
 				queue = append(queue, name)
 			default:
 				found = append(found, name)
 			}
 		}
+
 		if len(queue)+len(found) > maxEntries {
 			return nil, fmt.Errorf("it has more than %d directories", maxEntries)
 		}
 	}
+
 	return found, nil
 }

@@ -6,39 +6,40 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// maxRemembered bounds a memo. A full one starts again, so work may be repeated.
+// maxRemembered bounds the number of results in a memo. A full memo forgets everything, so work may be repeated.
 const maxRemembered = 200_000
 
-// memo remembers a result for each digest. The zero value is empty. It is safe for concurrent use.
+// memo remembers one result for each digest. The zero value is ready to use, and is safe for concurrent use.
 type memo[T any] struct {
 	mu      sync.Mutex
 	results map[digest.Digest]*memoResult[T]
 }
 
 type memoResult[T any] struct {
-	done  chan struct{}
+	done  chan struct{} // closed once value is set
 	value T
 }
 
-// do returns the result for d. The first caller computes it, and the others wait for that.
+// do returns the result for d. The first caller computes the result, and concurrent callers wait for it.
 func (m *memo[T]) do(d digest.Digest, compute func() T) T {
-	r, first := m.claim(d)
-	if first {
-		r.value = compute()
-		close(r.done)
+	result, isFirst := m.claim(d)
+	if isFirst {
+		result.value = compute()
+		close(result.done)
 	}
-	<-r.done
-	return r.value
+
+	<-result.done
+	return result.value
 }
 
-// offer sets the result for d, unless there is one or a caller computes it. It reports whether it did.
+// offer sets the result for d and returns true, unless a result already exists or is being computed.
 func (m *memo[T]) offer(d digest.Digest, value T) bool {
-	r, first := m.claim(d)
-	if first {
-		r.value = value
-		close(r.done)
+	result, isFirst := m.claim(d)
+	if isFirst {
+		result.value = value
+		close(result.done)
 	}
-	return first
+	return isFirst
 }
 
 func (m *memo[T]) has(d digest.Digest) bool {
@@ -47,16 +48,20 @@ func (m *memo[T]) has(d digest.Digest) bool {
 	return m.results[d] != nil
 }
 
-func (m *memo[T]) claim(d digest.Digest) (r *memoResult[T], first bool) {
+// claim returns the entry for d. If isFirst is true, the entry is new, and the caller must complete it.
+func (m *memo[T]) claim(d digest.Digest) (result *memoResult[T], isFirst bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r = m.results[d]; r != nil {
-		return r, false
+
+	if existing := m.results[d]; existing != nil {
+		return existing, false
 	}
+
 	if m.results == nil || len(m.results) == maxRemembered {
 		m.results = make(map[digest.Digest]*memoResult[T])
 	}
-	r = &memoResult[T]{done: make(chan struct{})}
-	m.results[d] = r
-	return r, true
+
+	result = &memoResult[T]{done: make(chan struct{})}
+	m.results[d] = result
+	return result, true
 }

@@ -18,7 +18,8 @@ import (
 	"pier/images/remote"
 )
 
-// index is the file index.json of an OCI layout.
+// index is the index.json file of an OCI layout. The file can list hundreds of thousands of images, so this type has
+// only the fields that a transfer needs.
 type index struct {
 	SchemaVersion int          `json:"schemaVersion"`
 	MediaType     string       `json:"mediaType,omitempty"`
@@ -30,16 +31,24 @@ type indexEntry struct {
 	Digest      digest.Digest `json:"digest"`
 	Size        int64         `json:"size"`
 	Annotations struct {
-		Name      string `json:"org.opencontainers.image.ref.name,omitempty"`
-		ImageName string `json:"io.containerd.image.name,omitempty"` // of containerd and Docker
+		Name string `json:"org.opencontainers.image.ref.name,omitempty"`
+		// ImageName is the full image reference, which containerd and Docker add.
+		ImageName string `json:"io.containerd.image.name,omitempty"`
 	} `json:"annotations,omitzero"`
 }
 
-func (i index) digests() (all []digest.Digest) {
-	for _, e := range i.Manifests {
-		all = append(all, e.Digest)
+// image returns the entry as an untagged Image, with Err set if the digest is invalid.
+func (e indexEntry) image() Image {
+	_, err := fsm.ParseDigest(string(e.Digest))
+	return Image{Digest: e.Digest, Err: err}
+}
+
+func (i index) digests() []digest.Digest {
+	var digests []digest.Digest
+	for _, entry := range i.Manifests {
+		digests = append(digests, entry.Digest)
 	}
-	return all
+	return digests
 }
 
 func blobPath(dir string, d digest.Digest) string {
@@ -51,113 +60,136 @@ func openBlob(in files, dir string, d digest.Digest) (io.ReadCloser, int64, erro
 	return f.ReadCloser, f.size, err
 }
 
-// imageSet has the images of a file by their repository.
+// imageSet maps repository names to their images. It implements the listing methods of a Source.
 type imageSet map[string][]Image
 
-func (n imageSet) Repositories(context.Context) ([]string, error) {
-	return slices.Collect(maps.Keys(n)), nil
+func (s imageSet) Repositories(context.Context) ([]string, error) {
+	return slices.Collect(maps.Keys(s)), nil
 }
 
-func (n imageSet) Images(_ context.Context, repo string) ([]Image, error) {
-	if len(n[repo]) == 0 {
+func (s imageSet) Images(_ context.Context, repo string) ([]Image, error) {
+	if len(s[repo]) == 0 {
 		return nil, fs.ErrNotExist
 	}
-	return n[repo], nil
+	return s[repo], nil
 }
 
-// add adds an image by a name such as docker.io/library/alpine:3, team/app@DIGEST, or only a tag.
-func (n imageSet) add(name string, i Image, fullNames bool) {
-	name, _, byDigest := strings.Cut(name, "@")
-	repo := name
-	switch colon := strings.LastIndex(name, ":"); {
-	case colon > strings.LastIndex(name, "/"):
-		repo, i.Tag = name[:colon], name[colon+1:]
-	case byDigest:
-	case strings.Contains(name, "/"):
-		i.Tag = "latest"
-	default:
-		repo, i.Tag = "", name
-	}
+// add adds an image under the repository and the tag of a reference.
+func (s imageSet) add(reference string, image Image, fullNames bool) {
+	repo, tag := splitReference(reference)
 	repo = repositoryName(repo, fullNames)
-	n[repo] = append(n[repo], i)
+
+	image.Tag = tag
+	s[repo] = append(s[repo], image)
 }
 
-// finish orders the tags. It refuses a tag that has two images, as those of two registries can.
-func (n imageSet) finish() {
-	for repo, images := range n {
-		first := make(map[string]digest.Digest)
-		n[repo] = slices.DeleteFunc(images, func(i Image) bool {
-			repeated := i.Digest != "" && first[i.Tag] == i.Digest
-			first[i.Tag] = cmp.Or(first[i.Tag], i.Digest)
-			return repeated
+// splitReference splits a reference such as docker.io/library/alpine:3 or team/app@DIGEST. A single word is a tag
+// without a repository, as is usual in OCI layouts.
+func splitReference(reference string) (repo, tag string) {
+	name, _, hasDigest := strings.Cut(reference, "@")
+	colon := strings.LastIndex(name, ":")
+
+	switch {
+	case colon > strings.LastIndex(name, "/"):
+		return name[:colon], name[colon+1:]
+	case hasDigest:
+		return name, ""
+	case strings.Contains(name, "/"):
+		return name, "latest"
+	}
+	return "", name
+}
+
+// finish removes duplicates and sorts the tags. If two different images have the same name, as images from two
+// registries can, the second one is marked as failed.
+func (s imageSet) finish() {
+	for repo, images := range s {
+		first := make(map[string]digest.Digest) // the first image of each tag
+		images = slices.DeleteFunc(images, func(image Image) bool {
+			isDuplicate := image.Digest != "" && first[image.Tag] == image.Digest
+			first[image.Tag] = cmp.Or(first[image.Tag], image.Digest)
+			return isDuplicate
 		})
-		for at, i := range n[repo] {
-			if i.Tag != "" && i.Err == nil && first[i.Tag] != i.Digest {
-				n[repo][at].Err = errors.New("another image has this name too; --full-names keeps registries apart")
+
+		for i, image := range images {
+			conflicts := image.Tag != "" && first[image.Tag] != image.Digest
+			if conflicts && image.Err == nil {
+				images[i].Err = errors.New("another image has this name too; --full-names keeps registries apart")
 			}
 		}
-		sortByVersion(n[repo])
+
+		sortByVersion(images)
+		s[repo] = images
 	}
 }
 
-// repositoryName returns the name of a client's repository here: without its registry, or with full as a mirror
-// names it.
+// repositoryName converts a repository name from a client's image store to a name in Pier. It drops the registry host,
+// unless full is set: then it returns the name that a pull-through cache would use.
 func repositoryName(name string, full bool) string {
-	host, rest, ok := strings.Cut(name, "/")
-	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" {
-		host, rest = remote.DockerHub, name
+	host, repo, hasSlash := strings.Cut(name, "/")
+	looksLikeHost := strings.ContainsAny(host, ".:") || host == "localhost"
+	if !hasSlash || !looksLikeHost {
+		host = remote.DockerHub
+		repo = name
 	}
+
 	if host == remote.DockerHub {
-		if rest = strings.TrimPrefix(rest, "library/"); full && !strings.Contains(rest, "/") {
-			rest = "library/" + rest
-		}
+		repo = strings.TrimPrefix(repo, "library/")
 	}
 	if !full || name == "" {
-		return rest
+		return repo
 	}
-	return remote.Name(strings.ToLower(host)).LocalPrefix() + "/" + rest
+
+	origin, _ := remote.ParseName(host)
+	return origin.LocalPrefix() + "/" + origin.Expand(repo)
 }
 
-// ociLayout is one OCI image layout, as Skopeo, containerd and `docker save` from version 25 on write it. All its
-// repositories share the blobs.
+// ociLayout is a Source that reads one OCI image layout, as written by Skopeo, containerd, and `docker save` since
+// Docker 25. All of its repositories share the same blobs.
 type ociLayout struct {
 	files
 	imageSet
-	types     map[digest.Digest]string
+	types     map[digest.Digest]string // the media type of each manifest in index.json
 	referrers referrerCache
 }
 
+// readLayout reads index.json, and returns it with a layout that has no images yet.
 func readLayout(in files) (*ociLayout, index, error) {
 	var list index
-	err := readJSON(in, v1.ImageIndexFile, &list)
-	l := &ociLayout{files: in, imageSet: imageSet{}, types: make(map[digest.Digest]string)}
-	for _, e := range list.Manifests {
-		l.types[e.Digest] = e.MediaType
+	if err := readJSON(in, v1.ImageIndexFile, &list); err != nil {
+		return nil, index{}, err
 	}
-	return l, list, err
+
+	layout := &ociLayout{files: in, imageSet: imageSet{}, types: make(map[digest.Digest]string)}
+	for _, entry := range list.Manifests {
+		layout.types[entry.Digest] = entry.MediaType
+	}
+	return layout, list, nil
 }
 
-// openLayout reads a layout. Manifests without a name come along as platforms or referrers. The only image of a layout
-// needs no name, and gets the tag latest.
+// openLayout opens an OCI layout. Unnamed manifests are copied only as platforms or referrers of a named image. If the
+// layout holds just one manifest, it needs no name and gets the tag latest.
 func openLayout(in files, fullNames bool) (Opened, error) {
-	l, list, err := readLayout(in)
+	layout, list, err := readLayout(in)
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range list.Manifests {
-		if name := cmp.Or(e.Annotations.ImageName, e.Annotations.Name); name != "" {
-			_, err := fsm.ParseDigest(string(e.Digest))
-			l.add(name, Image{Digest: e.Digest, Err: err}, fullNames)
+
+	for _, entry := range list.Manifests {
+		if name := cmp.Or(entry.Annotations.ImageName, entry.Annotations.Name); name != "" {
+			layout.add(name, entry.image(), fullNames)
 		}
 	}
-	if len(l.imageSet) == 0 && len(list.Manifests) != 1 {
-		return nil, errors.New("its index.json names no image")
-	} else if len(l.imageSet) == 0 {
-		_, err := fsm.ParseDigest(string(list.Manifests[0].Digest))
-		l.add("latest", Image{Digest: list.Manifests[0].Digest, Err: err}, fullNames)
+
+	if len(layout.imageSet) == 0 {
+		if len(list.Manifests) != 1 {
+			return nil, errors.New("its index.json names no image")
+		}
+		layout.add("latest", list.Manifests[0].image(), fullNames)
 	}
-	l.finish()
-	return l, nil
+
+	layout.finish()
+	return layout, nil
 }
 
 func (l *ociLayout) Manifest(_ context.Context, _, reference string) (string, []byte, error) {

@@ -16,7 +16,7 @@ import (
 	"pier/internal/egress"
 )
 
-// Opened is a source that has to be closed.
+// Opened is a Source that holds open files or connections, and must be closed after use.
 type Opened interface {
 	Source
 	io.Closer
@@ -24,37 +24,47 @@ type Opened interface {
 
 // OpenOptions say how to read a source.
 type OpenOptions struct {
-	// FullNames keeps the registry in the names of `docker save` files and layouts, as in docker.io/library/alpine.
+	// FullNames keeps the registry host in the image names of `docker save` archives and OCI layouts, as in
+	// docker.io/library/alpine.
 	FullNames bool
-	// User, Password and CA (PEM) are for a registry.
+	// User and Password are the credentials for a registry, and CA holds additional PEM certificates to trust.
 	User, Password, CA string
-	// Version is Pier's, for the User-Agent.
+	// Version is Pier's version, for the User-Agent header.
 	Version string
-	// Dial connects to a registry; nil uses the machine's network.
+	// Dial opens connections to a registry. If it is nil, the machine's network is used.
 	Dial egress.DialFunc
 }
 
-// IsRegistry reports whether a source's name is a URL, or a host with a port, and not the name of a file.
+// IsRegistry reports whether Open treats a name as a registry. That is so if the name is a URL or begins with a host
+// and a port, and no file has that name.
 func IsRegistry(name string) bool {
 	if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
+	if strings.Contains(name, "://") {
+		return true
+	}
+
 	address, _, _ := strings.Cut(name, "/")
 	_, port, _ := net.SplitHostPort(address)
 	_, err := strconv.ParseUint(port, 10, 16)
-	return err == nil || strings.Contains(name, "://")
+	return err == nil
 }
 
-// Open opens a registry, a directory or an archive, and finds out its format.
-func Open(ctx context.Context, name string, o OpenOptions) (source Opened, err error) {
+// Open opens a registry, a directory or an archive, and detects its format. It fails if a registry is unreachable or
+// refuses the credentials, or if files are unreadable or in an unknown format.
+func Open(ctx context.Context, name string, o OpenOptions) (Opened, error) {
 	if IsRegistry(name) {
 		return openRegistry(ctx, name, o)
 	}
+
 	in, err := openFiles(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	if source, err = detect(ctx, in, o); err != nil {
+
+	source, err := detect(ctx, in, o)
+	if err != nil {
 		_ = in.Close()
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
@@ -66,10 +76,12 @@ func openFiles(ctx context.Context, name string) (files, error) {
 		root, err := os.OpenRoot(name)
 		return directory{root}, err
 	}
+
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
+
 	a, err := openArchive(ctx, f)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -77,8 +89,10 @@ func openFiles(ctx context.Context, name string) (files, error) {
 	return a, nil
 }
 
+// detect recognizes the format of a directory or an archive by its files, and returns the matching Source.
 func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 	dir, isDir := in.(directory)
+
 	switch {
 	case exists(in, v1.ImageIndexFile) && exists(in, listFile):
 		return openBundle(in)
@@ -91,8 +105,9 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 	case !isDir:
 		return nil, errors.New("the archive is no bundle, OCI layout or file of `docker save`, or it is cut short")
 	}
-	if d, ok := openDistribution(dir); ok {
-		return d, nil
+
+	if source, ok := openDistribution(dir); ok {
+		return source, nil
 	}
 	return openZot(dir)
 }

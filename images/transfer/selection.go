@@ -10,78 +10,95 @@ import (
 	"pier/internal/pattern"
 )
 
-// Selection chooses images of a source, and names them at the destination. The zero value selects all images and keeps
-// their names.
+// Selection chooses images from a source, and decides their names in the destination. The zero value selects all images
+// and keeps their names.
 type Selection struct {
-	// Patterns are patterns of repositories (see pattern.Pattern). Each may end with a pattern of tags, as in
-	// team/app:v*.
+	// Patterns are repository patterns (see pattern.Pattern). Each may end with a tag pattern, as in team/app:v*.
 	Patterns []string
-	// As is a prefix for all names. With exactly one pattern, it replaces the pattern's segments before the first *.
-	// "/" is the empty prefix.
+	// As is a prefix for the destination names, where "/" stands for the empty prefix. If there is exactly one pattern,
+	// As replaces its literal segments: with team/* and the prefix old, team/app becomes old/app.
 	As string
 }
 
-// Check returns an error that names an invalid pattern or prefix.
+// Check returns an error for the first invalid pattern, or for an invalid prefix.
 func (s Selection) Check() error {
-	for _, p := range s.Patterns {
-		repo, tag, hasTag := strings.Cut(p, ":")
-		if _, err := pattern.Parse(repo); err != nil {
+	for _, text := range s.Patterns {
+		repos, tags := splitPattern(text)
+		if _, err := pattern.Parse(string(repos)); err != nil {
 			return err
 		}
-		if err := pattern.CheckTag(tag); hasTag && err != nil {
+		if err := pattern.CheckTag(tags); err != nil {
 			return err
 		}
 	}
-	if _, err := fsm.ParseRepo(strings.TrimSuffix(s.As, "/")); err != nil && s.As != "" && s.As != "/" {
-		return fmt.Errorf("--as: %w", err)
+
+	if prefix := strings.TrimSuffix(s.As, "/"); prefix != "" {
+		if _, err := fsm.ParseRepo(prefix); err != nil {
+			return fmt.Errorf("--as: %w", err)
+		}
 	}
 	return nil
 }
 
-// names returns the repositories that the patterns name, or nil if the source has to list them.
-func (s Selection) names() (all []string) {
-	for _, p := range s.Patterns {
-		repo, _, _ := strings.Cut(p, ":")
-		if !pattern.Pattern(repo).IsLiteral() {
-			return nil
-		}
-		all = append(all, repo)
+// splitPattern separates the repository pattern from the tag pattern, which defaults to *.
+func splitPattern(text string) (pattern.Pattern, string) {
+	repos, tags, hasTags := strings.Cut(text, ":")
+	if !hasTags {
+		tags = "*"
 	}
-	return all
+	return pattern.Pattern(repos), tags
 }
 
-// tagPatterns returns the patterns for the tags of a repository: none if it isn't selected, and * for all tags.
-func (s Selection) tagPatterns(repo string) (all []string) {
+// names returns the selected repositories if all patterns are literal names. Otherwise it returns nil, and the source
+// has to list its repositories.
+func (s Selection) names() []string {
+	var names []string
+	for _, text := range s.Patterns {
+		repos, _ := splitPattern(text)
+		if !repos.IsLiteral() {
+			return nil
+		}
+		names = append(names, string(repos))
+	}
+	return names
+}
+
+// tagPatterns returns the tag patterns that apply to a repository. The result is empty if the repository isn't
+// selected.
+func (s Selection) tagPatterns(repo string) []string {
 	if len(s.Patterns) == 0 {
 		return []string{"*"}
 	}
-	for _, p := range s.Patterns {
-		repos, tag, hasTag := strings.Cut(p, ":")
-		if !hasTag {
-			tag = "*"
-		}
-		if pattern.Pattern(repos).Match(repo) {
-			all = append(all, tag)
+
+	var patterns []string
+	for _, text := range s.Patterns {
+		if repos, tags := splitPattern(text); repos.Match(repo) {
+			patterns = append(patterns, tags)
 		}
 	}
-	return all
+	return patterns
 }
 
-// rename returns the name of a selected repository at the destination.
+// rename returns the destination name of a selected repository. It fails if either name is invalid.
 func (s Selection) rename(repo string) (string, error) {
 	if _, err := fsm.ParseRepo(repo); err != nil && repo != "" {
 		return "", err
 	}
+
 	if s.As != "" && len(s.Patterns) == 1 {
-		fixed, _, _ := strings.Cut(s.Patterns[0], ":")
-		if before, _, isPattern := strings.Cut(fixed, "*"); isPattern {
-			fixed, _ = path.Split(before)
+		repos, _ := splitPattern(s.Patterns[0])
+		literal := repos.Prefix()
+		if !repos.IsLiteral() {
+			literal, _ = path.Split(literal)
 		}
-		repo = strings.TrimPrefix(repo, fixed)
+		repo = strings.TrimPrefix(repo, literal)
 	}
-	if repo = path.Join(strings.Trim(s.As, "/"), repo); repo == "" {
+
+	repo = path.Join(strings.Trim(s.As, "/"), repo)
+	if repo == "" {
 		return "", errors.New("its repository has no name; give it one with --as")
 	}
+
 	_, err := fsm.ParseRepo(repo)
 	return repo, err
 }

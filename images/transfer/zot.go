@@ -14,7 +14,7 @@ import (
 	"pier/fsm"
 )
 
-// zot is the directory of zot. Each repository is an OCI layout in the directory of its name.
+// zot is a Source that reads the storage directory of the zot registry, in which each repository is an OCI layout.
 type zot struct {
 	directory
 	names     []string
@@ -22,16 +22,26 @@ type zot struct {
 }
 
 func openZot(dir directory) (Opened, error) {
-	isRepository := func(name string) bool { return exists(dir, path.Join(name, v1.ImageLayoutFile)) }
-	names, err := dir.findRepositories(".", isRepository, func(name string) bool {
-		parent, base := path.Split(name)
-		return strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") || base == "lost+found" ||
-			base == v1.ImageBlobsDir && isRepository(parent)
-	})
-	if err == nil && !slices.ContainsFunc(names, isRepository) {
-		err = errors.New("it is no directory of distribution or zot, and no OCI layout")
+	isRepository := func(name string) bool {
+		return exists(dir, path.Join(name, v1.ImageLayoutFile))
 	}
-	return &zot{directory: dir, names: names}, err
+	isInternal := func(name string) bool {
+		parent, base := path.Split(name)
+		if base == v1.ImageBlobsDir {
+			return isRepository(parent)
+		}
+		return strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") || base == "lost+found"
+	}
+
+	names, err := dir.findRepositories(".", isRepository, isInternal)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(names, isRepository) {
+		return nil, errors.New("it is no directory of distribution or zot, and no OCI layout")
+	}
+
+	return &zot{directory: dir, names: names}, nil
 }
 
 func (z *zot) Repositories(context.Context) ([]string, error) { return z.names, nil }
@@ -41,16 +51,23 @@ func (z *zot) index(repo string) (list index, err error) {
 	return list, err
 }
 
-func (z *zot) Images(_ context.Context, repo string) (all []Image, err error) {
+func (z *zot) Images(_ context.Context, repo string) ([]Image, error) {
 	list, err := z.index(repo)
-	for _, e := range list.Manifests {
-		if e.Annotations.Name != "" {
-			_, err := fsm.ParseDigest(string(e.Digest))
-			all = append(all, Image{Tag: e.Annotations.Name, Digest: e.Digest, Err: err})
+	if err != nil {
+		return nil, err
+	}
+
+	var images []Image
+	for _, entry := range list.Manifests {
+		image := entry.image()
+		image.Tag = entry.Annotations.Name
+		if image.Tag != "" {
+			images = append(images, image)
 		}
 	}
-	sortByVersion(all)
-	return all, err
+
+	sortByVersion(images)
+	return images, nil
 }
 
 func (z *zot) Manifest(_ context.Context, repo, reference string) (string, []byte, error) {
